@@ -36,7 +36,8 @@ type Store interface {
 	Roll(ctx context.Context, r RollRequest) (Lease, error)
 	// Locate lends the sealed or active segment that holds r.Offset, and the place to start reading from: a batch
 	// boundary at or below the offset. ErrOffsetOutOfRange below the log start or beyond the active segment's base
-	// when it is not lent. The receiver owns the file, may only read it, and closes it.
+	// when it is not lent. The receiver owns the file, may only read it, and closes it. A store may return ErrDamaged
+	// if damage prevents the search.
 	Locate(ctx context.Context, r LocateRequest) (Extent, error)
 	// Note reports what the core has written and synced, so that the store can index it. Notes arrive in order per
 	// partition and may be repeated. It returns ErrLeaseStale if the lease is not the newest. It returns ErrFull,
@@ -79,6 +80,9 @@ type Description struct {
 	Pinned bool
 	// SegmentRecords is the largest number of records in a segment; 0: 2^31-1.
 	SegmentRecords int64
+	// Replicated means that the store can hold replicas. It implements Replicator, returns Opened.Epochs, and supports
+	// KeepEpoch, Replace and Restart in OpenRequest.
+	Replicated bool
 }
 
 // File is a descriptor on loan. *os.File is one.
@@ -106,6 +110,18 @@ type OpenRequest struct {
 	// Ceiling, unless negative, is the offset after the last record that a running core saw synced before it fenced the
 	// directory. Recovery must remove everything from there on. An end below it is damage and must be reported.
 	Ceiling record.Offset
+
+	// The remaining fields are for stores with Description.Replicated. Other stores ignore them.
+
+	// KeepEpoch makes Epoch a lower bound. A log with a newer leader epoch continues in that one.
+	KeepEpoch bool
+	// Replace, together with Create, starts an empty log if the partition is quarantined or missing. Quarantined files
+	// stay where they are.
+	Replace bool
+	// Restart removes all records and leader epochs. The empty log begins at Start, which may be below the old log
+	// start. A crash leaves the old log or the empty one. Restart is never combined with Held.
+	Restart bool
+	Start   record.Offset
 }
 
 // Held describes a lease the core holds across a restart of the plugin.
@@ -139,6 +155,9 @@ type Opened struct {
 	// GapsBelow is the offset below which batches may be missing, because the log was compacted before it was adopted.
 	// 0: no gaps.
 	GapsBelow record.Offset
+	// Epochs is the epoch checkpoint, if the store has Description.Replicated. Epochs and offsets ascend strictly. The
+	// last entry is the epoch of new records.
+	Epochs []EpochStart
 }
 
 // Segment describes a sealed segment: offsets [Base, Next), bytes [0, Size).
@@ -240,12 +259,14 @@ var (
 	ErrNotOpen          = errors.New("NOT_OPEN: the partition is not open")
 	ErrFull             = errors.New("STORAGE_FULL: no space left")
 	ErrFormat           = errors.New("FORMAT: this store cannot read the data; it is damaged or from a newer version")
+	ErrDamaged          = errors.New("DAMAGED: the segment's file is missing or has an invalid batch header")
 )
 
 // IsAnswer reports whether the store itself returned err. Then it is alive, and the outcome is known.
 func IsAnswer(err error) bool {
 	for _, known := range []error{
 		ErrDataMissing, ErrHeldMismatch, ErrLeaseHeld, ErrLeaseStale, ErrOffsetOutOfRange, ErrQuarantined, ErrNotOpen, ErrFull, ErrFormat,
+		ErrDamaged,
 	} {
 		if errors.Is(err, known) {
 			return true

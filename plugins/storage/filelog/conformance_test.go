@@ -13,7 +13,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestConformance(t *testing.T) {
-	for _, c := range storagetest.Cases() {
+	for _, c := range storagetest.CasesFor(storage.Description{Replicated: true}) {
 		t.Run(c.Name, func(t *testing.T) {
 			c.Run(t, func(dir string) (storage.Plugin, func()) {
 				s, err := filelog.New(filelog.Options{Data: dir})

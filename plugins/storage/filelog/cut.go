@@ -312,7 +312,7 @@ func (s *Store) truncate(ctx context.Context, p *part, r storage.TruncateRequest
 		return storage.Opened{}, err
 	}
 	failpoint.Hit("plugin.truncate.dropped")
-	if err := s.beginEpoch(dir, old, old.ClipEnd(r.Next), kafkalog.EpochEntry{Epoch: r.Epoch, Start: r.Next}); err != nil {
+	if st.epochs, err = s.beginEpoch(dir, old, old.ClipEnd(r.Next), kafkalog.EpochEntry{Epoch: r.Epoch, Start: r.Next}); err != nil {
 		return storage.Opened{}, err
 	}
 	failpoint.Hit("plugin.truncate.clipped")

@@ -283,6 +283,7 @@ const (
 	spareName   = "next" + kafkalog.SpareSuffix // the next segment, still empty
 	cutInfix    = ".cut-"                       // bytes that recovery removed from a segment
 	pendingName = "cut-pending"                 // exists during a cut that loses acknowledged records
+	restartName = "restart-pending"             // exists while all records are removed; holds the new log start
 	reasonName  = "quarantine-reason"           // why a directory is in quarantine
 	openingName = "opening"                     // how often the process has ended while it opened this partition
 )

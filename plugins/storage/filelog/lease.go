@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -295,6 +296,7 @@ type state struct {
 	failed   error                // why calls are refused until the next Open, or nil
 	parked   bool                 // not held, and the core has synced everything
 
+	epochs   kafkalog.Epochs // content of the epoch checkpoint
 	logStart record.Offset
 	// noted is the offset below which everything is synced, according to the core. point is the recovery point, below
 	// which recovery does not scan. It follows noted, but does not pass a segment whose indexes are not on disk.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"sort"
 
@@ -39,12 +40,18 @@ func (s *Store) Locate(ctx context.Context, r storage.LocateRequest) (storage.Ex
 func (s *Store) locate(ctx context.Context, r storage.LocateRequest, in place) (storage.Extent, error) {
 	found := in.known
 	f, err := s.disk.fs.Open(segmentPath(s.disk.partition(in.part.name), found.Base), vfs.Read)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: %w", storage.ErrDamaged, err)
+	}
 	if err != nil {
 		return storage.Extent{}, err
 	}
 	e := storage.Extent{Segment: found, Position: found.Size, Offset: found.Next}
 	if r.Offset < found.Next {
 		e.Position, e.Offset, err = s.search(ctx, in, f, r.Offset)
+		if err != nil && ctx.Err() == nil {
+			err = fmt.Errorf("%w: %w", storage.ErrDamaged, err)
+		}
 	}
 	if err == nil && r.Since != 0 {
 		e.Position, e.Offset, err = s.searchTime(ctx, in, f, r.Since, kafkalog.IndexEntry{Last: e.Offset, Position: e.Position})

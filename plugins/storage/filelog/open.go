@@ -23,6 +23,9 @@ func (s *Store) Open(ctx context.Context, r storage.OpenRequest) (storage.Opened
 	if r.Instance == "" || r.Epoch < 0 {
 		return storage.Opened{}, fmt.Errorf("%w: instance %q, epoch %d", ErrInvalid, r.Instance, r.Epoch)
 	}
+	if r.Restart && (r.Start < 0 || r.Held != nil) {
+		return storage.Opened{}, fmt.Errorf("%w: restart of a held log, or at a negative offset (%d)", ErrInvalid, r.Start)
+	}
 	p, err := s.enter(ctx, r.Partition.String())
 	if err != nil {
 		return storage.Opened{}, err
@@ -41,6 +44,9 @@ func (s *Store) Open(ctx context.Context, r storage.OpenRequest) (storage.Opened
 	default:
 		p.reset() // earlier leases are invalid from here on, even if this call fails
 		opened, st, err = s.recover(ctx, r)
+		if r.Create && r.Replace && (errors.Is(err, storage.ErrQuarantined) || errors.Is(err, storage.ErrDataMissing)) {
+			opened, st, err = s.replace(ctx, r, err)
+		}
 	}
 	if err != nil {
 		return storage.Opened{}, fmt.Errorf("open %s: %w", p.name, withFull(err))
@@ -57,7 +63,7 @@ func (s *Store) parked(ctx context.Context, p *part, r storage.OpenRequest) (sta
 	p.mu.Lock()
 	st := p.state
 	p.mu.Unlock()
-	if !st.parked || st.held || st.failed != nil || st.instance != r.Instance || st.which != r.Partition || r.Held != nil {
+	if !st.parked || st.held || st.failed != nil || st.instance != r.Instance || st.which != r.Partition || r.Held != nil || r.Restart {
 		return state{}, false
 	}
 	if r.Ceiling >= 0 && st.active().Next > r.Ceiling || s.tidy(ctx, p) != nil {
@@ -81,7 +87,7 @@ func (s *Store) unpark(r storage.OpenRequest, st state) (storage.Opened, state, 
 		err = fmt.Errorf("%w: the leader epoch checkpoint of a parked partition is gone", ErrInvalid)
 	}
 	if err == nil {
-		err = s.beginEpoch(dir, epochs, epochs, kafkalog.EpochEntry{Epoch: r.Epoch, Start: st.active().Next})
+		st.epochs, err = s.beginEpoch(dir, epochs, epochs, openingEpoch(r, epochs, st.active().Next))
 	}
 	if err != nil {
 		return storage.Opened{}, state{}, err
@@ -134,7 +140,7 @@ func (s *Store) grant(r storage.OpenRequest, st state) (storage.Opened, state, e
 		st.noted = st.point // the core may not have synced this data yet; its notes report the synced part
 	}
 	st.advance()
-	opened := storage.Opened{Lease: lease, LogStart: st.logStart, GapsBelow: min(gaps, active.Next)}
+	opened := storage.Opened{Lease: lease, LogStart: st.logStart, GapsBelow: min(gaps, active.Next), Epochs: epochStarts(st.epochs)}
 	for _, g := range st.segments[:len(st.segments)-1] {
 		opened.Sealed = append(opened.Sealed, g.Segment)
 	}
@@ -211,6 +217,11 @@ func (s *Store) missing(ctx context.Context, r storage.OpenRequest) (built bool,
 		return false, fmt.Errorf("%w: %s", storage.ErrDataMissing, s.disk.partition(r.Partition.String()))
 	case r.Adopt:
 		return false, s.moveIn(ctx, r)
+	}
+	if r.Replace {
+		if err := s.resetCheckpoints(ctx, r.Partition, 0); err != nil {
+			return false, err
+		}
 	}
 	return true, s.build(r)
 }
@@ -332,17 +343,32 @@ func (s *Store) epochs(dir string) (kafkalog.Epochs, bool, error) {
 	return epochs, true, nil
 }
 
+// openingEpoch returns the leader epoch with which r continues a log that has these epochs and ends at next.
+func openingEpoch(r storage.OpenRequest, epochs kafkalog.Epochs, next record.Offset) kafkalog.EpochEntry {
+	at := kafkalog.EpochEntry{Epoch: r.Epoch, Start: next}
+	if latest, ok := epochs.Latest(); ok && r.KeepEpoch {
+		at.Epoch = max(at.Epoch, latest.Epoch)
+	}
+	return at
+}
+
 // beginEpoch adds a leader epoch to clipped, the entries that stay valid, and writes the checkpoint durably. It writes
-// nothing if the result equals old, the current content.
-func (s *Store) beginEpoch(dir string, old, clipped kafkalog.Epochs, at kafkalog.EpochEntry) error {
+// nothing if the result equals old, the current content. It returns the new content.
+func (s *Store) beginEpoch(dir string, old, clipped kafkalog.Epochs, at kafkalog.EpochEntry) (kafkalog.Epochs, error) {
 	epochs, _ := clipped.Assign(at.Epoch, at.Start)
 	if latest, ok := epochs.Latest(); ok && latest.Epoch > at.Epoch {
-		return fmt.Errorf("%w: leader epoch %d is older than %d, which is in the log", ErrInvalid, at.Epoch, latest.Epoch)
+		return nil, fmt.Errorf("%w: leader epoch %d is older than %d, which is in the log", ErrInvalid, at.Epoch, latest.Epoch)
 	}
 	if equalEpochs(epochs, old) {
-		return nil
+		return epochs, nil
 	}
-	return s.disk.writeDurably(filepath.Join(dir, kafkalog.EpochCheckpointName), epochs.AppendText(nil))
+	return epochs, s.writeEpochs(dir, epochs)
+}
+
+func (s *Store) writeEpochs(dir string, epochs kafkalog.Epochs) error {
+	return s.withReserve(func() error {
+		return s.disk.writeDurably(filepath.Join(dir, kafkalog.EpochCheckpointName), epochs.AppendText(nil))
+	})
 }
 
 func equalEpochs(a, b kafkalog.Epochs) bool {
@@ -373,11 +399,10 @@ func (s *Store) reattach(r storage.OpenRequest) (storage.Opened, state, error) {
 		return storage.Opened{}, state{}, err
 	}
 	failpoint.Hit("plugin.readopt.compared")
-	at := kafkalog.EpochEntry{Epoch: r.Epoch, Start: r.Held.Next}
-	if err := s.beginEpoch(dir, epochs, epochs, at); err != nil {
+	if epochs, err = s.beginEpoch(dir, epochs, epochs, openingEpoch(r, epochs, r.Held.Next)); err != nil {
 		return storage.Opened{}, state{}, err
 	}
-	st := state{}
+	st := state{epochs: epochs}
 	st.point, _ = s.recoveryPoints.get(r.Partition)
 	st.point = min(st.point, r.Held.Next)
 	st.logStart, _ = s.logStarts.get(r.Partition)

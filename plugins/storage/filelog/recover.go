@@ -92,6 +92,9 @@ func (s *Store) recover(ctx context.Context, r storage.OpenRequest) (opened stor
 	if err != nil {
 		return storage.Opened{}, state{}, err
 	}
+	if err := s.restartIfDue(ctx, r); err != nil {
+		return storage.Opened{}, state{}, err
+	}
 	buf := scanBuffers.Get().(*[]byte)
 	defer scanBuffers.Put(buf)
 	v := &recovery{store: s, dir: s.disk.partition(r.Partition.String()), r: r, buf: *buf, built: built}
@@ -132,8 +135,8 @@ func (v *recovery) repair(ctx context.Context) (*storage.Cut, error) {
 			return nil, err
 		}
 	}
-	at := kafkalog.EpochEntry{Epoch: v.r.Epoch, Start: v.next}
-	if err := v.store.beginEpoch(v.dir, old, v.epochs.ClipEnd(v.next), at); err != nil {
+	clipped := v.epochs.ClipEnd(v.next)
+	if v.epochs, err = v.store.beginEpoch(v.dir, old, clipped, openingEpoch(v.r, clipped, v.next)); err != nil {
 		return nil, err
 	}
 	if v.content.pending {
@@ -176,7 +179,7 @@ func (v *recovery) prepare() (err error) {
 
 // state returns the state of the recovered log.
 func (v *recovery) state() state {
-	st := state{logStart: v.start, spare: v.content.spare, segments: v.segments, noted: v.next, point: min(v.point, v.next)}
+	st := state{epochs: v.epochs, logStart: v.start, spare: v.content.spare, segments: v.segments, noted: v.next, point: min(v.point, v.next)}
 	for i, g := range v.segments[:len(v.segments)-1] {
 		if g.x.broken {
 			st.sealing = len(v.segments) - 1 - i

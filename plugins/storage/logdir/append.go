@@ -18,6 +18,25 @@ type Group struct {
 	Bytes        []byte
 	Base, Next   record.Offset // offsets [Base, Next)
 	MaxTimestamp int64
+	// Written, if not nil, is called without locks after the bytes are written and before they are synced. From then on
+	// Append either succeeds or fails with ErrUnknown.
+	Written func()
+}
+
+// epoch returns the leader epoch of the batches, or an error if they have different ones.
+func (g Group) epoch() (record.Epoch, error) {
+	epoch := record.Batch(g.Bytes).Epoch()
+	for rest := g.Bytes; len(rest) > 0; {
+		size, err := record.SizeOf(rest)
+		if err != nil || size > len(rest) {
+			return 0, fmt.Errorf("group has no whole batch at byte %d", len(g.Bytes)-len(rest))
+		}
+		if other := record.Batch(rest).Epoch(); other != epoch {
+			return 0, fmt.Errorf("group has batches of leader epochs %d and %d", epoch, other)
+		}
+		rest = rest[size:]
+	}
+	return epoch, nil
 }
 
 // Append writes g at the end of the log. When it returns nil, readers can see g. With SyncBatch, g and all earlier
@@ -32,7 +51,7 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 	if err != nil {
 		return err
 	}
-	err = l.write(&w, g.Bytes)
+	err = l.write(&w, g.Bytes, g.Written)
 	l.mu.Lock()
 	l.preallocated.length = w.length
 	var due span
@@ -64,6 +83,10 @@ type appendSlot struct {
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
 func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 	size, pinned := int64(len(g.Bytes)), l.dir.pinned()
+	epoch, err := g.epoch()
+	if err != nil {
+		return appendSlot{}, err
+	}
 	for {
 		if err := l.dir.Healthy(); err != nil {
 			return appendSlot{}, err
@@ -88,9 +111,16 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			defer l.mu.Unlock()
 			return appendSlot{}, fmt.Errorf("group begins at %d, the log ends at %d", g.Base, active.next)
 		}
-		if epoch := record.Batch(g.Bytes).Epoch(); epoch != l.epoch {
+		if epoch != l.epochs.current {
 			defer l.mu.Unlock() // the log was recovered under a newer epoch after the group was stamped
-			return appendSlot{}, fmt.Errorf("group is of leader epoch %d, the log of %d", epoch, l.epoch)
+			return appendSlot{}, fmt.Errorf("group is of leader epoch %d, the log of %d", epoch, l.epochs.current)
+		}
+		if l.epochs.uncertain {
+			l.mu.Unlock()
+			if err := l.BeginEpoch(ctx, epoch); err != nil {
+				return appendSlot{}, err
+			}
+			continue
 		}
 		most := l.dir.recordsMax()
 		if n := int64(g.Next - g.Base); n > most {
@@ -129,7 +159,7 @@ func (l *Log) releaseLocked() {
 
 // write writes b at the slot's position and syncs it if required. Only this core writes the file. If its size is not
 // w.length before the write, the directory is fenced.
-func (l *Log) write(w *appendSlot, b []byte) error {
+func (l *Log) write(w *appendSlot, b []byte, written func()) error {
 	size, err := w.file.Size()
 	if err == nil && size != w.length {
 		err = fmt.Errorf("segment is %d bytes long, its writer, who stands at %d, left it with %d", size, w.pos, w.length)
@@ -152,6 +182,9 @@ func (l *Log) write(w *appendSlot, b []byte) error {
 		w.writeFiller()
 	}
 	failpoint.Hit("core.append.written")
+	if written != nil {
+		written()
+	}
 	if !w.sync {
 		return nil
 	}

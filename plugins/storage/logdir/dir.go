@@ -188,6 +188,9 @@ func (d *Dir) Attach(ctx context.Context, p *Plugin) error {
 		return fmt.Errorf("reopen the canary: %w", err)
 	}
 	desc.Canary = nil
+	if _, ok := p.Store.(storage.Replicator); !ok {
+		desc.Replicated = false
+	}
 
 	d.mu.Lock()
 	wasFenced := d.fence != nil

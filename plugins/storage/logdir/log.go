@@ -40,9 +40,14 @@ func (s Settings) Bounded() Settings {
 
 // OpenOptions configures the opening of a partition.
 type OpenOptions struct {
-	Create bool         // create the partition if it does not exist
-	Adopt  bool         // with Create: import it from the adopt directory
-	Epoch  record.Epoch // leader epoch of new records
+	Create bool // create the partition if it does not exist
+	Adopt  bool // with Create: import it from the adopt directory
+	// Replace, with Create, starts an empty log if the partition is quarantined or missing. It needs a store with
+	// Description.Replicated, and applies only to the first open.
+	Replace bool
+	// Epoch is the leader epoch of new records. With 0, a store with Description.Replicated opens any log, which
+	// continues in its own epoch.
+	Epoch record.Epoch
 	// Advance durably gives the partition a new leader epoch and returns it. It is called before a recovery that may
 	// lose records which a reader has seen. This cannot happen to logs that sync each group to disk.
 	Advance func(ctx context.Context) (record.Epoch, error)
@@ -110,9 +115,10 @@ type Log struct {
 	opt   OpenOptions   // immutable
 	calls chan struct{} // holds one token; its owner may call the plugin about this partition
 
-	mu    sync.Mutex // never held during I/O
-	set   Settings
-	epoch record.Epoch
+	mu             sync.Mutex // never held during I/O
+	set            Settings
+	epochs         epochState
+	retentionLimit func() record.Offset // see LimitRetention; may be nil
 	// segments holds all segments in order; the last is active. Invariant: segments[i].next == segments[i+1].base.
 	segments []*segment
 	logStart record.Offset
@@ -147,9 +153,10 @@ func (d *Dir) Open(ctx context.Context, part storage.Partition, o OpenOptions) (
 	req := storage.OpenRequest{
 		Partition: part, Instance: d.instance, Create: o.Create, Adopt: o.Adopt, Epoch: o.Epoch,
 		Lazy: o.Sync.Mode != SyncBatch, SegmentBytes: o.SegmentBytes, Ceiling: -1,
+		KeepEpoch: o.Epoch == 0, Replace: o.Replace,
 	}
 	for try := 1; ; try++ {
-		l := &Log{dir: d, part: part, opt: o, set: o.Settings, epoch: o.Epoch, calls: make(chan struct{}, 1)}
+		l := &Log{dir: d, part: part, opt: o, set: o.Settings, epochs: epochState{current: o.Epoch}, calls: make(chan struct{}, 1)}
 		l.use.idle = sync.NewCond(&l.mu)
 		cut, p, err := l.openAt(ctx, req)
 		if err == nil {
@@ -235,6 +242,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	if l.state != stateParked || !l.isAsParkedLocked(a) {
 		old = l.replaceLocked(a)
 	}
+	l.epochs.load(a.Epochs)
 	l.dir.files.pin(l.activeLocked(), file, l)
 	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
 	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position}
@@ -416,7 +424,7 @@ func (l *Log) End() record.Offset {
 func (l *Log) Epoch() record.Epoch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.epoch
+	return l.epochs.current
 }
 
 // FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms. It uses the core's

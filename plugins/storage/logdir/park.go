@@ -126,8 +126,8 @@ func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 	defer release()
 	l.mu.Lock()
 	req := storage.OpenRequest{
-		Partition: l.part, Instance: l.dir.instance, Epoch: l.epoch, SegmentBytes: l.set.SegmentBytes,
-		Lazy: l.set.Sync.Mode != SyncBatch, Ceiling: l.confirmed,
+		Partition: l.part, Instance: l.dir.instance, Epoch: l.epochs.current, SegmentBytes: l.set.SegmentBytes,
+		Lazy: l.set.Sync.Mode != SyncBatch, Ceiling: l.confirmed, KeepEpoch: true,
 	}
 	l.mu.Unlock()
 	// The call must complete even if the caller gives up. Otherwise the plugin could hold a lease that the core does

@@ -8,6 +8,7 @@ import (
 	"sort"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -66,6 +67,9 @@ func (l *Log) NewReader(ctx context.Context, from record.Offset) (*Reader, error
 		return nil, err
 	}
 	_, at, err := l.open(ctx, ctx, s, from)
+	if errors.Is(err, storage.ErrDamaged) { // Next finds and reports the damage
+		return &Reader{log: l, seg: s, at: s.base, next: from}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -83,8 +87,7 @@ func (l *Log) segmentFor(off record.Offset) (*segment, error) {
 	if off < l.logStart || off > l.confirmed {
 		return nil, fmt.Errorf("read %s@%d, log is [%d, %d): %w", l.part, off, l.logStart, l.confirmed, storage.ErrOffsetOutOfRange)
 	}
-	i := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].base > off })
-	return l.segments[max(0, i-1)], nil
+	return l.segmentAtLocked(off), nil
 }
 
 // Offset is the first offset that Next has not delivered.
@@ -195,7 +198,7 @@ func (r *Reader) fill(ctx context.Context, n int) error {
 		buf = grown
 		r.buf = &buf
 	}
-	file, _, err := r.log.open(ctx, ctx, r.seg, r.seg.base)
+	file, err := r.acquireFile(ctx)
 	if err != nil {
 		return err
 	}
@@ -211,6 +214,19 @@ func (r *Reader) fill(ctx context.Context, n int) error {
 	default:
 		return r.damaged(err)
 	}
+}
+
+// acquireFile returns the file of the reader's segment. The caller must release the segment.
+func (r *Reader) acquireFile(ctx context.Context) (vfs.File, error) {
+	if file, ok := r.log.dir.files.acquire(r.seg); ok {
+		return file, nil
+	}
+	// The plugin locates no offset below the log start, which may be inside the segment.
+	file, _, err := r.log.open(ctx, ctx, r.seg, max(r.seg.base, min(r.log.LogStart(), r.next)))
+	if errors.Is(err, storage.ErrDamaged) {
+		return nil, r.damaged(storage.ErrDamaged)
+	}
+	return file, err
 }
 
 func (r *Reader) damaged(err error) error {

@@ -260,8 +260,8 @@ func (l *Log) reopenRequest() (_ storage.OpenRequest, confirmed record.Offset, r
 		release = l.addHeldFilesLocked(held)
 	}
 	return storage.OpenRequest{
-		Partition: l.part, Instance: l.dir.instance, Epoch: l.epoch, SegmentBytes: l.set.SegmentBytes, Held: held,
-		Lazy: l.set.Sync.Mode != SyncBatch, Ceiling: -1,
+		Partition: l.part, Instance: l.dir.instance, Epoch: l.epochs.current, SegmentBytes: l.set.SegmentBytes, Held: held,
+		Lazy: l.set.Sync.Mode != SyncBatch, Ceiling: -1, KeepEpoch: true,
 	}, l.confirmed, release
 }
 
@@ -347,7 +347,7 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 // outage.
 func (l *Log) newEpoch(ctx context.Context) (record.Epoch, error) {
 	l.mu.Lock()
-	epoch, advanced := l.epoch, l.outage.epochAdvanced
+	epoch, advanced := l.epochs.current, l.outage.epochAdvanced
 	l.mu.Unlock()
 	if advanced {
 		return epoch, nil
@@ -358,7 +358,7 @@ func (l *Log) newEpoch(ctx context.Context) (record.Epoch, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.epoch, l.outage.epochAdvanced = epoch, true
+	l.epochs.current, l.outage.epochAdvanced = epoch, true
 	return epoch, nil
 }
 

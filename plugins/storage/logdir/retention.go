@@ -197,7 +197,14 @@ func (l *Log) applyTrim(done storage.Trimmed) (record.Offset, error) {
 //
 // After an error the log is either unchanged or truncated. It is opened again at once, or by a later retry.
 func (l *Log) Truncate(ctx context.Context, next record.Offset, epoch record.Epoch) error {
-	if err := l.truncate(ctx, next, epoch); err != nil {
+	return l.truncate(ctx, next, func() (pendingTruncate, error) {
+		return pendingTruncate{next: next, epoch: epoch}, l.truncatable(ctx, next, epoch)
+	})
+}
+
+// truncate pauses appends, calls plan, and carries out the truncation that plan returns.
+func (l *Log) truncate(ctx context.Context, next record.Offset, plan func() (pendingTruncate, error)) error {
+	if err := l.truncatePaused(ctx, plan); err != nil {
 		return fmt.Errorf("truncate %s to %d: %w", l.part, next, err)
 	}
 	failpoint.Hit("core.truncate.taken")
@@ -205,12 +212,13 @@ func (l *Log) Truncate(ctx context.Context, next record.Offset, epoch record.Epo
 	return nil
 }
 
-func (l *Log) truncate(ctx context.Context, next record.Offset, epoch record.Epoch) error {
+func (l *Log) truncatePaused(ctx context.Context, plan func() (pendingTruncate, error)) error {
 	if err := l.pauseAppends(ctx); err != nil {
 		return err
 	}
 	defer l.resumeAppends()
-	if err := l.truncatable(ctx, next, epoch); err != nil {
+	c, err := plan()
+	if err != nil {
 		return err
 	}
 	if err := errors.Join(l.Sync(), l.releaseBlocks()); err != nil {
@@ -219,29 +227,24 @@ func (l *Log) truncate(ctx context.Context, next record.Offset, epoch record.Epo
 	req := l.closeRequest()
 	l.goOffline(ErrTruncating)
 	l.mu.Lock()
-	l.outage.truncate = &pendingTruncate{next, epoch}
+	l.outage.truncate = &c
 	l.mu.Unlock()
 	failpoint.Hit("core.truncate.surrendered")
 	var asked *Plugin
-	err := l.callPlugin(ctx, func(p *Plugin) error {
+	err = l.callPlugin(ctx, func(p *Plugin) error {
 		asked = p
+		ctx := context.WithoutCancel(ctx) // an abandoned call would end the plugin's process
 		if err := p.Store.Close(ctx, req); err != nil {
 			return err
 		}
 		failpoint.Hit("core.truncate.closed")
-		a, err := p.Store.Truncate(ctx, storage.TruncateRequest{
-			Partition: l.part, Instance: l.dir.instance, Lease: req.Lease, Next: next, Epoch: epoch,
-		})
+		a, err := l.callTruncate(ctx, p, req.Lease, c)
 		if err != nil {
 			return err
 		}
 		failpoint.Hit("core.truncate.answered")
-		if a.Lease.Next != next {
-			_ = a.Lease.File.Close()
-			return fmt.Errorf("%w: truncated to %d, got %d", storage.ErrBadAnswer, next, a.Lease.Next)
-		}
 		l.mu.Lock()
-		l.epoch = epoch
+		l.epochs.current = c.epoch
 		l.mu.Unlock()
 		l.dir.files.reserve() // the log had a descriptor before, so it does not wait for one
 		return l.install(a, p)
@@ -250,6 +253,25 @@ func (l *Log) truncate(ctx context.Context, next record.Offset, epoch record.Epo
 		l.reopenAfterTruncate(ctx, asked, err)
 	}
 	return err
+}
+
+// callTruncate lets p truncate or restart the log, whose lease the core has returned.
+func (l *Log) callTruncate(ctx context.Context, p *Plugin, lease storage.LeaseEpoch, c pendingTruncate) (a storage.Opened, err error) {
+	if c.restart {
+		req, _, release := l.reopenRequest()
+		defer release()
+		req.Epoch, req.Restart, req.Start = c.epoch, true, c.next
+		a, err = l.dir.callOpen(ctx, p, req)
+	} else {
+		a, err = p.Store.Truncate(ctx, storage.TruncateRequest{
+			Partition: l.part, Instance: l.dir.instance, Lease: lease, Next: c.next, Epoch: c.epoch,
+		})
+	}
+	if err == nil && (a.Lease.Next != c.next || c.restart && a.LogStart != c.next) {
+		_ = a.Lease.File.Close()
+		return storage.Opened{}, fmt.Errorf("%w: truncated to %d, got [%d, %d)", storage.ErrBadAnswer, c.next, a.LogStart, a.Lease.Next)
+	}
+	return a, err
 }
 
 // truncatable checks a request before the log is closed for it.
@@ -276,8 +298,9 @@ func (l *Log) truncatable(ctx context.Context, next record.Offset, epoch record.
 
 // pendingTruncate is a requested truncation that has not succeeded yet. The store may have completed a part of it.
 type pendingTruncate struct {
-	next  record.Offset
-	epoch record.Epoch
+	next    record.Offset
+	epoch   record.Epoch
+	restart bool // the records below next are removed too
 }
 
 // reopenAfterTruncate opens a log again after p failed to truncate it. If that fails too, the log is retried like any
@@ -298,8 +321,12 @@ func (l *Log) reopenAfterTruncate(ctx context.Context, p *Plugin, cause error) {
 }
 
 // recoverTruncate opens a log after a failed truncation. If the store had not started to truncate, the log stays
-// unchanged. Otherwise recoverTruncate completes the truncation. New records get the new leader epoch in both cases.
+// unchanged. Otherwise recoverTruncate completes the truncation. New records get the new leader epoch in both cases,
+// unless the log has a newer one. A restart is always completed.
 func (l *Log) recoverTruncate(ctx context.Context, p *Plugin, req storage.OpenRequest, c pendingTruncate) (storage.Opened, error) {
+	if c.restart {
+		return l.callTruncate(ctx, p, 0, c)
+	}
 	req.Epoch, req.Ceiling = c.epoch, -1 // all records were synced before the truncation
 	a, err := l.dir.callOpen(ctx, p, req)
 	if err != nil {
@@ -324,7 +351,7 @@ func (l *Log) recoverTruncate(ctx context.Context, p *Plugin, req storage.OpenRe
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.epoch = c.epoch
+	l.epochs.current = c.epoch
 	return a, nil
 }
 
@@ -350,17 +377,28 @@ func (l *Log) Aged() bool {
 // Retention limits what a log keeps. All stores use the same rule.
 type Retention = retention.Rule
 
+// LimitRetention sets a function that returns the high watermark. Retention after a roll keeps the records from there
+// on. Append and Roll call limit without locks. Without a limit, the high watermark is the end of the log.
+func (l *Log) LimitRetention(limit func() record.Offset) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.retentionLimit = limit
+}
+
 // expireRolled applies size-based retention right after a roll. Until the next regular check, a fast writer would
 // exceed the maximum size by far. If expireRolled fails, the regular check deletes the segments.
 func (l *Log) expireRolled(ctx context.Context) {
 	l.mu.Lock()
-	r := l.set.Retention
+	r, limit, end := l.set.Retention, l.retentionLimit, l.confirmed
 	due := r != nil && len(l.segments) > 1 && r.Expired(l.bytesLocked(), l.segments[0].size, 0)
 	l.mu.Unlock()
 	if !due {
 		return
 	}
-	if _, err := l.Expire(ctx, r.Time, r.Bytes, l.End()); err != nil {
+	if limit != nil {
+		end = min(end, limit())
+	}
+	if _, err := l.Expire(ctx, r.Time, r.Bytes, end); err != nil {
 		l.dir.log.Debug("retention after a roll", "partition", l.part.String(), "err", err)
 	}
 }

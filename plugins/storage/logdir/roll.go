@@ -114,6 +114,24 @@ func (l *Log) applyRoll(active *segment, lease storage.Lease, req storage.RollRe
 	return nil
 }
 
+// Roll ends the active segment unless it is empty. Only the log's writer may call it. It returns ErrNoStore if it finds
+// no plugin until ctx ends.
+func (l *Log) Roll(ctx context.Context) error {
+	for {
+		l.mu.Lock()
+		err := l.refusalLocked()
+		done := err != nil || l.activeLocked().size == 0
+		l.mu.Unlock()
+		if done {
+			return err
+		}
+		if err := l.roll(ctx, ctx); err != nil {
+			return err
+		}
+		l.expireRolled(ctx)
+	}
+}
+
 // RollAged rolls the active segment if it is Aged. Only the log's writer may call it. It does not wait for a plugin. If
 // there is none, or another call about the log is in progress, it returns nil, and the next call of RollAged tries
 // again.

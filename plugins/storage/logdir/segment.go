@@ -198,6 +198,9 @@ func (l *Log) locate(ctx, room context.Context, s *segment, r storage.LocateRequ
 			e, err = ask(p)
 		}
 	}
+	if errors.Is(err, storage.ErrDamaged) {
+		return storage.Extent{}, &CorruptError{Partition: l.part, Segment: s.base, Offset: r.Offset, Err: err}
+	}
 	if err != nil {
 		return storage.Extent{}, fmt.Errorf("locate %s@%d: %w", l.part, r.Offset, err)
 	}
@@ -205,6 +208,10 @@ func (l *Log) locate(ctx, room context.Context, s *segment, r storage.LocateRequ
 	n := len(l.segments)
 	size, next, sealed := s.size, s.next, n == 0 || l.segments[n-1] != s
 	l.mu.Unlock()
+	if sealed && e.Base < s.base && e.Next >= next { // the plugin took over the log without this segment
+		_ = e.File.Close()
+		return storage.Extent{}, &CorruptError{Partition: l.part, Segment: s.base, Offset: r.Offset, Err: storage.ErrDamaged}
+	}
 	most := r.Offset
 	if r.Since != 0 {
 		most = next

@@ -34,6 +34,8 @@ func checkDescription(d storage.Description) error {
 		return bad("no canary")
 	case d.Streams && d.Pinned:
 		return bad("files that are pinned, and no files")
+	case d.Replicated && (d.Streams || d.Pinned):
+		return bad("replicas in a store without durable files")
 	case d.SegmentRecords < 0:
 		return bad("segments of %d records", d.SegmentRecords)
 	}
@@ -98,7 +100,7 @@ func checkSealed(o storage.Opened) error {
 	if o.LogStart < first || o.LogStart > o.Lease.Next {
 		return bad("log start %d outside [%d, %d]", o.LogStart, first, o.Lease.Next)
 	}
-	return nil
+	return checkEpochs(o.Epochs, o.Lease.Next)
 }
 
 func checkHeld(h storage.Held, o storage.Opened) error {

@@ -26,6 +26,9 @@ const (
 	methodTruncate  = "truncate"
 	methodAdoptable = "adoptable"
 	methodRoom      = "room"
+
+	methodBegin = "begin"
+	methodMend  = "mend"
 )
 
 // deadlineOf returns the time limit of a call, even if its caller would wait longer. Open may scan a whole log on a
@@ -101,7 +104,7 @@ func (c *client) Describe(ctx context.Context) (d storage.Description, err error
 		func(ctx context.Context, a *storagepb.DescribeResponse) error {
 			d = storage.Description{
 				Name: a.GetName(), Version: a.GetVersion(), Durability: a.GetDurability(),
-				Streams: a.GetStreams(), Pinned: a.GetPinned(), SegmentRecords: a.GetSegmentRecords(),
+				Streams: a.GetStreams(), Pinned: a.GetPinned(), SegmentRecords: a.GetSegmentRecords(), Replicated: a.GetReplicated(),
 			}
 			if d.Canary, err = c.receiveFile(ctx, a.GetCanaryLend()); err != nil {
 				return err

@@ -22,6 +22,7 @@ func openToWire(r storage.OpenRequest) *storagepb.OpenRequest {
 		Partition: partitionToWire(r.Partition), Instance: r.Instance, Create: r.Create,
 		Epoch: int32(r.Epoch), SegmentBytes: r.SegmentBytes, Ceiling: int64(r.Ceiling),
 		Lazy: r.Lazy, Adopt: r.Adopt,
+		KeepEpoch: r.KeepEpoch, Replace: r.Replace, Restart: r.Restart, Start: int64(r.Start),
 	}
 	if h := r.Held; h != nil {
 		q.Held = &storagepb.Held{
@@ -40,6 +41,7 @@ func openFromWire(q *storagepb.OpenRequest) storage.OpenRequest {
 		Partition: partitionFromWire(q.GetPartition()), Instance: q.GetInstance(), Create: q.GetCreate(),
 		Epoch: record.Epoch(q.GetEpoch()), SegmentBytes: q.GetSegmentBytes(), Ceiling: record.Offset(q.GetCeiling()),
 		Lazy: q.GetLazy(), Adopt: q.GetAdopt(),
+		KeepEpoch: q.GetKeepEpoch(), Replace: q.GetReplace(), Restart: q.GetRestart(), Start: record.Offset(q.GetStart()),
 	}
 	if h := q.GetHeld(); h != nil {
 		r.Held = &storage.Held{
@@ -55,7 +57,10 @@ func openFromWire(q *storagepb.OpenRequest) storage.OpenRequest {
 }
 
 func openedToWire(o storage.Opened, lend uint64) *storagepb.Opened {
-	a := &storagepb.Opened{Lease: leaseToWire(o.Lease, lend), LogStart: int64(o.LogStart), GapsBelow: int64(o.GapsBelow)}
+	a := &storagepb.Opened{
+		Lease: leaseToWire(o.Lease, lend), LogStart: int64(o.LogStart), GapsBelow: int64(o.GapsBelow),
+		Epochs: epochsToWire(o.Epochs),
+	}
 	for _, s := range o.Sealed {
 		a.Sealed = append(a.Sealed, segmentToWire(s))
 	}
@@ -70,6 +75,7 @@ func openedToWire(o storage.Opened, lend uint64) *storagepb.Opened {
 func openedFromWire(a *storagepb.Opened) storage.Opened {
 	o := storage.Opened{
 		Lease: leaseFromWire(a.GetLease()), LogStart: record.Offset(a.GetLogStart()), GapsBelow: record.Offset(a.GetGapsBelow()),
+		Epochs: epochsFromWire(a.GetEpochs()),
 	}
 	for _, s := range a.GetSealed() {
 		o.Sealed = append(o.Sealed, segmentFromWire(s))

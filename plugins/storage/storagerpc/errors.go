@@ -67,6 +67,7 @@ func knownErrors() []known {
 		{storage.ErrNotOpen, "NOT_OPEN", codes.FailedPrecondition},
 		{storage.ErrFull, "STORAGE_FULL", codes.ResourceExhausted},
 		{storage.ErrFormat, "FORMAT", codes.FailedPrecondition},
+		{storage.ErrDamaged, "DAMAGED", codes.DataLoss},
 	}
 }
 

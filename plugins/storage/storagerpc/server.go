@@ -43,9 +43,10 @@ func (s *server) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*s
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	_, replicates := s.impl.(storage.Replicator) // a wrapper may pass on the description without the calls
 	return &storagepb.DescribeResponse{
 		Name: d.Name, Version: d.Version, Durability: d.Durability, CanaryLend: id,
-		Streams: d.Streams, Pinned: d.Pinned, SegmentRecords: d.SegmentRecords,
+		Streams: d.Streams, Pinned: d.Pinned, SegmentRecords: d.SegmentRecords, Replicated: d.Replicated && replicates,
 	}, nil
 }
 

@@ -78,6 +78,8 @@ func CasesFor(d storage.Description) []Case {
 		return cases
 	case d.Pinned:
 		return slices.DeleteFunc(Cases(), func(c Case) bool { return c.Outlives })
+	case d.Replicated:
+		return append(Cases(), ReplicaCases()...)
 	}
 	return Cases()
 }

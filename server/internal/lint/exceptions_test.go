@@ -10,4 +10,7 @@ type exception struct {
 // exceptions is the whole list. An entry needs a reason: a limit is for finding a seam, not for merging unrelated files.
 var exceptions = []exception{
 	{ruleInterface, "plugins/internal/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
+	{rulePackage, "plugins/storage/filelog", 16, "the calls for replicas work on the same private state of a partition as all other calls"},
+	{rulePackage, "plugins/storage/logdir", 16, "the calls for replicas work on the same private state of a log as all other calls"},
+	{ruleStruct, "plugins/storage/logdir/log.go:Log", 21, "one mutex guards the fields, and related ones are already grouped"},
 }

@@ -136,6 +136,7 @@ type DescribeResponse struct {
 	Streams        bool                   `protobuf:"varint,5,opt,name=streams,proto3" json:"streams,omitempty"`                                     // what it lends are sockets
 	Pinned         bool                   `protobuf:"varint,6,opt,name=pinned,proto3" json:"pinned,omitempty"`                                       // what it lends lasts as long as somebody has it open
 	SegmentRecords int64                  `protobuf:"varint,7,opt,name=segment_records,json=segmentRecords,proto3" json:"segment_records,omitempty"` // bound on the records of a segment; 0: none of its own
+	Replicated     bool                   `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`                               // the store can hold replicas
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -219,17 +220,29 @@ func (x *DescribeResponse) GetSegmentRecords() int64 {
 	return 0
 }
 
+func (x *DescribeResponse) GetReplicated() bool {
+	if x != nil {
+		return x.Replicated
+	}
+	return false
+}
+
 type OpenRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partition     *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	Instance      string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"` // nonce of the core's process
-	Create        bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`
-	Epoch         int32                  `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // leader epoch of what will be appended
-	SegmentBytes  int64                  `protobuf:"varint,5,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`
-	Held          *Held                  `protobuf:"bytes,6,opt,name=held,proto3" json:"held,omitempty"`        // absent: recover by scanning
-	Ceiling       int64                  `protobuf:"varint,7,opt,name=ceiling,proto3" json:"ceiling,omitempty"` // negative: none
-	Lazy          bool                   `protobuf:"varint,8,opt,name=lazy,proto3" json:"lazy,omitempty"`       // acknowledged before it is synced: what recovery cuts was never promised
-	Adopt         bool                   `protobuf:"varint,9,opt,name=adopt,proto3" json:"adopt,omitempty"`     // the directory is moved in from the adopt directory
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Partition    *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Instance     string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"` // nonce of the core's process
+	Create       bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`
+	Epoch        int32                  `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // leader epoch of what will be appended
+	SegmentBytes int64                  `protobuf:"varint,5,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`
+	Held         *Held                  `protobuf:"bytes,6,opt,name=held,proto3" json:"held,omitempty"`        // absent: recover by scanning
+	Ceiling      int64                  `protobuf:"varint,7,opt,name=ceiling,proto3" json:"ceiling,omitempty"` // negative: none
+	Lazy         bool                   `protobuf:"varint,8,opt,name=lazy,proto3" json:"lazy,omitempty"`       // acknowledged before it is synced: what recovery cuts was never promised
+	Adopt        bool                   `protobuf:"varint,9,opt,name=adopt,proto3" json:"adopt,omitempty"`     // the directory is moved in from the adopt directory
+	// The remaining fields are for stores that can hold replicas.
+	KeepEpoch     bool  `protobuf:"varint,10,opt,name=keep_epoch,json=keepEpoch,proto3" json:"keep_epoch,omitempty"` // if the log has a newer leader epoch than epoch, it continues in that one
+	Replace       bool  `protobuf:"varint,11,opt,name=replace,proto3" json:"replace,omitempty"`                      // with create: a quarantined or missing partition starts as an empty log
+	Restart       bool  `protobuf:"varint,12,opt,name=restart,proto3" json:"restart,omitempty"`                      // remove all records; the empty log begins at start
+	Start         int64 `protobuf:"varint,13,opt,name=start,proto3" json:"start,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -325,6 +338,34 @@ func (x *OpenRequest) GetAdopt() bool {
 		return x.Adopt
 	}
 	return false
+}
+
+func (x *OpenRequest) GetKeepEpoch() bool {
+	if x != nil {
+		return x.KeepEpoch
+	}
+	return false
+}
+
+func (x *OpenRequest) GetReplace() bool {
+	if x != nil {
+		return x.Replace
+	}
+	return false
+}
+
+func (x *OpenRequest) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+func (x *OpenRequest) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
 }
 
 // Held is a lease that the core kept over a restart of the plugin.
@@ -650,6 +691,7 @@ type Opened struct {
 	Sealed        []*Segment             `protobuf:"bytes,3,rep,name=sealed,proto3" json:"sealed,omitempty"`                         // ascending, without gaps
 	Cut           *Cut                   `protobuf:"bytes,4,opt,name=cut,proto3" json:"cut,omitempty"`                               // absent: recovery removed nothing
 	GapsBelow     int64                  `protobuf:"varint,5,opt,name=gaps_below,json=gapsBelow,proto3" json:"gaps_below,omitempty"` // below that offset batches may be missing: it was compacted elsewhere
+	Epochs        []*EpochStart          `protobuf:"bytes,6,rep,name=epochs,proto3" json:"epochs,omitempty"`                         // the epoch checkpoint; only from stores that can hold replicas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -717,6 +759,13 @@ func (x *Opened) GetGapsBelow() int64 {
 		return x.GapsBelow
 	}
 	return 0
+}
+
+func (x *Opened) GetEpochs() []*EpochStart {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
 }
 
 // Lease is the right to write one segment from position on.
@@ -2148,6 +2197,283 @@ func (*RoomResponse) Descriptor() ([]byte, []int) {
 	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{32}
 }
 
+// EpochStart is the first offset of a leader epoch.
+type EpochStart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         int32                  `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Start         int64                  `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EpochStart) Reset() {
+	*x = EpochStart{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EpochStart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EpochStart) ProtoMessage() {}
+
+func (x *EpochStart) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
+func (*EpochStart) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *EpochStart) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *EpochStart) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+type BeginRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Instance      string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	Lease         uint64                 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
+	Epoch         int32                  `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Next          int64                  `protobuf:"varint,5,opt,name=next,proto3" json:"next,omitempty"` // the end of the log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginRequest) Reset() {
+	*x = BeginRequest{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginRequest) ProtoMessage() {}
+
+func (x *BeginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginRequest.ProtoReflect.Descriptor instead.
+func (*BeginRequest) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *BeginRequest) GetPartition() *Partition {
+	if x != nil {
+		return x.Partition
+	}
+	return nil
+}
+
+func (x *BeginRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *BeginRequest) GetLease() uint64 {
+	if x != nil {
+		return x.Lease
+	}
+	return 0
+}
+
+func (x *BeginRequest) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *BeginRequest) GetNext() int64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+type BeginResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epochs        []*EpochStart          `protobuf:"bytes,1,rep,name=epochs,proto3" json:"epochs,omitempty"` // the new epoch checkpoint
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginResponse) Reset() {
+	*x = BeginResponse{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginResponse) ProtoMessage() {}
+
+func (x *BeginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginResponse.ProtoReflect.Descriptor instead.
+func (*BeginResponse) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *BeginResponse) GetEpochs() []*EpochStart {
+	if x != nil {
+		return x.Epochs
+	}
+	return nil
+}
+
+type MendRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Instance      string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	Segment       *Segment               `protobuf:"bytes,3,opt,name=segment,proto3" json:"segment,omitempty"` // as it was before the damage
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MendRequest) Reset() {
+	*x = MendRequest{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MendRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MendRequest) ProtoMessage() {}
+
+func (x *MendRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MendRequest.ProtoReflect.Descriptor instead.
+func (*MendRequest) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *MendRequest) GetPartition() *Partition {
+	if x != nil {
+		return x.Partition
+	}
+	return nil
+}
+
+func (x *MendRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *MendRequest) GetSegment() *Segment {
+	if x != nil {
+		return x.Segment
+	}
+	return nil
+}
+
+type MendResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lend          uint64                 `protobuf:"varint,1,opt,name=lend,proto3" json:"lend,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MendResponse) Reset() {
+	*x = MendResponse{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MendResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MendResponse) ProtoMessage() {}
+
+func (x *MendResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MendResponse.ProtoReflect.Descriptor instead.
+func (*MendResponse) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *MendResponse) GetLend() uint64 {
+	if x != nil {
+		return x.Lend
+	}
+	return 0
+}
+
 var File_protocol_pluginpb_storage_v1_storage_proto protoreflect.FileDescriptor
 
 const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
@@ -2157,7 +2483,7 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\tR\atopicId\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x05R\x02id\"\x11\n" +
-	"\x0fDescribeRequest\"\xdc\x01\n" +
+	"\x0fDescribeRequest\"\xfc\x01\n" +
 	"\x10DescribeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1e\n" +
@@ -2168,7 +2494,10 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"canaryLend\x12\x18\n" +
 	"\astreams\x18\x05 \x01(\bR\astreams\x12\x16\n" +
 	"\x06pinned\x18\x06 \x01(\bR\x06pinned\x12'\n" +
-	"\x0fsegment_records\x18\a \x01(\x03R\x0esegmentRecords\"\xaf\x02\n" +
+	"\x0fsegment_records\x18\a \x01(\x03R\x0esegmentRecords\x12\x1e\n" +
+	"\n" +
+	"replicated\x18\b \x01(\bR\n" +
+	"replicated\"\x98\x03\n" +
 	"\vOpenRequest\x12=\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +
@@ -2178,7 +2507,13 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x04held\x18\x06 \x01(\v2\x1a.trunkline.storage.v1.HeldR\x04held\x12\x18\n" +
 	"\aceiling\x18\a \x01(\x03R\aceiling\x12\x12\n" +
 	"\x04lazy\x18\b \x01(\bR\x04lazy\x12\x14\n" +
-	"\x05adopt\x18\t \x01(\bR\x05adopt\"\x95\x02\n" +
+	"\x05adopt\x18\t \x01(\bR\x05adopt\x12\x1d\n" +
+	"\n" +
+	"keep_epoch\x18\n" +
+	" \x01(\bR\tkeepEpoch\x12\x18\n" +
+	"\areplace\x18\v \x01(\bR\areplace\x12\x18\n" +
+	"\arestart\x18\f \x01(\bR\arestart\x12\x14\n" +
+	"\x05start\x18\r \x01(\x03R\x05start\"\x95\x02\n" +
 	"\x04Held\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x03R\x04base\x12\x1a\n" +
@@ -2201,14 +2536,15 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x04step\"4\n" +
 	"\bProgress\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\x03R\x04done\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x03R\x05total\"\xdb\x01\n" +
+	"\x05total\x18\x02 \x01(\x03R\x05total\"\x95\x02\n" +
 	"\x06Opened\x121\n" +
 	"\x05lease\x18\x01 \x01(\v2\x1b.trunkline.storage.v1.LeaseR\x05lease\x12\x1b\n" +
 	"\tlog_start\x18\x02 \x01(\x03R\blogStart\x125\n" +
 	"\x06sealed\x18\x03 \x03(\v2\x1d.trunkline.storage.v1.SegmentR\x06sealed\x12+\n" +
 	"\x03cut\x18\x04 \x01(\v2\x19.trunkline.storage.v1.CutR\x03cut\x12\x1d\n" +
 	"\n" +
-	"gaps_below\x18\x05 \x01(\x03R\tgapsBelow\"\xd5\x01\n" +
+	"gaps_below\x18\x05 \x01(\x03R\tgapsBelow\x128\n" +
+	"\x06epochs\x18\x06 \x03(\v2 .trunkline.storage.v1.EpochStartR\x06epochs\"\xd5\x01\n" +
 	"\x05Lease\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x03R\x04base\x12\x12\n" +
@@ -2305,7 +2641,25 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"partitions\x12\x16\n" +
 	"\x06epochs\x18\x03 \x03(\x05R\x06epochs\"\r\n" +
 	"\vRoomRequest\"\x0e\n" +
-	"\fRoomResponse2\xfb\a\n" +
+	"\fRoomResponse\"8\n" +
+	"\n" +
+	"EpochStart\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x05R\x05epoch\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x03R\x05start\"\xa9\x01\n" +
+	"\fBeginRequest\x12=\n" +
+	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\x12\x14\n" +
+	"\x05lease\x18\x03 \x01(\x04R\x05lease\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x05R\x05epoch\x12\x12\n" +
+	"\x04next\x18\x05 \x01(\x03R\x04next\"I\n" +
+	"\rBeginResponse\x128\n" +
+	"\x06epochs\x18\x01 \x03(\v2 .trunkline.storage.v1.EpochStartR\x06epochs\"\xa1\x01\n" +
+	"\vMendRequest\x12=\n" +
+	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\x127\n" +
+	"\asegment\x18\x03 \x01(\v2\x1d.trunkline.storage.v1.SegmentR\asegment\"\"\n" +
+	"\fMendResponse\x12\x12\n" +
+	"\x04lend\x18\x01 \x01(\x04R\x04lend2\x9c\t\n" +
 	"\aStorage\x12Y\n" +
 	"\bDescribe\x12%.trunkline.storage.v1.DescribeRequest\x1a&.trunkline.storage.v1.DescribeResponse\x12O\n" +
 	"\x04Open\x12!.trunkline.storage.v1.OpenRequest\x1a\".trunkline.storage.v1.OpenResponse0\x01\x12M\n" +
@@ -2318,7 +2672,9 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x04Trim\x12!.trunkline.storage.v1.TrimRequest\x1a\".trunkline.storage.v1.TrimResponse\x12Y\n" +
 	"\bTruncate\x12%.trunkline.storage.v1.TruncateRequest\x1a&.trunkline.storage.v1.TruncateResponse\x12\\\n" +
 	"\tAdoptable\x12&.trunkline.storage.v1.AdoptableRequest\x1a'.trunkline.storage.v1.AdoptableResponse\x12M\n" +
-	"\x04Room\x12!.trunkline.storage.v1.RoomRequest\x1a\".trunkline.storage.v1.RoomResponseBJZHgithub.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1;storagepbb\x06proto3"
+	"\x04Room\x12!.trunkline.storage.v1.RoomRequest\x1a\".trunkline.storage.v1.RoomResponse\x12P\n" +
+	"\x05Begin\x12\".trunkline.storage.v1.BeginRequest\x1a#.trunkline.storage.v1.BeginResponse\x12M\n" +
+	"\x04Mend\x12!.trunkline.storage.v1.MendRequest\x1a\".trunkline.storage.v1.MendResponseBJZHgithub.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1;storagepbb\x06proto3"
 
 var (
 	file_protocol_pluginpb_storage_v1_storage_proto_rawDescOnce sync.Once
@@ -2332,7 +2688,7 @@ func file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP() []byte {
 	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescData
 }
 
-var file_protocol_pluginpb_storage_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_protocol_pluginpb_storage_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_protocol_pluginpb_storage_v1_storage_proto_goTypes = []any{
 	(*Partition)(nil),         // 0: trunkline.storage.v1.Partition
 	(*DescribeRequest)(nil),   // 1: trunkline.storage.v1.DescribeRequest
@@ -2367,6 +2723,11 @@ var file_protocol_pluginpb_storage_v1_storage_proto_goTypes = []any{
 	(*AdoptableResponse)(nil), // 30: trunkline.storage.v1.AdoptableResponse
 	(*RoomRequest)(nil),       // 31: trunkline.storage.v1.RoomRequest
 	(*RoomResponse)(nil),      // 32: trunkline.storage.v1.RoomResponse
+	(*EpochStart)(nil),        // 33: trunkline.storage.v1.EpochStart
+	(*BeginRequest)(nil),      // 34: trunkline.storage.v1.BeginRequest
+	(*BeginResponse)(nil),     // 35: trunkline.storage.v1.BeginResponse
+	(*MendRequest)(nil),       // 36: trunkline.storage.v1.MendRequest
+	(*MendResponse)(nil),      // 37: trunkline.storage.v1.MendResponse
 }
 var file_protocol_pluginpb_storage_v1_storage_proto_depIdxs = []int32{
 	0,  // 0: trunkline.storage.v1.OpenRequest.partition:type_name -> trunkline.storage.v1.Partition
@@ -2378,48 +2739,57 @@ var file_protocol_pluginpb_storage_v1_storage_proto_depIdxs = []int32{
 	9,  // 6: trunkline.storage.v1.Opened.lease:type_name -> trunkline.storage.v1.Lease
 	10, // 7: trunkline.storage.v1.Opened.sealed:type_name -> trunkline.storage.v1.Segment
 	11, // 8: trunkline.storage.v1.Opened.cut:type_name -> trunkline.storage.v1.Cut
-	0,  // 9: trunkline.storage.v1.RollRequest.partition:type_name -> trunkline.storage.v1.Partition
-	17, // 10: trunkline.storage.v1.RollRequest.entries:type_name -> trunkline.storage.v1.Entry
-	9,  // 11: trunkline.storage.v1.RollResponse.lease:type_name -> trunkline.storage.v1.Lease
-	0,  // 12: trunkline.storage.v1.LocateRequest.partition:type_name -> trunkline.storage.v1.Partition
-	10, // 13: trunkline.storage.v1.LocateResponse.segment:type_name -> trunkline.storage.v1.Segment
-	0,  // 14: trunkline.storage.v1.NoteRequest.partition:type_name -> trunkline.storage.v1.Partition
-	17, // 15: trunkline.storage.v1.NoteRequest.entries:type_name -> trunkline.storage.v1.Entry
-	0,  // 16: trunkline.storage.v1.CloseRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 17: trunkline.storage.v1.DeleteRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 18: trunkline.storage.v1.ExpireRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 19: trunkline.storage.v1.TrimRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 20: trunkline.storage.v1.TruncateRequest.partition:type_name -> trunkline.storage.v1.Partition
-	8,  // 21: trunkline.storage.v1.TruncateResponse.opened:type_name -> trunkline.storage.v1.Opened
-	1,  // 22: trunkline.storage.v1.Storage.Describe:input_type -> trunkline.storage.v1.DescribeRequest
-	3,  // 23: trunkline.storage.v1.Storage.Open:input_type -> trunkline.storage.v1.OpenRequest
-	12, // 24: trunkline.storage.v1.Storage.Roll:input_type -> trunkline.storage.v1.RollRequest
-	14, // 25: trunkline.storage.v1.Storage.Locate:input_type -> trunkline.storage.v1.LocateRequest
-	16, // 26: trunkline.storage.v1.Storage.Note:input_type -> trunkline.storage.v1.NoteRequest
-	19, // 27: trunkline.storage.v1.Storage.Close:input_type -> trunkline.storage.v1.CloseRequest
-	21, // 28: trunkline.storage.v1.Storage.Delete:input_type -> trunkline.storage.v1.DeleteRequest
-	23, // 29: trunkline.storage.v1.Storage.Expire:input_type -> trunkline.storage.v1.ExpireRequest
-	25, // 30: trunkline.storage.v1.Storage.Trim:input_type -> trunkline.storage.v1.TrimRequest
-	27, // 31: trunkline.storage.v1.Storage.Truncate:input_type -> trunkline.storage.v1.TruncateRequest
-	29, // 32: trunkline.storage.v1.Storage.Adoptable:input_type -> trunkline.storage.v1.AdoptableRequest
-	31, // 33: trunkline.storage.v1.Storage.Room:input_type -> trunkline.storage.v1.RoomRequest
-	2,  // 34: trunkline.storage.v1.Storage.Describe:output_type -> trunkline.storage.v1.DescribeResponse
-	6,  // 35: trunkline.storage.v1.Storage.Open:output_type -> trunkline.storage.v1.OpenResponse
-	13, // 36: trunkline.storage.v1.Storage.Roll:output_type -> trunkline.storage.v1.RollResponse
-	15, // 37: trunkline.storage.v1.Storage.Locate:output_type -> trunkline.storage.v1.LocateResponse
-	18, // 38: trunkline.storage.v1.Storage.Note:output_type -> trunkline.storage.v1.NoteResponse
-	20, // 39: trunkline.storage.v1.Storage.Close:output_type -> trunkline.storage.v1.CloseResponse
-	22, // 40: trunkline.storage.v1.Storage.Delete:output_type -> trunkline.storage.v1.DeleteResponse
-	24, // 41: trunkline.storage.v1.Storage.Expire:output_type -> trunkline.storage.v1.ExpireResponse
-	26, // 42: trunkline.storage.v1.Storage.Trim:output_type -> trunkline.storage.v1.TrimResponse
-	28, // 43: trunkline.storage.v1.Storage.Truncate:output_type -> trunkline.storage.v1.TruncateResponse
-	30, // 44: trunkline.storage.v1.Storage.Adoptable:output_type -> trunkline.storage.v1.AdoptableResponse
-	32, // 45: trunkline.storage.v1.Storage.Room:output_type -> trunkline.storage.v1.RoomResponse
-	34, // [34:46] is the sub-list for method output_type
-	22, // [22:34] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	33, // 9: trunkline.storage.v1.Opened.epochs:type_name -> trunkline.storage.v1.EpochStart
+	0,  // 10: trunkline.storage.v1.RollRequest.partition:type_name -> trunkline.storage.v1.Partition
+	17, // 11: trunkline.storage.v1.RollRequest.entries:type_name -> trunkline.storage.v1.Entry
+	9,  // 12: trunkline.storage.v1.RollResponse.lease:type_name -> trunkline.storage.v1.Lease
+	0,  // 13: trunkline.storage.v1.LocateRequest.partition:type_name -> trunkline.storage.v1.Partition
+	10, // 14: trunkline.storage.v1.LocateResponse.segment:type_name -> trunkline.storage.v1.Segment
+	0,  // 15: trunkline.storage.v1.NoteRequest.partition:type_name -> trunkline.storage.v1.Partition
+	17, // 16: trunkline.storage.v1.NoteRequest.entries:type_name -> trunkline.storage.v1.Entry
+	0,  // 17: trunkline.storage.v1.CloseRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 18: trunkline.storage.v1.DeleteRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 19: trunkline.storage.v1.ExpireRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 20: trunkline.storage.v1.TrimRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 21: trunkline.storage.v1.TruncateRequest.partition:type_name -> trunkline.storage.v1.Partition
+	8,  // 22: trunkline.storage.v1.TruncateResponse.opened:type_name -> trunkline.storage.v1.Opened
+	0,  // 23: trunkline.storage.v1.BeginRequest.partition:type_name -> trunkline.storage.v1.Partition
+	33, // 24: trunkline.storage.v1.BeginResponse.epochs:type_name -> trunkline.storage.v1.EpochStart
+	0,  // 25: trunkline.storage.v1.MendRequest.partition:type_name -> trunkline.storage.v1.Partition
+	10, // 26: trunkline.storage.v1.MendRequest.segment:type_name -> trunkline.storage.v1.Segment
+	1,  // 27: trunkline.storage.v1.Storage.Describe:input_type -> trunkline.storage.v1.DescribeRequest
+	3,  // 28: trunkline.storage.v1.Storage.Open:input_type -> trunkline.storage.v1.OpenRequest
+	12, // 29: trunkline.storage.v1.Storage.Roll:input_type -> trunkline.storage.v1.RollRequest
+	14, // 30: trunkline.storage.v1.Storage.Locate:input_type -> trunkline.storage.v1.LocateRequest
+	16, // 31: trunkline.storage.v1.Storage.Note:input_type -> trunkline.storage.v1.NoteRequest
+	19, // 32: trunkline.storage.v1.Storage.Close:input_type -> trunkline.storage.v1.CloseRequest
+	21, // 33: trunkline.storage.v1.Storage.Delete:input_type -> trunkline.storage.v1.DeleteRequest
+	23, // 34: trunkline.storage.v1.Storage.Expire:input_type -> trunkline.storage.v1.ExpireRequest
+	25, // 35: trunkline.storage.v1.Storage.Trim:input_type -> trunkline.storage.v1.TrimRequest
+	27, // 36: trunkline.storage.v1.Storage.Truncate:input_type -> trunkline.storage.v1.TruncateRequest
+	29, // 37: trunkline.storage.v1.Storage.Adoptable:input_type -> trunkline.storage.v1.AdoptableRequest
+	31, // 38: trunkline.storage.v1.Storage.Room:input_type -> trunkline.storage.v1.RoomRequest
+	34, // 39: trunkline.storage.v1.Storage.Begin:input_type -> trunkline.storage.v1.BeginRequest
+	36, // 40: trunkline.storage.v1.Storage.Mend:input_type -> trunkline.storage.v1.MendRequest
+	2,  // 41: trunkline.storage.v1.Storage.Describe:output_type -> trunkline.storage.v1.DescribeResponse
+	6,  // 42: trunkline.storage.v1.Storage.Open:output_type -> trunkline.storage.v1.OpenResponse
+	13, // 43: trunkline.storage.v1.Storage.Roll:output_type -> trunkline.storage.v1.RollResponse
+	15, // 44: trunkline.storage.v1.Storage.Locate:output_type -> trunkline.storage.v1.LocateResponse
+	18, // 45: trunkline.storage.v1.Storage.Note:output_type -> trunkline.storage.v1.NoteResponse
+	20, // 46: trunkline.storage.v1.Storage.Close:output_type -> trunkline.storage.v1.CloseResponse
+	22, // 47: trunkline.storage.v1.Storage.Delete:output_type -> trunkline.storage.v1.DeleteResponse
+	24, // 48: trunkline.storage.v1.Storage.Expire:output_type -> trunkline.storage.v1.ExpireResponse
+	26, // 49: trunkline.storage.v1.Storage.Trim:output_type -> trunkline.storage.v1.TrimResponse
+	28, // 50: trunkline.storage.v1.Storage.Truncate:output_type -> trunkline.storage.v1.TruncateResponse
+	30, // 51: trunkline.storage.v1.Storage.Adoptable:output_type -> trunkline.storage.v1.AdoptableResponse
+	32, // 52: trunkline.storage.v1.Storage.Room:output_type -> trunkline.storage.v1.RoomResponse
+	35, // 53: trunkline.storage.v1.Storage.Begin:output_type -> trunkline.storage.v1.BeginResponse
+	37, // 54: trunkline.storage.v1.Storage.Mend:output_type -> trunkline.storage.v1.MendResponse
+	41, // [41:55] is the sub-list for method output_type
+	27, // [27:41] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_storage_v1_storage_proto_init() }
@@ -2437,7 +2807,7 @@ func file_protocol_pluginpb_storage_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocol_pluginpb_storage_v1_storage_proto_rawDesc), len(file_protocol_pluginpb_storage_v1_storage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

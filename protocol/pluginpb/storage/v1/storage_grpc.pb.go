@@ -40,6 +40,8 @@ const (
 	Storage_Truncate_FullMethodName  = "/trunkline.storage.v1.Storage/Truncate"
 	Storage_Adoptable_FullMethodName = "/trunkline.storage.v1.Storage/Adoptable"
 	Storage_Room_FullMethodName      = "/trunkline.storage.v1.Storage/Room"
+	Storage_Begin_FullMethodName     = "/trunkline.storage.v1.Storage/Begin"
+	Storage_Mend_FullMethodName      = "/trunkline.storage.v1.Storage/Mend"
 )
 
 // StorageClient is the client API for Storage service.
@@ -61,6 +63,9 @@ type StorageClient interface {
 	Truncate(ctx context.Context, in *TruncateRequest, opts ...grpc.CallOption) (*TruncateResponse, error)
 	Adoptable(ctx context.Context, in *AdoptableRequest, opts ...grpc.CallOption) (*AdoptableResponse, error)
 	Room(ctx context.Context, in *RoomRequest, opts ...grpc.CallOption) (*RoomResponse, error)
+	// Begin and Mend are called only if DescribeResponse.replicated is set.
+	Begin(ctx context.Context, in *BeginRequest, opts ...grpc.CallOption) (*BeginResponse, error)
+	Mend(ctx context.Context, in *MendRequest, opts ...grpc.CallOption) (*MendResponse, error)
 }
 
 type storageClient struct {
@@ -200,6 +205,26 @@ func (c *storageClient) Room(ctx context.Context, in *RoomRequest, opts ...grpc.
 	return out, nil
 }
 
+func (c *storageClient) Begin(ctx context.Context, in *BeginRequest, opts ...grpc.CallOption) (*BeginResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BeginResponse)
+	err := c.cc.Invoke(ctx, Storage_Begin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageClient) Mend(ctx context.Context, in *MendRequest, opts ...grpc.CallOption) (*MendResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MendResponse)
+	err := c.cc.Invoke(ctx, Storage_Mend_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StorageServer is the server API for Storage service.
 // All implementations must embed UnimplementedStorageServer
 // for forward compatibility.
@@ -219,6 +244,9 @@ type StorageServer interface {
 	Truncate(context.Context, *TruncateRequest) (*TruncateResponse, error)
 	Adoptable(context.Context, *AdoptableRequest) (*AdoptableResponse, error)
 	Room(context.Context, *RoomRequest) (*RoomResponse, error)
+	// Begin and Mend are called only if DescribeResponse.replicated is set.
+	Begin(context.Context, *BeginRequest) (*BeginResponse, error)
+	Mend(context.Context, *MendRequest) (*MendResponse, error)
 	mustEmbedUnimplementedStorageServer()
 }
 
@@ -264,6 +292,12 @@ func (UnimplementedStorageServer) Adoptable(context.Context, *AdoptableRequest) 
 }
 func (UnimplementedStorageServer) Room(context.Context, *RoomRequest) (*RoomResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Room not implemented")
+}
+func (UnimplementedStorageServer) Begin(context.Context, *BeginRequest) (*BeginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Begin not implemented")
+}
+func (UnimplementedStorageServer) Mend(context.Context, *MendRequest) (*MendResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Mend not implemented")
 }
 func (UnimplementedStorageServer) mustEmbedUnimplementedStorageServer() {}
 func (UnimplementedStorageServer) testEmbeddedByValue()                 {}
@@ -495,6 +529,42 @@ func _Storage_Room_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Storage_Begin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BeginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).Begin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Storage_Begin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).Begin(ctx, req.(*BeginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Storage_Mend_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MendRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).Mend(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Storage_Mend_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).Mend(ctx, req.(*MendRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Storage_ServiceDesc is the grpc.ServiceDesc for Storage service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -545,6 +615,14 @@ var Storage_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Room",
 			Handler:    _Storage_Room_Handler,
+		},
+		{
+			MethodName: "Begin",
+			Handler:    _Storage_Begin_Handler,
+		},
+		{
+			MethodName: "Mend",
+			Handler:    _Storage_Mend_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
