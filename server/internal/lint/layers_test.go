@@ -153,10 +153,11 @@ var layers = map[string][]string{
 	"server":                  {"server/internal/program"},
 	"server/trunkline-server": {"server/internal/program"},
 	// It composes the server, and is the only one that names implementations.
-	"server/internal/program":    {"plugins", "protocol", "server/internal"},
-	"server/test/harness":        {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
-	"server/test/harness/kafkad": {"server/test/harness"},
-	"server/test/harness/natsd":  {"server/test/harness"},
+	"server/internal/program":     {"plugins", "protocol", "server/internal"},
+	"server/test/harness":         {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/kafkad":  {"server/test/harness"},
+	"server/test/harness/proxied": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/natsd":   {"server/test/harness"},
 }
 
 // implementations are reached through their contract by everyone but who composes.

@@ -12,8 +12,8 @@ import (
 func TestFullDiskRefusesWithCertaintyAndHeals(t *testing.T) {
 	for _, kind := range []string{"ext4", "xfs"} {
 		t.Run(kind, func(t *testing.T) {
-			d := newDisk(t, kind)
-			s := harness.StartOn(t, filepath.Join(d.at, "data"))
+			d := harness.NewDisk(t, kind)
+			s := harness.StartOn(t, filepath.Join(d.At, "data"))
 			rounds := max(2, *roundsFlag/50)
 			var sum tally
 			for round := range rounds {
@@ -36,9 +36,9 @@ func TestFullDiskRefusesWithCertaintyAndHeals(t *testing.T) {
 
 // fillUnder fills the disk under a load, makes room again, and waits until records are taken. What came of the load is
 // added to the topic's history.
-func fillUnder(t *testing.T, s *harness.Server, d *disk, h *harness.History) {
+func fillUnder(t *testing.T, s *harness.Server, d *harness.Disk, h *harness.History) {
 	t.Helper()
-	free := d.fill(6 << 20)
+	free := d.Fill(6 << 20)
 	l := harness.StartLoad(t, s, h.Topic, harness.LoadOptions{Name: h.Topic + ".", Bytes: 4000})
 	harness.Eventually(t, "the disk is full", func() bool { return l.Refusals() > 0 })
 	s.ReadAll(h.Topic+"/0", func(_, _ string) {}) // consumers go on

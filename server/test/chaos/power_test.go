@@ -15,8 +15,8 @@ const roundsATopic = 20
 func TestPowerLossLosesNothingAcknowledged(t *testing.T) {
 	for kind, rounds := range map[string]int{"ext4": (*roundsFlag*2 + 2) / 3, "xfs": *roundsFlag / 3} {
 		t.Run(kind, func(t *testing.T) {
-			d, r := newDisk(t, kind), dice(t)
-			s := harness.StartOn(t, filepath.Join(d.at, "data"))
+			d, r := harness.NewDisk(t, kind), dice(t)
+			s := harness.StartOn(t, filepath.Join(d.At, "data"))
 			var sum tally
 			var h *harness.History
 			for round := range rounds {
@@ -62,20 +62,20 @@ const recordsMax = 2000
 
 // lose takes the power away under a load, and starts the server again on what is left.
 // What came of the load is returned, and added to the topic's history.
-func lose(t *testing.T, s *harness.Server, d *disk, under fire) *harness.History {
+func lose(t *testing.T, s *harness.Server, d *harness.Disk, under fire) *harness.History {
 	t.Helper()
 	h := under.history
 	l := harness.StartLoad(t, s, h.Topic, under.LoadOptions)
 	l.WaitMore(under.records)
 	probe := s.Dial()
-	thaw := freeze(t, s)
-	d.powerLoss()
+	thaw := s.Freeze()
+	d.PowerLoss()
 	thaw()
 	acknowledgesNothing(t, probe, h.Topic)
 	s.Kill()
 	lost := l.End()
 	h.Add(lost)
-	d.remount()
+	d.Remount()
 	s.Restart()
 	return lost
 }
@@ -93,8 +93,8 @@ func acknowledgesNothing(t *testing.T, l *harness.Line, topic string) {
 
 // TestPowerLossIsNoticed shows that the tests above would see a loss: without syncs there is one.
 func TestPowerLossIsNoticed(t *testing.T) {
-	d, r := newDisk(t, "ext4"), dice(t)
-	s := harness.StartOn(t, filepath.Join(d.at, "data"))
+	d, r := harness.NewDisk(t, "ext4"), dice(t)
+	s := harness.StartOn(t, filepath.Join(d.At, "data"))
 	for round := range 20 {
 		h := harness.NewHistory(fmt.Sprintf("load-%d", round))
 		create(t, s, h.Topic, "sync=never")
@@ -108,8 +108,8 @@ func TestPowerLossIsNoticed(t *testing.T) {
 }
 
 func TestAbortedJournalAcknowledgesNothing(t *testing.T) {
-	d, r := newDisk(t, "ext4"), dice(t)
-	s := harness.StartOn(t, filepath.Join(d.at, "data"))
+	d, r := harness.NewDisk(t, "ext4"), dice(t)
+	s := harness.StartOn(t, filepath.Join(d.At, "data"))
 	h := harness.NewHistory("load")
 	create(t, s, h.Topic, "")
 	var sum tally
@@ -118,13 +118,13 @@ func TestAbortedJournalAcknowledgesNothing(t *testing.T) {
 		l := harness.StartLoad(t, s, h.Topic, harness.LoadOptions{Name: fmt.Sprintf("r%d.", round), Bytes: 200})
 		l.WaitMore(1 + r.IntN(recordsMax))
 		probe := s.Dial()
-		d.abortJournal() // under load: the canary has to catch the syncs that succeed for nothing
+		d.AbortJournal() // under load: the canary has to catch the syncs that succeed for nothing
 		acknowledgesNothing(t, probe, h.Topic)
 		s.Kill()
 		lost := l.End()
 		sum.add(lost)
 		h.Add(lost)
-		d.remount()
+		d.Remount()
 		s.Restart()
 		h.Check(t, s, partitions)
 	}

@@ -108,6 +108,9 @@ func Prepare(t testing.TB, data string, args ...string) *Server {
 	return &Server{t: t, Data: data, args: args}
 }
 
+// Setenv adds KEY=VALUE pairs to the environment of later starts.
+func (s *Server) Setenv(env ...string) { s.env = append(s.env, env...) }
+
 // StartOn is Start on a data directory of the caller's.
 func StartOn(t testing.TB, data string, args ...string) *Server {
 	t.Helper()

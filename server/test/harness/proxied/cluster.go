@@ -1,0 +1,257 @@
+// Package proxied runs three brokers and a real ZooKeeper on the loopback interface, with a proxy in every link. Tests
+// cut links, and kill, pause and wipe brokers. It needs no root, except for Options.DiskBytes.
+//
+// Network, Conn, Broker.Dial and Broker.Query may be used by any goroutine. All else is for the test's own goroutine.
+package proxied
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// Options configure a cluster. The zero value is valid.
+type Options struct {
+	Ensemble       bool          // three ZooKeeper servers instead of one
+	DiskBytes      int64         // size of an ext4 file system for each broker; 0: plain directories
+	Session        time.Duration // at most 20 s; 0: 3 s
+	LagMax         time.Duration // 0: 1.5 s
+	PublishTimeout time.Duration // 0: 5 s
+	Env            []string      // more KEY=VALUE pairs for the brokers
+}
+
+// Cluster is a running cluster. It ends with the test.
+type Cluster struct {
+	*Network
+	Options    Options   // with the defaults filled in
+	Brokers    []*Broker // with the ids 1, 2 and 3
+	ZooKeepers []*zookeepertest.Server
+	t          testing.TB
+}
+
+// Broker is one broker. It keeps its id and its addresses across restarts.
+type Broker struct {
+	ID      int
+	Address string          // the advertised address, which is that of its proxy
+	Server  *harness.Server // start and end it only through the Broker
+	Disk    *harness.Disk   // nil without Options.DiskBytes
+	t       testing.TB
+	running atomic.Bool
+	thaw    func() // nil unless paused
+}
+
+// Start starts a cluster and returns when all brokers are connected. If the test fails, their logs are kept.
+func Start(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	o.Session, o.LagMax = cmp.Or(o.Session, 3*time.Second), cmp.Or(o.LagMax, 1500*time.Millisecond)
+	o.PublishTimeout = cmp.Or(o.PublishTimeout, 5*time.Second)
+	c := &Cluster{Options: o, t: t}
+	if o.Ensemble {
+		c.ZooKeepers = zookeepertest.StartEnsemble(t)
+	} else {
+		c.ZooKeepers = append(c.ZooKeepers, zookeepertest.Start(t))
+	}
+	c.Network = newNetwork(t)
+	t.Cleanup(c.keepLogs)
+	for id := 1; id <= 3; id++ {
+		c.Brokers = append(c.Brokers, c.newBroker(id))
+		c.Broker(id).Start()
+	}
+	c.WaitConnected()
+	return c
+}
+
+func (c *Cluster) newBroker(id int) *Broker {
+	t, o := c.t, c.Options
+	b := &Broker{ID: id, t: t}
+	root, listen := t.TempDir(), stableAddress(t)
+	if o.DiskBytes > 0 {
+		b.Disk = harness.NewDiskOfSize(t, "ext4", o.DiskBytes)
+		root = b.Disk.At
+	}
+	b.Address = c.proxy(t, Clients, id, func() (net.Conn, error) {
+		if !b.running.Load() {
+			return nil, net.ErrClosed
+		}
+		return net.DialTimeout("tcp", listen, time.Second)
+	})
+	var keepers []string
+	for _, zk := range c.ZooKeepers {
+		keepers = append(keepers, c.proxy(t, id, ZooKeeper, func() (net.Conn, error) { return net.DialTimeout("tcp", zk.Address, time.Second) }))
+	}
+	b.Server = harness.Prepare(t, filepath.Join(root, "data"), "--zookeeper", strings.Join(keepers, ","),
+		"--listen", listen, "--advertise", b.Address, "--broker-id", strconv.Itoa(id))
+	b.Server.Setenv(
+		fmt.Sprintf("TRUNKLINE_ZOOKEEPER_SESSION=%dms", o.Session.Milliseconds()),
+		fmt.Sprintf("TRUNKLINE_REPLICA_LAG_MAX=%dms", o.LagMax.Milliseconds()),
+		fmt.Sprintf("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=%dms", o.PublishTimeout.Milliseconds()))
+	b.Server.Setenv(o.Env...)
+	t.Cleanup(b.Kill)
+	return b
+}
+
+// stableAddress returns a free address whose port is below those that the kernel assigns. So no other socket gets the
+// port while its broker is down.
+func stableAddress(t testing.TB) (address string) {
+	harness.Eventually(t, "a port is free", func() bool {
+		address = fmt.Sprintf("127.0.0.1:%d", 12000+rand.IntN(20000))
+		l, err := net.Listen("tcp", address)
+		return err == nil && l.Close() == nil
+	})
+	return address
+}
+
+func (c *Cluster) keepLogs() {
+	if !c.t.Failed() {
+		return
+	}
+	dir, err := os.MkdirTemp("", "trunkline-logs-")
+	if err != nil {
+		c.t.Error(err)
+		return
+	}
+	for _, b := range c.Brokers {
+		log, path := b.Server.Stderr(), filepath.Join(dir, fmt.Sprintf("broker-%d.log", b.ID))
+		if err := os.WriteFile(path, []byte(log), 0o600); err != nil {
+			c.t.Error(err)
+		}
+		lines := strings.Split(log, "\n")
+		c.t.Logf("%s ends with:\n%s", path, strings.Join(lines[max(0, len(lines)-15):], "\n"))
+	}
+}
+
+// Broker returns the broker with an id.
+func (c *Cluster) Broker(id int) *Broker { return c.Brokers[id-1] }
+
+// Others returns the two other brokers.
+func (c *Cluster) Others(b *Broker) []*Broker {
+	return slices.DeleteFunc(slices.Clone(c.Brokers), func(one *Broker) bool { return one == b })
+}
+
+// URL lists the addresses of all brokers for the Go client.
+func (c *Cluster) URL() string {
+	return c.Brokers[0].Address + "," + c.Brokers[1].Address + "," + c.Brokers[2].Address
+}
+
+// CutFromPeers cuts the links between b and the other brokers.
+func (c *Cluster) CutFromPeers(b *Broker) {
+	for _, other := range c.Others(b) {
+		c.Cut(b.ID, other.ID)
+	}
+}
+
+// Isolate cuts b off from the other brokers and from ZooKeeper. Clients still reach it.
+func (c *Cluster) Isolate(b *Broker) {
+	c.CutFromPeers(b)
+	c.Cut(b.ID, ZooKeeper)
+}
+
+// StartAll starts the brokers that are down, concurrently.
+func (c *Cluster) StartAll() {
+	c.t.Helper()
+	var starts sync.WaitGroup
+	errs := make([]error, len(c.Brokers))
+	for i, b := range c.Brokers {
+		starts.Go(func() { errs[i] = b.launch() })
+	}
+	starts.Wait()
+	if err := errors.Join(errs...); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// Start starts the broker unless it runs, and waits until it is ready.
+func (b *Broker) Start() {
+	b.t.Helper()
+	if err := b.launch(); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func (b *Broker) launch() error {
+	if b.running.Swap(true) {
+		return nil
+	}
+	err := b.Server.Launch()
+	b.running.Store(err == nil)
+	return err
+}
+
+// Kill ends the broker and its plugins with SIGKILL, unless it is down.
+func (b *Broker) Kill() { Kill(b) }
+
+// Kill ends several brokers at the same moment. A broker that has ended by itself fails the test.
+func Kill(brokers ...*Broker) {
+	var killed []*Broker
+	for _, b := range brokers {
+		if !b.running.Swap(false) {
+			continue
+		}
+		if killed = append(killed, b); harness.Alive(b.Server.PID()) {
+			_ = syscall.Kill(b.Server.PID(), syscall.SIGKILL)
+		} else {
+			b.t.Errorf("broker %d has ended by itself", b.ID)
+		}
+	}
+	for _, b := range killed {
+		b.Resume()
+		b.Server.Kill()
+	}
+}
+
+// Stop ends the broker with SIGTERM and returns its exit code.
+func (b *Broker) Stop() int {
+	b.t.Helper()
+	code := b.Server.Term()
+	b.running.Store(false)
+	b.Server.Kill() // checks the log for panics
+	return code
+}
+
+// Pause stops the broker and its plugins with SIGSTOP.
+func (b *Broker) Pause() { b.thaw = b.Server.Freeze() }
+
+// Resume continues the broker if it is paused.
+func (b *Broker) Resume() {
+	if b.thaw != nil {
+		b.thaw()
+		b.thaw = nil
+	}
+}
+
+// Wipe kills the broker and removes its data directory.
+func (b *Broker) Wipe() {
+	b.t.Helper()
+	b.Kill()
+	harness.Eventually(b.t, "the data is removed", func() bool { return os.RemoveAll(b.Server.Data) == nil })
+}
+
+// PowerLoss kills running brokers and drops everything that they have not synced. It needs Options.DiskBytes.
+func PowerLoss(brokers ...*Broker) {
+	for _, b := range brokers {
+		_ = syscall.Kill(b.Server.PID(), syscall.SIGSTOP)
+	}
+	for _, b := range brokers {
+		b.Pause() // a sync that runs during the shutdown could succeed for dropped bytes
+		b.Disk.PowerLoss()
+	}
+	Kill(brokers...)
+	for _, b := range brokers {
+		b.Disk.Remount()
+	}
+}

@@ -1,0 +1,179 @@
+package proxied
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// Conn is a connection in the line protocol. Its failures are errors and do not fail the test. After one, close it.
+type Conn struct {
+	nc net.Conn
+	in *bufio.Reader
+}
+
+// Dial connects to the broker through its proxy.
+func (b *Broker) Dial() (*Conn, error) {
+	nc, err := net.DialTimeout("tcp", b.Address, harness.Patience)
+	if err != nil {
+		return nil, err
+	}
+	c := &Conn{nc: nc, in: bufio.NewReader(nc)}
+	if _, err := c.ReadLine(); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// Close closes the connection.
+func (c *Conn) Close() { _ = c.nc.Close() }
+
+// Send writes a request and a line end. If that fails, the next read fails too.
+func (c *Conn) Send(request string) {
+	_ = c.nc.SetWriteDeadline(time.Now().Add(harness.Patience))
+	if _, err := io.WriteString(c.nc, request+"\r\n"); err != nil {
+		c.Close()
+	}
+}
+
+// ReadLine returns the next line that is not an asynchronous error.
+func (c *Conn) ReadLine() (string, error) {
+	_ = c.nc.SetReadDeadline(time.Now().Add(harness.Patience))
+	for {
+		line, err := c.in.ReadString('\n')
+		if err != nil || !strings.HasPrefix(line, "-ERR ASYNC ") {
+			return strings.TrimRight(line, "\r\n"), err
+		}
+	}
+}
+
+// Query sends a request whose answer is DATA, and decodes the JSON.
+func (c *Conn) Query(request string, into any) error {
+	c.Send(request)
+	line, err := c.ReadLine()
+	if err != nil {
+		return err
+	}
+	if !strings.HasPrefix(line, "DATA ") {
+		return fmt.Errorf("%s: %s", request, line)
+	}
+	if line, err = c.ReadLine(); err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(line), into)
+}
+
+// Query calls Conn.Query on a new connection.
+func (b *Broker) Query(request string, into any) error {
+	c, err := b.Dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return c.Query(request, into)
+}
+
+// Outcome is what an answer means for a published record.
+type Outcome int
+
+// The outcomes of a publish.
+const (
+	Unknown Outcome = iota // the record may be in the log
+	Acked
+	Refused // the record is certainly not in the log
+)
+
+// Answer is the answer to a publish or another request with a single line as its answer.
+type Answer struct {
+	Outcome Outcome
+	Offset  int64  // only of an acknowledged publish
+	Line    string // empty if the connection has failed
+}
+
+// ReadAnswer reads the next answer.
+func (c *Conn) ReadAnswer() Answer {
+	line, err := c.ReadLine()
+	if err != nil {
+		c.Close() // a late answer must not count for the next request
+		return Answer{}
+	}
+	verb, rest, _ := strings.Cut(line, " ")
+	word, _, _ := strings.Cut(rest, " ")
+	switch info, known := errcode.Lookup(errcode.Code(word)); {
+	case verb == "+OK":
+		return Answer{Outcome: Acked, Offset: offsetOf(word), Line: line}
+	case verb == "-ERR" && known && info.Outcome == errcode.Definite:
+		return Answer{Outcome: Refused, Line: line}
+	}
+	return Answer{Line: line}
+}
+
+// Ask sends one request on a new connection and returns the answer.
+func (b *Broker) Ask(request string) Answer {
+	c, err := b.Dial()
+	if err != nil {
+		return Answer{Outcome: Refused}
+	}
+	defer c.Close()
+	c.Send(request)
+	return c.ReadAnswer()
+}
+
+func offsetOf(address string) int64 {
+	_, text, _ := strings.Cut(address, "@")
+	offset, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return -1
+	}
+	return offset
+}
+
+// Batch returns a batch with one record.
+func Batch(value string) record.Batch {
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Value: []byte(value)})
+	return b.Finish(0, 0)
+}
+
+// Produce returns a PRODUCE request. An example for args is "orders/0 acks=1".
+func Produce(args string, b record.Batch) string {
+	return fmt.Sprintf("PRODUCE %s %d\r\n%s", args, len(b), []byte(b))
+}
+
+// Record is a record that was read.
+type Record struct {
+	Offset int64
+	Value  string
+}
+
+// Get reads some records from an offset on. They must have no key, no headers and no line end in their values. Records
+// that are returned together with an error are valid.
+func (c *Conn) Get(topic string, partition int, from int64) (records []Record, _ error) {
+	c.Send(fmt.Sprintf("GET %s/%d@%d 5000", topic, partition, from))
+	for {
+		head, err := c.ReadLine()
+		if err != nil || strings.HasPrefix(head, "+OK") {
+			return records, err
+		}
+		fields := strings.Fields(head)
+		if len(fields) != 4 || fields[0] != "MSG" {
+			return records, fmt.Errorf("GET: %s", head)
+		}
+		value, err := c.ReadLine()
+		if err != nil {
+			return records, err
+		}
+		records = append(records, Record{offsetOf(fields[1]), value})
+	}
+}

@@ -1,0 +1,203 @@
+package proxied
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"io"
+	"net"
+	"sync"
+	"testing"
+)
+
+// Nodes of the network are the brokers, by their ids, and these two.
+const (
+	Clients   = 0
+	ZooKeeper = -1
+)
+
+// direction is one direction of all connections between two nodes, whichever of them has dialled.
+type direction struct{ from, to int }
+
+// Network consists of the proxies of a cluster. It is safe for concurrent use.
+type Network struct {
+	tasks sync.WaitGroup
+
+	mu        sync.Mutex
+	changed   *sync.Cond // signalled when a cut or a link ends
+	cuts      map[direction]bool
+	triggers  map[direction][]byte // see CutAnswersAfter
+	links     map[*link]bool
+	listeners []net.Listener
+	closed    bool
+}
+
+// link is one connection through a proxy.
+type link struct {
+	dialer, target int // dialer is guarded by Network.mu; a broker counts as Clients until its first line
+	near, far      net.Conn
+}
+
+func newNetwork(t testing.TB) *Network {
+	n := &Network{cuts: map[direction]bool{}, triggers: map[direction][]byte{}, links: map[*link]bool{}}
+	n.changed = sync.NewCond(&n.mu)
+	t.Cleanup(n.close)
+	return n
+}
+
+// CutOneWay holds back all bytes from one node to another, and the ends of connections too.
+func (n *Network) CutOneWay(from, to int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.cuts[direction{from, to}] = true
+}
+
+// Cut cuts both directions between a node and each of the others.
+func (n *Network) Cut(node int, others ...int) {
+	for _, other := range others {
+		n.CutOneWay(node, other)
+		n.CutOneWay(other, node)
+	}
+}
+
+// CutAnswersAfter delivers the next request that contains marker, and cuts the opposite direction before its answer.
+func (n *Network) CutAnswersAfter(from, to int, marker string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.triggers[direction{from, to}] = []byte(marker)
+}
+
+// IsCut reports whether a direction is cut.
+func (n *Network) IsCut(from, to int) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.cuts[direction{from, to}]
+}
+
+// Heal ends all cuts. The bytes that were held back arrive late.
+func (n *Network) Heal() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	clear(n.cuts)
+	n.changed.Broadcast()
+}
+
+// DropCut closes the connections that are cut in any direction. The bytes that were held back are lost. The cuts stay.
+func (n *Network) DropCut() {
+	n.drop(func(l *link) bool {
+		return n.cuts[direction{l.dialer, l.target}] || n.cuts[direction{l.target, l.dialer}]
+	})
+}
+
+func (n *Network) drop(matchesLocked func(*link) bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for l := range n.links {
+		if matchesLocked(l) {
+			_, _ = l.near.Close(), l.far.Close()
+			delete(n.links, l)
+		}
+	}
+	n.changed.Broadcast()
+}
+
+func (n *Network) close() {
+	n.mu.Lock()
+	n.closed = true
+	for _, l := range n.listeners {
+		_ = l.Close()
+	}
+	n.mu.Unlock()
+	n.drop(func(*link) bool { return true })
+	n.tasks.Wait()
+}
+
+// proxy starts a proxy for connections from dialer to target and returns its address.
+func (n *Network) proxy(t testing.TB, dialer, target int, dial func() (net.Conn, error)) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.listeners = append(n.listeners, listener)
+	n.tasks.Go(func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			far, err := dial()
+			if err != nil {
+				_ = near.Close()
+				continue
+			}
+			n.tasks.Go(func() { n.serve(&link{dialer: dialer, target: target, near: near, far: far}) })
+		}
+	})
+	return listener.Addr().String()
+}
+
+func (n *Network) serve(l *link) {
+	end := func() { n.drop(func(other *link) bool { return other == l }) }
+	defer end()
+	n.mu.Lock()
+	n.links[l] = true
+	closed := n.closed
+	n.mu.Unlock()
+	if closed {
+		return
+	}
+	n.tasks.Go(func() {
+		defer end()
+		n.forward(l, l.near, l.far)
+	})
+	var requests io.Reader = l.near
+	if l.target != ZooKeeper {
+		requests = n.identify(l)
+	}
+	n.forward(l, l.far, requests)
+}
+
+// identify reads the first line, which names the dialer if it is a broker. It returns all bytes of the dialer.
+func (n *Network) identify(l *link) io.Reader {
+	in := bufio.NewReader(l.near)
+	first, _ := in.ReadBytes('\n') // the next read fails too
+	var hello struct{ Broker int }
+	if text, ok := bytes.CutPrefix(first, []byte("PEER ")); ok && json.Unmarshal(text, &hello) == nil {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		l.dialer = hello.Broker
+	}
+	return io.MultiReader(bytes.NewReader(first), in)
+}
+
+// forward copies one direction of l until its source ends.
+func (n *Network) forward(l *link, to net.Conn, from io.Reader) {
+	buf := make([]byte, 32<<10)
+	for {
+		size, err := from.Read(buf)
+		n.waitUntilOpen(l, to, buf[:size])
+		_, _ = to.Write(buf[:size]) // the other direction delivers the end of the receiver, unless it is cut
+		if err != nil {
+			return
+		}
+	}
+}
+
+// waitUntilOpen returns when data may pass or the link has ended.
+func (n *Network) waitUntilOpen(l *link, to net.Conn, data []byte) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	way, back := direction{l.dialer, l.target}, direction{l.target, l.dialer}
+	if to == l.near {
+		way, back = back, way
+	}
+	for n.cuts[way] && n.links[l] {
+		n.changed.Wait()
+	}
+	if marker := n.triggers[way]; marker != nil && bytes.Contains(data, marker) {
+		delete(n.triggers, way)
+		n.cuts[back] = true
+	}
+}
