@@ -29,7 +29,7 @@ var actions = []action{
 	{"change in-sync set, answer lost", 6, func(c *cluster, i int) bool { return c.changeInSync(i, true) }},
 	{"look up the outcome", 6, (*cluster).resolveChange},
 	{"elect", 3, (*cluster).elect},
-	{"remove", 8, (*cluster).remove},
+	{"review", 8, (*cluster).review},
 	{"kill", 2, func(c *cluster, i int) bool { return c.crash(i, kill) }},
 	{"power loss", 2, func(c *cluster, i int) bool { return c.crash(i, powerLoss) }},
 	{"wipe", 2, func(c *cluster, i int) bool { return c.crash(i, wipe) }},
@@ -225,7 +225,7 @@ func (c *cluster) crash(i int, how crash) bool {
 	case wipe:
 		c.limits.wipes--
 		c.wiped++
-		m.log, m.synced, m.epoch, m.since = nil, 0, -1, m.incarnation.Number+1
+		m.log, m.synced, m.epoch, m.lost = nil, 0, -1, true
 	}
 	return true
 }

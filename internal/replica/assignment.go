@@ -11,13 +11,13 @@ import (
 type Assignment struct {
 	Version  int64 // grows with each change; the first is 1
 	Epoch    record.Epoch
-	Leader   Incarnation // the zero value: none
-	Replicas []int32     // the brokers that have a copy
+	Leader   Incarnation  // the zero value: none
+	Replicas []int32      // the brokers that have a copy; the first is the preferred leader
+	Adding   []int32      // replicas that have never been in sync
+	Unclean  record.Epoch // the last epoch that began with an unclean election; 0: none
 	// InSync are the in-sync replicas, a subset of Replicas. An entry counts only for its incarnation. A broker that has
-	// registered again renews its entry after it has opened and checked the log.
-	//
-	// The controller may remove a dead broker as long as Settings.MinInSync entries remain, and one of a live broker.
-	// Otherwise the set could end with one replica whose disk is lost, while others have all committed records.
+	// registered again renews its entry after it has opened and checked the log. If records may be missing, it
+	// withdraws the entry instead.
 	InSync []Incarnation
 }
 
@@ -44,7 +44,7 @@ func (e Assigned) apply(r *Replica, now time.Time) error {
 		before = nil
 	}
 	if r.role == leader {
-		r.leading.addInSync(before, e.InSync, now)
+		r.leading.updateInSync(before, e.InSync, now)
 	}
 	r.reviewInSync(now)
 	r.advance(now)
@@ -55,10 +55,10 @@ func (e Assigned) apply(r *Replica, now time.Time) error {
 // beginEpoch sets the role for the epoch of the assignment.
 func (r *Replica) beginEpoch() {
 	a := &r.assignment
-	if r.role == leader {
+	isNew := a.Epoch > r.epoch
+	if r.role == leader && !r.mayLead(isNew) { // a leader that stays one keeps its records, and commits them later
 		r.emit(Abandon{})
 	}
-	isNew := a.Epoch > r.epoch
 	r.epoch = a.Epoch
 	r.leading, r.following = leading{}, following{}
 	switch {

@@ -40,7 +40,7 @@ type machine struct {
 	log    []stored
 	synced int
 	epoch  record.Epoch // stored
-	since  int64
+	lost   bool         // the disk was wiped, and the in-sync entry is not withdrawn yet
 
 	io        []operation
 	change    *ChangeInSync // the request that the metadata store has not answered
@@ -144,11 +144,15 @@ func (c *cluster) start(i int) {
 	m := &c.machines[i]
 	m.incarnation.Number++
 	m.registered = true
+	if m.lost {
+		c.store(c.current().Withdraw(int32(i)))
+		m.lost = false
+	}
 	c.syncLog(i)
 	if c.faults.forgetEpoch {
 		m.epoch = -1
 	}
-	l := Log{Next: record.Offset(len(m.log)), Epoch: m.epoch, Since: m.since}
+	l := Log{Next: record.Offset(len(m.log)), Epoch: m.epoch}
 	for at, one := range m.log {
 		l.Epochs = epochs(l.Epochs).add(one.epoch, record.Offset(at))
 	}
@@ -316,5 +320,5 @@ func (c *cluster) check() {
 // counts reports whether an in-sync entry can be used or renewed by its broker.
 func (c *cluster) counts(one Incarnation) bool {
 	m := &c.machines[one.Broker]
-	return one.Number >= m.since || c.broken&ruleSince != 0
+	return !m.lost && !one.IsWithdrawn()
 }

@@ -73,8 +73,7 @@ func (e Received) apply(r *Replica, now time.Time) error {
 }
 
 // Diverged reports that the leader's log ends an epoch earlier than the follower's. If the leader lacks committed records, Step
-// returns ErrCommittedLost, and the log must be opened again. After an unclean election an operator can accept the loss:
-// then the caller opens it with Log.HighWatermark 0.
+// returns ErrCommittedLost, and the log must be opened again. Only an unclean election permits the loss.
 type Diverged struct {
 	Fetch // the request
 	// Last is the largest epoch in the leader's log that is not above Fetch.LastEpoch, and End is where it ends.
@@ -91,10 +90,12 @@ func (e Diverged) apply(r *Replica, _ time.Time) error {
 	if to >= r.log.next {
 		return ErrBadAnswer
 	}
-	if to < r.log.highWatermark {
+	if unclean := r.assignment.Unclean; to < r.log.highWatermark && (unclean == 0 || unclean <= e.LastEpoch) {
 		r.role = closed
 		return ErrCommittedLost
 	}
+	r.log.highWatermark = min(r.log.highWatermark, to)
+	r.log.start = min(r.log.start, to)
 	r.truncate(to)
 	return nil
 }
@@ -120,7 +121,7 @@ func (e OutOfRange) apply(r *Replica, _ time.Time) error {
 	if e.Start <= r.log.next {
 		return ErrBadAnswer
 	}
-	r.log = logState{start: e.Start, highWatermark: e.Start, synced: e.Start, written: e.Start, next: e.Start, since: r.log.since}
+	r.log = logState{start: e.Start, highWatermark: e.Start, synced: e.Start, written: e.Start, next: e.Start}
 	r.following.truncating = true
 	r.emit(Restart{e.Start})
 	return nil

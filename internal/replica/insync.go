@@ -41,7 +41,7 @@ func (r *Replica) reviewInSync(now time.Time) {
 	if i < 0 || r.assignment.InSync[i].Number >= r.me.Number {
 		return
 	}
-	if r.assignment.InSync[i].Number >= r.log.since || !r.follows(ruleSince) {
+	if !r.assignment.InSync[i].IsWithdrawn() || !r.follows(ruleWithdrawn) {
 		renewed := slices.Clone(r.assignment.InSync)
 		renewed[i] = r.me
 		r.requestInSync(renewed)
@@ -72,7 +72,7 @@ func (r *Replica) reviewFollowers(now time.Time) {
 		wanted = slices.DeleteFunc(wanted, func(one Incarnation) bool { return one.Broker == broker })
 		wanted = append(wanted, p.incarnation)
 	}
-	for len(wanted) > r.settings.MinInSync || !r.follows(ruleKeepMinimum) {
+	for len(wanted) > r.minInSync() || !r.follows(ruleKeepMinimum) {
 		i := r.slowest(wanted, now)
 		if i < 0 {
 			break
@@ -124,3 +124,5 @@ func (r *Replica) countCurrent(now time.Time) int {
 	}
 	return n
 }
+
+func (r *Replica) minInSync() int { return r.assignment.MinInSync(r.settings.MinInSync) }

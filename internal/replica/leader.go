@@ -31,8 +31,14 @@ type progress struct {
 	endThen     record.Offset // the end of the leader's log at that time
 }
 
-// addInSync gives replicas that are new in the in-sync set the time to fetch, before they count as lagging.
-func (l *leading) addInSync(before, inSync []Incarnation, now time.Time) {
+// updateInSync gives replicas that are new in the in-sync set the time to fetch, before they count as lagging. Removed
+// ones must fetch again before the high watermark waits for them.
+func (l *leading) updateInSync(before, inSync []Incarnation, now time.Time) {
+	for _, one := range before {
+		if p := l.followers[one.Broker]; p != nil && p.incarnation == one && !slices.Contains(inSync, one) {
+			p.caughtUp = time.Time{}
+		}
+	}
 	for _, one := range inSync {
 		if !slices.Contains(before, one) {
 			l.progress(one.Broker).caughtUp = now
@@ -75,7 +81,7 @@ func (r *Replica) CanPublish(now time.Time, acks Acks) error {
 		return ErrNotReady
 	case r.needsLease(acks) && !now.Before(r.lease):
 		return ErrNoLease
-	case acks == AcksAll && r.countCurrent(now) < r.settings.MinInSync:
+	case acks == AcksAll && r.countCurrent(now) < r.minInSync():
 		return ErrTooFewInSync
 	}
 	return nil
@@ -155,6 +161,9 @@ func (r *Replica) advance(now time.Time) {
 	switch r.role {
 	case leader:
 		to = r.committed(now)
+		if r.assignment.Unclean == r.epoch && r.epoch > 0 { // the election has declared these records valid
+			to = max(to, min(r.leading.start, r.log.synced))
+		}
 	case follower:
 		to = min(r.following.highWatermark, r.log.synced)
 	}
@@ -171,7 +180,7 @@ func (r *Replica) advance(now time.Time) {
 // committed returns the offset below which every in-sync replica has synced all records. While a change of the in-sync set is
 // under way, both sets count.
 func (r *Replica) committed(now time.Time) record.Offset {
-	if len(r.assignment.InSync) < r.settings.MinInSync && r.follows(ruleMinInSync) || r.needsLease(AcksAll) && !now.Before(r.lease) {
+	if len(r.assignment.InSync) < r.minInSync() && r.follows(ruleMinInSync) || r.needsLease(AcksAll) && !now.Before(r.lease) {
 		return r.log.highWatermark
 	}
 	to := r.log.synced

@@ -14,7 +14,6 @@ type logState struct {
 	written       record.Offset
 	next          record.Offset // the end, with the records that the caller has still to append
 	epochs        epochs        // of the records below next
-	since         int64         // see Log.Since
 }
 
 func (l *logState) truncate(next record.Offset) {

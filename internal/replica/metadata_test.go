@@ -48,8 +48,7 @@ func (c *cluster) changeInSync(i int, answerLost bool) bool {
 				c.fail("%v has joined the in-sync set after its session", one)
 			}
 		}
-		a.InSync = request.InSync
-		c.store(a)
+		c.store(a.WithInSync(request.InSync))
 	}
 	if answerLost {
 		m.sent = true
@@ -80,7 +79,7 @@ func (c *cluster) resolveChange(i int) bool {
 	return true
 }
 
-// elect has the controller make a broker the leader.
+// elect makes any in-sync broker the leader, as a handover does.
 func (c *cluster) elect(i int) bool {
 	a, one := c.current(), c.machines[i].incarnation
 	if a.Epoch >= c.limits.epochs || !c.lives(one) || a.Leader == one && !c.machines[i].resigned {
@@ -93,28 +92,16 @@ func (c *cluster) elect(i int) bool {
 		a.InSync = []Incarnation{one}
 	}
 	c.machines[i].resigned = false
-	a.Leader = one
-	a.Epoch++
-	c.store(a)
+	c.store(a.WithLeader(one))
 	return true
 }
 
-// remove has the controller remove a dead broker from the in-sync set. As long as none of the others lives, the set must
-// stay: a dead broker may be the only one whose disk is intact.
-func (c *cluster) remove(i int) bool {
-	a := c.current()
-	n := slices.IndexFunc(a.InSync, func(one Incarnation) bool { return int(one.Broker) == i })
-	if n < 0 || c.lives(a.InSync[n]) || len(a.InSync) <= c.settings.MinInSync || !slices.ContainsFunc(a.InSync, c.lives) {
+// review has the controller replace a dead leader, and remove dead brokers from the in-sync set.
+func (c *cluster) review(int) bool {
+	a, changed := c.current().Review(c.settings.MinInSync, c.lives)
+	if !changed || a.Epoch > c.limits.epochs {
 		return false
 	}
-	if a.Leader.Broker == a.InSync[n].Broker {
-		if a.Epoch >= c.limits.epochs {
-			return false
-		}
-		a.Leader = Incarnation{}
-		a.Epoch++
-	}
-	a.InSync = slices.Delete(slices.Clone(a.InSync), n, n+1)
 	c.store(a)
 	return true
 }

@@ -27,8 +27,8 @@ func (c *cluster) checkProgress() {
 // round lets every broker do all that it can.
 func (c *cluster) round(down int) {
 	for i := range brokers {
-		c.remove(i)
-		if leader := c.current().Leader; i != down && (!c.lives(leader) || c.machines[leader.Broker].resigned) {
+		c.review(i)
+		if leader := c.current().Leader; i != down && c.lives(leader) && c.machines[leader.Broker].resigned {
 			c.elect(i)
 		}
 		if c.request(i); i == down {

@@ -1,6 +1,6 @@
 // Package replica decides what a broker does with its copy of a partition. It is a state machine: Step takes an event
 // and returns what the caller must do. It has no clock and does no I/O, so that the server and random tests run the
-// same code. The server uses it for partitions without other replicas.
+// same code.
 //
 // One replica is the leader. It appends records, and the other replicas, its followers, fetch them. The metadata store
 // has the set of replicas that are in sync. A record is committed when every replica of this set has synced it. Then
@@ -41,10 +41,6 @@ type Log struct {
 	Epochs []EpochStart
 	// Epoch is the highest epoch that StoreEpoch has stored, or -1.
 	Epoch record.Epoch
-	// Since is the number of the incarnation that created the log, or that last found synced records missing. In-sync
-	// entries of earlier incarnations do not count. It must be stored before the log is used, so that later
-	// incarnations know it.
-	Since int64
 }
 
 // Errors of Step and CanPublish. The event had no effect.
@@ -98,7 +94,7 @@ type Replica struct {
 func New(me Incarnation, s Settings, l Log) *Replica {
 	r := &Replica{me: me, settings: s, epoch: l.Epoch, epochStored: true}
 	r.log = logState{
-		start: l.Start, next: l.Next, written: l.Next, synced: l.Next, epochs: append(epochs(nil), l.Epochs...), since: l.Since,
+		start: l.Start, next: l.Next, written: l.Next, synced: l.Next, epochs: append(epochs(nil), l.Epochs...),
 		highWatermark: min(max(l.HighWatermark, l.Start), l.Next),
 	}
 	return r
@@ -123,6 +119,18 @@ func (r *Replica) HighWatermark() record.Offset { return r.log.highWatermark }
 
 // End returns the offset after the last record, including those that are still to be appended.
 func (r *Replica) End() record.Offset { return r.log.next }
+
+// Written returns the offset after the last written record.
+func (r *Replica) Written() record.Offset { return r.log.written }
+
+// Synced returns the offset after the last synced record.
+func (r *Replica) Synced() record.Offset { return r.log.synced }
+
+// IsClosed reports whether the replica has ended.
+func (r *Replica) IsClosed() bool { return r.role == closed }
+
+// LastEpoch returns the leader epoch of the last record, or -1.
+func (r *Replica) LastEpoch() record.Epoch { return r.log.epochs.last() }
 
 // Epoch returns the highest known leader epoch, or -1.
 func (r *Replica) Epoch() record.Epoch { return r.epoch }

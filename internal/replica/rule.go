@@ -10,7 +10,7 @@ const (
 	ruleSkipDiverged                     // the offset of a follower that has diverged does not count
 	ruleSyncedLeader                     // the leader counts only its synced records
 	ruleSyncedFollower                   // a follower fetches only after it has synced
-	ruleSince                            // a log that has lost records does not inherit its in-sync entry
+	ruleWithdrawn                        // a log that has lost records does not inherit its in-sync entry
 	ruleNewEpoch                         // a broker leads only in an epoch that began after its registration
 	ruleMinInSync                        // the high watermark moves only if enough replicas are in sync
 	ruleJoining                          // a replica that may be in the in-sync set already holds back the high watermark

@@ -57,29 +57,31 @@ func TestWalkNoticesBrokenRules(t *testing.T) {
 		faults faults
 		seed   uint64 // of a walk that breaks an invariant
 	}{
-		{"joins before it has caught up", ruleCaughtUp, faults{}, 10},
-		{"truncates to the high watermark", ruleTruncateByEpoch, faults{}, 0},
+		{"joins before it has caught up", ruleCaughtUp, faults{}, 26},
+		{"truncates to the high watermark", ruleTruncateByEpoch, faults{}, 41},
 		{"fetch without a check of epochs", ruleCheckEpoch, faults{}, 2},
-		{"diverged follower counts", ruleSkipDiverged, faults{}, 11},
-		{"leader counts unsynced records", ruleSyncedLeader, faults{}, 14},
+		{"diverged follower counts", ruleSkipDiverged, faults{}, 26},
+		{"leader counts unsynced records", ruleSyncedLeader, faults{}, 24},
 		{"follower acknowledges unsynced records", ruleSyncedFollower, faults{}, 2},
-		{"wiped log inherits its entry", ruleSince, faults{}, 44},
-		{"leader resumes its epoch after a restart", ruleNewEpoch, faults{}, 1},
+		{"wiped log inherits its entry", ruleWithdrawn, faults{}, 627},
+		{"leader resumes its epoch after a restart", ruleNewEpoch, faults{}, 2},
 		{"commits with too few replicas", ruleMinInSync, faults{}, 64},
-		{"joining replica does not count", ruleJoining, faults{}, 231},
-		{"leaving replica does not count", ruleLeaving, faults{}, 8},
-		{"in-sync set shrinks below the minimum", ruleKeepMinimum, faults{}, 21},
-		{"high watermark does not wait", ruleWait, faults{}, 9},
-		{"metadata changes in any version", 0, faults{anyVersion: true}, 6},
-		{"dead broker joins", 0, faults{anyLive: true}, 0},
-		{"unclean election", 0, faults{uncleanElection: true}, 9},
-		{"stale metadata and a lost epoch after a restart", ruleLatestRead, faults{forgetEpoch: true}, 28},
+		{"joining replica does not count", ruleJoining, faults{}, 535},
+		{"leaving replica does not count", ruleLeaving, faults{}, 17},
+		{"in-sync set shrinks below the minimum", ruleKeepMinimum, faults{}, 182},
+		{"high watermark does not wait", ruleWait, faults{}, 35},
+		{"metadata changes in any version", 0, faults{anyVersion: true}, 17},
+		{"dead broker joins", 0, faults{anyLive: true}, 2},
+		{"unclean election", 0, faults{uncleanElection: true}, 26},
+		{"stale metadata and a lost epoch after a restart", ruleLatestRead, faults{forgetEpoch: true}, 344},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			// If the random choices have changed, another seed nearby does it.
+			// If the random choices have changed, the search finds the seed to record.
 			for seed := test.seed; seed < test.seed+3000; seed++ {
 				if violation, _ := walk(seed, test.broken, test.faults, nil); violation != "" {
-					t.Logf("seed %d: %s", seed, violation)
+					if t.Logf("seed %d: %s", seed, violation); seed != test.seed {
+						t.Errorf("the recorded seed %d does not notice it any more", test.seed)
+					}
 					return
 				}
 			}
