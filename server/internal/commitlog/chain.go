@@ -11,6 +11,7 @@ import (
 type Chain struct {
 	links  int64        // number of links; used only by the caller of Next
 	broken atomic.Int64 // the first failed link, counted from 1; 0: none
+	begun  atomic.Int64 // the last link that may have been written; changed only by the writer
 }
 
 // Link is the place of one request in a chain. The zero Link belongs to no chain and always holds.
@@ -56,26 +57,19 @@ func Broken(address string) *errcode.Error {
 	return errcode.New(errcode.ChainBroken, "a PRODUCE to "+address+" before this one was not written", "send that one again first, then this one, in a new chain")
 }
 
-// refuseBroken removes the requests from g whose chain is broken, and completes them with an error.
-func (g *writeGroup) refuseBroken(p *Partition) {
-	holds := true
-	for i := range g.waiters {
-		holds = holds && g.waiters[i].link.Holds()
+// begin notes that the request may be written from now on. It returns false if the chain is broken.
+func (l Link) begin() bool {
+	if l.chain != nil && l.chain.begun.Load() < l.at {
+		l.chain.begun.Store(l.at) // before the check, so that IsRefused cannot be true as well
 	}
-	if holds {
-		return
+	return l.Holds()
+}
+
+// IsRefused reports whether the request will certainly not be written, because an earlier one of its chain has failed.
+func (l Link) IsRefused() bool {
+	if l.chain == nil {
+		return false
 	}
-	claims, from, to := g.waiters, 0, 0
-	g.waiters = g.waiters[:0]
-	for _, c := range claims { // only PRODUCE requests have chains, and their batches are adjacent
-		if c.link.Holds() {
-			to += copy(g.buf[to:], g.buf[from:from+c.bytes])
-			g.waiters = append(g.waiters, c)
-		} else {
-			c.completion.Resolved(Outcome{N: int(c.n), Err: Broken(p.Address())})
-		}
-		from += c.bytes
-	}
-	clear(claims[len(g.waiters):])
-	g.buf = g.buf[:to]
+	first := l.chain.broken.Load()
+	return first > 0 && first < l.at && l.chain.begun.Load() < l.at
 }

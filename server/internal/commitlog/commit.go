@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -18,26 +19,24 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 // keepBytesMax is the largest buffer that returns to the pool.
 const keepBytesMax = 2 * groupBytesMax
 
-// commitAll is the writer: it writes group after group until the partition is closed and its queue empty.
+// commitAll is the writer: it writes group after group until the partition is closed and all have their outcome.
 func (p *Partition) commitAll() {
 	for {
-		g := p.nextGroup()
-		if g == nil {
-			return
-		}
-		switch g {
+		switch g := p.nextGroup(); g {
+		case nil:
+			if p.inFlight.wait() {
+				return
+			}
+			p.dispatch(nil)
 		case lookAfter:
 			p.rollAged()
 			p.expireIDs()
-			continue
 		case foundMore:
 			p.showRecovered()
-			continue
-		}
-		if p.remote != nil {
-			p.forward(g)
-		} else {
-			p.write(g)
+		case sendAgain:
+			p.dispatch(nil)
+		default:
+			p.dispatch(g)
 		}
 	}
 }
@@ -46,13 +45,16 @@ func (p *Partition) commitAll() {
 var (
 	lookAfter = &writeGroup{} // see Tick
 	foundMore = &writeGroup{} // the log was opened again and has records that readers do not see yet
+	sendAgain = &writeGroup{} // a former leader has returned a group
 )
 
 // rollAged rolls the active segment if it is old enough. Only the writer may call it.
 func (p *Partition) rollAged() {
 	ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
 	defer cancel()
-	if err := p.log.RollAged(ctx); err != nil {
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	if err := p.Log().RollAged(ctx); err != nil {
 		p.opt.Logger.Warn("aged segment was not ended; will retry", "partition", p.Name.String(), "err", err)
 	}
 }
@@ -70,6 +72,9 @@ func (p *Partition) nextGroup() *writeGroup {
 		case p.ticked && p.closed == nil:
 			p.ticked = false
 			return lookAfter
+		case p.returned:
+			p.returned = false
+			return sendAgain
 		case len(p.full) > 0:
 			g := p.full[0]
 			p.full = append(p.full[:0], p.full[1:]...)
@@ -87,33 +92,28 @@ func (p *Partition) nextGroup() *writeGroup {
 	}
 }
 
-// write writes and syncs g. Its publishers get the outcome when it is committed.
-func (p *Partition) write(g *writeGroup) {
-	if g.refuseBroken(p); len(g.waiters) == 0 {
-		p.reuse(g)
-		return
-	}
-	// The deadline applies to the wait for a plugin, if the log has to roll, and not to the disk.
-	ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
-	defer cancel()
-	base, epoch := p.log.End(), p.log.Epoch()
-	if base != p.HighWatermark() { // the log was opened again, with more or fewer records
+// write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
+func (p *Partition) write(g *writeGroup, l Log) {
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	base := l.End()
+	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
 		p.ids.drop()
 		p.last.next = -1
 	}
 	if len(g.conditions) > 0 {
-		if p.checkConditions(g, base); len(g.waiters) == 0 {
-			p.reuse(g)
-			return
-		}
+		p.checkConditions(g, l, base)
 	}
-	out := g.setOffsets(base, epoch, p.set.Load().AppendTime)
-	g.base, g.next = base, out.Next
-	p.inFlight.add(g)
-	begin, size := time.Now(), g.size()
-	err := p.append(ctx, out, epoch)
-	if p.opt.Observe != nil {
-		p.opt.Observe(int(out.Next-base), size, time.Since(begin), err)
+	if len(g.waiters) == 0 {
+		p.resolve(g, Outcome{})
+		return
+	}
+	r, epoch, err := p.reserveOffsets(g, l, base)
+	if err == nil {
+		err = p.append(r, g, epoch)
+	}
+	if len(g.conditions) > 0 {
+		p.completeIDs(g, err == nil) // before the publishers continue
 	}
 	if err != nil {
 		p.showRecovered() // the store may have the group in spite of the error
@@ -121,22 +121,70 @@ func (p *Partition) write(g *writeGroup) {
 		return
 	}
 	g.reportOffsets(base)
-	p.appended(out.Next)
+	p.inFlight.mu.Lock()
+	if g.state == groupAbandoned {
+		g.resolveLocked(Outcome{Err: p.unconfirmed()})
+	} else {
+		g.state = groupWritten
+	}
+	// These fail only for a closed replica, which has abandoned the group.
+	_, _ = r.stepLocked(replica.Appended{Next: g.next})
+	_, _ = r.stepUnlock(replica.Synced{Next: g.next})
+}
+
+// reserveOffsets passes g to the state machine. It returns the replica that writes it, and the leader epoch.
+func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*Replica, record.Epoch, error) {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if r := f.replica; r == nil || r.driver == nil && (r.machine.End() != base || r.machine.Epoch() != l.Epoch() || !r.machine.IsLeader()) {
+		f.replica = p.soleReplica(l) // without other replicas, the log decides what was written
+	}
+	r, n := f.replica, g.records()
+	switch {
+	case g.state == groupAbandoned:
+		return nil, 0, replica.ErrNotLeader
+	case r.machine.End() != base:
+		return nil, 0, replica.ErrClosed
+	}
+	if _, err := r.stepLocked(replica.Publish{Records: int(n), Acks: g.acks()}); err != nil {
+		return nil, 0, err
+	}
+	g.base, g.next = base, base+record.Offset(n)
+	return r, r.machine.Epoch(), nil
+}
+
+// append appends g, which has its offsets.
+func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error {
+	// The deadline applies to the wait for a plugin, if the log has to roll, and not to the disk.
+	ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
+	defer cancel()
+	out := g.setOffsets(g.base, epoch, p.set.Load().AppendTime)
+	out.Written = r.written
+	begin := time.Now()
+	err := r.append(ctx, out)
+	if p.opt.Observe != nil {
+		p.opt.Observe(int(out.Next-out.Base), len(out.Bytes), time.Since(begin), err)
+	}
+	if err != nil {
+		if r.appendFailed(err); r.driver != nil {
+			r.driver.Failed(err)
+		}
+	}
+	return err
 }
 
 // complete reports the outcome of g, which is not used any more.
 func (p *Partition) complete(g *writeGroup, o Outcome) {
 	defer p.reuse(g)
-	if len(g.conditions) > 0 {
-		p.completeIDs(g, o.Err == nil) // before the publishers continue
-	}
 	if g.each != nil && o.Err == nil {
 		g.completeEach()
 		return
 	}
 	g.complete(o)
 	for _, d := range g.duplicates {
-		d.completion.Resolved(Outcome{Base: d.original, N: 1, Durability: o.Durability, Duplicate: true, Err: o.Err})
+		d.Durability, d.Err = o.Durability, o.Err
+		d.completion.Resolved(d.Outcome)
 	}
 }
 
@@ -173,6 +221,14 @@ func (p *Partition) failure(err error) *errcode.Error {
 	case errors.Is(err, logdir.ErrUnknown):
 		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("writing to %s failed on the way to the disk", p.Address()),
 			"the record may or may not appear; read the log before sending it again")
+	case errors.Is(err, replica.ErrTooFewInSync):
+		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s has fewer replicas in sync than its min.insync", p.Address()),
+			"nothing was written; CLUSTER INFO shows which brokers are down")
+	case errors.Is(err, replica.ErrNoLease):
+		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the leader of %s cannot reach the metadata store, and may have been replaced", p.Address()),
+			"nothing was written; try again, or use acks=all with two replicas in sync")
+	case errors.Is(err, replica.ErrNotLeader):
+		return p.notLeader()
 	case errors.Is(err, logdir.ErrNoStore):
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the storage plugin of %s does not answer", p.Address()),
 			"nothing was written; try again")
@@ -183,24 +239,27 @@ func (p *Partition) failure(err error) *errcode.Error {
 
 // Down returns why the log is offline, or nil. An offline log is retried automatically.
 func (p *Partition) Down() *errcode.Error {
-	down := p.log.Stats().Down
+	r := p.route.Load()
+	down := r.log.Stats().Down
+	if down == nil && p.outage.Load() != nil {
+		down = r.whyUnreadable()
+	}
 	if down == nil {
 		return nil
 	}
 	return errcode.Wrap(errcode.StorageUnavailable, down, fmt.Sprintf("partition %s is offline: %v", p.Address(), down), "see the server's log")
 }
 
-// reuse keeps g for a later group, and returns its buffer to the pool.
+// reuse keeps g for a later group, and returns its buffer to the pool. The completion and each reader of the buffer
+// call it once, and only the last call has an effect.
 func (p *Partition) reuse(g *writeGroup) {
+	if g.readers.Add(-1) >= 0 {
+		return
+	}
 	g.free()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.spare) < spareGroupsMax {
 		p.spare = append(p.spare, g)
 	}
-}
-
-// Records returns a reader of the log that starts with the batch that contains off.
-func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
-	return p.log.Reader(ctx, off)
 }

@@ -21,7 +21,7 @@ type Conditions struct {
 
 // PublishIf is like Publish for a record with conditions. The record is always a run of its own.
 func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditions, completion Completion) *errcode.Error {
-	if c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 && p.remote == nil {
+	if c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 && !p.IsRemote() {
 		if err := p.waitForIDs(stop); err != nil {
 			return err
 		}
@@ -38,12 +38,6 @@ type conditional struct {
 	removed bool  // the record is not written
 }
 
-// duplicate is a record that was removed from its group, because an earlier record of the group has the same id.
-type duplicate struct {
-	completion Completion
-	original   record.Offset
-}
-
 // lastRecord is the id of the record before the offset next. The writer keeps it for the next record's conditions.
 type lastRecord struct {
 	next        record.Offset
@@ -56,7 +50,7 @@ type lastRecord struct {
 //
 // The writer checks, because only it knows the outcome of all earlier records. Checking when a record is queued was
 // rejected: a condition may depend on records that are not written after all.
-func (p *Partition) checkConditions(g *writeGroup, base record.Offset) {
+func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) {
 	k, removed := checker{part: p, now: time.Now(), ids: p.currentIDs(), prior: p.last}, 0
 	if n := p.Truncations(); n != k.prior.truncations {
 		k.prior = lastRecord{next: -1, truncations: n}
@@ -70,7 +64,16 @@ func (p *Partition) checkConditions(g *writeGroup, base record.Offset) {
 		if o := k.check(c, off); o != nil {
 			c.removed = true
 			removed++
-			g.resolveEarly(c, o, base)
+			w := &g.waiters[c.waiter]
+			switch {
+			case !o.Duplicate:
+				w.completion.Resolved(*o)
+			case o.Base >= base:
+				g.duplicates = append(g.duplicates, duplicate{w.completion, *o})
+			default:
+				p.awaitOriginal(g, l, duplicate{w.completion, *o})
+			}
+			w.completion = nil
 			continue
 		}
 		if c.added = k.ids != nil && c.ID != (msgid.ID{}); c.added {
@@ -82,17 +85,6 @@ func (p *Partition) checkConditions(g *writeGroup, base record.Offset) {
 	if removed > 0 {
 		g.removeRecords()
 	}
-}
-
-// resolveEarly reports the outcome of a removed record, unless it depends on another record of the group.
-func (g *writeGroup) resolveEarly(c *conditional, o *Outcome, base record.Offset) {
-	w := &g.waiters[c.waiter]
-	if o.Duplicate && o.Base >= base {
-		g.duplicates = append(g.duplicates, duplicate{w.completion, o.Base})
-	} else {
-		w.completion.Resolved(*o)
-	}
-	w.completion = nil
 }
 
 // checker checks the records of one group.
@@ -115,7 +107,7 @@ func (k *checker) check(c *conditional, off record.Offset) *Outcome {
 			return &Outcome{N: 1, Err: idsUnknown(p, errIDsDropped)}
 		}
 		if original, ok := k.ids.Find(c.ID, k.now); ok {
-			return &Outcome{N: 1, Base: original, Durability: p.durability(original + 1), Duplicate: true}
+			return &Outcome{N: 1, Base: original, Duplicate: true}
 		}
 	}
 	if c.LastID == (msgid.ID{}) {

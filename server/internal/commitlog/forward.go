@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -15,13 +16,12 @@ import (
 // conditions. Nothing is appended with Append. After Close, groups without an answer have an unknown outcome.
 type Remote interface {
 	Log
+	Uplink
 	// Forward sends a group to the leader. It must not block. The leader writes the groups in the order of the calls,
 	// and answer is called once for each.
 	Forward(g Forwarded, answer func(Answer))
 	// Refresh returns when the offsets include everything that was acknowledged before the call.
 	Refresh(ctx context.Context) error
-	// Follow makes the leader report when its high watermark moves, or ends that.
-	Follow(on bool)
 	// Durability returns the word for synced records.
 	Durability() string
 	// Opened returns where the log ended when the leader opened it. It returns false as long as the leader has not
@@ -34,10 +34,24 @@ type Remote interface {
 	Bind(p *Partition)
 }
 
+// Uplink has the methods of a Remote that concern the connection to the leader.
+type Uplink interface {
+	// SetLeader sends later requests to another broker. It is called only for replicated partitions.
+	SetLeader(l Leader)
+	// Away returns why there is no connection to a leader, or nil.
+	Away() error
+	// Follow makes the leader report when its high watermark moves, or ends that.
+	Follow(on bool)
+}
+
 // Forwarded is a group for another broker. Its slices are valid until the answer.
 type Forwarded struct {
 	Batches []byte // with any offsets
 	Records int32
+	// Replicated is set if the partition has several replicas. Only then do the next two fields count.
+	Replicated bool
+	Epoch      record.Epoch // see Fenced
+	LeaderOnly bool         // see Batches
 	// Conditions has an element for each record, or is empty.
 	Conditions []Conditions
 	// Early is called with the offset of the first record before readers can see the records, or with conditions for
@@ -59,43 +73,21 @@ var (
 
 // OpenRemote returns a running partition that another broker leads.
 func OpenRemote(name storage.Partition, l Remote, o Options) *Partition {
-	p := newPartition(name, l, o)
-	p.remote = l
+	p := newPartition(name, route{role: roleForwarding, log: l, remote: l}, o)
 	l.Bind(p)
 	p.writer.Go(p.commitAll)
 	return p
 }
 
-// IsRemote reports whether another broker leads the partition.
-func (p *Partition) IsRemote() bool { return p.remote != nil }
-
-// IsKnown reports whether the leader of a remote partition has ever answered. Before that, the offsets are not known.
+// IsKnown reports whether a leader has answered, or this broker serves readers as the leader. Before that, the offsets
+// are not known.
 func (p *Partition) IsKnown() bool {
-	if p.remote == nil {
-		return true
+	r := p.route.Load()
+	if r.role == roleLeading {
+		return !r.began.IsZero()
 	}
-	_, known := p.remote.Opened()
+	_, known := r.remote.Opened()
 	return known
-}
-
-// Refresh makes the high watermark include everything that was acknowledged before the call, at any broker. It needs
-// the leader only if that is another broker.
-func (p *Partition) Refresh(ctx context.Context) *errcode.Error {
-	if p.remote == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
-	defer cancel()
-	if err := p.remote.Refresh(ctx); err != nil {
-		p.mu.Lock()
-		closed := p.closed
-		p.mu.Unlock()
-		if closed != nil {
-			return closed
-		}
-		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s cannot be read now: %s", p.Address(), errcode.From(err, errcode.StorageUnavailable).What), "try again")
-	}
-	return nil
 }
 
 // remoteCloseTime is how long a partition that is being closed waits for the answers of its leader.
@@ -124,28 +116,25 @@ func (p *Partition) Fell(end record.Offset) {
 	p.watch.wake()
 }
 
-// Wake makes readers look again, because the leader can be reached again.
-func (p *Partition) Wake() { p.watch.wake() }
+// Wake makes readers and waiting groups look again, because the leader can be reached again.
+func (p *Partition) Wake() {
+	p.inFlight.changed.Broadcast()
+	p.watch.wake()
+}
 
-// forward sends g to the leader. It waits before a group with chained requests until the earlier groups have their
-// outcome, so that no request is written after a failed one of its chain. The other groups do not wait for each other.
-func (p *Partition) forward(g *writeGroup) {
-	if g.isChained() {
-		p.inFlight.wait()
-	}
-	if g.refuseBroken(p); len(g.waiters) == 0 {
-		p.reuse(g)
+// forward sends g to the leader.
+func (p *Partition) forward(g *writeGroup, r *route) {
+	if len(g.conditions) > 0 && !g.conditional { // it was gathered while the only replica was here
+		p.resolve(g, Outcome{Err: p.notLeader()})
 		return
 	}
 	if !g.whole {
 		g.buf = g.batch.Finish(0, 0)
 	}
-	f := Forwarded{Batches: g.buf}
+	f := Forwarded{Batches: g.buf, Records: g.records(), Replicated: r.isReplicated(), Epoch: r.epoch, LeaderOnly: g.leaderOnly}
 	early := false
 	for i := range g.waiters {
-		w := &g.waiters[i]
-		f.Records += w.n
-		if o, ok := w.completion.(EarlyObserver); ok && o.WantsOffsets() {
+		if o, ok := g.waiters[i].completion.(EarlyObserver); ok && o.WantsOffsets() {
 			early = true
 		}
 	}
@@ -155,9 +144,57 @@ func (p *Partition) forward(g *writeGroup) {
 	for i := range g.conditions {
 		f.Conditions = append(f.Conditions, g.conditions[i].Conditions)
 	}
-	g.conditions = g.conditions[:0] // the leader checks them
-	p.inFlight.add(g)
-	p.remote.Forward(f, func(a Answer) { p.answered(g, a) })
+	r.remote.Forward(f, func(a Answer) {
+		if why := a.refusal(); r.isReplicated() && why != nil {
+			if a.Each != nil {
+				g.removeAnswered(a.Each)
+			}
+			p.sendAgain(g, why)
+		} else {
+			p.answered(g, a)
+		}
+	})
+}
+
+// refusal returns ErrNotLeader or ErrAway if the group, or its end, was not written for that reason, and otherwise nil.
+func (a *Answer) refusal() error {
+	is := func(o Outcome, cause error) bool { return o.Err != nil && errors.Is(o.Err, cause) }
+	switch {
+	case is(a.Outcome, ErrAway):
+		return ErrAway
+	case is(a.Outcome, ErrNotLeader), len(a.Each) > 0 && is(a.Each[len(a.Each)-1], ErrNotLeader):
+		return ErrNotLeader
+	}
+	return nil
+}
+
+// sendAgain returns a forwarded group to the writer, for the next leader.
+func (p *Partition) sendAgain(g *writeGroup, why error) {
+	p.inFlight.mu.Lock()
+	if g.state = groupWaiting; errors.Is(why, ErrNotLeader) {
+		g.epoch++
+	}
+	p.inFlight.changed.Broadcast()
+	p.inFlight.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.returned = true
+	p.work.Signal()
+}
+
+// removeAnswered completes and removes the records of a group with conditions that the former leader has still checked.
+func (g *writeGroup) removeAnswered(each []Outcome) {
+	for i, o := range each {
+		if o.Err == nil || !errors.Is(o.Err, ErrNotLeader) {
+			g.waiters[i].completion.Resolved(o)
+			g.waiters[i].completion, g.conditions[i].removed = nil, true
+		}
+	}
+	g.removeRecords()
+	g.conditions = slices.DeleteFunc(g.conditions, func(c conditional) bool { return c.removed })
+	for i := range g.conditions {
+		g.conditions[i].record, g.conditions[i].waiter = int32(i), int32(i)
+	}
 }
 
 // reportEarly reports the offsets of the group, or of one record of a group with conditions.
@@ -181,7 +218,7 @@ func (g *writeGroup) isChained() bool {
 
 // answered passes the leader's answer on to the publishers.
 func (p *Partition) answered(g *writeGroup, a Answer) {
-	if a.Err == nil && a.Each == nil {
+	if a.Err == nil && a.Each == nil && !g.leaderOnly {
 		p.Moved(a.Base + record.Offset(a.N))
 	}
 	for _, o := range a.Each {

@@ -2,8 +2,10 @@ package commitlog
 
 import (
 	"fmt"
+	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -21,7 +23,7 @@ const (
 )
 
 // Completion receives the outcome of a run: consecutive records of one publisher. Resolved is called once, and must not
-// block. The calls of a partition are made one at a time, in the order of the offsets.
+// block. Written records with the same acks are completed one at a time, in the order of their offsets.
 type Completion interface {
 	Resolved(o Outcome)
 }
@@ -63,12 +65,11 @@ type writeGroup struct {
 	waiters []waiter
 
 	conditions []conditional // in the order of their records
-	duplicates []duplicate
-
-	base, next record.Offset // its records, when they are written
-	outcome    Outcome       // guarded by inFlight.mu, like resolved
+	duplicates []duplicate   // of records in this group
 	each       []Outcome     // of each record, if the leader has checked conditions
-	resolved   bool          // the outcome is known
+
+	flight
+	readers atomic.Int32 // of buf, which send it to followers
 }
 
 // size is the number of bytes gathered so far.
@@ -79,10 +80,26 @@ func (g *writeGroup) size() int {
 	return g.batch.Size()
 }
 
+// records returns the number of records.
+func (g *writeGroup) records() (n int32) {
+	for i := range g.waiters {
+		n += g.waiters[i].n
+	}
+	return n
+}
+
+func (g *writeGroup) acks() replica.Acks {
+	if g.leaderOnly {
+		return replica.AcksLeader
+	}
+	return replica.AcksAll
+}
+
 type waiter struct {
 	completion Completion
 	n          int32
 	link       Link
+	fence      fence
 	bytes      int // size of its batches; 0 for single records
 }
 
@@ -158,15 +175,16 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", p.Name.Topic))
 	}
 	bound := record.EncodedBound(r)
-	return p.offer(stop, func() bool {
-		g := p.groupLocked(groupKind{conditional: c != nil && p.remote != nil}, bound)
+	fence := fenceOf(completion)
+	return p.offer(stop, fence, func() bool {
+		g := p.groupLocked(groupKind{conditional: c != nil && p.route.Load().remote != nil, fence: fence}, bound)
 		if g == nil {
 			return false
 		}
 		if c != nil {
 			g.conditions = append(g.conditions, conditional{Conditions: *c, record: g.batch.Count(), waiter: int32(len(g.waiters))})
 		}
-		p.addWaiterLocked(g, waiter{completion: completion, n: 1})
+		p.addWaiterLocked(g, waiter{completion: completion, n: 1, fence: fence})
 		g.batch.Append(r)
 		return true
 	})
@@ -179,6 +197,8 @@ type Batches struct {
 	// Owner is called when Bytes is no longer needed. If it is nil, Bytes belongs to the caller and is copied.
 	Owner Owner
 	Link  Link // after a failed request of the same chain, the batches are not written
+	// LeaderOnly stands for acks=1: the outcome does not wait for other replicas.
+	LeaderOnly bool
 }
 
 // Owner is the owner of lent memory. Free returns the memory.
@@ -192,7 +212,7 @@ const KeepBytesLeast = groupBytesMax / 2
 // is not written, it breaks b's link.
 func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completion) *errcode.Error {
 	kept := false
-	err := p.offer(stop, func() (added bool) {
+	err := p.offer(stop, fenceOf(completion), func() (added bool) {
 		added, kept = p.addBatchesLocked(&b, completion)
 		return added
 	})
@@ -205,11 +225,11 @@ func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completi
 	return err
 }
 
-// TryProduce is Produce without a wait. It returns false if there is no room, or if the partition is closed. Then it
+// TryProduce is Produce without a wait. It returns false if there is no room, or if Produce would fail. Then it
 // has done nothing.
 func (p *Partition) TryProduce(b Batches, completion Completion) bool {
 	p.mu.Lock()
-	if p.closed != nil {
+	if p.closed != nil || !fenceOf(completion).holds(p.route.Load()) {
 		p.mu.Unlock()
 		return false
 	}
@@ -223,11 +243,11 @@ func (p *Partition) TryProduce(b Batches, completion Completion) bool {
 
 // addBatchesLocked adds batches if there is room. kept reports that it keeps their memory.
 func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
-	g := p.groupLocked(groupKind{whole: true}, len(b.Bytes))
+	g := p.groupLocked(groupKind{whole: true, leaderOnly: b.LeaderOnly && p.IsReplicated()}, len(b.Bytes))
 	if g == nil {
 		return false, false
 	}
-	p.addWaiterLocked(g, waiter{completion, b.Records, b.Link, len(b.Bytes)})
+	p.addWaiterLocked(g, waiter{completion, b.Records, b.Link, fenceOf(completion), len(b.Bytes)})
 	if b.Owner != nil && len(g.buf) == 0 && len(b.Bytes) >= KeepBytesLeast {
 		g.keep(*b)
 		return true, true
@@ -256,13 +276,17 @@ func (g *writeGroup) free() {
 }
 
 // offer calls addLocked until there was room, the publish timeout has passed or stop is closed.
-func (p *Partition) offer(stop <-chan struct{}, addLocked func() bool) *errcode.Error {
+func (p *Partition) offer(stop <-chan struct{}, f fence, addLocked func() bool) *errcode.Error {
 	var deadline <-chan time.Time // created only if a wait is needed
 	for {
 		p.mu.Lock()
 		if p.closed != nil {
 			defer p.mu.Unlock()
 			return p.closed
+		}
+		if !f.holds(p.route.Load()) {
+			p.mu.Unlock()
+			return p.notLeader()
 		}
 		added, room := addLocked(), p.room
 		p.mu.Unlock()
@@ -306,9 +330,13 @@ func (p *Partition) tooLarge(r *record.Record) bool {
 	return n > p.set.Load().MessageBytes
 }
 
-// groupKind says what a group consists of: whole batches or single records. For a partition of another broker, records
-// with conditions are sent by themselves.
-type groupKind struct{ whole, conditional bool }
+// groupKind has the properties that all requests of a group share.
+type groupKind struct {
+	whole       bool  // whole batches, and not single records
+	conditional bool  // each record has conditions; set only if the group may be forwarded
+	leaderOnly  bool  // see Batches
+	fence       fence // of single records
+}
 
 // groupLocked returns a group with room for more bytes of the same kind. It starts a new group if needed, and returns
 // nil if the queue is full.
@@ -328,7 +356,8 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 		g, p.spare = p.spare[n-1], p.spare[:n-1]
 	}
 	g.groupKind, g.waiters = kind, g.waiters[:0]
-	g.conditions, g.duplicates, g.each, g.resolved = g.conditions[:0], g.duplicates[:0], nil, false
+	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
+	g.readers.Store(0)
 	g.pooled = buffers.Get().(*[]byte)
 	g.buf = (*g.pooled)[:0]
 	if !kind.whole {

@@ -68,7 +68,7 @@ func (s *ids) drop() {
 // NeedsTick reports whether Tick has something to do.
 func (p *Partition) NeedsTick() bool {
 	due := p.ids.due.Load()
-	return p.log.Aged() || due > 0 && time.Now().UnixNano() >= due
+	return p.Log().Aged() || due > 0 && time.Now().UnixNano() >= due
 }
 
 // expireIDs frees the memory of old ids. Only the writer may call it.
@@ -176,15 +176,15 @@ func (p *Partition) runLoad(ctx context.Context) {
 }
 
 // readIDs adds the ids that were stored within the window. It finds them by the records' timestamps. No publish with an
-// id is committed meanwhile, so the high watermark at the beginning is far enough.
+// id is written meanwhile, so the end of the log at the beginning is far enough.
 func (p *Partition) readIDs(ctx context.Context, x *msgid.Index) error {
-	end, now := p.HighWatermark(), time.Now()
-	from := p.log.FirstSince(ctx, now.Add(-x.Window).UnixMilli())
-	if down := p.log.Stats().Down; down != nil { // then it seems to be empty
+	end, now := p.Log().End(), time.Now()
+	from := p.Log().FirstSince(ctx, now.Add(-x.Window).UnixMilli())
+	if down := p.Log().Stats().Down; down != nil { // then it seems to be empty
 		return down
 	}
 	for from < end {
-		r, err := p.log.Reader(ctx, from)
+		r, err := p.Log().Reader(ctx, from)
 		for err == nil {
 			var b record.Batch
 			if b, err = r.Next(ctx, end); err == nil {
@@ -200,7 +200,7 @@ func (p *Partition) readIDs(ctx context.Context, x *msgid.Index) error {
 			from = r.Skip(ctx)
 			r.Idle()
 		case errors.Is(err, storage.ErrOffsetOutOfRange):
-			start := p.log.Stats().LogStart // retention has deleted these records
+			start := p.Log().Stats().LogStart // retention has deleted these records
 			if start <= from {
 				return err
 			}
@@ -248,10 +248,10 @@ func idOf(r *record.Record) msgid.ID {
 
 // lastID reads the id of the record before end from the log. It returns the zero ID if there is none.
 func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, error) {
-	if end <= p.log.Stats().LogStart {
+	if end <= p.Log().Stats().LogStart {
 		return msgid.ID{}, nil
 	}
-	r, err := p.log.Reader(ctx, end-1)
+	r, err := p.Log().Reader(ctx, end-1)
 	if err != nil {
 		return msgid.ID{}, err
 	}

@@ -1,60 +1,193 @@
 package commitlog
 
-import "sync"
+import (
+	"slices"
+	"sync"
+	"time"
 
-// inFlightMax is the number of groups whose outcome may be open. The writer waits when there are as many, and then
-// publishers wait for the writer.
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// inFlightMax is the number of written or forwarded groups whose outcome may be open. The writer waits when there are
+// as many, and then publishers wait for the writer.
 const inFlightMax = 8
 
-// inFlight holds the groups between writing and completing.
+// duplicatesMax is the number of duplicates that may wait for their originals. Further ones time out at once.
+const duplicatesMax = 1 << 16
+
+// groupState is the progress of a group that the writer has taken from the queue.
+type groupState uint8
+
+const (
+	groupWaiting   groupState = iota // for room or for a leader; nothing is written
+	groupWriting                     // to the log of this broker
+	groupAbandoned                   // the same, but the leadership has ended
+	groupWritten                     // waits for the high watermark
+	groupForwarded                   // waits for the leader's answer
+	groupResolved                    // the outcome is known
+)
+
+// flight is the part of a group that inFlight.mu guards.
+type flight struct {
+	state      groupState
+	base, next record.Offset // its records, when they are written
+	outcome    Outcome
+	epoch      record.Epoch // in which it was forwarded, or the lowest in which it may be sent again
+	blocked    time.Time    // since when it waits for a leader
+}
+
+// inFlight holds the groups between the queue and their completion.
 type inFlight struct {
 	mu         sync.Mutex
-	groups     []*writeGroup // in the order in which they were written
-	completing bool          // a goroutine reports outcomes
-	changed    *sync.Cond    // signalled when groups were removed
+	groups     []*writeGroup  // in the order of the queue
+	duplicates []duplicate    // whose originals were above the high watermark
+	due        []duplicate    // with a known outcome
+	replica    *Replica       // nil: there is no open replica here, or the only one has not been written yet
+	answered   record.Offset  // end of the records that were acknowledged with acks=1 in this leadership
+	closed     *errcode.Error // why groups do not wait for a leader any more, or nil
+	completing bool           // a goroutine reports outcomes
+	changed    *sync.Cond     // signalled when a waiting group may be able to continue
 }
 
-// add adds a group that is about to be written. It waits for room.
-func (f *inFlight) add(g *writeGroup) {
+// wait returns when every group has its outcome, or one is to be sent again.
+func (f *inFlight) wait() (empty bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for len(f.groups) >= inFlightMax {
+	for (len(f.groups) > 0 || f.completing) && f.firstLocked(groupWaiting) == nil {
 		f.changed.Wait()
 	}
-	f.groups = append(f.groups, g)
+	return len(f.groups) == 0
 }
 
-// wait returns when every group has its outcome.
-func (f *inFlight) wait() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for len(f.groups) > 0 || f.completing {
-		f.changed.Wait()
+// firstLocked returns the oldest group with a state, or nil.
+func (f *inFlight) firstLocked(s groupState) *writeGroup {
+	for _, g := range f.groups {
+		if g.state == s {
+			return g
+		}
 	}
+	return nil
 }
 
-// resolve sets the outcome of a group, and completes the groups from the oldest on whose outcome is known.
+// resolve sets the outcome of a group, and completes it.
 func (p *Partition) resolve(g *writeGroup, o Outcome) {
-	f := &p.inFlight
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	g.outcome, g.resolved = o, true
+	p.inFlight.mu.Lock()
+	defer p.inFlight.mu.Unlock()
+	g.resolveLocked(o)
 	p.completeLocked()
 }
 
-// completeLocked completes the oldest groups, as far as their outcomes are known. One goroutine does this at a time,
-// without the lock. So publishers get their answers in the order of the offsets.
+// resolveLocked sets the outcome. A failure breaks the group's chains before the writer takes the next group.
+func (g *writeGroup) resolveLocked(o Outcome) {
+	g.outcome, g.state = o, groupResolved
+	if o.Err != nil {
+		for i := range g.waiters {
+			g.waiters[i].link.Break()
+		}
+	}
+}
+
+// answerLocked resolves the written groups and the duplicates that an answer of the state machine covers.
+func (p *Partition) answerLocked(l Log, a replica.Answer) {
+	f := &p.inFlight
+	for _, g := range f.groups {
+		if g.state == groupWritten && g.next <= a.Next && (g.leaderOnly || a.Acks == replica.AcksAll) {
+			g.resolveLocked(Outcome{Base: g.base, Durability: p.durability(l, g.next)})
+			if g.leaderOnly {
+				f.answered = g.next
+			}
+		}
+	}
+	if a.Acks != replica.AcksAll {
+		return
+	}
+	f.duplicates = slices.DeleteFunc(f.duplicates, func(d duplicate) bool {
+		if d.next() > a.Next {
+			return false
+		}
+		d.Durability = p.durability(l, d.next())
+		f.due = append(f.due, d)
+		return true
+	})
+}
+
+// abandonLocked resolves everything that waits for the high watermark, because the leadership has ended.
+func (p *Partition) abandonLocked() {
+	f := &p.inFlight
+	for _, g := range f.groups {
+		switch g.state {
+		case groupWritten:
+			g.resolveLocked(Outcome{Err: p.unconfirmed()})
+		case groupWriting:
+			g.state = groupAbandoned
+		}
+	}
+	for _, d := range f.duplicates {
+		d.Err = p.unconfirmed()
+		f.due = append(f.due, d)
+	}
+	f.duplicates, f.answered = nil, 0
+}
+
+func (p *Partition) unconfirmed() *errcode.Error {
+	return errcode.New(errcode.StorageUnknown, "the broker stopped leading "+p.Address()+" before the replicas had confirmed the record",
+		"the record may or may not appear; read the log before sending it again")
+}
+
+// duplicate is a request that is not written, because the log has its records.
+type duplicate struct {
+	completion Completion
+	Outcome    // with the offsets of the original
+}
+
+func (d *duplicate) next() record.Offset { return d.Base + record.Offset(d.N) }
+
+// awaitOriginal completes a duplicate that was removed from g when the high watermark has passed its original. The
+// original is in the log. Only the writer may call it, while it writes g.
+func (p *Partition) awaitOriginal(g *writeGroup, l Log, d duplicate) {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case g.state == groupAbandoned:
+		d.Err = p.unconfirmed()
+	case d.next() <= p.HighWatermark():
+		d.Durability = p.durability(l, d.next())
+	case len(f.duplicates) >= duplicatesMax:
+		d.Err = errcode.New(errcode.Timeout, "the replicas of "+p.Address()+" have not confirmed the original of the record yet", "send it again later")
+	default:
+		f.duplicates = append(f.duplicates, d)
+		return
+	}
+	f.due = append(f.due, d)
+	p.completeLocked()
+}
+
+// completeLocked reports the known outcomes. One goroutine does this at a time, without the lock. A refusal, or a group
+// with acks=1, does not wait for earlier groups, because those can wait as long as replicas are away.
 func (p *Partition) completeLocked() {
 	f := &p.inFlight
 	if f.completing {
 		return // that goroutine continues with these groups
 	}
 	f.completing = true
-	for len(f.groups) > 0 && f.groups[0].resolved {
-		g := f.groups[0]
-		f.groups = append(f.groups[:0], f.groups[1:]...)
-		f.mu.Unlock()
-		p.complete(g, g.outcome)
+	for {
+		if g := f.firstLocked(groupResolved); g != nil {
+			i := slices.Index(f.groups, g)
+			f.groups = slices.Delete(f.groups, i, i+1)
+			f.mu.Unlock()
+			p.complete(g, g.outcome)
+		} else if due := f.due; len(due) > 0 {
+			f.due = nil
+			f.mu.Unlock()
+			for _, d := range due {
+				d.completion.Resolved(d.Outcome)
+			}
+		} else {
+			break
+		}
 		f.mu.Lock()
 	}
 	f.completing = false

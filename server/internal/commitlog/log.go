@@ -58,6 +58,20 @@ type Upkeep interface {
 	Close(ctx context.Context) error
 }
 
+// Copy is a Log that can be one of several replicas. Package logdir describes the methods.
+type Copy interface {
+	Log
+	Epochs(ctx context.Context) ([]logdir.EpochStart, error)
+	BeginEpoch(ctx context.Context, epoch record.Epoch) error
+	CutBack(ctx context.Context, next record.Offset) error
+	Restart(ctx context.Context, start record.Offset) error
+	SegmentOf(off record.Offset) (base, next record.Offset)
+	Roll(ctx context.Context) error
+	Mend(ctx context.Context, damage *logdir.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error
+}
+
+var _ Copy = lent{}
+
 // Reader reads batches one after the other. It is not safe for concurrent use.
 type Reader interface {
 	// Next checks and returns the next batch below the offset end, or logdir.ErrEnd if there is none. The batch is

@@ -6,6 +6,9 @@
 //
 // Writing and completing are two steps. Written groups are in flight until package replica reports that they are
 // committed. With a single replica that is the case as soon as they are synced.
+//
+// A Partition stays the same object when its leader changes. Its route says whether groups are written here or
+// forwarded.
 package commitlog
 
 import (
@@ -16,7 +19,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -55,9 +57,8 @@ func (s *Settings) groupBytes() int {
 type Partition struct {
 	Name   storage.Partition
 	opt    Options
-	log    Log
-	remote Remote        // the same as log; nil: this broker leads the partition
-	open   record.Offset // where the log ended when it was opened
+	route  atomic.Pointer[route]
+	outage atomic.Pointer[time.Time] // since when there is no usable leader; nil: there is one
 
 	hw  atomic.Int64 // end of the visible records; changed with truncations.mu held
 	set atomic.Pointer[Settings]
@@ -67,37 +68,40 @@ type Partition struct {
 	writer sync.WaitGroup
 
 	inFlight    inFlight
-	replica     *replica.Replica // nil: to be made for the log as it is; used only by the writer
+	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
 	truncations truncations
 	watch       watchers
 	ids         ids
-	last        lastRecord // used only by the writer
+	last        lastRecord // guarded by turn
 }
 
 // queue is the writer's work. Guarded by Partition.mu.
 type queue struct {
-	pending *writeGroup    // collects new records; nil if there are none
-	full    []*writeGroup  // closed to further records, in order; at most queueGroupsMax
-	spare   []*writeGroup  // groups to use again; at most spareGroupsMax
-	ticked  bool           // Tick was called
-	longer  bool           // the log was opened again and has records above the high watermark
-	closed  *errcode.Error // why publishes are refused, or nil
-	room    chan struct{}  // closed and replaced whenever the writer takes a group
-	work    *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
+	pending  *writeGroup    // collects new records; nil if there are none
+	full     []*writeGroup  // closed to further records, in order; at most queueGroupsMax
+	spare    []*writeGroup  // groups to use again; at most spareGroupsMax
+	ticked   bool           // Tick was called
+	longer   bool           // the log was opened again and has records above the high watermark
+	returned bool           // a forwarded group is to be sent again
+	closed   *errcode.Error // why publishes are refused, or nil
+	room     chan struct{}  // closed and replaced whenever the writer takes a group
+	work     *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
 // Open returns a running partition on l, which this broker leads.
 func Open(name storage.Partition, l Log, o Options) *Partition {
-	p := newPartition(name, l, o)
+	p := newPartition(name, route{role: roleLeading, log: l, began: time.Now(), opened: l.Stats().Confirmed}, o)
 	p.writer.Go(p.commitAll)
 	return p
 }
 
-func newPartition(name storage.Partition, l Log, o Options) *Partition {
-	p := &Partition{Name: name, opt: o, log: l, open: l.Stats().Confirmed}
+func newPartition(name storage.Partition, r route, o Options) *Partition {
+	p := &Partition{Name: name, opt: o}
+	r.changed = make(chan struct{})
+	p.route.Store(&r)
 	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
 	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
-	p.hw.Store(int64(p.open))
+	p.hw.Store(int64(r.opened))
 	p.set.Store(&o.Set)
 	return p
 }
@@ -105,27 +109,29 @@ func newPartition(name storage.Partition, l Log, o Options) *Partition {
 // HighWatermark returns the end of the visible records. It falls only when Truncations increases.
 func (p *Partition) HighWatermark() record.Offset { return record.Offset(p.hw.Load()) }
 
-// Opened returns the end of the log when it was opened.
+// Opened returns the end of the log when its leader began to serve it.
 func (p *Partition) Opened() record.Offset {
-	if p.remote != nil {
-		end, _ := p.remote.Opened()
+	r := p.route.Load()
+	if r.role != roleLeading {
+		end, _ := r.remote.Opened()
 		return end
 	}
-	return p.open
+	return r.opened
 }
 
 // EndAt returns where the log ended at a time when the partition could not be read yet.
 func (p *Partition) EndAt(t time.Time) record.Offset {
-	if p.remote != nil {
-		return p.remote.EndAt(t)
+	r := p.route.Load()
+	if r.role != roleLeading {
+		return r.remote.EndAt(t)
 	}
-	return p.open
+	return r.opened
 }
 
 // durability returns the word for all records below end: the store's word if they are synced, and otherwise "page". It
 // asks the log and not the setting, which may have changed.
-func (p *Partition) durability(end record.Offset) string {
-	if p.log.Durable() >= end || p.opt.Durable != durableDisk {
+func (p *Partition) durability(l Log, end record.Offset) string {
+	if l.Durable() >= end || p.opt.Durable != durableDisk {
 		return p.opt.Durable
 	}
 	return durablePage
@@ -142,8 +148,8 @@ const (
 
 // InMemory reports whether all records are lost when the server ends.
 func (p *Partition) InMemory() bool {
-	if p.remote != nil {
-		return p.remote.Durability() != durableDisk
+	if r := p.route.Load(); r.role != roleLeading && !r.isReplicated() {
+		return r.remote.Durability() != durableDisk
 	}
 	return p.opt.Durable != durableDisk
 }
@@ -165,14 +171,15 @@ func (p *Partition) Address() string { return fmt.Sprintf("%s/%d", p.Name.Topic,
 // MessageBytes returns the largest total size of key, value and headers of one record.
 func (p *Partition) MessageBytes() int { return p.set.Load().MessageBytes }
 
-// Log returns the log, which readers may read up to the high watermark.
-func (p *Partition) Log() Log { return p.log }
+// Log returns the leader's log, which readers may read up to the high watermark. Callers do not keep it.
+func (p *Partition) Log() Log { return p.route.Load().log }
 
 // Drain refuses new publishes, writes the pending ones, and returns when the writer has ended.
 func (p *Partition) Drain(reason *errcode.Error) { p.stop(reason, false) }
 
 // Close refuses new publishes and completes the pending ones with reason, without writing them. A group that is being
 // written is finished first. Close returns when the writer has ended. It is safe to call it twice.
+// A Replica must have got the event Closed before.
 func (p *Partition) Close(reason *errcode.Error) { p.stop(reason, true) }
 
 func (p *Partition) stop(reason *errcode.Error, discard bool) {
@@ -191,8 +198,12 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	p.wakePublishersLocked()
 	p.work.Broadcast()
 	p.mu.Unlock()
-	if p.remote != nil {
-		late := time.AfterFunc(remoteCloseTime, func() { _ = p.remote.Close(context.Background()) }) // it returns no error
+	p.inFlight.mu.Lock()
+	p.inFlight.closed = reason
+	p.inFlight.changed.Broadcast()
+	p.inFlight.mu.Unlock()
+	if remote := p.route.Load().remote; remote != nil {
+		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
 		defer late.Stop()
 	}
 	p.ids.stopLoad()
@@ -201,11 +212,17 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		g.free()
 	}
 	p.writer.Wait()
-	p.inFlight.wait()
 	p.watch.wake()
 }
 
 func (p *Partition) wakePublishersLocked() {
 	close(p.room)
 	p.room = make(chan struct{})
+}
+
+// closedBy returns why the partition was closed, or nil.
+func (p *Partition) closedBy() *errcode.Error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.closed
 }

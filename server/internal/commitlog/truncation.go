@@ -10,8 +10,8 @@ import (
 )
 
 // TruncatedError means that the log was cut below a reader's position. The records [End, Stood), which the reader may
-// have seen, are gone. This happens only with topics that are acknowledged before they are synced. The next record has
-// offset End.
+// have seen, are gone. This happens only with topics that are acknowledged before they are synced, and after an unclean
+// election. The next record has offset End.
 type TruncatedError struct {
 	Partition  storage.Partition
 	End, Stood record.Offset
@@ -59,8 +59,12 @@ func (p *Partition) TruncatedSince(n uint64) (record.Offset, bool) {
 // than the high watermark, the watermark falls, and readers beyond it get a TruncatedError. If the log is longer, the
 // writer raises the watermark.
 func (p *Partition) Reopened() {
+	if p.IsReplicated() { // the Driver checks the log, and other replicas have the committed records
+		p.watch.wake()
+		return
+	}
 	p.truncations.mu.Lock()
-	end := p.log.End()
+	end := p.Log().End()
 	if end < p.HighWatermark() {
 		p.fallLocked(end)
 	}
@@ -95,17 +99,17 @@ func (p *Partition) fallLocked(end record.Offset) {
 // publishers were asked to read the log. Only the writer may call it, because the outcome of a group in progress is not
 // known yet.
 func (p *Partition) showRecovered() {
-	if end := p.log.End(); end > p.HighWatermark() {
+	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
 		p.ids.drop()
-		p.raiseHighWatermark(end)
+		p.raiseHighWatermark(p.Log(), end)
 		p.watch.wake()
 	}
 }
 
 // raiseHighWatermark moves the high watermark to next, the end of the committed records. If the log was cut in the
 // meantime, it moves only to the end of the log.
-func (p *Partition) raiseHighWatermark(next record.Offset) {
+func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
 	p.truncations.mu.Lock()
 	defer p.truncations.mu.Unlock()
-	p.hw.Store(int64(min(next, p.log.End())))
+	p.hw.Store(int64(max(p.HighWatermark(), min(next, l.End()))))
 }

@@ -22,14 +22,15 @@ func (l *cutLog) End() record.Offset { return l.end }
 // fallTo writes far beyond end, and has the log opened anew there.
 func fallTo(p *Partition, l *cutLog, end record.Offset) {
 	l.end = end + 1_000_000
-	p.raiseHighWatermark(l.end)
+	p.raiseHighWatermark(p.Log(), l.end)
 	l.end = end
 	p.Reopened()
 }
 
 func TestFallsBeyondTheBoundTellOfNoLessThanWasLost(t *testing.T) {
 	l := &cutLog{}
-	p := &Partition{log: l}
+	p := &Partition{}
+	p.route.Store(&route{role: roleLeading, log: l})
 	const falls = 3 * truncationsMax
 	for i := range falls {
 		fallTo(p, l, record.Offset(i+1)) // the fall of number n goes to n

@@ -17,8 +17,8 @@ func (p *Partition) Watch(c chan<- struct{}) {
 		p.watch.list = make(map[chan<- struct{}]struct{})
 	}
 	p.watch.list[c] = struct{}{}
-	if p.remote != nil && len(p.watch.list) == 1 {
-		p.remote.Follow(true)
+	if remote := p.route.Load().remote; remote != nil && len(p.watch.list) == 1 {
+		remote.Follow(true)
 	}
 }
 
@@ -27,8 +27,8 @@ func (p *Partition) Unwatch(c chan<- struct{}) {
 	p.watch.mu.Lock()
 	defer p.watch.mu.Unlock()
 	delete(p.watch.list, c)
-	if p.remote != nil && len(p.watch.list) == 0 {
-		p.remote.Follow(false)
+	if remote := p.route.Load().remote; remote != nil && len(p.watch.list) == 0 {
+		remote.Follow(false)
 	}
 }
 

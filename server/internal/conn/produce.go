@@ -21,10 +21,11 @@ import (
 
 // produceOptions holds the options of a PRODUCE, which precede its size.
 type produceOptions struct {
-	unacked bool  // acks=0: the client does not wait for the outcome
-	plan    int64 // version of the plan that the client has used; -1 if absent
-	timeout time.Duration
-	chain   int64 // -1 if absent
+	unacked    bool  // acks=0: the client does not wait for the outcome
+	leaderOnly bool  // acks=0 or acks=1: the outcome does not wait for other replicas
+	plan       int64 // version of the plan that the client has used; -1 if absent
+	timeout    time.Duration
+	chain      int64 // -1 if absent
 }
 
 // handleProduce writes whole record batches to a partition.
@@ -69,13 +70,13 @@ func (c *conn) produceInChain(cmd *line.Command, opt *produceOptions, flaw *errc
 			return line.AppendOK(dst, string(address.AppendAddress(nil, name.Topic, name.ID, -1))+" none")
 		})
 		completion := unacked{c, to, !c.opt.echo, c.box.StartUnanswered(c.due(opt.timeout))}
-		if err := to.Produce(c.stop, c.batches(cmd, n, link), completion); err != nil {
+		if err := to.Produce(c.stop, c.batches(cmd, n, link, opt), completion); err != nil {
 			completion.Resolved(commitlog.Outcome{N: 1, Err: err})
 		}
 		return nil
 	}
 	a := c.box.Reserve(outbox.Request{Partition: to, Once: true, Verb: line.Produce, Due: c.due(opt.timeout), Own: !c.opt.echo, Link: link})
-	if err := to.Produce(c.stop, c.batches(cmd, n, link), a); err != nil {
+	if err := to.Produce(c.stop, c.batches(cmd, n, link, opt), a); err != nil {
 		a.Resolved(commitlog.Outcome{N: 1, Err: err})
 	}
 	return nil
@@ -104,8 +105,8 @@ func noteKeys(topic *broker.Topic, batches []byte) {
 }
 
 // batches returns the batches in cmd. The partition may keep their memory, so cmd must not be used afterwards.
-func (c *conn) batches(cmd *line.Command, n int32, link commitlog.Link) commitlog.Batches {
-	b := commitlog.Batches{Bytes: cmd.Payload, Records: n, Link: link}
+func (c *conn) batches(cmd *line.Command, n int32, link commitlog.Link, opt *produceOptions) commitlog.Batches {
+	b := commitlog.Batches{Bytes: cmd.Payload, Records: n, Link: link, LeaderOnly: opt.leaderOnly}
 	if len(cmd.Payload) >= commitlog.KeepBytesLeast {
 		// Without a body, Owner must stay nil. An interface that holds a nil *Body is not nil.
 		if body := c.parser.TakeBody(); body != nil {
@@ -230,7 +231,7 @@ func (o *produceOptions) parse(arg string) *errcode.Error {
 	ok := false
 	switch key {
 	case "acks":
-		o.unacked = value == "0"
+		o.unacked, o.leaderOnly = value == "0", value != "all"
 		ok = value == "0" || value == "1" || value == "all"
 	case "timeout":
 		d, err := address.ParseDuration(value)

@@ -35,11 +35,11 @@ func (c *client) writeNow(h *head, r *peer.Request) bool {
 	}
 	_, rest, _ := parseHead(r.Body) // it was read before
 	g, early, err := parseGroup(rest)
-	if err != nil || len(g.Conditions) > 0 {
+	if err != nil || len(g.Conditions) > 0 || !p.LeadsIn(g.Epoch) {
 		return false
 	}
-	w := &writing{client: c, head: *h, request: r, part: p, early: early}
-	return p.TryProduce(commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w}, w)
+	w := &writing{client: c, head: *h, request: r, part: p, early: early, epoch: g.Epoch}
+	return p.TryProduce(commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly}, w)
 }
 
 // writeAll writes the groups of a lane until there are none.
@@ -71,8 +71,11 @@ func (c *client) write(r *peer.Request) {
 	if fault == nil {
 		g, early, err := parseGroup(rest)
 		if err == nil {
-			w := &writing{client: c, head: h, request: r, part: p, early: early}
-			if len(g.Conditions) > 0 {
+			w := &writing{client: c, head: h, request: r, part: p, early: early, epoch: g.Epoch}
+			if fault := p.AwaitLeading(c.ctx, g.Epoch); fault != nil {
+				r.Answer(refusal(fault))
+				r.Free()
+			} else if len(g.Conditions) > 0 {
 				w.writeEach(&g)
 			} else {
 				w.writeAll(&g)
@@ -97,6 +100,7 @@ type writing struct {
 	request *peer.Request
 	part    *commitlog.Partition
 	early   bool
+	epoch   record.Epoch // that the sender knows; 0 if it knows of a single replica
 
 	// Only for a group with conditions.
 	mu       sync.Mutex
@@ -106,11 +110,14 @@ type writing struct {
 
 var _ commitlog.EarlyObserver = (*writing)(nil)
 
+// LeaderEpoch implements commitlog.Fenced.
+func (w *writing) LeaderEpoch() record.Epoch { return w.epoch }
+
 // Free implements commitlog.Owner.
 func (w *writing) Free() { w.request.Free() }
 
 func (w *writing) writeAll(g *commitlog.Forwarded) {
-	b := commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w}
+	b := commitlog.Batches{Bytes: g.Batches, Records: g.Records, Owner: w, LeaderOnly: g.LeaderOnly}
 	if err := w.part.Produce(w.client.peer.Gone(), b, w); err != nil {
 		w.Resolved(commitlog.Outcome{N: int(g.Records), Err: err})
 	}
@@ -130,6 +137,10 @@ func (w *writing) sendEarly(index int, at record.Offset) {
 
 // Resolved implements commitlog.Completion.
 func (w *writing) Resolved(o commitlog.Outcome) {
+	if o.Err != nil && w.part.Leadership().Began.IsZero() { // this broker does not know the state
+		w.request.Answer(refusal(o.Err))
+		return
+	}
 	if o.Err != nil {
 		w.request.Answer(appendFault(w.client.state(w.part, &w.head, outcomeFailed), o.Err))
 		return
@@ -146,6 +157,9 @@ type conditionalRecord struct {
 	of    *writing
 	index int
 }
+
+// LeaderEpoch implements commitlog.Fenced.
+func (c conditionalRecord) LeaderEpoch() record.Epoch { return c.of.epoch }
 
 // WantsOffsets implements commitlog.EarlyObserver.
 func (c conditionalRecord) WantsOffsets() bool { return c.of.early }

@@ -149,7 +149,8 @@ type fault struct {
 	What string       `json:"what"`
 	Hint string       `json:"hint,omitempty"`
 	// JetStream is the number that the error has there, see jetstream.Number.
-	JetStream int `json:"jetstream,omitempty"`
+	JetStream int  `json:"jetstream,omitempty"`
+	NotLeader bool `json:"not_leader,omitempty"` // see commitlog.ErrNotLeader
 }
 
 // whatMax limits the text of a fault, so that it fits into an outcome.
@@ -157,7 +158,7 @@ const whatMax = 4 << 10
 
 func appendFault(dst []byte, e *errcode.Error) []byte {
 	what := e.What[:min(len(e.What), whatMax)]
-	text, _ := json.Marshal(fault{e.Code, what, e.Hint, jetstream.Number(e)}) // texts and a number: this cannot fail
+	text, _ := json.Marshal(fault{e.Code, what, e.Hint, jetstream.Number(e), errors.Is(e, commitlog.ErrNotLeader)}) // texts and a number: this cannot fail
 	return append(dst, text...)
 }
 
@@ -165,6 +166,9 @@ func parseFault(b []byte) (*errcode.Error, error) {
 	var f fault
 	if err := json.Unmarshal(b, &f); err != nil || f.Code == "" {
 		return nil, fmt.Errorf("%w: a fault of %d bytes", errCodec, len(b))
+	}
+	if f.NotLeader {
+		return errcode.Wrap(f.Code, commitlog.ErrNotLeader, f.What, f.Hint), nil
 	}
 	return jetstream.WithNumber(errcode.New(f.Code, f.What, f.Hint), f.JetStream), nil
 }
@@ -178,6 +182,8 @@ func parseFault(b []byte) (*errcode.Error, error) {
 const (
 	flagConditions byte = 1
 	flagEarly      byte = 2 // the offsets are wanted before readers can see the records
+	flagEpoch      byte = 4 // the leader epoch follows the number of records, in four bytes
+	flagLeaderOnly byte = 8 // acks=1
 	conditionBytes      = 16 + 8 + 16
 )
 
@@ -189,7 +195,16 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 	if g.Early != nil {
 		flags |= flagEarly
 	}
+	if g.Replicated {
+		flags |= flagEpoch
+	}
+	if g.LeaderOnly {
+		flags |= flagLeaderOnly
+	}
 	dst = binary.BigEndian.AppendUint32(append(dst, flags), uint32(g.Records))
+	if g.Replicated {
+		dst = binary.BigEndian.AppendUint32(dst, uint32(g.Epoch))
+	}
 	for i := range g.Conditions {
 		c := &g.Conditions[i]
 		dst = append(dst, c.ID[:]...)
@@ -202,12 +217,16 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 // parseGroup reads a group. Only errors in its structure wrap errCodec, not those in the batches. They concern no other
 // message.
 func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
-	if len(b) < 5 {
+	if len(b) < 5 || b[0]&flagEpoch != 0 && len(b) < 9 {
 		return g, false, fmt.Errorf("%w: a group of %d bytes", errCodec, len(b))
 	}
 	flags := b[0]
 	g.Records = int32(binary.BigEndian.Uint32(b[1:]))
 	b = b[5:]
+	g.LeaderOnly = flags&flagLeaderOnly != 0
+	if g.Replicated = flags&flagEpoch != 0; g.Replicated {
+		g.Epoch, b = record.Epoch(binary.BigEndian.Uint32(b)), b[4:]
+	}
 	if flags&flagConditions != 0 {
 		if g.Records < 1 || len(b)/conditionBytes < int(g.Records) {
 			return g, false, fmt.Errorf("%w: conditions of %d records in %d bytes", errCodec, g.Records, len(b))

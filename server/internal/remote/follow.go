@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
@@ -47,21 +48,17 @@ func (c *client) report(ctx context.Context, h head) {
 	}
 }
 
-// findPause is the pause before a partition is looked up again. The lookup itself waits for one that is being opened.
-const findPause = 500 * time.Millisecond
+// findPauses precede the next lookup of a partition. The lookup itself waits for one that is being opened.
+var findPauses = backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
-// await returns a partition as soon as it is open, or nil when ctx ends. The other broker asks only once.
+// await returns a partition as soon as this broker serves it, or nil when ctx ends. The other broker asks only once.
 func (c *client) await(ctx context.Context, k key) *commitlog.Partition {
-	for {
-		p, fault := c.server.find(ctx, k.topicID, k.id)
+	for failures := 1; ; failures++ {
+		p, fault := c.server.readable(ctx, k)
 		if fault == nil {
 			return p
 		}
-		pause := time.NewTimer(findPause)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
+		if findPauses.Wait(ctx, failures) != nil {
 			return nil
 		}
 	}

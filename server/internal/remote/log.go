@@ -11,6 +11,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,17 +27,26 @@ import (
 
 // Log is the log of a partition that another broker leads. It is safe for concurrent use.
 type Log struct {
-	part   storage.Partition
-	leader int32
-	logs   *Logs
+	part storage.Partition
+	logs *Logs
 
-	mu      sync.Mutex
-	known   state // as the leader has reported it last
-	first   firstState
-	bound   *commitlog.Partition
-	follows bool
-	closed  bool
-	groups  map[*func()]struct{} // cancel functions of the groups without an answer; nil function: it is being sent
+	mu         sync.Mutex
+	leader     int32        // or commitlog.NoLeader
+	epoch      record.Epoch // of the leader of a replicated partition
+	replicated bool
+	known      state // as the leader has reported it last
+	first      firstState
+	bound      *commitlog.Partition
+	follows    bool
+	closed     bool
+	pending    map[*pending]struct{}
+}
+
+// pending is a request without an answer. Guarded by Log.mu.
+type pending struct {
+	to        *peer.Link
+	id        uint64 // 0: it is being sent
+	cancelled bool
 }
 
 // firstState is what the leader has reported first.
@@ -49,9 +60,6 @@ var _ commitlog.Remote = (*Log)(nil)
 // Bind implements commitlog.Remote.
 func (l *Log) Bind(p *commitlog.Partition) { l.bound = p }
 
-// Leader returns the id of the broker that leads the partition.
-func (l *Log) Leader() int32 { return l.leader }
-
 // request is a request to the leader. Its functions get data that is valid during the call, and return an error that
 // wraps errCodec if the data cannot be read.
 type request struct {
@@ -59,6 +67,7 @@ type request struct {
 	parts [][]byte                // follow the head
 	read  func(data []byte) error // of the answer; nil: it has no data
 	early func(data []byte) error // sent before the answer; nil: the request asks for none
+	epoch *record.Epoch           // the request is only for the leader of this epoch; nil: for any
 	done  func(err error)         // called once, after read
 }
 
@@ -66,14 +75,26 @@ type request struct {
 func (l *Log) start(r request) (cancel func()) {
 	l.mu.Lock()
 	h := head{key: keyOf(l.part), known: l.known.truncations, run: l.known.run}
-	closed := l.closed
-	l.mu.Unlock()
-	to := l.logs.link(l.leader)
-	if to == nil || closed {
-		r.done(&linkError{commitlog.ErrAway, l.notRunning()})
+	leader := l.leader
+	p := &pending{to: l.logs.link(leader)}
+	if r.epoch != nil && *r.epoch != l.epoch {
+		l.mu.Unlock()
+		r.done(commitlog.ErrNotLeader)
 		return func() {}
 	}
-	id := to.Start(r.kind, func(m peer.Message, err error) {
+	if p.to == nil || l.closed {
+		l.mu.Unlock()
+		r.done(&linkError{commitlog.ErrAway, notRunning(leader)})
+		return func() {}
+	}
+	l.pending[p] = struct{}{}
+	l.mu.Unlock()
+	id := p.to.Start(r.kind, func(m peer.Message, err error) {
+		if m.Kind != peer.KindInterim {
+			l.mu.Lock()
+			delete(l.pending, p)
+			l.mu.Unlock()
+		}
 		switch {
 		case errors.Is(err, peer.ErrAway):
 			r.done(&linkError{commitlog.ErrAway, err})
@@ -84,7 +105,25 @@ func (l *Log) start(r request) (cancel func()) {
 			m.Free()
 		}
 	}, append([][]byte{h.append(nil)}, r.parts...)...)
-	return func() { to.Forget(id) }
+	l.mu.Lock()
+	p.id = id
+	cancelled := p.cancelled
+	l.mu.Unlock()
+	if cancelled {
+		p.to.Forget(id)
+	}
+	return func() { l.cancel(p) }
+}
+
+// cancel makes requests fail that have no answer yet.
+func (l *Log) cancel(all ...*pending) {
+	for _, p := range all {
+		l.mu.Lock()
+		p.cancelled = true
+		id := p.id
+		l.mu.Unlock()
+		p.to.Forget(id)
+	}
 }
 
 // receive handles a message about a request. A message that cannot be read ends the connection, because the next ones
@@ -110,7 +149,7 @@ func (l *Log) receive(r *request, m *peer.Message) {
 	}
 	if errors.Is(err, errCodec) {
 		m.Reject(err)
-		err = &linkError{commitlog.ErrCut, fmt.Errorf("the answer of broker %d cannot be read: %w", l.leader, err)}
+		err = &linkError{commitlog.ErrCut, fmt.Errorf("the answer of broker %d cannot be read: %w", l.Leader(), err)}
 	}
 	r.done(err)
 }
@@ -121,12 +160,10 @@ type linkError struct{ kind, err error } // kind is commitlog.ErrAway or commitl
 func (e *linkError) Error() string   { return e.err.Error() }
 func (e *linkError) Unwrap() []error { return []error{e.kind, e.err} }
 
-func (l *Log) notRunning() error { return fmt.Errorf("broker %d is not running", l.leader) }
-
 // open notes the state in an answer and returns the data after it, or the leader's error.
 func (l *Log) open(answer []byte) ([]byte, error) {
 	if len(answer) == 0 { // see peer.Options.Serve
-		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d does not know the request", l.leader), "update all brokers to the same version")
+		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("broker %d does not know the request", l.Leader()), "update all brokers to the same version")
 	}
 	outcome, rest := answer[0], answer[1:]
 	if outcome != outcomeUnknown {
@@ -150,12 +187,14 @@ func (l *Log) open(answer []byte) ([]byte, error) {
 // note replaces the known state and reports changes to the partition. The connection's reader calls it. Answers to
 // concurrent requests may report the same truncation, and an older state may follow a newer one.
 func (l *Log) note(s state) {
-	fell := s.fell
+	fell, end := s.fell, s.end
 	l.mu.Lock()
 	before := l.known
 	switch {
 	case before.run == 0:
 		l.first = firstState{began: time.Now().Add(-s.age), opened: s.opened, end: s.end}
+	case l.replicated:
+		s.start, s.end = min(max(s.start, before.start), s.end), max(s.end, before.end)
 	case before.run != s.run: // the leader has started again, and may have lost records
 		fell = s.opened
 	case s.truncations < before.truncations:
@@ -165,12 +204,14 @@ func (l *Log) note(s state) {
 		fell = -1
 		s.start, s.end = max(s.start, before.start), max(s.end, before.end)
 	}
-	l.known = s
+	if l.known = s; l.replicated {
+		fell = -1 // only an unclean election loses records, and the metadata report it
+	}
 	l.mu.Unlock()
 	if fell >= 0 {
 		l.bound.Fell(fell)
 	}
-	l.bound.Moved(s.end)
+	l.bound.Moved(end)
 }
 
 // call sends a request and waits for the answer until ctx ends. See request for read and parts.
@@ -193,19 +234,16 @@ func (l *Log) Refresh(ctx context.Context) error { return l.call(ctx, peer.KindS
 func (l *Log) Forward(g commitlog.Forwarded, answer func(commitlog.Answer)) {
 	n := max(1, len(g.Conditions)) // outcomes
 	var all []commitlog.Outcome
-	cancel := new(func())
 	r := request{
 		kind: peer.KindAppend, parts: [][]byte{appendGroup(nil, &g), g.Batches},
 		read: func(data []byte) (err error) {
 			all, err = parseOutcomes(data, n)
 			return err
 		},
-		done: func(err error) {
-			l.mu.Lock()
-			delete(l.groups, cancel)
-			l.mu.Unlock()
-			answer(forwarded(&g, all, err))
-		},
+		done: func(err error) { answer(forwarded(&g, all, err)) },
+	}
+	if g.Replicated {
+		r.epoch = &g.Epoch
 	}
 	if g.Early != nil {
 		r.early = func(data []byte) error {
@@ -216,17 +254,7 @@ func (l *Log) Forward(g commitlog.Forwarded, answer func(commitlog.Answer)) {
 			return err
 		}
 	}
-	l.mu.Lock()
-	l.groups[cancel] = struct{}{}
-	l.mu.Unlock()
-	forget := l.start(r)
-	l.mu.Lock()
-	*cancel = forget
-	closed := l.closed
-	l.mu.Unlock()
-	if closed { // Close may not have seen it
-		forget()
-	}
+	l.start(r)
 }
 
 // forwarded returns the answer to a group with these outcomes.
@@ -247,15 +275,15 @@ func (l *Log) Follow(on bool) {
 	on = on && !l.closed
 	l.follows = on
 	l.mu.Unlock()
-	l.sendFollow(on)
+	l.sendFollow(l.Leader(), on)
 }
 
 // followQueueMax is the number of bytes that may wait on a connection before a request to follow is dropped. The
 // connection has then other trouble, and ends.
 const followQueueMax = 64 << 20
 
-func (l *Log) sendFollow(on bool) {
-	if to := l.logs.link(l.leader); to != nil {
+func (l *Log) sendFollow(broker int32, on bool) {
+	if to := l.logs.link(broker); to != nil {
 		h := head{key: keyOf(l.part)}
 		flag := byte(0)
 		if on {
@@ -271,7 +299,7 @@ func (l *Log) connected() {
 	follows, closed := l.follows, l.closed
 	l.mu.Unlock()
 	if follows && !closed {
-		l.sendFollow(true)
+		l.sendFollow(l.Leader(), true)
 		l.start(request{kind: peer.KindState, done: func(error) { l.bound.Wake() }})
 	}
 }
@@ -320,13 +348,7 @@ func (l *Log) LogStart() record.Offset { return l.state().start }
 func (l *Log) Stats() logdir.Stats {
 	s := l.state()
 	stats := logdir.Stats{LogStart: s.start, Confirmed: s.end, Bytes: s.bytes, Segments: int(s.segments)}
-	to := l.logs.link(l.leader)
-	switch {
-	case to == nil:
-		stats.Down = l.notRunning()
-	case to.Down() != nil:
-		stats.Down = &peer.RequestError{Broker: l.leader, Kind: peer.ErrAway, Reason: to.Down()}
-	case s.down != "":
+	if stats.Down = l.Away(); stats.Down == nil && s.down != "" {
 		stats.Down = errors.New(s.down)
 	}
 	return stats
@@ -419,19 +441,12 @@ func (l *Log) Close(context.Context) error {
 	l.closed = true
 	follows := l.follows
 	l.follows = false
-	var groups []func()
-	for cancel := range l.groups {
-		if *cancel != nil {
-			groups = append(groups, *cancel)
-		}
-	}
+	open := slices.Collect(maps.Keys(l.pending))
 	l.mu.Unlock()
-	for _, forget := range groups {
-		forget()
-	}
+	l.cancel(open...)
 	l.logs.remove(l)
 	if follows {
-		l.sendFollow(false)
+		l.sendFollow(l.Leader(), false)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func NewLogs(link func(broker int32) *peer.Link) *Logs {
 
 // Open returns the log of a partition that a broker leads. The caller closes it.
 func (s *Logs) Open(part storage.Partition, leader int32) *Log {
-	l := &Log{part: part, leader: leader, logs: s, groups: make(map[*func()]struct{})}
+	l := &Log{part: part, leader: leader, logs: s, pending: make(map[*pending]struct{})}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.all[keyOf(part)] = l
@@ -55,7 +55,7 @@ func (s *Logs) Moved(broker int32, m *peer.Message) {
 	s.mu.Lock()
 	l := s.all[h.key]
 	s.mu.Unlock()
-	if l != nil && l.leader == broker {
+	if l != nil && l.Leader() == broker {
 		l.note(now)
 	}
 }
@@ -65,7 +65,7 @@ func (s *Logs) Connected(broker int32) {
 	s.mu.Lock()
 	var logs []*Log
 	for _, l := range s.all {
-		if l.leader == broker {
+		if l.Leader() == broker {
 			logs = append(logs, l)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
-// Find returns a partition that this broker leads. If necessary, it waits until the partition is open, or ctx ends.
+// Find returns a partition that this broker can lead. If necessary, it waits until the partition is open, or ctx ends.
 type Find func(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error)
 
 // Server carries out the requests of other brokers for the partitions that this broker leads.
@@ -120,7 +120,7 @@ const answerTime = 30 * time.Second
 
 // answer answers a request that changes no records, or trims them.
 func (c *client) answer(h head, args []byte, r *peer.Request) {
-	p, fault := c.server.find(c.ctx, h.topicID, h.id)
+	p, fault := c.server.readable(c.ctx, h.key)
 	if fault != nil {
 		r.Answer(refusal(fault))
 		return
@@ -133,6 +133,15 @@ func (c *client) answer(h head, args []byte, r *peer.Request) {
 		return
 	}
 	r.Answer(c.state(p, &h, outcomeOK), data)
+}
+
+// readable returns a partition whose readers this broker serves as the leader.
+func (s *Server) readable(ctx context.Context, k key) (*commitlog.Partition, *errcode.Error) {
+	p, fault := s.find(ctx, k.topicID, k.id)
+	if fault == nil {
+		fault = p.RefreshLeader(ctx)
+	}
+	return p, fault
 }
 
 // do does the work for a request and returns the data of the answer.
@@ -182,6 +191,9 @@ func faultOf(p *commitlog.Partition, err error) *errcode.Error {
 	if errors.Is(err, storage.ErrOffsetOutOfRange) {
 		return errcode.Wrap(errcode.OffsetOutOfRange, err, p.Address()+" does not hold that offset", "read from @earliest or @latest")
 	}
+	if errors.Is(err, logdir.ErrMoved) && p.IsReplicated() {
+		return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader, "the leader of "+p.Address()+" is changing", "try again")
+	}
 	var damage *logdir.CorruptError
 	if errors.As(err, &damage) {
 		return errcode.Wrap(errcode.Corrupt, err, damage.Error(), "read from a later offset")
@@ -197,6 +209,9 @@ func (c *client) state(p *commitlog.Partition, h *head, outcome byte) []byte {
 
 func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	s := state{run: c.server.run, age: time.Since(c.server.from), fell: -1, opened: p.Opened(), epoch: p.Log().Epoch(), durability: p.Durability()}
+	if began := p.Leadership().Began; p.IsReplicated() && !began.IsZero() {
+		s.age = time.Since(began)
+	}
 	if h.run != s.run {
 		h.known = 0 // the requester knows the truncations of an earlier process
 	}
@@ -207,7 +222,7 @@ func (c *client) stateOf(p *commitlog.Partition, h *head) state {
 	s.end = p.HighWatermark()
 	stats := p.Log().Stats()
 	s.start, s.bytes, s.segments = min(stats.LogStart, s.end), stats.Bytes, int32(stats.Segments)
-	if stats.Down != nil {
+	if stats.Down != nil && !p.IsRemote() {
 		s.down = stats.Down.Error()
 	}
 	return s

@@ -1,0 +1,200 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Fenced is a Completion whose records are never forwarded. They are written only if this broker has led the partition
+// without interruption since the epoch. Otherwise the error wraps ErrNotLeader, as it does for all later records with
+// this epoch. So the sender can repeat them at the next leader in their order.
+type Fenced interface {
+	Completion
+	LeaderEpoch() record.Epoch
+}
+
+// ErrNotLeader is the cause of an error for a request that only the leader can carry out. Nothing was written.
+var ErrNotLeader = errors.New("the broker does not lead the partition")
+
+func (p *Partition) notLeader() *errcode.Error {
+	return errcode.Wrap(errcode.StorageUnavailable, ErrNotLeader, "the leader of "+p.Address()+" has changed", "nothing was written; try again")
+}
+
+// fence is the epoch of a Fenced completion. The zero value is that of other completions.
+type fence struct {
+	epoch record.Epoch
+	isSet bool
+}
+
+func fenceOf(c Completion) fence {
+	if f, ok := c.(Fenced); ok {
+		return fence{f.LeaderEpoch(), true}
+	}
+	return fence{}
+}
+
+func (f fence) holds(r *route) bool { return !f.isSet || r.role == roleLeading && r.since <= f.epoch }
+
+// dispatch writes or forwards g, which may be nil. Groups that a former leader has returned go first.
+func (p *Partition) dispatch(g *writeGroup) {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if g != nil {
+		f.groups = append(f.groups, g)
+	}
+	for g = f.firstLocked(groupWaiting); g != nil; g = f.firstLocked(groupWaiting) {
+		r := p.route.Load()
+		ready, err := p.admitLocked(g, r)
+		if refused := p.removeRefused(g, r, ready); len(refused) > 0 {
+			f.mu.Unlock()
+			refused.complete()
+			f.mu.Lock()
+			continue
+		}
+		switch {
+		case err != nil || len(g.waiters) == 0:
+			g.resolveLocked(Outcome{Err: err})
+			p.completeLocked()
+		case !ready:
+			f.changed.Wait()
+		case r.role == roleLeading:
+			g.state = groupWriting
+			f.mu.Unlock()
+			p.write(g, r.log)
+			f.mu.Lock()
+		default:
+			g.state, g.epoch = groupForwarded, r.epoch
+			f.mu.Unlock()
+			p.forward(g, r)
+			f.mu.Lock()
+		}
+	}
+}
+
+// admitLocked reports whether the oldest waiting group can be written or forwarded now, or returns why it is refused.
+func (p *Partition) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.Error) {
+	f := &p.inFlight
+	if !r.isReplicated() {
+		return f.hasTurnLocked(g, r), nil
+	}
+	now, why := time.Now(), r.whyNoLeader()
+	if why == nil && r.epoch < g.epoch {
+		why = errChanging
+	}
+	if why != nil {
+		if g.blocked.IsZero() {
+			g.blocked = now
+		}
+		if f.closed == nil && now.After(p.leaderDeadline(g.blocked)) {
+			return false, errcode.Wrap(errcode.StorageUnavailable, why, fmt.Sprintf("%s is offline: %v", p.Address(), why), "nothing was written; try again")
+		}
+		return false, f.closed
+	}
+	if r.role == roleLeading {
+		if err := f.replica.machine.CanPublish(now, g.acks()); err != nil {
+			return false, p.failure(err)
+		}
+	}
+	return f.hasTurnLocked(g, r), nil
+}
+
+// hasTurnLocked reports whether the other groups let g continue. Groups for an earlier leader must have their outcome
+// first, because it may return them. A chained request is forwarded only after the earlier ones have succeeded.
+func (f *inFlight) hasTurnLocked(g *writeGroup, r *route) bool {
+	open, later := 0, false
+	for _, other := range f.groups {
+		later = later || other == g
+		switch other.state {
+		case groupWritten:
+			if open++; r.role != roleLeading {
+				return false
+			}
+		case groupForwarded:
+			if open++; later || other.epoch != r.epoch || r.role == roleLeading || g.isChained() {
+				return false
+			}
+		}
+	}
+	return open < inFlightMax || g.leaderOnly && open < 2*inFlightMax // acks=1 goes on while replicas are away
+}
+
+// refusal is a request that was removed from its group, and the reason.
+type refusal struct {
+	waiter
+	err *errcode.Error
+}
+
+type refusals []refusal
+
+func (all refusals) complete() {
+	for _, r := range all {
+		r.completion.Resolved(Outcome{N: int(r.n), Err: r.err})
+	}
+}
+
+// removeRefused removes the requests from g whose chain is broken or whose fence does not hold. If begin is true, the
+// others may be written from now on.
+func (p *Partition) removeRefused(g *writeGroup, r *route, begin bool) (refused refusals) {
+	g.removeRequests(func(w *waiter, _ []byte) bool {
+		switch {
+		case !w.fence.holds(r):
+			refused = append(refused, refusal{*w, p.notLeader()})
+		case !w.link.Holds() || begin && !w.link.begin():
+			refused = append(refused, refusal{*w, Broken(p.Address())})
+		default:
+			return false
+		}
+		return true
+	})
+	return refused
+}
+
+// removeRequests removes the requests from g for which remove returns true; the caller completes them. remove gets the
+// batches of each. Of a group of single records, it must select all requests or none.
+func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool) {
+	kept, from, to := 0, 0, 0
+	for i := range g.waiters {
+		w := &g.waiters[i]
+		batches := g.buf[from : from+w.bytes]
+		from += w.bytes
+		if remove(w, batches) {
+			continue
+		}
+		if kept < i {
+			copy(g.buf[to:], batches)
+			g.waiters[kept] = *w
+		}
+		kept, to = kept+1, to+len(batches)
+	}
+	clear(g.waiters[kept:])
+	if g.waiters = g.waiters[:kept]; g.whole {
+		g.buf = g.buf[:to]
+	}
+}
+
+// refuseFenced refuses the queued requests whose fence does not hold any more. They must not wait behind groups for the
+// next leader, because that broker may wait for their outcome.
+func (p *Partition) refuseFenced() {
+	var refused refusals
+	isEmpty := func(g *writeGroup) bool {
+		refused = append(refused, p.removeRefused(g, p.route.Load(), false)...)
+		if len(g.waiters) == 0 {
+			g.free()
+		}
+		return len(g.waiters) == 0
+	}
+	p.mu.Lock()
+	p.full = slices.DeleteFunc(p.full, isEmpty)
+	if p.pending != nil && isEmpty(p.pending) {
+		p.pending = nil
+	}
+	p.wakePublishersLocked()
+	p.mu.Unlock()
+	refused.complete()
+}

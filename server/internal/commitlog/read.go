@@ -1,0 +1,146 @@
+package commitlog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Refresh makes the high watermark include everything that was acknowledged before the call, at any broker. It asks the
+// leader if that is another broker. During a failover it waits for the next leader.
+func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refresh(ctx, true) }
+
+// RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
+func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error { return p.refresh(ctx, false) }
+
+func (p *Partition) refresh(ctx context.Context, forward bool) *errcode.Error {
+	if p.route.Load().remote == nil {
+		return nil
+	}
+	for begin := time.Now(); ; {
+		r := p.route.Load()
+		err, again := r.whyUnreadable(), true
+		switch {
+		case r.role == roleForwarding && !forward:
+			return p.notLeader()
+		case err == nil && r.role == roleLeading:
+			p.awaitAnswered(ctx)
+		case err == nil:
+			short, cancel := context.WithDeadline(ctx, begin.Add(p.opt.PublishTimeout))
+			err = r.remote.Refresh(short)
+			cancel()
+			again = isLeaderGone(err)
+		}
+		if err == nil {
+			return nil
+		}
+		if again && r.isReplicated() && p.awaitRoute(ctx, r, begin) {
+			continue
+		}
+		what := fmt.Sprintf("%s cannot be read now: %s", p.Address(), errcode.From(err, errcode.StorageUnavailable).What)
+		return cmp.Or(p.closedBy(), errcode.Wrap(errcode.StorageUnavailable, err, what, "try again"))
+	}
+}
+
+func isLeaderGone(err error) bool {
+	return errors.Is(err, ErrAway) || errors.Is(err, ErrCut) || errors.Is(err, ErrNotLeader)
+}
+
+// answeredWait limits how long a reader waits for the replicas of records that were acknowledged with acks=1.
+const answeredWait = time.Second
+
+// awaitAnswered waits until the high watermark has passed the records that were acknowledged with acks=1. It does not
+// wait while too few replicas are in sync.
+func (p *Partition) awaitAnswered(ctx context.Context) {
+	f := &p.inFlight
+	f.mu.Lock()
+	end := f.answered
+	wait := end > p.HighWatermark() && f.replica.machine.CanPublish(time.Now(), replica.AcksAll) == nil
+	f.mu.Unlock()
+	if !wait {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, answeredWait)
+	defer cancel()
+	moved := make(chan struct{}, 1)
+	p.Watch(moved)
+	defer p.Unwatch(moved)
+	for p.HighWatermark() < end && ctx.Err() == nil {
+		select {
+		case <-moved:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Records returns a reader of the log that starts with the batch that contains off. When the leader has changed, it
+// returns logdir.ErrMoved.
+func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
+	r := p.route.Load()
+	reader, err := r.log.Reader(ctx, off)
+	if err != nil {
+		return nil, p.readFailed(ctx, r, err)
+	}
+	return &routedReader{Reader: reader, part: p, route: r}, nil
+}
+
+// routedReader reads only as long as its route is valid. The log of a former leader can differ from the new leader's.
+type routedReader struct {
+	Reader
+	part  *Partition
+	route *route
+}
+
+// Next implements Reader.
+func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batch, error) {
+	var begin time.Time
+	for r.part.route.Load() == r.route {
+		b, err := r.Reader.Next(ctx, end)
+		if err == nil || !r.route.isReplicated() {
+			return b, err
+		}
+		if begin.IsZero() {
+			begin = time.Now()
+		}
+		if !isLeaderGone(err) || !r.part.awaitRoute(ctx, r.route, begin) {
+			return nil, r.part.readFailed(ctx, r.route, err)
+		}
+	}
+	r.Idle()
+	return nil, logdir.ErrMoved
+}
+
+// resignWait is how long a reader waits for a leader with a damaged log to resign.
+const resignWait = 5 * time.Second
+
+// readFailed returns the error for a failed read. Readers skip damage, so they get it only if no other replica takes
+// over.
+func (p *Partition) readFailed(ctx context.Context, r *route, err error) error {
+	damage, ok := errors.AsType[*logdir.CorruptError](err)
+	if !ok || r.role != roleLeading || !r.isReplicated() {
+		return err
+	}
+	p.inFlight.mu.Lock()
+	driver := p.inFlight.replica.driver
+	p.inFlight.mu.Unlock()
+	if driver == nil || !driver.Damaged(damage) {
+		return err
+	}
+	for late := time.After(resignWait); r.role == roleLeading; r = p.route.Load() {
+		select {
+		case <-r.changed:
+		case <-late:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return logdir.ErrMoved
+}

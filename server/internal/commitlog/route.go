@@ -1,0 +1,207 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// role is what this broker does with the requests for a partition.
+type role uint8
+
+const (
+	roleForwarding role = iota // another broker leads, or none
+	roleElected                // the metadata name this broker, but its replica does not lead
+	roleLeading
+)
+
+// route says where requests go. It is immutable, and is replaced with inFlight.mu held.
+type route struct {
+	role    role
+	log     Log           // of this broker while it leads, and otherwise remote
+	remote  Remote        // nil: the only replica is here
+	leased  func() bool   // see Replicate; nil: there is only one replica
+	epoch   record.Epoch  // the newest known one; 0 with a single replica
+	changed chan struct{} // closed when the route is replaced
+
+	// Only for a leader.
+	since   record.Epoch  // the first epoch of the leadership
+	began   time.Time     // when it served readers first; zero: it has not yet
+	opened  record.Offset // the high watermark at that time
+	handing bool          // it is handing over, and writes nothing
+}
+
+func (r *route) isReplicated() bool { return r.leased != nil }
+
+var (
+	errChanging    = errors.New("its leader is changing")
+	errUnconfirmed = errors.New("too few replicas have confirmed the log of its new leader")
+)
+
+// whyNoLeader returns why no leader can get publishes now, or nil.
+func (r *route) whyNoLeader() error {
+	switch {
+	case r.role != roleLeading:
+		return r.remote.Away()
+	case r.handing:
+		return errChanging
+	}
+	return nil
+}
+
+// whyUnreadable returns why no leader can answer readers now, or nil.
+func (r *route) whyUnreadable() error {
+	if r.role == roleLeading && r.began.IsZero() {
+		return errUnconfirmed
+	}
+	return r.whyNoLeader()
+}
+
+// rerouteLocked replaces the route.
+func (p *Partition) rerouteLocked(next route) {
+	if next.role != roleLeading {
+		next.log, next.began, next.handing = next.remote, time.Time{}, false
+	}
+	next.changed = make(chan struct{})
+	close(p.route.Swap(&next).changed)
+	p.inFlight.changed.Broadcast()
+}
+
+// Leadership says whether this broker leads a partition.
+type Leadership struct {
+	Leads   bool
+	Since   record.Epoch    // identifies one uninterrupted leadership, see Fenced
+	Began   time.Time       // since when this leader serves readers; zero: it does not
+	Changed <-chan struct{} // closed when the leader may have changed
+}
+
+// Leadership returns the present leadership.
+func (p *Partition) Leadership() Leadership {
+	r := p.route.Load()
+	return Leadership{Leads: r.role == roleLeading, Since: r.since, Began: r.began, Changed: r.changed}
+}
+
+// IsRemote reports whether requests go to another broker. For a replicated partition, this can change at any time.
+func (p *Partition) IsRemote() bool { return p.route.Load().role != roleLeading }
+
+// IsReplicated reports whether the partition has several replicas.
+func (p *Partition) IsReplicated() bool { return p.route.Load().isReplicated() }
+
+// MayBeBehind reports whether a leader that this broker does not know of may have more records.
+func (p *Partition) MayBeBehind() bool {
+	r := p.route.Load()
+	return r.isReplicated() && !r.leased()
+}
+
+// Replicate makes the partition one with several replicas. leased reports whether this broker is certainly registered.
+// If the only replica was here, Replicate calls open and returns the log. The caller owns it, and passes it to Attach.
+func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) {
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	p.inFlight.mu.Lock()
+	defer p.inFlight.mu.Unlock()
+	p.watch.mu.Lock()
+	defer p.watch.mu.Unlock()
+	next := *p.route.Load()
+	if next.remote == nil {
+		own, next.remote, next.handing = next.log, open(), true // until Attach
+		next.remote.Bind(p)
+		next.remote.Follow(len(p.watch.list) > 0)
+		p.inFlight.replica = p.soleReplica(own)
+	}
+	next.leased = leased
+	p.rerouteLocked(next)
+	return own
+}
+
+// NoLeader is the Broker of a Leader if there is none.
+const NoLeader int32 = -1
+
+// Leader is the leader of a replicated partition according to the metadata.
+type Leader struct {
+	Broker int32
+	Epoch  record.Epoch
+	Here   bool // it is this broker
+	// Grace is how long the former leader may take to answer the requests that it has.
+	Grace time.Duration
+}
+
+// SetLeader sends later requests to a leader. This broker itself leads as soon as its Replica does.
+func (p *Partition) SetLeader(l Leader) {
+	if l.Here {
+		l.Broker = NoLeader
+	}
+	p.route.Load().remote.SetLeader(l)
+	p.inFlight.mu.Lock()
+	next := *p.route.Load()
+	switch next.epoch = l.Epoch; {
+	case !l.Here:
+		next.role = roleForwarding
+	case next.role == roleForwarding:
+		next.role = roleElected
+	}
+	p.rerouteLocked(next)
+	p.inFlight.mu.Unlock()
+	p.refuseFenced()
+	p.watch.wake()
+}
+
+// CheckLeader notes whether a replicated partition has a usable leader, and ends the waits for one that are too long.
+// Call it several times a second.
+func (p *Partition) CheckLeader(now time.Time) {
+	if p.route.Load().whyUnreadable() == nil {
+		p.outage.Store(nil)
+	} else if p.outage.Load() == nil {
+		p.outage.Store(new(now))
+	}
+	p.inFlight.changed.Broadcast()
+}
+
+// leaderDeadline returns until when a request waits for a leader. A failover then only delays it. The wait ends before
+// the publish timeout, so that the outcome is certain. After an outage of that length, requests fail at once.
+func (p *Partition) leaderDeadline(begin time.Time) time.Time {
+	if since := p.outage.Load(); since != nil && since.Before(begin) {
+		begin = *since
+	}
+	return begin.Add(p.opt.PublishTimeout * 9 / 10)
+}
+
+// leaderPause is the pause before a request is repeated on the same route.
+const leaderPause = 50 * time.Millisecond
+
+// awaitRoute pauses before the next attempt of a request that began at a time. It returns false if there is to be none.
+func (p *Partition) awaitRoute(ctx context.Context, r *route, begin time.Time) bool {
+	if time.Now().After(p.leaderDeadline(begin)) || p.closedBy() != nil {
+		return false
+	}
+	select {
+	case <-r.changed:
+	case <-time.After(leaderPause):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// AwaitLeading returns nil when this broker leads the partition. It waits if the broker is about to, or does not know
+// the epoch yet that another broker has seen.
+func (p *Partition) AwaitLeading(ctx context.Context, epoch record.Epoch) *errcode.Error {
+	for begin := time.Now(); ; {
+		switch r := p.route.Load(); {
+		case r.role == roleLeading && r.epoch >= epoch:
+			return nil
+		case r.role == roleForwarding && r.epoch >= epoch:
+			return p.notLeader()
+		case !p.awaitRoute(ctx, r, begin):
+			return errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" is not ready", "nothing was written; try again")
+		}
+	}
+}
+
+// LeadsIn reports whether AwaitLeading would return nil at once.
+func (p *Partition) LeadsIn(epoch record.Epoch) bool {
+	r := p.route.Load()
+	return r.role == roleLeading && r.epoch >= epoch
+}
