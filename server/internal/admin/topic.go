@@ -104,7 +104,7 @@ func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID
 		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan,
 		Settings: t.Set.Show(), Live: address.IsLive([]byte(t.Meta.Name), s.Live),
 	}
-	d.Settings["partitions"], d.Settings["replicas"] = t.Meta.Partitions, 1
+	d.Settings["partitions"] = t.Meta.Partitions
 	d.Settings["partitioner"], d.Settings["storage"] = t.Meta.Plan.By(), t.Meta.Store()
 	for i := range t.Meta.Partitions {
 		leader := s.BrokerID
@@ -112,6 +112,9 @@ func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID
 			leader = int(other)
 		}
 		p := Partition{Partition: i, Leader: leader, Epoch: int32(t.Meta.Epochs[i]), Replicas: []int{leader}, ISR: []int{leader}}
+		if a, ok := t.Assignment(int(i)); ok {
+			p.Epoch, p.Replicas, p.ISR = int32(a.Epoch), ints(a.Replicas), ints(a.InSyncBrokers())
+		}
 		find := look
 		if leader != s.BrokerID {
 			find = t.Open // refresh has asked its leader
@@ -127,7 +130,7 @@ func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID
 		if fault != nil {
 			p.State, p.Error, p.Reason = stateDown, string(fault.Code), fault.What
 		}
-		if served != nil {
+		if served != nil && !served.IsReplicated() {
 			p.Epoch = int32(served.Log().Epoch())
 		}
 		if extents && served != nil {
@@ -140,6 +143,14 @@ func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID
 		d.Partitions = append(d.Partitions, p)
 	}
 	return d
+}
+
+func ints(ids []int32) []int {
+	all := make([]int, len(ids))
+	for i, id := range ids {
+		all[i] = int(id)
+	}
+	return all
 }
 
 // refreshTime is how long a description waits for the offsets of partitions that other brokers lead.

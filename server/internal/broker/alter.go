@@ -43,11 +43,14 @@ func partitionSettings(s setting.Topic) commitlog.Settings {
 	}
 }
 
-// apply applies the settings of t to its open partitions.
-func (b *Broker) apply(t *Topic) error {
-	var errs []error
+// apply applies the settings of t to its open partitions. Its error includes errs.
+func (b *Broker) apply(t *Topic, errs ...error) error {
 	set := logSettings(t.Set)
 	for p := range t.open() {
+		if p.IsReplicated() { // the replication has altered its log
+			p.Alter(partitionSettings(t.Set))
+			continue
+		}
 		// An acknowledgement may say "disk" only while the log syncs each group. So the log starts to do this before
 		// the partition's settings change, and stops only afterwards.
 		if t.Set.Sync != setting.SyncBatch {

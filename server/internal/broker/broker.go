@@ -137,6 +137,9 @@ func (b *Broker) Close() error {
 	b.EndChanges() // so that no partition is opened during Close
 	b.opener.close()
 	b.reopener.close()
+	if b.opt.Cluster != nil {
+		b.opt.Cluster.Replicas().Close()
+	}
 	b.mu.Lock()
 	topics := b.topics
 	b.topics = make(map[string]*Topic)

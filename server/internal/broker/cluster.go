@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -15,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
 // Cluster is what a broker needs of the others. It is safe for concurrent use.
@@ -29,6 +33,8 @@ type Cluster interface {
 	Log(p storage.Partition, leader int32) commitlog.Remote
 	// AddressOf returns where clients reach a broker that runs, or "".
 	AddressOf(broker int32) string
+	// Replicas returns the manager of the partitions that have several replicas.
+	Replicas() *replication.Manager
 	// View returns what is known of all brokers.
 	View() View
 	// Ask has another broker carry out a command, see Broker.Carry.
@@ -38,7 +44,7 @@ type Cluster interface {
 // View is a cluster as one of its brokers sees it.
 type View struct {
 	Controller int32 // catalog.NoBroker: none is known
-	Level      int   // of this broker
+	Level      int   // of the cluster
 	Away       error // why the metadata store cannot be changed, or nil
 	Members    []Member
 }
@@ -69,7 +75,7 @@ type Command struct {
 
 // The commands.
 const (
-	// commandMake creates the directories of the partitions that the asked broker will lead.
+	// commandMake creates the directories of the partitions that the asked broker will have.
 	commandMake = "make"
 	// commandApply makes the asked broker serve the topic as the metadata describe it.
 	commandApply = "apply"
@@ -86,9 +92,9 @@ func (b *Broker) Carry(ctx context.Context, c Command) error {
 	return errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the command %.40q", c.Name), "update all brokers to the same version")
 }
 
-// leads reports whether this broker leads a partition of a topic.
-func (b *Broker) leads(meta *catalog.Topic, id int) bool {
-	return meta.Leaders == nil || id < len(meta.Leaders) && meta.Leaders[id] == b.opt.Cluster.Self().Broker
+// isSole reports whether this broker has the only replica of a partition.
+func (b *Broker) isSole(meta *catalog.Topic, id int) bool {
+	return meta.Parts == nil || id < len(meta.Parts) && !meta.Parts[id].IsReplicated() && meta.Parts[id].Leader == b.ID()
 }
 
 // InCluster reports whether there may be other brokers.
@@ -127,14 +133,13 @@ func (b *Broker) byID(topicID string) *Topic {
 	return nil
 }
 
-// OpenPartition returns a partition that this broker leads, or nil if it is not open.
+// OpenPartition returns a partition for the request of another broker, or nil if it is not open.
 func (b *Broker) OpenPartition(topicID string, id partition.ID) *commitlog.Partition {
 	t := b.byID(topicID)
-	if t == nil || int(id) >= len(t.partitions) || !b.leads(&t.Meta, int(id)) {
+	if t == nil || int(id) >= len(t.partitions) {
 		return nil
 	}
-	p, _ := t.Open(id)
-	return p
+	return t.at(int(id))
 }
 
 // awaitPartition returns a topic that has a certain partition. Another broker may know it before this one, which then
@@ -163,47 +168,38 @@ func (b *Broker) awaitPartition(ctx context.Context, topicID string, id partitio
 	}
 }
 
-// OwnPartition returns a partition that this broker leads. If necessary, it waits until the partition is open, or ctx
-// ends. Other brokers ask for it.
+// OwnPartition is like OpenPartition, but waits until the partition is open, or ctx ends. The partition itself refuses the
+// request if this broker does not lead it.
 func (b *Broker) OwnPartition(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
 	t := b.awaitPartition(ctx, topicID, id)
 	if t == nil {
 		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d does not know the partition yet, or it was deleted", b.opt.Cluster.Self().Broker), "try again")
 	}
-	if !b.leads(&t.Meta, int(id)) {
-		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d does not lead %s/%d", b.opt.Cluster.Self().Broker, t.Meta.Name, id), "try again")
-	}
 	if l := t.lazyAt(int(id)); l != nil {
 		return l.get(ctx)
 	}
-	return t.Partition(id)
-}
-
-// Leader returns the broker that leads a partition. ok is false if there is no cluster.
-func (t *Topic) Leader(id int) (broker int32, ok bool) {
-	if id >= len(t.Meta.Leaders) {
-		return 0, false
-	}
-	return t.Meta.Leaders[id], true
+	return t.partitions[id], t.faults[id]
 }
 
 // Remote returns the partitions that other brokers lead.
 func (t *Topic) Remote() (all []*commitlog.Partition) {
-	for _, p := range t.partitions {
-		if p != nil && p.IsRemote() {
+	for p := range t.open() {
+		if p.IsRemote() {
 			all = append(all, p)
 		}
 	}
 	return all
 }
 
-// openRemote opens the partitions of t from first on that other brokers lead.
+// openRemote opens the partitions of t from first on that other brokers can lead. The replication opens the logs
+// that this broker has of them.
 func (b *Broker) openRemote(t *Topic, first int) {
 	for i := first; i < len(t.partitions); i++ {
-		if !b.leads(&t.Meta, i) {
+		if !b.isSole(&t.Meta, i) {
 			name := t.name(i)
-			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Leaders[i]), commitlog.Options{
+			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Parts[i].Leader), commitlog.Options{
 				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t.Set), Logger: b.log,
+				Durable: "disk", Observe: b.opt.ObserveWrite, // only stores on disk have replicas
 			})
 		}
 	}
@@ -214,9 +210,8 @@ func (b *Broker) addLeaders(meta *catalog.Topic, parts []catalog.Assignment) err
 	if len(parts) < int(meta.Partitions) {
 		return fmt.Errorf("only %d of the %d partitions of topic %s have a broker", len(parts), meta.Partitions, meta.Name)
 	}
-	meta.Leaders = make([]int32, len(parts))
+	meta.Parts = parts
 	for i := range parts {
-		meta.Leaders[i] = parts[i].Leader
 		if i < len(meta.Epochs) {
 			meta.Epochs[i] = parts[i].Epoch
 		}
@@ -260,20 +255,20 @@ func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog
 		}
 		parts = append(parts, known[:min(len(known), end)]...)
 	}
-	self, loads := b.opt.Cluster.Self(), b.loads()
-	if meta.Adopt || isInternal(meta.Name) { // the directories are here; the first broker that needs an internal topic leads it
-		loads = map[int32]int{self.Broker: 0}
+	placer, err := b.newPlacer(ctx, store, meta)
+	if err != nil {
+		return err
 	}
 	for id := first; id < end; id++ {
 		if id == len(parts) {
 			parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
 		}
 		p := &parts[id]
-		if _, ok := loads[p.Leader]; ok {
+		if placer.accepts(*p) {
 			continue
 		}
 		version := p.Version
-		*p = catalog.Alone(place(loads), 0, self.Incarnation)
+		*p = placer.place()
 		p.Version = version
 		if id < len(meta.Epochs) {
 			p.Epoch = meta.Epochs[id]
@@ -285,45 +280,17 @@ func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog
 	return b.addLeaders(meta, parts)
 }
 
-// reachable returns the other brokers that can be reached. The list of those that run is too old for some seconds after
-// a crash.
-func (b *Broker) reachable() (others []int32) {
+// reachable returns the incarnations of the other brokers that can be reached. The list of those that run is too old for
+// some seconds after a crash.
+func (b *Broker) reachable() map[int32]int64 {
+	others := make(map[int32]int64)
 	self := b.opt.Cluster.Self().Broker
 	for _, m := range b.opt.Cluster.View().Members {
 		if m.Registered && m.Down == nil && m.ID != self {
-			others = append(others, m.ID)
+			others[m.ID] = m.Incarnation
 		}
 	}
 	return others
-}
-
-// loads returns how many partitions this broker and each one that can be reached lead.
-func (b *Broker) loads() map[int32]int {
-	loads := map[int32]int{b.opt.Cluster.Self().Broker: 0}
-	for _, id := range b.reachable() {
-		loads[id] = 0
-	}
-	for _, t := range b.allTopics() {
-		for _, leader := range t.Meta.Leaders[:min(len(t.Meta.Leaders), len(t.partitions))] {
-			if _, runs := loads[leader]; runs {
-				loads[leader]++
-			}
-		}
-	}
-	return loads
-}
-
-// place chooses the broker with the fewest partitions for one more, and counts it. loads has the partitions that each
-// broker leads.
-func place(loads map[int32]int) int32 {
-	best := catalog.NoBroker
-	for id, load := range loads {
-		if best == catalog.NoBroker || load < loads[best] || load == loads[best] && id < best {
-			best = id
-		}
-	}
-	loads[best]++
-	return best
 }
 
 const (
@@ -334,16 +301,27 @@ const (
 	applyTime = 2 * time.Second
 )
 
-// askLeaders has the other leaders of partitions from first on create their directories.
-func (b *Broker) askLeaders(ctx context.Context, meta *catalog.Topic, first int) error {
-	if meta.Leaders == nil {
+// makeEverywhere has the in-sync replicas of partitions from first on create their directories. The caller opens the
+// partitions whose only replica is here.
+func (b *Broker) makeEverywhere(ctx context.Context, meta *catalog.Topic, first int) error {
+	if meta.Parts == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, makeTime)
 	defer cancel()
-	leaders := slices.Compact(slices.Sorted(slices.Values(meta.Leaders[first:])))
-	leaders = slices.DeleteFunc(leaders, func(id int32) bool { return id == b.opt.Cluster.Self().Broker })
-	return b.askAll(ctx, leaders, Command{Name: commandMake, Topic: meta.Name})
+	others := make(map[int32]bool)
+	for _, a := range meta.Parts[first:] {
+		for _, one := range a.ISR {
+			others[one.Broker] = true
+		}
+	}
+	delete(others, b.ID())
+	var tasks errgroup.Group
+	tasks.Go(func() error {
+		return b.askAll(ctx, slices.Sorted(maps.Keys(others)), Command{Name: commandMake, Topic: meta.Name})
+	})
+	tasks.Go(func() error { return b.makeDirectories(ctx, meta, false) })
+	return tasks.Wait()
 }
 
 func (b *Broker) askAll(ctx context.Context, brokers []int32, c Command) error {
@@ -368,12 +346,12 @@ func (b *Broker) settle(ctx context.Context, topic string) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), applyTime)
 	defer cancel()
-	if err := b.askAll(ctx, b.reachable(), Command{Name: commandApply, Topic: topic}); err != nil {
+	if err := b.askAll(ctx, slices.Collect(maps.Keys(b.reachable())), Command{Name: commandApply, Topic: topic}); err != nil {
 		b.log.Debug("a broker has not applied a change yet", "topic", topic, "err", err)
 	}
 }
 
-// makeOwn creates the directories of the partitions that this broker will lead, for the broker that makes the topic. It
+// makeOwn creates the directories of the partitions that this broker will have, for the broker that makes the topic. It
 // takes no turn among the changes, because that broker may wait for a change of its own here.
 func (b *Broker) makeOwn(ctx context.Context, topic string) error {
 	store, err := b.Metadata(ctx)
@@ -384,28 +362,38 @@ func (b *Broker) makeOwn(ctx context.Context, topic string) error {
 	if err != nil {
 		return err
 	}
+	if err := b.awaitDeletion(ctx, &meta); err != nil {
+		return err
+	}
+	return b.makeDirectories(ctx, &meta, true)
+}
+
+// makeDirectories creates this broker's directories of new partitions, with or without those that have no other replica.
+func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole bool) error {
 	e, err := b.plugins.Engine(ctx, meta.Store())
 	if err != nil {
 		return err
 	}
-	if err := b.awaitDeletion(ctx, &meta); err != nil {
-		return err
-	}
-	first, end := newPartitions(&meta)
-	for i := first; i < end; i++ {
-		if !b.leads(&meta, i) {
+	var tasks errgroup.Group
+	tasks.SetLimit(openParallel)
+	first, end := newPartitions(meta)
+	for i := first; i < min(end, len(meta.Parts)); i++ {
+		if a := meta.Parts[i]; !slices.Contains(a.Replicas, b.ID()) || !sole && !a.IsReplicated() {
 			continue
 		}
-		name := (&Topic{Meta: meta}).name(i)
-		l, _, err := e.OpenLog(ctx, name, logdir.OpenOptions{Create: true})
-		if err == nil {
-			err = l.Close(ctx)
-		}
-		if err != nil {
-			return fmt.Errorf("create %s: %w", name, err)
-		}
+		name := (&Topic{Meta: *meta}).name(i)
+		tasks.Go(func() error {
+			l, _, err := e.OpenLog(ctx, name, logdir.OpenOptions{Create: true})
+			if err == nil {
+				err = l.Close(ctx)
+			}
+			if err != nil {
+				return notServed(name, err)
+			}
+			return nil
+		})
 	}
-	return nil
+	return tasks.Wait()
 }
 
 // awaitDeletion returns when the files of an earlier topic with the same name are deleted. Until then its store cannot

@@ -142,7 +142,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta := catalog.Topic{
 		Name: name, ID: datadir.RandomID(), Partitions: n.Partitions, Storage: cmp.Or(n.Storage, catalog.DefaultStore),
-		Settings: n.Set.Text(), Adopt: n.Adopt, Stream: n.Stream,
+		Adopt: n.Adopt, Stream: n.Stream,
 	}
 	keep, err := b.plugins.Engine(ctx, meta.Storage)
 	if err != nil {
@@ -151,6 +151,10 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err := fits(keep.Description(), n.Set); err != nil {
 		return nil, err
 	}
+	if err := b.chooseReplicas(ctx, store, keep.Description(), name, &n); err != nil {
+		return nil, err
+	}
+	meta.Settings = n.Set.Text()
 	if meta.Partitions == 0 {
 		meta.Partitions = b.opt.creation.Load().Partitions
 	}

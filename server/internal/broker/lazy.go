@@ -275,7 +275,7 @@ func (f *firstEpochs) get(ctx context.Context, b *Broker, t *Topic, id int) (rec
 	if f.epoch == nil && b.opt.Cluster != nil {
 		var own []int
 		for i := range t.partitions {
-			if b.leads(&t.Meta, i) {
+			if b.isSole(&t.Meta, i) {
 				own = append(own, i)
 			}
 		}

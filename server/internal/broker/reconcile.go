@@ -151,6 +151,9 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	if meta.Plan.Kind == partition.KindCalled {
 		t.remote = b.newRemotePartitioner(meta.Name, meta.Plan)
 	}
+	if b.opt.Cluster != nil {
+		t.state.replicas = b.opt.Cluster.Replicas()
+	}
 	t.state.newest.Store(t)
 	b.openRemote(t, 0)
 	if meta.State == catalog.Live {
@@ -159,6 +162,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		b.closePartitions(t)
 		return nil, err
 	}
+	_ = b.replicate(t) // only a change of settings can fail
 	b.mu.Lock()
 	b.topics[meta.Name], b.ids[meta.ID] = t, t.state
 	b.recordings.setLocked(meta.Name, set)
@@ -170,7 +174,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 // makeLocked opens all partitions of a topic that is being created. Then it records in the metadata that the topic is
 // complete (catalog.Live).
 func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic) error {
-	if err := b.askLeaders(ctx, &t.Meta, 0); err != nil {
+	if err := b.makeEverywhere(ctx, &t.Meta, 0); err != nil {
 		return err
 	}
 	if dirty := b.openPartitions(ctx, t, 0); len(dirty) > 0 {
@@ -261,14 +265,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	if err != nil {
 		return nil, nil, err
 	}
-	if cut != nil {
-		level := b.log.Warn
-		if cut.Dirty {
-			level = b.log.Error
-		}
-		level("recovery cut the end of a partition", "partition", name.String(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
-			"reason", cut.Reason, "saved", cut.SavedAs, "acknowledged records may be missing", cut.Dirty)
-	}
+	b.logCut(name, cut)
 	p := commitlog.Open(name, l, commitlog.Options{
 		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t.Set), Logger: b.log,
 		Observe: b.opt.ObserveWrite,
@@ -276,6 +273,19 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	reopened.part.Store(p)
 	reopened.tell() // the log may have been reopened before part was stored
 	return p, cut, nil
+}
+
+// logCut logs what recovery has removed, if anything.
+func (b *Broker) logCut(name storage.Partition, cut *storage.Cut) {
+	if cut == nil {
+		return
+	}
+	level := b.log.Warn
+	if cut.Dirty {
+		level = b.log.Error
+	}
+	level("recovery cut the end of a partition", "partition", name.String(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
+		"reason", cut.Reason, "saved", cut.SavedAs, "acknowledged records may be missing", cut.Dirty)
 }
 
 // reopened notifies a partition when its log was reopened.

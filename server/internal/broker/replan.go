@@ -33,7 +33,7 @@ type Alteration struct {
 func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) error {
 	err := b.change(ctx, func(ctx context.Context) error {
 		for try := 1; ; try++ {
-			err := b.alterLocked(ctx, name, a)
+			err := b.alterLocked(ctx, b.Lookup([]byte(name)), name, a)
 			if !errors.Is(err, errOvertaken) || try == advanceTries {
 				return err
 			}
@@ -45,8 +45,7 @@ func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) erro
 	return err
 }
 
-func (b *Broker) alterLocked(ctx context.Context, name string, a Alteration) error {
-	t := b.Lookup([]byte(name))
+func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alteration) error {
 	if t == nil {
 		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
 	}
@@ -62,7 +61,7 @@ func (b *Broker) alterLocked(ctx context.Context, name string, a Alteration) err
 	if t, err = b.catchUpLocked(ctx, store, t, meta); err != nil {
 		return err
 	}
-	set, err := b.nextSettings(ctx, t, a)
+	set, err := b.nextSettings(ctx, store, t, a)
 	if err != nil {
 		return err
 	}
@@ -90,7 +89,7 @@ func (b *Broker) alterLocked(ctx context.Context, name string, a Alteration) err
 }
 
 // nextSettings returns the topic's settings after the alteration a.
-func (b *Broker) nextSettings(ctx context.Context, t *Topic, a Alteration) (setting.Topic, error) {
+func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topic, a Alteration) (setting.Topic, error) {
 	set := t.Set
 	if a.Settings == nil {
 		return set, nil
@@ -103,6 +102,9 @@ func (b *Broker) nextSettings(ctx context.Context, t *Topic, a Alteration) (sett
 		return set, err
 	}
 	if err := fits(keep.Description(), set); err != nil {
+		return set, err
+	}
+	if err := b.checkReplicaChange(ctx, store, keep.Description(), t, &set); err != nil {
 		return set, err
 	}
 	return set, b.checkSubjectChange(t, set)
@@ -228,6 +230,7 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 			next.remote = b.newRemotePartitioner(meta.Name, meta.Plan)
 		}
 	}
+	replicaErr := b.replicate(&next)
 	b.mu.Lock()
 	b.topics[meta.Name] = &next
 	b.recordings.setLocked(meta.Name, set)
@@ -235,7 +238,7 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 	b.mu.Unlock()
 	before := t.state.newest.Swap(&next)
 	close(before.altered)
-	return &next, b.apply(&next)
+	return &next, b.apply(&next, replicaErr)
 }
 
 // catchUpLocked applies changes in meta that t does not have yet, for example after a change with an unknown outcome.
@@ -339,8 +342,8 @@ func (b *Broker) widen(ctx context.Context, t *Topic, meta catalog.Topic, count 
 	if t.lazyPartitions != nil {
 		wide.lazyPartitions = append(slices.Clone(t.lazyPartitions), make([]*lazyPartition, more)...)
 	}
-	if len(wide.Meta.Leaders) > 0 && int(count) > int(meta.Partitions) {
-		if err := b.askLeaders(ctx, &wide.Meta, first); err != nil {
+	if len(wide.Meta.Parts) > 0 && int(count) > int(meta.Partitions) {
+		if err := b.makeEverywhere(ctx, &wide.Meta, first); err != nil {
 			return nil, err
 		}
 	}

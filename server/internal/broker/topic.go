@@ -18,6 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
 	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
@@ -51,6 +52,8 @@ type topicState struct {
 	recent recentKeys
 	first  firstEpochs
 	wait   firstWait
+
+	replicas *replication.Manager // nil: there is no cluster
 }
 
 // firstWait is the time limit of the requests that wait for the topic's partitions after a start.
@@ -104,7 +107,7 @@ func (t *Topic) RefreshAll(ctx context.Context) {
 	tasks.SetLimit(refreshAtOnce)
 	for id := range t.partitions {
 		p, fault := t.Open(partition.ID(id))
-		if fault != nil || p != nil && !p.IsRemote() {
+		if fault != nil || p != nil && !p.IsRemote() && !p.IsReplicated() {
 			continue
 		}
 		tasks.Go(func() error {
@@ -138,14 +141,20 @@ func (t *Topic) lazyAt(id int) *lazyPartition {
 	return t.lazyPartitions[id]
 }
 
+// at returns a partition, or nil if it is not open.
+func (t *Topic) at(id int) *commitlog.Partition {
+	if l := t.lazyAt(id); l != nil {
+		p, _ := l.now()
+		return p
+	}
+	return t.partitions[id]
+}
+
 // open yields the partitions that are open now.
 func (t *Topic) open() iter.Seq[*commitlog.Partition] {
 	return func(yield func(*commitlog.Partition) bool) {
-		for i, p := range t.partitions {
-			if l := t.lazyAt(i); l != nil {
-				p, _ = l.now()
-			}
-			if p != nil && !yield(p) {
+		for i := range t.partitions {
+			if p := t.at(i); p != nil && !yield(p) {
 				return
 			}
 		}
@@ -319,6 +328,9 @@ func (b *Broker) dropLocked(t *Topic) {
 	deleted := errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", t.Meta.Name), "create it again, or use another")
 	b.opener.stop(t.lazyPartitions, deleted)
 	b.reopener.removeTopic(t.Meta.ID)
+	if t.state.replicas != nil {
+		t.state.replicas.RemoveTopic(t.Meta.ID)
+	}
 	for p := range t.open() {
 		p.Close(deleted)
 		if p.IsRemote() { // the deletion of the files closes other logs

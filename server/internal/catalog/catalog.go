@@ -62,7 +62,7 @@ type Topic struct {
 	// it.
 	Maker   *Maker           `json:"maker,omitempty"`
 	Version metadata.Version `json:"-"`
-	Leaders []int32          `json:"-"` // of the partitions, from their assignments; nil: there are none, because there is only one broker
+	Parts   []Assignment     `json:"-"` // as they were when the topic was read; nil: there is no cluster
 }
 
 // Maker is a broker between two registrations.
@@ -266,8 +266,12 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 	if t.Grow != nil {
 		grave.Partitions = t.Grow.Partitions
 	}
-	grave.Partitions = max(grave.Partitions, int32(len(t.Leaders))) // partitions whose addition has failed can have directories
-	grave.Version, grave.Brokers = 1, slices.Compact(slices.Sorted(slices.Values(t.Leaders)))
+	grave.Partitions = max(grave.Partitions, int32(len(t.Parts))) // partitions whose addition has failed can have directories
+	holders, err := t.holders(ctx, s)
+	if err != nil {
+		return grave, err
+	}
+	grave.Version, grave.Brokers = 1, holders
 	value, err := json.Marshal(grave)
 	if err != nil {
 		return grave, fmt.Errorf("encode tombstone of %s: %w", t.Name, err)
@@ -289,6 +293,23 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 		return grave, ErrUnknown
 	}
 	return grave, err
+}
+
+// holders returns the brokers that may have directories of a topic. While replicas are being added, that is any broker.
+func (t Topic) holders(ctx context.Context, s metadata.Store) (ids []int32, err error) {
+	wanted, _ := strconv.Atoi(t.Settings["replicas"]) // missing for a single replica
+	for _, a := range t.Parts {
+		ids = append(ids, a.Replicas...)
+	}
+	if len(ids) < wanted*len(t.Parts) {
+		var all []Broker
+		all, err = Brokers(ctx, s)
+		for _, b := range all {
+			ids = append(ids, b.ID)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), err
 }
 
 // Bury deletes a tombstone after the topic's data is gone from disk. In a cluster, that is the case when every broker

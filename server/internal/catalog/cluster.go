@@ -110,8 +110,11 @@ func RaiseLevel(ctx context.Context, s metadata.Store, from, to int) error {
 // Broker is a broker that has joined the cluster, running or not.
 type Broker struct {
 	ID          int32            `json:"-"`
-	Directory   string           `json:"directory"`   // random id of its data directory
-	Incarnation int64            `json:"incarnation"` // counts its registrations
+	Directory   string           `json:"directory"`         // random id of its data directory
+	Incarnation int64            `json:"incarnation"`       // counts its registrations; equal to Version, so that it can be guarded
+	Since       int64            `json:"since,omitempty"`   // the incarnation with which the directory has replaced another
+	Address     string           `json:"address,omitempty"` // for other brokers, at the last registration
+	Process     string           `json:"process,omitempty"` // random id of the process that has registered last
 	Version     metadata.Version `json:"-"`
 }
 
@@ -215,9 +218,9 @@ type Controller struct {
 	Incarnation int64 `json:"incarnation"`
 }
 
-// BecomeController makes a broker the controller in its session, unless another broker is. before is the session that
-// the broker had earlier, whose keys it may take over.
-func BecomeController(ctx context.Context, s metadata.Store, c Controller, session, before metadata.SessionID) (bool, error) {
+// BecomeController makes a broker the controller in its session, unless another broker is. It takes the role over from an
+// earlier session of the same broker.
+func BecomeController(ctx context.Context, s metadata.Store, c Controller, session metadata.SessionID) (bool, error) {
 	put := metadata.Put{Key: controllerKey, Session: session}
 	guard := metadata.Guard{Key: controllerKey, Version: metadata.Absent}
 	switch e, err := s.Get(ctx, controllerKey); {
@@ -226,10 +229,12 @@ func BecomeController(ctx context.Context, s metadata.Store, c Controller, sessi
 		return false, err
 	case e.Session == session:
 		return true, nil
-	case e.Session != before || before == metadata.NoSession:
-		return false, nil
 	default:
-		put.From, guard.Version = before, e.Version
+		var now Controller
+		if err := json.Unmarshal(e.Value, &now); err != nil || now.Broker != c.Broker || now.Incarnation > c.Incarnation {
+			return false, err
+		}
+		put.From, guard.Version = e.Session, e.Version
 	}
 	var err error
 	if put.Value, err = json.Marshal(c); err != nil {

@@ -15,25 +15,31 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// partsPrefix precedes the id of a topic and the number of a partition.
-const partsPrefix = "/parts/"
+// PartsPrefix precedes the id of a topic and the number of a partition.
+const PartsPrefix = "/parts/"
 
 // NoBroker stands for no broker.
 const NoBroker int32 = -1
 
 // Assignment says which brokers have a partition. Only clusters store it.
 type Assignment struct {
-	V        int              `json:"v"` // version of the format: 1
-	Leader   int32            `json:"leader"`
-	Epoch    record.Epoch     `json:"epoch"`
-	ISR      []InSync         `json:"isr"`
-	Replicas []int32          `json:"replicas"`
-	Version  metadata.Version `json:"-"`
+	V           int           `json:"v"`                     // version of the format: 1
+	Leader      int32         `json:"leader"`                // or NoBroker
+	Incarnation int64         `json:"incarnation,omitempty"` // of the leader
+	Epoch       record.Epoch  `json:"epoch"`
+	ISR         []InSync      `json:"isr"`
+	Replicas    []int32       `json:"replicas"`
+	Adding      []int32       `json:"adding,omitempty"`      // replicas that have never been in sync
+	Unclean     record.Epoch  `json:"unclean,omitempty"`     // the last epoch that began with an unclean election
+	UncleanEnd  record.Offset `json:"unclean_end,omitempty"` // where the log ended then
+
+	Version  metadata.Version  `json:"-"`
+	Revision metadata.Revision `json:"-"`
 
 	others map[string]json.RawMessage // fields of later versions, which a rewrite keeps
 }
 
-// InSync is an in-sync replica. It counts only for this incarnation of the broker.
+// InSync is an in-sync replica. It counts only for this incarnation of the broker; 0: it is withdrawn.
 type InSync struct {
 	Broker      int32 `json:"broker"`
 	Incarnation int64 `json:"incarnation"`
@@ -41,7 +47,7 @@ type InSync struct {
 
 // Alone returns the assignment of a partition with a single replica.
 func Alone(leader int32, epoch record.Epoch, incarnation int64) Assignment {
-	return Assignment{V: 1, Leader: leader, Epoch: epoch, ISR: []InSync{{leader, incarnation}}, Replicas: []int32{leader}}
+	return Assignment{V: 1, Leader: leader, Incarnation: incarnation, Epoch: epoch, ISR: []InSync{{leader, incarnation}}, Replicas: []int32{leader}}
 }
 
 // text returns the JSON of an assignment, with the fields of later versions.
@@ -61,7 +67,7 @@ func (a *Assignment) text() ([]byte, error) {
 }
 
 func decodeAssignment(e metadata.Entry) (Assignment, error) {
-	a := Assignment{Version: e.Version}
+	a := Assignment{Version: e.Version, Revision: e.Revision}
 	err := errors.Join(json.Unmarshal(e.Value, &a), json.Unmarshal(e.Value, &a.others))
 	if err == nil && (a.V < 1 || a.Epoch < 0 || len(a.Replicas) == 0) {
 		err = fmt.Errorf("version %d, epoch %d and %d replicas", a.V, a.Epoch, len(a.Replicas))
@@ -69,20 +75,20 @@ func decodeAssignment(e metadata.Entry) (Assignment, error) {
 	if err != nil {
 		return a, fmt.Errorf("read %s: %w", e.Key, err)
 	}
-	for _, known := range []string{"v", "leader", "epoch", "isr", "replicas"} {
+	for _, known := range []string{"v", "leader", "epoch", "isr", "replicas", "incarnation", "adding", "unclean", "unclean_end"} {
 		delete(a.others, known)
 	}
 	return a, nil
 }
 
-func partKey(topicID string, id int) string { return partsPrefix + topicID + "/" + strconv.Itoa(id) }
+func partKey(topicID string, id int) string { return PartsPrefix + topicID + "/" + strconv.Itoa(id) }
 
 // partsBytes limits a transaction with assignments. A ZooKeeper store rereads everything after a larger one.
 const partsBytes = 100 << 10
 
 // PutParts stores the assignments of a topic's partitions from first on. They have no effect before the topic has these
 // partitions, so that several transactions may be needed. It returns ErrUnknown if the topic or an assignment was
-// changed meanwhile.
+// changed meanwhile. It sets their new versions.
 func PutParts(ctx context.Context, s metadata.Store, topic *Topic, first int, all []Assignment) error {
 	unchanged := metadata.Guard{Key: TopicsPrefix + topic.Name, Version: topic.Version}
 	t := metadata.Txn{Guards: []metadata.Guard{unchanged}}
@@ -97,10 +103,14 @@ func PutParts(ctx context.Context, s metadata.Store, topic *Topic, first int, al
 		if t.Size() < partsBytes && i < len(all)-1 {
 			continue
 		}
-		if _, err := s.Commit(ctx, t); isConflict(err) {
+		revision, err := s.Commit(ctx, t)
+		if isConflict(err) {
 			return ErrUnknown
 		} else if err != nil {
 			return fmt.Errorf("store the brokers of partitions: %w", err)
+		}
+		for back := range t.Puts {
+			all[i-back].written(revision)
 		}
 		t = metadata.Txn{Guards: []metadata.Guard{unchanged}}
 	}
@@ -110,48 +120,68 @@ func PutParts(ctx context.Context, s metadata.Store, topic *Topic, first int, al
 // Parts reads the assignments of one topic. They are in the order of their partitions, and end before the first one
 // that is missing.
 func Parts(ctx context.Context, s metadata.Store, topicID string) ([]Assignment, error) {
-	all, err := readParts(ctx, s, partsPrefix+topicID+"/")
+	all, err := readParts(ctx, s, PartsPrefix+topicID+"/")
 	return all[topicID], err
 }
 
 // AllParts reads all assignments, by the ids of their topics.
 func AllParts(ctx context.Context, s metadata.Store) (map[string][]Assignment, error) {
-	return readParts(ctx, s, partsPrefix)
+	return readParts(ctx, s, PartsPrefix)
 }
 
 func readParts(ctx context.Context, s metadata.Store, prefix string) (map[string][]Assignment, error) {
+	found, _, err := listParts(ctx, s, prefix)
+	all := make(map[string][]Assignment)
+	for id := range found {
+		if id.Partition > 0 {
+			continue
+		}
+		for a, ok := found[id]; ok; a, ok = found[id] {
+			all[id.TopicID] = append(all[id.TopicID], a)
+			id.Partition++
+		}
+	}
+	return all, err
+}
+
+// PartID identifies a partition.
+type PartID struct {
+	TopicID   string `json:"topic_id"`
+	Partition int    `json:"partition"`
+}
+
+// ListParts reads all assignments, and the revision from which their changes can be watched below PartsPrefix.
+func ListParts(ctx context.Context, s metadata.Store) (map[PartID]Assignment, metadata.Revision, error) {
+	return listParts(ctx, s, PartsPrefix)
+}
+
+func listParts(ctx context.Context, s metadata.Store, prefix string) (map[PartID]Assignment, metadata.Revision, error) {
 	snap, err := s.List(ctx, prefix)
 	if err != nil {
-		return nil, fmt.Errorf("list the brokers of partitions: %w", err)
+		return nil, 0, fmt.Errorf("list the brokers of partitions: %w", err)
 	}
-	type numbered struct {
-		id int
-		Assignment
-	}
-	found := make(map[string][]numbered)
+	all := make(map[PartID]Assignment, len(snap.Entries))
 	for _, e := range snap.Entries {
-		topicID, number, _ := strings.Cut(strings.TrimPrefix(e.Key, partsPrefix), "/")
-		id, err := strconv.Atoi(number)
-		if err != nil || id < 0 || id >= partition.CountMax {
-			return nil, fmt.Errorf("read %s: it is of no partition", e.Key)
-		}
-		a, err := decodeAssignment(e)
+		id, a, err := DecodePart(metadata.Event{Entry: e})
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
-		found[topicID] = append(found[topicID], numbered{id, a})
+		all[id] = a
 	}
-	all := make(map[string][]Assignment, len(found))
-	for topicID, parts := range found {
-		slices.SortFunc(parts, func(a, b numbered) int { return cmp.Compare(a.id, b.id) })
-		for i, p := range parts {
-			if p.id != i {
-				break
-			}
-			all[topicID] = append(all[topicID], p.Assignment)
-		}
+	return all, snap.Revision, nil
+}
+
+// DecodePart reads a change below PartsPrefix. A deletion has no assignment.
+func DecodePart(e metadata.Event) (id PartID, a Assignment, err error) {
+	var number string
+	id.TopicID, number, _ = strings.Cut(strings.TrimPrefix(e.Key, PartsPrefix), "/")
+	if id.Partition, err = strconv.Atoi(number); err != nil || id.Partition < 0 || id.Partition >= partition.CountMax {
+		return id, a, fmt.Errorf("read %s: it is of no partition", e.Key)
 	}
-	return all, nil
+	if !e.Deleted {
+		a, err = decodeAssignment(e.Entry)
+	}
+	return id, a, err
 }
 
 // advanceTries is how often epochs are written if the assignments change at the same time.
@@ -206,7 +236,7 @@ func advanceSome(ctx context.Context, s metadata.Store, topicID string, parts []
 // DeleteParts deletes the assignments of a topic that does not exist any more. It begins with the highest partition, so
 // that no gap remains if it is interrupted.
 func DeleteParts(ctx context.Context, s metadata.Store, topicID string) error {
-	snap, err := s.List(ctx, partsPrefix+topicID+"/")
+	snap, err := s.List(ctx, PartsPrefix+topicID+"/")
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func TestInterruptedDeletionOfAssignmentsLeavesNoGap(t *testing.T) {
 	if err := DeleteParts(t.Context(), &failing{s, 1}, partsID); err == nil {
 		t.Fatal("one transaction was enough")
 	}
-	snap, err := s.List(t.Context(), partsPrefix)
+	snap, err := s.List(t.Context(), PartsPrefix)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,10 +41,10 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 	if n.secret = n.opt.Secret; n.secret == nil {
 		n.secret = c.Secret
 	}
+	n.setLevel(c.Level)
 	if err := n.enter(ctx, s, c.ID); err != nil {
 		return err
 	}
-	n.connect()
 	return n.opt.Local.SetAside()
 }
 
@@ -129,7 +129,7 @@ func (n *Node) assignAll(ctx context.Context, s metadata.Store) (topics int, _ e
 	return len(contents.Topics), nil
 }
 
-// enter registers the directory under its number, or under the next free one.
+// enter registers the directory under its number, under that of its predecessor, or under the next free one.
 func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string) error {
 	dir := n.opt.Data
 	for {
@@ -140,7 +140,14 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string) er
 		id := int32(dir.BrokerID)
 		at := slices.IndexFunc(brokers, func(b catalog.Broker) bool { return b.ID == id })
 		taken := at >= 0 && (dir.ID == "" || brokers[at].Directory != dir.ID)
-		if taken {
+		replaced, err := n.predecessor(ctx, s, brokers)
+		if err != nil {
+			return err
+		}
+		if replaced >= 0 {
+			at, id = replaced, brokers[replaced].ID
+			brokers[at].Since = brokers[at].Incarnation + 1
+		} else if taken {
 			if err := n.mayRenumber(id); err != nil {
 				return err
 			}
@@ -151,9 +158,9 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string) er
 		if err := dir.Join(clusterID, int(id)); err != nil {
 			return err
 		}
-		me := catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1}
+		me := catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1, Address: n.opt.Addresses.Peers, Process: datadir.RandomID()}
 		if at >= 0 {
-			me.Incarnation, me.Version = brokers[at].Incarnation+1, brokers[at].Version
+			me.Incarnation, me.Version, me.Since = brokers[at].Incarnation+1, brokers[at].Version, brokers[at].Since
 		}
 		done, err := catalog.UpdateBroker(ctx, s, me)
 		if err != nil {
@@ -163,9 +170,8 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string) er
 			continue
 		}
 		me.Version++
-		n.self.Store(&me)
 		n.log.Info("this broker belongs to a cluster", "cluster", clusterID, "broker", me.ID, "incarnation", me.Incarnation)
-		return nil
+		return n.connect(me)
 	}
 }
 

@@ -31,19 +31,22 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/remote"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
 // Level is the highest level that this version supports. A new kind of metadata, or a request that earlier versions do
 // not know, needs a higher one. Brokers use it when the cluster has reached it.
-const Level = 1
+const Level = broker.ReplicasLevel
 
 // Options configure a Node.
 type Options struct {
-	Data     *datadir.Dir
-	Local    Local
-	Secret   []byte // nil: the one in the metadata
-	Software string // version of the server
-	Logger   *slog.Logger
+	Data      *datadir.Dir
+	Local     Local
+	Secret    []byte // nil: the one in the metadata
+	Software  string // version of the server
+	Addresses Addresses
+	Timing    replication.Timing
+	Logger    *slog.Logger
 }
 
 // Node is this broker among the others. It is safe for concurrent use.
@@ -52,6 +55,8 @@ type Node struct {
 	log      *slog.Logger
 	self     atomic.Pointer[catalog.Broker] // nil before Admit
 	mesh     *peer.Mesh                     // nil before Start
+	fetches  *peer.Mesh                     // the connections of followers; their large answers must not delay other requests
+	replicas *replication.Manager           // nil before Admit
 	logs     *remote.Logs
 	own      *remote.Server     // serves the partitions of this broker
 	subjects *interest.Exchange // nil before Start
@@ -59,7 +64,7 @@ type Node struct {
 	secret  []byte
 	broker  *broker.Broker
 	clients Clients
-	address Addresses
+	waiting time.Time // since when Admit waits for the end of a predecessor
 
 	mu sync.Mutex
 	members
@@ -77,7 +82,7 @@ type members struct {
 	once       sync.Once                    // for listed
 	controller int32                        // NoBroker: none is known
 	session    metadata.SessionID           // in which this broker is registered; NoSession: it is not yet
-	earlier    metadata.SessionID           // the one before
+	level      int                          // of the cluster
 	away       error                        // why the metadata store cannot be changed, or nil
 }
 
@@ -109,21 +114,26 @@ func (n *Node) Self() catalog.Maker {
 	return catalog.Maker{Broker: b.ID, Incarnation: b.Incarnation}
 }
 
-// Start connects to the other brokers. b must run, and listen at these addresses. subjects has the live subscriptions
+// Start connects to the other brokers. b must run, and listen at its addresses. subjects has the live subscriptions
 // of its clients, which are still to come.
-func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router, at Addresses) {
-	n.broker, n.clients, n.address = b, clients, at
+func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
+	n.broker, n.clients = b, clients
 	n.subjects = interest.New(subjects, n.mesh.Links, n.Self().Incarnation, n.log)
 	ctx, cancel := context.WithCancel(context.Background())
 	n.ctx, n.cancel = ctx, cancel
 	n.tasks.Go(func() { n.follow(ctx) })
+	n.replicas.Start()
 	n.awaitOthers(ctx)
 }
+
+// Replicas implements broker.Cluster.
+func (n *Node) Replicas() *replication.Manager { return n.replicas }
 
 // Register lets the other brokers know this one, which accepts connections by now.
 func (n *Node) Register() {
 	n.tasks.Go(func() { n.stayRegistered(n.ctx) })
 	n.tasks.Go(func() { n.control(n.ctx) })
+	n.tasks.Go(func() { n.maintain(n.ctx) })
 }
 
 // othersTime is how long a start waits for connections to other brokers.
@@ -147,18 +157,34 @@ func (n *Node) awaitOthers(ctx context.Context) {
 }
 
 // connect makes connections to other brokers possible. Partitions need them before the broker serves its topics.
-func (n *Node) connect() {
+func (n *Node) connect(me catalog.Broker) (err error) {
+	n.replicas, err = replication.New(replication.Options{
+		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
+		Link:   func(id int32) *peer.Link { return n.fetches.Link(id) },
+		Remote: func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
+	})
+	if err != nil {
+		return err
+	}
+	n.fetches = peer.New(peer.Options{
+		Self:   func() peer.Identity { return n.identity(true) },
+		Secret: n.secret, Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
+	})
 	n.mesh = peer.New(peer.Options{
-		Self: func() peer.Identity {
-			b := n.self.Load()
-			return peer.Identity{Cluster: n.opt.Data.ClusterID, Broker: b.ID, Incarnation: b.Incarnation, Level: Level}
-		},
+		Self:   func() peer.Identity { return n.identity(false) },
 		Secret: n.secret, Logger: n.log, Serve: n.serve, Event: n.event,
 		Up:     func(l *peer.Link) { n.logs.Connected(l.Broker()) },
 		Down:   func(l *peer.Link) { n.subjects.Lost(l) },
 		Joined: func(p *peer.Peer) { n.subjects.Joined(p) },
 		Gone:   func(p *peer.Peer) { n.subjects.Gone(p); n.own.Gone(p) },
 	})
+	n.self.Store(&me)
+	return nil
+}
+
+func (n *Node) identity(replication bool) peer.Identity {
+	b := n.self.Load()
+	return peer.Identity{Cluster: n.opt.Data.ClusterID, Broker: b.ID, Incarnation: b.Incarnation, Level: Level, Replication: replication}
 }
 
 // leaveTime is how long a stop waits until the requests of other brokers are answered.
@@ -172,13 +198,20 @@ func (n *Node) Close() {
 	if n.mesh != nil {
 		n.mesh.Leave(leaveTime)
 		n.mesh.Close()
+		n.fetches.Close()
 		n.own.Wait()
 	}
 	n.tasks.Wait()
 }
 
 // Adopt serves a connection from another broker, see peer.Mesh.
-func (n *Node) Adopt(nc net.Conn, args []byte) { n.mesh.Adopt(nc, args) }
+func (n *Node) Adopt(nc net.Conn, args []byte) {
+	if peer.IsForReplication(args) {
+		n.fetches.Adopt(nc, args)
+	} else {
+		n.mesh.Adopt(nc, args)
+	}
+}
 
 func (n *Node) link(id int32) *peer.Link { return n.mesh.Link(id) }
 

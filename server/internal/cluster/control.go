@@ -10,51 +10,103 @@ import (
 
 // controlEvery is how often each broker checks that there is a controller, and the controller that nothing is left to
 // do.
-const controlEvery = 2 * time.Second
+const controlEvery = time.Second
 
-// control makes this broker the controller whenever there is none. The controller does what must be done once for all
-// brokers.
+// control makes this broker the controller whenever there is none. The controller elects leaders.
 func (n *Node) control(ctx context.Context) {
-	for was := false; ctx.Err() == nil; {
-		sleep(ctx, controlEvery)
-		s, err := n.store(ctx)
-		if err != nil {
+	for {
+		select {
+		case <-n.replicas.ReviewDue():
+		case <-time.After(controlEvery):
+		case <-ctx.Done():
 			return
 		}
-		is, err := n.becomeController(ctx, s)
-		if err != nil {
-			continue // without the metadata store there is nothing to control
-		}
-		if now, err := catalog.ReadController(ctx, s); err == nil {
-			n.mu.Lock()
-			n.controller = now.Broker
-			n.mu.Unlock()
-		}
-		if is && !was {
-			n.log.Info("this broker is the controller")
-		}
-		if was = is; is {
-			if err := n.raiseLevel(ctx, s); err != nil {
-				n.log.Debug("the level of the cluster is not raised yet", "err", err)
-			}
+		if err := n.controlOnce(ctx); err != nil {
+			n.log.Debug("leaders were not reviewed", "err", err)
 		}
 	}
+}
+
+func (n *Node) controlOnce(ctx context.Context) error {
+	s, err := n.store(ctx)
+	if err != nil {
+		return err
+	}
+	is, err := n.becomeController(ctx, s)
+	if err != nil {
+		return err
+	}
+	now := catalog.Controller(n.Self())
+	if !is {
+		if now, err = catalog.ReadController(ctx, s); err != nil {
+			return err
+		}
+	}
+	n.mu.Lock()
+	before := n.controller
+	n.controller = now.Broker
+	n.mu.Unlock()
+	if !is {
+		return nil
+	}
+	if before != now.Broker {
+		n.log.Info("this broker is the controller")
+	}
+	return n.replicas.Review(ctx, s)
+}
+
+// maintain follows the level of the cluster, and does the controller's work that must not delay elections.
+func (n *Node) maintain(ctx context.Context) {
+	for sleep(ctx, controlEvery); ctx.Err() == nil; sleep(ctx, controlEvery) {
+		view := n.View()
+		controls := view.Controller == n.Self().Broker
+		var err error
+		if view.Level < Level {
+			err = n.followLevel(ctx, controls)
+		} else if controls {
+			err = n.broker.ReplicateGroups(ctx, len(view.Members))
+		}
+		if err != nil {
+			n.log.Debug("the cluster is not adapted to its brokers yet", "err", err)
+		}
+	}
+}
+
+func (n *Node) followLevel(ctx context.Context, raise bool) error {
+	s, err := n.store(ctx)
+	if err == nil && raise {
+		err = n.raiseLevel(ctx, s)
+	}
+	if err != nil {
+		return err
+	}
+	c, err := catalog.ReadCluster(ctx, s)
+	if err == nil {
+		n.setLevel(c.Level)
+	}
+	return err
+}
+
+func (n *Node) setLevel(level int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.level = level
 }
 
 func (n *Node) setSession(id metadata.SessionID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.earlier, n.session = n.session, id
+	n.session = id
 }
 
 func (n *Node) becomeController(ctx context.Context, s metadata.Store) (bool, error) {
 	n.mu.Lock()
-	session, earlier := n.session, n.earlier
+	session := n.session
 	n.mu.Unlock()
 	if session == metadata.NoSession {
 		return false, nil
 	}
-	return catalog.BecomeController(ctx, s, catalog.Controller(n.Self()), session, earlier)
+	return catalog.BecomeController(ctx, s, catalog.Controller(n.Self()), session)
 }
 
 // raiseLevel raises the level of the cluster when all brokers support a higher one. A broker that does not run counts

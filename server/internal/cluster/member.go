@@ -43,24 +43,27 @@ func (n *Node) stayRegistered(ctx context.Context) {
 }
 
 const (
-	// renewEvery is how often a broker checks that the metadata store can be changed.
+	// renewEvery is the longest time between two checks that the metadata store can be changed.
 	renewEvery = 2 * time.Second
 	// renewTime limits such a check.
 	renewTime = 3 * time.Second
 )
 
 // watchSession returns when the session is lost or ctx has ended. Meanwhile it notes whether the metadata store
-// answers.
+// answers, and renews the lease of the leaders.
 func (n *Node) watchSession(ctx context.Context, s metadata.Session) {
-	tick := time.NewTicker(renewEvery)
-	defer tick.Stop()
+	incarnation := n.Self().Incarnation
 	for {
 		short, cancel := context.WithTimeout(ctx, renewTime)
-		_, err := s.Renew(short)
+		lease, err := s.Renew(short)
 		cancel()
-		n.setAway(err)
+		pause := retryPause
+		if n.setAway(err); err == nil {
+			n.replicas.Registered(incarnation, lease)
+			pause = min(renewEvery, time.Until(lease)/4)
+		}
 		select {
-		case <-tick.C:
+		case <-time.After(pause):
 		case <-s.Lost():
 			return
 		case <-ctx.Done():
@@ -99,7 +102,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (metadat
 		return nil, err
 	}
 	entry := catalog.LiveBroker{
-		ID: me.ID, Incarnation: me.Incarnation, Address: n.address.Clients, Peers: n.address.Peers, HTTP: n.address.HTTP, Level: Level, Software: n.opt.Software,
+		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Level: Level, Software: n.opt.Software,
 		Session: session.ID(),
 	}
 	owner := metadata.NoSession
@@ -138,9 +141,13 @@ func (n *Node) whyNot(ctx context.Context, s metadata.Store, me catalog.Broker) 
 		return err
 	}
 	for _, b := range brokers {
-		if b.ID == me.ID && b.Version != me.Version {
+		if b.ID != me.ID || b.Version == me.Version {
+			continue
+		}
+		if b.Process != me.Process {
 			return errReplaced
 		}
+		n.self.Store(&b) // the answer to an earlier attempt was lost
 	}
 	return errors.New("the entry of the broker has changed at the same time")
 }
@@ -209,7 +216,20 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 	}
 	known := maps.Clone(n.known)
 	n.mu.Unlock()
+	n.replicas.SetLive(live)
 	n.mesh.Follow(known)
+	// An earlier version would take the second connection for a replacement of the first.
+	maps.DeleteFunc(known, func(id int32, _ string) bool {
+		at := slices.IndexFunc(live, func(b catalog.LiveBroker) bool { return b.ID == id })
+		return at >= 0 && live[at].Level < broker.ReplicasLevel || at < 0 && n.fetches.Link(id) == nil
+	})
+	n.fetches.Follow(known)
+	for _, b := range live {
+		if b.Incarnation != before[b.ID].Incarnation {
+			n.mesh.Redial(b.ID)
+			n.fetches.Redial(b.ID)
+		}
+	}
 	if moved {
 		n.clients.BrokersChanged()
 	}
@@ -220,7 +240,7 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 func (n *Node) View() broker.View {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := broker.View{Controller: n.controller, Level: Level, Away: n.away}
+	v := broker.View{Controller: n.controller, Level: n.level, Away: n.away}
 	for _, b := range n.live {
 		v.Members = append(v.Members, broker.Member{LiveBroker: b, Registered: true})
 	}

@@ -34,6 +34,8 @@ type Config struct {
 	Zookeeper Zookeeper
 	Cluster   Cluster
 
+	ReplicaLagMax time.Duration
+
 	Topics       Topics
 	LiveSubjects []string
 	Limits       Limits

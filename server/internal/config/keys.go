@@ -52,12 +52,15 @@ func keys() []key {
 
 		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.", servers()},
 		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot()},
-		{"zookeeper.session", "10s", "", "ZooKeeper session timeout. The ensemble may enforce other limits.",
+		{"zookeeper.session", "6s", "", "ZooKeeper session timeout, after which a dead leader is replaced. The ensemble may enforce other limits.",
 			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
 		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
 
 		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in ZooKeeper, so that everybody who can read the keys there can pass for a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
+
+		{"replica.lag.max", "4s", "", "How long a follower may be behind before the leader goes on without it. Keep it below limits.publish_timeout.",
+			span(func(c *Config) *time.Duration { return &c.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
 
 		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. own: only for people and Trunkline's clients, not for NATS libraries. A publish with a reply subject never does.",
 			autoCreate()},

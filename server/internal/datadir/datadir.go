@@ -306,7 +306,25 @@ func (d *Dir) Join(clusterID string, brokerID int) error {
 		fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\ndirectory.id=%s\n", FormatCluster, clusterID, brokerID, d.ID))
 }
 
-// write replaces the file with the identity, so that it is there as a whole or not at all.
+// WriteFile replaces a small file in the directory durably.
+func (d *Dir) WriteFile(name, text string) error { return d.write(filepath.Join(d.Path, name), text) }
+
+// RemoveFile removes a file in the directory durably, and reports whether it existed.
+func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
+	err := os.Remove(filepath.Join(d.Path, name))
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	if err == nil {
+		err = syncDirs(d.Path)
+	}
+	if err != nil {
+		return true, explain(d.Path, err)
+	}
+	return true, nil
+}
+
+// write replaces a file, so that it is there as a whole or not at all.
 func (d *Dir) write(path, text string) error {
 	f, err := os.OpenFile(path+".new", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o640)
 	if err != nil {

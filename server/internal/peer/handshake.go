@@ -35,6 +35,12 @@ const Verb = "PEER"
 // lineMax limits a line of the handshake and INFO.
 const lineMax = 16 << 10
 
+// IsForReplication reports whether the first line of a handshake has Identity.Replication.
+func IsForReplication(args []byte) bool {
+	var first hello
+	return json.Unmarshal(args, &first) == nil && first.Replication
+}
+
 func newNonce() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails, by its contract

@@ -21,6 +21,7 @@ type Link struct {
 	address string
 	opt     *Options
 	log     *slog.Logger
+	redial  chan struct{} // one slot; see Mesh.Redial
 
 	mu      sync.Mutex
 	wire    *wire // nil: there is no connection
@@ -39,7 +40,7 @@ func newLink(o *Options, broker int32, address string) *Link {
 	l := &Link{
 		broker: broker, address: address, opt: o, log: o.Logger.With("broker", broker, "address", address), why: errNew,
 		pending: make(map[uint64]Answer), changed: make(chan struct{}),
-		tried: make(chan struct{}),
+		tried: make(chan struct{}), redial: make(chan struct{}, 1),
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.done.Go(l.run)
@@ -82,7 +83,11 @@ func (l *Link) run() {
 			reported = text
 		}
 		failures++
-		_ = redialPauses.Wait(l.ctx, failures)
+		select {
+		case <-time.After(redialPauses.Pause(failures)):
+		case <-l.redial:
+		case <-l.ctx.Done():
+		}
 	}
 }
 

@@ -88,6 +88,16 @@ func (m *Mesh) Link(broker int32) *Link {
 	return m.links[broker]
 }
 
+// Redial ends the pause before the next attempt to connect to a broker, which has just started.
+func (m *Mesh) Redial(broker int32) {
+	if l := m.Link(broker); l != nil {
+		select {
+		case l.redial <- struct{}{}:
+		default:
+		}
+	}
+}
+
 // Links returns all links.
 func (m *Mesh) Links() []*Link {
 	m.mu.Lock()

@@ -17,6 +17,8 @@ type Identity struct {
 	Broker      int32  `json:"broker"`
 	Incarnation int64  `json:"incarnation"` // counts the registrations of the broker
 	Level       int    `json:"level"`       // of the requests that the broker knows
+	// Replication marks the second connection of a broker, on which it fetches records as a follower.
+	Replication bool `json:"replication,omitempty"`
 }
 
 // ErrRefused means that the other side does not accept the connection.
@@ -57,4 +59,9 @@ const (
 	KindMoved Kind = 13
 	// KindTrim deletes the first records of a partition.
 	KindTrim Kind = 14
+
+	// KindFetch asks a leader for the records that a follower lacks, and acknowledges the earlier ones.
+	KindFetch Kind = 16
+	// KindReplica asks for the state of a replica.
+	KindReplica Kind = 17
 )

@@ -19,10 +19,11 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/config"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
 // newNode returns this server as a broker among others, or nil if its metadata are its own.
-func newNode(cfg config.Config, data *datadir.Dir, log *slog.Logger) (*cluster.Node, error) {
+func newNode(cfg config.Config, data *datadir.Dir, at cluster.Addresses, log *slog.Logger) (*cluster.Node, error) {
 	if cfg.Metadata == config.MetadataEmbedded {
 		if data.ID != "" {
 			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's ZooKeeper with --zookeeper, or choose another directory with --data",
@@ -34,7 +35,10 @@ func newNode(cfg config.Config, data *datadir.Dir, log *slog.Logger) (*cluster.N
 	if err != nil {
 		return nil, err
 	}
-	return cluster.New(cluster.Options{Data: data, Local: local(data.Path, log), Secret: secret, Software: version, Logger: log}), nil
+	return cluster.New(cluster.Options{
+		Data: data, Local: local(data.Path, log), Secret: secret, Software: version, Addresses: at, Logger: log,
+		Timing: replication.Timing{LagMax: cfg.ReplicaLagMax, Session: cfg.Zookeeper.Session, Publish: cfg.Limits.PublishTimeout},
+	}), nil
 }
 
 // secretBytesMin is the size of the shortest secret that is accepted.

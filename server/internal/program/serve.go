@@ -81,7 +81,7 @@ func (p *program) serve() (err error) {
 	s.health.isNot("starting: plugins are started and topics opened")
 	writes, begin := monitor.NewWrites(), time.Now()
 	settings := brokerOptions(cfg, data, log)
-	node, err := newNode(cfg, data, log)
+	node, err := newNode(cfg, data, clusterAddresses(cfg, listener, web), log)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,8 @@ func (p *program) serve() (err error) {
 	})
 	s.reload, s.settle = func() { p.reload(&s, b); links.apply(p.cfg.Bridges) }, b.EndChanges
 	if node != nil {
-		node.Start(b, s.clients, s.clients.LiveSubjects(), clusterAddresses(cfg, listener, web))
+		node.Start(b, s.clients, s.clients.LiveSubjects())
+		s.handOver = node.Replicas().Leave
 		defer node.Close()
 	}
 	s.serveClients()

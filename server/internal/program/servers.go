@@ -89,9 +89,10 @@ type servers struct {
 	http     *httpd.Server
 	health   health
 	lameDuck config.LameDuck
-	reload   func() // reads the configuration again
-	settle   func() // ends changes of topics, which clients wait for
-	farewell func() // stops the bridges, which are clients
+	reload   func()                    // reads the configuration again
+	settle   func()                    // ends changes of topics, which clients wait for
+	farewell func()                    // stops the bridges, which are clients
+	handOver func(ctx context.Context) // makes other brokers the leaders; nil: there is no cluster
 	tasks    errgroup.Group
 	failed   chan error
 }
@@ -137,6 +138,7 @@ func (s *servers) serveClients() {
 func (s *servers) run(signals, hups <-chan os.Signal, log *slog.Logger) error {
 	fault := s.untilTold(signals, hups, log)
 	s.health.isNot("going down")
+	s.leave(signals)
 	s.farewell()
 	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
 	defer cancel()
@@ -157,6 +159,13 @@ func (s *servers) run(signals, hups <-chan os.Signal, log *slog.Logger) error {
 	return errors.Join(fault, s.endHTTP(log))
 }
 
+// leave hands the partitions over while clients are still served. Another signal ends the wait.
+func (s *servers) leave(signals <-chan os.Signal) {
+	if s.handOver != nil {
+		_ = untilSignal(context.Background(), signals, func(ctx context.Context) error { s.handOver(ctx); return nil }, func() error { return nil })
+	}
+}
+
 // untilTold serves until a signal or a listener's failure ends it.
 func (s *servers) untilTold(signals, hups <-chan os.Signal, log *slog.Logger) error {
 	for {
@@ -166,6 +175,7 @@ func (s *servers) untilTold(signals, hups <-chan os.Signal, log *slog.Logger) er
 		case sig := <-signals:
 			if sig == syscall.SIGUSR2 {
 				s.health.isNot("going down: clients are told to go elsewhere")
+				s.leave(signals)
 				fault := closeListener(s.listener)
 				s.retire(signals, log)
 				return fault

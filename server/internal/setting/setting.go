@@ -3,6 +3,7 @@
 package setting
 
 import (
+	"cmp"
 	"fmt"
 	"sort"
 	"strconv"
@@ -38,6 +39,8 @@ type Topic struct {
 	Subjects string
 	// DuplicateWindow is how long the id of a record is remembered, so that the record is not stored again; 0: not at all.
 	DuplicateWindow time.Duration
+	Replicas        int // 0: the broker chooses when it creates the topic
+	MinInSync       int // 0: see InSyncMin
 }
 
 // Defaults returns the settings of a topic without explicit ones.
@@ -58,6 +61,7 @@ const (
 	SegmentTimeMin     = time.Second
 	RetentionTimeMin   = time.Second
 	DuplicateWindowMin = 100 * time.Millisecond
+	ReplicasMax        = 7
 )
 
 // rule reads and writes one setting, which package topicsetting describes.
@@ -78,11 +82,10 @@ func rules() []rule {
 		{"timestamps", readTimestamps, func(t *Topic) any { return t.timestamps() }},
 		{"subjects", readSubjects, func(t *Topic) any { return t.Subjects }},
 		{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return windowText(t.DuplicateWindow) }},
+		{"replicas", func(t *Topic, v string) bool { return readCount(&t.Replicas, v) }, func(t *Topic) any { return max(t.Replicas, 1) }},
+		{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
 	}
 }
-
-// later are the settings of the protocol that this version does not have. They are refused, not ignored.
-var later = []string{"replicas", "min.insync"}
 
 // elsewhere lists the settings that are not part of Topic, because they are fixed when a topic is created or have their
 // own rules.
@@ -100,11 +103,6 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 			return address.SettingError(key, value, topicsetting.Range(key))
 		}
 		return nil
-	}
-	for _, l := range later {
-		if key == l {
-			return errcode.New(errcode.BadSetting, "setting "+key+" is not offered yet", "leave it out")
-		}
 	}
 	keys = append(keys, elsewhere...)
 	sort.Strings(keys)
@@ -129,6 +127,13 @@ func (t *Topic) Text() map[string]string {
 	for key, v := range t.Show() {
 		texts[key] = fmt.Sprint(v)
 	}
+	// Earlier versions refuse these keys, and the default of min.insync depends on the replicas.
+	if t.Replicas <= 1 {
+		delete(texts, "replicas")
+	}
+	if t.Replicas <= 1 || t.MinInSync == 0 {
+		delete(texts, "min.insync")
+	}
 	return texts
 }
 
@@ -136,7 +141,7 @@ func (t *Topic) Text() map[string]string {
 // that are older than the setting, and they continue to store every record.
 func Parse(texts map[string]string) (Topic, error) {
 	t := Defaults()
-	t.DuplicateWindow = 0
+	t.DuplicateWindow, t.Replicas = 0, 1
 	for key, value := range texts {
 		if err := t.Set(key, value); err != nil {
 			return t, err
@@ -276,6 +281,30 @@ func windowText(d time.Duration) string {
 		return "0"
 	}
 	return address.FormatDuration(d)
+}
+
+func readCount(field *int, value string) bool {
+	n, err := strconv.ParseUint(value, 10, 8)
+	if err != nil || n < 1 || n > ReplicasMax {
+		return false
+	}
+	*field = int(n)
+	return true
+}
+
+// InSyncMin returns how many replicas must have a record before it is committed. By default one broker may fail.
+func (t *Topic) InSyncMin() int { return cmp.Or(t.MinInSync, max(1, min(2, t.Replicas-1))) }
+
+// CheckReplicas returns an error if min.insync cannot be reached. With a single replica it resets the setting, as Text and
+// Parse would.
+func (t *Topic) CheckReplicas() error {
+	if t.MinInSync > t.Replicas {
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("min.insync=%d is more than replicas=%d", t.MinInSync, t.Replicas), "lower min.insync, or add replicas")
+	}
+	if t.Replicas == 1 {
+		t.MinInSync = 0
+	}
+	return nil
 }
 
 // bytesOf reads a size with a unit, or a plain number of bytes.

@@ -14,10 +14,11 @@ func TestSettingsAreReadAndWrittenBack(t *testing.T) {
 		"sync=batch", "sync=never", "sync=interval:5s", "retention.time=7d", "retention.time=-1", "retention.bytes=-1",
 		"retention.bytes=0", "retention.bytes=1GiB", "segment.bytes=64KiB", "segment.bytes=2147483647", "segment.time=1s",
 		"message.bytes=1KiB", "timestamps=append", "timestamps=create", "subjects=a.>,b.*.c", "subjects=",
-		"duplicate.window=0", "duplicate.window=100ms", "duplicate.window=1h",
+		"duplicate.window=0", "duplicate.window=100ms", "duplicate.window=1h", "replicas=1", "replicas=7", "min.insync=1", "min.insync=3",
 	} {
 		key, value, _ := strings.Cut(in, "=")
 		set := Defaults()
+		set.Replicas = 3
 		if err := set.Set(key, value); err != nil {
 			t.Errorf("%s: %v", in, err)
 		}
@@ -34,7 +35,7 @@ func TestBadSettingsAreRefusedAndSayWhatMayBe(t *testing.T) {
 		"retention.time=7", "retention.time=-2", "retention.bytes=-2", "retention.bytes=many", "segment.bytes=1KiB",
 		"segment.bytes=2GiB", "segment.time=0s", "message.bytes=0", "message.bytes=3GiB", "timestamps=", "timestamps=mine", "subjects=a..b", "subjects=a b", "subjects=a,*", "subjects=$JS.x", "subjects=,", "subjects=_INBOX.>",
 		"duplicate.window=", "duplicate.window=99ms", "duplicate.window=-1", "duplicate.window=2",
-		"replicas=3", "storage=memory", "colour=red", "=",
+		"replicas=0", "replicas=8", "replicas=+1", "min.insync=0", "min.insync=all", "storage=memory", "colour=red", "=",
 	} {
 		key, value, _ := strings.Cut(in, "=")
 		set := Defaults()
@@ -60,7 +61,7 @@ func TestATimeWithoutAUnitIsToldSo(t *testing.T) {
 func TestMissingSettingsHaveTheirDefaults(t *testing.T) {
 	set, err := Parse(nil)
 	want := Defaults()
-	want.DuplicateWindow = 0
+	want.DuplicateWindow, want.Replicas = 0, 1
 	if err != nil || set != want || set.RetentionTime != 7*24*time.Hour {
 		t.Errorf("%+v, %v", set, err)
 	}
@@ -86,6 +87,8 @@ func TestDescribedDefaultsAreTheRealOnes(t *testing.T) {
 	for _, d := range topicsetting.All() {
 		switch d.Key {
 		case "partitions", "partitioner", "storage", "adopt": // what the topic is made of
+			continue
+		case "replicas", "min.insync": // their defaults depend on the cluster
 			continue
 		}
 		if err := set.Set(d.Key, d.Default); err != nil {

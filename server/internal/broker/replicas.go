@@ -1,0 +1,156 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
+	"github.com/trunkline-mq/trunkline/server/internal/setting"
+)
+
+// ReplicasLevel is the level of a cluster from which all its brokers support replicas and producer ids.
+const ReplicasLevel = 2
+
+// replicasDefault is the number of replicas in a cluster with that many brokers.
+const replicasDefault = 3
+
+// replicasMax returns how many replicas a topic on a store can have, and the error for a higher number.
+func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
+	switch view, joined := b.View(); {
+	case !joined:
+		return 1, errcode.New(errcode.BadSetting, "this server is not part of a cluster, so a topic can have only one replica", "leave replicas out, or try trunkline cluster up"), nil
+	case !d.Replicated:
+		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "leave replicas out, or choose storage=filelog"), nil
+	case view.Level < ReplicasLevel:
+		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "update and start all brokers"), nil
+	}
+	brokers, err := catalog.Brokers(ctx, store)
+	if err != nil {
+		return 0, nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the brokers could not be read from metadata"+because(err), "nothing was changed; try again")
+	}
+	n := len(brokers)
+	return n, errcode.New(errcode.BadSetting, fmt.Sprintf("each replica needs a broker of its own, and the cluster has %d", n), fmt.Sprintf("choose at most replicas=%d, or add brokers", n)), nil
+}
+
+// chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has.
+func (b *Broker) chooseReplicas(ctx context.Context, store metadata.Store, d storage.Description, name string, n *NewTopic) error {
+	most, tooMany, err := b.replicasMax(ctx, store, d)
+	switch set := &n.Set; {
+	case err != nil:
+		return err
+	case isInternal(name):
+		set.Replicas = min(most, replicasDefault)
+	case set.Replicas > most:
+		return tooMany
+	case set.Replicas == 0 && most >= replicasDefault && !n.Adopt: // an adopted log may have gaps
+		set.Replicas = replicasDefault
+	case set.Replicas == 0:
+		set.Replicas = 1
+	}
+	return n.Set.CheckReplicas()
+}
+
+// checkReplicaChange returns an error if a topic cannot get the replicas in set.
+func (b *Broker) checkReplicaChange(ctx context.Context, store metadata.Store, d storage.Description, t *Topic, set *setting.Topic) error {
+	switch set.Replicas = cmp.Or(set.Replicas, t.Set.Replicas); {
+	case set.Replicas < t.Set.Replicas:
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s has %d replicas, and their number only grows", t.Meta.Name, t.Set.Replicas),
+			"copy it to a new topic with trunkline topic copy")
+	case set.Replicas > t.Set.Replicas:
+		most, tooMany, err := b.replicasMax(ctx, store, d)
+		if err != nil {
+			return err
+		}
+		if set.Replicas > most {
+			return tooMany
+		}
+	}
+	return set.CheckReplicas()
+}
+
+// ReplicateGroups gives the topic of the consumer groups more replicas when the cluster has grown to some brokers.
+func (b *Broker) ReplicateGroups(ctx context.Context, brokers int) error {
+	want := min(brokers, replicasDefault)
+	if t := b.lookup([]byte(GroupsTopic)); t == nil || t.Set.Replicas >= want {
+		return nil
+	}
+	return b.change(ctx, func(ctx context.Context) error {
+		return b.alterLocked(ctx, b.lookup([]byte(GroupsTopic)), GroupsTopic, Alteration{Settings: func(s *setting.Topic) *errcode.Error {
+			s.Replicas = want
+			return nil
+		}})
+	})
+}
+
+// replicate passes a version of a topic to the replication, before it is served.
+func (b *Broker) replicate(t *Topic) error {
+	if t.state.replicas == nil {
+		return nil
+	}
+	return t.state.replicas.SetTopic(&replication.Topic{
+		Name: t.Meta.Name, ID: t.Meta.ID, Replicas: t.Set.Replicas, MinInSync: t.Set.InSyncMin(), Log: logSettings(t.Set),
+		Sticky: isInternal(t.Meta.Name), Assignments: t.Meta.Parts[:len(t.partitions)],
+		Partition: func(id int) *commitlog.Partition {
+			if newest := t.Current(); id < len(newest.partitions) {
+				return newest.at(id)
+			}
+			return t.at(id)
+		},
+		OpenLog: func(ctx context.Context, name storage.Partition, o logdir.OpenOptions) (commitlog.Log, *storage.Cut, error) {
+			e, err := b.plugins.Engine(ctx, t.Meta.Store())
+			if err != nil {
+				return nil, nil, err
+			}
+			l, cut, err := e.OpenLog(ctx, name, o)
+			b.logCut(name, cut)
+			return l, cut, err
+		},
+	})
+}
+
+// Assignment returns the present brokers of a partition. ok is false if there is no cluster.
+func (t *Topic) Assignment(id int) (_ catalog.Assignment, ok bool) {
+	if id >= len(t.Meta.Parts) {
+		return catalog.Assignment{}, false
+	}
+	if a, ok := t.state.replicas.Assignment(catalog.PartID{TopicID: t.Meta.ID, Partition: id}); ok {
+		return a, true
+	}
+	return t.Meta.Parts[id], true // the topic was deleted
+}
+
+// Leader returns the broker that leads a partition now, or catalog.NoBroker. ok is false if there is no cluster.
+func (t *Topic) Leader(id int) (broker int32, ok bool) {
+	a, ok := t.Assignment(id)
+	return a.Leader, ok
+}
+
+// Election is the result of ElectUnclean.
+type Election = replication.Election
+
+// ElectUnclean gives a partition without a leader one that may lack records. With dryRun it changes nothing.
+func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID, dryRun bool) (Election, error) {
+	t := b.lookup([]byte(topic))
+	switch {
+	case t == nil:
+		return Election{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", topic), "TOPIC LIST shows what does")
+	case id < 0 || int(id) >= len(t.partitions):
+		_, unknown := t.Partition(id)
+		return Election{}, unknown
+	case t.state.replicas == nil:
+		return Election{}, replication.ErrSingleReplica
+	}
+	e, err := t.state.replicas.ElectUnclean(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, dryRun)
+	if err != nil {
+		return Election{}, err
+	}
+	return e, nil
+}

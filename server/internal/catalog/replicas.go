@@ -1,0 +1,101 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+)
+
+// IsReplicated reports whether the partition has several replicas. Otherwise its leader never changes, and the
+// incarnations have no meaning.
+func (a Assignment) IsReplicated() bool { return len(a.Replicas) > 1 }
+
+// InSyncBrokers returns the brokers that have all committed records, in the order of the replicas. They need not run.
+func (a Assignment) InSyncBrokers() []int32 {
+	return slices.DeleteFunc(slices.Clone(a.Replicas), func(id int32) bool {
+		return !slices.ContainsFunc(a.ISR, func(one InSync) bool { return one.Broker == id && one.Incarnation > 0 })
+	})
+}
+
+// State returns the assignment for the state machine.
+func (a Assignment) State() replica.Assignment {
+	s := replica.Assignment{Version: int64(a.Version), Epoch: a.Epoch, Replicas: a.Replicas, Adding: a.Adding, Unclean: a.Unclean}
+	if a.Leader != NoBroker {
+		s.Leader = replica.Incarnation{Broker: a.Leader, Number: a.Incarnation}
+	}
+	for _, one := range a.ISR {
+		s.InSync = append(s.InSync, replica.Incarnation{Broker: one.Broker, Number: one.Incarnation})
+	}
+	return s
+}
+
+// WithState returns the assignment with another state and the same version.
+func (a Assignment) WithState(s replica.Assignment) Assignment {
+	a.Epoch, a.Replicas, a.Adding, a.Unclean = s.Epoch, s.Replicas, s.Adding, s.Unclean
+	if a.Leader, a.Incarnation = s.Leader.Broker, s.Leader.Number; !s.HasLeader() {
+		a.Leader = NoBroker
+	}
+	a.ISR = make([]InSync, len(s.InSync))
+	for i, one := range s.InSync {
+		a.ISR[i] = InSync{one.Broker, one.Number}
+	}
+	return a
+}
+
+// PartChange replaces an assignment.
+type PartChange struct {
+	ID      PartID
+	Next    Assignment            // with the version that it replaces
+	Current []replica.Incarnation // their brokers must not have registered again
+}
+
+// IsFencedBy reports whether the change can never be made, because one of the brokers has registered again.
+func (c *PartChange) IsFencedBy(brokers []Broker) bool {
+	return slices.ContainsFunc(c.Current, func(one replica.Incarnation) bool {
+		return !slices.ContainsFunc(brokers, func(b Broker) bool { return b.ID == one.Broker && int64(b.Version) == one.Number })
+	})
+}
+
+// PartChangesMax is the number of changes in a transaction that stays below partsBytes.
+const PartChangesMax = 200
+
+// ChangeParts makes changes of different partitions in one transaction, and sets their new versions. Its errors are those
+// of metadata.Store.Commit.
+func ChangeParts(ctx context.Context, s metadata.Store, changes []PartChange) error {
+	var t metadata.Txn
+	current := make(map[int32]int64)
+	for i := range changes {
+		c := &changes[i]
+		text, err := c.Next.text()
+		if err != nil {
+			return fmt.Errorf("encode an assignment: %w", err)
+		}
+		key := partKey(c.ID.TopicID, c.ID.Partition)
+		t.Guards = append(t.Guards, metadata.Guard{Key: key, Version: c.Next.Version})
+		t.Puts = append(t.Puts, metadata.Put{Key: key, Value: text})
+		for _, one := range c.Current {
+			if other, ok := current[one.Broker]; ok && other != one.Number {
+				return &metadata.ConflictError{Key: brokerKey(one.Broker)}
+			}
+			current[one.Broker] = one.Number
+		}
+	}
+	for id, incarnation := range current {
+		t.Guards = append(t.Guards, metadata.Guard{Key: brokerKey(id), Version: metadata.Version(incarnation)})
+	}
+	revision, err := s.Commit(ctx, t)
+	if err != nil {
+		return err
+	}
+	for i := range changes {
+		changes[i].Next.written(revision)
+	}
+	return nil
+}
+
+func (a *Assignment) written(revision metadata.Revision) {
+	a.Version, a.Revision = a.Version+1, revision
+}

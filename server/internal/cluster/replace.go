@@ -1,0 +1,105 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// predecessor returns the index of the broker whose place this directory takes, or -1. That is the case after a disk was
+// replaced: the directory is empty, has the number or the address of a dead broker, and can get all its partitions from
+// other replicas. If the number was configured, the error says why the place cannot be taken.
+func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []catalog.Broker) (int, error) {
+	dir := n.opt.Data
+	if slices.ContainsFunc(brokers, func(b catalog.Broker) bool { return b.Directory == dir.ID }) {
+		return -1, nil
+	}
+	at := slices.IndexFunc(brokers, func(b catalog.Broker) bool {
+		if dir.TakesAnyNumber() {
+			return b.Address != "" && b.Address == n.opt.Addresses.Peers
+		}
+		return int(b.ID) == dir.BrokerID
+	})
+	if at < 0 {
+		return -1, nil
+	}
+	if topics, err := n.opt.Local.Topics(); err != nil || len(topics) > 0 {
+		return -1, err
+	}
+	id := brokers[at].ID
+	replicas, only, err := countReplicas(ctx, s, id, brokers)
+	switch {
+	case err != nil || replicas == 0:
+		return -1, err
+	case only != "" && dir.TakesAnyNumber():
+		n.log.Warn("this empty data directory joins as a new broker, because the one with its address has the only current copy of a partition", "broker", id, "partition", only)
+		return -1, nil
+	case only != "":
+		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
+			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas", ErrRefused, id, only)
+	}
+	if dead, err := n.isDead(ctx, s, id); !dead {
+		return -1, err
+	}
+	n.log.Warn("this empty data directory replaces that of a dead broker; its partitions will be fetched from other replicas", "broker", id, "partitions", replicas)
+	return at, nil
+}
+
+// countReplicas returns the number of replicated partitions on a broker, and the address of a partition whose records no
+// other broker has.
+func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []catalog.Broker) (n int, only string, _ error) {
+	contents, err := catalog.Load(ctx, s)
+	if err != nil {
+		return 0, "", err
+	}
+	parts, err := catalog.AllParts(ctx, s)
+	hasRecords := func(one catalog.InSync) bool {
+		return one.Broker != id && slices.ContainsFunc(brokers, func(b catalog.Broker) bool { return b.ID == one.Broker && one.Incarnation >= max(b.Since, 1) })
+	}
+	for _, t := range contents.Topics {
+		for i, a := range parts[t.ID] {
+			if a.IsReplicated() && slices.Contains(a.Replicas, id) {
+				n++
+			}
+			if i < int(t.Partitions) && slices.Contains(a.InSyncBrokers(), id) && !slices.ContainsFunc(a.ISR, hasRecords) {
+				only = fmt.Sprintf("%s/%d", t.Name, i)
+			}
+		}
+	}
+	return n, only, err
+}
+
+// isDead reports whether the session of a broker has ended. If it may still end, the error makes the start wait and try
+// again.
+func (n *Node) isDead(ctx context.Context, s metadata.Store, id int32) (bool, error) {
+	live, _, err := catalog.LiveBrokers(ctx, s)
+	if err != nil {
+		return false, err
+	}
+	if !slices.ContainsFunc(live, func(b catalog.LiveBroker) bool { return b.ID == id }) {
+		return true, nil
+	}
+	if n.waiting.IsZero() {
+		n.waiting = time.Now()
+	}
+	if time.Since(n.waiting) > n.opt.Timing.Session+sessionSlack {
+		return false, nil
+	}
+	return false, waitError{id}
+}
+
+// sessionSlack is how much later than its timeout a session may end.
+const sessionSlack = 3 * time.Second
+
+// waitError means that a broker is still registered. Like an unavailable store, it is a reason to try again.
+type waitError struct{ broker int32 }
+
+func (e waitError) Error() string {
+	return fmt.Sprintf("this empty data directory can replace that of broker %d when its session has ended", e.broker)
+}
+
+func (waitError) Unwrap() error { return metadata.ErrUnavailable }

@@ -1,0 +1,245 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+const (
+	// storeTime limits a call of the metadata store.
+	storeTime = 5 * time.Second
+	// storePause is the pause after such a call has failed.
+	storePause = 100 * time.Millisecond
+)
+
+// assignments is this broker's copy of the assignments in the metadata store, and writes changes of them.
+type assignments struct {
+	store   func(ctx context.Context) (metadata.Store, error)
+	changed func(id catalog.PartID)
+	log     *slog.Logger
+	due     signal
+
+	mu    sync.Mutex
+	all   map[catalog.PartID]catalog.Assignment
+	queue []proposal // a few per partition at most, because each proposer waits for its last one
+}
+
+// proposal is a change of an assignment by compare-and-set.
+type proposal struct {
+	catalog.PartChange
+	// done is called when the change was made or can never be made. By then, get returns the result. It must not block.
+	done    func()
+	unknown bool // an earlier attempt may still succeed
+}
+
+func newAssignments(store func(context.Context) (metadata.Store, error), changed func(catalog.PartID), log *slog.Logger) *assignments {
+	return &assignments{store: store, changed: changed, log: log, due: make(signal, 1), all: make(map[catalog.PartID]catalog.Assignment)}
+}
+
+func (s *assignments) get(id catalog.PartID) (catalog.Assignment, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a, ok := s.all[id]
+	return a, ok
+}
+
+// note stores an assignment unless a newer one is known.
+func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
+	s.mu.Lock()
+	isNew := a.Revision > s.all[id].Revision
+	if isNew {
+		s.all[id] = a
+	}
+	s.mu.Unlock()
+	if isNew {
+		s.changed(id)
+	}
+}
+
+// forget removes an assignment that did not exist at a revision.
+func (s *assignments) forget(id catalog.PartID, at metadata.Revision) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all[id].Revision <= at {
+		delete(s.all, id)
+	}
+}
+
+// load reads all assignments.
+func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTime)
+	defer cancel()
+	all, revision, err := catalog.ListParts(ctx, store)
+	if err != nil {
+		return 0, err
+	}
+	for id, a := range all {
+		s.note(id, a)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.all, func(id catalog.PartID, a catalog.Assignment) bool {
+		_, exists := all[id]
+		return !exists && a.Revision <= revision
+	})
+	return revision, nil
+}
+
+// watch follows the metadata store until ctx ends.
+func (s *assignments) watch(ctx context.Context) {
+	for {
+		err := s.watchOnce(ctx)
+		if !sleep(ctx, storePause) {
+			return
+		}
+		s.log.Debug("the assignments of partitions are read again", "err", err)
+	}
+}
+
+// watchOnce always ends with an error.
+func (s *assignments) watchOnce(ctx context.Context) error {
+	store, err := s.store(ctx)
+	if err != nil {
+		return err
+	}
+	revision, err := s.load(ctx, store)
+	if err != nil {
+		return err
+	}
+	w, err := store.Watch(ctx, catalog.PartsPrefix, revision)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = w.Close() }()
+	for {
+		events, err := w.Next(ctx)
+		if err != nil {
+			return err
+		}
+		for _, e := range events {
+			switch id, a, err := catalog.DecodePart(e); {
+			case err != nil:
+				return err
+			case e.Deleted:
+				s.forget(id, e.Revision)
+			default:
+				s.note(id, a)
+			}
+		}
+	}
+}
+
+// propose queues a change. See proposal for done.
+func (s *assignments) propose(c catalog.PartChange, done func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queue = append(s.queue, proposal{PartChange: c, done: done})
+	s.due.raise()
+}
+
+// commit proposes changes and waits until all are done, or ctx ends.
+func (s *assignments) commit(ctx context.Context, changes ...catalog.PartChange) {
+	done := make(chan struct{}, len(changes))
+	for _, c := range changes {
+		s.propose(c, func() { done <- struct{}{} })
+	}
+	for range changes {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// writeAll writes the proposals until ctx ends. Many share a transaction, so that a failover of thousands of partitions
+// takes a few.
+func (s *assignments) writeAll(ctx context.Context) {
+	for s.due.wait(ctx, time.Hour) {
+		for batch := s.dequeue(); len(batch) > 0 && ctx.Err() == nil; batch = s.dequeue() {
+			again := s.write(ctx, batch)
+			s.mu.Lock()
+			s.queue = append(again, s.queue...)
+			s.mu.Unlock()
+		}
+	}
+}
+
+// dequeue returns the proposals for the next transaction. It completes those that are based on an old version.
+func (s *assignments) dequeue() (batch []proposal) {
+	var outdated []proposal
+	taken := make(map[catalog.PartID]bool)
+	s.mu.Lock()
+	s.queue = slices.DeleteFunc(s.queue, func(p proposal) bool {
+		switch {
+		case s.all[p.ID].Version != p.Next.Version:
+			outdated = append(outdated, p)
+		case taken[p.ID] || len(batch) == catalog.PartChangesMax:
+			return false
+		default:
+			batch, taken[p.ID] = append(batch, p), true
+		}
+		return true
+	})
+	s.mu.Unlock()
+	for _, p := range outdated {
+		s.changed(p.ID) // another goroutine may be between storing the new version and reporting it
+		p.done()
+	}
+	return batch
+}
+
+// write tries one transaction, and returns the proposals that are not done.
+//
+// A change with an unknown outcome is repeated until it succeeds or one of its conditions fails. A read would not be
+// enough, because the first attempt can arrive later. A condition that has failed never holds again.
+func (s *assignments) write(ctx context.Context, batch []proposal) (again []proposal) {
+	short, cancel := context.WithTimeout(ctx, storeTime)
+	defer cancel()
+	changes := make([]catalog.PartChange, len(batch))
+	for i := range batch {
+		changes[i] = batch[i].PartChange
+	}
+	store, err := s.store(short)
+	if err == nil {
+		err = catalog.ChangeParts(short, store, changes)
+	}
+	if err == nil {
+		for i, c := range changes {
+			s.note(c.ID, c.Next)
+			s.changed(c.ID) // as in dequeue
+			batch[i].done()
+		}
+		return nil
+	}
+	isDone := func(p *proposal) bool { return !p.unknown }
+	unknown := errors.Is(err, metadata.ErrUnknown) || short.Err() != nil
+	if _, conflict := errors.AsType[*metadata.ConflictError](err); conflict {
+		var brokers []catalog.Broker
+		if brokers, err = catalog.Brokers(short, store); err == nil { // first, so that the assignments are at least as new
+			_, err = s.load(ctx, store)
+		}
+		isDone = func(p *proposal) bool { return err == nil && p.IsFencedBy(brokers) }
+	}
+	if err != nil {
+		s.log.Debug("assignments of partitions were not changed", "partitions", len(batch), "err", err)
+		sleep(ctx, storePause)
+	}
+	for _, p := range batch {
+		if p.unknown = p.unknown || unknown; isDone(&p) {
+			s.changed(p.ID) // as in dequeue
+			p.done()
+		} else {
+			again = append(again, p)
+		}
+	}
+	return again
+}

@@ -1,0 +1,139 @@
+package replication
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// A request of peer.KindFetch. All integers are big-endian:
+//
+//	+----------+-----------+-------------+-------+------------+--------+----------------+-----------+---------+
+//	| topic id | partition | incarnation | epoch | last epoch | offset | high watermark | log start | segment |
+//	| 32 hex   | 4         | 8           | 4     | 4          | 8      | 8              | 8         | 8       |
+//	+----------+-----------+-------------+-------+------------+--------+----------------+-----------+---------+
+//
+// Its answer, with batches or the text of a refusal at the end. Only the batches have checksums:
+//
+//	+------+-------+--------+----------------+-----------+---------+-----------
+//	| kind | epoch | offset | high watermark | log start | segment | data
+//	| 1    | 4     | 8      | 8              | 8         | 8       |
+//	+------+-------+--------+----------------+-----------+---------+-----------
+const (
+	topicIDBytes = 32
+	marksBytes   = 3 * 8
+	requestBytes = topicIDBytes + 4 + 8 + 4 + 4 + 8 + marksBytes
+	replyBytes   = 1 + 4 + 8 + marksBytes
+)
+
+var errCodec = errors.New("malformed message about a replica")
+
+// marks are the offsets of a log that a follower takes over from its leader.
+type marks struct {
+	highWatermark, start record.Offset
+	segment              record.Offset // base of the segment that holds the requested offset
+}
+
+func (m marks) append(dst []byte) []byte {
+	for _, n := range []record.Offset{m.highWatermark, m.start, m.segment} {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(n))
+	}
+	return dst
+}
+
+func offsetAt(b []byte) record.Offset { return record.Offset(binary.BigEndian.Uint64(b)) }
+func epochAt(b []byte) record.Epoch   { return record.Epoch(binary.BigEndian.Uint32(b)) }
+func marksAt(b []byte) marks          { return marks{offsetAt(b), offsetAt(b[8:]), offsetAt(b[16:])} }
+
+// request asks for the records of a partition from an offset on.
+type request struct {
+	id          catalog.PartID
+	incarnation int64 // of the follower
+	replica.Fetch
+	marks // of the follower
+}
+
+func (r *request) encode() []byte {
+	b := make([]byte, topicIDBytes, requestBytes)
+	copy(b, r.id.TopicID)
+	b = binary.BigEndian.AppendUint32(b, uint32(r.id.Partition))
+	b = binary.BigEndian.AppendUint64(b, uint64(r.incarnation))
+	b = binary.BigEndian.AppendUint32(b, uint32(r.Epoch))
+	b = binary.BigEndian.AppendUint32(b, uint32(r.LastEpoch))
+	return r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.Offset)))
+}
+
+func parseRequest(b []byte) (r request, _ error) {
+	if len(b) != requestBytes {
+		return r, fmt.Errorf("%w: a request of %d bytes", errCodec, len(b))
+	}
+	r.id.TopicID, b = string(b[:topicIDBytes]), b[topicIDBytes:]
+	r.id.Partition, r.incarnation = int(binary.BigEndian.Uint32(b)), int64(binary.BigEndian.Uint64(b[4:]))
+	r.Epoch, r.LastEpoch, r.Offset, r.marks = epochAt(b[12:]), epochAt(b[16:]), offsetAt(b[20:]), marksAt(b[28:])
+	if r.Offset < 0 || r.incarnation < 1 {
+		return r, fmt.Errorf("%w: offset %d of incarnation %d", errCodec, r.Offset, r.incarnation)
+	}
+	return r, nil
+}
+
+type replyKind byte
+
+const (
+	replyRecords    replyKind = iota // the marks and the batches count
+	replyDiverged                    // the epoch ends at the offset
+	replyOutOfRange                  // the leader's first batch begins at the offset
+	replyRefused
+)
+
+// reply is the head of an answer.
+type reply struct {
+	kind   replyKind
+	epoch  record.Epoch
+	offset record.Offset
+	marks
+}
+
+func (r reply) encode() []byte {
+	b := binary.BigEndian.AppendUint32(append(make([]byte, 0, replyBytes), byte(r.kind)), uint32(r.epoch))
+	return r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.offset)))
+}
+
+func parseReply(b []byte) (r reply, data []byte, _ error) {
+	if len(b) < replyBytes || replyKind(b[0]) > replyRefused || offsetAt(b[5:]) < 0 {
+		return r, nil, fmt.Errorf("%w: an answer of %d bytes", errCodec, len(b))
+	}
+	return reply{replyKind(b[0]), epochAt(b[1:]), offsetAt(b[5:]), marksAt(b[13:])}, b[replyBytes:], nil
+}
+
+// firstRun checks batches that continue a log at an offset, and returns those with the epoch of the first. The follower
+// fetches the others again.
+func firstRun(batches []byte, from record.Offset) (logdir.Group, error) {
+	g := logdir.Group{Base: from, Next: from, MaxTimestamp: -1}
+	for rest := batches; len(rest) > 0; {
+		size, err := record.SizeOf(rest)
+		if err == nil && size > len(rest) {
+			err = record.ErrShort
+		}
+		if err == nil {
+			err = record.Batch(rest[:size]).Check()
+		}
+		if err != nil {
+			return g, fmt.Errorf("the batch at offset %d is damaged: %w", g.Next, err)
+		}
+		b := record.Batch(rest[:size])
+		if b.Epoch() != record.Batch(batches).Epoch() {
+			break
+		}
+		if b.BaseOffset() != g.Next {
+			return g, fmt.Errorf("the leader's log continues at offset %d and not at %d; a log with gaps cannot be replicated until they are trimmed", b.BaseOffset(), g.Next)
+		}
+		g.Bytes, g.Next, g.MaxTimestamp = batches[:len(g.Bytes)+size], b.NextOffset(), max(g.MaxTimestamp, b.MaxTimestamp())
+		rest = rest[size:]
+	}
+	return g, nil
+}

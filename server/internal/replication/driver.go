@@ -1,0 +1,209 @@
+package replication
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+)
+
+// driver runs the replica of one incarnation on one open log. It implements commitlog.Driver.
+type driver struct {
+	part    *part
+	self    replica.Incarnation
+	log     commitlog.Copy
+	replica *commitlog.Replica
+
+	// Used only by run.
+	assignment *assignment // that the state machine has
+	following  following
+
+	leading leading // used only by tick
+
+	altering sync.Mutex // held while settings are applied
+
+	mu      sync.Mutex
+	effects []replica.Effect // for run; the state machine waits for the result of each
+	parked  map[int32]*fetch // requests of followers that have all records, by broker
+	closed  bool
+	trouble trouble
+
+	ctx    context.Context // ends with close
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+}
+
+func newDriver(p *part, self replica.Incarnation, a *assignment) *driver {
+	d := &driver{part: p, self: self, log: p.local.log, assignment: a, parked: make(map[int32]*fetch)}
+	d.trouble.resigned = make(map[record.Offset]time.Time)
+	d.ctx, d.cancel = context.WithCancel(p.ctx)
+	return d
+}
+
+// Queue implements commitlog.Driver.
+func (d *driver) Queue(e replica.Effect) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.effects = append(d.effects, e)
+	d.part.wake.raise()
+}
+
+// spawn runs a task, unless the driver is closed.
+func (d *driver) spawn(task func()) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.closed {
+		d.tasks.Go(task)
+	}
+	return !d.closed
+}
+
+// step passes on an event that can fail only if the replica is closed, which run notices.
+func (d *driver) step(e replica.Event) {
+	if _, err := d.replica.Step(e); err != nil {
+		d.part.wake.raise()
+	}
+}
+
+// run carries out effects and fetches records. It returns an error when the log cannot be used any more, and nil when the
+// part is stopped or the broker has registered again.
+func (d *driver) run() error {
+	err := d.applySettings()
+	for err == nil && d.ctx.Err() == nil && d.part.m.self() == d.self {
+		// Effects come before the next assignment, which assumes that the log is as the state machine has it.
+		if err = d.doEffects(); err == nil {
+			err = d.checkLog()
+		}
+		if err != nil {
+			break
+		}
+		d.applyAssignment()
+		select {
+		case a := <-d.following.answer:
+			err = d.receive(a)
+		case <-d.following.retry:
+			d.step(replica.Tick{})
+		case <-d.part.wake:
+		case <-d.ctx.Done():
+		}
+	}
+	return err
+}
+
+func (d *driver) doEffects() error {
+	d.mu.Lock()
+	effects := d.effects
+	d.effects = nil
+	d.mu.Unlock()
+	for _, effect := range effects {
+		var err error
+		switch e := effect.(type) {
+		case replica.Fetch:
+			d.request(e)
+		case replica.Truncate:
+			err = d.cut(e.Next)
+		case replica.Restart:
+			err = d.cut(e.Start)
+		case replica.ChangeInSync:
+			d.changeInSync(e)
+		case replica.Resign:
+			if d.part.assignment.Load().Epoch == d.assignment.Epoch && !d.part.served.Leadership().Leads {
+				d.part.resign(true)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLog returns an error if the log has failed, or is not what the state machine expects after a recovery.
+func (d *driver) checkLog() (err error) {
+	d.replica.Inspect(func(m *replica.Replica) {
+		switch s := d.log.Stats(); {
+		case s.Down != nil:
+			err = s.Down
+		case m.IsClosed():
+			err = replica.ErrClosed
+		case s.Confirmed < m.Synced() || s.Confirmed > m.End():
+			err = fmt.Errorf("the log ends at %d after its recovery, and not at %d", s.Confirmed, m.Synced())
+		default:
+			d.part.committed.Store(int64(m.HighWatermark()))
+		}
+	})
+	return err
+}
+
+func (d *driver) applyAssignment() {
+	before, a := d.assignment, d.part.assignment.Load()
+	if a == before {
+		return
+	}
+	if d.assignment = a; a.Epoch != before.Epoch {
+		d.following.reset()
+	}
+	d.step(replica.Assigned{Assignment: a.Assignment})
+	switch {
+	case a.Leader != d.self:
+	case before.Leader != d.self:
+		d.part.log.Info("this broker leads the partition", "epoch", int(a.Epoch), "isr", a.stored.InSyncBrokers())
+	case !slices.Equal(a.stored.InSyncBrokers(), before.stored.InSyncBrokers()):
+		d.part.log.Info("the in-sync replicas have changed", "from", before.stored.InSyncBrokers(), "to", a.stored.InSyncBrokers())
+	}
+}
+
+func (d *driver) applySettings() error {
+	d.altering.Lock()
+	defer d.altering.Unlock()
+	d.step(replica.Altered{Settings: d.part.settings()})
+	return d.log.Alter(d.part.topic.Load().Log)
+}
+
+// changeInSync writes a new in-sync set. If that succeeds, the state machine gets the new assignment.
+func (d *driver) changeInSync(e replica.ChangeInSync) {
+	p := d.part
+	done := func() {
+		if p.assignment.Load().Version == e.Version {
+			d.step(replica.ChangeRefused{Version: e.Version})
+		}
+	}
+	a := p.assignment.Load()
+	if a.Version != e.Version || !p.m.isLeased() || slices.ContainsFunc(e.Live, func(one replica.Incarnation) bool { return !p.m.lives(one) }) {
+		done()
+		return
+	}
+	p.m.assignments.propose(p.change(a, a.WithInSync(e.InSync), e.Live...), done)
+}
+
+// tick does the periodic work. It does not block.
+func (d *driver) tick(now time.Time) {
+	if d.checkLog() != nil {
+		d.part.wake.raise() // it checks again, because it may just be cutting the log
+		return
+	}
+	if s := d.part.m.session.Load(); s.self == d.self && !s.lease.Equal(d.leading.lease) {
+		d.leading.lease = s.lease
+		d.step(replica.Lease{Until: s.lease})
+	}
+	d.answerParked(true)
+	d.step(replica.Tick{})
+	d.reviewLeadership(now)
+}
+
+// close ends the replica. Records that wait for followers get an unknown outcome.
+func (d *driver) close() {
+	_, _ = d.replica.Step(replica.Closed{}) // fails if it is closed already
+	d.mu.Lock()
+	d.closed = true
+	d.mu.Unlock()
+	d.cancel()
+	d.following.reset()
+	d.answerParked(false)
+	d.tasks.Wait()
+}

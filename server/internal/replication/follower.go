@@ -1,0 +1,163 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// following is the state of a follower's requests.
+type following struct {
+	fetch  replica.Fetch // the last one
+	link   *peer.Link
+	id     uint64
+	answer chan answer      // nil: no request is pending
+	retry  <-chan time.Time // after a failure
+
+	failures int    // in a row
+	reported string // the failure that was logged last
+}
+
+type answer struct {
+	peer.Message
+	err error
+}
+
+// reset gives up the pending request.
+func (f *following) reset() {
+	if f.answer != nil {
+		f.link.Forget(f.id)
+	}
+	*f = following{}
+}
+
+// request sends a request to the leader. It needs no deadline of its own: the leader keeps it until there are records,
+// and the connection ends when the leader is silent.
+func (d *driver) request(e replica.Fetch) {
+	if e.Epoch != d.assignment.Epoch {
+		return
+	}
+	f := &d.following
+	if f.fetch, f.link = e, d.part.m.opt.Link(e.Leader.Broker); f.link == nil {
+		d.fetchFailed(peer.ErrAway)
+		return
+	}
+	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e}
+	d.replica.Inspect(func(m *replica.Replica) { r.highWatermark = m.HighWatermark() })
+	r.start = d.log.LogStart()
+	r.segment, _ = d.log.SegmentOf(e.Offset)
+	answers := make(chan answer, 1)
+	f.answer, f.id = answers, f.link.Start(peer.KindFetch, func(m peer.Message, err error) {
+		if m.Kind == peer.KindInterim {
+			m.Reject(errCodec)
+			return
+		}
+		answers <- answer{m, err}
+	}, r.encode())
+}
+
+// fetchPauses are short at first, because a follower can see a new epoch before its leader does.
+var fetchPauses = backoff.Backoff{Min: 2 * time.Millisecond, Max: tickMax, Jitter: 0.2}
+
+// quietFailures is the number of failed requests in a row that a change of the leader explains.
+const quietFailures = 20
+
+func (d *driver) fetchFailed(err error) {
+	f := &d.following
+	d.step(replica.FetchFailed{Fetch: f.fetch})
+	d.retryLater(err)
+}
+
+func (d *driver) retryLater(err error) {
+	f := &d.following
+	f.failures++
+	f.retry = time.After(fetchPauses.Pause(f.failures))
+	if f.failures > quietFailures && !errors.Is(err, peer.ErrAway) && err.Error() != f.reported { // the link logs its own errors
+		f.reported = err.Error()
+		d.part.log.Warn("replica cannot follow its leader; will retry", "leader", f.fetch.Leader.Broker, "err", err)
+	}
+}
+
+// receive handles the leader's answer. It returns an error if the replica cannot continue.
+func (d *driver) receive(a answer) error {
+	defer a.Free()
+	f := &d.following
+	f.answer = nil
+	r, g, err := a.parse(f.fetch.Offset)
+	if err != nil {
+		d.fetchFailed(err)
+		return nil
+	}
+	switch r.kind {
+	case replyDiverged:
+		_, err = d.replica.Step(replica.Diverged{Fetch: f.fetch, Last: r.epoch, End: r.offset})
+	case replyOutOfRange:
+		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
+	default:
+		err = d.append(r.marks, g)
+	}
+	switch {
+	case errors.Is(err, replica.ErrCommittedLost):
+		return fmt.Errorf("%w; was the data directory of broker %d restored from a backup? This replica keeps them", err, f.fetch.Leader.Broker)
+	case err != nil:
+		d.retryLater(err)
+	default:
+		f.failures, f.reported = 0, ""
+	}
+	return nil
+}
+
+// parse checks the answer to a request for an offset. A refusal is an error.
+func (a *answer) parse(from record.Offset) (r reply, g logdir.Group, err error) {
+	if a.err != nil {
+		return r, g, a.err
+	}
+	r, data, err := parseReply(a.Body)
+	switch {
+	case err != nil:
+		a.Reject(err)
+	case r.kind == replyRefused:
+		err = fmt.Errorf("%.400s", data)
+	case r.kind == replyRecords:
+		g, err = firstRun(data, from)
+	}
+	return r, g, err
+}
+
+// pluginTime limits a change of a follower's log that needs the storage plugin.
+const pluginTime = 30 * time.Second
+
+// append appends the leader's records. The log gets the leader's segments and start, so that the files are equal.
+func (d *driver) append(leader marks, g logdir.Group) error {
+	ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
+	defer cancel()
+	e := replica.Received{Fetch: d.following.fetch, First: g.Base, HighWatermark: leader.highWatermark}
+	if len(g.Bytes) > 0 {
+		e.Runs = []replica.Run{{Epoch: record.Batch(g.Bytes).Epoch(), Next: g.Next}}
+	}
+	var trimErr error
+	if start := min(leader.start, g.Base); start > d.log.LogStart() { // first, because it makes room on a full disk
+		_, trimErr = d.log.Trim(ctx, start)
+	}
+	return errors.Join(trimErr, d.replica.Receive(ctx, e, g, leader.segment == g.Base))
+}
+
+// cut makes the log end at an offset.
+func (d *driver) cut(next record.Offset) error {
+	d.part.log.Info("replica is cut to match its leader", "from", int64(d.log.End()), "to", int64(next))
+	if err := d.part.lowerCommitted(next); err != nil {
+		return err
+	}
+	if err := d.replica.Cut(d.part.work, next); err != nil { // it may copy a segment; each call of the plugin has a deadline
+		return err
+	}
+	d.step(replica.Truncated{})
+	return nil
+}

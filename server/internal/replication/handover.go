@@ -1,0 +1,211 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// resign ends the leadership of this broker at once, because its replica does not lead. If again is true, the broker may
+// be its own successor in a new epoch.
+func (p *part) resign(again bool) {
+	a, self := p.assignment.Load(), p.m.self()
+	next := a.Successor(p.m.lives)
+	if a.Leader != self || next == (replica.Incarnation{}) || next == self && !again || !p.resigning.CompareAndSwap(false, true) {
+		return
+	}
+	p.m.assignments.propose(p.change(a, a.WithLeader(next), next), func() { p.resigning.Store(false) })
+}
+
+// leading is the state from which a leader decides to hand over.
+type leading struct {
+	lease         time.Time     // that the state machine has
+	highWatermark record.Offset // at the last tick
+	healthy       time.Time     // when the partition last committed, or could not have done better elsewhere
+	balanced      time.Time     // when the preferred leader was last not ready to take over
+}
+
+// trouble is the state of handovers and repairs. Guarded by driver.mu.
+type trouble struct {
+	handing   bool
+	refused   bool      // the log has refused an append since the last tick
+	gaveUp    time.Time // when the leader last handed over for that reason
+	repairing bool
+	reported  time.Time                   // when damage was logged last
+	resigned  map[record.Offset]time.Time // when the leader has resigned because of the damage at an offset
+}
+
+const (
+	// balanceAfter is how long the preferred leader must be in sync before it leads again.
+	balanceAfter = 30 * time.Second
+	// giveUpEvery limits handovers because of a full disk. The other disks may be full, too.
+	giveUpEvery = 30 * time.Second
+	// drainTime is how long publishes wait for the followers before a handover that can also be left undone.
+	drainTime = time.Second
+	// drainPause is the pause between two checks of the followers.
+	drainPause = 5 * time.Millisecond
+	// electTime is how long publishes wait for the metadata store during a handover.
+	electTime = 3 * time.Second
+)
+
+// Failed implements commitlog.Driver.
+func (d *driver) Failed(err error) {
+	_, full := errors.AsType[*logdir.FullError](err)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.trouble.refused = d.trouble.refused || full || errors.Is(err, logdir.ErrNoStore)
+	d.part.wake.raise()
+}
+
+// reviewLeadership hands the partition over if another replica is the better leader.
+//
+// A leader that commits nothing although its followers are registered is cut off from them, or its disk hangs. It waits
+// longer than a session, because the followers may be the ones that are dead.
+func (d *driver) reviewLeadership(now time.Time) {
+	l, m, a := &d.leading, d.part.m, d.part.assignment.Load()
+	if l.healthy.IsZero() || a.Leader != d.self || !m.isLeased() || a.Successor(m.lives) == d.self {
+		l.healthy, l.balanced = now, now
+		return
+	}
+	d.replica.Inspect(func(r *replica.Replica) {
+		hw := r.HighWatermark()
+		if hw > l.highWatermark || hw == r.End() && r.CanPublish(now, replica.AcksAll) == nil || countLive(a, m.lives) < a.MinInSync(d.part.settings().MinInSync) {
+			l.healthy = now
+		}
+		l.highWatermark = hw
+	})
+	preferred, inSync := a.Entry(a.Replicas[0])
+	if !inSync || preferred == d.self || !m.lives(preferred) || d.part.topic.Load().Sticky {
+		l.balanced = now
+	}
+	h := handover{drain: drainTime}
+	switch {
+	case now.Sub(l.healthy) > max(m.opt.Session, m.opt.Publish)+m.opt.LagMax:
+		h = handover{reason: "it cannot commit records", force: true}
+	case d.givesUp(now):
+		h.reason = "its log refuses records"
+	case now.Sub(l.balanced) > balanceAfter:
+		h.reason, h.to = "the preferred leader is in sync", preferred
+	default:
+		return
+	}
+	l.healthy, l.balanced = now, now
+	d.spawn(func() { d.handOver(d.ctx, h) })
+}
+
+func countLive(a *assignment, lives replica.Lives) (n int) {
+	for _, one := range a.InSync {
+		if lives(one) {
+			n++
+		}
+	}
+	return n
+}
+
+// givesUp reports whether the leader hands over because its log has refused records.
+func (d *driver) givesUp(now time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	t := &d.trouble
+	due := t.refused && now.Sub(t.gaveUp) > giveUpEvery
+	if t.refused = false; due {
+		t.gaveUp = now
+	}
+	return due
+}
+
+// handover describes a change of the leader that the leader makes itself.
+type handover struct {
+	reason string
+	to     replica.Incarnation // the zero value: any replica in sync
+	drain  time.Duration       // limits the wait until all records are committed
+	force  bool                // hand over even if they are not, or if the successor cannot be reached
+}
+
+// handOver makes another replica the leader. Publishes wait meanwhile and then go to the new leader, so none fails.
+func (d *driver) handOver(ctx context.Context, h handover) {
+	if !d.setHanding(true) {
+		return
+	}
+	defer d.setHanding(false)
+	d.replica.SetHanding(true)
+	defer d.replica.SetHanding(false)
+	for end := time.Now().Add(h.drain); !d.replica.IsDrained() && time.Now().Before(end) && d.hasSuccessor() && sleep(ctx, drainPause); {
+	}
+	ctx, cancel := context.WithTimeout(ctx, electTime)
+	defer cancel()
+	for p := d.part; h.force || d.replica.IsDrained(); {
+		a := p.assignment.Load()
+		next := d.successor(a, h.to)
+		if next == (replica.Incarnation{}) && h.force {
+			next = a.Successor(p.m.lives)
+		}
+		if a.Leader != d.self || next == d.self || next == (replica.Incarnation{}) {
+			return
+		}
+		p.log.Info("this broker hands the partition over", "to", next.Broker, "reason", h.reason)
+		p.m.assignments.commit(ctx, p.change(a, a.WithLeader(next), next))
+		if !d.leads() || !sleep(ctx, storePause) {
+			return
+		}
+	}
+}
+
+// setHanding reports whether the state has changed.
+func (d *driver) setHanding(on bool) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	changed := d.trouble.handing != on
+	d.trouble.handing = on
+	return changed
+}
+
+func (d *driver) leads() bool { return d.part.assignment.Load().Leader == d.self }
+
+// successor returns another in-sync replica that runs and can be reached, or the zero value. If only is set, no other
+// replica counts.
+func (d *driver) successor(a *assignment, only replica.Incarnation) replica.Incarnation {
+	return a.Successor(func(one replica.Incarnation) bool {
+		return one != d.self && (only == one || only == replica.Incarnation{}) && d.part.m.lives(one) && d.part.m.reaches(one.Broker)
+	})
+}
+
+// hasSuccessor reports whether a handover is possible now.
+func (d *driver) hasSuccessor() bool {
+	return d.part.m.isLeased() && d.successor(d.part.assignment.Load(), replica.Incarnation{}) != replica.Incarnation{}
+}
+
+// catchUpTime is how long a broker that stops waits for a running replica to get in sync.
+const catchUpTime = 3 * time.Second
+
+// Leave hands over all partitions that this broker leads, as far as other replicas can take them. The broker continues
+// as a follower.
+func (m *Manager) Leave(ctx context.Context) {
+	// A dead follower must leave the in-sync set before the last records are committed.
+	h := handover{reason: "it is stopping", drain: min(m.opt.LagMax+time.Second, m.opt.Publish/2), force: true}
+	end := time.Now().Add(catchUpTime)
+	var all sync.WaitGroup
+	for _, p := range m.allParts() {
+		d := p.active.Load()
+		if d == nil || !d.leads() {
+			continue
+		}
+		all.Go(func() {
+			for d.leads() && m.isLeased() && time.Now().Before(end) && slices.ContainsFunc(p.assignment.Load().Replicas, m.reaches) {
+				if d.hasSuccessor() {
+					d.handOver(ctx, h)
+				}
+				if !d.leads() || !sleep(ctx, storePause) {
+					return
+				}
+			}
+		})
+	}
+	all.Wait()
+}

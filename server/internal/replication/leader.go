@@ -1,0 +1,221 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// fetch is the request of a follower at the leader.
+type fetch struct {
+	request
+	from *peer.Request
+}
+
+func (f *fetch) by() replica.Incarnation {
+	return replica.Incarnation{Broker: f.from.From.Broker, Number: f.incarnation}
+}
+
+func (f *fetch) refuse(err error) {
+	f.from.Answer(reply{kind: replyRefused}.encode(), []byte(err.Error()))
+}
+
+var (
+	errNotOpen       = errors.New("the leader's replica is not open")
+	errNotRegistered = errors.New("the follower is not registered in the metadata store")
+	errSuperseded    = errors.New("the follower has sent another request")
+)
+
+// Serve handles a request on a connection for replication. It does not block.
+func (m *Manager) Serve(r *peer.Request) {
+	defer r.Free()
+	switch r.Kind {
+	case peer.KindFetch:
+		m.serveFetch(r)
+	case peer.KindReplica:
+		m.serveDescription(r)
+	default: // of a later version
+		r.Answer()
+	}
+}
+
+func (m *Manager) serveFetch(r *peer.Request) {
+	parsed, err := parseRequest(r.Body)
+	if err != nil {
+		r.Reject(err)
+		return
+	}
+	f := &fetch{parsed, r}
+	switch d := m.driver(f.id); {
+	case d == nil:
+		f.refuse(errNotOpen)
+	case f.Offset >= d.log.LogStart():
+		d.answer(f, false)
+	case !d.spawn(func() { d.answerBelowStart(f) }):
+		f.refuse(errNotOpen)
+	}
+}
+
+// driver returns the open replica of a partition, or nil.
+func (m *Manager) driver(id catalog.PartID) *driver {
+	if p := m.part(id); p != nil {
+		return p.active.Load()
+	}
+	return nil
+}
+
+// answerBelowStart answers a request for deleted records. The log can start inside a batch, which followers need whole.
+func (d *driver) answerBelowStart(f *fetch) {
+	first := d.log.LogStart()
+	err := d.read(first, d.log.End(), func(b record.Batch) bool {
+		first = b.BaseOffset()
+		return false
+	})
+	if err != nil {
+		f.refuse(err)
+		return
+	}
+	d.step(replica.Trimmed{Start: first})
+	d.answer(f, false)
+}
+
+// answer answers a request, or parks it if the follower has all records. If onlyMarks is true, new marks are reason
+// enough for an answer. Otherwise each commit would cost another round trip.
+func (d *driver) answer(f *fetch, onlyMarks bool) {
+	if by := f.by(); !d.part.m.lives(by) && !slices.Contains(d.part.assignment.Load().InSync, by) {
+		f.refuse(errNotRegistered) // it could not join the in-sync set, and would delay the others
+		return
+	}
+	effect, err := d.replica.Step(replica.Requested{By: f.by(), Fetch: f.Fetch})
+	switch e := effect.(type) {
+	case replica.SendDivergence:
+		f.from.Answer(reply{kind: replyDiverged, epoch: e.Epoch, offset: e.End}.encode())
+	case replica.SendStart:
+		f.from.Answer(reply{kind: replyOutOfRange, offset: e.Start}.encode())
+	case replica.SendRecords:
+		segment, segmentEnd := d.log.SegmentOf(e.First)
+		own := marks{e.HighWatermark, min(d.log.LogStart(), e.HighWatermark), segment}
+		switch {
+		case e.Next > e.First:
+			d.send(f, own, min(e.Next, segmentEnd))
+		case onlyMarks && (own.highWatermark > f.highWatermark || own.start > f.start || segment == f.Offset && segment != f.segment):
+			f.from.Answer(reply{marks: own}.encode())
+		default:
+			d.park(f)
+		}
+	default:
+		f.refuse(err)
+	}
+}
+
+// park keeps a request until the leader has written more. So an idle partition causes no messages.
+func (d *driver) park(f *fetch) {
+	broker := f.by().Broker
+	d.mu.Lock()
+	older := d.parked[broker]
+	d.parked[broker] = f
+	d.mu.Unlock()
+	if older != nil {
+		older.refuse(errSuperseded)
+	}
+	missed := false
+	d.replica.Inspect(func(m *replica.Replica) { missed = !m.IsLeader() || m.Written() > f.Offset })
+	if missed {
+		d.answerParked(false)
+	}
+}
+
+// Written implements commitlog.Driver.
+func (d *driver) Written() { d.answerParked(false) }
+
+// answerParked handles the parked requests as if they had just arrived. So a follower stays in sync as long as its
+// connection lasts.
+func (d *driver) answerParked(onlyMarks bool) {
+	var room [4]*fetch
+	all := room[:0]
+	d.mu.Lock()
+	for _, f := range d.parked {
+		all = append(all, f)
+	}
+	clear(d.parked)
+	d.mu.Unlock()
+	for _, f := range all {
+		select {
+		case <-f.from.From.Gone():
+		default:
+			d.answer(f, onlyMarks)
+		}
+	}
+}
+
+// answerBytesMax limits the batches of an answer, unless there is only one. The follower writes them as one group.
+const answerBytesMax = 1 << 20
+
+var readBuffers = sync.Pool{New: func() any { return new([answerBytesMax]byte) }}
+
+// send answers with the records below next. Followers that are in sync get them from memory.
+func (d *driver) send(f *fetch, own marks, next record.Offset) {
+	head := reply{marks: own}.encode()
+	if d.replica.Recent(f.Offset, next, func(batches [][]byte) { d.sendIfLeader(f, append([][]byte{head}, batches...)...) }) {
+		return
+	}
+	started := d.spawn(func() {
+		pooled := readBuffers.Get().(*[answerBytesMax]byte)
+		defer readBuffers.Put(pooled)
+		batches := pooled[:0]
+		err := d.read(max(f.Offset, own.start), min(next, d.log.End()), func(b record.Batch) bool {
+			fits := len(batches) == 0 || len(batches)+len(b) <= answerBytesMax
+			if fits {
+				batches = append(batches, b...)
+			}
+			return fits
+		})
+		if err != nil && len(batches) == 0 {
+			f.refuse(err)
+			return
+		}
+		d.sendIfLeader(f, head, batches)
+	})
+	if !started {
+		f.refuse(errNotOpen)
+	}
+}
+
+// sendIfLeader sends batches unless the epoch has ended. Then they could be from a log that was cut and written again.
+func (d *driver) sendIfLeader(f *fetch, answer ...[]byte) {
+	if d.part.assignment.Load().Epoch != f.Epoch {
+		f.refuse(replica.ErrOtherEpoch)
+		return
+	}
+	f.from.Answer(answer...)
+}
+
+// read calls more with the batches of [from, end) in this broker's log until it returns false. It reports damage.
+func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) error {
+	if from >= end {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
+	defer cancel()
+	r, err := d.log.Reader(ctx, from)
+	if err == nil {
+		defer r.Idle()
+	}
+	for err == nil {
+		var b record.Batch
+		if b, err = r.Next(ctx, end); err == nil && !more(b) || errors.Is(err, logdir.ErrEnd) {
+			return nil
+		}
+	}
+	if damage, ok := errors.AsType[*logdir.CorruptError](err); ok {
+		d.Damaged(damage)
+	}
+	return err
+}

@@ -1,0 +1,287 @@
+// Package replication keeps the copies of partitions equal. Package replica has the rules, and package commitlog writes
+// the log. This package does the rest: it follows the assignments in the metadata store, opens and checks the logs of
+// this broker, fetches records from leaders, answers followers, elects leaders, and repairs damage.
+//
+// It leaves partitions with a single replica alone until their topic asks for more.
+package replication
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// Options configure a Manager.
+type Options struct {
+	Broker      int32
+	Incarnation int64 // the first of this process
+	Data        *datadir.Dir
+	Timing
+	Store  func(ctx context.Context) (metadata.Store, error)
+	Link   func(broker int32) *peer.Link // for replication; nil result: the broker is not known
+	Remote func(p storage.Partition) commitlog.Remote
+	Logger *slog.Logger
+}
+
+// Timing has the configured times that replication depends on.
+type Timing struct {
+	LagMax  time.Duration // see replica.Settings
+	Session time.Duration // of brokers in the metadata store
+	Publish time.Duration // time limit of a publish
+}
+
+// Topic is a topic that the broker serves.
+type Topic struct {
+	Name, ID            string
+	Replicas, MinInSync int
+	Log                 logdir.Settings
+	Sticky              bool                 // a change of its leader is expensive, so it is not made for balance
+	Assignments         []catalog.Assignment // one for each partition
+	// Partition returns a partition, or nil while its only replica is here and is not open.
+	Partition func(id int) *commitlog.Partition
+	OpenLog   func(ctx context.Context, p storage.Partition, o logdir.OpenOptions) (commitlog.Log, *storage.Cut, error)
+}
+
+// isLazy reports whether records are acknowledged before they are synced.
+func (t *Topic) isLazy() bool { return t.Log.Sync.Mode != logdir.SyncBatch }
+
+// Manager runs the replicated partitions of one broker. It is safe for concurrent use.
+type Manager struct {
+	opt         Options
+	log         *slog.Logger
+	assignments *assignments
+	checkpoint  *checkpoint
+	opening     chan struct{} // has an element for each log that is being opened
+	growDue     signal
+	reviewDue   signal
+
+	session atomic.Pointer[session]
+	live    atomic.Pointer[liveSet]
+
+	changing sync.Mutex // held while parts are added or removed
+	mu       sync.Mutex
+	topics   map[string]*Topic // by id
+	parts    map[catalog.PartID]*part
+
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+}
+
+// session is the registration of this broker.
+type session struct {
+	self  replica.Incarnation // the zero value: it is not registered yet
+	lease time.Time
+}
+
+// liveSet has the incarnations of the registered brokers.
+type liveSet map[int32]int64
+
+func newLiveSet(live []catalog.LiveBroker) liveSet {
+	s := make(liveSet, len(live))
+	for _, b := range live {
+		s[b.ID] = b.Incarnation
+	}
+	return s
+}
+
+func (s liveSet) has(one replica.Incarnation) bool {
+	return one.Number > 0 && s[one.Broker] == one.Number
+}
+
+// signal wakes a goroutine. It needs a buffer of one element.
+type signal chan struct{}
+
+func (s signal) raise() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// wait waits for the signal, at most for d. It returns false when ctx has ended. A nil signal only pauses.
+func (s signal) wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-s:
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+func sleep(ctx context.Context, d time.Duration) bool { return signal(nil).wait(ctx, d) }
+
+// openParallel is the number of logs that are opened concurrently.
+const openParallel = 32
+
+// New returns a manager without topics.
+func New(o Options) (*Manager, error) {
+	saved, err := loadCheckpoint(o.Data, o.Logger)
+	if err != nil {
+		return nil, err
+	}
+	m := &Manager{
+		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel), growDue: make(signal, 1), reviewDue: make(signal, 1),
+		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
+	}
+	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
+	m.session.Store(&session{})
+	m.live.Store(&liveSet{})
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	return m, nil
+}
+
+// Start starts the background work. The topics that existed at the start of the broker must be set.
+func (m *Manager) Start() {
+	m.checkpoint.forgetLoaded()
+	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.tick, m.grow, m.scrub, m.saveRegularly} {
+		m.tasks.Go(func() { task(m.ctx) })
+	}
+}
+
+// Close ends all work and closes the logs.
+func (m *Manager) Close() {
+	m.cancel()
+	m.tasks.Wait()
+	all := m.allParts()
+	intact := stopAll(all)
+	if err := m.checkpoint.close(all, intact); err != nil {
+		m.log.Warn("the state of the replicas was not saved", "err", err)
+	}
+}
+
+// Registered reports that an incarnation of this broker is certainly registered until a time.
+func (m *Manager) Registered(incarnation int64, lease time.Time) {
+	self := replica.Incarnation{Broker: m.opt.Broker, Number: incarnation}
+	if m.session.Swap(&session{self, lease}).self != self {
+		for _, p := range m.allParts() {
+			p.wake.raise()
+		}
+	}
+}
+
+// SetLive reports the registered brokers.
+func (m *Manager) SetLive(live []catalog.LiveBroker) {
+	m.live.Store(new(newLiveSet(live)))
+	m.growDue.raise()
+	m.reviewDue.raise()
+}
+
+func (m *Manager) self() replica.Incarnation          { return m.session.Load().self }
+func (m *Manager) isLeased() bool                     { return time.Now().Before(m.session.Load().lease) }
+func (m *Manager) lives(one replica.Incarnation) bool { return m.live.Load().has(one) }
+
+// reaches reports whether there is a connection to another broker.
+func (m *Manager) reaches(broker int32) bool {
+	l := m.opt.Link(broker)
+	return l != nil && l.Down() == nil
+}
+
+// SetTopic adds a topic or replaces its description. Call it before clients can use new partitions.
+func (m *Manager) SetTopic(t *Topic) error {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	m.mu.Lock()
+	m.topics[t.ID] = t
+	m.mu.Unlock()
+	var errs []error
+	for i, a := range t.Assignments {
+		id := catalog.PartID{TopicID: t.ID, Partition: i}
+		m.assignments.note(id, a)
+		if p := m.part(id); p != nil {
+			errs = append(errs, p.alter(t))
+		} else {
+			m.addPartLocked(t, id)
+		}
+	}
+	m.growDue.raise()
+	m.reviewDue.raise()
+	return errors.Join(errs...)
+}
+
+// addPartLocked begins to run a partition if it has several replicas. The caller holds Manager.changing.
+func (m *Manager) addPartLocked(t *Topic, id catalog.PartID) {
+	a, _ := m.assignments.get(id)
+	served := t.Partition(id.Partition)
+	if !a.IsReplicated() || served == nil {
+		return
+	}
+	p := newPart(m, t, served, a)
+	m.mu.Lock()
+	m.parts[id] = p
+	m.mu.Unlock()
+	p.reassign()
+	p.tasks.Go(p.run)
+}
+
+// RemoveTopic closes the replicas of a deleted topic.
+func (m *Manager) RemoveTopic(topicID string) {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	var removed []*part
+	m.mu.Lock()
+	delete(m.topics, topicID)
+	for id, p := range m.parts {
+		if id.TopicID == topicID {
+			removed = append(removed, p)
+			delete(m.parts, id)
+		}
+	}
+	m.mu.Unlock()
+	if stopAll(removed); len(removed) > 0 {
+		m.save() // the file has names, and the next topic can have the same
+	}
+}
+
+// Assignment returns the newest known assignment of a partition.
+func (m *Manager) Assignment(id catalog.PartID) (catalog.Assignment, bool) {
+	return m.assignments.get(id)
+}
+
+// assigned is called when a partition has a new assignment.
+func (m *Manager) assigned(id catalog.PartID) {
+	if p := m.part(id); p != nil {
+		p.reassign()
+		m.reviewDue.raise()
+	} else {
+		m.growDue.raise()
+	}
+}
+
+func (m *Manager) part(id catalog.PartID) *part {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.parts[id]
+}
+
+func (m *Manager) allParts() []*part {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.parts))
+}
+
+// tickMax is the longest time between two ticks. Idle followers get a new high watermark with the next one.
+const tickMax = 250 * time.Millisecond
+
+// tick reports the time to all partitions until ctx ends.
+func (m *Manager) tick(ctx context.Context) {
+	for sleep(ctx, min(tickMax, m.opt.LagMax/8)) {
+		for _, p := range m.allParts() {
+			p.tick(time.Now())
+		}
+	}
+}

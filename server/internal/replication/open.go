@@ -1,0 +1,162 @@
+package replication
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+)
+
+// local is the log of this broker. Only part.run uses it.
+type local struct {
+	log   commitlog.Copy // nil: it is not open
+	end   record.Offset  // of the records that the last driver has reported as written
+	epoch record.Epoch   // the highest that a driver has seen; -1: there was no driver
+	lost  bool           // records may be missing, and the in-sync entry is not withdrawn yet
+}
+
+// openWait is how long an attempt waits for the plugin and for a descriptor.
+const openWait = 5 * time.Second
+
+// attach opens and checks the log, and makes it the replica of this broker.
+func (p *part) attach() (*driver, error) {
+	if err := p.ensureOpen(); err != nil {
+		return nil, err
+	}
+	l := &p.local
+	if end := l.log.End(); l.lost || end < max(l.end, record.Offset(p.committed.Load())) {
+		l.lost = true
+		if err := p.withdraw(end, true); err != nil {
+			return nil, err
+		}
+	}
+	s, a := p.m.session.Load(), p.assignment.Load()
+	d := newDriver(p, s.self, a)
+	var err error
+	d.replica, err = p.served.Attach(p.work, commitlog.Attachment{
+		Log: l.log, Driver: d, Self: s.self, Settings: p.settings(), Assignment: a.Assignment, Lease: s.lease,
+		HighWatermark: record.Offset(p.committed.Load()), Epoch: l.epoch,
+	})
+	if err != nil {
+		return nil, err
+	}
+	p.active.Store(d)
+	return d, nil
+}
+
+// detach ends the use of the log, which stays open.
+func (p *part) detach(d *driver) {
+	p.active.Store(nil)
+	d.close()
+	d.replica.Inspect(func(m *replica.Replica) {
+		p.local.end, p.local.epoch = m.Synced(), m.Epoch()
+		p.committed.Store(int64(m.HighWatermark()))
+	})
+}
+
+// isUnusable reports whether a log cannot be opened again without an operator.
+func isUnusable(err error) bool {
+	return errors.Is(err, storage.ErrDataMissing) || errors.Is(err, storage.ErrQuarantined)
+}
+
+// ensureOpen opens the log. It replaces a missing or quarantined one by an empty log, if another replica has the records.
+func (p *part) ensureOpen() error {
+	if l := p.local.log; l != nil {
+		down := l.Stats().Down
+		if !isUnusable(down) && !errors.Is(down, logdir.ErrLostRecords) {
+			return down // the log retries by itself
+		}
+		_ = p.closeLog() // the next call recovers it
+	}
+	cause := p.openLog(false)
+	if !isUnusable(cause) {
+		return cause
+	}
+	if err := p.withdraw(0, false); err != nil {
+		return fmt.Errorf("%w; %w", cause, err)
+	}
+	p.log.Info("replica begins with an empty log, and will be fetched from the leader", "reason", cause)
+	return p.openLog(true)
+}
+
+func (p *part) openLog(replace bool) error {
+	select {
+	case p.m.opening <- struct{}{}:
+		defer func() { <-p.m.opening }()
+	case <-p.ctx.Done():
+		return p.ctx.Err()
+	}
+	t := p.topic.Load()
+	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
+		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened,
+	})
+	if err != nil {
+		return err
+	}
+	var ok bool
+	if p.local.log, ok = l.(commitlog.Copy); !ok {
+		return errors.Join(errors.New("the store of the topic does not support replicas"), l.Close(p.work))
+	}
+	p.local.lost = p.local.lost || cut != nil && cut.Dirty
+	return nil
+}
+
+func (p *part) closeLog() error {
+	l := p.local.log
+	if l == nil {
+		return nil
+	}
+	p.local.log = nil
+	down, err := l.Stats().Down, l.Close(p.work)
+	if err != nil {
+		p.log.Warn("replica was not closed; it will be recovered", "err", err)
+	}
+	return errors.Join(down, err)
+}
+
+var errLastInSync = errors.New("no other replica is in sync: restore the files, or accept the loss with trunkline cluster elect --unclean")
+
+// withdraw stores in the metadata that the log may lack the records from end on. If no other replica is in sync, it does
+// so only with force, because an operator may still restore the files.
+func (p *part) withdraw(end record.Offset, force bool) error {
+	me := p.m.opt.Broker
+	for attempt := 0; ; attempt++ {
+		a := p.assignment.Load()
+		_, inSync := a.Entry(me)
+		if !inSync && a.Epoch > p.local.epoch { // then no leader counts on an earlier fetch either
+			break
+		}
+		next := a.Withdraw(me)
+		if inSync && !force && isAbandoned(next) {
+			return errLastInSync
+		}
+		if attempt == 0 {
+			p.log.Warn("replica may have lost records, and is not in sync until it has fetched them again", "log_end", int64(end))
+		} else if !sleep(p.ctx, storePause) {
+			return p.ctx.Err()
+		}
+		p.m.assignments.commit(p.ctx, p.change(a, next))
+	}
+	if err := p.lowerCommitted(end); err != nil {
+		return err
+	}
+	p.local.lost, p.local.end = false, end
+	return nil
+}
+
+// isAbandoned reports whether all in-sync replicas have withdrawn.
+func isAbandoned(a replica.Assignment) bool {
+	return !slices.ContainsFunc(a.InSync, func(one replica.Incarnation) bool { return !one.IsWithdrawn() })
+}
+
+// lowerCommitted makes the saved high watermark at most end, before other records get the offsets above.
+func (p *part) lowerCommitted(end record.Offset) error {
+	p.committed.Store(min(p.committed.Load(), int64(end)))
+	return p.m.checkpoint.lower(p.served.Name, end, p.m.allParts)
+}

@@ -1,0 +1,155 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+)
+
+const (
+	// scrubStep and scrubPause limit the check of closed segments to 20 MiB/s.
+	scrubStep  = 1 << 20
+	scrubPause = 50 * time.Millisecond
+	// scrubRest is the rest after a pass for each of its steps. On average, 1 MiB/s is read.
+	scrubRest = time.Second
+	// scrubEvery is the shortest rest between two passes.
+	scrubEvery = 5 * time.Second
+)
+
+// scrub reads the closed segments of all replicas again and again, until ctx ends. No client reads the log of a follower,
+// so its damage would otherwise show only after a failover.
+func (m *Manager) scrub(ctx context.Context) {
+	for read := int64(0); sleep(ctx, max(scrubEvery, time.Duration(read/scrubStep)*scrubRest)); {
+		read = 0
+		for _, p := range m.allParts() {
+			if d := p.active.Load(); d != nil {
+				read += d.scrub()
+			}
+		}
+	}
+}
+
+// scrub checks the closed segments, and returns how many bytes it has read.
+func (d *driver) scrub() (read int64) {
+	end, _ := d.log.SegmentOf(d.log.End())
+	end = min(end, record.Offset(d.part.committed.Load()))
+	for from, failed := d.log.LogStart(), record.Offset(-1); from < end; from = max(from, d.log.LogStart()) {
+		size := int64(0)
+		err := d.read(from, end, func(b record.Batch) bool {
+			from, size = b.NextOffset(), size+int64(len(b))
+			return size < scrubStep
+		})
+		for d.isRepairing() && sleep(d.ctx, scrubPause) {
+		}
+		if err != nil && from != failed {
+			failed = from // read again: it may be repaired by now
+		} else if size == 0 {
+			_, next := d.log.SegmentOf(from)
+			from = max(next, from+1)
+		}
+		if read += size; !sleep(d.ctx, scrubPause*time.Duration(size)/scrubStep) {
+			break
+		}
+	}
+	return read
+}
+
+func (d *driver) isRepairing() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.trouble.repairing
+}
+
+// resignEvery limits handovers because of the same damage. All replicas may have it.
+const resignEvery = 10 * time.Minute
+
+// Damaged implements commitlog.Driver. It starts a repair, also for a follower.
+func (d *driver) Damaged(damage *logdir.CorruptError) (resigns bool) {
+	if d.part.active.Load() != d {
+		return false
+	}
+	leads, canResign := d.leads(), d.hasSuccessor()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	t := &d.trouble
+	if t.repairing || d.closed {
+		return canResign
+	}
+	if leads {
+		maps.DeleteFunc(t.resigned, func(_ record.Offset, at time.Time) bool { return time.Since(at) > resignEvery })
+		if _, before := t.resigned[damage.Offset]; before || !canResign {
+			d.reportLocked(damage, errors.New("no other replica can take over"))
+			return false
+		}
+		t.resigned[damage.Offset] = time.Now()
+	}
+	t.repairing = true
+	d.tasks.Go(func() {
+		err := d.repair(damage)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if t.repairing = false; err != nil {
+			d.reportLocked(damage, err)
+			return
+		}
+		delete(t.resigned, damage.Offset)
+		d.part.log.Warn("replica was damaged, and was repaired from the leader; check the disk", "damage", damage)
+	})
+	return true
+}
+
+// reportLocked logs damage that stays, at most once a minute.
+func (d *driver) reportLocked(damage, why error) {
+	if t := &d.trouble; time.Since(t.reported) > time.Minute {
+		t.reported = time.Now()
+		d.part.log.Error("replica is damaged and not repaired yet; will retry", "damage", damage, "err", why)
+	}
+}
+
+// repair replaces damaged batches with those of the leader. The replica stays in sync meanwhile, because the others may
+// be damaged at other places.
+func (d *driver) repair(damage *logdir.CorruptError) error {
+	if d.leads() {
+		d.handOver(d.ctx, handover{reason: "its log is damaged", drain: drainTime, force: true})
+	}
+	if damage.Offset >= record.Offset(d.part.committed.Load()) {
+		return errors.New("the damaged records are not committed, so those of the leader may be others")
+	}
+	return d.log.Mend(d.part.work, damage, func(_ context.Context, from record.Offset) ([]byte, error) {
+		served := d.part.served
+		if err := served.Refresh(d.ctx); err != nil {
+			return nil, err
+		}
+		if !served.IsRemote() {
+			return nil, errors.New("no other replica leads")
+		}
+		return readBatches(d.ctx, served.Log(), from, min(served.HighWatermark(), record.Offset(d.part.committed.Load())))
+	})
+}
+
+// readBatches returns the first batches of [from, end), at least one.
+func readBatches(ctx context.Context, l commitlog.Log, from, end record.Offset) (batches []byte, _ error) {
+	r, err := l.Reader(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Idle()
+	for len(batches) < repairBytes {
+		b, err := r.Next(ctx, end)
+		if err != nil && len(batches) == 0 {
+			return nil, err
+		} else if err != nil {
+			break
+		}
+		batches = append(batches, b...)
+	}
+	return batches, nil
+}
+
+// repairBytes is how much a repair reads from the leader at a time.
+const repairBytes = 64 << 10

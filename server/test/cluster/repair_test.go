@@ -1,0 +1,105 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// flipByte changes the byte in the middle of a file. It returns a function that reports whether the file is whole again.
+func flipByte(t *testing.T, path string) (isWhole func() bool) {
+	t.Helper()
+	whole, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = f.WriteAt([]byte{^whole[len(whole)/2]}, int64(len(whole)/2))
+	if err = errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return func() bool {
+		now, _ := os.ReadFile(path) // it may be missing for a moment
+		return bytes.Equal(now, whole)
+	}
+}
+
+func TestDamageOnEveryReplicaIsRepaired(t *testing.T) {
+	b := startQuick(t, 3)
+	ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
+	h := fill(t, b[0], "t", 3000)
+
+	harness.Eventually(t, "the follower is repaired", flipByte(t, segmentsOf(b[1], "t")[1]))
+	if p := placements(t, b[0], "t")[0]; p.Epoch != 0 {
+		t.Errorf("the damage of a follower has caused an election: %+v", p)
+	}
+
+	isWhole := flipByte(t, segmentsOf(b[0], "t")[2])
+	h.Check(t, b[2], 1) // readers get no error
+	if p := placements(t, b[0], "t")[0]; p.Leader == 1 {
+		t.Errorf("the damaged leader has not resigned: %+v", p)
+	}
+	harness.Eventually(t, "the former leader is repaired", isWhole)
+
+	var all []func() bool
+	for i, s := range b {
+		all = append(all, flipByte(t, segmentsOf(s, "t")[3+i]))
+	}
+	for _, isWhole := range all {
+		harness.Eventually(t, "each replica is repaired", isWhole)
+	}
+	h.Check(t, b[0], 1)
+}
+
+func TestLostFilesAreFetchedAgain(t *testing.T) {
+	b := startQuick(t, 3)
+	ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
+	h := fill(t, b[0], "t", 3000)
+	for _, lose := range []func(paths []string) error{
+		func(paths []string) error { return os.Remove(paths[2]) },
+		func(paths []string) error { return os.Truncate(paths[2], 100) },
+		func(paths []string) error { return os.Remove(paths[0]) },
+		func(paths []string) error { return os.Remove(paths[len(paths)-1]) },
+		func(paths []string) error { return os.RemoveAll(filepath.Dir(paths[0])) },
+	} {
+		b[1].Term()
+		if err := lose(segmentsOf(b[1], "t")); err != nil {
+			t.Fatal(err)
+		}
+		b[1].Restart()
+		awaitEqualFiles(t, "t", b...)
+		awaitInSync(t, b[0], "t", 3)
+	}
+	b[0].Term()
+	h.Check(t, b[1], 1)
+}
+
+func TestEmptyDirectoryReplacesDeadBroker(t *testing.T) {
+	zk := zookeepertest.Start(t).Address
+	address := harness.FreeAddress(t)
+	b := []*harness.Server{harness.Start(t, "--zookeeper", zk), harness.Start(t, "--zookeeper", zk, "--listen", address), harness.Start(t, "--zookeeper", zk)}
+	connected(t, b...)
+	ask(t, b[0], "TOPIC CREATE t partitions=3", "+OK")
+	ask(t, b[0], "TOPIC CREATE single partitions=3 replicas=1", "+OK")
+	h := fill(t, b[0], "t", 1000)
+	b[1].Kill()
+
+	refused := harness.Prepare(t, t.TempDir(), "--zookeeper", zk, "--broker-id", "2")
+	if err := refused.Launch(); err == nil || !strings.Contains(refused.Stderr(), "the only current copy of single/1") {
+		t.Fatalf("%v: %s", err, refused.Stderr())
+	}
+	ask(t, b[0], "TOPIC DELETE single", "+OK")
+	b[1] = harness.Start(t, "--zookeeper", zk, "--listen", address)
+	awaitEqualFiles(t, "t", b...)
+	awaitInSync(t, b[0], "t", 3)
+	h.Check(t, b[1], 3)
+}
