@@ -13,5 +13,5 @@ var exceptions = []exception{
 	{rulePackage, "plugins/storage/filelog", 16, "the calls for replicas work on the same private state of a partition as all other calls"},
 	{rulePackage, "plugins/storage/logdir", 16, "the calls for replicas work on the same private state of a log as all other calls"},
 	{ruleStruct, "plugins/storage/logdir/log.go:Log", 21, "one mutex guards the fields, and related ones are already grouped"},
-	{rulePackage, "server/internal/broker", 17, "replication is a package of its own; choosing replicas is part of changing a topic"},
+	{rulePackage, "server/internal/broker", 16, "replication is a package of its own; choosing replicas is part of changing a topic"},
 }
