@@ -177,6 +177,9 @@ func (b *Broker) Lookup(name []byte) *Topic {
 	return b.lookup(name)
 }
 
+// LookupGroups returns GroupsTopic, or nil if it does not exist.
+func (b *Broker) LookupGroups() *Topic { return b.lookup([]byte(GroupsTopic)) }
+
 func (b *Broker) lookup(name []byte) *Topic {
 	b.mu.RLock()
 	defer b.mu.RUnlock()

@@ -35,7 +35,7 @@ import (
 // Options configure a Server.
 type Options struct {
 	Broker       *broker.Broker
-	Groups       *groups.Coordinator
+	Groups       *groups.Role
 	Subjects     *subjectindex.Set
 	Tuning       Tuning // initial values; Tune changes them
 	Limits       line.Limits
@@ -128,10 +128,11 @@ const acceptRetry = 50 * time.Millisecond
 // Serve accepts connections from l until l is closed; then it returns nil.
 func (s *Server) Serve(l net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
-	if s.opt.Groups != nil { // tests serve without
-		s.jetstream.Store(jsapi.New(jsapi.Options{Broker: s.opt.Broker, Admin: &s.admin, Groups: s.opt.Groups, Subjects: s.opt.Subjects, Live: s.live, Logger: s.opt.Logger}))
-	}
 	var watches sync.WaitGroup
+	if s.opt.Groups != nil { // tests serve without
+		s.startJetStream()
+		watches.Go(func() { s.followGroups(ctx) })
+	}
 	watches.Go(func() { s.expireAll(ctx) })
 	watches.Go(func() { s.pingIdle(ctx) })
 	watches.Go(func() { s.watchTopics(ctx) })
@@ -139,9 +140,6 @@ func (s *Server) Serve(l net.Listener) error {
 	defer func() {
 		s.serving.Wait() // connections may outlive the listener, and expireAll must still time out their publishes
 		stop()
-		if js := s.JetStream(); js != nil {
-			js.Close()
-		}
 		watches.Wait()
 		s.waitlist.Wait()
 	}()

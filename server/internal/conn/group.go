@@ -1,10 +1,12 @@
 package conn
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -15,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/admin"
 	"github.com/trunkline-mq/trunkline/server/internal/groups"
+	"github.com/trunkline-mq/trunkline/server/internal/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/relay"
 )
@@ -24,21 +27,58 @@ type memberships struct {
 	joined    map[string]*groups.Membership // by name; only the reader uses them
 	elsewhere relay.Session                 // of groups that another broker runs
 	relayed   []string                      // topics that existed when the client of another broker sent the next SUB; only the reader uses them
+	pulls     jsapi.ForwardedPulls
 }
+
+// startJetStream starts JetStream's API for the present coordinator.
+func (s *Server) startJetStream() {
+	s.jetstream.Store(jsapi.New(jsapi.Options{
+		Broker: s.opt.Broker, Admin: &s.admin, Groups: s.opt.Groups.Current(), Subjects: s.opt.Subjects, Live: s.live, Logger: s.opt.Logger,
+	}))
+}
+
+// followGroups adapts JetStream's API to changes of the coordinator, and closes it when ctx ends.
+func (s *Server) followGroups(ctx context.Context) {
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	for elected := s.opt.Groups.Elected(); ; {
+		js := s.JetStream()
+		select {
+		case <-js.Groups.Replaced():
+			s.startJetStream()
+			closing.Go(js.Close)
+		case <-elected:
+			elected = s.opt.Groups.Elected()
+			for _, c := range s.openConns() {
+				c.groups.pulls.EndLost(s.live)
+			}
+		case <-ctx.Done():
+			js.Close()
+			return
+		}
+	}
+}
+
+// dropRelay ends the connection of another broker that acts for a client, because the groups are not here. That broker
+// then finds the coordinator. The caller may hold the lock of a group.
+func (c *conn) dropRelay() { c.srv.serving.Go(c.abort) }
 
 // relayed passes a command about groups on to the broker that runs the groups. It returns false if that is this one.
 func (c *conn) relayed(cmd *line.Command) bool {
+	if cmd.Verb == line.Join || cmd.Verb == line.Group || cmd.Verb == line.Committed { // other verbs need a membership, which ends in a failover
+		c.srv.opt.Groups.AwaitLeader(c.ctx)
+	}
 	at, elsewhere, err := c.srv.opt.Groups.Elsewhere(c.ctx)
 	switch {
 	case err == nil && !elsewhere:
 		return false
 	case err == nil && c.opt.relay:
-		err = errcode.New(errcode.StorageUnavailable, "the consumer groups have moved to another broker", "try again")
+		err = groups.ErrMoved
 	case err == nil:
 		if !c.box.WaitAnswered(c.stop) {
 			return true
 		}
-		err = c.groups.elsewhere.Do(c.ctx, at, cmd)
+		err = c.groups.elsewhere.Do(c.ctx, relay.Target(at), cmd)
 	}
 	if err != nil {
 		c.fail(cmd, err)
@@ -72,14 +112,14 @@ func (c *conn) handleJoin(cmd *line.Command) {
 		return
 	}
 	name, r, err := parseJoin(cmd)
-	if err == nil && c.groups.joined[name] != nil {
+	if old := c.groups.joined[name]; err == nil && old != nil && !old.HasMoved() {
 		err = errcode.New(errcode.BadArgs, "this connection has joined group "+name, "send LEAVE first, or join on another connection")
 	}
 	if err != nil {
 		c.fail(cmd, err)
 		return
 	}
-	m, generation, err := c.srv.opt.Groups.Join(c.ctx, name, r, member{c})
+	m, generation, err := c.srv.opt.Groups.Current().Join(c.ctx, name, r, member{c, c.opt.relay})
 	if err != nil {
 		c.fail(cmd, err)
 		return
@@ -223,7 +263,7 @@ func (c *conn) handleCommitted(cmd *line.Command) {
 	if len(cmd.Args) == 2 {
 		topic = string(cmd.Args[1])
 	}
-	data, err := c.srv.opt.Groups.Positions(c.ctx, string(cmd.Args[0]), topic)
+	data, err := c.srv.opt.Groups.Current().Positions(c.ctx, string(cmd.Args[0]), topic)
 	c.reply(cmd, "", data, err)
 }
 
@@ -233,12 +273,15 @@ func (c *conn) handleGroup(cmd *line.Command) {
 		return
 	}
 	verb, args := subcommand(cmd)
-	detail, data, err := admin.Group(c.ctx, c.srv.opt.Groups, verb, args, c.pub.now)
+	detail, data, err := admin.Group(c.ctx, c.srv.opt.Groups.Current(), verb, args, c.pub.now)
 	c.reply(cmd, detail, data, err)
 }
 
 // member is a connection as the members of its groups see it.
-type member struct{ conn *conn }
+type member struct {
+	conn  *conn
+	relay bool // see options
+}
 
 // eventBytes limits the line of an event. The partitions beyond it get another line.
 const eventBytes = 3500
@@ -281,6 +324,15 @@ func (m member) Fence(name, reason string) {
 	m.conn.box.Send(func(dst []byte) []byte {
 		return line.AppendAsyncErr(dst, errcode.New(errcode.StaleGeneration, "this connection is no member any more: "+reason, "send LEAVE, then JOIN again"), "JOIN "+name)
 	})
+}
+
+// Moved implements groups.Member.
+func (m member) Moved(name string) {
+	if m.relay {
+		m.conn.dropRelay()
+		return
+	}
+	m.Fence(name, groups.ErrMoved.What)
 }
 
 // Idle implements groups.Member. A client without CONNECT is a person and need not answer PING.

@@ -145,6 +145,9 @@ func (c *conn) passToGroups(cmd *line.Command, subject, reply []byte) (taken boo
 		return false, nil
 	}
 	_, elsewhere, err := c.srv.opt.Groups.Elsewhere(c.ctx)
+	if (elsewhere || err != nil) && isAPI && len(reply) > 0 && jsapi.IsNext(string(subject)) {
+		c.groups.pulls.Note(subject, reply, c.srv.opt.Groups.Elected())
+	}
 	if err != nil && c.opt.nats {
 		c.groupsAway(subject, reply, err)
 		return true, nil
@@ -198,11 +201,11 @@ func (s *Server) ServeJetStream(ctx context.Context, broker int32, m *jetstream.
 		}
 		return
 	}
-	if !s.opt.Groups.Runs() {
+	if !s.opt.Groups.Current().Runs() {
 		return
 	}
 	if a, err := s.readAck(ctx, m); err == nil && a != nil {
-		_ = s.opt.Groups.Acknowledge(ctx, a) // an acknowledgement without effect has no answer
+		_ = s.opt.Groups.Current().Acknowledge(ctx, a) // an acknowledgement without effect has no answer
 	}
 }
 

@@ -75,7 +75,7 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 				"name the one subject that answers are to go to")
 		}
 	}
-	if c.srv.opt.Peers != nil && cmd.Verb != line.Send && (jetstream.IsAck(addr.Topic) || jsapi.IsAPI(addr.Topic)) && !c.srv.opt.Groups.Runs() {
+	if c.srv.opt.Peers != nil && cmd.Verb != line.Send && (jetstream.IsAck(addr.Topic) || jsapi.IsAPI(addr.Topic)) && !c.srv.opt.Groups.Current().Runs() {
 		if taken, err := c.passToGroups(cmd, addr.Topic, reply); taken {
 			return err
 		}

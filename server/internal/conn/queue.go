@@ -25,11 +25,13 @@ type queueMember struct {
 	sub      *subscription
 	existing []string // ids of the topics that existed at the time of SUB: the group does not begin at their first record
 
-	member atomic.Pointer[groups.Consumer]    // nil: no member yet
-	remote atomic.Pointer[relay.Subscription] // the same where another broker runs the groups
-	joins  sync.Once                          // starts joinLater
+	member  atomic.Pointer[groups.Consumer]    // nil: no member yet
+	remote  atomic.Pointer[relay.Subscription] // the same where another broker runs the groups
+	joins   sync.Once                          // starts joinLater
+	joining sync.Mutex                         // held during join
 
 	accepted atomic.Int64 // records that the socket has accepted
+	earlier  atomic.Int64 // records that were queued in earlier memberships
 
 	// Guarded by the group's lock.
 	queued       int64 // records queued so far
@@ -66,15 +68,21 @@ func (c *conn) noteRelayed(cmd *line.Command) {
 
 // join makes the subscription a member of its group. It gets records after start.
 func (q *queueMember) join() *errcode.Error {
+	q.joining.Lock()
+	defer q.joining.Unlock()
 	s := q.sub
 	at, elsewhere, err := s.conn.srv.opt.Groups.Elsewhere(s.conn.ctx)
 	if err != nil {
 		return err
 	}
-	if elsewhere {
-		return q.joinElsewhere(at)
+	if elsewhere && s.f.opt.relay {
+		s.conn.dropRelay()
+		return groups.ErrMoved
 	}
-	m, err := s.conn.srv.opt.Groups.Subscribe(s.conn.ctx, groups.QueueRequest{Pattern: s.name, Queue: s.queueGroup, Existing: q.existing}, q)
+	if elsewhere {
+		return q.joinElsewhere(relay.Target(at))
+	}
+	m, err := s.conn.srv.opt.Groups.Current().Subscribe(s.conn.ctx, groups.QueueRequest{Pattern: s.name, Queue: s.queueGroup, Existing: q.existing}, q)
 	if err != nil {
 		return err
 	}
@@ -86,18 +94,17 @@ func (q *queueMember) join() *errcode.Error {
 	return nil
 }
 
-// joinElsewhere joins the group at the broker with this address.
-func (q *queueMember) joinElsewhere(address string) *errcode.Error {
+// joinElsewhere joins the group at another broker.
+func (q *queueMember) joinElsewhere(at relay.Target) *errcode.Error {
 	s := q.sub
-	m, err := s.conn.groups.elsewhere.Subscribe(s.conn.ctx, address, relay.SubscribeRequest{
+	m, err := s.conn.groups.elsewhere.Subscribe(s.conn.ctx, at, relay.SubscribeRequest{
 		Pattern: s.name, Queue: s.queueGroup, SID: string(s.sid), Existing: q.existing, Out: &s.out,
 		Lost: func(last bool) {
 			if last {
 				q.detach(s.unregister)
 				return
 			}
-			q.remote.Store(nil)
-			s.conn.task(q.keepJoining)
+			q.detach(q.rejoin)
 		},
 	})
 	if err == nil {
@@ -132,12 +139,31 @@ func (q *queueMember) joinLater() {
 	if s.over || q.member.Load() != nil || q.remote.Load() != nil {
 		return
 	}
-	q.joins.Do(func() { s.conn.task(q.keepJoining) })
+	q.joins.Do(func() { s.conn.task(func() { q.keepJoining(0) }) })
 }
 
-func (q *queueMember) keepJoining() {
+const (
+	// failoverTime is how long a subscription looks for the next coordinator before it reports errors to the client.
+	failoverTime = 10 * time.Second
+	// failoverRetry is the pause between its attempts during that time.
+	failoverRetry = 200 * time.Millisecond
+)
+
+// rejoin joins the group in the background, after the membership has ended with its coordinator. The fields member and
+// remote keep the ended membership, whose methods have no effect.
+func (q *queueMember) rejoin() {
 	s := q.sub
-	for {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.over {
+		s.conn.task(func() { q.keepJoining(failoverTime) })
+	}
+}
+
+// keepJoining retries until the subscription is a member. It reports temporary errors only after the time quiet.
+func (q *queueMember) keepJoining(quiet time.Duration) {
+	s := q.sub
+	for begin := time.Now(); ; {
 		err := q.join()
 		if err == nil {
 			q.start()
@@ -147,9 +173,13 @@ func (q *queueMember) keepJoining() {
 			s.refuse(err)
 			return
 		}
-		s.reportAsync(err)
+		pause := failoverRetry
+		if time.Since(begin) >= quiet {
+			pause = joinRetry
+			s.reportAsync(err)
+		}
 		select {
-		case <-time.After(joinRetry):
+		case <-time.After(pause):
 		case <-s.stop:
 			return
 		case <-s.conn.stop:
@@ -184,9 +214,9 @@ func (l *subscriptions) disconnect() {
 
 // progress is called by the writer, see outbox.Stream.Track.
 func (q *queueMember) progress(records int) {
-	q.accepted.Add(int64(records))
+	accepted := q.accepted.Add(int64(records))
 	if m := q.member.Load(); m != nil {
-		m.Progress(records)
+		m.Progress(min(records, int(max(accepted-q.earlier.Load(), 0))))
 	}
 }
 
@@ -215,6 +245,16 @@ func (q *queueMember) End(reason *errcode.Error) {
 		q.sub.refuse(reason)
 		q.sub.end()
 	})
+}
+
+// Moved implements groups.Receiver.
+func (q *queueMember) Moved() {
+	if q.sub.f.opt.relay {
+		q.sub.conn.dropRelay()
+		return
+	}
+	q.earlier.Store(q.queued)
+	q.detach(q.rejoin)
 }
 
 // detach runs f without the group's lock. The server waits for it, and not the connection, which may be ending.
@@ -285,13 +325,16 @@ func (c *conn) acknowledge(cmd *line.Command, subject, reply []byte) (taken bool
 		return false, nil
 	}
 	c.publishToSubscribers(cmd, subject)
+	all := c.srv.opt.Groups.Current()
 	if err == nil {
-		err = c.srv.opt.Groups.Acknowledge(c.ctx, a)
+		err = all.Acknowledge(c.ctx, a)
 	}
-	if err != nil {
+	switch {
+	case err == nil:
+		k.Start(all, subject, a)
+	case err != groups.ErrMoved: // after a move, the record is delivered again
 		return true, err
 	}
-	k.Start(c.srv.opt.Groups, subject, a)
 	c.ok()
 	return true, nil
 }
@@ -304,7 +347,7 @@ func (s *Server) readAck(ctx context.Context, m *jetstream.Message) (*groups.Ack
 		return nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", clip(m.Subject)), "send the acknowledgement to the reply subject as it was received")
 	}
 	if ok {
-		if name := s.opt.Groups.GroupOf(ctx, &d); name != "" || !strings.Contains(d.Group, ":") {
+		if name := s.opt.Groups.Current().GroupOf(ctx, &d); name != "" || !strings.Contains(d.Group, ":") {
 			d.Group = name
 		}
 	}

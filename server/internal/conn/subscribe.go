@@ -103,6 +103,9 @@ func (c *conn) subscribe(sub *subscription) *errcode.Error {
 		if !c.opt.relay {
 			sub.queue.noteExisting(topics)
 		}
+		if !c.opt.nats {
+			c.srv.opt.Groups.AwaitLeader(c.ctx)
+		}
 		if err := sub.queue.join(); err != nil {
 			if !c.opt.nats || !err.Code.Retriable() {
 				return err

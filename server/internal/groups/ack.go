@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +22,8 @@ type Ack struct {
 	Kind   jetstream.AckKind
 	Delay  time.Duration // with Refused
 	Reason string        // with Terminated
-	// Stored is called once, when the acknowledgement is stored or could not be. It must not block. Nil: the client
-	// does not wait.
+	// Stored is called at most once, when the acknowledgement is stored or could not be. It must not block. Nil: the
+	// client does not wait.
 	Stored func(*errcode.Error)
 }
 
@@ -57,7 +58,7 @@ func (c *Coordinator) GroupOf(ctx context.Context, d *jetstream.Delivery) string
 // Acknowledge applies an acknowledgement. One that comes too late is counted and has no other effect. It returns an
 // error if there is no such group.
 func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
-	g, err := c.find(ctx, a.Of.Group)
+	g, err := c.lookup(ctx, a.Of.Group)
 	if err != nil {
 		return err
 	}
@@ -78,6 +79,71 @@ type deliveredRecord struct {
 
 // acknowledgeLocked applies the same report about several records of the partition in a.
 func (s *sharing) acknowledgeLocked(a *Ack, records []deliveredRecord) {
+	if !s.deferLocked(a, records) {
+		s.applyAllLocked(a, records)
+	}
+}
+
+// deferredMax limits the deferred acknowledgements of a group. Further ones are dropped without an answer, so their
+// records are delivered again.
+const deferredMax = 1 << 16
+
+// deferLocked reports whether acknowledgements have to wait, and queues them. They wait if a former coordinator has
+// delivered their records, and this broker has not seen these records yet. The caller may not block.
+func (s *sharing) deferLocked(a *Ack, records []deliveredRecord) bool {
+	c := s.group.coordinator
+	if a.Of.Run == c.run || !c.broker.InCluster() {
+		return false
+	}
+	p := s.findLocked(&a.Of)
+	if p == nil || !slices.ContainsFunc(records, func(r deliveredRecord) bool { return s.isUnseenLocked(p, r.offset) }) {
+		return false
+	}
+	if len(s.deferred) == 0 {
+		c.tasks.Go(s.applyDeferred)
+	}
+	for _, r := range records[:min(len(records), deferredMax-len(s.deferred))] {
+		a.Of.Offset, a.Of.Attempt = r.offset, r.attempt
+		s.deferred = append(s.deferred, *a)
+	}
+	return true
+}
+
+// isUnseenLocked reports whether the log must be opened or refreshed to decide if it has a record.
+func (s *sharing) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
+	log := s.group.logOf(p)
+	if log == nil {
+		return true
+	}
+	end, certain := s.group.coordinator.endBefore(log)
+	return off >= end && !certain
+}
+
+// applyDeferred refreshes the logs of deferred acknowledgements and applies these, until there are none.
+func (s *sharing) applyDeferred() {
+	c := s.group.coordinator
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	tried := make(map[string]bool)         // topics
+	for i := 0; i < len(s.deferred); i++ { // the list grows while the group is unlocked
+		a := s.deferred[i]
+		topic := s.streams[a.Of.Stream]
+		if t := c.broker.Lookup([]byte(topic)); t != nil && !tried[topic] {
+			tried[topic] = true
+			s.group.mu.Unlock()
+			c.refreshTopic(t)
+			s.group.mu.Lock()
+		}
+		if p := s.findLocked(&a.Of); p == nil || !s.isUnseenLocked(p, a.Of.Offset) {
+			s.applyAllLocked(&a, []deliveredRecord{{a.Of.Offset, a.Of.Attempt}})
+		} else if a.Stored != nil {
+			a.Stored(errcode.New(errcode.StorageUnavailable, "the partition of the record is offline", "try again"))
+		}
+	}
+	s.deferred = nil
+}
+
+func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 	p, now := s.partitionOfLocked(&a.Of), time.Now()
 	before := s.openingsLocked(p)
 	known := p != nil && s.group.set.Records.Explicit && a.Of.SameGeneration(p.stamp)
@@ -119,9 +185,8 @@ func (s *sharing) openingsLocked(p *sharedPartition) openings {
 	return o
 }
 
-// partitionOfLocked returns the partition of a delivery, or nil if the group does not have it. If no member has used
-// its log since the start of the server, the log is opened, and the group is unlocked meanwhile.
-func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
+// findLocked returns the partition of a delivery, or nil if the group does not have it.
+func (s *sharing) findLocked(d *jetstream.Delivery) *sharedPartition {
 	topic := s.streams[d.Stream]
 	if topic == "" {
 		for _, p := range s.list {
@@ -129,11 +194,17 @@ func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
 		}
 		topic = s.streams[d.Stream]
 	}
-	at := group.Partition{Topic: topic, ID: d.Partition}
-	p := s.parts[at]
+	return s.parts[group.Partition{Topic: topic, ID: d.Partition}]
+}
+
+// partitionOfLocked works like findLocked. If no member has used the partition's log in this term, the log is opened,
+// and the group is unlocked meanwhile.
+func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
+	p := s.findLocked(d)
 	if p == nil || p.log != nil {
 		return p
 	}
+	at := p.at
 	t := s.group.coordinator.broker.Lookup([]byte(at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || int32(at.ID) >= t.Meta.Partitions {
 		return p
@@ -174,7 +245,7 @@ func (k *Acks) Names() []byte { return k.names }
 
 // Add takes an acknowledgement, which Flush applies. It returns false if it must be passed to Acknowledge.
 func (k *Acks) Add(subject []byte) bool {
-	if k.group == nil || !bytes.HasPrefix(subject, k.names) || k.changes != k.coordinator.Changes() {
+	if k.group == nil || !bytes.HasPrefix(subject, k.names) || k.changes != k.coordinator.Changes() || k.coordinator.ctx.Err() != nil {
 		return false
 	}
 	d := k.of.Of
@@ -202,7 +273,7 @@ func (k *Acks) Flush() {
 // applyLocked returns false if the report has no effect.
 func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if a.Kind != jetstream.Acked && a.Of.Run != s.group.coordinator.run {
-		return false // it is about a delivery before the server was started, and this one has the same number
+		return false // it is about a delivery of an earlier term, and this one has the same number
 	}
 	if !s.group.sharesRecords() {
 		return p.applyInOrderLocked(a, now)

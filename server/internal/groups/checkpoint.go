@@ -2,7 +2,9 @@ package groups
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -14,7 +16,7 @@ import (
 // second in all, so it cannot have each commit.
 const checkpointInterval = 30 * time.Second
 
-// checkpoints copies changed positions until Close.
+// checkpoints copies changed positions until the term ends.
 func (c *Coordinator) checkpoints() {
 	tick := time.NewTicker(checkpointInterval)
 	defer tick.Stop()
@@ -25,6 +27,9 @@ func (c *Coordinator) checkpoints() {
 			return
 		case <-tick.C:
 		}
+		if !slices.ContainsFunc(c.all(), (*Group).hasChanged) || c.Confirm(c.ctx) != nil {
+			continue
+		}
 		for _, g := range c.all() {
 			if err := g.checkpoint(c.ctx); err != nil && c.ctx.Err() == nil {
 				c.log.Warn("positions of consumer groups were not copied to the metadata store; will retry", "group", g.meta.Name, "err", err)
@@ -34,8 +39,11 @@ func (c *Coordinator) checkpoints() {
 	}
 }
 
-// lastCheckpoint copies changed positions when the server stops.
+// lastCheckpoint copies changed positions when the server stops. With replicas, the next coordinator does that.
 func (c *Coordinator) lastCheckpoint() {
+	if c.isReplicated() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), lastCheckpointTime)
 	defer cancel()
 	for _, g := range c.all() {
@@ -48,15 +56,36 @@ func (c *Coordinator) lastCheckpoint() {
 // lastCheckpointTime limits how long a stop takes because of lastCheckpoint.
 const lastCheckpointTime = time.Second
 
+func (g *Group) hasChanged() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.changed
+}
+
+// inherit marks a group as one of an earlier term, with its last checkpoint.
+func (g *Group) inherit(last catalog.Checkpoint) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.inherited, g.checkpointParts = true, last.Parts
+	if g.coordinator.isReplicated() && !slices.Equal(g.copyPositionsLocked(), last.Positions) {
+		g.changed = true
+	}
+}
+
+func (g *Group) copyPositionsLocked() (all []catalog.Position) {
+	for _, p := range g.state.Positions() {
+		all = append(all, catalog.Position{Topic: p.Topic, TopicID: p.TopicID, Partition: p.ID, Next: p.Next})
+	}
+	return all
+}
+
 // checkpoint copies the positions if they have changed since the last copy.
 func (g *Group) checkpoint(ctx context.Context) error {
 	g.mu.Lock()
 	changed, all := g.changed, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.checkpointParts}
 	g.changed = false
 	if changed {
-		for _, p := range g.state.Positions() {
-			all.Positions = append(all.Positions, catalog.Position{Topic: p.Topic, TopicID: p.TopicID, Partition: p.ID, Next: p.Next})
-		}
+		all.Positions = g.copyPositionsLocked()
 	}
 	g.mu.Unlock()
 	if !changed {
@@ -91,6 +120,11 @@ func (c *Coordinator) Restore(ctx context.Context) (Restored, *errcode.Error) {
 	done := Restored{Groups: []RestoredGroup{}}
 	c.loading.Lock()
 	defer c.loading.Unlock()
+	if c.broker.InCluster() { // a log that only waits for its leader or for replicas must not be given up
+		if err := c.loadLocked(); errors.Is(err, errNoTerm) {
+			return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
+		}
+	}
 	select {
 	case <-c.loaded:
 		return done, errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to move positions")
@@ -128,8 +162,13 @@ func (c *Coordinator) Restore(ctx context.Context) (Restored, *errcode.Error) {
 		g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 		s := g.summaryLocked()
 		g.mu.Unlock()
-		if err := <-stored; err != nil {
-			return done, err
+		select {
+		case err := <-stored:
+			if err != nil {
+				return done, err
+			}
+		case <-time.After(c.journal.timeout):
+			return done, errUnconfirmed
 		}
 		done.Groups = append(done.Groups, RestoredGroup{Name: s.Name, Partitions: s.Partitions, Lag: s.Lag})
 	}

@@ -22,6 +22,9 @@ import (
 // deadLetterRetry is the pause after a dead letter could not be stored.
 const deadLetterRetry = time.Second
 
+// deadLetterTimeout limits one attempt to store dead letters. It is long, because the next attempt may store them twice.
+const deadLetterTimeout = time.Minute
+
 // deadLetter is a record that was given up and is to be stored in the topic for dead letters.
 type deadLetter struct {
 	part *sharedPartition
@@ -86,6 +89,9 @@ func (s *sharing) bury() {
 			s.letters, failed = append(s.letters, all[i]), err // the next ones may have less trouble
 		}
 		s.group.mu.Unlock()
+		if ctx.Err() != nil {
+			return
+		}
 		if failed == nil {
 			continue
 		}
@@ -124,6 +130,8 @@ func (s *sharing) takeLetters() (all []deadLetter, topic string) {
 
 // store writes dead letters and returns when they are durable, with one result for each.
 func (s *sharing) store(ctx context.Context, all []deadLetter, topic string) []error {
+	ctx, cancel := context.WithTimeout(ctx, deadLetterTimeout)
+	defer cancel()
 	errs := make([]error, len(all))
 	t, err := s.letterTopic(ctx, topic)
 	if err != nil {

@@ -48,7 +48,7 @@ func (s *source) release() {
 	*s = source{}
 }
 
-// run delivers records until the group has no members.
+// run delivers records until the group has no members, or the term has ended.
 func (s *sharing) run() {
 	ctx := s.group.coordinator.ctx
 	timer := time.NewTimer(0)
@@ -71,6 +71,9 @@ func (s *sharing) run() {
 		case <-ctx.Done():
 		}
 	}
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	s.stopLocked()
 }
 
 // plan does what is due and returns the partitions that have something to deliver, and the time at which it must be
@@ -108,6 +111,7 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 	}
 	if !now.Before(s.checkAt) {
 		s.checkLocked(now)
+		s.retryRestoredLocked()
 	}
 	next = s.checkAt
 	earlier := func(t time.Time) {
@@ -216,7 +220,7 @@ func (s *sharing) truncateLocked(p *sharedPartition) {
 
 // cutLocked notes that a log has ended at an offset. New records have the offsets behind it again.
 func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
-	if above := p.records.DoneAbove(); end >= p.records.Next() && (len(above) == 0 || end >= above[len(above)-1].To) {
+	if !p.exceeds(end) {
 		return
 	}
 	var done group.Ranges
@@ -256,13 +260,13 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 	now := time.Now()
 	for range roundRecords {
 		from, at, ok := p.nextLocked()
-		if !ok || p.removed {
+		if !ok || p.removed || ctx.Err() != nil {
 			return
 		}
 		if !from.loaded || from.off != at {
 			err := s.readLocked(ctx, p, from, at)
 			switch {
-			case p.removed:
+			case p.removed || ctx.Err() != nil:
 				return
 			case from.loaded:
 			case s.passLocked(p, from, at, err):

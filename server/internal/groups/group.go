@@ -24,6 +24,8 @@ type Member interface {
 	Revoke(name string, generation group.Generation, partitions []group.Partition)
 	// Fence reports that the client is no member any more.
 	Fence(name, reason string)
+	// Moved reports that the coordinator's term has ended. The client has to join at the next coordinator.
+	Moved(name string)
 	// Idle returns how long the client has sent nothing; 0 if it does not answer PING.
 	Idle(now time.Time) time.Duration
 	Ping()
@@ -76,6 +78,9 @@ type starts struct {
 	undecided map[group.Partition]bool          // partitions that were offline when the group began to read their topic
 	restored  map[group.Partition]bool          // positions from before a restart, which may be behind the end of a log that has lost records
 	ends      map[group.Partition]record.Offset // of logs in memory before the restart
+	inherited bool                              // the group was created in an earlier term
+	// truncations has the value of Partition.Truncations that each position accounts for.
+	truncations map[group.Partition]uint64
 }
 
 func (c *Coordinator) newGroup(meta catalog.Group) (*Group, error) {
@@ -176,6 +181,8 @@ func (c *Coordinator) Join(ctx context.Context, name string, r JoinRequest, m Me
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
+	case c.ended() != nil:
+		return nil, 0, c.ended()
 	case g.deleted:
 		return nil, 0, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "join again")
 	case len(g.members) >= membersMax:
@@ -212,6 +219,9 @@ func (m *Membership) Start() {
 	defer m.group.mu.Unlock()
 	m.group.scheduleLocked(0)
 }
+
+// HasMoved reports whether the membership has ended with the term of its coordinator.
+func (m *Membership) HasMoved() bool { return !m.group.coordinator.Runs() }
 
 // step applies an event of this member, unless another client has taken its place.
 func (m *Membership) step(e group.Event) *errcode.Error {
@@ -301,6 +311,9 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		done(m.errGone())
 		return
 	}
+	for _, p := range positions {
+		g.followTruncationLocked(p.Partition)
+	}
 	for _, start := range ends { // counts the records that were deleted before the group read them
 		if next, ok := g.state.Next(start.Partition); ok && next < start.Next {
 			effects, _ := g.state.Step(time.Now(), group.Trim{Position: start}) // cannot fail
@@ -323,6 +336,9 @@ func (g *Group) checkEnds(positions []group.Position) (starts []group.Position, 
 		t := g.coordinator.broker.Lookup([]byte(p.Topic))
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue // the group does not own it either
+		}
+		if hasNoLeader(t, p.ID) {
+			continue
 		}
 		part, _ := t.Partition(p.ID)
 		if part == nil {

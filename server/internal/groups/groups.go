@@ -26,21 +26,27 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
-// Coordinator runs all groups. It is safe for concurrent use.
+// Coordinator runs all groups, for one term. It is safe for concurrent use.
 type Coordinator struct {
 	broker   *broker.Broker
 	subjects *subjectindex.Set
 	log      *slog.Logger
 	journal  *journal
-	ctx      context.Context // ends with Close
-	cancel   context.CancelFunc
-	tasks    sync.WaitGroup
+	ctx      context.Context // ends with the term, or with close
+	cancel   context.CancelCauseFunc
+	tasks    taskset.Set
 	run      int64 // random, see jetstream.Delivery
 	changes  atomic.Uint64
+
+	term      atomic.Pointer[term] // nil: it has not begun, or there is no cluster
+	replaced  chan struct{}        // see Replaced
+	refreshed sync.Map             // names of the partitions for which refreshLog has succeeded
 
 	loading sync.Mutex    // held while the groups are loaded or restored
 	loaded  chan struct{} // closed when all groups are known
@@ -50,112 +56,97 @@ type Coordinator struct {
 	dotted map[string]string // names of groups whose topic has dots, by the names in reply subjects, see GroupOf
 }
 
-// New returns a coordinator, which loads the groups in the background. Requests wait for that.
-func New(b *broker.Broker, subjects *subjectindex.Set, log *slog.Logger) *Coordinator {
+// writeTimeoutMin is the least Options.WriteTimeout. An entry must outlast the removal of a dead replica from the ISR.
+const writeTimeoutMin = 10 * time.Second
+
+// newCoordinator returns a coordinator, which loads the groups in the background. Requests wait for that.
+func newCoordinator(o Options) *Coordinator {
 	c := &Coordinator{
-		broker: b, subjects: subjects, log: log, loaded: make(chan struct{}), groups: make(map[string]*Group), dotted: make(map[string]string), run: rand.Int64N(jetstream.RunMax),
+		broker: o.Broker, subjects: o.Subjects, log: o.Logger, loaded: make(chan struct{}), replaced: make(chan struct{}),
+		groups: make(map[string]*Group), dotted: make(map[string]string), run: rand.Int64N(jetstream.RunMax),
 	}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.journal = newJournal(c)
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	c.journal = newJournal(c, max(o.WriteTimeout, writeTimeoutMin))
 	c.tasks.Go(func() { c.journal.run(c.ctx) })
 	c.tasks.Go(c.serve)
 	return c
 }
 
-// Close stops the background work. Members must have left before.
-func (c *Coordinator) Close() {
-	c.cancel()
+// close stops the background work. Members must have left before.
+func (c *Coordinator) close() {
+	c.cancel(errShuttingDown)
 	for _, g := range c.all() {
 		g.mu.Lock()
 		g.stopTimer()
 		g.mu.Unlock()
 	}
-	c.tasks.Wait()
+	c.tasks.Close()
 }
 
 // loadRetry is the pause after groups could not be loaded.
 const loadRetry = time.Second
 
 func (c *Coordinator) serve() {
-	if !c.awaitRole() {
+	if !c.keepLoading() {
 		return
 	}
-	for warned := false; ; warned = true {
-		err := c.loadOnce()
-		if err == nil {
-			break
-		}
-		if c.ctx.Err() != nil {
-			return
-		}
-		if !warned {
-			c.log.Error("consumer groups cannot be loaded; will retry", "err", err,
-				"do", "repair the partition __groups/0, or give up its log with trunkline group restore")
-		}
-		select {
-		case <-time.After(loadRetry):
-		case <-c.ctx.Done():
-			return
-		}
+	if t := c.term.Load(); t != nil {
+		c.log.Info("this broker runs the consumer groups", "epoch", int32(t.since))
+		c.tasks.Go(func() { c.watchTerm(t) })
 	}
 	c.tasks.Go(c.checkpoints)
 	c.watchTopics()
 }
 
-// awaitRole returns when this broker has to run the groups: when it leads the topic with their state, or has no
-// cluster. It returns false if the coordinator is closed.
-func (c *Coordinator) awaitRole() bool {
-	for {
-		leader, exists := c.broker.GroupsLeader()
-		_, _, changed, _ := c.broker.ChangedTopics(0)
-		if exists && leader == c.broker.ID() || !c.broker.InCluster() {
+// keepLoading returns when the groups are loaded, or false if the coordinator is closed.
+func (c *Coordinator) keepLoading() bool {
+	var waiting, damaged sync.Once
+	for c.awaitRole() {
+		c.loading.Lock()
+		err := c.loadLocked()
+		c.loading.Unlock()
+		pause := loadRetry
+		switch {
+		case err == nil:
 			return true
+		case c.ctx.Err() != nil:
+			return false
+		case errors.Is(err, commitlog.ErrNotLeader): // the leader is changing
+			pause = leaderCheck
+		case errors.Is(err, errNoTerm):
+			waiting.Do(func() {
+				c.log.Warn("consumer groups wait for replicas; will retry", "err", err, "do", "start the brokers that trunkline cluster info shows as down")
+			})
+		default:
+			damaged.Do(func() {
+				c.log.Error("consumer groups cannot be loaded; will retry", "err", err,
+					"do", "repair the partition __groups/0, or give up its log with trunkline group restore")
+			})
 		}
 		select {
-		case <-changed:
-		case <-time.After(loadRetry): // the topic may have appeared just before
+		case <-time.After(pause):
 		case <-c.ctx.Done():
 			return false
 		}
 	}
+	return false
 }
 
-// Elsewhere returns the address of the broker that runs the groups, if that is another one. The first broker that is
-// asked for a group in a cluster runs all of them.
-func (c *Coordinator) Elsewhere(ctx context.Context) (address string, elsewhere bool, _ *errcode.Error) {
-	if c.Runs() || !c.broker.InCluster() {
-		return "", false, nil
-	}
-	if _, err := c.broker.InternalTopic(ctx, topicName, settings()); err != nil {
-		return "", false, errcode.From(err, errcode.MetadataUnavailable)
-	}
-	leader, _ := c.broker.GroupsLeader()
-	if leader == c.broker.ID() {
-		return "", false, nil
-	}
-	if address := c.broker.AddressOf(leader); address != "" {
-		return address, true, nil
-	}
-	return "", false, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d, which runs the consumer groups, is not running", leader), "start it, or try again")
-}
-
-// Loaded returns a channel that is closed when this broker runs the groups. In a cluster only one does.
+// Loaded returns a channel that is closed when the coordinator begins to run the groups.
 func (c *Coordinator) Loaded() <-chan struct{} { return c.loaded }
 
 // Runs reports whether this broker runs the groups, and has loaded them.
 func (c *Coordinator) Runs() bool {
 	select {
 	case <-c.loaded:
-		return true
+		return c.ctx.Err() == nil
 	default:
 		return false
 	}
 }
 
-// loadOnce loads the groups unless Restore has done it.
-func (c *Coordinator) loadOnce() error {
-	c.loading.Lock()
-	defer c.loading.Unlock()
+// loadLocked loads the groups unless Restore has done it. The caller holds loading.
+func (c *Coordinator) loadLocked() error {
 	select {
 	case <-c.loaded:
 		return nil
@@ -177,6 +168,9 @@ func (c *Coordinator) loadOnce() error {
 
 // load reads the groups and their state.
 func (c *Coordinator) load() error {
+	if err := c.beginTerm(); err != nil {
+		return err
+	}
 	store, err := c.broker.Metadata(c.ctx)
 	if err != nil {
 		return err
@@ -208,7 +202,7 @@ func (c *Coordinator) load() error {
 		if s := saved[meta.ID]; s != nil {
 			g.restore(s)
 		}
-		g.checkpointParts = copies[meta.ID].Parts
+		g.inherit(copies[meta.ID])
 		c.groups[meta.Name] = g
 		g.begin()
 	}
@@ -219,14 +213,14 @@ func (c *Coordinator) load() error {
 func (c *Coordinator) wait(ctx context.Context) *errcode.Error {
 	select {
 	case <-c.loaded:
-		return nil
+		return c.ended()
 	default:
 	}
 	ctx, cancel := context.WithTimeout(ctx, loadWait)
 	defer cancel()
 	select {
 	case <-c.loaded:
-		return nil
+		return c.ended()
 	case <-ctx.Done():
 		return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; the server's log says what they wait for")
 	}
@@ -235,8 +229,16 @@ func (c *Coordinator) wait(ctx context.Context) *errcode.Error {
 // loadWait is how long a request waits for the groups after a start.
 const loadWait = 5 * time.Second
 
-// find returns a group that exists.
+// find returns a group that exists. Its positions include all that any coordinator has acknowledged.
 func (c *Coordinator) find(ctx context.Context, name string) (*Group, *errcode.Error) {
+	if err := c.checkRole(ctx); err != nil {
+		return nil, err
+	}
+	return c.lookup(ctx, name)
+}
+
+// lookup returns a group that exists. It does not wait for other brokers.
+func (c *Coordinator) lookup(ctx context.Context, name string) (*Group, *errcode.Error) {
 	if err := c.wait(ctx); err != nil {
 		return nil, err
 	}
@@ -296,7 +298,7 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	if g, err := c.find(ctx, name); err == nil || err.Code != errcode.UnknownGroup {
 		return g, false, err
 	}
-	store, err := c.broker.Metadata(ctx)
+	store, err := c.confirmedStore(ctx)
 	if err != nil {
 		return nil, false, errcode.From(err, errcode.MetadataUnavailable)
 	}
@@ -321,6 +323,18 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	return g, true, nil
 }
 
+// confirmedStore returns the metadata store for a change, see Confirm.
+func (c *Coordinator) confirmedStore(ctx context.Context) (metadata.Store, error) {
+	store, err := c.broker.Metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if fault := c.Confirm(ctx); fault != nil {
+		return nil, fault
+	}
+	return store, nil
+}
+
 func metadataFailed(name, what string, err error) *errcode.Error {
 	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("group %s could not be %s: %v", name, what, err), "look with GROUP INFO, then try again")
 }
@@ -336,7 +350,7 @@ func (c *Coordinator) alter(ctx context.Context, name string, consumer json.RawM
 	if fault != nil {
 		return fault
 	}
-	store, err := c.broker.Metadata(ctx)
+	store, err := c.confirmedStore(ctx)
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
@@ -387,7 +401,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 	if fault != nil {
 		return fault
 	}
-	store, err := c.broker.Metadata(ctx)
+	store, err := c.confirmedStore(ctx)
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
@@ -491,8 +505,8 @@ func (c *Coordinator) all() []*Group {
 	return slices.SortedFunc(maps.Values(c.groups), func(a, b *Group) int { return strings.Compare(a.meta.Name, b.meta.Name) })
 }
 
-// watchTopics updates the groups when topics are created, deleted or grow, until Close. At first it looks for topics
-// that were deleted before the groups were loaded.
+// watchTopics updates the groups when topics are created, deleted or grow, until the term ends. At first it looks for
+// topics that were deleted before the groups were loaded.
 func (c *Coordinator) watchTopics() {
 	_, seen, changed, _ := c.broker.ChangedTopics(0)
 	gone := make(map[topicRef]bool) // topics that may be deleted

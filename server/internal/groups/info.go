@@ -230,18 +230,9 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 				continue
 			}
 			seen[p.Partition] = true
-			part, err := t.Open(p.ID)
-			if part != nil && !part.IsRemote() || err != nil {
-				continue
+			if needsRefresh(t, p.ID) {
+				tasks.Go(func() error { c.refreshLog(ctx, t, p.ID); return nil })
 			}
-			tasks.Go(func() error {
-				if part == nil {
-					_, _ = t.Partition(p.ID) // the answer names partitions that are offline
-				} else {
-					_ = part.Refresh(ctx) // the same
-				}
-				return nil
-			})
 		}
 	}
 	_ = tasks.Wait()

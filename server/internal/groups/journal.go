@@ -93,27 +93,45 @@ const (
 // journal stores the state of all groups in the topic __groups.
 type journal struct {
 	coordinator *Coordinator
-	written     atomic.Int64 // bytes since the beginning of the last snapshot
-	limit       atomic.Int64 // the next snapshot begins when written exceeds this
-	busy        atomic.Bool  // a snapshot is being written
+	timeout     time.Duration // how long an entry may wait for replicas
+	stopped     chan struct{} // closed when run has returned
+	written     atomic.Int64  // bytes since the beginning of the last snapshot
+	limit       atomic.Int64  // the next snapshot begins when written exceeds this
+	busy        atomic.Bool   // a snapshot is being written
 
 	mu   sync.Mutex
 	part *commitlog.Partition // nil: not opened yet
 
 	wake    chan struct{} // one slot: entries are queued
 	queueMu sync.Mutex
-	queue   []queued
-	ended   bool // entries are refused
+	queue   []*queued
+	pending map[*queued]time.Time // entries without an outcome, and when they were queued
+	ended   bool                  // entries are refused
 }
 
 // queued is an entry on its way to the log.
 type queued struct {
-	record record.Record
-	done   func(*errcode.Error)
+	journal *journal
+	record  record.Record
+	done    func(*errcode.Error)
 }
 
-func newJournal(c *Coordinator) *journal {
-	j := &journal{coordinator: c, wake: make(chan struct{}, 1)}
+// Resolved implements commitlog.Completion.
+func (q *queued) Resolved(o commitlog.Outcome) { q.journal.finish(q, o.Err) }
+
+// fenced is an entry that is written only within one leadership of this broker.
+type fenced struct {
+	*queued
+	since record.Epoch
+}
+
+var _ commitlog.Fenced = fenced{}
+
+// LeaderEpoch implements commitlog.Fenced.
+func (f fenced) LeaderEpoch() record.Epoch { return f.since }
+
+func newJournal(c *Coordinator, timeout time.Duration) *journal {
+	j := &journal{coordinator: c, timeout: timeout, stopped: make(chan struct{}), wake: make(chan struct{}, 1), pending: make(map[*queued]time.Time)}
 	j.limit.Store(snapshotBytes)
 	return j
 }
@@ -122,7 +140,7 @@ func newJournal(c *Coordinator) *journal {
 func (j *journal) partition(ctx context.Context) (*commitlog.Partition, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.part != nil {
+	if j.part != nil && j.coordinator.Runs() { // before, another broker may have replaced the topic
 		return j.part, nil
 	}
 	t, err := j.coordinator.broker.InternalTopic(ctx, topicName, settings())
@@ -152,7 +170,7 @@ func (j *journal) renew(ctx context.Context) error {
 	return err
 }
 
-// completion reports the outcome of one entry.
+// completion reports the outcome of one record.
 type completion struct{ done func(*errcode.Error) }
 
 func (c completion) Resolved(o commitlog.Outcome) { c.done(o.Err) }
@@ -160,6 +178,11 @@ func (c completion) Resolved(o commitlog.Outcome) { c.done(o.Err) }
 // append stores an entry of a group after those before it. done is called once and must not block.
 func (j *journal) append(groupID string, e entry, done func(*errcode.Error)) {
 	j.coordinator.changes.Add(1)
+	j.enqueue(groupID, e, done)
+}
+
+// enqueue works like append, but does not count as a change.
+func (j *journal) enqueue(groupID string, e entry, done func(*errcode.Error)) {
 	e.Version = entryVersion
 	value, err := json.Marshal(e)
 	if err != nil {
@@ -169,11 +192,13 @@ func (j *journal) append(groupID string, e entry, done func(*errcode.Error)) {
 	j.queueMu.Lock()
 	ended := j.ended
 	if !ended {
-		j.queue = append(j.queue, queued{record.Record{Key: []byte(groupID), Value: value, Timestamp: time.Now().UnixMilli()}, done})
+		now := time.Now()
+		q := &queued{j, record.Record{Key: []byte(groupID), Value: value, Timestamp: now.UnixMilli()}, done}
+		j.queue, j.pending[q] = append(j.queue, q), now
 	}
 	j.queueMu.Unlock()
 	if ended {
-		done(errcode.New(errcode.ShuttingDown, "the server is going down", "try again when it is back"))
+		done(j.coordinator.ended())
 		return
 	}
 	select {
@@ -185,6 +210,7 @@ func (j *journal) append(groupID string, e entry, done func(*errcode.Error)) {
 // run passes queued entries on to the log until ctx ends. The log may make it wait, and groups must not wait meanwhile.
 // The queue needs no limit: a connection may have a limited number of requests without an answer.
 func (j *journal) run(ctx context.Context) {
+	defer close(j.stopped)
 	for {
 		select {
 		case <-j.wake:
@@ -196,25 +222,76 @@ func (j *journal) run(ctx context.Context) {
 		ended := j.ended
 		j.queueMu.Unlock()
 		for _, q := range all {
-			if err := j.write(ctx, &q); err != nil {
-				q.done(err)
+			if err := j.write(ctx, q); err != nil {
+				j.finish(q, err)
 			}
 		}
 		if ended {
+			j.abandon()
 			return
 		}
 	}
 }
 
+// finish reports the outcome of an entry, unless abandon has done that.
+func (j *journal) finish(q *queued, err *errcode.Error) {
+	j.queueMu.Lock()
+	_, open := j.pending[q]
+	delete(j.pending, q)
+	j.queueMu.Unlock()
+	switch {
+	case !open:
+		return
+	case err != nil:
+		j.coordinator.noteFailure(err)
+	case j.coordinator.ended() == ErrMoved: // the entry may depend on an earlier one that has failed
+		err = errUnconfirmed
+	}
+	q.done(err)
+}
+
+// abandon ends the wait for replicas, which may never answer.
+func (j *journal) abandon() {
+	if !j.coordinator.isReplicated() {
+		return
+	}
+	j.queueMu.Lock()
+	all := slices.Collect(maps.Keys(j.pending))
+	j.queueMu.Unlock()
+	for _, q := range all {
+		j.finish(q, errUnconfirmed)
+	}
+}
+
+// isOverdue reports whether an entry has had no outcome within the timeout.
+func (j *journal) isOverdue() bool {
+	j.queueMu.Lock()
+	defer j.queueMu.Unlock()
+	for _, since := range j.pending {
+		if time.Since(since) > j.timeout {
+			return true
+		}
+	}
+	return false
+}
+
 func (j *journal) write(ctx context.Context, q *queued) *errcode.Error {
+	if j.coordinator.ended() == ErrMoved {
+		return ErrMoved
+	}
 	p, err := j.partition(ctx)
 	if err != nil {
 		return errcode.From(err, errcode.StorageUnavailable)
 	}
-	if fault := p.Publish(ctx.Done(), &q.record, completion{q.done}); fault != nil {
+	var outcome commitlog.Completion = q
+	if t := j.coordinator.term.Load(); t != nil {
+		outcome = fenced{q, t.since}
+	}
+	if fault := p.Publish(ctx.Done(), &q.record, outcome); fault != nil {
 		return fault
 	}
-	if j.written.Add(int64(len(q.record.Value))) > j.limit.Load() && j.busy.CompareAndSwap(false, true) {
+	// Until the groups are loaded, a snapshot would be incomplete.
+	if j.written.Add(int64(len(q.record.Value))) > j.limit.Load() && j.coordinator.Runs() && j.busy.CompareAndSwap(false, true) {
 		j.coordinator.tasks.Go(func() {
 			defer j.busy.Store(false)
 			if err := j.snapshot(); err != nil && ctx.Err() == nil {
@@ -295,7 +372,7 @@ func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
 		done = g.holdLocked()
 	case done == nil:
 		done = func(err *errcode.Error) {
-			if err != nil {
+			if err != nil && g.coordinator.ended() != ErrMoved {
 				g.coordinator.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier position",
 					"group", g.meta.Name, "err", err)
 			}
@@ -367,6 +444,9 @@ func (g *Group) entryPosition(p group.StoredPosition) entryPosition {
 	e := entryPosition{entryPartition: entryPartition{p.Topic, p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped}
 	if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		e.Epoch = t.Meta.Epochs[p.ID]
+		if a, ok := t.Assignment(int(p.ID)); ok {
+			e.Epoch = a.Epoch
+		}
 		if t.Meta.Store() != catalog.DefaultStore {
 			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
 				e.End = log.HighWatermark()
@@ -516,7 +596,7 @@ func (g *Group) restore(s *saved) {
 	g.state.Restore(time.Now(), s.generation, positions, s.members)
 	g.restored, g.ends = make(map[group.Partition]bool), s.ends
 	for _, p := range positions {
-		if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t == nil || t.Set.Sync != setting.SyncBatch || s.ends[p.Partition] > 0 {
+		if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.ends[p.Partition] > 0 {
 			g.restored[p.Partition] = true
 		}
 	}

@@ -78,7 +78,7 @@ func (s *sharing) storeLocked(e entry, done func(*errcode.Error)) {
 		return
 	}
 	s.group.coordinator.journal.append(s.group.meta.ID, e, func(err *errcode.Error) {
-		if err != nil {
+		if err != nil && s.group.coordinator.ended() != ErrMoved {
 			s.failed.Store(true)
 			s.signal()
 			s.group.coordinator.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
@@ -169,13 +169,7 @@ func (s *sharing) removeLocked(p *sharedPartition) {
 func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	p.log, p.truncations = log, log.Truncations()
 	if s.group.restored[p.at] {
-		delete(s.group.restored, p.at)
-		s.cutLocked(p, endBefore(log))
-		if unused := s.group.unusedOffsets(p.at, log, p.records.Position()); unused > 0 {
-			p.records.Trim(log.Log().Stats().LogStart)
-			p.skipped -= unused
-			s.changedLocked(p, time.Now())
-		}
+		s.checkRestoredLocked(p)
 	}
 	if s.running {
 		log.Watch(s.wake)

@@ -55,6 +55,7 @@ func (c *Coordinator) Seek(ctx context.Context, name string, r SeekRequest) (Mov
 	}
 	g.mu.Lock()
 	for _, p := range to {
+		g.followTruncationLocked(p.Partition)
 		from, ok := g.state.Next(p.Partition)
 		if !ok {
 			from = -1

@@ -37,6 +37,7 @@ type sharing struct {
 	checkAt   time.Time              // when members are checked
 	waiting   []func(*errcode.Error) // for the next changes to be stored
 	volatile  bool                   // see QueueRequest
+	deferred  []Ack                  // see deferLocked
 
 	filter filter
 	replies
@@ -49,7 +50,7 @@ type replies struct {
 	consumer  string            // name of the consumer in JetStream's API; empty: the API has not created the group
 	streams   map[string]string // names of topics by their names in reply subjects
 	subjects  jetstream.SubjectWriter
-	delivered uint64 // deliveries since the start of the server
+	delivered uint64 // deliveries in this term
 }
 
 // counts are what GROUP INFO reports.
@@ -89,6 +90,8 @@ type Receiver interface {
 	Unconfirmed() int64
 	// End reports that the subscription gets no more records.
 	End(reason *errcode.Error)
+	// Moved reports that the coordinator's term has ended. It is the last call; the subscription has to join again.
+	Moved()
 }
 
 // Waiter is a Receiver that wants to know when there is nothing to deliver.
@@ -107,7 +110,7 @@ type Delivery struct {
 	Record   *record.Record
 	Reply    []byte // subject for the acknowledgement; empty: none is needed
 	Explicit bool   // the client acknowledges the record
-	Number   uint64 // of this delivery in the group, from 1 on since the start of the server
+	Number   uint64 // of this delivery in the group, from 1 on in each term
 }
 
 // SendResult is the result of Receiver.Send.
@@ -134,10 +137,11 @@ type Consumer struct {
 	finished atomic.Bool  // see Finished
 
 	// Guarded by the group's lock.
-	sent   []sentRun // records that the socket has not accepted, in order
-	silent bool
-	left   bool // gets no more records
-	asked  bool // the client has ended the subscription, so nothing that was sent counts as lost
+	sent    []sentRun // records that the socket has not accepted, in order
+	started bool
+	silent  bool
+	left    bool // gets no more records
+	asked   bool // the client has ended the subscription, so nothing that was sent counts as lost
 	tenure
 }
 
@@ -202,6 +206,8 @@ func (c *Coordinator) Subscribe(ctx context.Context, r QueueRequest, to Receiver
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
+	case c.ended() != nil:
+		return nil, c.ended()
 	case g.deleted:
 		return nil, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "subscribe again")
 	case len(g.members) >= membersMax:
@@ -250,7 +256,7 @@ func (c *Coordinator) open(pattern string) {
 		if !address.Match(pattern, t.Meta.Name) {
 			continue
 		}
-		t.RefreshAll(c.ctx) // "from now" is behind everything that was acknowledged anywhere
+		c.refreshTopic(t) // "from now" is behind everything that was acknowledged anywhere
 	}
 }
 
@@ -267,9 +273,10 @@ func (m *Consumer) Start() {
 	s := m.sharing
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
-	if m.left {
+	if m.left || m.started {
 		return
 	}
+	m.started = true
 	s.members.Add(m.id)
 	if s.consumer != "" {
 		for _, p := range s.list {
@@ -408,6 +415,13 @@ func (m *Consumer) Fence(name, reason string) {
 	m.sharing.members.Remove(m.id)
 	m.sharing.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
 	m.to.End(errcode.New(errcode.UnknownGroup, "this subscription is no member of group "+name+" any more: "+reason, "subscribe again"))
+}
+
+// Moved implements Member.
+func (m *Consumer) Moved(string) {
+	if !m.left {
+		m.to.Moved()
+	}
 }
 
 // Idle implements Member. A silent member gets no records, but stays a member, see checkLocked.

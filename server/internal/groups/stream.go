@@ -18,11 +18,12 @@ import (
 
 // StreamConsumer is a group as JetStream's API sees it: a consumer of one topic.
 type StreamConsumer struct {
-	Topic    string
-	Name     string // without the topic
-	Settings group.Settings
-	Config   json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
-	Members  int
+	Topic     string
+	Name      string // without the topic
+	Settings  group.Settings
+	Config    json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
+	Members   int
+	Inherited bool // it was created in an earlier term
 
 	Delivered   StreamPosition // the newest delivery
 	AckFloor    StreamPosition // everything up to it is done
@@ -128,7 +129,7 @@ func (g *Group) consumerNow() (StreamConsumer, []unread) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	topic, name, _ := strings.Cut(g.meta.Name, ":")
-	c := StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Members: len(g.members)}
+	c := StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Members: len(g.members), Inherited: g.inherited}
 	s := g.share
 	c.Delivered.Consumer = s.delivered
 	above := uint64(0) // deliveries of records above the floor
@@ -183,9 +184,7 @@ type Floor struct {
 // FloorOf returns the floor of a partition. It is false if it is not known, because the groups are not loaded or one
 // that reads the topic has no position yet.
 func (c *Coordinator) FloorOf(at group.Partition) (f Floor, ok bool) {
-	select {
-	case <-c.loaded:
-	default:
+	if !c.Runs() {
 		return f, false
 	}
 	f.None = true

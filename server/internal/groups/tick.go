@@ -12,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 )
 
 const (
@@ -118,7 +117,7 @@ func (g *Group) expireLocked(now time.Time) {
 	c, name := g.coordinator, g.meta.Name
 	c.log.Info("consumer group has had no members for too long", "group", name, "inactive_threshold", g.set.Inactive.String())
 	c.tasks.Go(func() {
-		store, err := c.broker.Metadata(c.ctx)
+		store, err := c.confirmedStore(c.ctx)
 		if err == nil {
 			if fault := g.delete(c.ctx, store, false); fault != nil { // not by name: that may be another group now
 				err = fault
@@ -302,18 +301,18 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		at := group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)}
 		if g.restored[at] && !g.sharesRecords() {
 			p, err := t.Open(at.ID)
-			if p == nil && err == nil {
+			uncertain := p != nil && !g.checkRestoredLocked(at, p) && !g.fresh[t.Meta.Name]
+			if (p == nil && err == nil || uncertain) && !hasNoLeader(t, at.ID) {
 				g.openTopicLocked(t)
 				return nil, false
 			}
-			g.checkRestoredLocked(at, p)
 		}
 		if g.state.HasPosition(at, t.Meta.ID) || (known || g.created[t.Meta.ID]) && !g.undecided[at] {
 			continue // a position, or a partition that was added: from its first record
 		}
 		p, err := t.Open(at.ID)
-		stale := p != nil && p.IsRemote() && !g.fresh[t.Meta.Name] && !g.sharesRecords() // Subscribe has refreshed it
-		if p == nil && err == nil || stale {
+		stale := p != nil && mayBeStale(p) && !g.fresh[t.Meta.Name] && !g.sharesRecords() // Subscribe has refreshed it
+		if (p == nil && err == nil || stale) && !hasNoLeader(t, at.ID) {
 			g.openTopicLocked(t)
 			return nil, false
 		}
@@ -354,7 +353,7 @@ func (g *Group) openTopicLocked(t *broker.Topic) {
 	}
 	g.opening[t.Meta.Name] = true
 	g.coordinator.tasks.Go(func() {
-		t.RefreshAll(g.coordinator.ctx)
+		g.coordinator.refreshTopic(t)
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		delete(g.opening, t.Meta.Name)
@@ -373,78 +372,4 @@ func (g *Group) undecidedLocked() []entryPartition {
 		all = append(all, entryPartition{at.Topic, at.ID})
 	}
 	return all
-}
-
-// checkRestoredLocked moves a position back that is behind the end of its log, because the machine has failed before
-// the last records were synced. log is nil while the partition is offline.
-func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition) {
-	if log == nil {
-		return
-	}
-	delete(g.restored, at)
-	if next, _ := g.state.Next(at); next > endBefore(log) {
-		g.coordinator.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", g.meta.Name,
-			"partition", log.Address(), "from", int64(next), "to", int64(endBefore(log)))
-		effects, _ := g.state.Step(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: endBefore(log)}}) // cannot fail
-		g.runLocked(effects)
-	}
-	stored, start := g.state.Stored(at), log.Log().Stats().LogStart
-	if unused := g.unusedOffsets(at, log, stored.Next); unused > 0 {
-		g.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
-		g.saveLocked(group.Save{Positions: []group.Position{{Partition: at, Next: start}}}, nil)
-	}
-}
-
-// endBefore returns the end that a log had when this server started. Positions beyond it are of records that were lost.
-// The log of another broker may have been open for long, and has at least the records that it had then.
-func endBefore(log *commitlog.Partition) record.Offset {
-	if log.IsRemote() {
-		return log.HighWatermark()
-	}
-	return log.Opened()
-}
-
-// offsetJump is fewer offsets than a topic in memory usually leaves out after its server was killed. After a regular
-// stop it leaves out none.
-const offsetJump = 1 << 20
-
-// unusedOffsets returns how many offsets between a position and the start of its log were never used, because the log
-// is in memory and the server was killed.
-func (g *Group) unusedOffsets(at group.Partition, log *commitlog.Partition, next record.Offset) int64 {
-	if unused := int64(log.Log().Stats().LogStart - max(next, g.ends[at])); log.InMemory() && unused >= offsetJump {
-		return unused
-	}
-	return 0
-}
-
-// resumeLocked corrects a position from before a restart, when its log is open.
-func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
-	if !g.restored[at] {
-		return
-	}
-	if !g.sharesRecords() {
-		g.checkRestoredLocked(at, log)
-	} else if p := g.share.parts[at]; p != nil && p.log == nil {
-		g.share.openLocked(p, log)
-	}
-}
-
-// aboveLogStartLocked moves positions up whose records were deleted before the group read them.
-func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
-	for i, p := range positions {
-		t := g.coordinator.broker.Lookup([]byte(p.Topic))
-		if t == nil || int32(p.ID) >= t.Meta.Partitions {
-			continue
-		}
-		part, _ := t.Open(p.ID)
-		if part == nil {
-			continue
-		}
-		if start := part.Log().Stats().LogStart; p.Next < start {
-			positions[i].Next = start
-			effects, _ := g.state.Step(time.Now(), group.Trim{Position: positions[i]}) // cannot fail
-			g.runLocked(effects)
-		}
-	}
-	return positions
 }

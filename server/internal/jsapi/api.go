@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -23,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/groups"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
 // Options are what a Service works with.
@@ -35,16 +35,14 @@ type Options struct {
 	Logger   *slog.Logger
 }
 
-// Service answers requests. It is safe for concurrent use.
+// Service answers requests for one term of the groups' coordinator. It is safe for concurrent use.
 type Service struct {
 	Options
 	requests, errors atomic.Int64
 
-	started time.Time
-
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
-	tasks  sync.WaitGroup
+	tasks  taskset.Set
 
 	joining     sync.Mutex // held while a courier joins its group
 	making      sync.Mutex // held while a consumer of a work queue is created
@@ -58,7 +56,7 @@ type Service struct {
 
 // New returns a service.
 func New(o Options) *Service {
-	s := &Service{Options: o, started: time.Now(), couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]string), pushWake: make(chan struct{}, 1)}
+	s := &Service{Options: o, couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]string), pushWake: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	for _, task := range []func(){s.keepLimits, s.runPushes} {
 		s.tasks.Go(func() {
@@ -75,14 +73,16 @@ func New(o Options) *Service {
 // Close ends the background work. Groups must be closed after it.
 func (s *Service) Close() {
 	s.cancel()
-	s.tasks.Wait() // no more couriers join
+	s.tasks.Close() // no more couriers join
 	s.mu.Lock()
+	for _, subject := range s.pushes {
+		s.Live.Watch(subject, nil)
+	}
 	all := slices.Collect(maps.Values(s.couriers))
 	s.mu.Unlock()
 	for _, c := range all {
 		c.stop()
 	}
-	s.tasks.Wait()
 }
 
 // Request is a message to a subject of the API. Its slices are valid during Handle.

@@ -79,13 +79,13 @@ func (s *Service) consumer(ctx context.Context, names []string) (*broker.Topic, 
 	return t, g, nil
 }
 
-// isForgotten reports whether a consumer was created before the start of the server and is not meant to survive one. As
+// isForgotten reports whether a consumer was created in an earlier term and is not meant to survive its end. As
 // in NATS, these are the ordered consumers and others that are kept in memory. Their clients create another one that
 // continues after the newest message that has arrived. The old one would continue after the newest message that was
 // sent.
 func (s *Service) isForgotten(g *groups.StreamConsumer) bool {
 	stored := storedOf(g)
-	return stored.Config.isVolatile() && stored.Created.Before(s.started)
+	return stored.Config.isVolatile() && g.Inherited
 }
 
 // createRequest is the body of a request to create a consumer.
@@ -207,6 +207,9 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *consumerConfi
 		p, err := t.Partition(id)
 		if err != nil {
 			return nil, faultOf(err)
+		}
+		if err := awaitLeader(ctx, p); err != nil {
+			return nil, err
 		}
 		at := c.start()
 		switch {

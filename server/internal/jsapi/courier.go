@@ -16,8 +16,8 @@ import (
 // courier is the member of a consumer's group through which its messages leave: in answer to requests (pull.go), or to
 // the subject in its configuration (push.go). It sends them as live messages, so any connection can receive them.
 //
-// The group calls Send, Begin, Idle and End with its own lock held. The courier's lock is taken after it, so methods of
-// the member that lock the group are called without the courier's lock.
+// The group calls Send, Begin, Idle, End and Moved with its own lock held. The courier's lock is taken after it, so
+// methods of the member that lock the group are called without the courier's lock.
 type courier struct {
 	service *Service
 	id      consumerID
@@ -310,6 +310,9 @@ func (c *courier) Unconfirmed() int64 { return 0 }
 func (c *courier) End(*errcode.Error) {
 	c.service.tasks.Go(func() { c.finish("409 Consumer Deleted") }) // without the group's lock
 }
+
+// Moved implements groups.Receiver.
+func (c *courier) Moved() { c.finish(statusMoved) }
 
 // heartbeatLocked returns the header block of a heartbeat.
 func (c *courier) heartbeatLocked() []byte {

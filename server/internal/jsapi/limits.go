@@ -35,8 +35,7 @@ func (s *Service) keepLimits() {
 			}
 		}
 		for _, t := range limited {
-			if state := s.limitState(t); checked[t.Meta.ID] != state {
-				s.applyLimits(s.ctx, t)
+			if state := s.limitState(t); checked[t.Meta.ID] != state && s.applyLimits(s.ctx, t) {
 				checked[t.Meta.ID] = state
 			}
 		}
@@ -54,6 +53,11 @@ func hasLimits(c streamConfig) bool {
 
 // limitState returns a text that differs after a change of what the limits of a stream depend on.
 func (s *Service) limitState(t *broker.Topic) string {
+	if s.Broker.InCluster() { // other leaders report new records only to readers
+		ctx, cancel := context.WithTimeout(s.ctx, limitsEvery)
+		defer cancel()
+		t.RefreshAll(ctx)
+	}
 	state := strconv.AppendUint(nil, s.Groups.Changes(), 36)
 	for id := range partition.ID(t.Meta.Partitions) {
 		if p, _ := t.Open(id); p != nil {
@@ -63,15 +67,17 @@ func (s *Service) limitState(t *broker.Topic) string {
 	return string(state)
 }
 
-// applyLimits deletes the messages of one stream that its limits do not allow.
-func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) {
+// applyLimits deletes the messages of one stream that its limits do not allow. It returns false if it must be
+// retried, because the leader of a partition or of the groups is changing.
+func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) {
 	if len(t.Meta.Stream) == 0 {
-		return
+		return true
 	}
 	c := stored(t).Config
 	if !hasLimits(c) {
-		return
+		return true
 	}
+	done = true
 	for _, p := range extents(ctx, t) {
 		to := p.start
 		if c.MaxMsgs > 0 {
@@ -92,10 +98,19 @@ func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) {
 		if to <= p.start {
 			continue
 		}
+		if p.log.IsReplicated() && p.log.Down() != nil {
+			done = false
+			continue
+		}
+		// A former coordinator lacks the consumers that were created since.
+		if c.Retention != retentionLimits && s.Groups.Confirm(ctx) != nil {
+			return false
+		}
 		if _, err := s.Broker.Trim(ctx, p.log, min(to, p.end)); err != nil && ctx.Err() == nil {
 			s.Logger.Warn("messages beyond the limits of a stream were not deleted; will retry", "stream", t.Meta.Name, "err", err)
 		}
 	}
+	return done
 }
 
 // taken returns the first offset below the floor whose subject no consumer gets. A work queue keeps it until there is

@@ -171,6 +171,9 @@ func (s *Service) directGet(ctx context.Context, names []string, r *Request) (an
 func (s *Service) last(ctx context.Context, t *broker.Topic, subject string) (message, *fault) {
 	newest, found := message{}, errNoMessage
 	for _, p := range extents(ctx, t) {
+		if fault := awaitLeader(ctx, p.log); fault != nil {
+			return newest, fault
+		}
 		off, ok, err := s.Subjects.Of(p.log).Last(ctx, subject)
 		if err != nil {
 			return newest, faultOf(cursor.ReadFailed(p.log, err))

@@ -82,6 +82,9 @@ func (s *Service) next(ctx context.Context, names []string, r *Request) (any, *f
 	for {
 		c, fault := s.courierOf(ctx, names)
 		switch {
+		case fault != nil && fault != errNoStream && s.Broker.InCluster() && !s.Groups.Runs():
+			s.reply(reply, status(statusMoved), nil)
+			return nil, nil
 		case fault == errNoStream || fault == errNoConsumer:
 			s.reply(reply, status("503"), nil) // as for a subject without subscribers
 			return nil, nil

@@ -208,9 +208,9 @@ func (s *Service) duePushes() []consumerID {
 	return due
 }
 
-// loadConsumers finds the push consumers that exist at the start of the server, and deletes the consumers that do not survive one.
+// loadConsumers finds the push consumers that exist at the start of a term, and deletes those that do not survive one.
 func (s *Service) loadConsumers() {
-	for s.ctx.Err() == nil {
+	for s.ctx.Err() == nil && s.Groups.Runs() {
 		all, err := s.Groups.StreamConsumers(s.ctx)
 		if err != nil {
 			continue // it has waited

@@ -81,6 +81,16 @@ func extents(ctx context.Context, t *broker.Topic) []extent {
 	return all
 }
 
+// awaitLeader waits through a change of a partition's leader, for requests that must not use a stale high watermark.
+func awaitLeader(ctx context.Context, p *commitlog.Partition) *fault {
+	if p.IsReplicated() {
+		if err := p.Refresh(ctx); err != nil {
+			return faultOf(err)
+		}
+	}
+	return nil
+}
+
 func (s *Service) describe(ctx context.Context, t *broker.Topic) streamInfoBody {
 	s.applyLimits(ctx, t)
 	info := streamInfoBody{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
@@ -343,6 +353,10 @@ func (s *Service) purgeStream(ctx context.Context, names []string, r *Request) (
 	}
 	purged := int64(0)
 	for _, p := range extents(ctx, t) {
+		if fault := awaitLeader(ctx, p.log); fault != nil {
+			return nil, fault
+		}
+		p.end = p.log.HighWatermark()
 		to := p.end
 		switch {
 		case ask.Seq > 0:

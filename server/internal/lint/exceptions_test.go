@@ -14,4 +14,5 @@ var exceptions = []exception{
 	{rulePackage, "plugins/storage/logdir", 16, "the calls for replicas work on the same private state of a log as all other calls"},
 	{ruleStruct, "plugins/storage/logdir/log.go:Log", 21, "one mutex guards the fields, and related ones are already grouped"},
 	{rulePackage, "server/internal/broker", 16, "replication is a package of its own; choosing replicas is part of changing a topic"},
+	{rulePackage, "server/internal/groups", 16, "terms, the journal and deliveries all work on a Group under its lock; a split would export that state"},
 }

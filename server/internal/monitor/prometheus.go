@@ -29,7 +29,7 @@ import (
 type Source struct {
 	Broker   *broker.Broker
 	Clients  *conn.Server
-	Groups   *groups.Coordinator
+	Groups   *groups.Role
 	Identity conn.Identity
 	Address  string // HOST:PORT for clients
 	Start    time.Time
@@ -193,10 +193,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 func (c collector) collectGroups(gauge func(d *prometheus.Desc, v float64, labels ...string)) {
 	ctx, cancel := context.WithTimeout(context.Background(), groupsTime)
 	defer cancel()
-	if c.Broker.InCluster() && !c.Groups.Runs() {
+	all := c.Groups.Current()
+	if c.Broker.InCluster() && !all.Runs() {
 		return // another broker has them
 	}
-	list, err := c.Groups.List(ctx)
+	list, err := all.List(ctx)
 	if err != nil {
 		c.Logger.Warn("metrics of consumer groups are missing", "err", err)
 		return
@@ -206,7 +207,7 @@ func (c collector) collectGroups(gauge func(d *prometheus.Desc, v float64, label
 		gauge(groupLag, float64(g.Lag), g.Name)
 		seconds := 0.0
 		if g.Lag > 0 {
-			lag, err := c.Groups.Lag(ctx, g.Name)
+			lag, err := all.Lag(ctx, g.Name)
 			if err != nil || ctx.Err() != nil {
 				continue // unknown, which is not 0
 			}

@@ -104,7 +104,7 @@ func (p *program) serve() (err error) {
 	subjects := subjectindex.NewSet(filepath.Join(data.Path, "index"), log)
 	defer subjects.Close()
 	subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
-	consumers := groups.New(b, subjects, log)
+	consumers := groups.NewRole(groups.Options{Broker: b, Subjects: subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	defer consumers.Close()
 	options := connOptions(cfg, data, b, log)
 	options.Groups, options.Subjects = consumers, subjects

@@ -41,6 +41,7 @@ type Client interface {
 // Relay is a connection on behalf of one client. It is safe for concurrent use.
 type Relay struct {
 	nc     net.Conn
+	to     Target
 	client Client
 	task   sync.WaitGroup
 
@@ -56,15 +57,41 @@ const (
 	lineMax = 64 << 10
 )
 
+// Target is the broker that runs the groups.
+type Target struct {
+	Address string
+	Moved   <-chan struct{} // closed when the broker has lost that role; a paused broker does not end its connections
+}
+
+func (t Target) hasMoved() bool {
+	select {
+	case <-t.Moved:
+		return true
+	default:
+		return false
+	}
+}
+
 // Dial connects to a broker. connect is the JSON with which the client has sent CONNECT.
-func Dial(ctx context.Context, address string, connect []byte, c Client) (*Relay, error) {
+func Dial(ctx context.Context, to Target, connect []byte, c Client) (*Relay, error) {
 	d := net.Dialer{Timeout: dialTime}
-	nc, err := d.DialContext(ctx, "tcp", address)
+	nc, err := d.DialContext(ctx, "tcp", to.Address)
 	if err != nil {
 		return nil, reasonOf(err)
 	}
-	r := &Relay{nc: nc, client: c}
-	r.task.Go(r.read)
+	r := &Relay{nc: nc, to: to, client: c}
+	over := make(chan struct{})
+	r.task.Go(func() {
+		defer close(over)
+		r.read()
+	})
+	r.task.Go(func() {
+		select {
+		case <-to.Moved:
+			_ = nc.Close() // read reports it
+		case <-over:
+		}
+	})
 	failed := make(chan error, 1)
 	r.Ask(fmt.Appendf(nil, "CONNECT %s\r\n", connect), func(frame []byte, err error) {
 		if err == nil && len(frame) > 0 && frame[0] == '-' {
@@ -112,7 +139,7 @@ func (r *Relay) write(text []byte) error {
 func (r *Relay) hasEnded() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.ended != nil
+	return r.ended != nil || r.to.hasMoved()
 }
 
 // Pong answers the oldest PING.
@@ -132,6 +159,9 @@ func (r *Relay) Close() {
 
 func (r *Relay) read() {
 	reason := r.readFrames()
+	if r.to.hasMoved() {
+		reason = errors.New("it has lost this role")
+	}
 	_ = r.nc.Close()
 	r.mu.Lock()
 	r.ended = reasonOf(reason)

@@ -100,7 +100,7 @@ func (c *client) do(address string, v line.Verb, args ...string) string {
 	for _, arg := range args {
 		cmd.Args = append(cmd.Args, []byte(arg))
 	}
-	if err := c.Do(context.Background(), address, cmd); err != nil {
+	if err := c.Do(context.Background(), Target{Address: address}, cmd); err != nil {
 		return string(err.Code) + " " + err.Text()
 	}
 	c.out.Scan()
@@ -162,7 +162,7 @@ func TestEndOfTheConnectionEndsMemberships(t *testing.T) {
 			if got := c.do(at, line.Join, "billing", "orders"); got != "+OK" {
 				t.Fatal(got)
 			}
-			_ = c.Do(t.Context(), at, &line.Command{Verb: line.Commit, Args: [][]byte{[]byte("billing")}})
+			_ = c.Do(t.Context(), Target{Address: at}, &line.Command{Verb: line.Commit, Args: [][]byte{[]byte("billing")}})
 			for c.out.Scan() && !strings.HasPrefix(c.out.Text(), "-ERR ASYNC ") {
 			}
 			if got := c.out.Text(); !strings.HasPrefix(got, "-ERR ASYNC STALE_GENERATION 'JOIN billing") {
@@ -182,7 +182,7 @@ func TestRefusedSubscriptionReturnsTheError(t *testing.T) {
 	lost := make(chan bool, 1)
 	stream := c.Box.NewStream(nil)
 	r := SubscribeRequest{Pattern: "orders", Queue: "workers", SID: "1", Out: &stream, Lost: func(last bool) { lost <- last }}
-	if _, err := c.Subscribe(t.Context(), at, r); err == nil || err.Code != errcode.BadArgs || err.Text() != "no such queue; use another" {
+	if _, err := c.Subscribe(t.Context(), Target{Address: at}, r); err == nil || err.Code != errcode.BadArgs || err.Text() != "no such queue; use another" {
 		t.Errorf("got %v", err)
 	}
 	c.Close()
@@ -204,7 +204,7 @@ func TestLostSubscriptionIsReported(t *testing.T) {
 	stream := c.Box.NewStream(nil)
 	for i := range 2 {
 		r := SubscribeRequest{Pattern: "orders", Queue: "workers", SID: fmt.Sprint(i), Out: &stream, Lost: func(last bool) { lost <- last }}
-		sub, err := c.Subscribe(t.Context(), at, r)
+		sub, err := c.Subscribe(t.Context(), Target{Address: at}, r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -235,7 +235,7 @@ func TestSubscriptionSendsManyTopicsInShortLines(t *testing.T) {
 	for i := range 100 {
 		r.Existing = append(r.Existing, fmt.Sprintf("%032x", i))
 	}
-	if _, err := c.Subscribe(t.Context(), at, r); err != nil {
+	if _, err := c.Subscribe(t.Context(), Target{Address: at}, r); err != nil {
 		t.Fatal(err)
 	}
 	<-lines // CONNECT

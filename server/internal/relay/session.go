@@ -46,8 +46,8 @@ var _ Client = (*Session)(nil)
 // answerTime is how long a client waits for the answer to a command.
 const answerTime = 30 * time.Second
 
-// open returns the connection to the broker at address.
-func (s *Session) open(ctx context.Context, address string) (*Relay, error) {
+// open returns the connection to a broker.
+func (s *Session) open(ctx context.Context, at Target) (*Relay, error) {
 	s.opening.Lock()
 	defer s.opening.Unlock()
 	s.mu.Lock()
@@ -62,7 +62,7 @@ func (s *Session) open(ctx context.Context, address string) (*Relay, error) {
 		}
 		r.Close() // returns after Ended, which would otherwise end the use of the new connection
 	}
-	r, err := Dial(ctx, address, s.Owner.Connect(), s)
+	r, err := Dial(ctx, at, s.Owner.Connect(), s)
 	if err != nil {
 		return nil, err
 	}
@@ -76,20 +76,24 @@ func (s *Session) open(ctx context.Context, address string) (*Relay, error) {
 	return r, nil
 }
 
-// Do sends a command of the client to the broker at address, and passes the answer on. All earlier requests of the
+// Do sends a command of the client to a broker, and passes the answer on. All earlier requests of the
 // client have their answers, so that events after this answer stay behind it.
-func (s *Session) Do(ctx context.Context, address string, cmd *line.Command) *errcode.Error {
-	r, err := s.open(ctx, address)
+func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) *errcode.Error {
+	r, err := s.open(ctx, at)
 	if err != nil {
 		return Failed(err)
 	}
 	text := append([]byte(cmd.Verb.String()+" "), bytes.Join(cmd.Args, []byte(" "))...)
-	return s.ask(r, append(text, "\r\n"...), func(frame []byte) {
+	fault := s.ask(r, append(text, "\r\n"...), func(frame []byte) {
 		if len(cmd.Args) > 0 && frame[0] == '+' {
 			s.note(cmd.Verb, string(cmd.Args[0]))
 		}
 		s.Box.Answer(func(dst []byte) []byte { return append(dst, frame...) })
 	})
+	if fault != nil && cmd.Verb == line.Commit {
+		return errcode.Wrap(errcode.StorageUnknown, fault.Err, fault.What, "the positions may or may not be stored; join again")
+	}
+	return fault
 }
 
 // note remembers the memberships of the client.
@@ -135,6 +139,7 @@ type Subscription struct {
 	sid     string
 	out     *outbox.Stream
 	lost    func(last bool)
+	joined  bool // the other broker has accepted it; used only by the relay's reader
 }
 
 // SubscribeRequest describes a queue subscription.
@@ -153,8 +158,8 @@ const topicsPerLine = 30
 
 // Subscribe makes a queue subscription a member of its group. Before the client's SUB it sends the ids of the existing
 // topics, as "SUB existing=<id>,…".
-func (s *Session) Subscribe(ctx context.Context, address string, r SubscribeRequest) (*Subscription, *errcode.Error) {
-	to, err := s.open(ctx, address)
+func (s *Session) Subscribe(ctx context.Context, at Target, r SubscribeRequest) (*Subscription, *errcode.Error) {
+	to, err := s.open(ctx, at)
 	if err != nil {
 		return nil, Failed(err)
 	}
@@ -179,12 +184,15 @@ func (s *Session) Subscribe(ctx context.Context, address string, r SubscribeRequ
 			}
 		})
 	}
-	fault := s.ask(to, fmt.Appendf(nil, "SUB %s %s %s\r\n", r.Pattern, r.Queue, r.SID), answered)
+	fault := s.ask(to, fmt.Appendf(nil, "SUB %s %s %s\r\n", r.Pattern, r.Queue, r.SID), func(frame []byte) {
+		answered(frame)
+		sub.joined = refusal == nil
+	})
 	if fault == nil {
 		fault = refusal
 	}
 	if fault != nil {
-		s.remove(r.SID)
+		s.remove(sub)
 		return nil, fault
 	}
 	return sub, nil
@@ -199,18 +207,21 @@ func refusalIn(frame []byte) *errcode.Error {
 	return errcode.New(errcode.Code(code), strings.TrimSuffix(strings.TrimSpace(text), "'"), "")
 }
 
-func (s *Session) remove(sid string) *Subscription {
+// remove returns false if the subscription has ended before.
+func (s *Session) remove(sub *Subscription) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sub := s.subs[sid]
-	delete(s.subs, sid)
-	return sub
+	if s.subs[sub.sid] != sub {
+		return false
+	}
+	delete(s.subs, sub.sid)
+	return true
 }
 
 // Leave ends the membership.
 func (u *Subscription) Leave() {
 	s := u.session
-	if s.remove(u.sid) == nil {
+	if !s.remove(u) {
 		return
 	}
 	s.mu.Lock()
@@ -288,7 +299,9 @@ func (s *Session) Ended(reason error) {
 		s.Box.Send(func(dst []byte) []byte { return line.AppendAsyncErr(dst, e, "JOIN "+group) })
 	}
 	for _, sub := range subs {
-		sub.lost(false)
+		if sub.joined { // otherwise Subscribe returns an error
+			sub.lost(false)
+		}
 	}
 }
 

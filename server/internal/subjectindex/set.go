@@ -110,6 +110,9 @@ func (s *Set) removeOthers(topics []Topic) {
 
 // look indexes new records of topics, and releases what is no longer used.
 func (s *Set) look(ctx context.Context, topics []Topic) {
+	for _, x := range s.all() {
+		x.followed = false // another broker may lead the partition now
+	}
 	for _, t := range topics {
 		for _, p := range t.Partitions {
 			s.Of(p).followed = true
