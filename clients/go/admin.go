@@ -305,6 +305,25 @@ type Cluster struct {
 	Brokers       []ClusterBroker `json:"brokers"`
 	// Offline contains at most 1000 partitions.
 	Offline []OfflinePartition `json:"offline"`
+	// UnderReplicated contains at most 1000 partitions of which a replica is down or not in sync.
+	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
+	// BelowMinInSync contains at most 1000 under-replicated partitions that refuse publishes.
+	BelowMinInSync []PartitionReplicas `json:"below_min_insync,omitempty"`
+}
+
+// NoLeader is the Leader of a partition that has none.
+const NoLeader = -1
+
+// PartitionReplicas describes the replicas of a partition by the ids of their brokers. The topic __groups holds the
+// state of the consumer groups.
+type PartitionReplicas struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	Leader    int32       `json:"leader"`
+	Replicas  []int32     `json:"replicas"`
+	ISR       []int32     `json:"isr"`
+	Running   []int32     `json:"running"` // the part of ISR that can be reached
+	MinInSync int         `json:"min_insync"`
 }
 
 // ClusterBroker is a broker of a Cluster. Host and Port are its address for clients; Port is 0 if it is not known.
@@ -334,6 +353,43 @@ func (c *Client) ClusterInfo(ctx context.Context) (*Cluster, error) {
 		return nil, fmt.Errorf("cluster: %w", err)
 	}
 	return info, nil
+}
+
+// Election is the result of ElectUnclean, in the protocol's JSON.
+type Election struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	DryRun    bool        `json:"dry_run"`
+	Leader    int32       `json:"leader"`
+	Epoch     int32       `json:"epoch"`
+	// LogEnd is the end of the new leader's log. The records from there on are lost.
+	LogEnd Offset `json:"log_end"`
+	// LostRecords is a lower bound of the acknowledged records that are lost.
+	LostRecords int64 `json:"lost_records"`
+	// GivenUp has the brokers that were in sync. They delete the lost records when they return.
+	GivenUp []int32 `json:"given_up"`
+}
+
+// ElectUnclean gives a partition a leader although none of its in-sync replicas runs. The records that the new leader
+// lacks are lost, also acknowledged ones. With dryRun it changes nothing. A partition that has a leader is refused. The
+// request is never repeated, because another replica may be the only running one by then.
+func (c *Client) ElectUnclean(ctx context.Context, topic string, id PartitionID, dryRun bool) (*Election, error) {
+	if err := checkField("topic name", topic); err != nil {
+		return nil, err
+	}
+	text := fmt.Sprintf("CLUSTER ELECT %s/%d unclean=true", topic, id)
+	if dryRun {
+		text += " dry_run=true"
+	}
+	e := new(Election)
+	a, _, err := c.askWhile(ctx, text, func(error) bool { return false })
+	if err == nil {
+		err = decode(text, a.Data, e)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("elect a leader for %s/%d: %w", topic, id, err)
+	}
+	return e, nil
 }
 
 // Plugin is the server's description of a plugin, in the protocol's JSON.

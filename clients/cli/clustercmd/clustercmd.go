@@ -1,4 +1,4 @@
-// Package clustercmd contains the commands that show a cluster, and that run one on this machine for trying things out.
+// Package clustercmd contains the commands that show a cluster, elect a leader, and run a cluster on this machine.
 //
 // up.go has the command cluster up and its messages, plan.go decides on ports and directories, and children.go runs the
 // processes.
@@ -24,6 +24,8 @@ type Shell struct {
 	Usage     func(format string, args ...any) error // returns an error of the command line
 	Begin     func()                                 // later errors are not those of the command line
 	Note      func(format string, args ...any)       // prints to standard error
+	// Complete completes one of the names that list gets from the server.
+	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
 	// FindServer returns the path of trunkline-server.
 	FindServer func() (string, error)
 	Env        func(string) string
@@ -32,10 +34,10 @@ type Shell struct {
 // Commands returns the commands.
 func (s *Shell) Commands() []*cobra.Command {
 	return []*cobra.Command{{
-		Use: "info", Short: "Show the brokers, and what is offline", Args: s.Args(0, 0), RunE: s.Connected(s.info),
-		Long: "Show the brokers of the cluster and the partitions that are offline, as the connected broker sees them. The exit code is\n" +
-			"0 even if something is offline; trunkline doctor has 10 for that.",
+		Use: "info", Short: "Show the brokers, and what is offline or lacks replicas", Args: s.Args(0, 0), RunE: s.Connected(s.info),
+		Long: "Show the brokers of the cluster and the partitions that are offline or lack replicas, as the connected broker sees\n" +
+			"them. The exit code is 0 even if something is offline; trunkline doctor has 10 for that.",
 		Example:    "  trunkline cluster info\n  trunkline cluster info --json -s 127.0.0.1:8767",
 		SuggestFor: []string{"describe", "show", "ls", "list", "status"}, ValidArgsFunction: cobra.NoFileCompletions,
-	}, s.upCommand()}
+	}, s.electCommand(), s.upCommand()}
 }

@@ -31,8 +31,8 @@ func (s *Shell) info(ctx context.Context, c *trunkline.Client, _ []string) error
 	return err
 }
 
-// offlineShown limits the list of offline partitions for people.
-const offlineShown = 20
+// partitionsShown limits each list of partitions for people.
+const partitionsShown = 20
 
 // describe returns a cluster as text for people.
 func describe(c *trunkline.Cluster) string {
@@ -59,19 +59,25 @@ func describe(c *trunkline.Cluster) string {
 	if c.MetadataError != "" {
 		fmt.Fprintf(&b, "topics cannot be created or changed now: %s\n", c.MetadataError)
 	}
-	if len(c.Offline) == 0 {
-		return b.String()
+	if len(c.Offline) > 0 {
+		b.WriteString("\n")
+		fmt.Fprintln(t, "OFFLINE\tLEADER\tREASON")
+		for _, p := range c.Offline[:min(len(c.Offline), partitionsShown)] {
+			fmt.Fprintf(t, "%s\t%s\t%s\n", nameOf(p), ListBrokers([]int32{p.Leader}), reasonOf(p))
+		}
+		_ = t.Flush() // as above
+		noteHidden(&b, len(c.Offline))
 	}
-	b.WriteString("\n")
-	fmt.Fprintln(t, "OFFLINE\tLEADER\tREASON")
-	for _, p := range c.Offline[:min(len(c.Offline), offlineShown)] {
-		fmt.Fprintf(t, "%s\t%d\t%s\n", nameOf(p), p.Leader, reasonOf(p))
-	}
-	_ = t.Flush() // as above
-	if more := len(c.Offline) - offlineShown; more > 0 {
-		fmt.Fprintf(&b, "and %d more; --json lists up to 1000\n", more)
-	}
+	describeReplicas(&b, "BELOW MIN.INSYNC", c.BelowMinInSync)
+	describeReplicas(&b, "UNDER-REPLICATED", stillWritable(c))
 	return b.String()
+}
+
+// noteHidden appends how many of all partitions a table leaves out.
+func noteHidden(b *strings.Builder, all int) {
+	if more := all - partitionsShown; more > 0 {
+		fmt.Fprintf(b, "and %d more; --json lists up to 1000\n", more)
+	}
 }
 
 // addressOf returns where clients reach a broker, or "" if that is not known.
@@ -125,7 +131,7 @@ func Examine(c *trunkline.Cluster) []Finding {
 			remote = true
 		}
 	}
-	if offline := slices.DeleteFunc(slices.Clone(c.Offline), func(p trunkline.OfflinePartition) bool { return down[p.Leader] }); len(offline) > 0 {
+	if offline := slices.DeleteFunc(slices.Clone(c.Offline), func(p trunkline.OfflinePartition) bool { return down[p.Leader] || p.Leader == trunkline.NoLeader }); len(offline) > 0 {
 		more := ""
 		if len(offline) > 1 {
 			more = fmt.Sprintf("; %d more are offline", len(offline)-1)
@@ -133,6 +139,7 @@ func Examine(c *trunkline.Cluster) []Finding {
 		fail("trunkline cluster info lists them; the log of their leader says more",
 			"%s is offline, although its leader, broker %d, runs: %s%s", nameOf(offline[0]), offline[0].Leader, reasonOf(offline[0]), more)
 	}
+	all = append(all, examineReplicas(c)...)
 	for _, b := range local {
 		if remote {
 			fail("set advertise in the configuration of that broker to an address that the other machines reach, and restart it",

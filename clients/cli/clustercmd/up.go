@@ -34,9 +34,9 @@ const (
 const upHelp = `Start a ZooKeeper and several brokers on this machine, to try out a cluster. They listen on 127.0.0.1 only, and end
 with this command. It prints what to type next, and then the warnings and errors of the brokers.
 
-A broker that has ended starts again after some time, so that you can kill one and look at the effect. The data are
-deleted at the end. With --data they are kept, and the next start with the same directory continues. The directory also
-has the complete logs.
+With three or more brokers, topics have three replicas: if you kill a broker, the others take over within seconds.
+A broker that has ended starts again after some time, and catches up. The data are deleted at the end. With --data they
+are kept, and the next start with the same directory continues. The directory also has the complete logs.
 
 Ports: broker 1 has PORT for clients and the next one for HTTP, then the other brokers follow, and then ZooKeeper.
 
@@ -129,7 +129,7 @@ func (o *upOptions) resume(p *plan) error {
 		p.Brokers = before.Brokers
 	}
 	if p.Brokers < before.Brokers {
-		return o.wrong("%s has %d brokers, and the partitions of the missing ones would be offline; use -n %d or more", o.data, before.Brokers, before.Brokers)
+		return o.wrong("%s has %d brokers, and the replicas on the missing ones would be offline; use -n %d or more", o.data, before.Brokers, before.Brokers)
 	}
 	if p.Zookeeper == "" {
 		p.Zookeeper = before.Zookeeper
@@ -267,7 +267,11 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if o.data != "" {
 		end = "Ctrl-C ends the cluster; its data stay in " + o.data + "."
 	}
-	s.Note("To see a failure, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", c.pids[c.Brokers], c.Brokers, o.restart, end)
+	effect := "failure"
+	if c.Brokers >= replicasAdvised {
+		effect = "failover"
+	}
+	s.Note("To see a %s, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", effect, c.pids[c.Brokers], c.Brokers, o.restart, end)
 	for _, e := range c.held {
 		s.tell(e, o.restart)
 	}

@@ -347,7 +347,7 @@ func TestWrongUsage(t *testing.T) {
 		"sub one -f %z", "sub one -f %v --json", "topic trim one", "topic trim one/0", "topic alter one", "topic create one --partitions 0", "topic ls -s a --context b",
 		"context add", "context add a/b x", "context add a http://x", "completion", "completion csh", "errors A B", "topic ls --context nowhere",
 		"pub one x -H nonsense", "pub one@3 x", "pub a/x y", "sub", "sub one#k", "sub one@yesterday", "sub one -c 0", "get one -c -1", "get one#k",
-		"topic create", "topic create one --set x", "topic create one --set x=1 --set x=2", "topic create one --replicas 3",
+		"topic create", "topic create one --set x", "topic create one --set x=1 --set x=2", "topic create one --replicas 0", "topic alter one --replicas 0", "cluster elect one/0", "cluster elect --unclean one", "cluster elect --unclean one/0@1",
 		"sub one --group=", "sub one/0 --group g", "sub one@1 --group g", "sub one --group g --live", "sub $jobs --group g", "group seek g", "group seek g one", "group lag g --interval 1s", "group alter g", "version x", "topic nonsense", "topic ls -s http://x", "topic ls -s a:b:c",
 	} {
 		for _, json := range []bool{false, true} {

@@ -49,6 +49,7 @@ type doctor struct {
 	*app
 	url, http, data string
 	findings        []finding
+	brokers         int             // in the cluster; 0: the server is alone
 	offline         map[string]bool // partitions that the check of the cluster has reported, by address
 	largest         struct {        // the partition on disk that has the most bytes
 		address string
@@ -303,6 +304,7 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 		return
 	}
 	if info.Level > 0 {
+		d.brokers = len(info.Brokers)
 		d.offline = make(map[string]bool)
 		for _, p := range info.Offline {
 			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
@@ -335,6 +337,9 @@ func (d *doctor) topics(ctx context.Context, c *trunkline.Client) {
 	if err != nil {
 		d.fail("topics", "try again; if it stays, the server's log says more", "%v", err)
 		return
+	}
+	for _, f := range clustercmd.ExamineTopics(d.brokers, topics) {
+		d.warn("topics", f.Fix, "%s", f.What)
 	}
 	partitions, offline := 0, 0
 	for i, t := range topics {

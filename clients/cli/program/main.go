@@ -82,10 +82,10 @@ func (a *app) bridgeCommand() *cobra.Command {
 
 // clusterCommand groups the commands for clusters.
 func (a *app) clusterCommand() *cobra.Command {
-	cmd := a.group("cluster", "Show a cluster, or run one on this machine")
+	cmd := a.group("cluster", "Show a cluster, elect a leader, or run a cluster on this machine")
 	shell := &clustercmd.Shell{
 		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
-		Note: a.note, FindServer: findServer, Env: a.env,
+		Note: a.note, FindServer: findServer, Env: a.env, Complete: a.completeNames,
 	}
 	cmd.AddCommand(shell.Commands()...)
 	return cmd

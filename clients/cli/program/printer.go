@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/exact"
+	"github.com/trunkline-mq/trunkline/clients/cli/failover"
 	"github.com/trunkline-mq/trunkline/clients/cli/format"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -351,7 +352,7 @@ func covers(pattern, name string) bool {
 }
 
 func (p *printer) topicToTheEnd(ctx context.Context, c *trunkline.Client, addr address.Address) (more bool, err error) {
-	topic, err := c.TopicInfo(ctx, string(addr.Topic))
+	topic, err := failover.TopicInfo(ctx, c, string(addr.Topic))
 	if errors.Is(err, trunkline.ErrNotFound) {
 		if recorded, fault := recordedTopic(ctx, c, string(addr.Topic)); fault == nil {
 			topic, err = recorded, nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/failover"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/typo"
@@ -303,7 +304,7 @@ func (g *groupReading) printQueue(ctx context.Context, c *trunkline.Client, reco
 	return more, nil
 }
 
-// offlineIn returns the partitions of topics or patterns that are offline.
+// offlineIn returns the partitions of topics or patterns that are offline, after a failover in progress.
 func offlineIn(ctx context.Context, c *trunkline.Client, topics []string) ([]place, error) {
 	list, err := c.Topics(ctx)
 	if err != nil {
@@ -312,7 +313,11 @@ func offlineIn(ctx context.Context, c *trunkline.Client, topics []string) ([]pla
 	var all []place
 	for i := range list {
 		if slices.ContainsFunc(topics, func(pattern string) bool { return covers(pattern, list[i].Name) }) {
-			for _, p := range list[i].Partitions {
+			t, err := failover.Await(ctx, c, &list[i])
+			if err != nil {
+				return nil, err
+			}
+			for _, p := range t.Partitions {
 				if isOffline(&p) {
 					all = append(all, place{list[i].Name, p.Partition})
 				}

@@ -14,6 +14,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -28,8 +29,9 @@ func (a *app) topicCommand() *cobra.Command {
 	var config trunkline.TopicConfig
 	var settings []string
 	var store string
+	var replicas int
 	create := &cobra.Command{
-		Use:   "create NAME [--partitions N] [--storage NAME] [--set key=value]…",
+		Use:   "create NAME [--partitions N] [--replicas N] [--storage NAME] [--set key=value]…",
 		Short: "Create a topic",
 		Long:  "Create a topic. --set accepts these settings:\n\n" + topicsetting.Help(100),
 		Args:  onlyName,
@@ -40,6 +42,9 @@ func (a *app) topicCommand() *cobra.Command {
 			if cmd.Flags().Changed("storage") {
 				settings = append(settings, "storage="+store)
 			}
+			if settings, err = addReplicas(cmd, settings, replicas); err != nil {
+				return err
+			}
 			config.Settings, err = readSettings(settings)
 			return err
 		},
@@ -48,6 +53,7 @@ func (a *app) topicCommand() *cobra.Command {
 		}),
 	}
 	create.Flags().IntVar(&config.Partitions, "partitions", 0, "number of partitions, `N`; default is the server's")
+	create.Flags().IntVar(&replicas, "replicas", 0, "`N` copies of each partition; default is 3 with three or more brokers, otherwise 1")
 	create.Flags().StringVar(&store, "storage", "", "the store `NAME`: filelog, memory or archive; cannot be changed later; default is filelog")
 	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; may repeat")
 	completeSetFlag(create, true)
@@ -103,6 +109,7 @@ func (a *app) copyCommand() *cobra.Command {
 		Use: "copy SRC DST [--to URL]", Short: "Copy a topic to a new name, or to another server", DisableFlagsInUseLine: true,
 		Long: "Create the topic DST with the settings and partitions of SRC, and copy the existing records in order, with key,\n" +
 			"headers, timestamp and value. With --to, DST is on another server. Offsets begin at 0 and have no gaps.\n" +
+			"In another cluster, DST has that cluster's defaults for replicas and min.insync; to choose them, create DST first.\n" +
 			"\n" +
 			"DST must be empty or not exist, and nobody may publish to it meanwhile. If a server restarts, the copy waits for up\n" +
 			"to two minutes; no record is lost or duplicated. An interrupted copy cannot be resumed: delete DST and copy again.",
@@ -248,15 +255,18 @@ type lossJSON struct {
 func (a *app) alterCommand() *cobra.Command {
 	var list []string
 	var settings map[string]string
-	var partitions int
+	var partitions, replicas int
 	alter := &cobra.Command{
-		Use:               "alter NAME [--partitions N] [--set key=value]…",
-		Short:             "Change settings, or add partitions",
+		Use:               "alter NAME [--partitions N] [--replicas N] [--set key=value]…",
+		Short:             "Change settings, or add partitions or replicas",
 		Args:              onlyName,
 		ValidArgsFunction: a.completeTopics,
 		PreRunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if cmd.Flags().Changed("partitions") {
 				list = append(list, "partitions="+strconv.Itoa(partitions))
+			}
+			if list, err = addReplicas(cmd, list, replicas); err != nil {
+				return err
 			}
 			if len(list) == 0 {
 				return usage("name what to change with --set key=value or --partitions N")
@@ -272,10 +282,22 @@ func (a *app) alterCommand() *cobra.Command {
 		}),
 	}
 	alter.Flags().IntVar(&partitions, "partitions", 0, "grow the topic to `N` partitions")
+	alter.Flags().IntVar(&replicas, "replicas", 0, "grow the topic to `N` copies of each partition")
 	alter.Flags().StringArrayVar(&list, "set", nil, "a setting, `key=value`; may repeat")
 	completeSetFlag(alter, false)
 	alter.DisableFlagsInUseLine = true
 	return alter
+}
+
+// addReplicas appends the value of --replicas to settings, if the flag was given.
+func addReplicas(cmd *cobra.Command, settings []string, replicas int) ([]string, error) {
+	switch {
+	case !cmd.Flags().Changed("replicas"):
+		return settings, nil
+	case replicas < 1:
+		return nil, fmt.Errorf("--replicas %d is less than 1", replicas)
+	}
+	return append(settings, "replicas="+strconv.Itoa(replicas)), nil
 }
 
 // completeSetFlag completes the key of --set. If fixed is false, it leaves out the settings that cannot be changed.
@@ -414,6 +436,10 @@ func (a *app) listTopics(ctx context.Context, c *trunkline.Client, _ []string) e
 	}
 	w := a.table()
 	head := []string{"TOPIC", "PARTITIONS", "RECORDS", "SIZE"}
+	replicated := slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return countReplicas(&t) > 1 })
+	if replicated {
+		head = append(head, "REPLICAS")
+	}
 	if slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return countOffline(&t) > 0 }) {
 		head = append(head, "OFFLINE PARTITIONS")
 	}
@@ -423,18 +449,28 @@ func (a *app) listTopics(ctx context.Context, c *trunkline.Client, _ []string) e
 			w.row(t.Name, string(t.Error))
 			continue
 		}
-		if !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Log != nil }) { // an older server's
+		if !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Log != nil || p.Error != "" }) { // an older server's
 			w.row(t.Name, strconv.Itoa(len(t.Partitions)))
 			continue
 		}
 		records, size := held(&t)
 		row := []string{t.Name, strconv.Itoa(len(t.Partitions)), humanize.Comma(records), humanize.IBytes(uint64(size))}
+		if replicated {
+			row = append(row, strconv.Itoa(countReplicas(&t)))
+		}
 		if n := countOffline(&t); n > 0 { // the numbers of records and bytes in them can be old
 			row = append(row, strconv.Itoa(n))
 		}
 		w.row(row...)
 	}
 	return w.flush()
+}
+
+func countReplicas(t *trunkline.Topic) (n int) {
+	for i := range t.Partitions {
+		n = max(n, len(t.Partitions[i].Replicas))
+	}
+	return n
 }
 
 func countOffline(t *trunkline.Topic) (n int) {
@@ -486,13 +522,21 @@ func (a *app) describeTopic(ctx context.Context, c *trunkline.Client, args []str
 		return err
 	}
 	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "PARTITION\tLEADER\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t")
+	head, replicated := "LEADER", countReplicas(t) > 1
+	if replicated {
+		head += "\tEPOCH\tREPLICAS\tIN SYNC"
+	}
+	fmt.Fprintln(w, "PARTITION\t"+head+"\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t")
 	for _, p := range t.Partitions {
+		brokers := clustercmd.ListBrokers([]int32{p.Leader})
+		if replicated {
+			brokers += fmt.Sprintf("\t%d\t%s\t%s", p.Epoch, clustercmd.ListBrokers(p.Replicas), clustercmd.ListBrokers(p.ISR))
+		}
 		if p.Log == nil || p.Error != "" { // the extent of a partition that is offline can be old
-			fmt.Fprintf(w, "%d\t%d\t%s\t\t\t\t\t\n", p.Partition, p.Leader, p.Error)
+			fmt.Fprintf(w, "%d\t%s\t%s\t\t\t\t\t\n", p.Partition, brokers, p.Error)
 			continue
 		}
-		fmt.Fprintf(w, "%d\t%d\t%d\t%d\t%d\t%d\t%d\t\n", p.Partition, p.Leader, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
+		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%d\t%d\t\n", p.Partition, brokers, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
 	}
 	return w.Flush()
 }

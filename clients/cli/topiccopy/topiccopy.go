@@ -13,6 +13,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/failover"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
@@ -53,7 +54,7 @@ type Copy struct {
 func (c *Copy) Run(ctx context.Context) (Result, error) {
 	r := Result{Source: c.Source, Destination: c.Destination}
 	start := time.Now()
-	source, err := c.From.TopicInfo(ctx, c.Source)
+	source, err := failover.TopicInfo(ctx, c.From, c.Source)
 	if err != nil {
 		return r, err
 	}
@@ -98,12 +99,18 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 	case !errors.Is(err, trunkline.ErrNotFound):
 		return nil, err
 	}
+	_, settable := source.Settings["min.insync"] // an older server shows replicas and refuses it
+	keepReplicas := settable && c.From.Info().Trunkline.Cluster == c.To.Info().Trunkline.Cluster
 	now, later := make(map[string]string), make(map[string]string)
 	for key, value := range source.Settings {
 		text := fmt.Sprint(value)
 		switch key {
-		case "partitions", "replicas": // the first has a field of its own, the second cannot be set
+		case "partitions": // it has a field of its own
 			continue
+		case "replicas", "min.insync": // another cluster has other brokers, and uses its defaults
+			if !keepReplicas {
+				continue
+			}
 		case timestampsKey:
 			if text != "create" {
 				later[key], text = text, "create"
@@ -117,6 +124,9 @@ func (c *Copy) prepare(ctx context.Context, source *trunkline.Topic) (later map[
 			}
 		}
 		now[key] = text
+	}
+	if now["replicas"] == "1" { // min.insync then keeps its default, which rises with more replicas
+		delete(now, "min.insync")
 	}
 	return later, c.To.CreateTopic(ctx, c.Destination, trunkline.TopicConfig{Partitions: len(source.Partitions), Settings: now})
 }

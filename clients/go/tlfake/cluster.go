@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -153,11 +154,34 @@ func (s *Server) Connections() int {
 	return len(s.conns)
 }
 
+// refuseElection handles CLUSTER ELECT. As on a single server, each partition has only one replica.
+func (c *conn) refuseElection(fields [][]byte) *errcode.Error {
+	var args []string
+	for _, f := range fields {
+		args = append(args, string(f))
+	}
+	e, err := address.ParseElection(args)
+	if err != nil {
+		return err
+	}
+	t := c.server.topics[e.Topic]
+	if t == nil {
+		return errUnknownTopic([]byte(e.Topic))
+	}
+	if _, err := t.log(e.Partition); err != nil {
+		return err
+	}
+	return e.SingleReplica()
+}
+
 // cluster handles CLUSTER.
 func (c *conn) cluster(cmd *line.Command) (any, *errcode.Error) {
 	what := ""
 	if len(cmd.Args) > 0 {
 		what = strings.ToUpper(string(clip(cmd.Args[0])))
+	}
+	if what == "ELECT" {
+		return nil, c.refuseElection(cmd.Args[1:])
 	}
 	if what != "INFO" || len(cmd.Args) > 1 {
 		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("CLUSTER %q is not known", what), "use "+line.Cluster.Usage())

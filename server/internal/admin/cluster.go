@@ -41,6 +41,25 @@ type Cluster struct {
 	MetadataError string             `json:"metadata_error,omitempty"`
 	Brokers       []ClusterBroker    `json:"brokers"`
 	Offline       []OfflinePartition `json:"offline"`
+	// UnderReplicated has the partitions of which a replica is down or not in sync. Those in BelowMinInSync also refuse
+	// publishes.
+	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
+	BelowMinInSync  []PartitionReplicas `json:"below_min_insync,omitempty"`
+	Counts          ReplicaCounts       `json:"-"`
+}
+
+// ReplicaCounts counts the partitions that lack replicas, without the limit of the lists.
+type ReplicaCounts struct{ UnderReplicated, BelowMinInSync, Leaderless int }
+
+// PartitionReplicas describes the replicas of a partition.
+type PartitionReplicas struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Leader    int    `json:"leader"`
+	Replicas  []int  `json:"replicas"`
+	ISR       []int  `json:"isr"`
+	Running   []int  `json:"running"` // the part of ISR that can be reached
+	MinInSync int    `json:"min_insync"`
 }
 
 // ClusterBroker is a broker of a cluster.
@@ -65,8 +84,8 @@ type OfflinePartition struct {
 const (
 	// StateRunning is the state of a broker that can be reached.
 	StateRunning = "running"
-	// offlineMax limits the list of offline partitions.
-	offlineMax = 1000
+	// listedMax limits each list of partitions.
+	listedMax = 1000
 )
 
 // ClusterInfo describes the cluster as this broker sees it.
@@ -80,7 +99,11 @@ func (s *Service) ClusterInfo(host string, port int) Cluster {
 	if view.Away != nil {
 		c.MetadataError = errcode.Clean(view.Away.Error())
 	}
-	led := s.countLed(&c)
+	topics := s.Sorted()
+	if t := s.Broker.LookupGroups(); t != nil && joined {
+		topics = slices.Insert(topics, 0, t) // first, so that no limit hides it
+	}
+	led := s.countLed(&c, topics)
 	for _, m := range s.members(view, led) {
 		b := ClusterBroker{Broker: Broker{ID: int(m.ID)}, State: StateRunning, Partitions: led[int(m.ID)], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
 		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
@@ -92,11 +115,14 @@ func (s *Service) ClusterInfo(host string, port int) Cluster {
 		}
 		c.Brokers = append(c.Brokers, b)
 	}
+	for _, t := range topics {
+		s.checkReplicas(&c, t)
+	}
 	return c
 }
 
 // members returns the brokers of a view in order. It adds this one, which may not be registered yet, and those that
-// lead partitions and have not been seen since the start of this one.
+// have replicas and have not been seen since the start of this one.
 func (s *Service) members(view broker.View, led map[int]int) []broker.Member {
 	all := slices.Clone(view.Members)
 	add := func(id int, down error) {
@@ -114,24 +140,61 @@ func (s *Service) members(view broker.View, led map[int]int) []broker.Member {
 	return all
 }
 
-// countLed counts the partitions by their leaders, and adds those that are offline to c.
-func (s *Service) countLed(c *Cluster) map[int]int {
+// countLed counts the partitions that each broker with replicas leads, and adds those that are offline to c.
+func (s *Service) countLed(c *Cluster, topics []*broker.Topic) map[int]int {
 	led := make(map[int]int)
-	for _, t := range s.Sorted() {
+	for _, t := range topics {
 		for i := range t.Meta.Partitions {
-			leader := s.BrokerID
-			if other, ok := t.Leader(int(i)); ok {
-				leader = int(other)
+			at := s.placement(t, i)
+			for _, id := range at.Replicas {
+				n := led[id]
+				if id == at.Leader && t.Meta.Name != broker.GroupsTopic {
+					n++
+				}
+				led[id] = n
 			}
-			led[leader]++
 			p, fault := t.Open(partition.ID(i))
 			if p != nil {
 				fault = p.Down()
 			}
-			if fault != nil && len(c.Offline) < offlineMax {
-				c.Offline = append(c.Offline, OfflinePartition{Topic: t.Meta.Name, Partition: i, Leader: leader, Reason: fault.What})
+			if at.Leader == noLeader {
+				c.Counts.Leaderless++
+				fault = errNoLeader(t, i)
+			}
+			if fault != nil {
+				c.Offline = appendListed(c.Offline, OfflinePartition{Topic: t.Meta.Name, Partition: i, Leader: at.Leader, Reason: fault.What})
 			}
 		}
 	}
 	return led
+}
+
+// checkReplicas adds the partitions of a topic that lack replicas to c, whose brokers are complete.
+func (s *Service) checkReplicas(c *Cluster, t *broker.Topic) {
+	isDown := func(id int) bool {
+		return !slices.ContainsFunc(c.Brokers, func(b ClusterBroker) bool { return b.ID == id && b.State == StateRunning })
+	}
+	for i := range t.Meta.Partitions {
+		at := s.placement(t, i)
+		p := PartitionReplicas{t.Meta.Name, i, at.Leader, at.Replicas, at.ISR, slices.DeleteFunc(slices.Clone(at.ISR), isDown), int(t.Set.InSyncMin())}
+		if at.Leader == noLeader { // a broker in the ISR may run again without its log
+			p.Running = []int{}
+		}
+		if len(p.Replicas) == 1 || len(p.Running) >= len(p.Replicas) {
+			continue
+		}
+		c.Counts.UnderReplicated++
+		c.UnderReplicated = appendListed(c.UnderReplicated, p)
+		if len(p.Running) < p.MinInSync {
+			c.Counts.BelowMinInSync++
+			c.BelowMinInSync = appendListed(c.BelowMinInSync, p)
+		}
+	}
+}
+
+func appendListed[T any](list []T, one T) []T {
+	if len(list) == listedMax {
+		return list
+	}
+	return append(list, one)
 }

@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -34,7 +36,7 @@ type Topic struct {
 // Partition describes a partition of a topic.
 type Partition struct {
 	Partition int32 `json:"partition"`
-	Leader    int   `json:"leader"`
+	Leader    int   `json:"leader"` // -1: none
 	Epoch     int32 `json:"epoch"`
 	Replicas  []int `json:"replicas"`
 	ISR       []int `json:"isr"`
@@ -62,13 +64,14 @@ const listWait = 5 * time.Second
 func (s *Service) Topics() Topics {
 	topics := s.Sorted()
 	list := Topics{Topics: make([]Topic, 0, len(topics))}
+	failed := refresh(topics...)
 	deadline := time.Now().Add(listWait)
 	for _, t := range topics {
 		look := t.Partition
 		if time.Now().After(deadline) {
 			look = t.Open
 		}
-		list.Topics = append(list.Topics, s.describe(t, true, look))
+		list.Topics = append(list.Topics, s.describe(t, failed, look))
 	}
 	return list
 }
@@ -79,7 +82,7 @@ func (s *Service) Topic(name string) (Topic, *errcode.Error) {
 	if t == nil {
 		return Topic{}, s.unknownTopic([]byte(name))
 	}
-	return s.describe(t, true, t.Partition), nil
+	return s.describe(t, refresh(t), t.Partition), nil
 }
 
 // Sorted returns all topics, ordered by name.
@@ -95,11 +98,33 @@ var errOpening = errcode.New(errcode.StorageUnavailable, "the partition is still
 // stateDown is the state of a partition that is not served.
 const stateDown = "down"
 
-// describe describes t. look finds its partitions: Partition of t opens them if necessary, Open does not.
-func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID) (*commitlog.Partition, *errcode.Error)) Topic {
-	if extents {
-		s.refresh(t)
+// noLeader is the leader of a partition that has none.
+const noLeader = -1
+
+func errNoLeader(t *broker.Topic, id int32) *errcode.Error {
+	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s/%d is offline: none of its in-sync replicas can lead it", t.Meta.Name, id), "start their brokers")
+}
+
+// placement returns the brokers of a partition according to the metadata.
+func (s *Service) placement(t *broker.Topic, id int32) Partition {
+	if a, ok := t.Assignment(int(id)); ok {
+		return Partition{Partition: id, Leader: int(a.Leader), Epoch: int32(a.Epoch), Replicas: ints(a.Replicas), ISR: ints(slices.Sorted(slices.Values(a.InSyncBrokers())))}
 	}
+	return Partition{Partition: id, Leader: s.BrokerID, Epoch: int32(t.Meta.Epochs[id]), Replicas: []int{s.BrokerID}, ISR: []int{s.BrokerID}}
+}
+
+func ints(ids []int32) []int {
+	all := make([]int, len(ids))
+	for i, id := range ids {
+		all[i] = int(id)
+	}
+	return all
+}
+
+// describe describes t. look finds its partitions: Partition of t opens them if necessary, Open does not. With
+// the result of refresh, the description has the extents of the logs.
+func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(partition.ID) (*commitlog.Partition, *errcode.Error)) Topic {
+	extents := failed != nil
 	d := Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan,
 		Settings: t.Set.Show(), Live: address.IsLive([]byte(t.Meta.Name), s.Live),
@@ -107,30 +132,25 @@ func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID
 	d.Settings["partitions"] = t.Meta.Partitions
 	d.Settings["partitioner"], d.Settings["storage"] = t.Meta.Plan.By(), t.Meta.Store()
 	for i := range t.Meta.Partitions {
-		leader := s.BrokerID
-		if other, ok := t.Leader(int(i)); ok {
-			leader = int(other)
-		}
-		p := Partition{Partition: i, Leader: leader, Epoch: int32(t.Meta.Epochs[i]), Replicas: []int{leader}, ISR: []int{leader}}
-		if a, ok := t.Assignment(int(i)); ok {
-			p.Epoch, p.Replicas, p.ISR = int32(a.Epoch), ints(a.Replicas), ints(a.InSyncBrokers())
-		}
+		p := s.placement(t, i)
 		find := look
-		if leader != s.BrokerID {
+		if p.Leader != s.BrokerID || len(p.Replicas) > 1 {
 			find = t.Open // refresh has asked its leader
 		}
 		served, fault := find(partition.ID(i))
 		switch {
+		case p.Leader == noLeader:
+			fault = errNoLeader(t, i)
 		case fault != nil:
 		case served != nil:
-			fault = served.Down()
+			fault = cmp.Or(served.Down(), failed[served])
 		case extents:
 			fault = errOpening
 		}
 		if fault != nil {
 			p.State, p.Error, p.Reason = stateDown, string(fault.Code), fault.What
 		}
-		if served != nil && !served.IsReplicated() {
+		if served != nil && len(p.Replicas) == 1 {
 			p.Epoch = int32(served.Log().Epoch())
 		}
 		if extents && served != nil {
@@ -145,27 +165,41 @@ func (s *Service) describe(t *broker.Topic, extents bool, look func(partition.ID
 	return d
 }
 
-func ints(ids []int32) []int {
-	all := make([]int, len(ids))
-	for i, id := range ids {
-		all[i] = int(id)
-	}
-	return all
-}
+const (
+	// refreshTime is how long a description waits for the offsets of partitions that other brokers lead.
+	refreshTime = 2 * time.Second
+	// recheckTime is the same for a partition that was offline before. It is enough for an answer, but not for a failover.
+	recheckTime = 250 * time.Millisecond
+)
 
-// refreshTime is how long a description waits for the offsets of partitions that other brokers lead.
-const refreshTime = 2 * time.Second
+// refreshFaults has the errors of the partitions whose offsets may be stale.
+type refreshFaults map[*commitlog.Partition]*errcode.Error
 
 // refresh brings the offsets of partitions up to date that other brokers lead. Those that do not answer are described
 // as offline.
-func (s *Service) refresh(t *broker.Topic) {
-	ctx, cancel := context.WithTimeout(context.Background(), refreshTime)
-	defer cancel()
+func refresh(topics ...*broker.Topic) refreshFaults {
+	failed := make(refreshFaults)
+	var mu sync.Mutex
 	var asks sync.WaitGroup
-	for _, p := range t.Remote() {
-		asks.Go(func() { _ = p.Refresh(ctx) })
+	for _, t := range topics {
+		for _, p := range t.Remote() {
+			limit := refreshTime
+			if p.IsReplicated() && p.Down() != nil {
+				limit = recheckTime
+			}
+			asks.Go(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), limit)
+				defer cancel()
+				if err := p.Refresh(ctx); err != nil {
+					mu.Lock()
+					defer mu.Unlock()
+					failed[p] = err
+				}
+			})
+		}
 	}
 	asks.Wait()
+	return failed
 }
 
 // TrimTopic deletes the records of a partition below the position in addr, and returns the new start of its log. The
@@ -223,12 +257,12 @@ func (s *Service) Metadata(host string, port int, names []string) Metadata {
 	m := Metadata{Cluster: s.Cluster, Brokers: s.brokers(host, port), Topics: []any{}}
 	if len(names) == 0 {
 		for _, t := range s.Sorted() {
-			m.Topics = append(m.Topics, s.describe(t, false, t.Open))
+			m.Topics = append(m.Topics, s.describe(t, nil, t.Open))
 		}
 	}
 	for _, name := range names {
 		if t := s.Broker.Lookup([]byte(name)); t != nil {
-			m.Topics = append(m.Topics, s.describe(t, false, t.Open))
+			m.Topics = append(m.Topics, s.describe(t, nil, t.Open))
 		} else {
 			m.Topics = append(m.Topics, MissingTopic{Name: clip(name), Error: errcode.UnknownTopic})
 		}

@@ -109,9 +109,14 @@ func (c *conn) handleMetadata(cmd *line.Command) {
 	c.reply(cmd, "", c.srv.admin.Metadata(host, port, names), nil)
 }
 
-// handleCluster handles CLUSTER INFO.
+// handleCluster handles CLUSTER INFO and ELECT.
 func (c *conn) handleCluster(cmd *line.Command) {
 	verb, args := subcommand(cmd)
+	if verb == "ELECT" {
+		election, err := c.srv.admin.Elect(c.ctx, args)
+		c.reply(cmd, "", election, err)
+		return
+	}
 	err := admin.CountArgs("CLUSTER INFO", args, "")
 	if verb != "INFO" {
 		err = errcode.New(errcode.BadArgs, fmt.Sprintf("CLUSTER %q is not known", verb), "use "+line.Cluster.Usage())

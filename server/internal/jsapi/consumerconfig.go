@@ -90,7 +90,10 @@ const (
 	inactiveDefault = 5 * time.Second
 )
 
-// isVolatile reports whether the consumer ends with the server, see isForgotten.
+// consumerReplicasMax is the most replicas that the log of the groups has. All consumers have its replicas.
+const consumerReplicasMax = 3
+
+// isVolatile reports whether the consumer ends with the term, see isForgotten.
 func (c *consumerConfig) isVolatile() bool { return c.MemoryStorage && c.Durable == "" }
 
 // setDefaults sets missing fields to the defaults of JetStream.
@@ -138,8 +141,6 @@ func (c *consumerConfig) check() *fault {
 		return badConsumer(10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
 	case c.DeliverPolicy == deliverTime && c.StartTime == nil:
 		return badConsumer(10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
-	case c.Replicas > 1:
-		return badConsumer(10126, "consumer config replica count exceeds parent stream")
 	case c.Replicas < 0:
 		return badConsumer(10133, "replicas count cannot be negative")
 	case c.AckWait < 0:
@@ -220,6 +221,12 @@ func (c *consumerConfig) filters() []string {
 // checkStream refuses what the consumer's stream does not allow. others are the consumers that it has.
 func (c *consumerConfig) checkStream(t *broker.Topic, others []groups.StreamConsumer) *fault {
 	stream := configOf(t)
+	switch {
+	case c.Replicas > stream.Replicas:
+		return badConsumer(10126, "consumer config replica count exceeds parent stream")
+	case c.Replicas > consumerReplicasMax:
+		return refused("more than 3 replicas of a consumer are", "leave num_replicas out")
+	}
 	if t.Meta.Partitions > 1 {
 		switch {
 		case c.DeliverPolicy == deliverSequence:

@@ -131,14 +131,23 @@ func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time
 	return time.UnixMilli(r.Timestamp).UTC()
 }
 
+// readStream works like parseStream, and also refuses what only a cluster can do.
+func (s *Service) readStream(text []byte, name string) (streamConfig, *fault) {
+	c, fault := parseStream(text, name)
+	if fault == nil && c.Replicas > 1 && !s.Broker.InCluster() {
+		fault = newFault(500, codeReplicas, "replicas > 1 not supported in non-clustered mode")
+	}
+	return c, fault
+}
+
 // createStream answers STREAM.CREATE.<stream>. As in JetStream, a second request with the same configuration succeeds.
 func (s *Service) createStream(ctx context.Context, names []string, r *Request) (any, *fault) {
-	c, fault := parseStream(r.Payload, names[0])
+	c, fault := s.readStream(r.Payload, names[0])
 	if fault != nil {
 		return nil, fault
 	}
 	if t, _ := s.topic(c.Name); t != nil {
-		if !sameStream(c, stored(t).Config) {
+		if !c.describes(t) {
 			return nil, newFault(400, codeStreamExists, "stream name already in use with a different configuration")
 		}
 		return s.describe(ctx, t), nil
@@ -146,7 +155,7 @@ func (s *Service) createStream(ctx context.Context, names []string, r *Request) 
 	settings := append(c.settings(), fmt.Sprintf("partitions=%d", c.partitions()))
 	text := storedStream{Created: time.Now().UTC(), Config: c}.encode()
 	if err := s.Admin.CreateStream(ctx, c.Name, settings, text); err != nil {
-		if t, _ := s.topic(c.Name); t != nil && sameStream(c, stored(t).Config) { // another client was faster
+		if t, _ := s.topic(c.Name); t != nil && c.describes(t) { // another client was faster
 			return s.describe(ctx, t), nil
 		}
 		return nil, streamFault(err)
@@ -175,7 +184,7 @@ func (s *Service) updateStream(ctx context.Context, names []string, r *Request) 
 	if fault != nil {
 		return nil, fault
 	}
-	c, fault := parseStream(r.Payload, names[0])
+	c, fault := s.readStream(r.Payload, names[0])
 	if fault != nil {
 		return nil, fault
 	}

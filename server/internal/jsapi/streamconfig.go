@@ -48,7 +48,7 @@ type streamFlags struct {
 // streamHints say what to do in place of fields that topics do not have.
 var streamHints = map[string]string{
 	"mirror": "copy the topic with trunkline topic copy, or consume it", "sources": "let one topic record the subjects of all",
-	"placement": "there is one broker", "republish": "subscribe to the subjects: they stay live", "no_ack": "publish without a reply subject",
+	"placement": "the cluster chooses the brokers", "republish": "subscribe to the subjects: they stay live", "no_ack": "publish without a reply subject",
 	"subject_transform": "publish to the other subject", "first_seq": "sequences begin at 1",
 }
 
@@ -119,8 +119,6 @@ func (c *streamConfig) check() *fault {
 		return refused(`"discard":"new" is`, "old messages make room for new ones; set max_bytes so that it is enough")
 	case c.Storage != "file" && c.Storage != "memory":
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the storage %q is unknown: use file or memory", c.Storage))
-	case c.Replicas > 1:
-		return newFault(500, codeReplicas, "replicas > 1 not supported in non-clustered mode")
 	case c.MaxMsgsPer > 0:
 		return refused("max_msgs_per_subject is", "limit the stream by max_age, max_bytes or max_msgs")
 	case c.Compression != "":
@@ -162,6 +160,9 @@ func (c *streamConfig) settings() []string {
 		"subjects=" + strings.Join(c.Subjects, ","), "retention.time=" + age, "retention.bytes=" + strconv.FormatInt(max(bytes, -1), 10), "sync=" + sync,
 		"duplicate.window=" + address.FormatDuration(time.Duration(c.Duplicates)),
 	}
+	if c.Replicas > 1 { // libraries send 1 by default, which must not turn replication off
+		all = append(all, "replicas="+strconv.Itoa(c.Replicas))
+	}
 	size := "1MiB" // the default
 	if c.MaxMsgSize > 0 {
 		size = strconv.FormatInt(c.MaxMsgSize, 10)
@@ -198,6 +199,7 @@ func configOf(t *broker.Topic) streamConfig {
 	if !t.IsRecording() {
 		c.Subjects = []string{t.Meta.Name}
 	}
+	c.Replicas = max(int(t.Set.Replicas), 1)
 	c.MaxAge, c.MaxBytes = int64(t.Set.RetentionTime), t.Set.RetentionBytes
 	if c.MaxBytes > 0 {
 		c.MaxBytes *= int64(t.Meta.Partitions)
@@ -213,6 +215,13 @@ func configOf(t *broker.Topic) streamConfig {
 		c.Metadata = metadata
 	}
 	return c
+}
+
+// describes reports whether a topic is the stream that c would create.
+func (c *streamConfig) describes(t *broker.Topic) bool {
+	have := stored(t).Config
+	have.Replicas = c.Replicas
+	return (c.Replicas <= 1 || c.Replicas == int(t.Set.Replicas)) && sameStream(*c, have)
 }
 
 // sameStream reports whether two configurations mean the same.

@@ -112,7 +112,8 @@ var layers = map[string][]string{
 	"clients/cli/profile":          {},
 	"clients/cli/skeleton":         {},
 	"clients/cli/together":         {"clients/go"},
-	"clients/cli/topiccopy":        {"protocol", "clients/go"},
+	"clients/cli/failover":         {"clients/go"},
+	"clients/cli/topiccopy":        {"protocol", "clients/go", "clients/cli/failover"},
 
 	"server/internal/lint":          {},
 	"server/internal/config":        {"plugins/bridge", "protocol"},

@@ -104,6 +104,9 @@ var (
 	storedBytes     = desc("stored_bytes", "Size of all logs that are open.")
 	brokerUp        = desc("broker_up", "1 if this broker can reach the other one. Only in a cluster.", "broker")
 	metadataUp      = desc("metadata_up", "1 if topics can be created and changed. Only in a cluster.")
+	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
+	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
+	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
@@ -160,6 +163,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	if c.Broker.InCluster() {
 		now := c.Clients.ClusterInfo()
 		gauge(metadataUp, number(now.MetadataError == ""))
+		gauge(underReplicated, float64(now.Counts.UnderReplicated))
+		gauge(belowMinInSync, float64(now.Counts.BelowMinInSync))
+		gauge(leaderless, float64(now.Counts.Leaderless))
 		for _, b := range now.Brokers {
 			gauge(brokerUp, number(b.State == admin.StateRunning), strconv.Itoa(b.ID))
 		}

@@ -90,6 +90,9 @@ var serviceLine = regexp.MustCompile(`^systemctl (stop|start) trunkline$`)
 // serverLine is a command that runs as long as the server does: what it starts is running.
 var serverLine = regexp.MustCompile(`^(make run|bin/trunkline-server)\b`)
 
+// clusterLine is in the blocks that need a cluster. TestReadmeKillsABrokerAndReadsEverything in package cluster runs them.
+var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster up|kill )`)
+
 func TestCommands(t *testing.T) {
 	for _, page := range pages {
 		t.Run(page, func(t *testing.T) { t.Parallel(); playPage(t, page) })
@@ -157,7 +160,7 @@ func playPage(t *testing.T, page string) {
 				t.Fatal(err)
 			}
 		}
-		if b.kind != "console" {
+		if b.kind != "console" || page == "README.md" && clusterLine.MatchString(b.text) {
 			continue
 		}
 		for _, step := range harness.Steps(t, b.text) {

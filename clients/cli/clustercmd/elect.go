@@ -1,0 +1,98 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+)
+
+const electHelp = `Give a partition a leader although none of its in-sync replicas runs. The running replica with the longest log
+becomes the leader. The records that it lacks are lost permanently, also if they were acknowledged, and new records get
+their offsets. If one of the in-sync brokers can be started, do that instead: then nothing is lost.
+
+The command does not ask for confirmation; --dry-run shows the effect. A partition that has a leader is refused.
+trunkline cluster info lists those without one. ` + groupsTopic + `/0 holds the positions of all consumer groups.`
+
+// groupsTopic is the server's internal topic for consumer groups.
+const groupsTopic = "__groups"
+
+func (s *Shell) electCommand() *cobra.Command {
+	var unclean, dryRun bool
+	var topic string
+	var id trunkline.PartitionID
+	cmd := &cobra.Command{
+		Use: "elect --unclean TOPIC/PARTITION [--dry-run]", Short: "Give a partition a leader that may lack records", Long: electHelp,
+		Example: "  trunkline cluster elect --unclean orders/2 --dry-run\n  trunkline cluster elect --unclean orders/2",
+		Args:    s.Args(1, 1), DisableFlagsInUseLine: true,
+	}
+	cmd.Flags().BoolVar(&unclean, "unclean", false, "accept that acknowledged records can be lost")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the effect without changing anything")
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		return s.Complete(cmd, leaderless, begun)
+	}
+	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
+		var ok bool
+		if topic, id, ok = address.CutPartition(args[0]); !ok {
+			return s.Usage("%q is no partition; write TOPIC/PARTITION, such as orders/0", args[0])
+		}
+		if !unclean {
+			return s.Usage("this election can lose acknowledged records; add --unclean to accept that, and --dry-run to see the effect first")
+		}
+		return nil
+	}
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		e, err := c.ElectUnclean(ctx, topic, id, dryRun)
+		if err != nil {
+			return err
+		}
+		if *s.JSON {
+			return s.PrintJSON(e)
+		}
+		_, err = fmt.Fprint(s.Out, describeElection(e))
+		return err
+	})
+	return cmd
+}
+
+// leaderless returns the partitions that have no leader.
+func leaderless(ctx context.Context, c *trunkline.Client) (names []string, _ error) {
+	info, err := c.ClusterInfo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range info.Offline {
+		if p.Leader == trunkline.NoLeader {
+			names = append(names, nameOf(p))
+		}
+	}
+	return names, nil
+}
+
+func describeElection(e *trunkline.Election) string {
+	leads, are := "leads", "are"
+	if e.DryRun {
+		leads, are = "would lead", "would be"
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "broker %d %s %s/%d, in epoch %d\n", e.Leader, leads, e.Topic, e.Partition, e.Epoch)
+	count := "no running broker knows how many there are"
+	if e.LostRecords > 0 {
+		count = fmt.Sprintf("at least %d of them were acknowledged", e.LostRecords)
+	}
+	fmt.Fprintf(&b, "the records from offset %d on %s lost; %s\n", e.LogEnd, are, count)
+	if len(e.GivenUp) > 0 {
+		fmt.Fprintf(&b, "they %s deleted on these brokers when they return: %s\n", are, ListBrokers(e.GivenUp))
+	}
+	if e.Topic == groupsTopic {
+		b.WriteString("consumer groups may continue at earlier positions\n")
+	}
+	return b.String()
+}

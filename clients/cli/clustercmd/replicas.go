@@ -1,0 +1,104 @@
+package clustercmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// ListBrokers returns ids of brokers for a table, or "none". It leaves out trunkline.NoLeader.
+func ListBrokers(ids []int32) string {
+	var texts []string
+	for _, id := range ids {
+		if id != trunkline.NoLeader {
+			texts = append(texts, strconv.Itoa(int(id)))
+		}
+	}
+	return cmp.Or(strings.Join(texts, ","), "none")
+}
+
+// describeReplicas appends a table of partitions that lack replicas, if there are any.
+func describeReplicas(b *strings.Builder, title string, all []trunkline.PartitionReplicas) {
+	if len(all) == 0 {
+		return
+	}
+	b.WriteString("\n")
+	t := tabwriter.NewWriter(b, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, title+"\tLEADER\tREPLICAS\tIN SYNC AND RUNNING\tMIN.INSYNC")
+	for _, p := range all[:min(len(all), partitionsShown)] {
+		fmt.Fprintf(t, "%s/%d\t%s\t%s\t%s\t%d\n", p.Topic, p.Partition, ListBrokers([]int32{p.Leader}), ListBrokers(p.Replicas), ListBrokers(p.Running), p.MinInSync)
+	}
+	_ = t.Flush() // a strings.Builder accepts everything
+	noteHidden(b, len(all))
+}
+
+// stillWritable returns the under-replicated partitions that accept publishes.
+func stillWritable(c *trunkline.Cluster) []trunkline.PartitionReplicas {
+	return slices.DeleteFunc(slices.Clone(c.UnderReplicated), func(p trunkline.PartitionReplicas) bool { return len(p.Running) < p.MinInSync })
+}
+
+// examineReplicas reports the partitions that lack replicas, each under its worst problem.
+func examineReplicas(c *trunkline.Cluster) (all []Finding) {
+	var orphans, refusing []trunkline.PartitionReplicas
+	for _, p := range c.BelowMinInSync {
+		if p.Leader == trunkline.NoLeader {
+			orphans = append(orphans, p)
+		} else {
+			refusing = append(refusing, p)
+		}
+	}
+	if len(orphans) > 0 {
+		p := orphans[0]
+		brokers := p.ISR
+		if len(brokers) == 0 {
+			brokers = p.Replicas
+		}
+		all = append(all, Finding{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas runs%s", p.Topic, p.Partition, others(orphans)),
+			fmt.Sprintf("start the brokers %s; if their data are lost, see trunkline cluster elect --unclean %s/%d --dry-run", ListBrokers(brokers), p.Topic, p.Partition)})
+	}
+	if len(refusing) > 0 {
+		p := refusing[0]
+		effect, fix := "publishes are refused", "start the brokers that are down"
+		if p.Topic == groupsTopic {
+			effect = "consumer groups wait"
+		} else {
+			fix += "; or accept fewer copies with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
+		}
+		all = append(all, Finding{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
+			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})
+	}
+	if short := stillWritable(c); len(short) > 0 {
+		p := short[0]
+		all = append(all, Finding{false, fmt.Sprintf("%s/%d works, but only %d of its %d replicas are in sync%s", p.Topic, p.Partition, len(p.Running), len(p.Replicas), others(short)),
+			"start the brokers that are down; a running one catches up by itself, or its log says why not"})
+	}
+	return all
+}
+
+// others returns the end of a finding that names the first of several things.
+func others[T any](all []T) string {
+	if len(all) < 2 {
+		return ""
+	}
+	return fmt.Sprintf(" (and %d more)", len(all)-1)
+}
+
+// replicasAdvised is the number of replicas with which a topic works while any one broker is down.
+const replicasAdvised = 3
+
+// ExamineTopics reports topics with a single replica in a cluster with enough brokers for more.
+func ExamineTopics(brokers int, topics []trunkline.Topic) []Finding {
+	single := slices.DeleteFunc(slices.Clone(topics), func(t trunkline.Topic) bool {
+		return fmt.Sprint(t.Settings["replicas"]) != "1" || t.Settings["storage"] != "filelog" // other stores have no replicas
+	})
+	if brokers < replicasAdvised || len(single) == 0 {
+		return nil
+	}
+	return []Finding{{false, fmt.Sprintf("%s has one replica, so a dead disk loses its records%s", single[0].Name, others(single)),
+		fmt.Sprintf("trunkline topic alter %s --replicas %d adds copies", single[0].Name, replicasAdvised)}}
+}

@@ -1,0 +1,190 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// shellAt returns a function that runs a command with a broker, and checks its output and whether it succeeds.
+func shellAt(t *testing.T, s *harness.Server) func(command string, ok bool, want string) {
+	console := harness.NewConsole(t, s.Client)
+	return func(command string, ok bool, want string) {
+		t.Helper()
+		if out, code := console.Run(t, command); (code == "0") != ok || !harness.Matches(want, out) {
+			t.Errorf("%s: [%s]\n%swant\n%s", command, code, out, want)
+		}
+	}
+}
+
+func wantMetrics(t *testing.T, s *harness.Server, under, below, leaderless int) {
+	t.Helper()
+	page := metrics(t, s)
+	for name, n := range map[string]int{"under_replicated": under, "below_min_insync": below, "leaderless": leaderless} {
+		if want := fmt.Sprintf("\ntrunkline_%s_partitions %d\n", name, n); !strings.Contains(page, want) {
+			t.Errorf("/metrics has no %q", want)
+		}
+	}
+}
+
+func TestUncleanElectionByTheCommandLine(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t)
+	first, behind := c.brokers[0], c.brokers[2]
+	run := shellAt(t, behind)
+	run("trunkline topic create orders --replicas 3 && trunkline pub orders kept", true, "…orders/0@0 disk\n")
+	commitBilling(t, first, "orders/0@0", "orders/0@1")
+	c.awaitHealth()
+	run("trunkline cluster elect --unclean orders/0", false, "…BAD_ARGS…")
+	behind.Term()
+	awaitAnswer(t, first, "SEND orders lost", "+OK orders/0@1 ")
+	commitBilling(t, first, "orders/0@1", "orders/0@2")
+	first.Kill()
+	c.brokers[1].Kill()
+	behind.Restart()
+	harness.Eventually(t, "both partitions have no leader", func() bool {
+		return strings.Count(query(behind, "CLUSTER INFO"), `"leader":-1,"reason"`) == 2
+	})
+	wantMetrics(t, behind, 2, 2, 2)
+	awaitAnswer(t, behind, "METADATA orders", `"leader":-1,`)
+	run("trunkline topic info orders", true, "…LEADER  EPOCH  REPLICAS  IN SYNC…none…STORAGE_UNAVAILABLE…")
+	run("trunkline cluster info", true, "…\n__groups/0  none …\norders/0    none …\nBELOW MIN.INSYNC …")
+	run("trunkline doctor", false, "…__groups/0 has no leader…(and 1 more)…cluster elect --unclean __groups/0 --dry-run…")
+	run("trunkline __complete cluster elect --unclean ''", true, "__groups/0\norders/0\n:…")
+	run("trunkline cluster elect orders/0", false, "…add --unclean…")
+	run("trunkline cluster elect --unclean orders/0 --dry-run", true, "broker 3 would lead orders/0, in epoch …from offset 1 on would be lost…")
+	run("trunkline cluster elect --unclean orders/0 --dry-run --json", true, `{"topic":"orders","partition":0,"dry_run":true,"leader":3,…"log_end":1,…`)
+	run("trunkline cluster elect --unclean orders/0", true, "broker 3 leads orders/0, in epoch …from offset 1 on are lost…when they return: 1,2\n")
+	run("trunkline sub orders@earliest --exit", true, "kept\n")
+	run("trunkline cluster elect --unclean __groups/0 --dry-run", true, "broker 3 would lead __groups/0…earlier positions\n")
+	first.Restart() // with the group's position behind the lost record
+	c.brokers[1].Restart()
+	c.awaitHealth()
+	commitBilling(t, first, "orders/0@1", "orders/0@1")
+	run("trunkline pub orders new && trunkline sub orders --group billing --exit", true, "orders/0@1 disk\nnew\n")
+}
+
+func TestGroupsContinueAfterAnUncleanElectionOfTheirLog(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t)
+	first, behind := c.brokers[0], c.brokers[2]
+	ask(t, first, "TOPIC CREATE orders", "+OK")
+	for range 2 {
+		ask(t, first, "SEND orders x", "+OK")
+	}
+	commitBilling(t, first, "orders/0@0", "orders/0@1")
+	c.awaitHealth()
+	behind.Term()
+	commitBilling(t, first, "orders/0@1", "orders/0@2")
+	first.Kill()
+	c.brokers[1].Kill()
+	behind.Restart()
+	awaitAnswer(t, behind, "CLUSTER INFO", `{"topic":"__groups","partition":0,"leader":-1,`)
+	shellAt(t, behind)("trunkline cluster elect --unclean __groups/0", true, "broker 3 leads __groups/0…")
+	first.Restart() // for min.insync
+	awaitAnswer(t, first, "COMMITTED billing", `"offset":1`)
+}
+
+func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t)
+	ask(t, c.brokers[0], "TOPIC CREATE orders partitions=3", "+OK")
+	ask(t, c.brokers[0], "GROUP CREATE billing", "+OK")
+	c.awaitHealth()
+	victim := coordinator(t, c.brokers)
+	at := c.except(victim)[0]
+	run := shellAt(t, at)
+	sendToEach(t, victim, "x")
+	wantMetrics(t, at, 0, 0, 0)
+	victim.Kill()
+	run(`trunkline get orders >a 2>/dev/null & trunkline sub orders@earliest --exit >b & trunkline sub orders@earliest -c 3 >c 2>/dev/null &
+		trunkline sub orders --group billing --exit >d & wait; for f in a b c d; do sort $f | xargs; done`, true, strings.Repeat("x-0 x-1 x-2\n", 4))
+	wantMetrics(t, at, 4, 0, 0)
+	run("trunkline cluster info", true, "…\nUNDER-REPLICATED  LEADER  REPLICAS  IN SYNC AND RUNNING  MIN.INSYNC\n__groups/0 …")
+	run("trunkline topic ls", true, "TOPIC …REPLICAS\norders … 3\n")
+	run("trunkline topic alter orders --set min.insync=3 && trunkline doctor", false,
+		"…orders/0 has 2 of the 3 in-sync replicas that it needs…--set min.insync=2…__groups/0 works, but only 2 of its 3 replicas…")
+}
+
+func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
+	t.Parallel()
+	c, single := startTrio(t), harness.Start(t)
+	at := c.brokers[0]
+	run := shellAt(t, at)
+	run("trunkline topic create orders --replicas 2 --set min.insync=2 && seq 3 | trunkline pub orders", true, "…")
+	run("trunkline topic copy orders same", true, "copied …records: 3,…")
+	run("trunkline topic copy orders out --to "+single.Client, true, "copied …records: 3,…")
+	run("trunkline topic copy out back -s "+single.Client+" --to "+at.Client, true, "copied …records: 3,…")
+	run("trunkline topic info same --json", true, `…"min.insync":2,…"replicas":2,…`)
+	run("trunkline topic info back --json", true, `…"min.insync":2,…"replicas":3,…`)
+	run("trunkline topic create lone --replicas 1 && trunkline doctor | cat", true, "…lone has one replica…trunkline topic alter lone --replicas 3…")
+	run("trunkline topic alter lone --replicas 3", true, "…")
+	awaitAnswer(t, at, "TOPIC INFO lone", `"isr":[1,2,3]`)
+}
+
+func TestJetStreamReplicasAreThoseOfTheTopic(t *testing.T) {
+	t.Parallel()
+	js, err := jetstream.New(dial(t, startTrio(t).brokers[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct {
+		name        string
+		update      bool
+		asked, want int // want 0: it is refused
+	}{
+		{"A", false, 0, 3}, {"A", false, 1, 3}, {"A", false, 3, 3}, {"A", true, 1, 3}, {"A", true, 3, 3}, {"A", false, 0, 3},
+		{"A", false, 2, 0}, {"A", true, 2, 0}, {"B", false, 2, 2}, {"B", false, 2, 2}, {"B", true, 3, 3}, {"C", false, 4, 0}, {"C", false, 2, 2},
+	} {
+		send, got := js.CreateStream, 0
+		if step.update {
+			send = js.UpdateStream
+		}
+		s, err := send(t.Context(), jetstream.StreamConfig{Name: step.name, Replicas: step.asked})
+		if err == nil {
+			got = s.CachedInfo().Config.Replicas
+		}
+		if got != step.want {
+			t.Errorf("step %d, %+v: got %d, %v", i, step, got, err)
+		}
+	}
+	for stream, ok := range map[string]bool{"A": true, "C": false} {
+		if _, err := js.CreateConsumer(t.Context(), stream, jetstream.ConsumerConfig{Durable: "c", Replicas: 3}); (err == nil) != ok {
+			t.Errorf("a consumer of %s with 3 replicas: %v", stream, err)
+		}
+	}
+}
+
+// Package readme runs the other sections of the page.
+func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	blocks := regexp.MustCompile("(?s)\n## Kill a broker\n.*?```console\n(.*?)```.*?```console\n(.*?)```").FindStringSubmatch(string(page))
+	if blocks == nil {
+		t.Fatal("the page has no such section")
+	}
+	l := up(t, t.TempDir())
+	defer l.end(syscall.SIGTERM)
+	out := l.line() + "\n\n"
+	harness.Eventually(t, "cluster up has printed everything", func() bool { return strings.Contains(l.stderr(), "deletes its data.\n") })
+	here := strings.NewReplacer("4711", regexp.MustCompile(`kill -9 (\d+)`).FindStringSubmatch(l.stderr())[1])
+	if step := harness.Steps(t, blocks[1])[0]; step.Command != "bin/trunkline cluster up" || !harness.Matches(here.Replace(step.Want), out+l.stderr()) {
+		t.Fatalf("%s\n%s%swant\n%s", step.Command, out, l.stderr(), step.Want)
+	}
+	if strings.Count(blocks[2], "kill") != 1 || !strings.Contains(blocks[2], "$ kill -9 4711\n") {
+		t.Fatal("the page kills another process than the broker")
+	}
+	port := l.cmd.Args[slices.Index(l.cmd.Args, "--port")+1]
+	harness.NewConsole(t, "127.0.0.1:"+port).Play(t, harness.Steps(t, blocks[2]), here)
+}
