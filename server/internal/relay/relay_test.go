@@ -251,3 +251,31 @@ func TestSubscriptionSendsManyTopicsInShortLines(t *testing.T) {
 		t.Errorf("the topics are %q", topics)
 	}
 }
+
+func TestCommitHasAnUnknownOutcomeWhenTheRoleMoves(t *testing.T) {
+	t.Parallel()
+	moved := make(chan struct{})
+	at := listen(t, func(command string) string {
+		if strings.HasPrefix(command, "COMMIT ") {
+			close(moved)
+		}
+		return accepting("PONG\r\n")(command) // no answer, as from a paused broker
+	})
+	err := newClient(t).Do(t.Context(), Target{at, moved}, &line.Command{Verb: line.Commit})
+	if err == nil || err.Code != errcode.StorageUnknown || !strings.HasSuffix(err.What, "it has lost this role") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// The caller retries after the error. With Lost it would retry twice, and become two members.
+func TestFailedSubscribeIsNotAlsoLost(t *testing.T) {
+	t.Parallel()
+	at := Target{Address: listen(t, accepting(""))}
+	c := newClient(t)
+	r := SubscribeRequest{Pattern: "orders", Queue: "q", SID: "1", Lost: func(bool) { t.Error("Lost was called") }}
+	for range 20 {
+		if _, err := c.Subscribe(t.Context(), at, r); err == nil {
+			t.Fatal("no error")
+		}
+	}
+}

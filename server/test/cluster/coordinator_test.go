@@ -76,14 +76,13 @@ func (c *trio) except(s *harness.Server) []*harness.Server {
 	return slices.DeleteFunc(slices.Clone(c.brokers), func(b *harness.Server) bool { return b == s })
 }
 
-// coordinator waits until exactly one of the brokers runs the groups.
+// coordinator waits until exactly one of the brokers runs the groups. A group must exist.
 func coordinator(t *testing.T, brokers []*harness.Server) *harness.Server {
 	t.Helper()
 	var found []*harness.Server
 	harness.Eventually(t, "one broker runs the groups", func() bool {
 		found = slices.DeleteFunc(slices.Clone(brokers), func(b *harness.Server) bool {
-			log := b.Stderr()
-			return strings.LastIndex(log, "this broker runs the consumer groups") <= strings.LastIndex(log, "this broker stops running")
+			return !strings.Contains(metrics(t, b), "trunkline_group_members")
 		})
 		return len(found) == 1
 	})
@@ -464,4 +463,34 @@ func TestOrderedConsumerContinuesAtTheNextCoordinator(t *testing.T) {
 		old.Kill()
 		coordinator(t, c.except(old))
 	}
+}
+
+// To the former coordinator, the stream has no consumer, and so no message of interest.
+func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t)
+	request := func(s *harness.Server, subject, body string) string {
+		t.Helper()
+		m, err := dial(t, s).Request("$JS.API."+subject, []byte(body), harness.Patience)
+		if err != nil || strings.Contains(string(m.Data), `"error"`) {
+			t.Fatalf("%s: %v, %v", subject, m, err)
+		}
+		return string(m.Data)
+	}
+	ask(t, c.brokers[0], "GROUP CREATE any", "+OK")
+	request(c.brokers[0], "STREAM.CREATE.JOBS", `{"name":"JOBS","subjects":["job"],"retention":"interest"}`)
+	c.awaitHealth()
+	old := coordinator(t, c.brokers)
+	resume := suspend(t, old)
+	next := coordinator(t, c.except(old))
+	request(next, "CONSUMER.DURABLE.CREATE.JOBS.w", `{"stream_name":"JOBS","config":{"durable_name":"w","ack_policy":"explicit"}}`)
+	awaitAnswer(t, next, "SEND job x", "+OK")
+	resume()
+	c.awaitHealth()
+	coordinator(t, c.brokers)
+	m, err := dial(t, old).Request("$JS.API.CONSUMER.MSG.NEXT.JOBS.w", nil, harness.Patience)
+	if err != nil || string(m.Data) != "x" || m.AckSync() != nil {
+		t.Fatalf("got %v, %v", m, err)
+	}
+	awaitAnswer(t, old, "TOPIC INFO JOBS", `"log_start":1,`)
 }

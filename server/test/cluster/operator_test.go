@@ -188,3 +188,25 @@ func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
 	port := l.cmd.Args[slices.Index(l.cmd.Args, "--port")+1]
 	harness.NewConsole(t, "127.0.0.1:"+port).Play(t, harness.Steps(t, blocks[2]), here)
 }
+
+func TestRunningGroupsFollowAnUncleanElection(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t)
+	at := c.brokers[0]
+	ask(t, at, "GROUP CREATE billing", "+OK") // its broker runs the groups
+	ask(t, at, "TOPIC CREATE orders partitions=3 replicas=2", "+OK")
+	c.awaitHealth()
+	found := regexp.MustCompile(`"partition":(\d),[^{]*"isr":\[2,3\]`).FindStringSubmatch(query(at, "METADATA orders"))
+	if found == nil {
+		t.Fatal("each partition has a replica at the coordinator")
+	}
+	part, run := "orders/"+found[1], shellAt(t, at)
+	const consume = " >/dev/null && trunkline sub orders --group billing --exit"
+	run("trunkline pub "+part+" kept"+consume, true, "kept\n")
+	c.brokers[2].Term()
+	run("trunkline pub "+part+" lost"+consume, true, "lost\n")
+	c.brokers[1].Kill()
+	c.brokers[2].Restart()
+	awaitAnswer(t, at, "CLUSTER ELECT "+part+" unclean=true", `"log_end":1,"lost_records":1,`)
+	run("trunkline pub "+part+" new"+consume, true, "new\n")
+}
