@@ -247,7 +247,7 @@ type extentJSON struct {
 
 func (t *topic) describe(s *Server, extents bool) topicJSON {
 	j := topicJSON{Name: t.name, ID: t.id, Settings: t.set.show(), Plan: t.plan.Plan()}
-	j.Settings["partitions"], j.Settings["replicas"] = len(t.parts), 1
+	j.Settings["partitions"] = len(t.parts)
 	j.Settings["partitioner"], j.Settings["storage"] = t.plan.Plan().By(), t.set.storage
 	if !t.isRecording() {
 		delete(j.Settings, "subjects")
@@ -359,6 +359,7 @@ func (s *settings) show() map[string]any {
 	return map[string]any{
 		"duplicate.window": window, "sync": s.sync, "retention.time": s.retention.time, "retention.bytes": s.retention.bytes, "segment.bytes": s.segment.bytes,
 		"segment.time": s.segment.time, "message.bytes": s.messageBytes, "timestamps": times, "subjects": strings.Join(s.subjects, ","),
+		"replicas": 1, "min.insync": 1,
 	}
 }
 
@@ -366,7 +367,7 @@ func (s *settings) show() map[string]any {
 func (s *settings) set(key, value string, maxPayload int) *errcode.Error {
 	switch {
 	case slices.Contains([]string{"replicas", "min.insync"}, key):
-		return errcode.New(errcode.BadSetting, "setting "+key+" is not offered yet", "leave it out")
+		return checkSingleReplica(key, value)
 	case s.show()[key] == nil:
 		keys := append(slices.Collect(maps.Keys(s.show())), "partitioner", "partitions", "storage")
 		slices.Sort(keys)
@@ -378,6 +379,23 @@ func (s *settings) set(key, value string, maxPayload int) *errcode.Error {
 			"choose less, or raise limits.payload")
 	}
 	return nil
+}
+
+// replicasMax is the highest number of replicas in a real cluster.
+const replicasMax = 7
+
+// checkSingleReplica accepts only 1 for replicas or min.insync, like a server without a cluster.
+func checkSingleReplica(key, value string) *errcode.Error {
+	switch n, err := strconv.ParseUint(value, 10, 8); {
+	case err != nil || n < 1 || n > replicasMax:
+		return address.SettingError(key, value, topicsetting.Range(key))
+	case n == 1:
+		return nil
+	case key == "replicas":
+		return errcode.New(errcode.BadSetting, "this server is not part of a cluster, so a topic can have only one replica", "leave replicas out, or try trunkline cluster up")
+	default:
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("min.insync=%d is more than replicas=1", n), "lower min.insync, or add replicas")
+	}
 }
 
 func (s *settings) store(key, value string) bool {
