@@ -176,7 +176,7 @@ func (s *Service) checkReplicas(c *Cluster, t *broker.Topic) {
 	}
 	for i := range t.Meta.Partitions {
 		at := s.placement(t, i)
-		p := PartitionReplicas{t.Meta.Name, i, at.Leader, at.Replicas, at.ISR, slices.DeleteFunc(slices.Clone(at.ISR), isDown), int(t.Set.InSyncMin())}
+		p := PartitionReplicas{t.Meta.Name, i, at.Leader, at.Replicas, at.ISR, slices.DeleteFunc(slices.Clone(at.ISR), isDown), t.Set.InSyncMin()}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log
 			p.Running = []int{}
 		}

@@ -37,10 +37,18 @@ func (s *Server) startJetStream() {
 	}))
 }
 
+// pullRetry is how often clients are asked to repeat requests for messages that could not be passed on. After "no
+// responders" alone, libraries wait for their heartbeats to fail.
+const pullRetry = time.Second
+
 // followGroups adapts JetStream's API to changes of the coordinator, and closes it when ctx ends.
 func (s *Server) followGroups(ctx context.Context) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
+	var retry <-chan time.Time
+	if s.opt.Peers != nil {
+		retry = time.Tick(pullRetry)
+	}
 	for elected := s.opt.Groups.Elected(); ; {
 		js := s.JetStream()
 		select {
@@ -49,12 +57,13 @@ func (s *Server) followGroups(ctx context.Context) {
 			closing.Go(js.Close)
 		case <-elected:
 			elected = s.opt.Groups.Elected()
-			for _, c := range s.openConns() {
-				c.groups.pulls.EndLost(s.live)
-			}
+		case <-retry:
 		case <-ctx.Done():
 			js.Close()
 			return
+		}
+		for _, c := range s.openConns() {
+			c.groups.pulls.EndLost(s.live)
 		}
 	}
 }

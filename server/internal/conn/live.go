@@ -149,6 +149,7 @@ func (c *conn) passToGroups(cmd *line.Command, subject, reply []byte) (taken boo
 		c.groups.pulls.Note(subject, reply, c.srv.opt.Groups.Elected())
 	}
 	if err != nil && c.opt.nats {
+		c.groups.pulls.NoteUnsent(subject)
 		c.groupsAway(subject, reply, err)
 		return true, nil
 	}
@@ -162,7 +163,11 @@ func (c *conn) passToGroups(cmd *line.Command, subject, reply []byte) (taken boo
 		return true, nil
 	}
 	c.ok()
-	if !c.srv.opt.Peers.PassToGroups(&jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload}) && len(reply) > 0 && c.opt.noResponders {
+	if c.srv.opt.Peers.PassToGroups(&jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload}) {
+		return true, nil
+	}
+	c.groups.pulls.NoteUnsent(subject)
+	if len(reply) > 0 && c.opt.noResponders {
 		c.replyNoResponders(subject, reply)
 	}
 	return true, nil
@@ -197,7 +202,7 @@ func (elsewhere) WaitCaughtUp(<-chan struct{}, <-chan time.Time) {}
 func (s *Server) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message) {
 	if !jetstream.IsAck(m.Subject) {
 		if js := s.JetStream(); js != nil {
-			js.Handle(ctx, &jsapi.Request{Subject: string(m.Subject), Reply: m.Reply, Payload: m.Payload, From: elsewhere(broker)})
+			js.Handle(ctx, &jsapi.Request{Subject: string(m.Subject), Reply: m.Reply, Payload: m.Payload, From: elsewhere(broker), Remote: true})
 		}
 		return
 	}

@@ -218,13 +218,23 @@ func (c *Coordinator) wait(ctx context.Context) *errcode.Error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, loadWait)
 	defer cancel()
-	select {
-	case <-c.loaded:
-		return c.ended()
-	case <-ctx.Done():
-		return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; the server's log says what they wait for")
+	for {
+		select {
+		case <-c.loaded:
+			return c.ended()
+		case <-time.After(roleWait):
+			if leader, exists := c.broker.GroupsLeader(); exists && leader != c.broker.ID() {
+				return ErrMoved
+			}
+		case <-ctx.Done():
+			return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; the server's log says what they wait for")
+		}
 	}
 }
+
+// roleWait is how long a request waits for this broker to become the coordinator. The broker that has sent the request
+// may have seen the election first.
+const roleWait = 500 * time.Millisecond
 
 // loadWait is how long a request waits for the groups after a start.
 const loadWait = 5 * time.Second

@@ -91,6 +91,7 @@ type Request struct {
 	Reply   []byte
 	Payload []byte
 	From    live.Receiver // the output of the connection
+	Remote  bool          // the client is connected to another broker
 }
 
 const (

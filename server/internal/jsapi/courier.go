@@ -3,6 +3,7 @@ package jsapi
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -184,6 +185,9 @@ func (c *courier) tick() {
 	}
 	c.expireLocked(now)
 	c.beatLocked(now)
+	if slices.ContainsFunc(c.pulls, func(p *pull) bool { return p.skipped }) {
+		c.member.Progress(0)
+	}
 	wanted := len(c.pulls) > 0
 	if c.cfg.DeliverSubject != "" {
 		wanted = c.tickPushLocked(now)

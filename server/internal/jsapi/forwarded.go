@@ -23,6 +23,7 @@ type ForwardedPulls struct {
 type forwardedPull struct {
 	reply   []byte
 	elected <-chan struct{}
+	unsent  bool
 }
 
 // Note stores a request. elected is closed when the groups get their next coordinator.
@@ -40,20 +41,32 @@ func (f *ForwardedPulls) Note(subject, reply []byte, elected <-chan struct{}) {
 		p = &forwardedPull{}
 		f.pulls[string(subject)] = p
 	}
-	p.reply, p.elected = append(p.reply[:0], reply...), elected
+	p.reply, p.elected, p.unsent = append(p.reply[:0], reply...), elected, false
 }
 
-// EndLost ends the requests that were sent before the present coordinator was elected.
+// NoteUnsent marks the newest request to a subject as not sent, because the coordinator cannot be reached.
+func (f *ForwardedPulls) NoteUnsent(subject []byte) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if p := f.pulls[string(subject)]; p != nil {
+		p.unsent = true
+	}
+}
+
+// EndLost ends the requests that were not sent, or were sent before the present coordinator was elected.
 func (f *ForwardedPulls) EndLost(to *live.Router) {
 	var lost [][]byte
 	f.mu.Lock()
 	for subject, p := range f.pulls {
 		select {
 		case <-p.elected:
-			lost = append(lost, p.reply)
-			delete(f.pulls, subject)
 		default:
+			if !p.unsent {
+				continue
+			}
 		}
+		lost = append(lost, p.reply)
+		delete(f.pulls, subject)
 	}
 	f.mu.Unlock()
 	for _, reply := range lost {

@@ -25,7 +25,14 @@ type pull struct {
 	expires   time.Time     // zero: never
 	heartbeat time.Duration
 	beatAt    time.Time
+	// keepUntil is the time until which the request stays although its reply subject has no subscription.
+	keepUntil time.Time
+	skipped   bool // it has missed a message for that reason
 }
+
+// interestTime is how long a request from another broker waits until the subscriptions there are known. After a start
+// of that broker, they can arrive later than the request.
+const interestTime = 5 * time.Second
 
 // pullRequest is the body of CONSUMER.MSG.NEXT.
 type pullRequest struct {
@@ -92,14 +99,14 @@ func (s *Service) next(ctx context.Context, names []string, r *Request) (any, *f
 			s.reply(reply, status("409 "+fault.Description), nil)
 			return nil, nil
 		}
-		if c.request(reply, r.From, q) {
+		if c.request(reply, r, q) {
 			return nil, nil
 		}
 	}
 }
 
 // request adds a request. It returns false if the courier has left the group.
-func (c *courier) request(reply string, from live.Receiver, q pullRequest) bool {
+func (c *courier) request(reply string, r *Request, q pullRequest) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.over {
@@ -119,7 +126,10 @@ func (c *courier) request(reply string, from live.Receiver, q pullRequest) bool 
 		return true
 	}
 	now := time.Now()
-	p := &pull{reply: reply, from: from, left: q.Batch, bytes: q.MaxBytes, noWait: q.NoWait, heartbeat: q.Heartbeat}
+	p := &pull{reply: reply, from: r.From, left: q.Batch, bytes: q.MaxBytes, noWait: q.NoWait, heartbeat: q.Heartbeat}
+	if r.Remote {
+		p.keepUntil = now.Add(interestTime)
+	}
 	if q.Expires > 0 {
 		p.expires = now.Add(q.Expires)
 	}
@@ -153,7 +163,7 @@ func (c *courier) expireLocked(now time.Time) {
 	for i := len(c.pulls) - 1; i >= 0; i-- {
 		switch p := c.pulls[i]; {
 		case p.expires.IsZero():
-			if !c.service.Live.HasReceiver([]byte(p.reply)) {
+			if !now.Before(p.keepUntil) && !c.service.Live.HasReceiver([]byte(p.reply)) {
 				c.endLocked(i, nil)
 			}
 		case !now.Before(p.expires):
@@ -177,8 +187,13 @@ func (c *courier) pullLocked(size int) bool {
 		case p.bytes > 0 && size > p.bytes:
 			c.endLocked(0, p.rest("409 Message Size Exceeds MaxBytes"))
 			continue
-		case c.sendLocked(p.reply) == 0: // the client has gone
-			c.endLocked(0, nil)
+		case c.sendLocked(p.reply) == 0:
+			if p.delivered > 0 || !c.now.Before(p.keepUntil) { // the client has gone
+				c.endLocked(0, nil)
+				continue
+			}
+			c.pulls, p.skipped = append(c.pulls[1:], p), true
+			looked++
 			continue
 		}
 		c.pauseLocked(p.from)

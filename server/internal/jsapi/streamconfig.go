@@ -199,7 +199,7 @@ func configOf(t *broker.Topic) streamConfig {
 	if !t.IsRecording() {
 		c.Subjects = []string{t.Meta.Name}
 	}
-	c.Replicas = max(int(t.Set.Replicas), 1)
+	c.Replicas = max(t.Set.Replicas, 1)
 	c.MaxAge, c.MaxBytes = int64(t.Set.RetentionTime), t.Set.RetentionBytes
 	if c.MaxBytes > 0 {
 		c.MaxBytes *= int64(t.Meta.Partitions)
@@ -221,7 +221,7 @@ func configOf(t *broker.Topic) streamConfig {
 func (c *streamConfig) describes(t *broker.Topic) bool {
 	have := stored(t).Config
 	have.Replicas = c.Replicas
-	return (c.Replicas <= 1 || c.Replicas == int(t.Set.Replicas)) && sameStream(*c, have)
+	return (c.Replicas <= 1 || c.Replicas == t.Set.Replicas) && sameStream(*c, have)
 }
 
 // sameStream reports whether two configurations mean the same.

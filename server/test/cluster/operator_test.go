@@ -119,7 +119,7 @@ func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
 	c, single := startTrio(t), harness.Start(t)
 	at := c.brokers[0]
 	run := shellAt(t, at)
-	run("trunkline topic create orders --replicas 2 --set min.insync=2 && seq 3 | trunkline pub orders", true, "…")
+	run("trunkline topic create orders --replicas 2 --set min.insync=2 && for v in a b c; do trunkline pub orders $v; done", true, "…")
 	run("trunkline topic copy orders same", true, "copied …records: 3,…")
 	run("trunkline topic copy orders out --to "+single.Client, true, "copied …records: 3,…")
 	run("trunkline topic copy out back -s "+single.Client+" --to "+at.Client, true, "copied …records: 3,…")
@@ -194,11 +194,11 @@ func TestRunningGroupsFollowAnUncleanElection(t *testing.T) {
 	c := startTrio(t)
 	at := c.brokers[0]
 	ask(t, at, "GROUP CREATE billing", "+OK") // its broker runs the groups
-	ask(t, at, "TOPIC CREATE orders partitions=3 replicas=2", "+OK")
+	ask(t, at, "TOPIC CREATE orders partitions=9 replicas=2", "+OK")
 	c.awaitHealth()
 	found := regexp.MustCompile(`"partition":(\d),[^{]*"isr":\[2,3\]`).FindStringSubmatch(query(at, "METADATA orders"))
 	if found == nil {
-		t.Fatal("each partition has a replica at the coordinator")
+		t.Fatal("each partition has a replica at the coordinator:", query(at, "METADATA orders"))
 	}
 	part, run := "orders/"+found[1], shellAt(t, at)
 	const consume = " >/dev/null && trunkline sub orders --group billing --exit"
