@@ -126,4 +126,10 @@ var advice = map[Code]Advice{
 		"trunkline bridge ls lists the bridges. Add one to the key bridges, and send the server a HUP."},
 	ExpectationFailed: {"The record has a header such as Nats-Expected-Last-Sequence, and another record was published since the client read the log. Or the header names another stream.",
 		"Read the new records, decide again, and publish with the sequence number or id of the last one."},
+	SequenceGap: {"The batch's sequence number is above the next one of its producer. An earlier batch has failed, or was lost before it was durable.",
+		"Send the missing batches first, or begin the next epoch with sequence 0. The Go client does this automatically."},
+	SequenceUnknown: {"The batch is older than the last five of its producer, or the partition has no recent batch of that producer. This request wrote nothing, but an earlier one with the same batch may have.",
+		"If the batch was never sent before, send it in the next epoch with sequence 0. Otherwise read the log to find out, or accept a possible duplicate."},
+	ProducerFenced: {"The partition has a batch with the same producer id and a higher epoch. The request was delayed, or another program has taken over the id.",
+		"Stop the producer if it was replaced. Otherwise get a new id with PRODUCERID."},
 }

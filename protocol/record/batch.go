@@ -248,3 +248,14 @@ func (b Batch) AppendEmpty(dst []byte) []byte {
 
 // SetEpoch stamps the leader epoch in place; the checksum does not cover it.
 func (b Batch) SetEpoch(e Epoch) { binary.BigEndian.PutUint32(b[epochAt:], uint32(e)) }
+
+// SetProducer sets the producer id, its epoch and the sequence number of the first record; three times -1 means no
+// producer. It adjusts the checksum without reading the records, so a damaged batch stays damaged.
+func (b Batch) SetProducer(id int64, epoch int16, sequence int32) {
+	before := checksum(b[:HeaderBytes])
+	binary.BigEndian.PutUint64(b[producerIDAt:], uint64(id))
+	binary.BigEndian.PutUint16(b[producerEpochAt:], uint16(epoch))
+	binary.BigEndian.PutUint32(b[sequenceAt:], uint32(sequence))
+	change := before ^ checksum(b[:HeaderBytes])
+	binary.BigEndian.PutUint32(b[crcAt:], joinSums(change, b.CRC(), len(b)-HeaderBytes))
+}

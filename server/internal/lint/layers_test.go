@@ -82,6 +82,7 @@ var layers = map[string][]string{
 	"internal/backoff":   {},
 	"internal/buildinfo": {},
 	"internal/group":     {"protocol"},
+	"internal/sequence":  {"protocol"},
 	"internal/msgid":     {"protocol"},
 	"internal/reopen":    {},
 	"internal/replica":   {"protocol"},

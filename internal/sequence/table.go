@@ -1,0 +1,157 @@
+package sequence
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Table holds the last batches of the producers of one partition. The zero Table is empty.
+type Table struct {
+	producers map[int64]*producer
+	admitted  map[int64]producer // the producers of the current group, as they will be after its write
+	oldest    int64              // no producer's last batch is older; Unix time in milliseconds
+}
+
+type producer struct {
+	batches [BatchesMax]batch // newest first; unused ones have no records
+	written int64             // Unix time of the newest batch in milliseconds
+}
+
+type batch struct {
+	span
+	base record.Offset
+}
+
+// span identifies a batch among those of its producer.
+type span struct {
+	first   Number
+	records int32
+	epoch   int16
+}
+
+func spanOf(b record.Batch) span {
+	return span{first: Number(b.BaseSequence()), records: b.LastDelta() + 1, epoch: b.ProducerEpoch()}
+}
+
+func (p *producer) push(b batch) {
+	copy(p.batches[1:], p.batches[:])
+	p.batches[0] = b
+}
+
+// Verdict is the decision about a batch. The zero Verdict means that the batch is to be written.
+type Verdict struct {
+	Duplicate bool
+	Original  record.Offset  // where the original of a duplicate begins
+	Err       *errcode.Error // why the batch is refused
+}
+
+// BeginGroup begins a group of batches that are written together.
+func (t *Table) BeginGroup() { clear(t.admitted) }
+
+// Admit decides about a numbered batch that would be written at base. It assumes that the batches admitted since
+// BeginGroup are written. Only Add has a lasting effect, so a failed write needs no rollback.
+func (t *Table) Admit(b record.Batch, base record.Offset) Verdict {
+	id, s := b.ProducerID(), spanOf(b)
+	p, inGroup := t.admitted[id]
+	if stored := t.producers[id]; !inGroup && stored != nil {
+		p = *stored
+	}
+	for _, known := range p.batches {
+		if known.span == s {
+			return Verdict{Duplicate: true, Original: known.base}
+		}
+	}
+	if err := checkOrder(id, p.batches[0].span, s); err != nil {
+		return Verdict{Err: err}
+	}
+	if t.admitted == nil {
+		t.admitted = make(map[int64]producer)
+	}
+	p.push(batch{s, base})
+	t.admitted[id] = p
+	return Verdict{}
+}
+
+// checkOrder returns nil if s may follow last, which has no records if the producer is not known.
+func checkOrder(id int64, last, s span) *errcode.Error {
+	next := Number(0)
+	if s.epoch == last.epoch {
+		next = last.first.Add(last.records)
+	}
+	switch {
+	case s.epoch < last.epoch:
+		return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d has written with epoch %d, so epoch %d has ended", id, last.epoch, s.epoch),
+			"stop this producer, or get a new id with PRODUCERID")
+	case s.first == next:
+		return nil
+	case last.records == 0: // the producer may have expired after it wrote this batch
+		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("the partition has no recent batch of producer %d, and sequence %d is not the first", id, s.first),
+			"begin the next epoch with sequence 0")
+	case s.epoch == last.epoch && s.first.isBefore(next):
+		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("producer %d has used sequence %d, and this batch is none of its last %d", id, s.first, BatchesMax),
+			fmt.Sprintf("it may be in the log already, continue with sequence %d", next))
+	}
+	return errcode.New(errcode.SequenceGap, fmt.Sprintf("the next sequence of producer %d in epoch %d is %d, not %d", id, s.epoch, next, s.first),
+		"send the missing batches first, or begin the next epoch with sequence 0")
+}
+
+// Add remembers a numbered batch of the log. Offsets ascend from call to call.
+func (t *Table) Add(b record.Batch, now time.Time) {
+	p := t.producers[b.ProducerID()]
+	if p == nil {
+		if len(t.producers) >= ProducersMax {
+			t.evict()
+		}
+		p = &producer{written: now.UnixMilli()}
+		t.insert(b.ProducerID(), p)
+	}
+	p.push(batch{spanOf(b), b.BaseOffset()})
+	p.written = max(p.written, now.UnixMilli())
+}
+
+func (t *Table) insert(id int64, p *producer) {
+	if t.producers == nil {
+		t.producers, t.oldest = make(map[int64]*producer), p.written
+	}
+	t.producers[id], t.oldest = p, min(t.oldest, p.written)
+}
+
+// evict forgets the tenth of the producers whose last batches have the lowest offsets.
+func (t *Table) evict() {
+	bases := make([]record.Offset, 0, len(t.producers))
+	for _, p := range t.producers {
+		bases = append(bases, p.batches[0].base)
+	}
+	slices.Sort(bases)
+	t.retain(func(p *producer) bool { return p.batches[0].base >= bases[len(bases)/10] })
+}
+
+// retain moves the selected producers to a new map, because maps never shrink.
+func (t *Table) retain(selected func(*producer) bool) {
+	old := t.producers
+	*t = Table{}
+	for id, p := range old {
+		if selected(p) {
+			t.insert(id, p)
+		}
+	}
+}
+
+// Expire forgets the producers that have not written for Lifetime.
+func (t *Table) Expire(now time.Time) {
+	if limit := now.Add(-Lifetime).UnixMilli(); t.oldest <= limit {
+		t.retain(func(p *producer) bool { return p.written > limit })
+	}
+}
+
+// Due returns the earliest time at which Expire may forget a producer, or the zero Time if the table is empty.
+func (t *Table) Due() time.Time {
+	if len(t.producers) == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(t.oldest).Add(Lifetime)
+}
