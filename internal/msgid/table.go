@@ -58,18 +58,24 @@ func (t *table) add(id ID, off, floor record.Offset) {
 	t.slots[i] = slot{id, off}
 }
 
-// rebuild drops the forgotten ids and leaves at least three eighths of the slots empty.
+// newTable returns a table in which n ids leave at least three eighths of the slots empty.
+func newTable(n int) table {
+	size := slotsMin
+	for size*5 < (n+1)*8 {
+		size *= 2
+	}
+	return table{slots: make([]slot, size)}
+}
+
+// rebuild drops the forgotten ids.
 func (t *table) rebuild(floor record.Offset) {
-	old, size, live := t.slots, slotsMin, 0
+	old, live := t.slots, 0
 	for i := range old {
 		if old[i].id != (ID{}) && old[i].offset >= floor {
 			live++
 		}
 	}
-	for size*5 < (live+1)*8 {
-		size *= 2
-	}
-	*t = table{slots: make([]slot, size)}
+	*t = newTable(live)
 	for i := range old {
 		if old[i].id != (ID{}) && old[i].offset >= floor {
 			t.add(old[i].id, old[i].offset, floor)

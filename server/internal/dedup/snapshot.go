@@ -1,0 +1,152 @@
+package dedup
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Dir is the directory with the snapshots of a broker. With the empty Dir, nothing is saved.
+//
+// A partition has the files <topic id>/<partition>.0 and .1, which are written in turn. So one remains after a crash
+// during a write, and usually after a truncation of the log.
+type Dir string
+
+const slots = 2
+
+func (d Dir) file(p storage.Partition, slot int) string {
+	return filepath.Join(string(d), p.TopicID, fmt.Sprintf("%d.%d", p.ID, slot))
+}
+
+// Remove deletes the snapshots of a topic whose partitions are closed.
+func (d Dir) Remove(topicID string) error {
+	if d == "" || topicID == "" {
+		return nil
+	}
+	return os.RemoveAll(filepath.Join(string(d), topicID))
+}
+
+// Retain deletes the snapshots of all topics except the given ones. It keeps names that are no topic ids.
+func (d Dir) Retain(topicIDs map[string]bool) error {
+	entries, err := os.ReadDir(string(d))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if id, bad := hex.DecodeString(e.Name()); bad == nil && len(id) == 16 && !topicIDs[e.Name()] {
+			err = errors.Join(err, d.Remove(e.Name()))
+		}
+	}
+	return err
+}
+
+// A snapshot has this format. Integers are big-endian. crc is the CRC-32C of everything after it.
+//
+//	0     4         8             16             20    24          28
+//	+-----+---------+-------------+--------------+-----+-----------+----------------+-------------+
+//	| crc | version | the last batch:                  | length of | sequence.Table | msgid.Index |
+//	|     | = 1     | next offset | leader epoch | crc | the table |                |             |
+//	+-----+---------+-------------+--------------+-----+-----------+----------------+-------------+
+//
+// A snapshot of another version is ignored, so the migration is a rebuild from the log.
+const (
+	version     = 1
+	headerBytes = 28
+)
+
+func checksum(snapshot []byte) uint32 {
+	return crc32.Checksum(snapshot[4:], crc32.MakeTable(crc32.Castagnoli))
+}
+
+func (s *State) encode() []byte {
+	be := binary.BigEndian
+	b := s.Producers.Encode(make([]byte, headerBytes, headerBytes+s.saved))
+	be.PutUint32(b[4:], version)
+	be.PutUint64(b[8:], uint64(s.last.next))
+	be.PutUint32(b[16:], uint32(s.last.epoch))
+	be.PutUint32(b[20:], s.last.crc)
+	be.PutUint32(b[24:], uint32(len(b)-headerBytes))
+	b = s.IDs.Encode(b)
+	be.PutUint32(b, checksum(b))
+	return b
+}
+
+func decode(b []byte) (*State, error) {
+	be := binary.BigEndian
+	switch {
+	case len(b) < headerBytes || be.Uint32(b) != checksum(b):
+		return nil, errors.New("it fails its checksum")
+	case be.Uint32(b[4:]) != version:
+		return nil, fmt.Errorf("it has version %d", be.Uint32(b[4:]))
+	case int64(be.Uint32(b[24:])) > int64(len(b)-headerBytes):
+		return nil, errors.New("it has an impossible length")
+	}
+	last := mark{record.Offset(be.Uint64(b[8:])), record.Epoch(be.Uint32(b[16:])), be.Uint32(b[20:])}
+	s, ids := &State{end: last.next, last: last, saved: int64(len(b))}, headerBytes+int(be.Uint32(b[24:]))
+	return s, errors.Join(s.Producers.Decode(b[headerBytes:ids]), s.IDs.Decode(b[ids:]))
+}
+
+// save writes a snapshot. After a failure, the next rebuild reads more of the log.
+func (t *Tracker) save(s *State) {
+	if t.opt.Dir == "" || s.unsaved == 0 {
+		return
+	}
+	b, file := s.encode(), t.opt.Dir.file(t.opt.Name, s.slot)
+	s.unsaved, s.saved = 0, int64(len(b))
+	_ = os.Remove(file) // ext4 would flush a file that is overwritten
+	err := os.MkdirAll(filepath.Dir(file), 0o755)
+	if err == nil {
+		err = os.WriteFile(file, b, 0o644)
+	}
+	if err != nil {
+		_ = os.Remove(file) // the disk may be full
+		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.String(), "err", err)
+		return
+	}
+	s.slot = (s.slot + 1) % slots
+}
+
+// restore returns the newest snapshot that matches the log, or nil. It deletes those that do not match.
+func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
+	for slot := 0; slot < slots && t.opt.Dir != ""; slot++ {
+		file := t.opt.Dir.file(t.opt.Name, slot)
+		b, err := os.ReadFile(file)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		var s *State
+		if err == nil {
+			s, err = decode(b)
+		}
+		matches := false
+		if err != nil {
+			t.opt.Logger.Warn("snapshot of producers and ids is unusable; reading the log instead", "file", file, "err", err)
+		} else if matches, err = s.matches(ctx, l); err != nil {
+			return nil, err
+		}
+		switch {
+		case !matches:
+			_ = os.Remove(file) // if it stays, it is checked again
+		case newest == nil || s.end > newest.end:
+			newest, s.slot = s, (slot+1)%slots
+		}
+	}
+	return newest, nil
+}
+
+// matches reports whether the log has the last batch of the state.
+func (s *State) matches(ctx context.Context, l Log) (found bool, err error) {
+	if l.Stats().LogStart < s.end && s.end <= l.End() {
+		err = l.Scan(ctx, s.end-1, s.end, func(b record.Batch) { found = markOf(b) == s.last })
+	}
+	return found, err
+}

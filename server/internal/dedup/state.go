@@ -1,0 +1,138 @@
+// Package dedup keeps what a replica needs to recognize records that are sent again: the last batches of idempotent
+// producers, and the ids of recent records.
+//
+// The log is the only authority. A snapshot saves reading all of it, and is used only if it matches the log. So
+// snapshots are not synced, and may be deleted at any time.
+package dedup
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Log is the log of a replica, including the records above the high watermark.
+type Log interface {
+	End() record.Offset
+	Stats() logdir.Stats
+	// FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
+	FirstSince(ctx context.Context, ms int64) record.Offset
+	// Scan calls visit for the batches with records in [from, end). It skips damaged and deleted ones.
+	Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error
+}
+
+// State describes a log up to an offset.
+type State struct {
+	Producers sequence.Table
+	IDs       msgid.Index // no ids are collected while its Window is 0
+
+	end     record.Offset
+	last    mark  // the newest batch
+	unsaved int64 // bytes of the log since the newest snapshot
+	saved   int64 // size of that snapshot
+	slot    int   // the file for the next snapshot
+	adopted bool  // the Tracker's owner has used the state
+}
+
+// mark identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
+type mark struct {
+	next  record.Offset
+	epoch record.Epoch
+	crc   uint32
+}
+
+func markOf(b record.Batch) mark { return mark{b.NextOffset(), b.Epoch(), b.CRC()} }
+
+// Origin is the source of batches. It determines the times of their ids.
+type Origin uint8
+
+const (
+	// Written batches come from this leader, which has added their ids itself.
+	Written Origin = iota
+	// Replicated batches were written by the leader a moment ago.
+	Replicated
+	// Old batches have an unknown age. Their ids count from the timestamps of the records.
+	Old
+)
+
+var idHeader = []byte(jetstream.IDHeader)
+
+// apply adds the next batch of the log. Numbered and compressed batches come from PRODUCE, which ignores ids.
+func (s *State) apply(b record.Batch, from Origin, now time.Time) {
+	s.end, s.last = b.NextOffset(), markOf(b)
+	s.unsaved += int64(len(b))
+	if sequence.IsNumbered(b) {
+		s.Producers.Add(b, now)
+		return
+	}
+	if from == Written || s.IDs.Window == 0 || b.Codec() != record.CodecNone || !bytes.Contains(b, idHeader) {
+		return
+	}
+	var r record.Record
+	it := record.NewIterator(b)
+	for off, ok := it.Next(&r); ok; off, ok = it.Next(&r) {
+		at := now
+		if from == Old && r.Timestamp < now.UnixMilli() {
+			at = time.UnixMilli(max(r.Timestamp, 0))
+		}
+		if id := IDOf(&r); id != (msgid.ID{}) {
+			s.IDs.Add(id, off, at)
+		}
+	}
+}
+
+// IDOf returns the id of a record, or the zero ID.
+func IDOf(r *record.Record) msgid.ID {
+	for i := range r.Headers {
+		if bytes.Equal(r.Headers[i].Key, idHeader) {
+			return msgid.Of(r.Headers[i].Value)
+		}
+	}
+	return msgid.ID{}
+}
+
+// catchUp reads the rest of the log.
+func (s *State) catchUp(ctx context.Context, l Log) error {
+	end, now := l.End(), time.Now()
+	if s.end >= end {
+		return nil
+	}
+	if err := l.Scan(ctx, s.end, end, func(b record.Batch) { s.apply(b, Old, now) }); err != nil {
+		return err
+	}
+	s.end = end
+	return nil
+}
+
+// setWindow changes the window of the ids. It returns false if ids are needed and were not collected.
+func (s *State) setWindow(window time.Duration) bool {
+	if s.IDs.Window == 0 && window > 0 {
+		return false
+	}
+	s.IDs.Window = window
+	return true
+}
+
+// tailBytes is about how much of a log without a snapshot is searched for producers. Reading all of a large adopted log
+// would delay its first publish by minutes.
+const tailBytes = 256 << 20
+
+// withoutSnapshot returns an empty state that ends where reading must begin.
+func withoutSnapshot(ctx context.Context, l Log, window time.Duration) *State {
+	stats := l.Stats()
+	s := &State{end: stats.LogStart}
+	if s.IDs.Window = window; stats.Bytes <= tailBytes {
+		return s
+	}
+	s.end += record.Offset(float64(stats.Confirmed-stats.LogStart) * (1 - tailBytes/float64(stats.Bytes)))
+	if window > 0 {
+		s.end = min(s.end, l.FirstSince(ctx, time.Now().Add(-window).UnixMilli()))
+	}
+	return s
+}

@@ -1,0 +1,259 @@
+package dedup
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Options configure a Tracker.
+type Options struct {
+	Name    storage.Partition
+	Dir     Dir
+	Window  func() time.Duration // returns how long ids are remembered; 0: not at all
+	Timeout time.Duration        // longest wait for the state
+	Logger  *slog.Logger
+}
+
+// Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed, so
+// that a start does not wait for this.
+//
+// IsReady, Await, Drop, Stop and IsDue are safe for concurrent use. The other methods and the State belong to the
+// owner: the goroutine that may change the log at that time.
+type Tracker struct {
+	opt       Options
+	state     atomic.Pointer[State] // nil: to be rebuilt; changed with mu held
+	due       atomic.Int64          // when Expire has something to do, in Unix nanoseconds; 0: never
+	untracked int64                 // bytes appended without a state; used by the owner
+	rebuilds  sync.WaitGroup
+
+	mu      sync.Mutex
+	rebuild *rebuild // guarded by mu; the newest one since Drop, or nil
+	stopped bool     // guarded by mu
+}
+
+// rebuild is one attempt to rebuild the state.
+type rebuild struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error // set with Tracker.mu held, before done is closed
+}
+
+// New returns a Tracker without a state.
+func New(o Options) *Tracker { return &Tracker{opt: o} }
+
+var (
+	errReading = errors.New("the log is still being read")
+	errStopped = errors.New("the partition is being closed")
+)
+
+// IsReady reports whether there is a state.
+func (t *Tracker) IsReady() bool { return t.state.Load() != nil }
+
+// Await returns when there is a state. It fails after the timeout, or when stop is closed. The rebuild continues then.
+func (t *Tracker) Await(l Log, stop <-chan struct{}) error {
+	timeout := time.NewTimer(t.opt.Timeout)
+	defer timeout.Stop()
+	for !t.IsReady() {
+		r := t.startRebuild(l, true)
+		if r == nil {
+			return errStopped
+		}
+		select {
+		case <-r.done:
+			if r.err != nil {
+				return r.err
+			}
+		case <-timeout.C:
+			return errReading
+		case <-stop:
+			return errReading
+		}
+	}
+	return nil
+}
+
+// startRebuild returns the current rebuild, or nil after Stop. It starts one if there is none, or if retry is true and
+// the last one has failed.
+func (t *Tracker) startRebuild(l Log, retry bool) *rebuild {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.stopped:
+		return nil
+	case t.rebuild != nil && (t.rebuild.err == nil || !retry):
+		return t.rebuild
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &rebuild{cancel: cancel, done: make(chan struct{})}
+	t.rebuild = r
+	t.rebuilds.Go(func() {
+		defer close(r.done)
+		defer cancel()
+		s, err := t.read(ctx, l)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.rebuild != r { // the log was cut meanwhile
+			return
+		}
+		if r.err = err; err == nil {
+			t.noteDue(s)
+			t.state.Store(s)
+		}
+	})
+	return r
+}
+
+// read builds a state from the newest snapshot and the log after it.
+func (t *Tracker) read(ctx context.Context, l Log) (*State, error) {
+	if down := l.Stats().Down; down != nil { // then the log seems to be empty
+		return nil, down
+	}
+	s, err := t.restore(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	if window := t.opt.Window(); s == nil || !s.setWindow(window) {
+		s = withoutSnapshot(ctx, l, window)
+	}
+	if err := s.catchUp(ctx, l); err != nil {
+		return nil, err
+	}
+	return s, s.catchUp(ctx, l) // the batches appended meanwhile, so that few are left for the owner
+}
+
+// Drop discards the state. Call it after the log was cut, or may have been.
+//
+// Removing only the truncated batches was rejected, because they have displaced earlier batches of their producers.
+func (t *Tracker) Drop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.rebuild != nil {
+		t.rebuild.cancel()
+	}
+	t.rebuild = nil
+	t.state.Store(nil)
+	t.due.Store(0)
+}
+
+// usable returns the state, or nil if there is none for a log with this end.
+func (t *Tracker) usable(end record.Offset) *State {
+	s := t.state.Load()
+	if s != nil && (s.end > end || !s.setWindow(t.opt.Window())) {
+		t.Drop()
+		return nil
+	}
+	return s
+}
+
+// Current returns the state at the end of the log. It waits as Await does.
+func (t *Tracker) Current(l Log) (*State, error) {
+	for {
+		if s := t.usable(l.End()); s != nil {
+			return s, t.adopt(s, l)
+		}
+		if err := t.Await(l, nil); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// adopt adds the batches that were appended after the rebuild had read the log.
+func (t *Tracker) adopt(s *State, l Log) error {
+	if s.adopted = true; s.end == l.End() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), t.opt.Timeout)
+	defer cancel()
+	err := s.catchUp(ctx, l)
+	if err != nil {
+		t.Drop()
+	}
+	return err
+}
+
+const (
+	// unsavedBytesMax is how much is appended between two snapshots in a large segment. A rebuild reads about as much.
+	unsavedBytesMax = 64 << 20
+	// After a snapshot above smallBytes, the next one waits until the log has grown by growthMin times its size.
+	// Otherwise millions of ids would cost more writes than their records.
+	smallBytes, growthMin = 64 << 10, 8
+)
+
+// Appended adds the batches that were just appended to l. rolled is true if they begin a new segment.
+func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
+	s := t.usable(l.End())
+	switch {
+	case s == nil: // a follower needs the state to take over quickly, and every replica needs it for snapshots
+		t.untracked += int64(len(batches))
+		if due := t.opt.Dir != "" && (rolled || t.untracked >= unsavedBytesMax); due || from != Written {
+			t.startRebuild(l, due)
+			t.untracked = 0
+		}
+		return
+	case s.end == record.Batch(batches).BaseOffset() && (s.adopted || from != Written):
+		for now := time.Now(); len(batches) > 0; {
+			size := record.Batch(batches).Size()
+			s.apply(batches[:size], from, now)
+			batches = batches[size:]
+		}
+	case t.adopt(s, l) != nil:
+		return
+	}
+	t.noteDue(s)
+	if (rolled || s.unsaved >= unsavedBytesMax) && (s.saved <= smallBytes || s.unsaved >= growthMin*s.saved) {
+		t.save(s)
+	}
+}
+
+// Save writes a snapshot if the log has grown since the last one.
+func (t *Tracker) Save() {
+	if s := t.state.Load(); s != nil {
+		t.save(s)
+	}
+}
+
+// IsDue reports whether Expire has something to do.
+func (t *Tracker) IsDue() bool {
+	due := t.due.Load()
+	return due != 0 && time.Now().UnixNano() >= due
+}
+
+// Expire frees the memory of old ids and producers.
+func (t *Tracker) Expire() {
+	s, now := t.state.Load(), time.Now()
+	if s == nil {
+		t.due.Store(0)
+		return
+	}
+	s.setWindow(t.opt.Window()) // usable handles a failure
+	s.IDs.Expire(now)
+	s.Producers.Expire(now)
+	t.noteDue(s)
+}
+
+func (t *Tracker) noteDue(s *State) {
+	due := int64(0)
+	for _, at := range []time.Time{s.IDs.Due(), s.Producers.Due()} {
+		if !at.IsZero() && (due == 0 || at.UnixNano() < due) {
+			due = at.UnixNano()
+		}
+	}
+	t.due.Store(due)
+}
+
+// Stop ends all rebuilds and waits for them. An existing state remains usable.
+func (t *Tracker) Stop() {
+	t.mu.Lock()
+	if t.stopped = true; t.rebuild != nil {
+		t.rebuild.cancel()
+	}
+	t.mu.Unlock()
+	t.rebuilds.Wait()
+}
