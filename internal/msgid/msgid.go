@@ -87,21 +87,6 @@ func (x *Index) Forget(id ID) {
 	}
 }
 
-// CutBack forgets the records from offset end on, because the log was truncated there. It looks at every id.
-func (x *Index) CutBack(end record.Offset) {
-	for i := range x.tables {
-		for j := range x.tables[i].slots {
-			if s := &x.tables[i].slots[j]; s.offset >= end {
-				s.offset = forgotten
-			}
-		}
-	}
-	for i := range x.parts {
-		x.parts[i].next = min(x.parts[i].next, end)
-	}
-	x.floor = min(x.floor, end)
-}
-
 // Expire forgets the ids that are older than Window. If these are all, it frees their memory.
 func (x *Index) Expire(now time.Time) {
 	n := 0

@@ -81,17 +81,21 @@ func TestIndexUsesTheMemoryOfOldIDsAgain(t *testing.T) {
 	}
 }
 
-func TestCutBackForgetsTruncatedRecords(t *testing.T) {
-	now := start.Add(7 * time.Second)
-	for end := range 9 {
-		x := filled(8)
-		x.CutBack(record.Offset(end))
-		if got := found(x, 8, now); len(got) != end {
-			t.Errorf("cut back to %d: %v", end, got)
-		}
-		x.Add(number(100), record.Offset(end), now)
-		if off, ok := x.Find(number(100), now); !ok || off != record.Offset(end) {
-			t.Errorf("cut back to %d: the next record is at %d, %v", end, off, ok)
+func TestDecodeRestoresIDsAndTheirTimes(t *testing.T) {
+	x := filled(500)
+	x.Forget(number(498))
+	encoded := x.Encode(nil)
+	var y Index
+	if y.Decode(encoded[:len(encoded)-1]) == nil || y.Decode(encoded[:entryBytes]) == nil {
+		t.Error("a cut index was decoded")
+	}
+	if err := y.Decode(encoded); err != nil {
+		t.Fatal(err)
+	}
+	for _, later := range []time.Duration{0, x.Window / 2, x.Window} {
+		now := start.Add(499*time.Second + later)
+		if got, want := found(&y, 500, now), found(x, 500, now); !slices.Equal(got, want) {
+			t.Errorf("%v later: got %v, want %v", later, got, want)
 		}
 	}
 }

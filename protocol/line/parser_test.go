@@ -86,7 +86,7 @@ func TestParserTakesCommandsApart(t *testing.T) {
 		{"send with a long address", "SEND " + long + " x\n", "closed LINE_TOO_LONG"},
 		{"connect", "CONNECT {\"a\": \"b c\"}\r\n", `CONNECT [{"a": "b c"}]`},
 		{"unknown verb", "GIMME a\nPING\n", "? [a] !BAD_VERB\nPING"},
-		{"known, not offered", "PRODUCERID\nPING\n", "PRODUCERID !NOT_SUPPORTED\nPING"},
+		{"known, not offered", "PEER\nPING\n", "PEER !NOT_SUPPORTED\nPING"},
 		{"produce takes its batches along", "PRODUCE t/0 acks=all 4\nPING\nPING\n", "PRODUCE [t/0] [acks=all] p=\"PING\"\nPING"},
 		{"fetch by JSON takes it along", "FETCH 4\nPING\nFETCH t/0@1 max=1\n", "FETCH [4] p=\"PING\"\nFETCH [t/0@1] [max=1]"},
 		{"line at the limit", "SUB " + long[:60] + "\nPING\n", "SUB [" + long[:60] + "]\nPING"},

@@ -32,7 +32,7 @@ const (
 	Fetch
 	Offsets
 	Plugin
-	ProducerID // known and refused as NOT_SUPPORTED
+	ProducerID
 	Join
 	Accept
 	Leave
@@ -92,7 +92,7 @@ var verbs = [verbCount]struct {
 	Committed:  {"COMMITTED", fields, 0, 0, "COMMITTED <group> [topic]", true},
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
-	ProducerID: {name: "PRODUCERID"},
+	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
 	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|ELECT …", true},
 	Peer:       {name: "PEER", shape: rest},
 }

@@ -228,6 +228,8 @@ func (c *conn) do(cmd *line.Command) {
 		c.topic(cmd)
 	case line.Produce:
 		c.produce(cmd)
+	case line.ProducerID:
+		c.answer(cmd, producerID)
 	case line.Fetch:
 		c.fetch(cmd)
 	case line.Offsets:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -29,13 +30,14 @@ type topic struct {
 
 // log is one partition. Its batches are in the order of their offsets.
 type log struct {
-	topic   *topic
-	id      partition.ID
-	start   record.Offset
-	next    record.Offset
-	batches []record.Batch
-	ids     msgid.Index
-	last    struct { // the last record that was published alone
+	topic     *topic
+	id        partition.ID
+	start     record.Offset
+	next      record.Offset
+	batches   []record.Batch
+	ids       msgid.Index
+	producers sequence.Table
+	last      struct { // the last record that was published alone
 		next record.Offset
 		id   msgid.ID
 	}

@@ -3,11 +3,14 @@ package tlfake
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -344,9 +347,34 @@ func (c *conn) produceBatches(cmd *line.Command) (_ *log, _ record.Offset, acked
 	if err := checkBatches(cmd.Payload, t.set.messageBytes); err != nil {
 		return nil, 0, false, err
 	}
-	o := l.appendBatches(append([]byte(nil), cmd.Payload...))
+	o, err := l.produce(slices.Clone(cmd.Payload))
+	if err != nil && acked {
+		return nil, 0, false, err
+	}
 	c.server.noteLocked()
 	return l, o, acked, nil
+}
+
+// produce appends the batches of one request, unless their sequence numbers forbid it. It returns the offset of the
+// first record, or that of its original.
+func (l *log) produce(batches []byte) (record.Offset, *errcode.Error) {
+	if !sequence.IsNumbered(batches) {
+		return l.appendBatches(batches), nil
+	}
+	now := time.Now()
+	l.producers.Expire(now)
+	l.producers.BeginGroup()
+	if v := l.producers.Admit(batches, l.next); v.Duplicate || v.Err != nil {
+		return v.Original, v.Err
+	}
+	o := l.appendBatches(batches)
+	l.producers.Add(batches, now)
+	return o, nil
+}
+
+// producerID handles PRODUCERID.
+func producerID(cmd *line.Command) (string, *errcode.Error) {
+	return sequence.Grant(cmd.Args, rand.Uint64())
 }
 
 // checkBatches returns an error unless b consists of complete and valid batches.
@@ -367,8 +395,8 @@ func checkBatches(b []byte, limit int) *errcode.Error {
 			if err = batch.Check(); err == nil && batch.Count() != batch.LastDelta()+1 {
 				err = fmt.Errorf("%d records with a last offset delta of %d", batch.Count(), batch.LastDelta())
 			}
-			if err == nil && (batch.ProducerID() >= 0 || batch.Transactional() || batch.Control()) {
-				return errcode.New(errcode.NotSupported, "idempotent and transactional batches are not offered yet", "send them with producer id -1")
+			if refusal := sequence.Validate(batch, size == len(b)); err == nil && refusal != nil {
+				return refusal
 			}
 		}
 		if err != nil {

@@ -31,6 +31,7 @@ var helpTexts = []struct {
 	{line.Committed, "returns the positions of a group as JSON.\n  COMMITTED billing orders"},
 	{line.Group, "creates, shows, changes and deletes groups, and moves their positions.\n  GROUP LIST\n  GROUP LAG billing\n  GROUP SEEK billing orders@1h dry_run=true\n  GROUP REDRIVE mails:senders\n  GROUP DELETE billing"},
 	{line.Produce, "writes Kafka record batches to one partition; for programs.\n  PRODUCE orders/0 acks=all 73"},
+	{line.ProducerID, "returns a new producer id, or the next epoch of one; for programs. Batches with\n  an id and sequence numbers are written once, even if they are sent again.\n  PRODUCERID"},
 	{line.Fetch, "reads record batches as they are stored; for programs. With wait it is a long poll.\n  FETCH orders/0@0 max=1MiB wait=500ms min=1"},
 	{line.Ping, "answers PONG when all your earlier publishes have their outcome.\n  PING"},
 	{line.Connect, "sets options of this connection. A client that has sent it is sent PING when it is idle,\n  and must answer.\n  CONNECT {\"verbose\":false}"},

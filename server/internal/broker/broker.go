@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/pluginpool"
 )
@@ -25,6 +26,7 @@ type Options struct {
 	Plugins        pluginpool.Options // New sets the callbacks and the logger
 	Creation       Creation           // can be changed by Tune
 	Cluster        Cluster            // nil: there are no other brokers. Start asks Joined whether that is so
+	Snapshots      dedup.Dir          // of producers and message ids
 	PublishTimeout time.Duration
 	Logger         *slog.Logger
 	ObserveWrite   func(records, bytes int, took time.Duration, err error) // called after each write to a log; nil: not at all
@@ -60,6 +62,7 @@ type Broker struct {
 	// compared with the metadata store.
 	reconcileDue chan struct{}
 	incomplete   atomic.Bool // some changes of topics are not applied yet; reconcileLoop retries
+	idempotent   atomic.Bool // all brokers check sequence numbers
 	mu           sync.RWMutex
 	topics       map[string]*Topic
 	ids          map[string]*topicState // by topic id; also topics whose files are being deleted

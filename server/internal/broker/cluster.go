@@ -64,6 +64,22 @@ func (b *Broker) View() (View, bool) {
 	return b.opt.Cluster.View(), true
 }
 
+// idempotenceLevel is the level of a cluster from which all leaders check sequence numbers.
+const idempotenceLevel = 2
+
+// CheckIdempotence returns an error if some broker of the cluster would store a producer's batch twice.
+func (b *Broker) CheckIdempotence() *errcode.Error {
+	if b.idempotent.Load() { // the level never falls
+		return nil
+	}
+	if v, joined := b.View(); joined && v.Level < idempotenceLevel {
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("idempotent producers need a cluster of level %d, and this one has level %d", idempotenceLevel, v.Level),
+			"update all brokers, or send batches with producer id -1")
+	}
+	b.idempotent.Store(true)
+	return nil
+}
+
 // AddressOf returns where clients reach another broker of the cluster, or "" if it does not run.
 func (b *Broker) AddressOf(broker int32) string { return b.opt.Cluster.AddressOf(broker) }
 
@@ -198,7 +214,7 @@ func (b *Broker) openRemote(t *Topic, first int) {
 		if !b.isSole(&t.Meta, i) {
 			name := t.name(i)
 			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Parts[i].Leader), commitlog.Options{
-				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t.Set), Logger: b.log,
+				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t.Set), Logger: b.log, Snapshots: b.opt.Snapshots,
 				Durable: "disk", Observe: b.opt.ObserveWrite, // only stores on disk have replicas
 			})
 		}

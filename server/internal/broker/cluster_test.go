@@ -105,3 +105,21 @@ func TestDeletedTopicClosesItsLogsAtOtherBrokers(t *testing.T) {
 		t.Errorf("the log is closed: %v", l.closed)
 	}
 }
+
+// clusterOfLevel is a cluster that only reports its level.
+type clusterOfLevel struct {
+	Cluster
+	level int
+}
+
+func (c clusterOfLevel) View() View { return View{Level: c.level} }
+
+func TestIdempotenceWaitsForTheLevelOfTheCluster(t *testing.T) {
+	b := &Broker{}
+	for _, level := range []int{1, 1, 2} {
+		b.opt.Cluster = clusterOfLevel{level: level}
+		if err := b.CheckIdempotence(); (err == nil) != (level == 2) {
+			t.Errorf("level %d: %v", level, err)
+		}
+	}
+}

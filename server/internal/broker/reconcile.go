@@ -34,9 +34,9 @@ func (b *Broker) reconcile(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read topics from metadata: %w", err)
 		}
-		known := make(map[string]string, len(contents.Topics))
+		known, ids := make(map[string]string, len(contents.Topics)), make(map[string]bool, len(contents.Topics))
 		for _, meta := range contents.Topics {
-			known[meta.Name] = meta.ID
+			known[meta.Name], ids[meta.ID] = meta.ID, true
 		}
 		b.incomplete.Store(false)
 		for _, t := range b.allTopics() {
@@ -44,6 +44,9 @@ func (b *Broker) reconcile(ctx context.Context) error {
 				b.dropLocked(t)
 				defer b.forget(t)
 			}
+		}
+		if err := b.opt.Snapshots.Retain(ids); err != nil {
+			b.log.Warn("snapshots of deleted topics remain until the next start", "err", err)
 		}
 		b.buryLocked(ctx, store, contents.Tombstones)
 		b.serveAllLocked(ctx, store, contents.Topics)
@@ -268,7 +271,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	b.logCut(name, cut)
 	p := commitlog.Open(name, l, commitlog.Options{
 		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t.Set), Logger: b.log,
-		Observe: b.opt.ObserveWrite,
+		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots,
 	})
 	reopened.part.Store(p)
 	reopened.tell() // the log may have been reopened before part was stored

@@ -7,10 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/dedup"
 )
 
 // buffers is shared by all partitions, so that idle ones hold no memory and busy ones get large buffers.
@@ -54,6 +56,9 @@ func (p *Partition) rollAged() {
 	defer cancel()
 	p.turn.Lock()
 	defer p.turn.Unlock()
+	if p.Log().Aged() {
+		p.ids.Save()
+	}
 	if err := p.Log().RollAged(ctx); err != nil {
 		p.opt.Logger.Warn("aged segment was not ended; will retry", "partition", p.Name.String(), "err", err)
 	}
@@ -98,11 +103,15 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	defer p.turn.Unlock()
 	base := l.End()
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
-		p.ids.drop()
+		p.ids.Drop()
 		p.last.next = -1
 	}
+	var ids *msgid.Index
+	var repeated []repetition
 	if len(g.conditions) > 0 {
-		p.checkConditions(g, l, base)
+		ids = p.checkConditions(g, l, base)
+	} else if g.numbered {
+		repeated = p.checkSequences(g, l, base)
 	}
 	if len(g.waiters) == 0 {
 		p.resolve(g, Outcome{})
@@ -112,10 +121,10 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	if err == nil {
 		err = p.append(r, g, epoch)
 	}
-	if len(g.conditions) > 0 {
-		p.completeIDs(g, err == nil) // before the publishers continue
-	}
+	p.resolveRepetitions(g, l, repeated, err)
 	if err != nil {
+		g.forgetIDs(ids)
+		p.last.next = -1
 		p.showRecovered() // the store may have the group in spite of the error
 		p.resolve(g, Outcome{Err: p.failure(err)})
 		return
@@ -162,7 +171,7 @@ func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error 
 	out := g.setOffsets(g.base, epoch, p.set.Load().AppendTime)
 	out.Written = r.written
 	begin := time.Now()
-	err := r.append(ctx, out)
+	err := r.append(ctx, out, dedup.Written)
 	if p.opt.Observe != nil {
 		p.opt.Observe(int(out.Next-out.Base), len(out.Bytes), time.Since(begin), err)
 	}

@@ -21,9 +21,10 @@ type Conditions struct {
 
 // PublishIf is like Publish for a record with conditions. The record is always a run of its own.
 func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditions, completion Completion) *errcode.Error {
-	if c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 && !p.IsRemote() {
-		if err := p.waitForIDs(stop); err != nil {
-			return err
+	// The publisher waits for the ids, so that the writer stays free for records without one.
+	if to := p.route.Load(); c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 && to.role == roleLeading && !p.ids.IsReady() {
+		if err := p.ids.Await(scanner{to.log}, stop); err != nil {
+			return p.idsUnknown(to.log, err)
 		}
 	}
 	return p.publish(stop, r, &c, completion)
@@ -46,12 +47,19 @@ type lastRecord struct {
 }
 
 // checkConditions removes the records from g that must not be written. Those that are refused, or that repeat a record
-// in the log, get their outcome here. g begins at base.
+// in the log, get their outcome here. g begins at base. The result is the index to which ids were added, or nil.
 //
 // The writer checks, because only it knows the outcome of all earlier records. Checking when a record is queued was
 // rejected: a condition may depend on records that are not written after all.
-func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) {
-	k, removed := checker{part: p, now: time.Now(), ids: p.currentIDs(), prior: p.last}, 0
+func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) *msgid.Index {
+	k, removed := checker{part: p, now: time.Now(), log: l, prior: p.last}, 0
+	if p.set.Load().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
+		if state, err := p.ids.Current(scanner{l}); err != nil {
+			k.idsErr = p.idsUnknown(l, err)
+		} else {
+			k.ids = &state.IDs
+		}
+	}
 	if n := p.Truncations(); n != k.prior.truncations {
 		k.prior = lastRecord{next: -1, truncations: n}
 	}
@@ -85,14 +93,17 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) {
 	if removed > 0 {
 		g.removeRecords()
 	}
+	return k.ids
 }
 
 // checker checks the records of one group.
 type checker struct {
-	part  *Partition
-	now   time.Time
-	ids   *loadedIDs // nil: not loaded, or not in use
-	prior lastRecord
+	part   *Partition
+	now    time.Time
+	log    Log
+	ids    *msgid.Index   // nil: not in use, or not available
+	idsErr *errcode.Error // why they are not available
+	prior  lastRecord
 }
 
 // check returns the outcome of a record that must not be written at off, or nil. The checks have the order of
@@ -102,10 +113,10 @@ func (k *checker) check(c *conditional, off record.Offset) *Outcome {
 	if c.Next >= 0 && c.Next != off {
 		return &Outcome{N: 1, Err: jetstream.WrongLastSequence(off)}
 	}
-	if c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 {
-		if k.ids == nil {
-			return &Outcome{N: 1, Err: idsUnknown(p, errIDsDropped)}
-		}
+	if c.ID != (msgid.ID{}) && k.idsErr != nil {
+		return &Outcome{N: 1, Err: k.idsErr}
+	}
+	if c.ID != (msgid.ID{}) && k.ids != nil {
 		if original, ok := k.ids.Find(c.ID, k.now); ok {
 			return &Outcome{N: 1, Base: original, Duplicate: true}
 		}
@@ -118,7 +129,7 @@ func (k *checker) check(c *conditional, off record.Offset) *Outcome {
 		defer cancel()
 		id, err := p.lastID(ctx, off)
 		if err != nil {
-			return &Outcome{N: 1, Err: idsUnknown(p, err)}
+			return &Outcome{N: 1, Err: p.idsUnknown(k.log, err)}
 		}
 		k.prior.next, k.prior.id = off, id
 	}
@@ -155,24 +166,11 @@ func (g *writeGroup) removeRecords() {
 	g.waiters = slices.DeleteFunc(g.waiters, func(w waiter) bool { return w.completion == nil })
 }
 
-// completeIDs updates the partition's ids after g was written or has failed. Only the writer may call it.
-func (p *Partition) completeIDs(g *writeGroup, written bool) {
-	x, unknown := p.ids.index.Load(), false
+// forgetIDs removes the ids that checkConditions has added to an index, because g was not written.
+func (g *writeGroup) forgetIDs(ids *msgid.Index) {
 	for i := range g.conditions {
-		c := &g.conditions[i]
-		unknown = unknown || !c.added && !c.removed && c.ID != (msgid.ID{})
-		if c.added && !written && x != nil {
-			x.Forget(c.ID)
+		if c := &g.conditions[i]; c.added {
+			ids.Forget(c.ID)
 		}
-	}
-	switch {
-	case !written:
-		p.last.next = -1
-	case unknown: // the topic did not look for duplicates, but may do so from now on
-		p.ids.drop()
-		return
-	}
-	if x != nil {
-		p.ids.noteDue(x)
 	}
 }

@@ -46,7 +46,9 @@ func (l *memoryLog) Append(_ context.Context, g logdir.Group) error {
 	err := l.fail
 	l.fail = nil
 	if err == nil || !l.lost {
-		l.batches = append(l.batches, slices.Clone(g.Bytes))
+		for rest := record.Batch(slices.Clone(g.Bytes)); len(rest) > 0; rest = rest[rest.Size():] {
+			l.batches = append(l.batches, rest[:rest.Size()])
+		}
 	}
 	return err
 }
@@ -172,7 +174,7 @@ func (p *publisher) publish(words ...string) {
 		}
 		c := Conditions{ID: msgid.Of([]byte(part[1])), Next: -1, LastID: msgid.Of([]byte(part[3]))}
 		if part[1] != "" {
-			rec.Headers = []record.Header{{Key: idHeader, Value: []byte(part[1])}}
+			rec.Headers = []record.Header{{Key: []byte(jetstream.IDHeader), Value: []byte(part[1])}}
 		}
 		if part[2] != "" {
 			n, err := strconv.Atoi(part[2])

@@ -54,15 +54,18 @@ type Forwarded struct {
 	LeaderOnly bool         // see Batches
 	// Conditions has an element for each record, or is empty.
 	Conditions []Conditions
-	// Early is called with the offset of the first record before readers can see the records, or with conditions for
-	// each record that is written. It is nil if no publisher needs that.
+	// Chains has an element for each batch if these are several numbered ones, and is otherwise empty. It is the index
+	// of the first batch in the same chain.
+	Chains []int32
+	// Early is called with the offset of the first record before readers can see the records, or with conditions or
+	// chains for each request that is written. It is nil if no publisher needs that.
 	Early func(index int32, at record.Offset)
 }
 
 // Answer is the leader's answer to a group: an outcome for all records, or one for each.
 type Answer struct {
 	Outcome
-	Each []Outcome // set if the group has conditions and Err is nil
+	Each []Outcome // set if the group has conditions or chains, and Err is nil
 }
 
 // ErrAway is the cause of an error for a group that was not sent, and ErrCut for one that may have been written.
@@ -132,6 +135,9 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 		g.buf = g.batch.Finish(0, 0)
 	}
 	f := Forwarded{Batches: g.buf, Records: g.records(), Replicated: r.isReplicated(), Epoch: r.epoch, LeaderOnly: g.leaderOnly}
+	if g.numbered && len(g.waiters) > 1 {
+		f.Chains = g.chains()
+	}
 	early := false
 	for i := range g.waiters {
 		if o, ok := g.waiters[i].completion.(EarlyObserver); ok && o.WantsOffsets() {
@@ -145,6 +151,7 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 		f.Conditions = append(f.Conditions, g.conditions[i].Conditions)
 	}
 	r.remote.Forward(f, func(a Answer) {
+		p.applyEach(g, a.Each)
 		if why := a.refusal(); r.isReplicated() && why != nil {
 			if a.Each != nil {
 				g.removeAnswered(a.Each)
@@ -154,6 +161,19 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 			p.answered(g, a)
 		}
 	})
+}
+
+// chains returns Forwarded.Chains.
+func (g *writeGroup) chains() []int32 {
+	all, first := make([]int32, len(g.waiters)), make(map[*Chain]int32)
+	for i := range g.waiters {
+		chain := g.waiters[i].link.chain
+		if _, seen := first[chain]; !seen || chain == nil {
+			first[chain] = int32(i)
+		}
+		all[i] = first[chain]
+	}
+	return all
 }
 
 // refusal returns ErrNotLeader or ErrAway if the group, or its end, was not written for that reason, and otherwise nil.
@@ -182,8 +202,19 @@ func (p *Partition) sendAgain(g *writeGroup, why error) {
 	p.work.Signal()
 }
 
-// removeAnswered completes and removes the records of a group with conditions that the former leader has still checked.
+// removeAnswered completes and removes the requests that the former leader has still checked.
 func (g *writeGroup) removeAnswered(each []Outcome) {
+	if g.numbered {
+		g.removeRequests(func(w *waiter, _ []byte) bool {
+			o := each[0]
+			if each = each[1:]; o.Err != nil && errors.Is(o.Err, ErrNotLeader) {
+				return false
+			}
+			w.completion.Resolved(o)
+			return true
+		})
+		return
+	}
 	for i, o := range each {
 		if o.Err == nil || !errors.Is(o.Err, ErrNotLeader) {
 			g.waiters[i].completion.Resolved(o)
@@ -197,12 +228,12 @@ func (g *writeGroup) removeAnswered(each []Outcome) {
 	}
 }
 
-// reportEarly reports the offsets of the group, or of one record of a group with conditions.
+// reportEarly reports the offsets of the group, or of one request if each has its own outcome.
 func (g *writeGroup) reportEarly(index int32, at record.Offset) {
-	if !g.conditional {
+	if !g.conditional && !g.numbered {
 		g.reportOffsets(at)
 	} else if o, ok := g.waiters[index].completion.(OffsetObserver); ok {
-		o.OffsetsAssigned(at, 1)
+		o.OffsetsAssigned(at, g.waiters[index].n)
 	}
 }
 
@@ -216,15 +247,24 @@ func (g *writeGroup) isChained() bool {
 	return false
 }
 
+// applyEach moves the high watermark past the written requests of g, and breaks the chains of the failed ones.
+func (p *Partition) applyEach(g *writeGroup, each []Outcome) {
+	for i := range each {
+		o, w := &each[i], &g.waiters[i]
+		o.N = int(w.n)
+		switch {
+		case o.Err == nil && !g.leaderOnly:
+			p.Moved(o.Base + record.Offset(o.N))
+		case o.Err != nil && !errors.Is(o.Err, ErrNotLeader):
+			w.link.Break()
+		}
+	}
+}
+
 // answered passes the leader's answer on to the publishers.
 func (p *Partition) answered(g *writeGroup, a Answer) {
 	if a.Err == nil && a.Each == nil && !g.leaderOnly {
 		p.Moved(a.Base + record.Offset(a.N))
-	}
-	for _, o := range a.Each {
-		if o.Err == nil {
-			p.Moved(o.Base + 1)
-		}
 	}
 	g.each = a.Each
 	if a.Err != nil {

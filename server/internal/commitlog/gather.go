@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -47,7 +48,7 @@ type Outcome struct {
 	Base       record.Offset
 	N          int
 	Durability string
-	Duplicate  bool // the record was not written, because the one at Base has the same id
+	Duplicate  bool // the record was not written, because the one at Base has the same id or sequence number
 	Err        *errcode.Error
 }
 
@@ -66,7 +67,7 @@ type writeGroup struct {
 
 	conditions []conditional // in the order of their records
 	duplicates []duplicate   // of records in this group
-	each       []Outcome     // of each record, if the leader has checked conditions
+	each       []Outcome     // of each request, if the leader has checked conditions or sequence numbers
 
 	flight
 	readers atomic.Int32 // of buf, which send it to followers
@@ -128,13 +129,14 @@ func (g *writeGroup) complete(o Outcome) {
 	}
 }
 
-// completeEach reports its own outcome to every completion. Each has one record.
+// completeEach reports its own outcome to every completion.
 func (g *writeGroup) completeEach() {
 	for i := range g.waiters {
 		c := &g.waiters[i]
-		o := g.each[i]
-		o.N = 1
-		c.completion.Resolved(o)
+		if g.each[i].Err != nil {
+			c.link.Break()
+		}
+		c.completion.Resolved(g.each[i])
 		c.completion = nil
 	}
 }
@@ -190,7 +192,7 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 	})
 }
 
-// Batches are whole batches from a client.
+// Batches are whole batches from a client. A batch with a sequence number must be the only one.
 type Batches struct {
 	Bytes   []byte // checked; their offsets and epoch are set in place when they are written
 	Records int32
@@ -243,7 +245,7 @@ func (p *Partition) TryProduce(b Batches, completion Completion) bool {
 
 // addBatchesLocked adds batches if there is room. kept reports that it keeps their memory.
 func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
-	g := p.groupLocked(groupKind{whole: true, leaderOnly: b.LeaderOnly && p.IsReplicated()}, len(b.Bytes))
+	g := p.groupLocked(groupKind{whole: true, numbered: sequence.IsNumbered(b.Bytes), leaderOnly: b.LeaderOnly && p.IsReplicated()}, len(b.Bytes))
 	if g == nil {
 		return false, false
 	}
@@ -334,6 +336,7 @@ func (p *Partition) tooLarge(r *record.Record) bool {
 type groupKind struct {
 	whole       bool  // whole batches, and not single records
 	conditional bool  // each record has conditions; set only if the group may be forwarded
+	numbered    bool  // each request is one batch of an idempotent producer
 	leaderOnly  bool  // see Batches
 	fence       fence // of single records
 }

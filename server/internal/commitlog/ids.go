@@ -1,249 +1,170 @@
 package commitlog
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/dedup"
 )
 
-// ids holds the ids of the partition's recent records. They are read from the log when the first publish with an id
-// arrives, so that a start does not wait for this. From then on, the writer adds the ids that it commits.
-//
-// If it is uncertain which records the log contains, the ids are dropped and read again.
-type ids struct {
-	index atomic.Pointer[loadedIDs] // nil: not loaded; only the writer uses the content
-	due   atomic.Int64              // when Index.Expire has something to do, in nanoseconds since the epoch; 0: never
-
-	mu      sync.Mutex
-	dropped uint64        // counts the calls of drop
-	loading chan struct{} // closed when the running load has ended; nil: none is running
-	failed  error         // why the last load has failed, or nil
-	cancel  context.CancelFunc
-}
-
-type loadedIDs struct {
-	msgid.Index
-	truncations uint64 // of the partition, when its ids were last cut back
-}
-
-// errIDsDropped is the cause for refusing records that were queued before the ids were dropped.
-var errIDsDropped = errors.New("they must be read from the log again")
-
-// currentIDs returns the ids, or nil if they are not loaded or the topic does not look for duplicates. Only the writer may
-// call it.
-func (p *Partition) currentIDs() *loadedIDs {
-	x, window := p.ids.index.Load(), p.set.Load().DuplicateWindow
-	if x == nil || window == 0 {
-		return nil
+// newTracker returns the tracker of the partition's producers and message ids.
+func (p *Partition) newTracker() *dedup.Tracker {
+	o := dedup.Options{
+		Name: p.Name, Timeout: p.opt.PublishTimeout, Logger: p.opt.Logger,
+		Window: func() time.Duration { return p.set.Load().DuplicateWindow },
 	}
-	x.Window = window
-	if n := p.Truncations(); n != x.truncations {
-		end, _ := p.TruncatedSince(x.truncations)
-		x.CutBack(end)
-		x.truncations = n
+	if p.opt.Durable == durableDisk { // other logs end with the process
+		o.Dir = p.opt.Snapshots
 	}
-	return x
-}
-
-// drop makes the next publish with an id read the ids again. A running load starts over.
-func (s *ids) drop() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.dropped++
-	s.index.Store(nil)
-	s.due.Store(0)
+	return dedup.New(o)
 }
 
 // NeedsTick reports whether Tick has something to do.
-func (p *Partition) NeedsTick() bool {
-	due := p.ids.due.Load()
-	return p.Log().Aged() || due > 0 && time.Now().UnixNano() >= due
-}
+func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.ids.IsDue() }
 
-// expireIDs frees the memory of old ids. Only the writer may call it.
+// expireIDs frees the memory of old ids and producers.
 func (p *Partition) expireIDs() {
-	if x := p.ids.index.Load(); x != nil {
-		x.Window = p.set.Load().DuplicateWindow
-		x.Expire(time.Now())
-		p.ids.noteDue(x)
-	}
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	p.ids.Expire()
 }
 
-func (s *ids) noteDue(x *loadedIDs) {
-	due := int64(0)
-	if at := x.Due(); !at.IsZero() {
-		due = at.UnixNano()
-	}
-	s.due.Store(due)
-}
-
-// waitForIDs returns when the ids are loaded. It fails after the publish timeout, or when stop is closed. The load
-// continues then.
-func (p *Partition) waitForIDs(stop <-chan struct{}) *errcode.Error {
-	if p.ids.index.Load() != nil {
-		return nil
-	}
-	timeout := time.NewTimer(p.opt.PublishTimeout)
-	defer timeout.Stop()
-	done, err := p.loadIDs()
-	if err != nil {
-		return err
-	}
-	select {
-	case <-done:
-		p.ids.mu.Lock()
-		defer p.ids.mu.Unlock()
-		if p.ids.failed == nil {
-			return nil
+// track passes the result of an append to the tracker. The caller holds turn.
+func (p *Partition) track(l Log, g logdir.Group, from dedup.Origin, err error) {
+	switch {
+	case err == nil:
+		rolled := false
+		if segmented, ok := l.(Copy); ok && g.Base > 0 {
+			base, _ := segmented.SegmentOf(g.Base)
+			rolled = base == g.Base
 		}
-		return idsUnknown(p, p.ids.failed)
-	case <-timeout.C:
-	case <-stop:
-	}
-	return idsUnknown(p, errors.New("the log is still being read"))
-}
-
-func idsUnknown(p *Partition, cause error) *errcode.Error {
-	return errcode.Wrap(errcode.StorageUnavailable, cause, fmt.Sprintf("the ids of the last records in %s are not known yet: %v", p.Address(), cause),
-		"nothing was written; try again")
-}
-
-// loadIDs starts to load the ids, unless this is under way. The channel is closed at the end.
-func (p *Partition) loadIDs() (<-chan struct{}, *errcode.Error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.closed != nil {
-		return nil, p.closed
-	}
-	s := &p.ids
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.loading == nil {
-		done := make(chan struct{})
-		ctx, cancel := context.WithCancel(context.Background())
-		s.loading, s.cancel = done, cancel
-		p.writer.Go(func() {
-			defer cancel()
-			p.runLoad(ctx)
-			close(done)
-		})
-	}
-	return s.loading, nil
-}
-
-// stopLoad ends a running load, which the caller then waits for.
-func (s *ids) stopLoad() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.cancel != nil {
-		s.cancel()
+		p.ids.Appended(scanner{l}, g.Bytes, from, rolled)
+	case errors.Is(err, logdir.ErrUnknown):
+		p.ids.Drop()
 	}
 }
 
-func (p *Partition) runLoad(ctx context.Context) {
-	s := &p.ids
-	for {
-		s.mu.Lock()
-		dropped := s.dropped
-		s.mu.Unlock()
-		x := &loadedIDs{truncations: p.Truncations()}
-		x.Window = p.set.Load().DuplicateWindow
-		err := p.readIDs(ctx, &x.Index)
-		s.mu.Lock()
-		if err == nil && dropped != s.dropped {
-			s.mu.Unlock()
+// idsUnknown returns the error for a request that cannot be compared with the last records of l.
+func (p *Partition) idsUnknown(l Log, cause error) *errcode.Error {
+	if closed := p.closedBy(); closed != nil {
+		return closed
+	}
+	what := fmt.Sprintf("the ids of the last records in %s are not known yet: %v", p.Address(), cause)
+	if down := l.Stats().Down; down != nil {
+		what = fmt.Sprintf("%s takes no records now: %v", p.Address(), down)
+	}
+	return errcode.Wrap(errcode.StorageUnavailable, cause, what, "nothing was written; try again")
+}
+
+// repetition is a numbered batch that was removed from its group, because the group also has its original.
+type repetition struct {
+	duplicate
+	link Link
+}
+
+// checkSequences removes the numbered batches from g that must not be written. g begins at base. The caller passes the
+// result to resolveRepetitions after the write.
+func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (repeated []repetition) {
+	state, err := p.ids.Current(scanner{l})
+	if err == nil {
+		state.Producers.BeginGroup()
+	}
+	next := base
+	g.removeRequests(func(w *waiter, batch []byte) bool {
+		var v sequence.Verdict
+		switch {
+		case !w.link.Holds():
+			v.Err = Broken(p.Address())
+		case err != nil:
+			v.Err = p.idsUnknown(l, err)
+		default:
+			if v = state.Producers.Admit(batch, next); v.Err != nil {
+				v.Err = p.confirmRefusal(v.Err)
+			}
+		}
+		d := duplicate{w.completion, Outcome{Base: v.Original, N: int(w.n), Duplicate: true}}
+		switch {
+		case v.Err != nil:
+			w.link.Break()
+			w.completion.Resolved(Outcome{N: int(w.n), Err: v.Err})
+		case !v.Duplicate:
+			next += record.Offset(w.n)
+			return false
+		case v.Original >= base:
+			repeated = append(repeated, repetition{d, w.link})
+		default:
+			p.awaitOriginal(g, l, d)
+		}
+		return true
+	})
+	return repeated
+}
+
+// confirmRefusal returns the refusal of a sequence number if this broker is certainly the leader, and otherwise an error
+// that asks for a retry. A replaced leader lacks the newest batches. After its refusal the producer would give new
+// numbers to a batch that the next leader has stored.
+func (p *Partition) confirmRefusal(refusal *errcode.Error) *errcode.Error {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !p.IsReplicated() || f.replica != nil && f.replica.machine.CanPublish(time.Now(), replica.AcksLeader) == nil {
+		return refusal
+	}
+	return errcode.New(errcode.StorageUnknown, refusal.What+", but this leader of "+p.Address()+" may have been replaced", "send the same batch again")
+}
+
+// resolveRepetitions makes the repetitions wait for their originals in g, or fail with the error of its write. They wait
+// for the high watermark even if g does not.
+func (p *Partition) resolveRepetitions(g *writeGroup, l Log, repeated []repetition, err error) {
+	for _, r := range repeated {
+		if err == nil {
+			p.awaitOriginal(g, l, r.duplicate)
 			continue
 		}
-		if err == nil {
-			s.index.Store(x)
-			s.noteDue(x)
-		}
-		s.loading, s.cancel, s.failed = nil, nil, err
-		s.mu.Unlock()
-		return
+		r.link.Break()
+		r.completion.Resolved(Outcome{N: r.N, Err: p.failure(err)})
 	}
 }
 
-// readIDs adds the ids that were stored within the window. It finds them by the records' timestamps. No publish with an
-// id is written meanwhile, so the end of the log at the beginning is far enough.
-func (p *Partition) readIDs(ctx context.Context, x *msgid.Index) error {
-	end, now := p.Log().End(), time.Now()
-	from := p.Log().FirstSince(ctx, now.Add(-x.Window).UnixMilli())
-	if down := p.Log().Stats().Down; down != nil { // then it seems to be empty
-		return down
-	}
+// scanner makes a Log a dedup.Log.
+type scanner struct{ Log }
+
+func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error {
 	for from < end {
-		r, err := p.Log().Reader(ctx, from)
+		r, err := l.Reader(ctx, from)
 		for err == nil {
 			var b record.Batch
 			if b, err = r.Next(ctx, end); err == nil {
-				addIDs(x, b, now)
+				visit(b)
+				err = ctx.Err()
 			}
 			from = max(from, r.Offset())
 		}
-		var damage *logdir.CorruptError
+		if r != nil {
+			if _, damaged := errors.AsType[*logdir.CorruptError](err); damaged {
+				from, err = r.Skip(ctx), nil
+			}
+			r.Idle()
+		}
 		switch {
 		case errors.Is(err, logdir.ErrEnd):
 			return nil
-		case errors.As(err, &damage) && r != nil:
-			from = r.Skip(ctx)
-			r.Idle()
-		case errors.Is(err, storage.ErrOffsetOutOfRange):
-			start := p.Log().Stats().LogStart // retention has deleted these records
-			if start <= from {
-				return err
-			}
-			from = start
-		case errors.Is(err, logdir.ErrMoved):
-		default:
+		case errors.Is(err, storage.ErrOffsetOutOfRange) && l.Stats().LogStart > from:
+			from = l.Stats().LogStart // retention has deleted these records
+		case err != nil && !errors.Is(err, logdir.ErrMoved):
 			return err
 		}
 	}
 	return nil
-}
-
-var idHeader = []byte(jetstream.IDHeader)
-
-// addIDs adds the ids of a batch. Compressed batches come from PRODUCE, which does not look for duplicates.
-func addIDs(x *msgid.Index, b record.Batch, now time.Time) {
-	if b.Codec() != record.CodecNone || !bytes.Contains(b, idHeader) {
-		return
-	}
-	var r record.Record
-	it := record.NewIterator(b)
-	for {
-		off, ok := it.Next(&r)
-		if !ok {
-			return
-		}
-		if id := idOf(&r); id != (msgid.ID{}) {
-			at := time.UnixMilli(r.Timestamp)
-			if at.After(now) {
-				at = now
-			}
-			x.Add(id, off, at)
-		}
-	}
-}
-
-func idOf(r *record.Record) msgid.ID {
-	for i := range r.Headers {
-		if bytes.Equal(r.Headers[i].Key, idHeader) {
-			return msgid.Of(r.Headers[i].Value)
-		}
-	}
-	return msgid.ID{}
 }
 
 // lastID reads the id of the record before end from the log. It returns the zero ID if there is none.
@@ -262,9 +183,9 @@ func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, er
 	}
 	var rec record.Record
 	var id msgid.ID
-	for it := record.NewIterator(b); ; id = idOf(&rec) {
+	for it := record.NewIterator(b); ; id = dedup.IDOf(&rec) {
 		if _, ok := it.Next(&rec); !ok {
-			return id, nil // also for a compressed batch, see addIDs
+			return id, nil // also for a compressed batch, whose ids are ignored
 		}
 	}
 }

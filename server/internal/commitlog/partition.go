@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/dedup"
 )
 
 // Options configure a partition.
@@ -29,6 +30,7 @@ type Options struct {
 	PublishTimeout time.Duration // how long a publish waits for room or for a plugin
 	Durable        string        // word in acknowledgements of synced records: "disk", or one that the store defines
 	Set            Settings
+	Snapshots      dedup.Dir // of producers and message ids
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 }
@@ -71,8 +73,8 @@ type Partition struct {
 	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
 	truncations truncations
 	watch       watchers
-	ids         ids
-	last        lastRecord // guarded by turn
+	ids         *dedup.Tracker // owned by the holder of turn
+	last        lastRecord     // guarded by turn
 }
 
 // queue is the writer's work. Guarded by Partition.mu.
@@ -103,6 +105,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
 	p.hw.Store(int64(r.opened))
 	p.set.Store(&o.Set)
+	p.ids = p.newTracker()
 	return p
 }
 
@@ -206,12 +209,15 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
 		defer late.Stop()
 	}
-	p.ids.stopLoad()
+	p.ids.Stop()
 	for _, g := range dropped {
 		g.complete(Outcome{Err: reason})
 		g.free()
 	}
 	p.writer.Wait()
+	p.turn.Lock()
+	p.ids.Save()
+	p.turn.Unlock()
 	p.watch.wake()
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/dedup"
 )
 
 // Replica connects the log of this broker with the state machine of package replica. It carries out the effects on the
@@ -63,6 +64,7 @@ type Attachment struct {
 func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) {
 	p.turn.Lock()
 	defer p.turn.Unlock()
+	p.ids.Drop() // recovery may have changed the log
 	starts, err := a.Log.Epochs(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the leader epochs: %w", err)
@@ -146,7 +148,6 @@ func (r *Replica) applyRoleLocked() {
 		p.rerouteLocked(next)
 	case next.role == roleElected && m.IsLeader() && m.Epoch() == next.epoch:
 		next.role, next.log, next.since = roleLeading, r.log, next.epoch
-		p.ids.drop()
 		p.outage.Store(nil)
 		p.rerouteLocked(next)
 	}
@@ -223,13 +224,15 @@ func (r *Replica) Recent(from, next record.Offset, send func(batches [][]byte)) 
 }
 
 // append writes a group for a leader or a follower. The caller holds Partition.turn.
-func (r *Replica) append(ctx context.Context, g logdir.Group) error {
+func (r *Replica) append(ctx context.Context, g logdir.Group, from dedup.Origin) error {
 	if r.copy != nil {
 		if err := r.copy.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {
 			return err
 		}
 	}
-	return r.log.Append(ctx, g)
+	err := r.log.Append(ctx, g)
+	r.part.track(r.log, g, from, err)
+	return err
 }
 
 // appendFailed reports the error of an append to the state machine.
@@ -254,7 +257,11 @@ func (r *Replica) Receive(ctx context.Context, e replica.Received, g logdir.Grou
 		err = r.copy.Roll(ctx)
 	}
 	if err == nil && len(g.Bytes) > 0 {
-		err = r.append(ctx, g)
+		from := dedup.Replicated
+		if g.Next <= e.HighWatermark { // this follower is catching up
+			from = dedup.Old
+		}
+		err = r.append(ctx, g, from)
 	}
 	if err != nil {
 		r.appendFailed(err)
@@ -277,6 +284,7 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 		err = r.copy.CutBack(ctx, next)
 	}
 	r.part.last.next = -1
+	r.part.ids.Drop()
 	if end := r.log.End(); err == nil && end != next {
 		err = fmt.Errorf("the log was cut at %d, because %d is inside a batch", end, next)
 	}

@@ -25,6 +25,8 @@ func (l *heldLog) Durable() record.Offset { return l.End() }
 func (l *heldLog) Epoch() record.Epoch    { return 0 }
 func (l *heldLog) Stats() logdir.Stats    { return logdir.Stats{} }
 
+func (l *heldLog) Aged() bool { return true }
+
 func (l *heldLog) RollAged(context.Context) error {
 	l.calls <- "roll"
 	return nil

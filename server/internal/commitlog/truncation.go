@@ -66,6 +66,7 @@ func (p *Partition) Reopened() {
 	p.truncations.mu.Lock()
 	end := p.Log().End()
 	if end < p.HighWatermark() {
+		p.ids.Drop()
 		p.fallLocked(end)
 	}
 	p.truncations.mu.Unlock()
@@ -100,7 +101,6 @@ func (p *Partition) fallLocked(end record.Offset) {
 // known yet.
 func (p *Partition) showRecovered() {
 	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
-		p.ids.drop()
 		p.raiseHighWatermark(p.Log(), end)
 		p.watch.wake()
 	}

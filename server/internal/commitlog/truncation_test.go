@@ -30,6 +30,7 @@ func fallTo(p *Partition, l *cutLog, end record.Offset) {
 func TestFallsBeyondTheBoundTellOfNoLessThanWasLost(t *testing.T) {
 	l := &cutLog{}
 	p := &Partition{}
+	p.ids = p.newTracker()
 	p.route.Store(&route{role: roleLeading, log: l})
 	const falls = 3 * truncationsMax
 	for i := range falls {

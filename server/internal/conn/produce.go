@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -33,6 +35,19 @@ func (c *conn) handleProduce(cmd *line.Command) {
 	if err := c.produce(cmd); err != nil {
 		c.fail(cmd, err)
 	}
+}
+
+// handleProducerID returns a new producer id, or the next epoch of one.
+func (c *conn) handleProducerID(cmd *line.Command) {
+	granted, err := sequence.Grant(cmd.Args, rand.Uint64()) // the generator is seeded by the operating system
+	if err == nil {
+		err = c.broker().CheckIdempotence()
+	}
+	if err != nil {
+		c.fail(cmd, err)
+		return
+	}
+	c.box.Answer(func(dst []byte) []byte { return line.AppendOK(dst, granted) })
 }
 
 func (c *conn) produce(cmd *line.Command) *errcode.Error {
@@ -62,6 +77,11 @@ func (c *conn) produceInChain(cmd *line.Command, opt *produceOptions, flaw *errc
 	n, err := checkBatches(cmd.Payload, topic.Set.MessageBytes)
 	if err != nil {
 		return err
+	}
+	if sequence.IsNumbered(cmd.Payload) {
+		if err := c.broker().CheckIdempotence(); err != nil {
+			return err
+		}
 	}
 	noteKeys(topic, cmd.Payload)
 	if opt.unacked {
@@ -201,9 +221,8 @@ type chain struct {
 // nextInChain returns the link of the next PRODUCE to address in its chain. A new number starts a new chain.
 //
 // Chains keep the order of a client that has several requests in flight for one partition. Otherwise, the request after
-// a refused one would be written, and the repeated request would follow it. Two alternatives were rejected. Refusing
-// all requests after a failure would affect clients that use no chains. Kafka's producer ids would be no easier for the
-// client.
+// a refused one would be written, and the repeated request would follow it. Refusing all requests after a failure was
+// rejected, because it would affect clients that use no chains.
 func (c *conn) nextInChain(address []byte, number int64) (commitlog.Link, *errcode.Error) {
 	if number < 0 || len(address) > chainBytesMax {
 		return commitlog.Link{}, nil
@@ -250,7 +269,7 @@ func (o *produceOptions) parse(arg string) *errcode.Error {
 }
 
 // checkBatches validates a client's batches before they are written. They must be complete and undamaged, have
-// consecutive offsets, and use no transactions or producer ids. It returns the number of offsets that they need.
+// consecutive offsets, and use no transactions. It returns the number of offsets that they need.
 func checkBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
 	if len(b) == 0 {
 		return 0, errcode.New(errcode.BadBatch, "PRODUCE carries no batch", "send at least one record batch")
@@ -272,8 +291,8 @@ func checkBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
 		if err := checkBatch(batch); err != nil {
 			return 0, badBatch(at, err)
 		}
-		if batch.ProducerID() >= 0 || batch.Transactional() || batch.Control() {
-			return 0, errcode.New(errcode.NotSupported, "idempotent and transactional batches are not offered yet", "send them with producer id -1")
+		if err := sequence.Validate(batch, size == len(b)); err != nil {
+			return 0, err
 		}
 		n += int64(batch.LastDelta()) + 1
 		if n > max(64*int64(len(b)), unpackedMax)/recordBytesMin {

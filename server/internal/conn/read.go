@@ -337,6 +337,8 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleTopic(cmd)
 	case line.Produce:
 		c.handleProduce(cmd)
+	case line.ProducerID:
+		c.handleProducerID(cmd)
 	case line.Fetch:
 		c.handleFetch(cmd)
 	case line.Offsets:

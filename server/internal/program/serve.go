@@ -23,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/config"
 	"github.com/trunkline-mq/trunkline/server/internal/conn"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/groups"
 	"github.com/trunkline-mq/trunkline/server/internal/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/subjectindex"
@@ -90,6 +91,7 @@ func (p *program) serve() (err error) {
 		settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	}
 	settings.ObserveWrite, settings.Plugins.ObserveSync = writes.Observe, writes.ObserveSync
+	settings.Snapshots = dedup.Dir(filepath.Join(data.Path, "dedup"))
 	b, err := broker.New(settings)
 	if err != nil {
 		return err

@@ -35,7 +35,7 @@ func (c *client) writeNow(h *head, r *peer.Request) bool {
 	}
 	_, rest, _ := parseHead(r.Body) // it was read before
 	g, early, err := parseGroup(rest)
-	if err != nil || len(g.Conditions) > 0 || !p.LeadsIn(g.Epoch) {
+	if err != nil || len(g.Conditions) > 0 || len(g.Chains) > 0 || !p.LeadsIn(g.Epoch) {
 		return false
 	}
 	w := &writing{client: c, head: *h, request: r, part: p, early: early, epoch: g.Epoch}
@@ -77,6 +77,8 @@ func (c *client) write(r *peer.Request) {
 				r.Free()
 			} else if len(g.Conditions) > 0 {
 				w.writeEach(&g)
+			} else if len(g.Chains) > 0 {
+				w.writeNumbered(&g)
 			} else {
 				w.writeAll(&g)
 			}
@@ -102,10 +104,10 @@ type writing struct {
 	early   bool
 	epoch   record.Epoch // that the sender knows; 0 if it knows of a single replica
 
-	// Only for a group with conditions.
+	// Only for a group with conditions or chains.
 	mu       sync.Mutex
 	outcomes []commitlog.Outcome
-	open     int // records without an outcome
+	open     int // requests without an outcome
 }
 
 var _ commitlog.EarlyObserver = (*writing)(nil)
@@ -152,25 +154,25 @@ func (w *writing) answer(all []commitlog.Outcome) {
 	w.request.Answer(w.client.state(w.part, &w.head, outcomeOK), appendOutcomes(nil, all))
 }
 
-// conditionalRecord is the completion of one record of a group with conditions.
-type conditionalRecord struct {
+// element is the completion of one record of a group with conditions, or of one batch of a group with chains.
+type element struct {
 	of    *writing
 	index int
 }
 
 // LeaderEpoch implements commitlog.Fenced.
-func (c conditionalRecord) LeaderEpoch() record.Epoch { return c.of.epoch }
+func (c element) LeaderEpoch() record.Epoch { return c.of.epoch }
 
 // WantsOffsets implements commitlog.EarlyObserver.
-func (c conditionalRecord) WantsOffsets() bool { return c.of.early }
+func (c element) WantsOffsets() bool { return c.of.early }
 
 // OffsetsAssigned implements commitlog.OffsetObserver.
-func (c conditionalRecord) OffsetsAssigned(base record.Offset, _ int32) {
+func (c element) OffsetsAssigned(base record.Offset, _ int32) {
 	c.of.sendEarly(c.index, base)
 }
 
 // Resolved implements commitlog.Completion.
-func (c conditionalRecord) Resolved(o commitlog.Outcome) {
+func (c element) Resolved(o commitlog.Outcome) {
 	w := c.of
 	w.mu.Lock()
 	w.outcomes[c.index] = o
@@ -193,12 +195,28 @@ func (w *writing) writeEach(g *commitlog.Forwarded) {
 		if _, ok := it.Next(&r); !ok {
 			break
 		}
-		c := conditionalRecord{w, i}
+		c := element{w, i}
 		if err := w.part.PublishIf(w.client.peer.Gone(), &r, g.Conditions[i], c); err != nil {
 			c.Resolved(commitlog.Outcome{N: 1, Err: err})
 		}
 	}
 	for ; i < n; i++ { // unreachable: parseGroup has counted the records
-		conditionalRecord{w, i}.Resolved(commitlog.Outcome{N: 1, Err: errcode.New(errcode.BadBatch, "the group has fewer records than conditions", "send it again")})
+		element{w, i}.Resolved(commitlog.Outcome{N: 1, Err: errcode.New(errcode.BadBatch, "the group has fewer records than conditions", "send it again")})
+	}
+}
+
+// writeNumbered queues the batches one by one, because each may be a duplicate or be refused.
+func (w *writing) writeNumbered(g *commitlog.Forwarded) {
+	defer w.Free() // Produce copies the batches
+	n := len(g.Chains)
+	w.outcomes, w.open = make([]commitlog.Outcome, n), n
+	chains, rest := make([]commitlog.Chain, n), record.Batch(g.Batches)
+	for i, first := range g.Chains {
+		b := commitlog.Batches{Bytes: rest[:rest.Size()], Records: rest.LastDelta() + 1, Link: chains[first].Next(), LeaderOnly: g.LeaderOnly}
+		rest = rest[len(b.Bytes):]
+		c := element{w, i}
+		if err := w.part.Produce(w.client.peer.Gone(), b, c); err != nil {
+			c.Resolved(commitlog.Outcome{N: int(b.Records), Err: err})
+		}
 	}
 }

@@ -181,9 +181,10 @@ func parseFault(b []byte) (*errcode.Error, error) {
 //	+-------+---------+-------------------------------------+---------
 const (
 	flagConditions byte = 1
-	flagEarly      byte = 2 // the offsets are wanted before readers can see the records
-	flagEpoch      byte = 4 // the leader epoch follows the number of records, in four bytes
-	flagLeaderOnly byte = 8 // acks=1
+	flagEarly      byte = 2  // the offsets are wanted before readers can see the records
+	flagEpoch      byte = 4  // the leader epoch follows the number of records, in four bytes
+	flagLeaderOnly byte = 8  // acks=1
+	flagChains     byte = 16 // in place of conditions: the number of batches, and the chain of each, in four bytes each
 	conditionBytes      = 16 + 8 + 16
 )
 
@@ -191,6 +192,9 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 	flags := byte(0)
 	if len(g.Conditions) > 0 {
 		flags |= flagConditions
+	}
+	if len(g.Chains) > 0 {
+		flags |= flagChains
 	}
 	if g.Early != nil {
 		flags |= flagEarly
@@ -204,6 +208,12 @@ func appendGroup(dst []byte, g *commitlog.Forwarded) []byte {
 	dst = binary.BigEndian.AppendUint32(append(dst, flags), uint32(g.Records))
 	if g.Replicated {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(g.Epoch))
+	}
+	if len(g.Chains) > 0 {
+		dst = binary.BigEndian.AppendUint32(dst, uint32(len(g.Chains)))
+	}
+	for _, first := range g.Chains {
+		dst = binary.BigEndian.AppendUint32(dst, uint32(first))
 	}
 	for i := range g.Conditions {
 		c := &g.Conditions[i]
@@ -227,7 +237,12 @@ func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
 	if g.Replicated = flags&flagEpoch != 0; g.Replicated {
 		g.Epoch, b = record.Epoch(binary.BigEndian.Uint32(b)), b[4:]
 	}
-	if flags&flagConditions != 0 {
+	if flags&flagChains != 0 {
+		var err error
+		if g.Chains, b, err = cutChains(b); err != nil {
+			return g, false, err
+		}
+	} else if flags&flagConditions != 0 {
 		if g.Records < 1 || len(b)/conditionBytes < int(g.Records) {
 			return g, false, fmt.Errorf("%w: conditions of %d records in %d bytes", errCodec, g.Records, len(b))
 		}
@@ -241,10 +256,24 @@ func parseGroup(b []byte) (g commitlog.Forwarded, early bool, _ error) {
 	return g, flags&flagEarly != 0, checkGroup(&g)
 }
 
+func cutChains(b []byte) (chains []int32, rest []byte, _ error) {
+	if len(b) < 4 || int64(binary.BigEndian.Uint32(b)) >= int64(len(b)/4) {
+		return nil, nil, fmt.Errorf("%w: the chains are cut off", errCodec)
+	}
+	chains = make([]int32, binary.BigEndian.Uint32(b))
+	for i := range chains {
+		b = b[4:]
+		if chains[i] = int32(binary.BigEndian.Uint32(b)); chains[i] < 0 || int(chains[i]) > i {
+			return nil, nil, fmt.Errorf("%w: batch %d is in chain %d", errCodec, i, chains[i])
+		}
+	}
+	return chains, b[4:], nil
+}
+
 // checkGroup checks that the batches are whole and undamaged, and have the announced number of records.
 func checkGroup(g *commitlog.Forwarded) error {
-	n := int64(0)
-	for rest := g.Batches; len(rest) > 0; {
+	n, batches := int64(0), 0
+	for rest := g.Batches; len(rest) > 0; batches++ {
 		size, err := record.SizeOf(rest)
 		if err == nil && size > len(rest) {
 			err = record.ErrShort
@@ -257,6 +286,9 @@ func checkGroup(g *commitlog.Forwarded) error {
 		}
 		n += int64(record.Batch(rest[:size]).LastDelta()) + 1
 		rest = rest[size:]
+	}
+	if len(g.Chains) > 0 && len(g.Chains) != batches {
+		return fmt.Errorf("there are %d batches, announced are %d", batches, len(g.Chains))
 	}
 	if n == 0 || n != int64(g.Records) {
 		return fmt.Errorf("the batches have %d records, announced are %d", n, g.Records)

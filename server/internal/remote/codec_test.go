@@ -50,6 +50,19 @@ func TestDecodersReadWhatWasEncoded(t *testing.T) {
 	}
 }
 
+func TestParseGroupChecksChains(t *testing.T) {
+	for i, chains := range [][]int32{{0, 0}, {0}, {0, 1, 2}, {0, 2}, {0, -1}} { // only the first is valid
+		g := commitlog.Forwarded{Records: 2, Batches: append(batch("one"), batch("two")...), Chains: chains}
+		encoded := append(appendGroup(nil, &g), g.Batches...)
+		for n := range len(encoded) + 1 {
+			got, _, err := parseGroup(encoded[:n])
+			if valid := i == 0 && n == len(encoded); (err == nil) != valid || valid && !reflect.DeepEqual(got, g) {
+				t.Errorf("chains %v, %d of %d bytes: %v, %v", chains, n, len(encoded), got.Chains, err)
+			}
+		}
+	}
+}
+
 func TestHeadKeepsOnlyHexTopicIDs(t *testing.T) {
 	for _, id := range []string{"", "one", "0123456789abcdef0123456789abcdef0123456789abcdef"} {
 		h := head{key: key{topicID: id}}

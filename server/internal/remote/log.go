@@ -232,7 +232,7 @@ func (l *Log) Refresh(ctx context.Context) error { return l.call(ctx, peer.KindS
 
 // Forward implements commitlog.Remote.
 func (l *Log) Forward(g commitlog.Forwarded, answer func(commitlog.Answer)) {
-	n := max(1, len(g.Conditions)) // outcomes
+	n := max(1, len(g.Conditions), len(g.Chains)) // outcomes
 	var all []commitlog.Outcome
 	r := request{
 		kind: peer.KindAppend, parts: [][]byte{appendGroup(nil, &g), g.Batches},
@@ -262,7 +262,7 @@ func forwarded(g *commitlog.Forwarded, all []commitlog.Outcome, err error) commi
 	if err != nil {
 		return commitlog.Answer{Outcome: commitlog.Outcome{N: int(g.Records), Err: errcode.From(err, errcode.StorageUnavailable)}}
 	}
-	if len(g.Conditions) > 0 {
+	if len(g.Conditions) > 0 || len(g.Chains) > 0 {
 		return commitlog.Answer{Each: all}
 	}
 	all[0].N = int(g.Records)

@@ -127,7 +127,7 @@ func TestBadBatchesAreRefusedAndNothingIsWritten(t *testing.T) {
 		"magic":            {"t/0", mutate(func(b []byte) { b[16] = 1 }), "BAD_BATCH"},
 		"count":            {"t/0", mutate(func(b []byte) { b[60] = 7 }), "BAD_BATCH"},
 		"no records":       {"t/0", mutate(func(b []byte) { b[60], b[26] = 0, 0xff }), "BAD_BATCH"},
-		"idempotent":       {"t/0", mutate(func(b []byte) { copy(b[43:], make([]byte, 8)) }), "NOT_SUPPORTED"},
+		"no sequence":      {"t/0", mutate(func(b []byte) { copy(b[43:], make([]byte, 8)) }), "BAD_BATCH"},
 		"transactional":    {"t/0", mutate(func(b []byte) { b[22] |= 1 << 4 }), "NOT_SUPPORTED"},
 		"control":          {"t/0", mutate(func(b []byte) { b[22] |= 1 << 5 }), "NOT_SUPPORTED"},
 		"codec":            {"t/0", mutate(func(b []byte) { b[22] = 7 }), "BAD_BATCH"},
