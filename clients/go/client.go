@@ -466,8 +466,10 @@ type Retried struct {
 	Topic     string
 	Partition PartitionID
 	Records   int
-	Unknown   bool // its records may be in the log already, so the log may contain them twice in the end
+	Unknown   bool // its records may be in the log already; without idempotence they may be stored twice
 	Err       error
+	// Idempotent is true if the server will recognize the batch, and store it only once.
+	Idempotent bool
 }
 
 // Fetched describes records that a Consumer has received.

@@ -77,11 +77,15 @@ func WithBufferBytes(n int64) ProducerOption {
 }
 
 // RetryUnknown selects what happens to records whose outcome is unknown, because the connection ended or the server
-// could not confirm the write. By default they are sent again, so that every record is stored at least once and some
-// perhaps twice. With RetryUnknown(false) their callback gets an error that matches ErrOutcomeUnknown.
+// could not confirm the write. By default they are sent again. Without idempotence, some may then be stored twice.
+// With RetryUnknown(false) their callback gets an error that matches ErrOutcomeUnknown.
 func RetryUnknown(again bool) ProducerOption {
 	return func(o *producerOptions) { o.RetryUnknown = again }
 }
+
+// WithIdempotence selects whether batches carry sequence numbers, by which the server recognizes a batch that is sent
+// again. It is on by default, and has no effect with AcksNone.
+func WithIdempotence(on bool) ProducerOption { return func(o *producerOptions) { o.Idempotent = on } }
 
 // RetryIf limits retries to failures for which f returns true. The default is every temporary failure, including a full
 // disk. f gets a *ServerError or a *LinkError and must not block. Batches that the server did not write because an
@@ -189,9 +193,11 @@ func (l *lostRecords) err() error {
 // batch after one that failed. So records for one partition are stored in the order of the calls, even if batches are
 // sent again.
 //
-// If a connection ends before the answer, up to three batches can be stored twice. The second copies follow the first
-// ones, in the same order. Later batches can lie between them only if the server is still reading from the old
-// connection.
+// A Producer is idempotent: a batch that is sent again is stored once, also after a restart of the server or a change
+// of the leader. A retry can store records twice only in these cases:
+//   - Idempotence is turned off, or the server does not offer it.
+//   - The record is sent singly, because it creates its topic or only the server can evaluate the plan.
+//   - The partition has forgotten the producer between two attempts: after 24 hours, or 9,000 other producers.
 //
 // Records with equal keys go to the same partition. The client computes it from the topic's plan. If only the server
 // can evaluate the plan, each record with a key is sent in a request of its own. Such records keep their order unless
@@ -204,14 +210,16 @@ type Producer struct {
 
 // NewProducer returns a producer. It connects when it has something to send. The caller must close it.
 func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
-	opt := producerOptions{Acks: string(AcksAll), BatchBytes: batchBytesDefault, BufferBytes: bufferBytesDefault, RetryUnknown: true, MetadataAge: c.opt.metadataAge}
+	opt := producerOptions{Acks: string(AcksAll), BatchBytes: batchBytesDefault, BufferBytes: bufferBytesDefault, Idempotent: true, RetryUnknown: true, MetadataAge: c.opt.metadataAge}
 	for _, o := range opts {
 		o(&opt)
 	}
 	switch Acks(opt.Acks) {
 	case AcksAll:
 		opt.Acks = "" // AcksAll is the server's default
-	case AcksLeader, AcksNone:
+	case AcksNone:
+		opt.Idempotent = false // a failure is not reported, and its gap would block all later batches
+	case AcksLeader:
 	default:
 		return nil, invalid("acks %q; use AcksAll, AcksLeader or AcksNone", opt.Acks)
 	}

@@ -305,7 +305,7 @@ func TestARecordOfAnUnknownOutcomeIsSentAgain(t *testing.T) {
 		}
 	}}))
 	ctx := longContext(t)
-	p := newTestProducer(t, c, WithBatchBytes(2000))
+	p := newTestProducer(t, c, WithBatchBytes(2000), WithIdempotence(false))
 	var got results
 	const total = 10_000
 	for i := range total {

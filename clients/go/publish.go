@@ -289,6 +289,8 @@ func (c *Client) unreported(_ Ack, err error) {
 // of them or none. The result is the position of the first record. ProduceBatches never sends batches twice. After an
 // error that matches ErrOutcomeUnknown, they may be in the log. Each batch must fit into the topic's message.bytes, and
 // all together into Info().MaxPayload. The caller must not change the batches afterwards.
+//
+// The batches are stored without their producer ids, whose sequence numbers are valid only in the original partition.
 func (c *Client) ProduceBatches(ctx context.Context, address string, batches []byte) (Ack, error) {
 	if err := checkField("address", address); err != nil {
 		return Ack{}, err
@@ -302,7 +304,7 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 	}
 	r := &Result{done: make(chan struct{})}
 	text := fmt.Appendf(nil, "PRODUCE %s %d", address, len(batches))
-	err = l.SendBody(text, batches, new(atomic.Int32), link.Request{Ack: ackFunc(func(ack Ack, err error) {
+	err = l.SendBody(text, withoutProducers(batches), new(atomic.Int32), link.Request{Ack: ackFunc(func(ack Ack, err error) {
 		r.ack, r.err = ack, err
 		close(r.done)
 	})})
@@ -314,6 +316,24 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	return ack, err
+}
+
+// withoutProducers returns the batches, or a copy without producer ids if they have any. The server reports malformed
+// batches.
+func withoutProducers(batches []byte) []byte {
+	for at, copied := 0, false; ; {
+		size, err := record.SizeOf(batches[at:])
+		if err != nil || size > len(batches)-at {
+			return batches
+		}
+		if record.Batch(batches[at:]).ProducerID() >= 0 {
+			if !copied {
+				batches, copied = slices.Clone(batches), true
+			}
+			record.Batch(batches[at:at+size]).SetProducer(-1, -1, -1)
+		}
+		at += size
+	}
 }
 
 // Flush waits until the outcome of every earlier publish is known and their results are complete. An error means that

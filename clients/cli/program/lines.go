@@ -270,7 +270,7 @@ func (a *app) repeatHooks() (trunkline.Hooks, *atomic.Int64) {
 	var repeated atomic.Int64
 	hooks := a.connectionHooks("", behindLast)
 	hooks.Retried = func(r trunkline.Retried) {
-		if r.Unknown {
+		if r.Unknown && !r.Idempotent {
 			repeated.Add(int64(r.Records))
 		}
 	}

@@ -75,7 +75,7 @@ func (w *writer) write(ctx context.Context, b *trunkline.Batches) error {
 // isPlain reports whether a producer may send a batch as it is stored, and all of it is wanted.
 func (w *writer) isPlain(b record.Batch, of *trunkline.Batches) bool {
 	return b.BaseOffset() >= of.From && (of.End < 0 || b.NextOffset() <= of.End) && b.Count() == b.LastDelta()+1 && b.Count() > 0 && len(b) <= w.limit &&
-		!b.Control() && !b.Transactional() && !b.AppendTime() && b.ProducerID() < 0
+		!b.Control() && !b.Transactional() && !b.AppendTime()
 }
 
 // rewrite sends the records of a batch in batches of their own.

@@ -77,8 +77,8 @@ func (l *ledger) compare(t *testing.T) {
 	}
 }
 
-// TestKillsLoseNothingAndDuplicateOnlyWhatWasUnknown kills the server again and again under a producer and a consumer.
-func TestKillsLoseNothingAndDuplicateOnlyWhatWasUnknown(t *testing.T) {
+// TestKillsLoseAndDuplicateNothing kills the server again and again under a producer and a consumer.
+func TestKillsLoseAndDuplicateNothing(t *testing.T) {
 	total, kills := *recordsFlag, *killsFlag
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute+time.Duration(kills)*20*time.Second+time.Duration(total)*time.Millisecond)
 	defer cancel()
@@ -139,7 +139,7 @@ func TestKillsLoseNothingAndDuplicateOnlyWhatWasUnknown(t *testing.T) {
 		book.see(t, r)
 	}
 	book.compare(t)
-	if book.found != total || int64(book.twice) > unknown.Load() {
+	if book.found != total || book.twice > 0 {
 		t.Errorf("%d of %d records are there; %d are there twice, of %d with an unknown outcome", book.found, total, book.twice, unknown.Load())
 	}
 	t.Logf("%d kills under %d records: 0 lost, %d twice, of %d that had an unknown outcome; %d sent again in all", kills, total, book.twice, unknown.Load(), resent.Load())

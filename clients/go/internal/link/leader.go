@@ -229,6 +229,12 @@ func (l *Leader) failLocked() {
 
 var errIdle = errors.New("the link was idle")
 
+// removedSilenceMax is how long a broker that has left the cluster may be silent while requests wait for it. Its machine
+// is probably dead, and without this limit the requests would reach the new leader only after two unanswered PINGs.
+const removedSilenceMax = 3 * time.Second
+
+var errSilent = errors.New("the broker has left the cluster and does not answer")
+
 // keep waits until a link and its goroutines have ended. It ends the link if that is idle or the broker was removed. It
 // returns the error that has ended the link, or nil if this side has closed it.
 func (l *Leader) keep(k *Link) error {
@@ -236,6 +242,8 @@ func (l *Leader) keep(k *Link) error {
 	check := time.NewTicker(2 * s.opt.PingInterval)
 	defer check.Stop()
 	removed := l.removed
+	var silence <-chan time.Time
+	var reads int64 // of the link when silence was set
 	for {
 		select {
 		case <-k.dying:
@@ -252,6 +260,12 @@ func (l *Leader) keep(k *Link) error {
 			removed = nil
 			k.endIdle()
 			check.Reset(s.opt.Backoff.Max)
+			silence, reads = time.After(removedSilenceMax), k.reads.Load()
+		case <-silence:
+			if k.endIdle(); k.reads.Load() == reads && !s.opt.Once {
+				k.Fail(errSilent)
+			}
+			silence, reads = time.After(removedSilenceMax), k.reads.Load()
 		case <-check.C:
 			if removed == nil || !l.used.Swap(false) && !s.opt.Once { // without retries, no link is replaced
 				k.endIdle()

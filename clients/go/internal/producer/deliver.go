@@ -39,6 +39,7 @@ const (
 // choose their partitions.
 type delivery struct {
 	*batch
+	numbered
 	ctx     context.Context // ends when the delivery time of the records is over
 	cancel  context.CancelFunc
 	attempt *attempt // the newest attempt
@@ -61,6 +62,9 @@ func (q *queue) deliver(ctx context.Context, b *batch) {
 	q.topic.active.Store(true)
 	if q.isMoved() {
 		q.chain.link = nil
+	}
+	if q.numbering.gap != noGap {
+		q.beginEpoch()
 	}
 	inFlight := []*delivery{q.begin(ctx, b)}
 	q.send(inFlight[0])
@@ -96,7 +100,7 @@ func (q *queue) follow(inFlight []*delivery) *batch {
 		size, records = size+d.builder.Size(), records+len(d.completions)
 	}
 	switch {
-	case inFlight[len(inFlight)-1].stuck:
+	case inFlight[len(inFlight)-1].stuck, !q.numbering.allowsNext(inFlight[0]):
 	case q.id >= 0:
 		// The link is nil after a batch has failed. Then the batches in flight are evaluated before the next one is
 		// sent.
@@ -126,9 +130,17 @@ func (q *queue) resend(ctx context.Context, inFlight []*delivery) []*delivery {
 		}
 		q.topic.finishDelivery(ctx, q) // the first batch is still in flight, so this is not the last one
 	}
-	if slices.ContainsFunc(failed, func(d *delivery) bool { return d.stale }) {
+	refused := failed[0].refusal != ""
+	if refused {
+		if failed = q.renumber(ctx, failed); len(failed) == 0 {
+			return nil
+		}
+	}
+	if needsPlan(failed) {
 		for i, d := range failed {
 			d.cancel()
+			q.numbering.abandon(d)
+			d.resized = d.resized || fault.HasCode(d.last, errcode.TooLarge)
 			if q.park(d.batch); i > 0 {
 				q.topic.finishDelivery(ctx, q)
 			}
@@ -137,7 +149,9 @@ func (q *queue) resend(ctx context.Context, inFlight []*delivery) []*delivery {
 	}
 	q.completeAcked()
 	first, p := failed[0], q.topic.producer
-	_ = p.link.Backoff.Wait(first.ctx, first.tries) // if its delivery time is over, the next attempt fails
+	if !refused {
+		_ = p.link.Backoff.Wait(first.ctx, first.tries) // if its delivery time is over, the next attempt fails
+	}
 	for i, d := range failed {
 		if i > 0 && failed[i-1].stuck {
 			d.attempt, d.stuck = newAttempt(d.requests(), p.link.Errors), true
@@ -147,6 +161,13 @@ func (q *queue) resend(ctx context.Context, inFlight []*delivery) []*delivery {
 		q.send(d)
 	}
 	return failed
+}
+
+// needsPlan reports whether the records of the failed batches must be assigned to partitions again now. A batch in
+// doubt before the stale one must get its outcome first.
+func needsPlan(failed []*delivery) bool {
+	i := slices.IndexFunc(failed, func(d *delivery) bool { return d.stale || d.inDoubt })
+	return i >= 0 && failed[i].stale
 }
 
 func (q *queue) begin(ctx context.Context, b *batch) *delivery {
@@ -207,8 +228,11 @@ func (q *queue) sendWhole(d *delivery) (int, error) {
 			return 0, err
 		}
 	}
+	if err := q.number(d); err != nil {
+		return 0, err
+	}
 	var line [512]byte
-	text := q.request(line[:0], d.batch)
+	text := q.request(line[:0], d)
 	if err := q.chain.link.SendBody(text, d.packed, &d.uses, link.Request{Ack: d.attempt}); err != nil {
 		return 0, err
 	}
@@ -217,17 +241,17 @@ func (q *queue) sendWhole(d *delivery) (int, error) {
 }
 
 // request returns the command that sends a batch to its partition.
-func (q *queue) request(dst []byte, b *batch) []byte {
+func (q *queue) request(dst []byte, d *delivery) []byte {
 	dst = append(append(append(dst, "PRODUCE "...), q.topic.name...), '/')
 	dst = strconv.AppendInt(dst, int64(q.id), 10)
 	if acks := q.topic.producer.opt.Acks; acks != "" {
 		dst = append(append(dst, " acks="...), acks...)
 	}
-	if b.plan >= 0 {
-		dst = strconv.AppendInt(append(dst, " plan="...), b.plan, 10)
+	if d.plan >= 0 && !d.inDoubt {
+		dst = strconv.AppendInt(append(dst, " plan="...), d.plan, 10)
 	}
 	dst = strconv.AppendUint(append(dst, " chain="...), q.chain.number, 10)
-	return strconv.AppendInt(append(dst, ' '), int64(len(b.packed)), 10)
+	return strconv.AppendInt(append(dst, ' '), int64(len(d.packed)), 10)
 }
 
 // getLink returns a link for a record, or an error if the record's delivery time has passed.
@@ -310,28 +334,34 @@ func (q *queue) evaluateBatch(d *delivery) bool {
 		return true
 	}
 	q.chain.link = nil
+	if d.refusal, d.stale = d.refusalOf(err), false; d.refusal == errcode.SequenceUnknown {
+		// Unlike the server, the client has the outcomes of the earlier attempts.
+		err = t.producer.link.Errors.Server(errcode.SequenceGap, fault.Text(errcode.SequenceGap, "topic "+t.name), false)
+	}
 	if d.last != nil && d.ctx.Err() != nil && !fault.IsUnknown(err) {
 		err = d.last // the delivery time ended before the retry; the reason for the retry is more useful
 	}
 	d.last = err
 	unknown := fault.IsUnknown(err)
+	d.inDoubt = d.inDoubt || unknown && d.ordinal > 0
 	for i := range b.completions {
 		b.completions[i].maybeWritten = b.completions[i].maybeWritten || unknown
 	}
-	tooLarge := fault.HasCode(err, errcode.TooLarge) && len(b.completions) > 1 && !b.resized
+	// The topic's message.bytes may have been reduced.
+	tooLarge := fault.HasCode(err, errcode.TooLarge) && len(b.completions) > 1 && !b.resized && !d.inDoubt
 	switch {
 	case b.plan >= 0 && (fault.HasCode(err, errcode.PlanStale) || fault.HasCode(err, errcode.UnknownPartition)), tooLarge:
-		b.resized = b.resized || tooLarge // the topic's message.bytes may have been reduced
 		d.stale = true
 		t.startReplan()
 	case fault.HasCode(err, errcode.TopicDeleted) || fault.HasCode(err, errcode.UnknownTopic):
 		t.startReplan() // so that waiting records are assigned to partitions before new ones
 	}
-	if !d.stale && q.isFinal(d.ctx, unknown, err) {
+	if again := d.stale || d.refusal != "" && d.ctx.Err() == nil; !again && q.isFinal(d.ctx, unknown, err) {
+		q.numbering.abandon(d)
 		q.completeInOrder(b, &what, withCause(d.ctx, err))
 		return true
 	}
-	q.reportRetry(b, unknown, err)
+	q.reportRetry(d, unknown, err)
 	return false
 }
 
@@ -343,10 +373,10 @@ func (q *queue) isFinal(ctx context.Context, maybeWritten bool, err error) bool 
 	return ctx.Err() != nil || tried && (p.link.Once || refused) || maybeWritten && !p.opt.RetryUnknown || !fault.IsUnknown(err) && !fault.IsRetriable(err)
 }
 
-func (q *queue) reportRetry(b *batch, unknown bool, err error) {
+func (q *queue) reportRetry(d *delivery, unknown bool, err error) {
 	p := q.topic.producer
-	p.link.Log.Debug("sending again", "component", "producer", "topic", q.topic.name, "partition", q.id, "records", len(b.completions), "unknown", unknown, "err", err)
-	p.host.Retried(Retried{Topic: q.topic.name, Partition: q.id, Records: len(b.completions), Unknown: unknown, Err: err})
+	p.link.Log.Debug("sending again", "component", "producer", "topic", q.topic.name, "partition", q.id, "records", len(d.completions), "unknown", unknown, "err", err)
+	p.host.Retried(Retried{Topic: q.topic.name, Partition: q.id, Records: len(d.completions), Unknown: unknown, Err: err, Idempotent: d.ordinal > 0})
 }
 
 // withCause adds the reason for which the retries have stopped to the last failure.
@@ -385,7 +415,7 @@ func (q *queue) evaluateRecords(d *delivery) bool {
 		left, last = append(left, i), o.err
 	}
 	if d.left = left; len(left) > 0 {
-		q.reportRetry(d.batch, fault.IsUnknown(last), last)
+		q.reportRetry(d, fault.IsUnknown(last), last)
 		return false
 	}
 	q.reportOutcome(d.batch, &sent{packed: len(d.whole), plain: len(d.whole)}, d.failed)

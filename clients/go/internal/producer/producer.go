@@ -26,6 +26,7 @@ type Options struct {
 	Linger       time.Duration
 	BatchBytes   int
 	BufferBytes  int64
+	Idempotent   bool
 	RetryUnknown bool
 	RetryIf      func(error) bool // nil: retry every retriable failure
 	Timeout      time.Duration    // longest time for the delivery of a record; 0: no limit
@@ -70,11 +71,12 @@ type Produced struct {
 
 // Retried describes a batch that will be sent again.
 type Retried struct {
-	Topic     string
-	Partition partition.ID
-	Records   int
-	Unknown   bool // its records may be in the log already
-	Err       error
+	Topic      string
+	Partition  partition.ID
+	Records    int
+	Unknown    bool // its records may be in the log already
+	Err        error
+	Idempotent bool // the server will recognize the batch
 }
 
 // Failure describes a record that was not acknowledged.
@@ -88,17 +90,18 @@ type Failure struct {
 
 // Producer sends the records of all topics. Flush and Close are safe to call concurrently with Produce.
 type Producer struct {
-	host    Host
-	opt     Options
-	link    *link.Options
-	session *link.Session // to any server; used for partitions whose leader cannot be reached
-	routes  routes
-	topics  atomic.Pointer[map[string]*topicProducer] // topics by name; the map is replaced while mu is held, never changed
-	packers sync.Pool
-	batches sync.Pool
-	wg      sync.WaitGroup
-	stop    chan struct{} // closed by Close
-	ended   sync.Once
+	host     Host
+	opt      Options
+	link     *link.Options
+	session  *link.Session // to any server; used for partitions whose leader cannot be reached
+	routes   routes
+	identity atomic.Pointer[identity]                  // the identity with which queues begin; nil: none was requested
+	topics   atomic.Pointer[map[string]*topicProducer] // topics by name; the map is replaced while mu is held, never changed
+	packers  sync.Pool
+	batches  sync.Pool
+	wg       sync.WaitGroup
+	stop     chan struct{} // closed by Close
+	ended    sync.Once
 
 	buffer   budget // for the bytes of records without an outcome
 	flushes  flushEpochs

@@ -67,8 +67,9 @@ type queue struct {
 	leader atomic.Pointer[link.Leader] // nil: not known, or there is only one broker
 
 	// Used by the queue's goroutine.
-	acked ackedBatch
-	chain chain
+	acked     ackedBatch
+	chain     chain
+	numbering numbering
 }
 
 // ackedBatch is an acknowledged batch whose callbacks have not run yet. The next batch is sent first, so that the

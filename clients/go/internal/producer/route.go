@@ -70,7 +70,7 @@ func (p *Producer) followLeaders() {
 			return
 		}
 		for _, t := range *p.topics.Load() {
-			if t.active.Swap(false) {
+			if t.active.Swap(false) || t.inFlight.Load() > 0 {
 				t.refreshRoute(ctx)
 			}
 		}

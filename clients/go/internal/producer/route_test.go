@@ -90,3 +90,25 @@ func TestChainOnNewLinkWaitsForAnswersOnOldLink(t *testing.T) {
 		}
 	})
 }
+
+func TestBusyProducerLeavesSilentBrokerThatHasLeftTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		one, two := link.Broker{Cluster: "c", ID: 1, Address: "one"}, link.Broker{Cluster: "c", ID: 2, Address: "two"}
+		p := newTestProducer(&Topic{Placement: Placement{Brokers: []link.Broker{two}, Leaders: []link.Broker{two}}})
+		defer p.Close()
+		p.opt.MetadataAge, p.link.Backoff.Max = time.Second, time.Second
+		topic := newTopicProducer(p, "t")
+		q := newQueue(topic, 0)
+		topic.all = []*queue{q}
+		topic.inFlight.Add(1)
+		p.topics.Store(&map[string]*topicProducer{"t": topic})
+		topic.route(&Placement{Brokers: []link.Broker{one, two}, Leaders: []link.Broker{one}})
+		if err := q.beginChain(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		begin := time.Now()
+		if _, err := q.chain.link.Call(t.Context(), "PRODUCERID", false); err == nil || time.Since(begin) > 5*time.Second {
+			t.Errorf("after %v: %v", time.Since(begin), err)
+		}
+	})
+}
