@@ -79,8 +79,7 @@ type starts struct {
 	restored  map[group.Partition]bool          // positions from before a restart, which may be behind the end of a log that has lost records
 	ends      map[group.Partition]record.Offset // of logs in memory before the restart
 	inherited bool                              // the group was created in an earlier term
-	// truncations has the value of Partition.Truncations that each position accounts for.
-	truncations map[group.Partition]uint64
+	epochs    map[logID]record.Epoch            // leader epochs of the positions, see epochLocked; nil without a cluster
 }
 
 func (c *Coordinator) newGroup(meta catalog.Group) (*Group, error) {
@@ -312,7 +311,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		return
 	}
 	for _, p := range positions {
-		g.followTruncationLocked(p.Partition)
+		g.followElectionLocked(p.Partition)
 	}
 	for _, start := range ends { // counts the records that were deleted before the group read them
 		if next, ok := g.state.Next(start.Partition); ok && next < start.Next {

@@ -443,10 +443,7 @@ func (g *Group) completePosition(p group.StoredPosition) entryPosition {
 func (g *Group) entryPosition(p group.StoredPosition) entryPosition {
 	e := entryPosition{entryPartition: entryPartition{p.Topic, p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped}
 	if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
-		e.Epoch = t.Meta.Epochs[p.ID]
-		if a, ok := t.Assignment(int(p.ID)); ok {
-			e.Epoch = a.Epoch
-		}
+		e.Epoch = g.epochLocked(t, p.Partition)
 		if t.Meta.Store() != catalog.DefaultStore {
 			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
 				e.End = log.HighWatermark()
@@ -465,6 +462,7 @@ type saved struct {
 	moves      map[group.Partition]int64
 	attempts   map[group.Partition]map[record.Offset]int
 	ends       map[group.Partition]record.Offset // of logs in memory
+	epochs     map[logID]record.Epoch
 	redriven   []letterEnd
 	undecided  []entryPartition
 	topics     []string
@@ -497,7 +495,7 @@ func (s *saved) apply(e entry) {
 func (s *saved) change(e entry) {
 	if e.Snapshot || s.positions == nil {
 		*s = saved{positions: make(map[group.Partition]group.StoredPosition), done: make(map[group.Partition]group.Ranges), moves: make(map[group.Partition]int64),
-			attempts: make(map[group.Partition]map[record.Offset]int), ends: make(map[group.Partition]record.Offset)}
+			attempts: make(map[group.Partition]map[record.Offset]int), ends: make(map[group.Partition]record.Offset), epochs: make(map[logID]record.Epoch)}
 	}
 	s.lost, s.givenUp = max(s.lost, e.Lost), max(s.givenUp, e.GivenUp)
 	if len(e.Redriven) > 0 {
@@ -524,7 +522,7 @@ func (s *saved) change(e entry) {
 			delete(s.attempts, at)
 		}
 		s.positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped}
-		s.moves[at] = p.Moves
+		s.moves[at], s.epochs[logID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
 		if s.ends[at] = p.End; p.End == 0 {
 			delete(s.ends, at)
 		}
@@ -595,6 +593,9 @@ func (g *Group) restore(s *saved) {
 	}
 	g.state.Restore(time.Now(), s.generation, positions, s.members)
 	g.restored, g.ends = make(map[group.Partition]bool), s.ends
+	if g.coordinator.broker.InCluster() {
+		g.epochs = s.epochs
+	}
 	for _, p := range positions {
 		if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.ends[p.Partition] > 0 {
 			g.restored[p.Partition] = true

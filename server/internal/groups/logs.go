@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -70,12 +71,13 @@ func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, ce
 // machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
 // refreshed first.
 func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
+	g.followElectionLocked(at)
 	end, certain := g.coordinator.endBefore(log)
 	if next, _ := g.state.Next(at); next > end && !certain {
 		return false
 	}
 	delete(g.restored, at)
-	g.moveBackLocked(at, log, end)
+	g.moveBackLocked(at, end)
 	stored, start := g.state.Stored(at), log.Log().Stats().LogStart
 	if unused := g.unusedOffsets(at, log, stored.Next); unused > 0 {
 		g.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
@@ -85,42 +87,86 @@ func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition
 }
 
 // moveBackLocked lowers a position to end, because the records from there on were lost.
-func (g *Group) moveBackLocked(at group.Partition, log *commitlog.Partition, end record.Offset) {
+func (g *Group) moveBackLocked(at group.Partition, end record.Offset) {
 	if next, _ := g.state.Next(at); next > end {
 		g.coordinator.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", g.meta.Name,
-			"partition", log.Address(), "from", int64(next), "to", int64(end))
+			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
 		effects, _ := g.state.Step(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}}) // cannot fail
 		g.runLocked(effects)
 	}
 }
 
-// followTruncationLocked moves a position back if an unclean election has cut its log since the last call. Call it
-// before the position is used or changed. For queue subscriptions, sharing.truncateLocked does this.
-func (g *Group) followTruncationLocked(at group.Partition) {
-	b := g.coordinator.broker
-	if !b.InCluster() || g.sharesRecords() {
+// logID identifies a partition, also among topics that had the same name.
+type logID struct {
+	topicID string
+	id      partition.ID
+}
+
+// takeElectionLocked reports whether a partition has had an unclean election that its position does not account for,
+// and where the log ended then. The caller corrects the position. Comparing it with the present end is not enough,
+// because new records get the offsets of the lost ones.
+func (g *Group) takeElectionLocked(at group.Partition) (end record.Offset, cut bool) {
+	if g.epochs == nil {
+		return 0, false
+	}
+	t := g.coordinator.broker.Lookup([]byte(at.Topic))
+	if t == nil {
+		return 0, false
+	}
+	a, _ := t.Assignment(int(at.ID))
+	key := logID{t.Meta.ID, at.ID}
+	if seen, known := g.epochs[key]; !known || seen >= a.Unclean {
+		return 0, false
+	}
+	g.epochs[key] = a.Epoch
+	return a.UncleanEnd, true
+}
+
+// epochLocked returns the leader epoch to store with a position. It stays below that of an unclean election until the
+// position is corrected.
+func (g *Group) epochLocked(t *broker.Topic, at group.Partition) record.Epoch {
+	a, ok := t.Assignment(int(at.ID))
+	if !ok {
+		return t.Meta.Epochs[at.ID]
+	}
+	if g.epochs == nil {
+		g.epochs = make(map[logID]record.Epoch)
+	}
+	key := logID{t.Meta.ID, at.ID}
+	if seen, known := g.epochs[key]; !known || seen >= a.Unclean || g.share != nil && g.share.followsLocked(at) {
+		g.epochs[key] = max(seen, a.Epoch)
+	}
+	return g.epochs[key]
+}
+
+// followsLocked reports whether truncateLocked has handled all truncations of a partition.
+func (s *sharing) followsLocked(at group.Partition) bool {
+	p := s.parts[at]
+	return p != nil && p.log != nil && !s.group.restored[at] && p.truncations == p.log.Truncations()
+}
+
+// followElectionLocked moves a position back after an unclean election. Call it before the position is used or changed.
+// With share=records, the method of sharing does this.
+func (g *Group) followElectionLocked(at group.Partition) {
+	if g.sharesRecords() {
 		return
 	}
-	t := b.Lookup([]byte(at.Topic))
-	if t == nil || int32(at.ID) >= t.Meta.Partitions {
-		return
+	if end, cut := g.takeElectionLocked(at); cut {
+		g.moveBackLocked(at, end)
 	}
-	log, _ := t.Open(at.ID)
-	if log == nil || !log.IsReplicated() {
-		return
-	}
-	if g.truncations == nil {
-		g.truncations = make(map[group.Partition]uint64)
-	}
-	seen, known := g.truncations[at]
-	g.truncations[at] = log.Truncations()
-	if end, cut := log.TruncatedSince(seen); cut && known {
-		g.moveBackLocked(at, log, end)
+}
+
+// followElectionLocked handles an unclean election that truncateLocked cannot see, because this broker did not know the
+// lost records.
+func (s *sharing) followElectionLocked(p *sharedPartition) {
+	if end, cut := s.group.takeElectionLocked(p.at); cut {
+		s.cutLocked(p, end)
 	}
 }
 
 // checkRestoredLocked works like the method of Group, for the records of a partition whose log is open.
 func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
+	s.followElectionLocked(p)
 	end, certain := s.group.coordinator.endBefore(p.log)
 	if !certain && p.exceeds(end) {
 		return false
@@ -167,7 +213,7 @@ func (g *Group) unusedOffsets(at group.Partition, log *commitlog.Partition, next
 
 // resumeLocked corrects a position whose records were lost, when its log is open.
 func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
-	if g.followTruncationLocked(at); !g.restored[at] {
+	if g.followElectionLocked(at); !g.restored[at] {
 		return
 	}
 	if !g.sharesRecords() {

@@ -168,6 +168,7 @@ func (s *sharing) removeLocked(p *sharedPartition) {
 
 func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	p.log, p.truncations = log, log.Truncations()
+	s.followElectionLocked(p)
 	if s.group.restored[p.at] {
 		s.checkRestoredLocked(p)
 	}

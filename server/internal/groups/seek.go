@@ -55,7 +55,7 @@ func (c *Coordinator) Seek(ctx context.Context, name string, r SeekRequest) (Mov
 	}
 	g.mu.Lock()
 	for _, p := range to {
-		g.followTruncationLocked(p.Partition)
+		g.followElectionLocked(p.Partition)
 		from, ok := g.state.Next(p.Partition)
 		if !ok {
 			from = -1
@@ -100,6 +100,7 @@ func (s *sharing) seekLocked(to []group.Position) {
 		p := s.parts[at.Partition]
 		switch {
 		case s.group.sharesRecords():
+			s.group.takeElectionLocked(at.Partition) // the new position refers to the present log
 			s.moveLocked(at.Partition)
 		case p != nil: // its owner gets an Assign, unless it must release the partition anyway
 			s.removeLocked(p)

@@ -14,6 +14,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
+// readShared reads orders with a group that shares records.
+const readShared = "trunkline sub orders --group orders:workers --ack --exit"
+
 // shellAt returns a function that runs a command with a broker, and checks its output and whether it succeeds.
 func shellAt(t *testing.T, s *harness.Server) func(command string, ok bool, want string) {
 	console := harness.NewConsole(t, s.Client)
@@ -47,6 +50,8 @@ func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	behind.Term()
 	awaitAnswer(t, first, "SEND orders lost", "+OK orders/0@1 ")
 	commitBilling(t, first, "orders/0@1", "orders/0@2")
+	ask(t, first, "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
+	ask(t, first, "GROUP SEEK orders:workers orders@latest", "DATA")
 	first.Kill()
 	c.brokers[1].Kill()
 	behind.Restart()
@@ -65,11 +70,12 @@ func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	run("trunkline cluster elect --unclean orders/0", true, "broker 3 leads orders/0, in epoch …from offset 1 on are lost…when they return: 1,2\n")
 	run("trunkline sub orders@earliest --exit", true, "kept\n")
 	run("trunkline cluster elect --unclean __groups/0 --dry-run", true, "broker 3 would lead __groups/0…earlier positions\n")
-	first.Restart() // with the group's position behind the lost record
+	run("trunkline topic alter orders --set min.insync=1", true, "…")
+	awaitAnswer(t, behind, "SEND orders new", "+OK orders/0@1 ") // the log is as long as before
+	first.Restart()                                              // with the positions behind the lost record
 	c.brokers[1].Restart()
 	c.awaitHealth()
-	commitBilling(t, first, "orders/0@1", "orders/0@1")
-	run("trunkline pub orders new && trunkline sub orders --group billing --exit", true, "orders/0@1 disk\nnew\n")
+	run("trunkline sub orders --group billing --exit && "+readShared, true, "new\nnew\n")
 }
 
 func TestGroupsContinueAfterAnUncleanElectionOfTheirLog(t *testing.T) {
@@ -201,12 +207,20 @@ func TestRunningGroupsFollowAnUncleanElection(t *testing.T) {
 		t.Fatal("each partition has a replica at the coordinator:", query(at, "METADATA orders"))
 	}
 	part, run := "orders/"+found[1], shellAt(t, at)
+	ask(t, at, "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
 	const consume = " >/dev/null && trunkline sub orders --group billing --exit"
 	run("trunkline pub "+part+" kept"+consume, true, "kept\n")
+	run(readShared, true, "kept\n")
 	c.brokers[2].Term()
 	run("trunkline pub "+part+" lost"+consume, true, "lost\n")
+	run(readShared, true, "lost\n")
 	c.brokers[1].Kill()
 	c.brokers[2].Restart()
 	awaitAnswer(t, at, "CLUSTER ELECT "+part+" unclean=true", `"log_end":1,"lost_records":1,`)
+	c.brokers[1].Restart()
+	c.awaitHealth()
 	run("trunkline pub "+part+" new"+consume, true, "new\n")
+	run(readShared, true, "new\n")
+	at.Term() // the next coordinator must not move them back again
+	shellAt(t, c.brokers[1])("trunkline pub "+part+" last"+consume+" && "+readShared, true, "last\nlast\n")
 }
