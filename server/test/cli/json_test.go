@@ -79,9 +79,9 @@ func jsonCases() []jsonCase {
 	}
 }
 
-// noJSON are the commands that print something else, and cluster up, which has a test of its own in
+// noJSON are the commands that print something else, and those that need a cluster. These have tests in
 // server/test/cluster.
-func noJSON() []string { return []string{"cluster up", "completion"} }
+func noJSON() []string { return []string{"cluster elect", "cluster up", "completion"} }
 
 // failures are command lines that fail in different ways; what they say on standard error is one shape, "error".
 func failures() []string {

@@ -494,3 +494,31 @@ func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
 	}
 	awaitAnswer(t, old, "TOPIC INFO JOBS", `"log_start":1,`)
 }
+
+// Commits are in flight when the coordinator ends.
+func TestNoAcknowledgedCommitGoesBack(t *testing.T) {
+	t.Parallel()
+	const commits = 3000
+	c := startTrio(t)
+	shellAt(t, c.brokers[0])(fmt.Sprintf("trunkline group create billing && seq %d | trunkline pub orders --lines", 2*commits), true, "…")
+	position := 0
+	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
+		c.awaitHealth()
+		old := coordinator(t, c.brokers)
+		at := c.except(old)[0]
+		member, generation := joinBilling(t, at, fmt.Sprint("orders/0@", position))
+		acknowledged := position
+		for i := 1; i <= commits && member.Ask(fmt.Sprintf("COMMIT billing %s orders/0@%d", generation, position+i)) == "+OK"; i++ {
+			if acknowledged++; i == 20 {
+				_ = syscall.Kill(old.PID(), signal) // Wait notices a failure
+			}
+		}
+		old.Wait()
+		awaitAnswer(t, at, "COMMITTED billing", `"offset":`)
+		_, text, _ := strings.Cut(query(at, "COMMITTED billing"), `"offset":`)
+		if _, err := fmt.Sscanf(text, "%d", &position); err != nil || position < acknowledged || position > acknowledged+1 {
+			t.Fatalf("after %v: position %d, acknowledged %d, %v", signal, position, acknowledged, err)
+		}
+		old.Restart()
+	}
+}
