@@ -3,6 +3,7 @@ package kafkad
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -52,11 +53,43 @@ const BrokerPatience = 40 * time.Second
 // NewBroker formats a fresh data directory; Start starts it. The last one of a setting counts.
 func NewBroker(t testing.TB, j *Java, settings ...string) *Broker {
 	t.Helper()
+	controller := harness.FreeAddress(t)
+	b := configure(t, j, controller, append([]string{"node.id=1", "controller.quorum.bootstrap.servers=" + controller}, settings...))
+	b.format(t, "--standalone")
+	return b
+}
+
+// StartCluster starts the brokers 1 to n, each of which is also a controller. It does not wait for them; see Await.
+func StartCluster(t testing.TB, j *Java, n int, settings ...string) []*Broker {
+	t.Helper()
+	controllers, voters, brokers := make([]string, n), make([]string, n), make([]*Broker, n)
+	for i := range n {
+		controllers[i] = harness.FreeAddress(t)
+		voters[i] = fmt.Sprintf("%d@%s", i+1, controllers[i])
+	}
+	for i := range n {
+		own := []string{fmt.Sprint("node.id=", i+1), "controller.quorum.voters=" + strings.Join(voters, ",")}
+		brokers[i] = configure(t, j, controllers[i], append(own, settings...))
+		brokers[i].format(t)
+	}
+	for _, b := range brokers {
+		b.launch(t)
+	}
+	return brokers
+}
+
+func (b *Broker) format(t testing.TB, flags ...string) {
+	t.Helper()
+	b.Java.Run(t, "", "kafka.tools.StorageTool", append([]string{"format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", b.config}, flags...)...)
+}
+
+// configure writes the configuration of a broker whose controller listens on an address.
+func configure(t testing.TB, j *Java, controller string, settings []string) *Broker {
+	t.Helper()
 	dir := t.TempDir()
 	b := &Broker{Java: j, Address: harness.FreeAddress(t), Data: filepath.Join(dir, "data"), config: filepath.Join(dir, "server.properties")}
-	controller := harness.FreeAddress(t)
 	text := strings.Join([]string{
-		"process.roles=broker,controller", "node.id=1", "controller.quorum.bootstrap.servers=" + controller, "controller.listener.names=CONTROLLER",
+		"process.roles=broker,controller", "controller.listener.names=CONTROLLER",
 		"listeners=PLAINTEXT://" + b.Address + ",CONTROLLER://" + controller, "advertised.listeners=PLAINTEXT://" + b.Address + ",CONTROLLER://" + controller,
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT", "log.dirs=" + b.Data,
 		"auto.create.topics.enable=false", "num.partitions=1", "default.replication.factor=1", "offsets.topic.replication.factor=1",
@@ -65,7 +98,6 @@ func NewBroker(t testing.TB, j *Java, settings ...string) *Broker {
 	if err := os.WriteFile(b.config, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	j.Run(t, "", "kafka.tools.StorageTool", "format", "--standalone", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", b.config)
 	t.Cleanup(func() {
 		if b.cmd != nil {
 			_ = b.cmd.Process.Kill()
@@ -78,6 +110,12 @@ func NewBroker(t testing.TB, j *Java, settings ...string) *Broker {
 // Start starts it and waits until ready, which asks it something, returns nil.
 func (b *Broker) Start(t testing.TB, ready func(ctx context.Context) error) {
 	t.Helper()
+	b.launch(t)
+	b.Await(t, ready)
+}
+
+func (b *Broker) launch(t testing.TB) {
+	t.Helper()
 	b.cmd = b.Java.Command(context.Background(), "kafka.Kafka", b.config)
 	b.cmd.Stdout, b.cmd.Stderr = &b.output, &b.output
 	b.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -89,6 +127,11 @@ func (b *Broker) Start(t testing.TB, ready func(ctx context.Context) error) {
 		_ = b.cmd.Wait()
 		close(b.ended)
 	})
+}
+
+// Await waits until ready returns nil. It fails the test after BrokerPatience, or if the broker ends.
+func (b *Broker) Await(t testing.TB, ready func(ctx context.Context) error) {
+	t.Helper()
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(BrokerPatience); ; {
