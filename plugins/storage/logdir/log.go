@@ -347,6 +347,9 @@ func (l *Log) closeLocal() {
 	l.closeFiles(stateClosed, ErrClosed)
 	l.dir.mu.Lock()
 	l.dir.logs.Remove(l.part, l)
+	if errors.Is(l.dir.calls.failed[l.part].err, ErrLostRecords) {
+		delete(l.dir.calls.failed, l.part) // a replica opens the shorter log and fetches the records again
+	}
 	l.dir.mu.Unlock()
 }
 

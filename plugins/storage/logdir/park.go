@@ -138,7 +138,7 @@ func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 		return l.unparkFailed(p, err)
 	}
 	if a.Lease.Next < req.Ceiling {
-		_ = a.Lease.File.Close()
+		_ = l.returnLease(ctx, p, a.Lease) // after an error, the next open replaces the plugin
 		l.dir.files.unreserve()
 		err = fmt.Errorf("%w: parked log ends at %d, acknowledged up to %d", ErrLostRecords, a.Lease.Next, req.Ceiling)
 		return false, l.recoverLater(p, err)

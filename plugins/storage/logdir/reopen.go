@@ -384,7 +384,7 @@ func (l *Log) recoverAt(ctx context.Context, p *Plugin, req storage.OpenRequest,
 		return storage.Opened{}, err
 	}
 	if a.Lease.Next < req.Ceiling {
-		_ = a.Lease.File.Close()
+		_ = l.returnLease(ctx, p, a.Lease) // after an error, the next open replaces the plugin
 		return storage.Opened{}, fmt.Errorf("%w: log ends at %d, acknowledged up to %d", ErrLostRecords, a.Lease.Next, confirmed)
 	}
 	if a.Cut != nil {
@@ -392,4 +392,12 @@ func (l *Log) recoverAt(ctx context.Context, p *Plugin, req storage.OpenRequest,
 			"bytes", a.Cut.Bytes, "reason", a.Cut.Reason, "saved", a.Cut.SavedAs)
 	}
 	return a, nil
+}
+
+// returnLease returns a lease that the core has not used.
+func (l *Log) returnLease(ctx context.Context, p *Plugin, lease storage.Lease) error {
+	_ = lease.File.Close()
+	return p.Store.Close(ctx, storage.CloseRequest{
+		Partition: l.part, Instance: l.dir.instance, Lease: lease.Epoch, Position: lease.Position, Next: lease.Next,
+	})
 }

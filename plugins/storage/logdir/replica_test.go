@@ -302,3 +302,17 @@ func TestReplicaCallsNeedAReplicator(t *testing.T) {
 		}
 	}
 }
+
+func TestLogThatLostRecordsOpensAgainAfterClose(t *testing.T) {
+	b := newBench(t)
+	l := b.open(true, 300)
+	noError(t, l.Alter(logdir.Settings{SegmentBytes: 300, Sync: logdir.Sync{Mode: logdir.SyncNever}}))
+	addInEpochs(t, l, 1)
+	b.dir.Fence(syscall.EIO)
+	noError(t, os.Truncate(b.segmentPath(0), 0))
+	b.restartStore()
+	if err := l.Close(t.Context()); !errors.Is(err, logdir.ErrLostRecords) {
+		t.Fatalf("Close returned %v", err)
+	}
+	addInEpochs(t, b.open(false, 300), 2)
+}

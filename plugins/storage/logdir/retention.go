@@ -333,11 +333,7 @@ func (l *Log) recoverTruncate(ctx context.Context, p *Plugin, req storage.OpenRe
 		return storage.Opened{}, err
 	}
 	if a.Lease.Next > c.next && a.Lease.Next < l.End() {
-		_ = a.Lease.File.Close()
-		err := p.Store.Close(ctx, storage.CloseRequest{
-			Partition: l.part, Instance: l.dir.instance, Lease: a.Lease.Epoch, Position: a.Lease.Position, Next: a.Lease.Next,
-		})
-		if err != nil {
+		if err := l.returnLease(ctx, p, a.Lease); err != nil {
 			return storage.Opened{}, err
 		}
 		req.Ceiling = c.next
@@ -346,7 +342,7 @@ func (l *Log) recoverTruncate(ctx context.Context, p *Plugin, req storage.OpenRe
 		}
 	}
 	if a.Lease.Next < c.next {
-		_ = a.Lease.File.Close()
+		_ = l.returnLease(ctx, p, a.Lease) // after an error, the next open replaces the plugin
 		return storage.Opened{}, fmt.Errorf("%w: log ends at %d after a truncation to %d", ErrLostRecords, a.Lease.Next, c.next)
 	}
 	l.mu.Lock()
