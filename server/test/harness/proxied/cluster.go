@@ -130,7 +130,8 @@ func (c *Cluster) keepLogs() {
 		if err := os.WriteFile(path, []byte(log), 0o600); err != nil {
 			c.t.Error(err)
 		}
-		lines := strings.Split(log, "\n")
+		// The end of the test breaks all connections, which would hide the other messages.
+		lines := slices.DeleteFunc(strings.Split(log, "\n"), func(line string) bool { return strings.Contains(line, "connection") })
 		c.t.Logf("%s ends with:\n%s", path, strings.Join(lines[max(0, len(lines)-15):], "\n"))
 	}
 }
