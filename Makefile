@@ -35,6 +35,8 @@ GROUPRECORDS ?= 100000
 MESSAGES  ?= 100000
 BRIDGEKILLS ?= 30
 BROKERKILLS ?= 15
+CHAOSTIME ?= 30m
+CHAOSSEED ?= 0
 PROTO_OUT ?= .
 TOOLS     := $(CURDIR)/bin/tools/$(PROTOC_GEN_GO)-$(PROTOC_GEN_GO_GRPC)
 PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
@@ -42,7 +44,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build dist dist-test run test test-tools chaos chaos-groups chaos-bridge chaos-brokers lint bench fuzz proto proto-tools clean
+.PHONY: build dist dist-test run test test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster lint bench fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -94,6 +96,10 @@ chaos-groups:
 # A bridge, its server and its NATS server that are killed while messages are copied in both directions.
 chaos-bridge:
 	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/bridge -messages $(MESSAGES) -kills $(BRIDGEKILLS)
+
+# Random faults in a cluster with three replicas, and the controls that show that the checker finds loss. As root.
+chaos-cluster: test-tools
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) -sound
 
 # Brokers of a cluster that are killed one after the other under load. Then all recorded sessions at each of three brokers,
 # and the tests with NATS libraries at the last of three.

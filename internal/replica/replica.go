@@ -92,7 +92,7 @@ type Replica struct {
 
 // New returns the replica for a log that the current incarnation of the broker has opened and checked.
 func New(me Incarnation, s Settings, l Log) *Replica {
-	r := &Replica{me: me, settings: s, epoch: l.Epoch, epochStored: true}
+	r := &Replica{me: me, settings: s, epoch: l.Epoch, epochStored: true, broken: seededBugs()}
 	r.log = logState{
 		start: l.Start, next: l.Next, written: l.Next, synced: l.Next, epochs: append(epochs(nil), l.Epochs...),
 		highWatermark: min(max(l.HighWatermark, l.Start), l.Next),

@@ -1,0 +1,90 @@
+// Package cluster causes random faults in a cluster with three replicas, records what clients observe, and checks that
+// history for anomalies. server/test/chaos/README.md lists the faults, the anomalies and the positive controls.
+package cluster
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+var (
+	timeFlag   = flag.Duration("time", time.Minute, "for how long faults are caused")
+	seedFlag   = flag.Uint64("seed", 0, "seed of the faults; 0: a random one")
+	faultsFlag = flag.String("faults", "", "regular expression that selects kinds of faults")
+	soundFlag  = flag.Bool("sound", false, "also run the script of each control without its defect")
+)
+
+func TestMain(m *testing.M) { os.Exit(harness.Main(m, "seededbugs")) }
+
+const (
+	topic      = "load"
+	group      = "readers"
+	partitions = 3
+	diskBytes  = 2 << 30 // enough for several hours of load
+)
+
+func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
+	seed := *seedFlag
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+	t.Logf("repeat the faults with -seed %d", seed)
+	selected, err := regexp.Compile(*faultsFlag)
+	kinds := slices.DeleteFunc(faults(), func(f fault) bool { return err != nil || !selected.MatchString(f.name) })
+	if len(kinds) == 0 {
+		t.Fatalf("-faults %q selects no fault", *faultsFlag)
+	}
+	c := proxied.Start(t, proxied.Options{Ensemble: true, DiskBytes: diskBytes})
+	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
+	h := newHistory()
+	w := startWorkload(t, c, h)
+	n := &nemesis{Cluster: c, t: t, history: h, random: rand.New(rand.NewPCG(seed, 0)), counts: map[string]int{}}
+	defer func() { // also reports a run that has ended early
+		for _, f := range kinds {
+			t.Logf("%5d  %s", n.counts[f.name], f.name)
+		}
+		t.Log(h.summary())
+		failOn(t, h.check())
+	}()
+	n.run(kinds, *timeFlag)
+
+	w.stopProducers()
+	c.WaitInSync(topic)
+	for p := range partitions {
+		// All records with an unknown outcome are committed or gone once a later one is acknowledged.
+		proxied.Await(t, "a last record is acknowledged", func() error { return h.sendOne(c.Brokers[0], p, "all") })
+		if err := proxied.Retry(func() error { return c.CompareCopies(topic, p) }); err != nil {
+			t.Errorf("the copies have diverged: %v", err)
+		}
+		for _, b := range c.Brokers {
+			h.addPoll(poll{consumer: fmt.Sprint("final-", b.ID), partition: p, records: b.ReadAll(topic, p)})
+		}
+		_, records := c.Brokers[0].Copy(topic, p)
+		h.setFinal(p, records)
+	}
+	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
+	w.stop()
+	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {
+		t.Error("a part of the workload has recorded nothing")
+	}
+}
+
+// failOn fails the test with the first examples of each anomaly.
+func failOn(t *testing.T, found findings) {
+	t.Helper()
+	for _, kind := range slices.Sorted(maps.Keys(found)) {
+		for _, example := range found[kind][:min(5, len(found[kind]))] {
+			t.Errorf("%s (%d in all): %s", kind, len(found[kind]), example)
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package cluster
+
+import (
+	"math/rand/v2"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+// nemesis causes faults. The seed decides their order, their lengths and the roles of their victims.
+type nemesis struct {
+	*proxied.Cluster
+	t       *testing.T
+	history *history
+	random  *rand.Rand
+	counts  map[string]int // completed faults by name
+
+	// The possible victims of the current fault. The roles are those in one partition.
+	leader, follower, controller, either *proxied.Broker
+}
+
+// fault is a kind of fault. After cause, the nemesis heals the network and starts the brokers that are down.
+type fault struct {
+	name  string
+	cause func(*nemesis)
+}
+
+func faults() []fault {
+	return []fault{
+		{"kill leader", func(n *nemesis) { n.leader.Kill(); n.hold(0, 1.7) }},
+		{"kill follower", func(n *nemesis) { n.follower.Kill(); n.hold(0, 1.7) }},
+		{"kill controller", func(n *nemesis) { n.controller.Kill(); n.hold(0, 1.7) }},
+		{"kill all", func(n *nemesis) { proxied.Kill(n.Brokers...); n.startOneFirst() }},
+		{"kill two in a row", func(n *nemesis) { n.leader.Kill(); n.hold(0.9, 1.5); n.follower.Kill(); n.startOneFirst() }},
+		{"pause shorter than the session", func(n *nemesis) { n.either.Pause(); n.hold(0.1, 0.6); n.either.Resume() }},
+		{"pause longer than the session", func(n *nemesis) { n.either.Pause(); n.hold(1.3, 2.2); n.either.Resume() }},
+		{"isolate a broker", func(n *nemesis) { n.Isolate(n.either); n.hold(0.7, 2.5) }},
+		{"cut leader from followers", func(n *nemesis) { n.CutFromPeers(n.leader); n.hold(0.5, 2.2) }},
+		{"cut one way, leader to follower", func(n *nemesis) { n.CutOneWay(n.leader.ID, n.follower.ID); n.hold(0.5, 2.2) }},
+		{"cut one way, follower to leader", func(n *nemesis) { n.CutOneWay(n.follower.ID, n.leader.ID); n.hold(0.5, 2.2) }},
+		{"cut a broker from ZooKeeper", func(n *nemesis) { n.Cut(n.either.ID, proxied.ZooKeeper); n.hold(0.7, 2.2) }},
+		{"cut a follower and ZooKeeper's answers", (*nemesis).loseAnswers},
+		{"kill ZooKeeper's leader", func(n *nemesis) { n.killZooKeepers(zookeepertest.Leader(n.t, n.ZooKeepers)) }},
+		{"kill all of ZooKeeper", func(n *nemesis) { n.killZooKeepers(n.ZooKeepers...) }},
+		{"power loss of one", func(n *nemesis) { proxied.PowerLoss(n.either); n.hold(0, 1.5) }},
+		{"power loss of all", func(n *nemesis) { proxied.PowerLoss(n.Brokers...); n.startOneFirst() }},
+		{"kill storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGKILL) }},
+		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGKILL) }},
+		{"hang storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGSTOP) }},
+		{"hang metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGSTOP) }},
+		{"rolling restart", (*nemesis).restartInTurn},
+	}
+}
+
+// run causes faults for a time. Each kind occurs once before any is repeated.
+func (n *nemesis) run(kinds []fault, length time.Duration) {
+	n.awaitProgress()
+	for end := time.Now().Add(length); ; {
+		for _, i := range n.random.Perm(len(kinds)) {
+			if n.cause(kinds[i]); time.Now().After(end) || n.t.Failed() {
+				return
+			}
+		}
+	}
+}
+
+func (n *nemesis) cause(f fault) {
+	n.chooseVictims()
+	n.t.Logf("%s %s (leader %d, follower %d, either %d, controller %d)",
+		clock(time.Now()), f.name, n.leader.ID, n.follower.ID, n.either.ID, n.controller.ID)
+	f.cause(n)
+	if n.random.IntN(2) == 0 {
+		n.DropCut()
+	}
+	n.Heal()
+	n.StartAll()
+	n.awaitProgress()
+	if n.random.IntN(3) > 0 { // otherwise the next fault may begin while a replica catches up
+		n.WaitInSync(topic)
+		n.hold(0, 0.5)
+	}
+	n.counts[f.name]++
+}
+
+func (n *nemesis) chooseVictims() {
+	n.controller = n.WaitConnected()
+	all := n.controller.WaitFor(topic, "every partition has a leader", func(p proxied.Partition) bool { return p.Leader > 0 })
+	n.leader = n.Broker(all[n.random.IntN(partitions)].Leader)
+	n.follower = n.Others(n.leader)[n.random.IntN(2)]
+	n.either = []*proxied.Broker{n.leader, n.leader, n.follower}[n.random.IntN(3)]
+}
+
+func (n *nemesis) awaitProgress() {
+	now := time.Now()
+	proxied.Await(n.t, "every partition acknowledges records", func() error { return n.history.ackedSince(now) })
+}
+
+// hold waits for a random time between two multiples of the session timeout.
+func (n *nemesis) hold(least, most float64) {
+	<-time.After(time.Duration((least + n.random.Float64()*(most-least)) * float64(n.Options.Session)))
+}
+
+func (n *nemesis) startOneFirst() {
+	n.hold(0, 1.2)
+	n.either.Start()
+	n.hold(0, 0.5)
+}
+
+// loseAnswers makes the leader change the ISR while it gets no answer from ZooKeeper.
+func (n *nemesis) loseAnswers() {
+	n.Cut(n.leader.ID, n.follower.ID)
+	<-time.After(n.Options.LagMax * 3 / 4)
+	n.CutOneWay(proxied.ZooKeeper, n.leader.ID)
+	n.hold(0.4, 1.5)
+}
+
+func (n *nemesis) killZooKeepers(servers ...*zookeepertest.Server) {
+	for _, s := range servers {
+		s.Kill()
+	}
+	n.hold(0.3, 2)
+	for _, s := range servers {
+		s.Restart()
+	}
+	for _, s := range servers {
+		s.WaitReady()
+	}
+}
+
+func (n *nemesis) restartInTurn() {
+	for _, i := range n.random.Perm(len(n.Brokers)) {
+		n.WaitInSync(topic)
+		b := n.Brokers[i]
+		if code := b.Stop(); code != 0 {
+			n.t.Errorf("broker %d ended with exit code %d", b.ID, code)
+		}
+		b.Start()
+		n.awaitProgress()
+	}
+}

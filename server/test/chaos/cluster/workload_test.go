@@ -1,0 +1,234 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+const goProducer = "go"
+
+// workload consists of the clients of a run. Together they publish about 300 records a second.
+type workload struct {
+	t       *testing.T
+	history *history
+	// Both functions wait for the clients, and may be called more than once.
+	stopProducers, stop func()
+}
+
+func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
+	var producers, readers sync.WaitGroup
+	reading, endReading := context.WithCancel(context.Background())
+	producing, endProducing := context.WithCancel(reading)
+	w := &workload{t: t, history: h}
+	w.stopProducers = func() { endProducing(); producers.Wait() }
+	w.stop = func() { endReading(); producers.Wait(); readers.Wait() }
+	client, err := trunkline.Dial(t.Context(), c.URL(), trunkline.WithBackoff(20*time.Millisecond, 500*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { w.stop(); _ = client.Close() })
+	for _, b := range c.Brokers {
+		for p := range partitions {
+			producers.Go(func() { w.produceRaw(producing, b, p) })
+			readers.Go(func() { w.consumeRaw(reading, b, p) })
+		}
+		readers.Go(func() { w.watchPositions(reading, b) })
+	}
+	producers.Go(func() { w.produce(producing, client) })
+	readers.Go(func() { w.consume(reading, client) })
+	for range 2 {
+		readers.Go(func() { w.consumeInGroup(reading, client) })
+	}
+	return w
+}
+
+// pause waits for a random time with the given mean. It returns false if ctx has ended.
+func pause(ctx context.Context, mean time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(rand.N(2 * mean)):
+	}
+	return ctx.Err() == nil
+}
+
+// repeat calls step with a connection to b until ctx ends. After false it uses a new connection.
+func repeat(ctx context.Context, b *proxied.Broker, mean time.Duration, step func(*proxied.Conn) bool) {
+	for pause(ctx, mean) {
+		if conn, err := b.Dial(); err == nil {
+			for step(conn) && pause(ctx, mean) {
+			}
+			conn.Close()
+		}
+	}
+}
+
+// produceRaw sends up to three requests at once, with SEND and PRODUCE. It never retries a value.
+func (w *workload) produceRaw(ctx context.Context, b *proxied.Broker, partition int) {
+	name, address := fmt.Sprint("raw-", b.ID), fmt.Sprintf("%s/%d", topic, partition)
+	repeat(ctx, b, 75*time.Millisecond, func(conn *proxied.Conn) (connected bool) {
+		sends := make([]send, 1+rand.IntN(3))
+		for i := range sends {
+			if sends[i] = w.history.beginSend(name, partition); rand.IntN(2) == 0 {
+				conn.Send("SEND " + address + " " + sends[i].value)
+			} else {
+				conn.Send(proxied.Produce(address+" acks=all", proxied.Batch(sends[i].value)))
+			}
+		}
+		for _, s := range sends {
+			answer := conn.ReadAnswer()
+			w.history.endSend(s, answer)
+			connected = answer.Line != ""
+		}
+		return connected
+	})
+}
+
+// consumeRaw reads a partition and its high watermark at one broker.
+func (w *workload) consumeRaw(ctx context.Context, b *proxied.Broker, partition int) {
+	h, name, next := w.history, fmt.Sprint("reader-", b.ID), int64(0)
+	repeat(ctx, b, 200*time.Millisecond, func(conn *proxied.Conn) bool {
+		records, err := conn.Get(topic, partition, next)
+		h.addPoll(poll{consumer: name, partition: partition, records: records})
+		if n := len(records); n > 0 {
+			next = records[n-1].Offset + 1
+		}
+		if err != nil {
+			if text := err.Error(); strings.Contains(text, "-ERR OFFSET_OUT_OF_RANGE") || strings.Contains(text, "-ERR CORRUPT") {
+				w.t.Errorf("%s %s at offset %d: %v", clock(time.Now()), name, next, err)
+			}
+			return false
+		}
+		var answer struct {
+			Partitions []struct {
+				HighWatermark int64 `json:"high_watermark"`
+				Error         string
+			}
+		}
+		begin := time.Now()
+		err = conn.Query(fmt.Sprintf("OFFSETS %s/%d", topic, partition), &answer)
+		for _, p := range answer.Partitions {
+			if p.Error == "" {
+				h.addReading(&h.watermarks, begin, reading{by: name, partition: partition, offset: p.HighWatermark})
+			}
+		}
+		return err == nil
+	})
+}
+
+// watchPositions reads the group's positions at one broker. A missing group or position counts as offset 0.
+func (w *workload) watchPositions(ctx context.Context, b *proxied.Broker) {
+	h, name := w.history, fmt.Sprint("watcher-", b.ID)
+	repeat(ctx, b, 300*time.Millisecond, func(conn *proxied.Conn) bool {
+		var answer struct {
+			Partitions []struct{ Partition, Offset int64 }
+		}
+		begin := time.Now()
+		if err := conn.Query("COMMITTED "+group, &answer); err != nil && !strings.Contains(err.Error(), "-ERR UNKNOWN_GROUP") {
+			return false
+		}
+		var offsets [partitions]int64
+		for _, p := range answer.Partitions {
+			offsets[p.Partition] = p.Offset
+		}
+		for p, offset := range offsets {
+			h.addReading(&h.positions, begin, reading{by: name, partition: p, offset: offset})
+		}
+		return true
+	})
+}
+
+// produce publishes with the Go client's idempotent Producer, which retries until every record is acknowledged.
+func (w *workload) produce(ctx context.Context, client *trunkline.Client) {
+	p, err := client.NewProducer()
+	if err != nil {
+		w.t.Error(err)
+		return
+	}
+	for pause(ctx, 12*time.Millisecond) {
+		s := w.history.beginSend(goProducer, rand.IntN(partitions))
+		done := func(ack trunkline.Ack, err error) {
+			answer := proxied.Answer{Outcome: proxied.Acked, Offset: int64(ack.Offset), Line: fmt.Sprint("@", ack.Offset)}
+			if errors.Is(err, trunkline.ErrOutcomeUnknown) {
+				answer = proxied.Answer{Outcome: proxied.Unknown, Line: err.Error()}
+			} else if err != nil {
+				answer = proxied.Answer{Outcome: proxied.Refused, Line: err.Error()}
+			}
+			if w.history.endSend(s, answer); err != nil && ctx.Err() == nil {
+				w.t.Errorf("%s the Producer gave up %q: %v", clock(time.Now()), s.value, err)
+			}
+		}
+		if err := p.Produce(ctx, fmt.Sprintf("%s/%d", topic, s.partition), &trunkline.Message{Value: []byte(s.value)}, done); err != nil {
+			done(trunkline.Ack{}, err)
+		}
+	}
+	closing, cancel := context.WithTimeout(w.t.Context(), harness.Patience)
+	defer cancel()
+	if err := p.Close(closing); err != nil {
+		w.t.Errorf("close the Producer: %v", err)
+	}
+}
+
+// poller is a Consumer or a GroupConsumer.
+type poller interface {
+	Poll(ctx context.Context, limit int) ([]trunkline.Record, error)
+}
+
+// pollAll records the polls of a consumer until ctx ends. It passes the last record of each to processed.
+func (w *workload) pollAll(ctx context.Context, c poller, as poll, processed func(*trunkline.Record)) {
+	for as.partition = range partitions {
+		w.history.addPoll(as)
+	}
+	for ctx.Err() == nil {
+		records, err := c.Poll(ctx, 5000)
+		if err != nil {
+			if ctx.Err() == nil {
+				w.t.Logf("%s %s: %v", clock(time.Now()), as.consumer, err)
+				pause(ctx, time.Second)
+			}
+			continue
+		}
+		as.partition, as.records = int(records[0].Partition), nil
+		for _, r := range records {
+			as.records = append(as.records, proxied.Record{Offset: int64(r.Offset), Value: string(r.Value)})
+		}
+		w.history.addPoll(as)
+		processed(&records[len(records)-1])
+	}
+}
+
+func (w *workload) consume(ctx context.Context, client *trunkline.Client) {
+	c, err := client.NewConsumer(ctx, []string{topic + "@earliest"})
+	if err != nil {
+		w.t.Error(err)
+		return
+	}
+	defer c.Close()
+	w.pollAll(ctx, c, poll{consumer: "go-consumer"}, func(*trunkline.Record) {})
+}
+
+func (w *workload) consumeInGroup(ctx context.Context, client *trunkline.Client) {
+	c, err := client.NewGroupConsumer(ctx, group, []string{topic}, trunkline.WithManualCommit(), trunkline.WithSession(4*time.Second))
+	if err != nil {
+		w.t.Error(err)
+		return
+	}
+	defer func() { _ = c.Close() }() // every commit is already recorded
+	h := w.history
+	var due time.Time
+	w.pollAll(ctx, c, poll{consumer: "go-group", inGroup: true}, func(last *trunkline.Record) {
+		if begin := time.Now(); begin.After(due) && c.Commit(ctx, last) == nil {
+			h.addReading(&h.commits, begin, reading{by: "a commit", partition: int(last.Partition), offset: int64(last.Offset) + 1})
+			due = time.Now().Add(100 * time.Millisecond)
+		}
+	})
+}
