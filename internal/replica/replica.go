@@ -129,6 +129,11 @@ func (r *Replica) Synced() record.Offset { return r.log.synced }
 // IsClosed reports whether the replica has ended.
 func (r *Replica) IsClosed() bool { return r.role == closed }
 
+// EpochAt returns the leader epoch of the record at an offset, or -1 if it is not known.
+func (r *Replica) EpochAt(off record.Offset) record.Epoch {
+	return r.log.epochs.truncate(off + 1).last()
+}
+
 // LastEpoch returns the leader epoch of the last record, or -1.
 func (r *Replica) LastEpoch() record.Epoch { return r.log.epochs.last() }
 

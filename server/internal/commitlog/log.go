@@ -61,10 +61,16 @@ type Upkeep interface {
 // Copy is a Log that can be one of several replicas. Package logdir describes the methods.
 type Copy interface {
 	Log
+	Segments
 	Epochs(ctx context.Context) ([]logdir.EpochStart, error)
 	BeginEpoch(ctx context.Context, epoch record.Epoch) error
 	CutBack(ctx context.Context, next record.Offset) error
 	Restart(ctx context.Context, start record.Offset) error
+}
+
+// Segments has the methods that keep the files of replicas equal.
+type Segments interface {
+	LimitRetention(limit func() record.Offset)
 	SegmentOf(off record.Offset) (base, next record.Offset)
 	Roll(ctx context.Context) error
 	Mend(ctx context.Context, damage *logdir.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error

@@ -76,6 +76,12 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 	}
 	r := &Replica{part: p, log: a.Log, copy: a.Log, driver: a.Driver, machine: replica.New(a.Self, a.Settings, state)}
 	r.written = r.reportWritten
+	a.Log.LimitRetention(func() record.Offset {
+		if p.IsRemote() {
+			return 0 // a follower deletes only what its leader has deleted
+		}
+		return p.HighWatermark()
+	})
 	_, _ = r.machine.Step(time.Now(), replica.Lease{Until: a.Lease}) // cannot fail
 	p.inFlight.mu.Lock()
 	p.inFlight.replica = r

@@ -110,6 +110,8 @@ func parseReply(b []byte) (r reply, data []byte, _ error) {
 	return reply{replyKind(b[0]), epochAt(b[1:]), offsetAt(b[5:]), marksAt(b[13:])}, b[replyBytes:], nil
 }
 
+var errInsideBatch = errors.New("the log ends inside a batch of the leader")
+
 // firstRun checks batches that continue a log at an offset, and returns those with the epoch of the first. The follower
 // fetches the others again.
 func firstRun(batches []byte, from record.Offset) (logdir.Group, error) {
@@ -128,6 +130,9 @@ func firstRun(batches []byte, from record.Offset) (logdir.Group, error) {
 		b := record.Batch(rest[:size])
 		if b.Epoch() != record.Batch(batches).Epoch() {
 			break
+		}
+		if b.BaseOffset() < from && from < b.NextOffset() {
+			return g, errInsideBatch
 		}
 		if b.BaseOffset() != g.Next {
 			return g, fmt.Errorf("the leader's log continues at offset %d and not at %d; a log with gaps cannot be replicated until they are trimmed", b.BaseOffset(), g.Next)

@@ -83,6 +83,9 @@ func (d *driver) run() error {
 			break
 		}
 		d.applyAssignment()
+		if d.assignment.Leader == d.self {
+			d.part.local.compared = true // its start is the valid one
+		}
 		select {
 		case a := <-d.following.answer:
 			err = d.receive(a)

@@ -91,6 +91,10 @@ func (d *driver) receive(a answer) error {
 	f := &d.following
 	f.answer = nil
 	r, g, err := a.parse(f.fetch.Offset)
+	if errors.Is(err, errInsideBatch) || err == nil && r.kind == replyRecords && d.lacksStart(r.start) {
+		d.part.local.refetch = true
+		return errRefetch
+	}
 	if err != nil {
 		d.fetchFailed(err)
 		return nil
@@ -112,6 +116,17 @@ func (d *driver) receive(a answer) error {
 		f.failures, f.reported = 0, ""
 	}
 	return nil
+}
+
+// errRefetch ends a replica whose log cannot be completed by appending.
+var errRefetch = errors.New("the log lacks the leader's first records, and is fetched again")
+
+// lacksStart reports whether the oldest segments were removed while the broker was down. The store takes that for
+// retention. Later differences come from a former leader that had deleted more.
+func (d *driver) lacksStart(leader record.Offset) bool {
+	first := !d.part.local.compared
+	d.part.local.compared = true
+	return first && d.log.LogStart() > leader
 }
 
 // parse checks the answer to a request for an offset. A refusal is an error.

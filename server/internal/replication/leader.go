@@ -3,6 +3,7 @@ package replication
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -210,7 +211,10 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 	}
 	for err == nil {
 		var b record.Batch
-		if b, err = r.Next(ctx, end); err == nil && !more(b) || errors.Is(err, logdir.ErrEnd) {
+		if b, err = r.Next(ctx, end); err == nil {
+			err = d.checkEpoch(b)
+		}
+		if err == nil && !more(b) || errors.Is(err, logdir.ErrEnd) {
 			return nil
 		}
 	}
@@ -218,4 +222,15 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 		d.Damaged(damage)
 	}
 	return err
+}
+
+// checkEpoch returns an error if the leader epoch of a stored batch is damaged. The checksum does not cover it.
+func (d *driver) checkEpoch(b record.Batch) error {
+	var want record.Epoch
+	d.replica.Inspect(func(m *replica.Replica) { want = m.EpochAt(b.LastOffset()) })
+	if want < 0 || b.Epoch() == want {
+		return nil
+	}
+	segment, _ := d.log.SegmentOf(b.BaseOffset())
+	return &logdir.CorruptError{Partition: d.part.served.Name, Segment: segment, Offset: b.BaseOffset(), Err: fmt.Errorf("leader epoch %d instead of %d", b.Epoch(), want)}
 }

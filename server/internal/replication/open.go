@@ -19,6 +19,9 @@ type local struct {
 	end   record.Offset  // of the records that the last driver has reported as written
 	epoch record.Epoch   // the highest that a driver has seen; -1: there was no driver
 	lost  bool           // records may be missing, and the in-sync entry is not withdrawn yet
+
+	compared bool // its start was compared with that of a leader
+	refetch  bool // it is to be emptied, see errRefetch
 }
 
 // openWait is how long an attempt waits for the plugin and for a descriptor.
@@ -30,6 +33,15 @@ func (p *part) attach() (*driver, error) {
 		return nil, err
 	}
 	l := &p.local
+	if l.refetch {
+		l.refetch = false
+		if err := p.withdraw(0, false); err != nil {
+			return nil, err
+		}
+		if err := l.log.Restart(p.work, 0); err != nil {
+			return nil, err
+		}
+	}
 	if end := l.log.End(); l.lost || end < max(l.end, record.Offset(p.committed.Load())) {
 		l.lost = true
 		if err := p.withdraw(end, true); err != nil {

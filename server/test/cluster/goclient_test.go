@@ -178,7 +178,7 @@ func (c *consumed) read(t *testing.T, r *trunkline.Consumer, total *atomic.Int64
 func TestGoClientFollowsLeadersOfKilledBroker(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
-	ask(t, brokers[0], "TOPIC CREATE orders partitions=12", "+OK orders")
+	ask(t, brokers[0], "TOPIC CREATE orders partitions=12 replicas=1", "+OK orders")
 	count := &requests{t: t, all: make(map[request]int)}
 	var unknown atomic.Int64
 	c, err := trunkline.Dial(t.Context(), brokers[0].Client+","+brokers[2].Client, trunkline.WithDialer(count.dial),

@@ -106,7 +106,7 @@ func TestKilledBrokersDisturbNoOthers(t *testing.T) {
 		brokers[i] = harness.Start(t, "--zookeeper", zk.Address, "--listen", addresses[i])
 	}
 	connected(t, brokers...)
-	ask(t, brokers[0], fmt.Sprintf("TOPIC CREATE load partitions=%d", loadPartitions), "+OK load")
+	ask(t, brokers[0], fmt.Sprintf("TOPIC CREATE load partitions=%d replicas=1", loadPartitions), "+OK load")
 	var killed atomic.Int32
 	leaders := leadersOf(t, brokers[0], "load")
 	loads := make([]*load, len(brokers))

@@ -13,7 +13,7 @@ import (
 func TestSubscriptionReadsOtherPartitionsWhileBrokerIsDown(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
-	ask(t, brokers[0], "TOPIC CREATE orders partitions=3", "+OK orders")
+	ask(t, brokers[0], "TOPIC CREATE orders partitions=3 replicas=1", "+OK orders")
 	c, err := trunkline.Dial(t.Context(), brokers[0].Client)
 	if err != nil {
 		t.Fatal(err)

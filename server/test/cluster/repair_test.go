@@ -12,8 +12,11 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// flipByte changes the byte in the middle of a file. It returns a function that reports whether the file is whole again.
-func flipByte(t *testing.T, path string) (isWhole func() bool) {
+// Positions in the first batch of a segment.
+const inEpoch, inRecord = 14, 100
+
+// flipByte changes a byte of a file. It returns a function that reports whether the file is whole again.
+func flipByte(t *testing.T, path string, at int) (isWhole func() bool) {
 	t.Helper()
 	whole, err := os.ReadFile(path)
 	if err != nil {
@@ -23,7 +26,7 @@ func flipByte(t *testing.T, path string) (isWhole func() bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = f.WriteAt([]byte{^whole[len(whole)/2]}, int64(len(whole)/2))
+	_, err = f.WriteAt([]byte{^whole[at]}, int64(at))
 	if err = errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -38,12 +41,13 @@ func TestDamageOnEveryReplicaIsRepaired(t *testing.T) {
 	ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
 	h := fill(t, b[0], "t", 3000)
 
-	harness.Eventually(t, "the follower is repaired", flipByte(t, segmentsOf(b[1], "t")[1]))
+	harness.Eventually(t, "the follower is repaired", flipByte(t, segmentsOf(b[1], "t")[1], inRecord))
+	harness.Eventually(t, "a field without a checksum is repaired", flipByte(t, segmentsOf(b[2], "t")[1], inEpoch))
 	if p := placements(t, b[0], "t")[0]; p.Epoch != 0 {
 		t.Errorf("the damage of a follower has caused an election: %+v", p)
 	}
 
-	isWhole := flipByte(t, segmentsOf(b[0], "t")[2])
+	isWhole := flipByte(t, segmentsOf(b[0], "t")[2], inRecord)
 	h.Check(t, b[2], 1) // readers get no error
 	if p := placements(t, b[0], "t")[0]; p.Leader == 1 {
 		t.Errorf("the damaged leader has not resigned: %+v", p)
@@ -52,7 +56,7 @@ func TestDamageOnEveryReplicaIsRepaired(t *testing.T) {
 
 	var all []func() bool
 	for i, s := range b {
-		all = append(all, flipByte(t, segmentsOf(s, "t")[3+i]))
+		all = append(all, flipByte(t, segmentsOf(s, "t")[3+i], inRecord))
 	}
 	for _, isWhole := range all {
 		harness.Eventually(t, "each replica is repaired", isWhole)

@@ -65,7 +65,7 @@ func TestSubscriptionFollowsPartitionsOfAllBrokers(t *testing.T) {
 func TestPartitionsOfAKilledBrokerReturnWithIt(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
-	ask(t, brokers[0], "TOPIC CREATE orders partitions=3", "+OK orders")
+	ask(t, brokers[0], "TOPIC CREATE orders partitions=3 replicas=1", "+OK orders")
 	for id := range 3 {
 		ask(t, brokers[0], fmt.Sprintf("SEND orders/%d before", id), "+OK")
 	}
