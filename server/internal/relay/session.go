@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -171,12 +172,8 @@ func (s *Session) Subscribe(ctx context.Context, at Target, r SubscribeRequest) 
 	s.mu.Unlock()
 	s.subscribing.Lock()
 	defer s.subscribing.Unlock()
-	var refusal *errcode.Error // the first
-	answered := func(frame []byte) {
-		if refusal == nil {
-			refusal = refusalIn(frame)
-		}
-	}
+	var refusal atomic.Pointer[errcode.Error] // the first; ask returns before the answers if the client has gone
+	answered := func(frame []byte) { refusal.CompareAndSwap(nil, refusalIn(frame)) }
 	for ids := range slices.Chunk(r.Existing, topicsPerLine) {
 		to.Ask(fmt.Appendf(nil, "SUB existing=%s\r\n", strings.Join(ids, ",")), func(frame []byte, err error) {
 			if err == nil {
@@ -186,10 +183,10 @@ func (s *Session) Subscribe(ctx context.Context, at Target, r SubscribeRequest) 
 	}
 	fault := s.ask(to, fmt.Appendf(nil, "SUB %s %s %s\r\n", r.Pattern, r.Queue, r.SID), func(frame []byte) {
 		answered(frame)
-		sub.joined = refusal == nil
+		sub.joined = refusal.Load() == nil
 	})
 	if fault == nil {
-		fault = refusal
+		fault = refusal.Load()
 	}
 	if fault != nil {
 		s.remove(sub)
