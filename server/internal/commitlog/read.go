@@ -32,6 +32,7 @@ func (p *Partition) refresh(ctx context.Context, forward bool) *errcode.Error {
 			return p.notLeader()
 		case err == nil && r.role == roleLeading:
 			p.awaitAnswered(ctx)
+			err = r.driver.Confirm(ctx)
 		case err == nil:
 			short, cancel := context.WithDeadline(ctx, begin.Add(p.opt.PublishTimeout))
 			err = r.remote.Refresh(short)
@@ -124,13 +125,7 @@ const resignWait = 5 * time.Second
 // over.
 func (p *Partition) readFailed(ctx context.Context, r *route, err error) error {
 	damage, ok := errors.AsType[*logdir.CorruptError](err)
-	if !ok || r.role != roleLeading || !r.isReplicated() {
-		return err
-	}
-	p.inFlight.mu.Lock()
-	driver := p.inFlight.replica.driver
-	p.inFlight.mu.Unlock()
-	if driver == nil || !driver.Damaged(damage) {
+	if !ok || r.role != roleLeading || r.driver == nil || !r.driver.Damaged(damage) {
 		return err
 	}
 	for late := time.After(resignWait); r.role == roleLeading; r = p.route.Load() {

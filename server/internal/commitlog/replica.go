@@ -23,7 +23,7 @@ type Replica struct {
 	written func()           // for logdir.Group
 }
 
-// Driver does the work of a Replica that needs other brokers or the metadata store. Its methods must not block.
+// Driver does the work of a Replica that needs other brokers or the metadata store. Only Confirm may block.
 type Driver interface {
 	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
 	Queue(e replica.Effect)
@@ -33,6 +33,8 @@ type Driver interface {
 	Failed(err error)
 	// Damaged reports damage in the leader's log. It returns whether the leader will resign.
 	Damaged(damage *logdir.CorruptError) bool
+	// Confirm returns nil if no other leader has committed records before the call. It may wait for other brokers.
+	Confirm(ctx context.Context) error
 }
 
 // soleReplica returns a leader without followers. The store has stored the log's epoch.
@@ -86,7 +88,6 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 	p.inFlight.mu.Lock()
 	p.inFlight.replica = r
 	_, err = r.stepUnlock(replica.Assigned{Assignment: a.Assignment, Latest: true})
-	r.SetHanding(false)
 	return r, err
 }
 
@@ -152,8 +153,11 @@ func (r *Replica) applyRoleLocked() {
 	case next.role == roleLeading && !m.IsLeader():
 		next.role = roleElected
 		p.rerouteLocked(next)
+	case next.role == roleLeading && next.driver == nil: // it was the only replica
+		next.driver, next.handing = r.driver, false
+		p.rerouteLocked(next)
 	case next.role == roleElected && m.IsLeader() && m.Epoch() == next.epoch:
-		next.role, next.log, next.since = roleLeading, r.log, next.epoch
+		next.role, next.log, next.since, next.driver = roleLeading, r.log, next.epoch, r.driver
 		p.outage.Store(nil)
 		p.rerouteLocked(next)
 	}

@@ -28,6 +28,7 @@ type route struct {
 	changed chan struct{} // closed when the route is replaced
 
 	// Only for a leader.
+	driver  Driver        // nil: there is only one replica
 	since   record.Epoch  // the first epoch of the leadership
 	began   time.Time     // when it served readers first; zero: it has not yet
 	opened  record.Offset // the high watermark at that time

@@ -268,9 +268,6 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 		if off := record.Offset(pos.N); off >= stats.LogStart && off <= end {
 			return off, nil
 		}
-		if record.Offset(pos.N) > end && p.MayBeBehind() {
-			return 0, errcode.New(errcode.StorageUnavailable, p.Address()+" may have a new leader with more records", "try again, or use another broker")
-		}
 		return 0, pos.OutOfRange(p.Address(), stats.LogStart, end)
 	case address.Ago:
 		return seekTime(ctx, p, nowMS-pos.Ago.Milliseconds(), end)

@@ -57,7 +57,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 // topic's setting accepts the loss of records that none of them has on disk, as it does with a single replica.
 func (p *part) electLongest(ctx context.Context) {
 	a := p.assignment.Load()
-	logs := p.describeAll(ctx, a)
+	logs := p.candidates(ctx, a)
 	for _, one := range a.InSync {
 		if !one.IsWithdrawn() || !slices.ContainsFunc(logs, func(l description) bool { return l.Broker == one.Broker }) {
 			return

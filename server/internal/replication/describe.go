@@ -1,0 +1,128 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// description describes an open replica. It is the answer to peer.KindReplica, whose body is a catalog.PartID. Both are
+// JSON. An empty answer means that there is no open replica.
+type description struct {
+	Broker        int32         `json:"broker"`
+	Incarnation   int64         `json:"incarnation"`
+	Epoch         record.Epoch  `json:"epoch"` // the highest that it knows
+	LastEpoch     record.Epoch  `json:"last_epoch"`
+	End           record.Offset `json:"end"`
+	HighWatermark record.Offset `json:"high_watermark"`
+}
+
+// longest returns the log with the newest records. An empty log has no epoch, so that only its end counts.
+func longest(logs []description) description {
+	return slices.MaxFunc(logs, func(a, b description) int {
+		if a.LastEpoch < 0 || b.LastEpoch < 0 || a.LastEpoch == b.LastEpoch {
+			return cmp.Compare(a.End, b.End)
+		}
+		return cmp.Compare(a.LastEpoch, b.LastEpoch)
+	})
+}
+
+func (d *driver) describe() (l description) {
+	d.replica.Inspect(func(m *replica.Replica) {
+		l = description{d.self.Broker, d.self.Number, m.Epoch(), m.LastEpoch(), m.Synced(), m.HighWatermark()}
+	})
+	return l
+}
+
+func (m *Manager) serveDescription(r *peer.Request) {
+	var id catalog.PartID
+	if err := json.Unmarshal(r.Body, &id); err != nil {
+		r.Reject(err)
+		return
+	}
+	var text []byte
+	if d := m.driver(id); d != nil {
+		text, _ = json.Marshal(d.describe()) // numbers: this cannot fail
+	}
+	r.Answer(text)
+}
+
+// describeTime limits the wait for the description of a replica.
+const describeTime = 2 * time.Second
+
+// describe yields the descriptions of the replicas that are open and can be reached, as they arrive.
+func (p *part) describe(ctx context.Context, a *assignment) iter.Seq[description] {
+	return func(yield func(description) bool) {
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		ctx, cancel := context.WithTimeout(ctx, describeTime)
+		defer cancel()
+		answers := make(chan *description, len(a.Replicas))
+		for _, broker := range a.Replicas {
+			calls.Go(func() { answers <- p.describeAt(ctx, broker) })
+		}
+		for range a.Replicas {
+			if l := <-answers; l != nil && !yield(*l) {
+				return
+			}
+		}
+	}
+}
+
+// describeAt returns the description of one broker's replica, or nil.
+func (p *part) describeAt(ctx context.Context, broker int32) *description {
+	if d := p.active.Load(); broker == p.m.opt.Broker && d != nil {
+		return new(d.describe())
+	}
+	to := p.m.opt.Link(broker)
+	if to == nil {
+		return nil
+	}
+	question, _ := json.Marshal(p.id) // a text and a number: this cannot fail
+	answer, err := to.Call(ctx, peer.KindReplica, question)
+	defer answer.Free()
+	var l description
+	if err != nil || json.Unmarshal(answer.Body, &l) != nil || l.Broker != broker {
+		return nil
+	}
+	return &l
+}
+
+var errUnconfirmed = errors.New("its leader can reach neither the metadata store nor enough followers, and may have been replaced")
+
+// Confirm implements commitlog.Driver. Without a lease it asks the followers. A later leader would be one of those in
+// sync, and would need min.insync replicas in its epoch to commit anything.
+func (d *driver) Confirm(ctx context.Context) error {
+	p := d.part
+	s, a := p.m.session.Load(), p.assignment.Load()
+	if a.Leader != d.self {
+		return commitlog.ErrNotLeader
+	}
+	if s.self == d.self && time.Now().Before(s.lease) {
+		return nil
+	}
+	others, candidates := len(a.Replicas), len(a.InSync)
+	for l := range p.describe(ctx, a) {
+		if l.Epoch > a.Epoch {
+			break
+		}
+		if _, inSync := a.Entry(l.Broker); inSync {
+			candidates--
+		}
+		if others--; candidates == 0 || others < a.MinInSync(p.settings().MinInSync) {
+			return nil
+		}
+	}
+	return errUnconfirmed
+}
