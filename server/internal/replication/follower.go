@@ -51,6 +51,9 @@ func (d *driver) request(e replica.Fetch) {
 	}
 	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e}
 	d.replica.Inspect(func(m *replica.Replica) { r.highWatermark = m.HighWatermark() })
+	if !d.part.local.compared {
+		r.highWatermark = -1 // so that an idle leader answers too, see lacksStart
+	}
 	r.start = d.log.LogStart()
 	r.segment, _ = d.log.SegmentOf(e.Offset)
 	answers := make(chan answer, 1)

@@ -68,13 +68,14 @@ func TestLostFilesAreFetchedAgain(t *testing.T) {
 	b := startQuick(t, 3)
 	ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
 	h := fill(t, b[0], "t", 3000)
-	for _, lose := range []func(paths []string) error{
+	for i, lose := range []func(paths []string) error{
 		func(paths []string) error { return os.Remove(paths[2]) },
 		func(paths []string) error { return os.Truncate(paths[2], 100) },
 		func(paths []string) error { return os.Remove(paths[0]) },
 		func(paths []string) error { return os.Remove(paths[len(paths)-1]) },
 		func(paths []string) error { return os.RemoveAll(filepath.Dir(paths[0])) },
 	} {
+		t.Log("loss", i)
 		b[1].Term()
 		if err := lose(segmentsOf(b[1], "t")); err != nil {
 			t.Fatal(err)

@@ -1,0 +1,109 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// faultyStore replaces the first commit.
+type faultyStore struct {
+	metadata.Store
+	first func(t metadata.Txn) error
+}
+
+func (s *faultyStore) Commit(ctx context.Context, t metadata.Txn) (metadata.Revision, error) {
+	if first := s.first; first != nil {
+		s.first = nil
+		return 0, first(t)
+	}
+	return s.Store.Commit(ctx, t)
+}
+
+// startWriter returns the assignments of n partitions of the topic "a". Brokers 1 and 2 have their first incarnation.
+func startWriter(t *testing.T, n int) (*assignments, *faultyStore) {
+	log := slog.New(slog.DiscardHandler)
+	db, err := embedded.Open(embedded.Options{Path: filepath.Join(t.TempDir(), "meta.db"), Logger: log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := &faultyStore{Store: db}
+	s := newAssignments(func(context.Context) (metadata.Store, error) { return store, nil }, func(catalog.PartID) {}, log)
+	_, err1 := catalog.UpdateBroker(t.Context(), db, catalog.Broker{ID: 1, Incarnation: 1})
+	_, err2 := catalog.UpdateBroker(t.Context(), db, catalog.Broker{ID: 2, Incarnation: 1})
+	err3 := catalog.PutParts(t.Context(), db, &catalog.Topic{Name: "a", ID: "a"}, 0, slices.Repeat([]catalog.Assignment{catalog.Alone(1, 0, 1)}, n))
+	_, err4 := s.load(t.Context(), db)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		t.Fatal(err)
+	}
+	var writer sync.WaitGroup
+	writer.Go(func() { s.writeAll(t.Context()) })
+	t.Cleanup(func() { writer.Wait(); _ = db.Close() })
+	return s, store
+}
+
+// nextEpoch returns a change that needs the first incarnation of a broker.
+func nextEpoch(s *assignments, partition int, broker int32) catalog.PartChange {
+	c := catalog.PartChange{ID: catalog.PartID{TopicID: "a", Partition: partition}, Current: []replica.Incarnation{{Broker: broker, Number: 1}}}
+	c.Next, _ = s.get(c.ID)
+	c.Next.Epoch++
+	return c
+}
+
+func TestCommitReturnsOnlyWithAKnownOutcome(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		arrives bool
+		err     error
+		epoch   record.Epoch
+	}{
+		{"answer is lost", true, metadata.ErrUnknown, 1},
+		{"request is lost or late", false, metadata.ErrUnknown, 1},
+		{"store refuses", false, metadata.ErrUnavailable, 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			s, store := startWriter(t, 1)
+			store.first = func(txn metadata.Txn) error {
+				if test.arrives {
+					_, _ = store.Store.Commit(t.Context(), txn)
+				}
+				return test.err
+			}
+			c := nextEpoch(s, 0, 1)
+			s.commit(t.Context(), c)
+			known, _ := s.get(c.ID)
+			stored, err := catalog.Parts(t.Context(), store, "a")
+			if err != nil || known.Epoch != test.epoch || stored[0].Version != known.Version {
+				t.Errorf("known is %+v, stored %+v, %v", known, stored, err)
+			}
+		})
+	}
+}
+
+func TestCommitRefusesOnlyTheChangesOfAnOldIncarnation(t *testing.T) {
+	const n = 2*catalog.PartChangesMax + 1
+	s, store := startWriter(t, n)
+	if _, err := catalog.UpdateBroker(t.Context(), store, catalog.Broker{ID: 2, Incarnation: 2, Version: 1}); err != nil {
+		t.Fatal(err)
+	}
+	var changes []catalog.PartChange
+	for i := range n {
+		changes = append(changes, nextEpoch(s, i, int32(2-i%2)), nextEpoch(s, i, int32(2-i%2)))
+	}
+	s.commit(t.Context(), changes...)
+	for _, c := range changes {
+		if a, _ := s.get(c.ID); int(a.Epoch) != c.ID.Partition%2 || int(a.Version) != 1+c.ID.Partition%2 {
+			t.Fatalf("partition %d: %+v", c.ID.Partition, a)
+		}
+	}
+}
