@@ -130,9 +130,12 @@ func (s *Server) Restart() {
 	}
 }
 
+// InCluster reports whether the flag -brokers makes each server one of several.
+func InCluster() bool { return *brokers > 1 }
+
 // Launch is Restart for tests that expect it to fail.
 func (s *Server) Launch() error {
-	if *brokers > 1 && s.isAlone() {
+	if InCluster() && s.isAlone() {
 		s.args = append(slices.Clone(s.args), among(s.t, s.Data)...)
 	}
 	args := append([]string{"--data", s.Data, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, s.args...)

@@ -264,7 +264,7 @@ func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
 	defer cancel()
 	for want, c := range map[string]jetstream.StreamConfig{
 		"mirror": {Name: "A", Mirror: &jetstream.StreamSource{Name: "S"}}, "sources": {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S"}}},
-		"key-value": {Name: "KV_a"}, "max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1}, "replicas": {Name: "A", Replicas: 3}, "overlap": {Name: "A", Subjects: []string{">"}},
+		"key-value": {Name: "KV_a"}, "max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1}, "replicas": {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
 		"discard": {Name: "A", MaxBytes: 1, Discard: jetstream.DiscardNew}, "no_ack": {Name: "A", NoAck: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
 	} {
 		if _, err := js.CreateStream(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
@@ -338,7 +338,14 @@ func TestJetStreamAcknowledgementCountsAfterARestart(t *testing.T) {
 	}
 	s.Kill()
 	s.Restart()
-	if _, err := connectNATS(t, s).Request(m.Reply(), []byte("+ACK"), harness.Patience); err != nil {
+	nc := connectNATS(t, s)
+	if harness.InCluster() { // an acknowledgement gets no answer while the coordinator changes
+		harness.Eventually(t, "a broker runs the consumer", func() bool {
+			info, err := nc.Request("$JS.API.CONSUMER.INFO.S.with:colon", nil, time.Second)
+			return err == nil && !strings.Contains(string(info.Data), `"error"`)
+		})
+	}
+	if _, err := nc.Request(m.Reply(), []byte("+ACK"), harness.Patience); err != nil {
 		t.Fatal(err)
 	}
 	_, c = reopen(t, s, "S", "with:colon")
