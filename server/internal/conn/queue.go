@@ -126,6 +126,9 @@ func (q *queueMember) start() {
 	if m := q.member.Load(); m != nil {
 		m.Start()
 	}
+	if m := q.remote.Load(); m != nil {
+		m.Start()
+	}
 }
 
 // joinRetry is the pause before a subscription tries again to join its group.

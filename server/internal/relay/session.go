@@ -138,6 +138,8 @@ func (s *Session) ask(r *Relay, command []byte, answer func(frame []byte)) *errc
 type Subscription struct {
 	session *Session
 	sid     string
+	started chan struct{} // closed by Start
+	start   sync.Once
 	out     *outbox.Stream
 	lost    func(last bool)
 	joined  bool // the other broker has accepted it; used only by the relay's reader
@@ -164,7 +166,7 @@ func (s *Session) Subscribe(ctx context.Context, at Target, r SubscribeRequest) 
 	if err != nil {
 		return nil, Failed(err)
 	}
-	sub := &Subscription{session: s, sid: r.SID, out: r.Out, lost: r.Lost}
+	sub := &Subscription{session: s, sid: r.SID, out: r.Out, lost: r.Lost, started: make(chan struct{})}
 	s.mu.Lock()
 	if s.subs != nil { // otherwise the connection has ended, and ask fails
 		s.subs[r.SID] = sub
@@ -190,6 +192,7 @@ func (s *Session) Subscribe(ctx context.Context, at Target, r SubscribeRequest) 
 	}
 	if fault != nil {
 		s.remove(sub)
+		sub.Start() // the answer may have arrived just after the timeout
 		return nil, fault
 	}
 	return sub, nil
@@ -215,8 +218,12 @@ func (s *Session) remove(sub *Subscription) bool {
 	return true
 }
 
+// Start lets records pass. Call it, or Leave, when the client has the answer to SUB.
+func (u *Subscription) Start() { u.start.Do(func() { close(u.started) }) }
+
 // Leave ends the membership.
 func (u *Subscription) Leave() {
+	u.Start()
 	s := u.session
 	if !s.remove(u) {
 		return
@@ -234,7 +241,14 @@ func (s *Session) Record(sid string, frame []byte) {
 	s.mu.Lock()
 	sub := s.subs[sid]
 	s.mu.Unlock()
-	if sub == nil || !s.Box.WaitFeedRoom(s.Stop) {
+	if sub == nil {
+		return
+	}
+	select {
+	case <-sub.started:
+	case <-s.Stop:
+	}
+	if !s.Box.WaitFeedRoom(s.Stop) {
 		return
 	}
 	if sub.out.Send(func(dst []byte) []byte { return append(dst, frame...) }) == outbox.QueuedLast {

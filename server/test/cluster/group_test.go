@@ -187,3 +187,13 @@ func TestPositionsStayWhenTheBrokerOfTheGroupsRestarts(t *testing.T) {
 		t.Errorf("the queue group continues with %q", got)
 	}
 }
+
+func TestRelayedRecordsFollowTheAnswerToSub(t *testing.T) {
+	t.Parallel()
+	brokers := start(t, 2)
+	ask(t, brokers[0], "SEND orders waiting", "+OK")
+	for i := range 50 {
+		ask(t, brokers[0], fmt.Sprintf("GROUP CREATE orders:q%d share=records", i), "+OK") // its broker runs the groups
+		ask(t, brokers[1], fmt.Sprintf("SUB orders q%d 1", i), "+OK")
+	}
+}
