@@ -67,6 +67,9 @@ type Session interface {
 	Lost() <-chan struct{}
 	// Renew asks the backend and returns until when, by this process's clock, the session cannot be taken for dead.
 	// ErrSessionLost when it is over, ErrUnavailable when the backend does not answer: then it may be either.
+	//
+	// A broker calls it several times within that time. A shared store should end a session that is not renewed for its
+	// timeout, so that a broker which hangs is replaced.
 	Renew(ctx context.Context) (time.Time, error)
 	// Close ends the session; its keys are deleted soon, or else when the backend notices. It is safe to call twice.
 	Close() error

@@ -25,6 +25,10 @@ type session struct {
 	end   chan struct{} // closed by Close
 	once  sync.Once
 	task  sync.WaitGroup
+
+	mu       sync.Mutex
+	renewing int       // calls of Renew in progress
+	renewed  time.Time // when the last one ended, or the session began
 }
 
 var _ metadata.Session = (*session)(nil)
@@ -48,11 +52,14 @@ func (s *Store) Session(ctx context.Context) (metadata.Session, error) {
 		s.discard(l)
 		return nil, err
 	}
-	n := &session{store: s, link: l, id: id, lost: make(chan struct{}), end: make(chan struct{})}
+	n := &session{store: s, link: l, id: id, lost: make(chan struct{}), end: make(chan struct{}), renewed: time.Now()}
 	s.mu.Lock()
 	closed := s.closed
 	if !closed {
 		n.task.Go(n.hold)
+		if s.opt.RequireRenew {
+			n.task.Go(n.awaitNeglect)
+		}
 		s.tasks.Go(n.task.Wait)
 	}
 	s.mu.Unlock()
@@ -125,6 +132,33 @@ func (n *session) hold() {
 	n.link.close()
 }
 
+// awaitNeglect ends the session when Renew was not called for its timeout.
+func (n *session) awaitNeglect() {
+	_, timeout := n.link.session()
+	for left := timeout; left > 0; {
+		select {
+		case <-n.lost:
+			return
+		case <-time.After(left):
+		}
+		n.mu.Lock()
+		if left = timeout; n.renewing == 0 {
+			left -= time.Since(n.renewed)
+		}
+		if left <= 0 {
+			n.once.Do(func() { close(n.end) })
+		}
+		n.mu.Unlock()
+	}
+	n.store.log.Warn("session is ended, because the broker has not renewed it", "timeout", timeout.String())
+}
+
+func (n *session) countRenewing(by int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.renewing, n.renewed = n.renewing+by, time.Now()
+}
+
 func (n *session) isClosed() bool {
 	select {
 	case <-n.end:
@@ -148,6 +182,11 @@ func (n *session) Renew(ctx context.Context) (time.Time, error) {
 	}
 	ctx, done := bound(ctx)
 	defer done()
+	n.countRenewing(1)
+	defer n.countRenewing(-1)
+	if n.isClosed() {
+		return time.Time{}, fmt.Errorf("%w: %016x", metadata.ErrSessionLost, uint64(n.id))
+	}
 	for {
 		asked := time.Now()
 		_, err := ask(ctx, n.link, func(c *zk.Conn) (string, error) { return c.Sync(n.store.layout.live()) })

@@ -120,7 +120,8 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 	case "metadata/zookeeper":
 		z := cfg.Zookeeper
 		p.Metadata, err = zookeeper.Open(zookeeper.Options{
-			Servers: z.Servers, Chroot: z.Chroot, Session: z.Session, Digest: z.Digest, Logger: sdk.Logger(),
+			RequireRenew: true,
+			Servers:      z.Servers, Chroot: z.Chroot, Session: z.Session, Digest: z.Digest, Logger: sdk.Logger(),
 		})
 	case "partitioner/jump":
 		p.Partitioner = jump.New()

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -300,4 +301,20 @@ func TestUnsyncedTopicContinuesAfterAllHaveCrashed(t *testing.T) {
 	harness.Eventually(t, "there is a new leader", func() bool { return placements(t, b[2], "t")[0].Epoch > 2 })
 	awaitInSync(t, b[2], "t", 3)
 	h.Check(t, b[2], 1)
+}
+
+func TestLeaderWhoseCoreAloneIsPausedIsReplaced(t *testing.T) {
+	b := startQuick(t, 3)
+	ask(t, b[0], "TOPIC CREATE t", "+OK")
+	ask(t, b[1], "SEND t before", "+OK")
+	if err := syscall.Kill(b[0].PID(), syscall.SIGSTOP); err != nil { // its metadata plugin runs on
+		t.Fatal(err)
+	}
+	awaitInSync(t, b[1], "t", 2)
+	ask(t, b[1], "SEND t during", "+OK")
+	if err := syscall.Kill(b[0].PID(), syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	awaitInSync(t, b[1], "t", 3)
+	awaitEqualFiles(t, "t", b...)
 }
