@@ -116,7 +116,7 @@ func (f *inFlight) hasTurnLocked(g *writeGroup, r *route) bool {
 				return false
 			}
 		case groupForwarded:
-			if open++; later || other.epoch != r.epoch || r.role == roleLeading || g.isChained() {
+			if open++; later || other.epoch != r.epoch || r.role == roleLeading || g.sharesChain(other) {
 				return false
 			}
 		}

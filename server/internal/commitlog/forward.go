@@ -237,10 +237,14 @@ func (g *writeGroup) reportEarly(index int32, at record.Offset) {
 	}
 }
 
-// isChained reports whether the group has requests that belong to a chain.
-func (g *writeGroup) isChained() bool {
+// sharesChain reports whether two groups have requests of the same chain.
+func (g *writeGroup) sharesChain(other *writeGroup) bool {
+	if !g.whole || !other.whole {
+		return false
+	}
 	for i := range g.waiters {
-		if g.waiters[i].link.chain != nil {
+		chain := g.waiters[i].link.chain
+		if chain != nil && slices.ContainsFunc(other.waiters, func(w waiter) bool { return w.link.chain == chain }) {
 			return true
 		}
 	}

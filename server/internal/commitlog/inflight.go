@@ -153,7 +153,7 @@ func (p *Partition) awaitOriginal(g *writeGroup, l Log, d duplicate) {
 	switch {
 	case g.state == groupAbandoned:
 		d.Err = p.unconfirmed()
-	case d.next() <= p.HighWatermark():
+	case d.next() <= p.committedLocked():
 		d.Durability = p.durability(l, d.next())
 	case len(f.duplicates) >= duplicatesMax:
 		d.Err = errcode.New(errcode.Timeout, "the replicas of "+p.Address()+" have not confirmed the original of the record yet", "send it again later")
@@ -163,6 +163,15 @@ func (p *Partition) awaitOriginal(g *writeGroup, l Log, d duplicate) {
 	}
 	f.due = append(f.due, d)
 	p.completeLocked()
+}
+
+// committedLocked returns the end of the committed records in this broker's log. The high watermark of the partition can
+// already be that of the next leader, which has other records.
+func (p *Partition) committedLocked() record.Offset {
+	if r := p.inFlight.replica; r != nil && r.driver != nil {
+		return r.machine.HighWatermark()
+	}
+	return p.HighWatermark()
 }
 
 // completeLocked reports the known outcomes. One goroutine does this at a time, without the lock. A refusal, or a group
