@@ -364,6 +364,8 @@ type Election struct {
 	Epoch     int32       `json:"epoch"`
 	// LogEnd is the end of the new leader's log. The records from there on are lost.
 	LogEnd Offset `json:"log_end"`
+	// CertainEnd is at most LogEnd. Between the two, other records than those in the log may have been acknowledged.
+	CertainEnd Offset `json:"certain_end"`
 	// LostRecords is a lower bound of the acknowledged records that are lost.
 	LostRecords int64 `json:"lost_records"`
 	// GivenUp has the brokers that were in sync. They delete the lost records when they return.

@@ -91,6 +91,9 @@ func describeElection(e *trunkline.Election) string {
 	if len(e.GivenUp) > 0 {
 		fmt.Fprintf(&b, "they %s deleted on these brokers when they return: %s\n", are, ListBrokers(e.GivenUp))
 	}
+	if e.CertainEnd < e.LogEnd {
+		fmt.Fprintf(&b, "at offsets %d to %d, broker %d may have other records than those that were acknowledged\n", e.CertainEnd, e.LogEnd-1, e.Leader)
+	}
 	if e.Topic == groupsTopic {
 		b.WriteString("consumer groups may continue at earlier positions\n")
 	}

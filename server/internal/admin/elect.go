@@ -12,14 +12,15 @@ import (
 
 // Election is the result of an unclean election.
 type Election struct {
-	Topic     string        `json:"topic"`
-	Partition partition.ID  `json:"partition"`
-	DryRun    bool          `json:"dry_run"`
-	Leader    int32         `json:"leader"`
-	Epoch     record.Epoch  `json:"epoch"`
-	LogEnd    record.Offset `json:"log_end"`      // records from here on are lost
-	Lost      int64         `json:"lost_records"` // lower bound of the acknowledged ones among them
-	GivenUp   []int32       `json:"given_up"`     // brokers that were in sync
+	Topic      string        `json:"topic"`
+	Partition  partition.ID  `json:"partition"`
+	DryRun     bool          `json:"dry_run"`
+	Leader     int32         `json:"leader"`
+	Epoch      record.Epoch  `json:"epoch"`
+	LogEnd     record.Offset `json:"log_end"`      // records from here on are lost
+	CertainEnd record.Offset `json:"certain_end"`  // from here on, other records may have been acknowledged
+	Lost       int64         `json:"lost_records"` // lower bound of the acknowledged ones among them
+	GivenUp    []int32       `json:"given_up"`     // brokers that were in sync
 }
 
 // Elect carries out CLUSTER ELECT args.
@@ -47,6 +48,6 @@ func (s *Service) Elect(ctx context.Context, args []string) (Election, *errcode.
 	}
 	return Election{
 		Topic: r.Topic, Partition: r.Partition, DryRun: r.DryRun, Leader: e.Leader, Epoch: e.Epoch,
-		LogEnd: e.End, Lost: int64(max(e.Committed-e.End, 0)), GivenUp: append([]int32{}, e.Lost...),
+		LogEnd: e.End, CertainEnd: e.Certain, Lost: int64(max(e.Committed-e.End, 0)), GivenUp: append([]int32{}, e.Lost...),
 	}, nil
 }

@@ -14,9 +14,10 @@ import (
 
 // Election is the result of an unclean election.
 type Election struct {
-	Leader int32
-	Epoch  record.Epoch
-	End    record.Offset // of the new leader's log; records from there on are lost
+	Leader  int32
+	Epoch   record.Epoch
+	End     record.Offset // of the new leader's log; records from there on are lost
+	Certain record.Offset // up to here that log certainly has the committed records, and no others
 	// Committed is the highest high watermark that the running replicas and this broker know. The true one may be higher.
 	Committed record.Offset
 	Lost      []int32 // the brokers that were in sync
@@ -30,16 +31,19 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 		return Election{}, ErrSingleReplica
 	}
 	a, name := p.assignment.Load(), p.served.Address()
-	if a.HasLeader() {
+	logs := p.candidates(ctx, a)
+	// A leader that runs and is alone in sync stays the leader when its log fails.
+	leader := a.Leader.Broker
+	failed := (leader == m.opt.Broker || m.reaches(leader)) && !slices.ContainsFunc(logs, func(l description) bool { return l.Broker == leader })
+	if a.HasLeader() && !failed {
 		return Election{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has a leader, broker %d", name, a.Leader.Broker),
 			"an unclean election is for partitions without one; a dead leader is removed when its session has ended")
 	}
-	logs := p.candidates(ctx, a)
 	if len(logs) == 0 {
 		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available", fmt.Sprintf("start one of the brokers %v", a.Replicas))
 	}
 	best := longest(logs)
-	e := Election{Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers()}
+	e := Election{Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark, Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers()}
 	for _, l := range logs {
 		if _, inSync := a.Entry(l.Broker); inSync {
 			return Election{}, errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d has all records of %s, and is about to lead it", l.Broker, name), "no unclean election is needed")
