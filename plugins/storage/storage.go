@@ -155,6 +155,9 @@ type Opened struct {
 	// GapsBelow is the offset below which batches may be missing, because the log was compacted before it was adopted.
 	// 0: no gaps.
 	GapsBelow record.Offset
+	// LostStart means that the first segments are missing, although no call has deleted them. LogStart is behind them.
+	// The store reports this until the next Trim or Restart.
+	LostStart bool
 	// Epochs is the epoch checkpoint, if the store has Description.Replicated. Epochs and offsets ascend strictly. The
 	// last entry is the epoch of new records.
 	Epochs []EpochStart

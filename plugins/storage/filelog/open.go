@@ -141,6 +141,8 @@ func (s *Store) grant(r storage.OpenRequest, st state) (storage.Opened, state, e
 	}
 	st.advance()
 	opened := storage.Opened{Lease: lease, LogStart: st.logStart, GapsBelow: min(gaps, active.Next), Epochs: epochStarts(st.epochs)}
+	trimmed, _ := s.logStarts.get(r.Partition)
+	opened.LostStart = trimmed < st.logStart
 	for _, g := range st.segments[:len(st.segments)-1] {
 		opened.Sealed = append(opened.Sealed, g.Segment)
 	}

@@ -120,11 +120,12 @@ type Log struct {
 	epochs         epochState
 	retentionLimit func() record.Offset // see LimitRetention; may be nil
 	// segments holds all segments in order; the last is active. Invariant: segments[i].next == segments[i+1].base.
-	segments []*segment
-	logStart record.Offset
-	gaps     record.Offset // offset below which batches may be missing; see storage.Opened.GapsBelow
-	lease    storage.LeaseEpoch
-	file     vfs.File // active segment, open for writing; nil without a lease
+	segments  []*segment
+	logStart  record.Offset
+	gaps      record.Offset // offset below which batches may be missing; see storage.Opened.GapsBelow
+	lostStart bool          // see storage.Opened.LostStart
+	lease     storage.LeaseEpoch
+	file      vfs.File // active segment, open for writing; nil without a lease
 	// confirmed is the end of the records that readers may see. With SyncBatch these are the synced records, otherwise
 	// the written ones.
 	// Invariant: logStart <= confirmed, synced.next <= confirmed.
@@ -278,7 +279,7 @@ func (l *Log) replaceLocked(a storage.Opened) (old []*segment) {
 		inode: inode{a.Lease.Dev, a.Lease.Ino}, since: now.Add(-a.Lease.Age), written: now,
 	}
 	old, l.segments = l.segments, append(segments, active)
-	l.logStart, l.gaps = a.LogStart, a.GapsBelow
+	l.logStart, l.gaps, l.lostStart = a.LogStart, a.GapsBelow, a.LostStart
 	return old
 }
 

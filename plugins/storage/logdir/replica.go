@@ -68,6 +68,13 @@ func (l *Log) Epochs(context.Context) ([]EpochStart, error) {
 	return starts, nil
 }
 
+// LostStart reports whether the first segments were missing when the log was opened, see storage.Opened.
+func (l *Log) LostStart() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lostStart
+}
+
 // BeginEpoch durably makes epoch the leader epoch of the records from End on. It may be lower than an epoch without
 // records, but not lower than that of the last batch. Only the log's writer may call BeginEpoch. It calls the plugin
 // only for a change, and returns ErrNoStore if it finds none until ctx ends.

@@ -58,7 +58,7 @@ func openFromWire(q *storagepb.OpenRequest) storage.OpenRequest {
 
 func openedToWire(o storage.Opened, lend uint64) *storagepb.Opened {
 	a := &storagepb.Opened{
-		Lease: leaseToWire(o.Lease, lend), LogStart: int64(o.LogStart), GapsBelow: int64(o.GapsBelow),
+		Lease: leaseToWire(o.Lease, lend), LogStart: int64(o.LogStart), GapsBelow: int64(o.GapsBelow), LostStart: o.LostStart,
 		Epochs: epochsToWire(o.Epochs),
 	}
 	for _, s := range o.Sealed {
@@ -75,7 +75,8 @@ func openedToWire(o storage.Opened, lend uint64) *storagepb.Opened {
 func openedFromWire(a *storagepb.Opened) storage.Opened {
 	o := storage.Opened{
 		Lease: leaseFromWire(a.GetLease()), LogStart: record.Offset(a.GetLogStart()), GapsBelow: record.Offset(a.GetGapsBelow()),
-		Epochs: epochsFromWire(a.GetEpochs()),
+		LostStart: a.GetLostStart(),
+		Epochs:    epochsFromWire(a.GetEpochs()),
 	}
 	for _, s := range a.GetSealed() {
 		o.Sealed = append(o.Sealed, segmentFromWire(s))

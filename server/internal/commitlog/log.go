@@ -71,6 +71,7 @@ type Copy interface {
 // Segments has the methods that keep the files of replicas equal.
 type Segments interface {
 	LimitRetention(limit func() record.Offset)
+	LostStart() bool
 	SegmentOf(off record.Offset) (base, next record.Offset)
 	Roll(ctx context.Context) error
 	Mend(ctx context.Context, damage *logdir.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error

@@ -28,7 +28,7 @@ type description struct {
 	HighWatermark record.Offset `json:"high_watermark"`
 }
 
-// longest returns the log with the newest records. An empty log has no epoch, so that only its end counts.
+// longest returns the first log with the newest records. An empty log has no epoch, so that only its end counts.
 func longest(logs []description) description {
 	return slices.MaxFunc(logs, func(a, b description) int {
 		if a.LastEpoch < 0 || b.LastEpoch < 0 || a.LastEpoch == b.LastEpoch {

@@ -83,9 +83,6 @@ func (d *driver) run() error {
 			break
 		}
 		d.applyAssignment()
-		if d.assignment.Leader == d.self {
-			d.part.local.compared = true // its start is the valid one
-		}
 		select {
 		case a := <-d.following.answer:
 			err = d.receive(a)
@@ -147,6 +144,13 @@ func (d *driver) applyAssignment() {
 	before, a := d.assignment, d.part.assignment.Load()
 	if a == before {
 		return
+	}
+	if l := &d.part.local; a.Leader == d.self {
+		if l.unverified && !d.verify(a) {
+			d.following.retry = time.After(verifyPause)
+			return
+		}
+		l.unverified, l.lostStart = false, false
 	}
 	if d.assignment = a; a.Epoch != before.Epoch {
 		d.following.reset()

@@ -51,8 +51,8 @@ func (d *driver) request(e replica.Fetch) {
 	}
 	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e}
 	d.replica.Inspect(func(m *replica.Replica) { r.highWatermark = m.HighWatermark() })
-	if !d.part.local.compared {
-		r.highWatermark = -1 // so that an idle leader answers too, see lacksStart
+	if l := &d.part.local; l.unverified || l.lostStart {
+		r.highWatermark = -1 // so that an idle leader answers too
 	}
 	r.start = d.log.LogStart()
 	r.segment, _ = d.log.SegmentOf(e.Offset)
@@ -94,7 +94,7 @@ func (d *driver) receive(a answer) error {
 	f := &d.following
 	f.answer = nil
 	r, g, err := a.parse(f.fetch.Offset)
-	if errors.Is(err, errInsideBatch) || err == nil && r.kind == replyRecords && d.lacksStart(r.start) {
+	if errors.Is(err, errInsideBatch) || err == nil && r.kind == replyRecords && d.part.local.lostStart && r.start < d.log.LogStart() {
 		d.part.local.refetch = true
 		return errRefetch
 	}
@@ -109,6 +109,11 @@ func (d *driver) receive(a answer) error {
 		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
 	default:
 		err = d.append(r.marks, g)
+		l := &d.part.local
+		l.lostStart = false
+		if err == nil && g.Next >= r.highWatermark && (len(g.Bytes) == 0 || record.Batch(g.Bytes).Epoch() == f.fetch.Epoch) {
+			l.unverified = false // it has all committed records
+		}
 	}
 	switch {
 	case errors.Is(err, replica.ErrCommittedLost):
@@ -123,14 +128,6 @@ func (d *driver) receive(a answer) error {
 
 // errRefetch ends a replica whose log cannot be completed by appending.
 var errRefetch = errors.New("the log lacks the leader's first records, and is fetched again")
-
-// lacksStart reports whether the oldest segments were removed while the broker was down. The store takes that for
-// retention. Later differences come from a former leader that had deleted more.
-func (d *driver) lacksStart(leader record.Offset) bool {
-	first := !d.part.local.compared
-	d.part.local.compared = true
-	return first && d.log.LogStart() > leader
-}
 
 // parse checks the answer to a request for an offset. A refusal is an error.
 func (a *answer) parse(from record.Offset) (r reply, g logdir.Group, err error) {

@@ -136,7 +136,8 @@ func (d *driver) handOver(ctx context.Context, h handover) {
 	defer d.setHanding(false)
 	d.replica.SetHanding(true)
 	defer d.replica.SetHanding(false)
-	for end := time.Now().Add(h.drain); !d.replica.IsDrained() && time.Now().Before(end) && d.hasSuccessor() && sleep(ctx, drainPause); {
+	for end := time.Now().Add(h.drain); !d.isSettled(h.to) && time.Now().Before(end) && d.hasSuccessor() && sleep(ctx, drainPause); {
+		d.answerParked(true)
 	}
 	ctx, cancel := context.WithTimeout(ctx, electTime)
 	defer cancel()
@@ -155,6 +156,15 @@ func (d *driver) handOver(ctx context.Context, h handover) {
 			return
 		}
 	}
+}
+
+// isSettled reports whether all records are committed, and the successor has the start of the log and the high watermark.
+func (d *driver) isSettled(to replica.Incarnation) bool {
+	next := d.successor(d.part.assignment.Load(), to)
+	d.mu.Lock()
+	f := d.parked[next.Broker]
+	d.mu.Unlock()
+	return d.replica.IsDrained() && f != nil && f.start >= d.log.LogStart() && f.highWatermark >= d.log.End()
 }
 
 // setHanding reports whether the state has changed.

@@ -20,8 +20,9 @@ type local struct {
 	epoch record.Epoch   // the highest that a driver has seen; -1: there was no driver
 	lost  bool           // records may be missing, and the in-sync entry is not withdrawn yet
 
-	compared bool // its start was compared with that of a leader
-	refetch  bool // it is to be emptied, see errRefetch
+	unverified bool // it was recovered after a crash, and not compared with another replica since
+	lostStart  bool // its first segments are missing, and are fetched when there is a leader
+	refetch    bool // it is to be emptied, see errRefetch
 }
 
 // openWait is how long an attempt waits for the plugin and for a descriptor.
@@ -34,7 +35,7 @@ func (p *part) attach() (*driver, error) {
 	}
 	l := &p.local
 	if l.refetch {
-		l.refetch = false
+		l.refetch, l.lostStart = false, false
 		if err := p.withdraw(0, false); err != nil {
 			return nil, err
 		}
@@ -45,6 +46,15 @@ func (p *part) attach() (*driver, error) {
 	if end := l.log.End(); l.lost || end < max(l.end, record.Offset(p.committed.Load())) {
 		l.lost = true
 		if err := p.withdraw(end, true); err != nil {
+			return nil, err
+		}
+	}
+	if l.lostStart {
+		// The last replica in sync goes on without them, as a single one does.
+		if err := p.withdraw(l.log.End(), false); errors.Is(err, errLastInSync) {
+			l.lostStart = false
+			p.log.Error("the first segments of the last replica in sync are missing", "log_start", int64(l.log.LogStart()))
+		} else if err != nil {
 			return nil, err
 		}
 	}
@@ -116,6 +126,7 @@ func (p *part) openLog(replace bool) error {
 		return errors.Join(errors.New("the store of the topic does not support replicas"), l.Close(p.work))
 	}
 	p.local.lost = p.local.lost || cut != nil && cut.Dirty
+	p.local.lostStart = p.local.log.LostStart()
 	return nil
 }
 
@@ -158,7 +169,7 @@ func (p *part) withdraw(end record.Offset, force bool) error {
 	if err := p.lowerCommitted(end); err != nil {
 		return err
 	}
-	p.local.lost, p.local.end = false, end
+	p.local.lost, p.local.unverified, p.local.end = false, false, end
 	return nil
 }
 
@@ -171,4 +182,34 @@ func isAbandoned(a replica.Assignment) bool {
 func (p *part) lowerCommitted(end record.Offset) error {
 	p.committed.Store(min(p.committed.Load(), int64(end)))
 	return p.m.checkpoint.lower(p.served.Name, end, p.m.allParts)
+}
+
+// verifyPause is the pause before an elected replica asks the others again.
+const verifyPause = 100 * time.Millisecond
+
+// verify reports whether a replica that was elected after a crash may lead. Recovery cannot distinguish damage at the end
+// of a log from an interrupted write, and the followers would cut their logs to match. So it waits for min.insync
+// replicas, without which nothing is committed anyway. If one in sync has a longer log, that one leads.
+func (d *driver) verify(a *assignment) bool {
+	p := d.part
+	logs := p.candidates(d.ctx, a)
+	if len(logs) < a.MinInSync(p.settings().MinInSync) {
+		if d.following.failures++; d.following.failures == quietFailures {
+			p.log.Warn("replica has crashed, and leads when it has compared its log with others", "do", "start their brokers, or lower min.insync")
+		}
+		return false
+	}
+	logs = slices.DeleteFunc(logs, func(l description) bool {
+		_, inSync := a.Entry(l.Broker)
+		return !inSync
+	})
+	best := longest(append([]description{d.describe()}, logs...))
+	if best.Broker == d.self.Broker {
+		return true
+	}
+	if next, _ := a.Entry(best.Broker); next.Number == best.Incarnation { // otherwise it is about to renew its entry
+		p.log.Info("this broker hands the partition over", "to", next.Broker, "reason", "that replica has more records")
+		p.m.assignments.commit(d.ctx, p.change(a, a.WithLeader(next), next))
+	}
+	return false
 }

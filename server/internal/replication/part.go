@@ -57,12 +57,12 @@ func newPart(m *Manager, t *Topic, served *commitlog.Partition, a catalog.Assign
 	p.committed.Store(int64(m.checkpoint.loadedOf(served.Name)))
 	if own := served.Replicate(func() commitlog.Remote { return m.opt.Remote(served.Name) }, m.isLeased); own != nil {
 		p.local.log, _ = own.(commitlog.Copy) // the settings permit replicas only for such logs
-		p.local.compared = true
 		p.committed.Store(int64(served.HighWatermark()))
 	}
 	p.assignLocked(a)
 	entry, inSync := p.assignment.Load().Entry(m.opt.Broker)
-	p.local.lost = inSync && entry.Number < m.opt.Incarnation && t.isLazy() && !m.checkpoint.wasClean
+	p.local.unverified = inSync && entry.Number < m.opt.Incarnation && !m.checkpoint.wasClean
+	p.local.lost = p.local.unverified && t.isLazy()
 	return p
 }
 
@@ -173,7 +173,7 @@ func stopAll(parts []*part) (intact bool) {
 			defer p.stopWork()
 			defer time.AfterFunc(stopTime, p.stopWork).Stop()
 			p.tasks.Wait()
-			if err := p.closeLog(); (err != nil || p.local.lost) && p.topic.Load().isLazy() {
+			if err := p.closeLog(); p.local.unverified || p.local.lost || err != nil && p.topic.Load().isLazy() {
 				doubtful.Store(true)
 			}
 		})

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -107,4 +108,47 @@ func TestEmptyDirectoryReplacesDeadBroker(t *testing.T) {
 	awaitEqualFiles(t, "t", b...)
 	awaitInSync(t, b[0], "t", 3)
 	h.Check(t, b[1], 3)
+}
+
+func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
+	for name, damage := range map[string]func(paths []string) error{
+		"first segment": func(paths []string) error { return os.Remove(paths[0]) },
+		"last batch": func(paths []string) error {
+			path := paths[len(paths)-1]
+			data, err := os.ReadFile(path)
+			beforeBoot := time.Unix(1e9, 0) // then recovery expects interrupted writes
+			return errors.Join(err, os.Truncate(path, int64(bytes.Index(data, []byte("newest")))), os.Chtimes(path, beforeBoot, beforeBoot))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := startQuick(t, 3)
+			ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
+			h := fill(t, b[0], "t", 1000)
+			h.Acked[strings.Fields(b[0].Dial().Ask("SEND t newest"))[1]] = "newest"
+			for _, s := range b {
+				s.Kill()
+			}
+			if err := damage(segmentsOf(b[0], "t")); err != nil {
+				t.Fatal(err)
+			}
+			b[0].Restart()
+			harness.Eventually(t, "the sessions of the others have ended", func() bool {
+				p := placements(t, b[0], "t")[0]
+				return p.Epoch > 0 && p.Leader <= 1
+			})
+			b[1].Restart()
+			b[2].Restart()
+			awaitEqualFiles(t, "t", b...)
+			h.Check(t, b[0], 1)
+		})
+	}
+}
+
+func TestTrimSurvivesAHandover(t *testing.T) {
+	b := startQuick(t, 3)
+	ask(t, b[0], "TOPIC CREATE t", "+OK")
+	fill(t, b[0], "t", 1000)
+	ask(t, b[0], "TOPIC TRIM t/0@500", "+OK")
+	b[0].Term()
+	ask(t, b[1], "GET t/0@499", "-ERR OFFSET_OUT_OF_RANGE")
 }

@@ -16,11 +16,12 @@
 package storagepb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -692,6 +693,7 @@ type Opened struct {
 	Cut           *Cut                   `protobuf:"bytes,4,opt,name=cut,proto3" json:"cut,omitempty"`                               // absent: recovery removed nothing
 	GapsBelow     int64                  `protobuf:"varint,5,opt,name=gaps_below,json=gapsBelow,proto3" json:"gaps_below,omitempty"` // below that offset batches may be missing: it was compacted elsewhere
 	Epochs        []*EpochStart          `protobuf:"bytes,6,rep,name=epochs,proto3" json:"epochs,omitempty"`                         // the epoch checkpoint; only from stores that can hold replicas
+	LostStart     bool                   `protobuf:"varint,7,opt,name=lost_start,json=lostStart,proto3" json:"lost_start,omitempty"` // the first segments are missing, although no call has deleted them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +768,13 @@ func (x *Opened) GetEpochs() []*EpochStart {
 		return x.Epochs
 	}
 	return nil
+}
+
+func (x *Opened) GetLostStart() bool {
+	if x != nil {
+		return x.LostStart
+	}
+	return false
 }
 
 // Lease is the right to write one segment from position on.
@@ -2536,7 +2545,7 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x04step\"4\n" +
 	"\bProgress\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\x03R\x04done\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x03R\x05total\"\x95\x02\n" +
+	"\x05total\x18\x02 \x01(\x03R\x05total\"\xb4\x02\n" +
 	"\x06Opened\x121\n" +
 	"\x05lease\x18\x01 \x01(\v2\x1b.trunkline.storage.v1.LeaseR\x05lease\x12\x1b\n" +
 	"\tlog_start\x18\x02 \x01(\x03R\blogStart\x125\n" +
@@ -2544,7 +2553,9 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x03cut\x18\x04 \x01(\v2\x19.trunkline.storage.v1.CutR\x03cut\x12\x1d\n" +
 	"\n" +
 	"gaps_below\x18\x05 \x01(\x03R\tgapsBelow\x128\n" +
-	"\x06epochs\x18\x06 \x03(\v2 .trunkline.storage.v1.EpochStartR\x06epochs\"\xd5\x01\n" +
+	"\x06epochs\x18\x06 \x03(\v2 .trunkline.storage.v1.EpochStartR\x06epochs\x12\x1d\n" +
+	"\n" +
+	"lost_start\x18\a \x01(\bR\tlostStart\"\xd5\x01\n" +
 	"\x05Lease\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x03R\x04base\x12\x12\n" +
