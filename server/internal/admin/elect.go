@@ -18,9 +18,9 @@ type Election struct {
 	Leader     int32         `json:"leader"`
 	Epoch      record.Epoch  `json:"epoch"`
 	LogEnd     record.Offset `json:"log_end"`      // records from here on are lost
-	CertainEnd record.Offset `json:"certain_end"`  // from here on, other records may have been acknowledged
 	Lost       int64         `json:"lost_records"` // lower bound of the acknowledged ones among them
 	GivenUp    []int32       `json:"given_up"`     // brokers that were in sync
+	CertainEnd record.Offset `json:"certain_end"`  // from here on, other records may have been acknowledged
 }
 
 // Elect carries out CLUSTER ELECT args.

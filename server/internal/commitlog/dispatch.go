@@ -115,6 +115,8 @@ func (f *inFlight) hasTurnLocked(g *writeGroup, r *route) bool {
 			if open++; r.role != roleLeading {
 				return false
 			}
+		case groupReturning:
+			return false
 		case groupForwarded:
 			if open++; later || other.epoch != r.epoch || r.role == roleLeading || g.sharesChain(other) {
 				return false

@@ -154,6 +154,9 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 		p.applyEach(g, a.Each)
 		if why := a.refusal(); r.isReplicated() && why != nil {
 			if a.Each != nil {
+				p.inFlight.mu.Lock()
+				g.state = groupReturning
+				p.inFlight.mu.Unlock()
 				g.removeAnswered(a.Each)
 			}
 			p.sendAgain(g, why)

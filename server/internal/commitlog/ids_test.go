@@ -207,3 +207,5 @@ func TestNumberedBatchesThatFormerLeaderReturnsGoToTheNext(t *testing.T) {
 		}
 	})
 }
+
+func (*cuttableLog) LimitRetention(func() record.Offset) {}

@@ -26,6 +26,7 @@ const (
 	groupAbandoned                   // the same, but the leadership has ended
 	groupWritten                     // waits for the high watermark
 	groupForwarded                   // waits for the leader's answer
+	groupReturning                   // the leader has refused it; its requests are being changed
 	groupResolved                    // the outcome is known
 )
 
