@@ -37,6 +37,7 @@ func faults() []fault {
 		{"kill two in a row", func(n *nemesis) { n.leader.Kill(); n.hold(0.9, 1.5); n.follower.Kill(); n.startOneFirst() }},
 		{"pause shorter than the session", func(n *nemesis) { n.either.Pause(); n.hold(0.1, 0.6); n.either.Resume() }},
 		{"pause longer than the session", func(n *nemesis) { n.either.Pause(); n.hold(1.3, 2.2); n.either.Resume() }},
+		{"pause without the plugins", (*nemesis).pauseServerOnly},
 		{"isolate a broker", func(n *nemesis) { n.Isolate(n.either); n.hold(0.7, 2.5) }},
 		{"cut leader from followers", func(n *nemesis) { n.CutFromPeers(n.leader); n.hold(0.5, 2.2) }},
 		{"cut one way, leader to follower", func(n *nemesis) { n.CutOneWay(n.leader.ID, n.follower.ID); n.hold(0.5, 2.2) }},
@@ -107,6 +108,18 @@ func (n *nemesis) startOneFirst() {
 	n.hold(0, 1.2)
 	n.either.Start()
 	n.hold(0, 0.5)
+}
+
+// pauseServerOnly stops the server's process, while its metadata plugin stays connected to ZooKeeper.
+func (n *nemesis) pauseServerOnly() {
+	pid := n.either.Server.PID()
+	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		n.t.Fatal(err)
+	}
+	n.hold(0.7, 3)
+	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
+		n.t.Fatal(err)
+	}
 }
 
 // loseAnswers makes the leader change the ISR while it gets no answer from ZooKeeper.

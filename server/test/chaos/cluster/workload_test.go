@@ -45,9 +45,21 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 		readers.Go(func() { w.watchPositions(reading, b) })
 	}
 	producers.Go(func() { w.produce(producing, client) })
-	readers.Go(func() { w.consume(reading, client) })
+	proxied.Await(t, "the consumer starts", func() error {
+		consumer, err := client.NewConsumer(reading, []string{topic + "@earliest"})
+		if err == nil {
+			readers.Go(func() { w.consume(reading, consumer) })
+		}
+		return err
+	})
 	for range 2 {
-		readers.Go(func() { w.consumeInGroup(reading, client) })
+		proxied.Await(t, "a member joins the group", func() error {
+			member, err := client.NewGroupConsumer(reading, group, []string{topic}, trunkline.WithManualCommit(), trunkline.WithSession(4*time.Second))
+			if err == nil {
+				readers.Go(func() { w.consumeInGroup(reading, member) })
+			}
+			return err
+		})
 	}
 	return w
 }
@@ -206,22 +218,12 @@ func (w *workload) pollAll(ctx context.Context, c poller, as poll, processed fun
 	}
 }
 
-func (w *workload) consume(ctx context.Context, client *trunkline.Client) {
-	c, err := client.NewConsumer(ctx, []string{topic + "@earliest"})
-	if err != nil {
-		w.t.Error(err)
-		return
-	}
+func (w *workload) consume(ctx context.Context, c *trunkline.Consumer) {
 	defer c.Close()
 	w.pollAll(ctx, c, poll{consumer: "go-consumer"}, func(*trunkline.Record) {})
 }
 
-func (w *workload) consumeInGroup(ctx context.Context, client *trunkline.Client) {
-	c, err := client.NewGroupConsumer(ctx, group, []string{topic}, trunkline.WithManualCommit(), trunkline.WithSession(4*time.Second))
-	if err != nil {
-		w.t.Error(err)
-		return
-	}
+func (w *workload) consumeInGroup(ctx context.Context, c *trunkline.GroupConsumer) {
 	defer func() { _ = c.Close() }() // every commit is already recorded
 	h := w.history
 	var due time.Time
