@@ -208,4 +208,4 @@ func TestNumberedBatchesThatFormerLeaderReturnsGoToTheNext(t *testing.T) {
 	})
 }
 
-func (*cuttableLog) LimitRetention(func() record.Offset) {}
+func (cuttableLog) LimitRetention(func() record.Offset) {}
