@@ -173,7 +173,10 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 	n.mesh = peer.New(peer.Options{
 		Self:   func() peer.Identity { return n.identity(false) },
 		Secret: n.secret, Logger: n.log, Serve: n.serve, Event: n.event,
-		Up:     func(l *peer.Link) { n.logs.Connected(l.Broker()) },
+		Up: func(l *peer.Link) {
+			n.logs.Connected(l.Broker())
+			n.clients.BrokerConnected(l.Broker())
+		},
 		Down:   func(l *peer.Link) { n.subjects.Lost(l) },
 		Joined: func(p *peer.Peer) { n.subjects.Joined(p) },
 		Gone:   func(p *peer.Peer) { n.subjects.Gone(p); n.own.Gone(p) },

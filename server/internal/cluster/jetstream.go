@@ -15,6 +15,8 @@ type Clients interface {
 	ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message)
 	// BrokersChanged is called when other brokers run than before. Clients get their addresses.
 	BrokersChanged()
+	// BrokerConnected is called when the link to a broker has a new connection. It must not block.
+	BrokerConnected(broker int32)
 }
 
 // The body of KindJetStream has the lengths of subject and reply in two bytes each, then these and the payload.

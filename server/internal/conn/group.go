@@ -68,6 +68,15 @@ func (s *Server) followGroups(ctx context.Context) {
 	}
 }
 
+// BrokerConnected notes that requests for messages may have been lost with the last connection to the coordinator.
+func (s *Server) BrokerConnected(broker int32) {
+	if leader, _ := s.opt.Broker.GroupsLeader(); leader == broker {
+		for _, c := range s.openConns() {
+			c.groups.pulls.NoteAllUnsent()
+		}
+	}
+}
+
 // dropRelay ends the connection of another broker that acts for a client, because the groups are not here. That broker
 // then finds the coordinator. The caller may hold the lock of a group.
 func (c *conn) dropRelay() { c.srv.serving.Go(c.abort) }

@@ -53,6 +53,15 @@ func (f *ForwardedPulls) NoteUnsent(subject []byte) {
 	}
 }
 
+// NoteAllUnsent works like NoteUnsent for all requests.
+func (f *ForwardedPulls) NoteAllUnsent() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.pulls {
+		p.unsent = true
+	}
+}
+
 // EndLost ends the requests that were not sent, or were sent before the present coordinator was elected.
 func (f *ForwardedPulls) EndLost(to *live.Router) {
 	var lost [][]byte

@@ -188,7 +188,7 @@ func (c *courier) pullLocked(size int) bool {
 			c.endLocked(0, p.rest("409 Message Size Exceeds MaxBytes"))
 			continue
 		case c.sendLocked(p.reply) == 0:
-			if p.delivered > 0 || !c.now.Before(p.keepUntil) { // the client has gone
+			if !c.now.Before(p.keepUntil) { // the client has gone
 				c.endLocked(0, nil)
 				continue
 			}

@@ -207,7 +207,7 @@ func (w *worker) startQueueSubscription() {
 func (w *worker) startPull() {
 	js, err := jetstream.New(w.library())
 	w.check(err)
-	c, err := js.CreateConsumer(w.t.Context(), "orders", jetstream.ConsumerConfig{Durable: w.name})
+	c, err := js.CreateConsumer(w.t.Context(), "orders", jetstream.ConsumerConfig{Durable: w.name, AckWait: 10 * time.Second})
 	w.check(err)
 	// The library itself would notice a lost request only after the patience of the test.
 	run, err := c.Consume(func(m jetstream.Msg) { w.process(string(m.Data()), m.DoubleAck) }, jetstream.PullExpiry(time.Hour), jetstream.PullHeartbeat(30*time.Second))
