@@ -80,8 +80,12 @@ func (s *Service) Close() {
 	}
 	all := slices.Collect(maps.Values(s.couriers))
 	s.mu.Unlock()
-	for _, c := range all {
-		c.stop()
+	select {
+	case <-s.Groups.Replaced(): // courier.Moved ends them, with a status for their clients
+	default:
+		for _, c := range all {
+			c.stop()
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -209,8 +210,12 @@ func (w *worker) startPull() {
 	w.check(err)
 	c, err := js.CreateConsumer(w.t.Context(), "orders", jetstream.ConsumerConfig{Durable: w.name, AckWait: 10 * time.Second})
 	w.check(err)
-	// The library itself would notice a lost request only after the patience of the test.
-	run, err := c.Consume(func(m jetstream.Msg) { w.process(string(m.Data()), m.DoubleAck) }, jetstream.PullExpiry(time.Hour), jetstream.PullHeartbeat(30*time.Second))
+	stalled := jetstream.ConsumeErrHandler(func(_ jetstream.ConsumeContext, err error) {
+		if errors.Is(err, jetstream.ErrNoHeartbeat) { // after a minute
+			w.t.Errorf("%s: its request was lost without a status", w.name)
+		}
+	})
+	run, err := c.Consume(func(m jetstream.Msg) { w.process(string(m.Data()), m.DoubleAck) }, jetstream.PullExpiry(time.Hour), jetstream.PullHeartbeat(30*time.Second), stalled)
 	w.check(err)
 	w.t.Cleanup(run.Stop)
 }
