@@ -185,7 +185,7 @@ func (n *Node) mayRenumber(id int32) error {
 	case !n.opt.Data.TakesAnyNumber():
 		return fmt.Errorf("%w: broker %d of the cluster is another data directory; leave --broker-id out to get a free number", ErrRefused, id)
 	case len(topics) > 0:
-		return fmt.Errorf("%w: broker %d of the cluster is another data directory than %s, which has partitions under the same number, such as one of %s; is one a copy of the other?",
+		return fmt.Errorf("%w: broker %d of the cluster is another data directory than %s, which has partitions under the same number, such as one of %s; is one a copy of the other? If an empty directory has replaced this one, its records are out of date",
 			ErrRefused, id, n.opt.Data.Path, topics[0])
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 
 // predecessor returns the index of the broker whose place this directory takes, or -1. That is the case after a disk was
 // replaced: the directory is empty, has the number or the address of a dead broker, and can get all its partitions from
-// other replicas. If the number was configured, the error says why the place cannot be taken.
+// other replicas. If it cannot, the directory is refused, because the old one may only be unmounted.
 func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []catalog.Broker) (int, error) {
 	dir := n.opt.Data
 	if slices.ContainsFunc(brokers, func(b catalog.Broker) bool { return b.Directory == dir.ID }) {
@@ -35,12 +35,10 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	switch {
 	case err != nil || replicas == 0:
 		return -1, err
-	case only != "" && dir.TakesAnyNumber():
-		n.log.Warn("this empty data directory joins as a new broker, because the one with its address has the only current copy of a partition", "broker", id, "partition", only)
-		return -1, nil
 	case only != "":
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
-			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas", ErrRefused, id, only)
+			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas; "+
+			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, only)
 	}
 	if dead, err := n.isDead(ctx, s, id); !dead {
 		return -1, err

@@ -15,11 +15,12 @@ import (
 
 // following is the state of a follower's requests.
 type following struct {
-	fetch  replica.Fetch // the last one
-	link   *peer.Link
-	id     uint64
-	answer chan answer      // nil: no request is pending
-	retry  <-chan time.Time // after a failure
+	fetch     replica.Fetch // the last one
+	committed record.Offset // the high watermark when it was sent
+	link      *peer.Link
+	id        uint64
+	answer    chan answer      // nil: no request is pending
+	retry     <-chan time.Time // after a failure
 
 	failures int    // in a row
 	reported string // the failure that was logged last
@@ -50,7 +51,8 @@ func (d *driver) request(e replica.Fetch) {
 		return
 	}
 	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e}
-	d.replica.Inspect(func(m *replica.Replica) { r.highWatermark = m.HighWatermark() })
+	d.replica.Inspect(func(m *replica.Replica) { f.committed = m.HighWatermark() })
+	r.highWatermark = f.committed
 	if l := &d.part.local; l.unverified || l.lostStart {
 		r.highWatermark = -1 // so that an idle leader answers too
 	}
@@ -166,6 +168,9 @@ func (d *driver) append(leader marks, g logdir.Group) error {
 
 // cut makes the log end at an offset.
 func (d *driver) cut(next record.Offset) error {
+	if committed := d.following.committed; next < committed {
+		d.part.log.Warn("replica deletes committed records because of an unclean election", "from", int64(next), "below", int64(committed))
+	}
 	d.part.log.Info("replica is cut to match its leader", "from", int64(d.log.End()), "to", int64(next))
 	if err := d.part.lowerCommitted(next); err != nil {
 		return err

@@ -99,7 +99,7 @@ func TestEmptyDirectoryReplacesDeadBroker(t *testing.T) {
 	h := fill(t, b[0], "t", 1000)
 	b[1].Kill()
 
-	refused := harness.Prepare(t, t.TempDir(), "--zookeeper", zk, "--broker-id", "2")
+	refused := harness.Prepare(t, t.TempDir(), "--zookeeper", zk, "--listen", address)
 	if err := refused.Launch(); err == nil || !strings.Contains(refused.Stderr(), "the only current copy of single/1") {
 		t.Fatalf("%v: %s", err, refused.Stderr())
 	}
