@@ -187,10 +187,18 @@ type Broker struct {
 	Port int    `json:"port"`
 }
 
-// Metadata describes all topics, or the named ones in the given order, without the extent of their logs.
+// Metadata describes all topics, or the named ones in the given order, without the extent of their logs. In a cluster,
+// it asks other brokers if the client's own does not answer within 2 s.
 func (c *Client) Metadata(ctx context.Context, topics ...string) (*Metadata, error) {
-	m := new(Metadata)
-	if err := c.callJSON(ctx, strings.Join(append([]string{"METADATA"}, topics...), " "), m); err != nil {
+	m, text := new(Metadata), strings.Join(append([]string{"METADATA"}, topics...), " ")
+	data, err := c.main.Hedge(ctx, text, func(ctx context.Context) ([]byte, error) {
+		a, _, err := c.ask(ctx, text)
+		return a.Data, err
+	}, hasAllTopics)
+	if err == nil {
+		err = decode(text, data, m)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("metadata: %w", err)
 	}
 	if len(topics) > 0 && len(m.Topics) != len(topics) {
@@ -203,6 +211,13 @@ func (c *Client) Metadata(ctx context.Context, topics ...string) (*Metadata, err
 		c.opt.Known.Set(m.Cluster, all)
 	}
 	return m, nil
+}
+
+// hasAllTopics reports whether an answer to METADATA describes every requested topic. Another broker may not have seen a
+// new topic yet, and a Consumer would treat that as a deletion.
+func hasAllTopics(data []byte) bool {
+	var m Metadata
+	return decode("METADATA", data, &m) == nil && !slices.ContainsFunc(m.Topics, func(t Topic) bool { return t.Error != "" })
 }
 
 // addresses returns the HOST:PORT of each broker that has one.

@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"context"
+	"syscall"
+	"testing"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+func TestClientFindsNextLeaderWhileItsOwnBrokerIsSilent(t *testing.T) {
+	brokers, _, leader := startWithCopies(t)
+	silent := brokers[leader()]
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	defer cancel()
+	c, err := trunkline.Dial(ctx, silent.Client, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	p, err := c.NewProducer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	consumer, err := c.NewConsumer(ctx, []string{"t@earliest"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	roundTrip := func(value string) {
+		t.Helper()
+		if _, err := p.ProduceSync(ctx, "t", &trunkline.Message{Value: []byte(value)}); err != nil {
+			t.Fatal(err)
+		}
+		for r, err := range consumer.Records(ctx) {
+			if err != nil || string(r.Value) != value {
+				t.Fatalf("want %s, got %v, %v", value, r, err)
+			}
+			return
+		}
+		t.Fatalf("%s was not read", value)
+	}
+	roundTrip("a")
+	if err := syscall.Kill(silent.PID(), syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Kill()
+	roundTrip("b")
+}
