@@ -198,6 +198,7 @@ func (l *lostRecords) err() error {
 //   - Idempotence is turned off, or the server does not offer it.
 //   - The record is sent singly, because it creates its topic or only the server can evaluate the plan.
 //   - The partition has forgotten the producer between two attempts: after 24 hours, or 9,000 other producers.
+//   - Between two attempts, the batch was deleted from the log, and then the server was restarted.
 //
 // Records with equal keys go to the same partition. The client computes it from the topic's plan. If only the server
 // can evaluate the plan, each record with a key is sent in a request of its own. Such records keep their order unless
