@@ -168,7 +168,7 @@ func (a *Answer) timeOutLocked() {
 	n := a.records.Add(recordsClosed) - recordsClosed
 	a.outcome = commitlog.Outcome{N: int(n), Err: errcode.New(errcode.Timeout,
 		fmt.Sprintf("%s has no outcome for the record yet", a.req.Partition.Address()), "it may or may not appear; read the log before sending it again")}
-	if a.req.Link.IsRefused() {
+	if !a.settled && a.req.Link.IsRefused() {
 		a.outcome.Err = commitlog.Broken(a.req.Partition.Address())
 	}
 	a.settled = true
