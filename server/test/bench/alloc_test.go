@@ -126,7 +126,12 @@ func TestPathsAllocateNothingForARecord(t *testing.T) {
 	} {
 		t.Run(path.name, func(t *testing.T) {
 			path.run(t)
-			if got := path.run(t) / measuredRecords; got > perRecordMax {
+			got := path.run(t) / measuredRecords
+			// A busy machine makes groups small. An allocation for each record would show in every attempt.
+			for attempt := 1; got > perRecordMax && attempt < 5; attempt++ {
+				got = path.run(t) / measuredRecords
+			}
+			if got > perRecordMax {
 				t.Errorf("%.3f allocations a record", got)
 			} else {
 				t.Logf("%.4f allocations a record", got)
