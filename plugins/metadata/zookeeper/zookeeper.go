@@ -68,8 +68,8 @@ type Options struct {
 	Session time.Duration // session timeout, within the limits of the servers
 	Digest  string        // "user:password" for access to the nodes; empty: no restriction
 	Logger  *slog.Logger  // nil: slog.Default()
-	// RequireRenew ends a session when Renew was not called for its timeout. Otherwise this process would keep the session
-	// of a broker alive that hangs or is paused.
+	// RequireRenew ends a session when Renew was not called for its timeout. Otherwise this process would keep the
+	// session of a broker alive that hangs or is paused.
 	RequireRenew bool
 }
 

@@ -168,7 +168,8 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 const (
 	// refreshTime is how long a description waits for the offsets of partitions that other brokers lead.
 	refreshTime = 2 * time.Second
-	// recheckTime is the same for a partition that was offline before. It is enough for an answer, but not for a failover.
+	// recheckTime is the same for a partition that was offline before. It is enough for an answer, but not for a
+	// failover.
 	recheckTime = 250 * time.Millisecond
 )
 

@@ -184,8 +184,8 @@ func (b *Broker) awaitPartition(ctx context.Context, topicID string, id partitio
 	}
 }
 
-// OwnPartition is like OpenPartition, but waits until the partition is open, or ctx ends. The partition itself refuses the
-// request if this broker does not lead it.
+// OwnPartition is like OpenPartition, but waits until the partition is open, or ctx ends. The partition itself refuses
+// the request if this broker does not lead it.
 func (b *Broker) OwnPartition(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
 	t := b.awaitPartition(ctx, topicID, id)
 	if t == nil {
@@ -296,8 +296,8 @@ func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog
 	return b.addLeaders(meta, parts)
 }
 
-// reachable returns the incarnations of the other brokers that can be reached. The list of those that run is too old for
-// some seconds after a crash.
+// reachable returns the incarnations of the other brokers that can be reached. The list of those that run is too old
+// for some seconds after a crash.
 func (b *Broker) reachable() map[int32]int64 {
 	others := make(map[int32]int64)
 	self := b.opt.Cluster.Self().Broker
@@ -384,7 +384,8 @@ func (b *Broker) makeOwn(ctx context.Context, topic string) error {
 	return b.makeDirectories(ctx, &meta, true)
 }
 
-// makeDirectories creates this broker's directories of new partitions, with or without those that have no other replica.
+// makeDirectories creates this broker's directories of new partitions, with or without those that have no other
+// replica.
 func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole bool) error {
 	e, err := b.plugins.Engine(ctx, meta.Store())
 	if err != nil {

@@ -218,8 +218,8 @@ type Controller struct {
 	Incarnation int64 `json:"incarnation"`
 }
 
-// BecomeController makes a broker the controller in its session, unless another broker is. It takes the role over from an
-// earlier session of the same broker.
+// BecomeController makes a broker the controller in its session, unless another broker is. It takes the role over from
+// an earlier session of the same broker.
 func BecomeController(ctx context.Context, s metadata.Store, c Controller, session metadata.SessionID) (bool, error) {
 	put := metadata.Put{Key: controllerKey, Session: session}
 	guard := metadata.Guard{Key: controllerKey, Version: metadata.Absent}

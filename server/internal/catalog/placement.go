@@ -50,8 +50,8 @@ func (l Loads) Leader() int32 {
 	return best
 }
 
-// Followers chooses up to n more replicas for a partition, and counts them. The second replicas of one leader's partitions
-// differ, so that all other brokers share its work when it fails.
+// Followers chooses up to n more replicas for a partition, and counts them. The second replicas of one leader's
+// partitions differ, so that all other brokers share its work when it fails.
 func (l Loads) Followers(replicas []int32, n int) []int32 {
 	all := slices.Clone(replicas)
 	for range n {

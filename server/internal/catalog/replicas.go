@@ -62,8 +62,8 @@ func (c *PartChange) IsFencedBy(brokers []Broker) bool {
 // PartChangesMax is the number of changes in a transaction that stays below partsBytes.
 const PartChangesMax = 200
 
-// ChangeParts makes changes of different partitions in one transaction, and sets their new versions. Its errors are those
-// of metadata.Store.Commit.
+// ChangeParts makes changes of different partitions in one transaction, and sets their new versions. Its errors are
+// those of metadata.Store.Commit.
 func ChangeParts(ctx context.Context, s metadata.Store, changes []PartChange) error {
 	var t metadata.Txn
 	current := make(map[int32]int64)

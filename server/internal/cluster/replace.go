@@ -10,9 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// predecessor returns the index of the broker whose place this directory takes, or -1. That is the case after a disk was
-// replaced: the directory is empty, has the number or the address of a dead broker, and can get all its partitions from
-// other replicas. If it cannot, the directory is refused, because the old one may only be unmounted.
+// predecessor returns the index of the broker whose place this directory takes, or -1. That is the case after a disk
+// was replaced: the directory is empty, has the number or the address of a dead broker, and can get all its partitions
+// from other replicas. If it cannot, the directory is refused, because the old one may only be unmounted.
 func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []catalog.Broker) (int, error) {
 	dir := n.opt.Data
 	if slices.ContainsFunc(brokers, func(b catalog.Broker) bool { return b.Directory == dir.ID }) {
@@ -47,8 +47,8 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	return at, nil
 }
 
-// countReplicas returns the number of replicated partitions on a broker, and the address of a partition whose records no
-// other broker has.
+// countReplicas returns the number of replicated partitions on a broker, and the address of a partition whose records
+// no other broker has.
 func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []catalog.Broker) (n int, only string, _ error) {
 	contents, err := catalog.Load(ctx, s)
 	if err != nil {

@@ -109,9 +109,9 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 	return repeated
 }
 
-// confirmRefusal returns the refusal of a sequence number if this broker is certainly the leader, and otherwise an error
-// that asks for a retry. A replaced leader lacks the newest batches. After its refusal the producer would give new
-// numbers to a batch that the next leader has stored.
+// confirmRefusal returns the refusal of a sequence number if this broker is certainly the leader, and otherwise an
+// error that asks for a retry. A replaced leader lacks the newest batches. After its refusal the producer would give
+// new numbers to a batch that the next leader has stored.
 func (p *Partition) confirmRefusal(refusal *errcode.Error) *errcode.Error {
 	f := &p.inFlight
 	f.mu.Lock()
@@ -122,8 +122,8 @@ func (p *Partition) confirmRefusal(refusal *errcode.Error) *errcode.Error {
 	return errcode.New(errcode.StorageUnknown, refusal.What+", but this leader of "+p.Address()+" may have been replaced", "send the same batch again")
 }
 
-// resolveRepetitions makes the repetitions wait for their originals in g, or fail with the error of its write. They wait
-// for the high watermark even if g does not.
+// resolveRepetitions makes the repetitions wait for their originals in g, or fail with the error of its write. They
+// wait for the high watermark even if g does not.
 func (p *Partition) resolveRepetitions(g *writeGroup, l Log, repeated []repetition, err error) {
 	for _, r := range repeated {
 		if err == nil {

@@ -166,8 +166,8 @@ func (p *Partition) awaitOriginal(g *writeGroup, l Log, d duplicate) {
 	p.completeLocked()
 }
 
-// committedLocked returns the end of the committed records in this broker's log. The high watermark of the partition can
-// already be that of the next leader, which has other records.
+// committedLocked returns the end of the committed records in this broker's log. The high watermark of the partition
+// can already be that of the next leader, which has other records.
 func (p *Partition) committedLocked() record.Offset {
 	if r := p.inFlight.replica; r != nil && r.driver != nil {
 		return r.machine.HighWatermark()

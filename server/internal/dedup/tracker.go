@@ -21,8 +21,8 @@ type Options struct {
 	Logger  *slog.Logger
 }
 
-// Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed, so
-// that a start does not wait for this.
+// Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed,
+// so that a start does not wait for this.
 //
 // IsReady, Await, Drop, Stop and IsDue are safe for concurrent use. The other methods and the State belong to the
 // owner: the goroutine that may change the log at that time.

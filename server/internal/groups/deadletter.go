@@ -22,7 +22,8 @@ import (
 // deadLetterRetry is the pause after a dead letter could not be stored.
 const deadLetterRetry = time.Second
 
-// deadLetterTimeout limits one attempt to store dead letters. It is long, because the next attempt may store them twice.
+// deadLetterTimeout limits one attempt to store dead letters. It is long, because the next attempt may store them
+// twice.
 const deadLetterTimeout = time.Minute
 
 // deadLetter is a record that was given up and is to be stored in the topic for dead letters.

@@ -13,8 +13,9 @@ import (
 
 // term is the time in which one Coordinator runs the groups of a cluster. It lies within one leadership of __groups.
 //
-// It also ends when the replicas do not confirm an entry. The broker may then have been replaced without notice, and its
-// state in memory may differ from the log. Retrying the entry was rejected, because such a broker would go on delivering.
+// It also ends when the replicas do not confirm an entry. The broker may then have been replaced without notice, and
+// its state in memory may differ from the log. Retrying the entry was rejected, because such a broker would go on
+// delivering.
 type term struct {
 	log   *commitlog.Partition
 	since record.Epoch // of the leadership

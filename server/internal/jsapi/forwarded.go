@@ -13,8 +13,9 @@ const statusMoved = "409 Leadership Change"
 // lost request by its timeout or by missing heartbeats.
 const forwardedMax = 1024
 
-// ForwardedPulls stores the newest request for messages that a connection has sent to each consumer of another broker. If
-// that broker dies, it cannot end the requests itself. The type is safe for concurrent use, and the zero value is ready.
+// ForwardedPulls stores the newest request for messages that a connection has sent to each consumer of another broker.
+// If that broker dies, it cannot end the requests itself. The type is safe for concurrent use, and the zero value is
+// ready.
 type ForwardedPulls struct {
 	mu    sync.Mutex
 	pulls map[string]*forwardedPull // by the subject of the request

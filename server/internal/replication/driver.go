@@ -70,8 +70,8 @@ func (d *driver) step(e replica.Event) {
 	}
 }
 
-// run carries out effects and fetches records. It returns an error when the log cannot be used any more, and nil when the
-// part is stopped or the broker has registered again.
+// run carries out effects and fetches records. It returns an error when the log cannot be used any more, and nil when
+// the part is stopped or the broker has registered again.
 func (d *driver) run() error {
 	err := d.applySettings()
 	for err == nil && d.ctx.Err() == nil && d.part.m.self() == d.self {

@@ -15,8 +15,8 @@ const growEvery = time.Second
 
 // grow adds replicas to partitions that have fewer than their topic asks for, until ctx ends.
 //
-// The leader does this and not the controller. A single replica has no in-sync entry that counts, so only its broker can
-// confirm that the log is open.
+// The leader does this and not the controller. A single replica has no in-sync entry that counts, so only its broker
+// can confirm that the log is open.
 func (m *Manager) grow(ctx context.Context) {
 	for m.growDue.wait(ctx, growEvery) {
 		m.assignments.commit(ctx, m.planGrowth()...)

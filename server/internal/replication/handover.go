@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// resign ends the leadership of this broker at once, because its replica does not lead. If again is true, the broker may
-// be its own successor in a new epoch.
+// resign ends the leadership of this broker at once, because its replica does not lead. If again is true, the broker
+// may be its own successor in a new epoch.
 func (p *part) resign(again bool) {
 	a, self := p.assignment.Load(), p.m.self()
 	next := a.Successor(p.m.lives)
@@ -158,7 +158,8 @@ func (d *driver) handOver(ctx context.Context, h handover) {
 	}
 }
 
-// isSettled reports whether all records are committed, and the successor has the start of the log and the high watermark.
+// isSettled reports whether all records are committed, and the successor has the start of the log and the high
+// watermark.
 func (d *driver) isSettled(to replica.Incarnation) bool {
 	next := d.successor(d.part.assignment.Load(), to)
 	d.mu.Lock()

@@ -87,7 +87,8 @@ func isUnusable(err error) bool {
 	return errors.Is(err, storage.ErrDataMissing) || errors.Is(err, storage.ErrQuarantined)
 }
 
-// ensureOpen opens the log. It replaces a missing or quarantined one by an empty log, if another replica has the records.
+// ensureOpen opens the log. It replaces a missing or quarantined one by an empty log, if another replica has the
+// records.
 func (p *part) ensureOpen() error {
 	if l := p.local.log; l != nil {
 		down := l.Stats().Down
@@ -145,8 +146,8 @@ func (p *part) closeLog() error {
 
 var errLastInSync = errors.New("no other replica is in sync: restore the files, or accept the loss with trunkline cluster elect --unclean")
 
-// withdraw stores in the metadata that the log may lack the records from end on. If no other replica is in sync, it does
-// so only with force, because an operator may still restore the files.
+// withdraw stores in the metadata that the log may lack the records from end on. If no other replica is in sync, it
+// does so only with force, because an operator may still restore the files.
 func (p *part) withdraw(end record.Offset, force bool) error {
 	me := p.m.opt.Broker
 	for attempt := 0; ; attempt++ {
@@ -187,8 +188,8 @@ func (p *part) lowerCommitted(end record.Offset) error {
 // verifyPause is the pause before an elected replica asks the others again.
 const verifyPause = 100 * time.Millisecond
 
-// verify reports whether a replica that was elected after a crash may lead. Recovery cannot distinguish damage at the end
-// of a log from an interrupted write, and the followers would cut their logs to match. So it waits for min.insync
+// verify reports whether a replica that was elected after a crash may lead. Recovery cannot distinguish damage at the
+// end of a log from an interrupted write, and the followers would cut their logs to match. So it waits for min.insync
 // replicas, without which nothing is committed anyway. If one in sync has a longer log, that one leads.
 func (d *driver) verify(a *assignment) bool {
 	p := d.part

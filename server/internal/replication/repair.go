@@ -21,8 +21,8 @@ const (
 	scrubEvery = 5 * time.Second
 )
 
-// scrub reads the closed segments of all replicas again and again, until ctx ends. No client reads the log of a follower,
-// so its damage would otherwise show only after a failover.
+// scrub reads the closed segments of all replicas again and again, until ctx ends. No client reads the log of a
+// follower, so its damage would otherwise show only after a failover.
 func (m *Manager) scrub(ctx context.Context) {
 	for read := int64(0); sleep(ctx, max(scrubEvery, time.Duration(read/scrubStep)*scrubRest)); {
 		read = 0

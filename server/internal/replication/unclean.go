@@ -18,7 +18,8 @@ type Election struct {
 	Epoch   record.Epoch
 	End     record.Offset // of the new leader's log; records from there on are lost
 	Certain record.Offset // up to here that log certainly has the committed records, and no others
-	// Committed is the highest high watermark that the running replicas and this broker know. The true one may be higher.
+	// Committed is the highest high watermark that the running replicas and this broker know. The true one may be
+	// higher.
 	Committed record.Offset
 	Lost      []int32 // the brokers that were in sync
 }

@@ -295,8 +295,8 @@ func readCount(field *int, value string) bool {
 // InSyncMin returns how many replicas must have a record before it is committed. By default one broker may fail.
 func (t *Topic) InSyncMin() int { return cmp.Or(t.MinInSync, max(1, min(2, t.Replicas-1))) }
 
-// CheckReplicas returns an error if min.insync cannot be reached. With a single replica it resets the setting, as Text and
-// Parse would.
+// CheckReplicas returns an error if min.insync cannot be reached. With a single replica it resets the setting, as Text
+// and Parse would.
 func (t *Topic) CheckReplicas() error {
 	if t.MinInSync > t.Replicas {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("min.insync=%d is more than replicas=%d", t.MinInSync, t.Replicas), "lower min.insync, or add replicas")
