@@ -107,6 +107,7 @@ type closer interface{ close() }
 
 // Dial connects to the server at url, which is "HOST", "HOST:PORT" or "trunkline://HOST:PORT". An empty url stands for
 // 127.0.0.1:8765. url may list several servers with commas between them. Dial tries each server once, until ctx ends.
+// A silent server gets its share of that time, at most 5 seconds, and the rest if all others fail.
 // When a connection ends later, the client tries these servers and the other brokers of their cluster in turn. Errors
 // match ErrConnect, ErrProtocol if the other side is not a Trunkline server, or ErrInvalid if url is not valid.
 func Dial(ctx context.Context, url string, opts ...Option) (*Client, error) {

@@ -8,7 +8,10 @@ import (
 
 // Known holds the addresses of a cluster's running brokers, as servers have reported them. It is safe for concurrent
 // use.
-type Known struct{ newest atomic.Pointer[known] }
+type Known struct {
+	newest atomic.Pointer[known]
+	start  atomic.Int64 // index of the server that new dialers try first; it has answered after another was silent
+}
 
 type known struct {
 	cluster   string

@@ -158,13 +158,28 @@ const knownConnectTime = 5 * time.Second
 // brokers that they have reported.
 func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, string, error) {
 	o := d.opt
+	if !d.made {
+		d.server = int(o.Known.start.Load())
+	}
+	once := !d.retries && !d.made || o.Once
+	slow := -1 // index of the first server that has used up its share of the time
 	var last error
 	for try := 1; ; try++ {
 		all := o.servers()
+		left := len(all)
+		if once && len(all) == len(o.Servers) { // the last one has no limit, unless it is a reported broker
+			left = max(len(all)-try+1, 1)
+		}
 		at := all[d.server%len(all)]
 		address := at.Address
-		conn, parser, err := o.connectOne(ctx, at, len(all) > len(o.Servers))
+		conn, parser, silent, err := o.connectOne(ctx, at, left)
+		if silent && slow < 0 {
+			slow = d.server
+		}
 		if err == nil {
+			if slow >= 0 {
+				o.Known.start.Store(int64(d.server % len(all)))
+			}
 			d.made = true
 			o.Log.Info("connected", "component", d.purpose, "server", address, "tries", try)
 			o.Connected(d.purpose, address, try)
@@ -174,7 +189,11 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 		if ctx.Err() == nil || last == nil { // an error after the end of ctx would hide the reason of the earlier failures
 			last = err
 		}
-		if (!d.retries && !d.made || o.Once) && try >= len(all) || errors.Is(err, fault.ErrNotAllowed) {
+		if once && try == len(all) && slow >= 0 && ctx.Err() == nil && len(all) == len(o.Servers) {
+			d.server = slow // the others have failed, so it gets the rest of the time
+			continue
+		}
+		if once && try >= len(all) || errors.Is(err, fault.ErrNotAllowed) {
 			return nil, nil, "", last
 		}
 		o.Log.Debug("cannot connect", "component", d.purpose, "server", address, "tries", try, "err", err)
@@ -188,14 +207,22 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 	}
 }
 
-// connectOne tries to connect to one server, for a limited time if there are others.
-func (o *Options) connectOne(ctx context.Context, to Broker, limited bool) (net.Conn, *line.FrameParser, error) {
-	if limited {
-		limit, cancel := context.WithTimeout(ctx, knownConnectTime)
-		defer cancel()
-		ctx = limit
+// connectOne tries to connect to the first of some servers that are left to try. If there are others, it uses only its
+// share of the time. silent reports that this share has ended.
+func (o *Options) connectOne(ctx context.Context, to Broker, left int) (_ net.Conn, _ *line.FrameParser, silent bool, _ error) {
+	if left == 1 {
+		conn, parser, err := o.Connect(ctx, to)
+		return conn, parser, false, err
 	}
-	return o.Connect(ctx, to)
+	share := knownConnectTime
+	if end, ok := ctx.Deadline(); ok {
+		share = min(share, time.Until(end)/time.Duration(left))
+	}
+	end := time.Now().Add(share)
+	limit, cancel := context.WithDeadline(ctx, end)
+	defer cancel()
+	conn, parser, err := o.Connect(limit, to)
+	return conn, parser, err != nil && !time.Now().Before(end), err
 }
 
 // ReportEnd reports that a connection to a server has ended, unless this side closed it.
