@@ -65,11 +65,18 @@ const (
 
 // New returns a publisher. Close it.
 func New(c *trunkline.Client, opt Options) (*Publisher, error) {
-	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), trunkline.WithBufferBytes(bufferBytes), trunkline.WithRecordTimeout(Patience), trunkline.RetryIf(mayPass))
+	p, err := c.NewProducer(trunkline.WithAcks(opt.Acks), trunkline.WithBufferBytes(bufferBytes), trunkline.WithRecordTimeout(Patience), trunkline.RetryIf(IsWorthRetry))
 	if err != nil {
 		return nil, err
 	}
 	return &Publisher{client: c, producer: p, opt: opt}, nil
+}
+
+// IsWorthRetry reports whether a Producer should send a failed batch again. That includes a batch that the server could
+// not confirm: later batches may be stored already, and the server recognizes the repetition.
+func IsWorthRetry(err error) bool {
+	server, ok := errors.AsType[*trunkline.ServerError](err)
+	return ok && server.OutcomeUnknown() || mayPass(err)
 }
 
 // mayPass reports whether a failure is temporary, such as a restart of the server. A full disk is not.

@@ -15,6 +15,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -37,11 +38,11 @@ func codecs() map[string]trunkline.Codec {
 }
 
 // publisher returns the sender of the records and the function that closes it.
-func (f *benchFlags) publisher(c *trunkline.Client) (by measure.Publisher, end func(), err error) {
+func (f *benchFlags) publisher(c *trunkline.Client, opts ...trunkline.ProducerOption) (by measure.Publisher, end func(), err error) {
 	if f.pub {
 		return measure.ByClient(c), func() {}, nil
 	}
-	p, err := c.NewProducer(trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.WithCompression(codecs()[f.compression]), trunkline.RetryUnknown(false))
+	p, err := c.NewProducer(append(opts, trunkline.WithAcks(trunkline.Acks(f.acks)), trunkline.WithCompression(codecs()[f.compression]))...)
 	if err != nil {
 		return measure.Publisher{}, nil, err
 	}
@@ -66,7 +67,8 @@ func (a *app) benchCommand() *cobra.Command {
 	for _, kind := range []benchKind{
 		{"produce", "Publish records as fast as they are acknowledged",
 			"Publish N records in batches, without waiting for each answer. Check that all are acknowledged and that offsets\n" +
-				"have no gaps; nobody else may publish to the topic meanwhile.", 100_000, a.benchProduce},
+				"have no gaps; nobody else may publish to the topic meanwhile. If the topic exists and has several replicas,\n" +
+				"unconfirmed batches are sent again for up to two minutes.", 100_000, a.benchProduce},
 		{"consume", "Read existing records as fast as possible",
 			"Read N records from ADDRESS, from the earliest unless it has a position. Without --count, read to the current end\n" +
 				"of the log. Check that offsets have no gaps.", 0, a.benchConsume},
@@ -186,13 +188,27 @@ func (a *app) bench(ctx context.Context, c *trunkline.Client, to address.Address
 }
 
 func (a *app) benchProduce(ctx context.Context, c *trunkline.Client, to address.Address, f *benchFlags) (measure.Result, error) {
-	by, end, err := f.publisher(c)
+	opts := []trunkline.ProducerOption{trunkline.RetryUnknown(false)}
+	if !f.pub && isReplicated(ctx, c, string(to.Topic)) { // a failover is part of the measurement
+		retrying, err := dial(ctx, c.Address())
+		if err != nil {
+			return measure.Result{}, err
+		}
+		defer retrying.Close()
+		c, opts = retrying, []trunkline.ProducerOption{trunkline.WithRecordTimeout(bulk.Patience), trunkline.RetryIf(bulk.IsWorthRetry)}
+	}
+	by, end, err := f.publisher(c, opts...)
 	if err != nil {
 		return measure.Result{}, err
 	}
 	defer end()
 	defer a.progress(f)()
 	return measure.Produce(ctx, by, to.String(), f.Options)
+}
+
+func isReplicated(ctx context.Context, c *trunkline.Client, topic string) bool {
+	all, err := c.Metadata(ctx, topic)
+	return err == nil && len(all.Topics) == 1 && countReplicas(&all.Topics[0]) > 1
 }
 
 func (a *app) benchConsume(ctx context.Context, c *trunkline.Client, from address.Address, f *benchFlags) (measure.Result, error) {

@@ -292,7 +292,7 @@ func (a *app) publishInput(ctx context.Context, c *trunkline.Client, to string, 
 	by := measure.Publisher{Publish: p.Publish, Flush: p.Flush, Close: p.Close}
 	err = a.publishLines(ctx, by, to, newLineSource(in, c.Info().MaxPayload, f), f.keepGoing)
 	if n := repeated.Load() + p.Repeated(); n > 0 {
-		a.note("%d records may be in the log twice: they were sent again because the connection had ended before their answer", n)
+		a.note("%d records may be in the log twice: they were sent again because their outcome was unknown", n)
 	}
 	return err
 }

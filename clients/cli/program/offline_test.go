@@ -2,11 +2,14 @@ package program
 
 import (
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // offlineTopic returns the address of a cluster of three brokers with the topic t. Each of its partitions has one
@@ -83,5 +86,33 @@ func TestTopicCopyRefusesOfflinePartition(t *testing.T) {
 	}
 	if got := runWith(t, t.Context(), nil, "topic", "info", "u", "-s", at); got.code != exitNotFound {
 		t.Errorf("the destination was created: %+v", got)
+	}
+}
+
+func TestPubLinesRetriesUnknownOutcomes(t *testing.T) {
+	s, at := offlineTopic(t)
+	s.Fail(errcode.StorageUnknown, 1, line.Produce)
+	s.FailAfter(errcode.Timeout, 1, line.Produce)
+	if got := runWith(t, t.Context(), strings.NewReader("a\nb\n"), "pub", "t/0", "--lines", "-s", at); got.code != 0 || strings.Contains(got.err, "twice") {
+		t.Errorf("got %+v", got)
+	}
+	if got := runWith(t, t.Context(), nil, "sub", "t/0@1", "--exit", "-s", at); got.out != "a\nb\n" {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestCommandsPassASilentFirstServer(t *testing.T) {
+	s, at := offlineTopic(t)
+	s.SetOffline(3, false)
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	for command, want := range map[string]string{"pub t/0 x": "t/0@1", "sub t/1@0 --exit": "value 1", "doctor": at + " answers"} {
+		got := runWith(t, t.Context(), nil, append(strings.Fields(command), "-s", silent.Addr().String()+","+at)...)
+		if !strings.Contains(got.out, want) {
+			t.Errorf("%s: got %+v", command, got)
+		}
 	}
 }

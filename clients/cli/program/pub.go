@@ -41,7 +41,7 @@ func (a *app) pubCommand() *cobra.Command {
 			"\n" +
 			"With --lines each line is a record. Lines end at LF; a CR is data unless --crlf is given. With --records each\n" +
 			"line is a record in the JSON that sub and get print with --json. Both read UTF-8, and UTF-16 with a byte-order\n" +
-			"mark. They reconnect for up to two minutes: records without an answer are then sent again. If some may be\n" +
+			"mark. For up to two minutes they reconnect, and send unconfirmed records again. If some may be\n" +
 			"stored twice, standard error has their number. Without these flags nothing is sent again.\n" +
 			"\n" +
 			"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +

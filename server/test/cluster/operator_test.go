@@ -224,3 +224,27 @@ func TestRunningGroupsFollowAnUncleanElection(t *testing.T) {
 	at.Term() // the next coordinator must not move them back again
 	shellAt(t, c.brokers[1])("trunkline pub "+part+" last"+consume+" && "+readShared, true, "last\nlast\n")
 }
+
+func TestCommandsWriteOnceAfterATimeout(t *testing.T) {
+	t.Parallel()
+	b, single := startTrio(t).brokers, harness.Start(t)
+	ask(t, single, "SEND source x", "+OK")
+	ask(t, b[0], "TOPIC CREATE copy", "+OK")
+	ask(t, b[0], "TOPIC CREATE lines partitions=3", "+OK")
+	ask(t, b[0], "TOPIC CREATE bench partitions=3", "+OK")
+	led := func(topic string) int {
+		awaitInSync(t, b[0], topic, 3)
+		return slices.IndexFunc(placements(t, b[0], topic), func(p placement) bool { return p.Leader == 1 })
+	}
+	if led("copy") != 0 {
+		t.Fatal("broker 1 does not lead the first topic")
+	}
+	// The followers are paused for longer than limits.publish_timeout.
+	shellAt(t, b[0])(fmt.Sprintf(`kill -STOP %[1]d %[2]d
+		(seq 3 | trunkline pub lines/%[3]d --lines >a 2>&1 || cat a) &
+		(trunkline bench produce bench/%[4]d --count 5 >b 2>&1 || cat b) &
+		(trunkline topic copy source copy -s %[5]s --to %[6]s >c 2>&1 || cat c) &
+		sleep 12; kill -CONT %[1]d %[2]d; wait
+		for topic in lines bench copy; do trunkline sub $topic@earliest --exit --json | grep -c offset; done`,
+		b[1].PID(), b[2].PID(), led("lines"), led("bench"), single.Client, b[0].Client), true, "3\n5\n1\n")
+}
