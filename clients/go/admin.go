@@ -324,10 +324,20 @@ type Cluster struct {
 	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
 	// BelowMinInSync contains at most 1000 under-replicated partitions that refuse publishes.
 	BelowMinInSync []PartitionReplicas `json:"below_min_insync,omitempty"`
+	// Damaged contains at most 1000 replicas, only of the broker that answers.
+	Damaged []DamagedReplica `json:"damaged,omitempty"`
 }
 
 // NoLeader is the Leader of a partition that has none.
 const NoLeader = -1
+
+// DamagedReplica is a replica with damage that could not be repaired from another one.
+type DamagedReplica struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	Broker    int32       `json:"broker"`
+	Offset    Offset      `json:"offset"` // of the first damaged record
+}
 
 // PartitionReplicas describes the replicas of a partition by the ids of their brokers. The topic __groups holds the
 // state of the consumer groups.

@@ -310,7 +310,7 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
 		}
 	}
-	found := clustercmd.Examine(info)
+	found := append(clustercmd.Examine(info), clustercmd.ExamineDamage(ctx, info)...)
 	for _, f := range found {
 		if f.Failed {
 			d.fail("cluster", f.Fix, "%s", f.What)

@@ -45,11 +45,20 @@ type Cluster struct {
 	// publishes.
 	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
 	BelowMinInSync  []PartitionReplicas `json:"below_min_insync,omitempty"`
+	Damaged         []DamagedReplica    `json:"damaged,omitempty"` // of this broker only
 	Counts          ReplicaCounts       `json:"-"`
 }
 
 // ReplicaCounts counts the partitions that lack replicas, without the limit of the lists.
-type ReplicaCounts struct{ UnderReplicated, BelowMinInSync, Leaderless int }
+type ReplicaCounts struct{ UnderReplicated, BelowMinInSync, Leaderless, Damaged int }
+
+// DamagedReplica is a replica with damage that could not be repaired from another one.
+type DamagedReplica struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Broker    int    `json:"broker"`
+	Offset    int64  `json:"offset"` // of the first damaged record
+}
 
 // PartitionReplicas describes the replicas of a partition.
 type PartitionReplicas struct {
@@ -175,6 +184,10 @@ func (s *Service) checkReplicas(c *Cluster, t *broker.Topic) {
 		return !slices.ContainsFunc(c.Brokers, func(b ClusterBroker) bool { return b.ID == id && b.State == StateRunning })
 	}
 	for i := range t.Meta.Partitions {
+		if offset, found := t.Damage(partition.ID(i)); found {
+			c.Counts.Damaged++
+			c.Damaged = appendListed(c.Damaged, DamagedReplica{t.Meta.Name, i, s.BrokerID, int64(offset)})
+		}
 		at := s.placement(t, i)
 		p := PartitionReplicas{t.Meta.Name, i, at.Leader, at.Replicas, at.ISR, slices.DeleteFunc(slices.Clone(at.ISR), isDown), t.Set.InSyncMin()}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
@@ -153,4 +154,12 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 		return Election{}, err
 	}
 	return e, nil
+}
+
+// Damage returns the first offset at which this broker's replica has damage that could not be repaired.
+func (t *Topic) Damage(id partition.ID) (_ record.Offset, found bool) {
+	if t.state.replicas == nil {
+		return 0, false
+	}
+	return t.state.replicas.Damage(catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)})
 }

@@ -107,6 +107,7 @@ var (
 	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
 	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
+	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
@@ -165,6 +166,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(metadataUp, number(now.MetadataError == ""))
 		gauge(underReplicated, float64(now.Counts.UnderReplicated))
 		gauge(belowMinInSync, float64(now.Counts.BelowMinInSync))
+		gauge(damaged, float64(now.Counts.Damaged))
 		gauge(leaderless, float64(now.Counts.Leaderless))
 		for _, b := range now.Brokers {
 			gauge(brokerUp, number(b.State == admin.StateRunning), strconv.Itoa(b.ID))

@@ -151,6 +151,8 @@ type fault struct {
 	// JetStream is the number that the error has there, see jetstream.Number.
 	JetStream int  `json:"jetstream,omitempty"`
 	NotLeader bool `json:"not_leader,omitempty"` // see commitlog.ErrNotLeader
+	// Resume is the first offset after the damage, for CORRUPT.
+	Resume record.Offset `json:"resume,omitempty"`
 }
 
 // whatMax limits the text of a fault, so that it fits into an outcome.
@@ -158,7 +160,7 @@ const whatMax = 4 << 10
 
 func appendFault(dst []byte, e *errcode.Error) []byte {
 	what := e.What[:min(len(e.What), whatMax)]
-	text, _ := json.Marshal(fault{e.Code, what, e.Hint, jetstream.Number(e), errors.Is(e, commitlog.ErrNotLeader)}) // texts and a number: this cannot fail
+	text, _ := json.Marshal(fault{e.Code, what, e.Hint, jetstream.Number(e), errors.Is(e, commitlog.ErrNotLeader), resumeOf(e)}) // texts and a number: this cannot fail
 	return append(dst, text...)
 }
 
@@ -166,6 +168,9 @@ func parseFault(b []byte) (*errcode.Error, error) {
 	var f fault
 	if err := json.Unmarshal(b, &f); err != nil || f.Code == "" {
 		return nil, fmt.Errorf("%w: a fault of %d bytes", errCodec, len(b))
+	}
+	if f.Resume > 0 {
+		return errcode.Wrap(f.Code, &skipError{errors.New(f.What), f.Resume}, f.What, f.Hint), nil
 	}
 	if f.NotLeader {
 		return errcode.Wrap(f.Code, commitlog.ErrNotLeader, f.What, f.Hint), nil

@@ -392,6 +392,8 @@ func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []
 	switch {
 	case errors.Is(err, errcode.Of(errcode.OffsetOutOfRange)):
 		return nil, fmt.Errorf("%w: %w", storage.ErrOffsetOutOfRange, err)
+	case errors.Is(err, errcode.Of(errcode.Corrupt)):
+		return nil, &logdir.CorruptError{Partition: l.part, Offset: off, Err: err}
 	case err == nil && len(batches) == 0:
 		return nil, logdir.ErrEnd
 	}
@@ -403,7 +405,7 @@ func (l *Log) Reader(_ context.Context, from record.Offset) (commitlog.Reader, e
 	if s := l.state(); from < s.start {
 		return nil, fmt.Errorf("read %s@%d, the log starts at %d: %w", l.part, from, s.start, storage.ErrOffsetOutOfRange)
 	}
-	return stream.Read(l, from), nil
+	return &reader{Reader: stream.Read(l, from), log: l}, nil
 }
 
 // Extent implements commitlog.Tail.

@@ -37,6 +37,7 @@ type trouble struct {
 	refused   bool      // the log has refused an append since the last tick
 	gaveUp    time.Time // when the leader last handed over for that reason
 	repairing bool
+	damaged   []record.Offset             // where a repair has failed; at most damagedMax
 	reported  time.Time                   // when damage was logged last
 	resigned  map[record.Offset]time.Time // when the leader has resigned because of the damage at an offset
 }

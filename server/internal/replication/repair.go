@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 )
 
@@ -39,11 +41,14 @@ func (d *driver) scrub() (read int64) {
 	end, _ := d.log.SegmentOf(d.log.End())
 	end = min(end, record.Offset(d.part.committed.Load()))
 	for from, failed := d.log.LogStart(), record.Offset(-1); from < end; from = max(from, d.log.LogStart()) {
-		size := int64(0)
+		begin, size := from, int64(0)
 		err := d.read(from, end, func(b record.Batch) bool {
 			from, size = b.NextOffset(), size+int64(len(b))
 			return size < scrubStep
 		})
+		d.mu.Lock()
+		d.forgetDamageLocked(begin, from)
+		d.mu.Unlock()
 		for d.isRepairing() && sleep(d.ctx, scrubPause) {
 		}
 		if err != nil && from != failed {
@@ -98,13 +103,41 @@ func (d *driver) Damaged(damage *logdir.CorruptError) (resigns bool) {
 			return
 		}
 		delete(t.resigned, damage.Offset)
+		d.forgetDamageLocked(damage.Offset, damage.Offset+1)
 		d.part.log.Warn("replica was damaged, and was repaired from the leader; check the disk", "damage", damage)
 	})
 	return true
 }
 
-// reportLocked logs damage that stays, at most once a minute.
-func (d *driver) reportLocked(damage, why error) {
+// damagedMax limits the damaged places that a replica remembers. The next check finds the others again.
+const damagedMax = 64
+
+// Damage returns the first offset at which this broker's replica has damage that could not be repaired.
+func (m *Manager) Damage(id catalog.PartID) (_ record.Offset, found bool) {
+	d := m.driver(id)
+	if d == nil {
+		return 0, false
+	}
+	start, end := d.log.LogStart(), d.log.End()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	t := &d.trouble
+	if t.damaged = slices.DeleteFunc(t.damaged, func(at record.Offset) bool { return at < start || at >= end }); len(t.damaged) == 0 {
+		return 0, false
+	}
+	return slices.Min(t.damaged), true
+}
+
+// forgetDamageLocked notes that [from, end) is intact.
+func (d *driver) forgetDamageLocked(from, end record.Offset) {
+	d.trouble.damaged = slices.DeleteFunc(d.trouble.damaged, func(at record.Offset) bool { return from <= at && at < end })
+}
+
+// reportLocked notes damage that stays, and logs it at most once a minute.
+func (d *driver) reportLocked(damage *logdir.CorruptError, why error) {
+	if t := &d.trouble; len(t.damaged) < damagedMax && !slices.Contains(t.damaged, damage.Offset) {
+		t.damaged = append(t.damaged, damage.Offset)
+	}
 	if t := &d.trouble; time.Since(t.reported) > time.Minute {
 		t.reported = time.Now()
 		d.part.log.Error("replica is damaged and not repaired yet; will retry", "damage", damage, "err", why)

@@ -152,3 +152,30 @@ func TestTrimSurvivesAHandover(t *testing.T) {
 	b[0].Term()
 	ask(t, b[1], "GET t/0@499", "-ERR OFFSET_OUT_OF_RANGE")
 }
+
+func TestDamageOfAllReplicasIsReportedByEachBroker(t *testing.T) {
+	b := startTrio(t).brokers
+	ask(t, b[0], "TOPIC CREATE t", "+OK")
+	awaitInSync(t, b[0], "t", 3)
+	shellAt(t, b[0])("trunkline pub t "+strings.Repeat("x", inRecord)+" && trunkline pub t intact", true, "…")
+	awaitEqualFiles(t, "t", b...)
+	for _, s := range b {
+		flipByte(t, segmentsOf(s, "t")[0], inRecord)
+	}
+	for _, s := range b {
+		run := shellAt(t, s)
+		run("trunkline sub t@earliest -c 1 2>err; grep -o -m1 'CORRUPT' err", true, "intact\nCORRUPT\n")
+		run("trunkline sub t@earliest --exit", false, "…CORRUPT…")
+		if got := query(s, "GET t/0@0"); !strings.Contains(got, "CORRUPT") {
+			t.Error(got)
+		}
+	}
+	follower := b[placements(t, b[0], "t")[0].Leader%3] // the leader leaves the checksums of FETCH to the client
+	if got := query(follower, "FETCH t/0@0"); !strings.Contains(got, "CORRUPT") {
+		t.Error(got)
+	}
+	harness.Eventually(t, "the metric shows it", func() bool { return strings.Contains(metrics(t, b[0]), "\ntrunkline_damaged_replicas 1\n") })
+	shellAt(t, b[2])("trunkline doctor", false, "…t/0@0 is damaged on broker 1 and could not be repaired…")
+	ask(t, b[0], "TOPIC TRIM t/0@1", "+OK")
+	harness.Eventually(t, "it is trimmed", func() bool { return strings.Contains(metrics(t, b[0]), "\ntrunkline_damaged_replicas 0\n") })
+}
