@@ -16,10 +16,10 @@ becomes the leader. The records that it lacks are lost permanently, also if they
 their offsets. If one of the in-sync brokers can be started, do that instead: then nothing is lost.
 
 The command does not ask for confirmation; --dry-run shows the effect. A partition that has a leader is refused.
-trunkline cluster info lists those without one. ` + groupsTopic + `/0 holds the positions of all consumer groups.`
+trunkline cluster info lists those without one. ` + GroupsTopic + `/0 holds the positions of all consumer groups.`
 
-// groupsTopic is the server's internal topic for consumer groups.
-const groupsTopic = "__groups"
+// GroupsTopic is the server's internal topic for consumer groups.
+const GroupsTopic = "__groups"
 
 func (s *Shell) electCommand() *cobra.Command {
 	var unclean, dryRun bool
@@ -94,7 +94,7 @@ func describeElection(e *trunkline.Election) string {
 	if e.CertainEnd < e.LogEnd {
 		fmt.Fprintf(&b, "at offsets %d to %d, broker %d may have other records than those that were acknowledged\n", e.CertainEnd, e.LogEnd-1, e.Leader)
 	}
-	if e.Topic == groupsTopic {
+	if e.Topic == GroupsTopic {
 		b.WriteString("consumer groups may continue at earlier positions\n")
 	}
 	return b.String()

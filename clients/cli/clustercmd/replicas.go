@@ -64,11 +64,10 @@ func examineReplicas(c *trunkline.Cluster) (all []Finding) {
 	if len(refusing) > 0 {
 		p := refusing[0]
 		effect, fix := "publishes are refused", "start the brokers that are down"
-		if p.Topic == groupsTopic {
+		if p.Topic == GroupsTopic {
 			effect = "consumer groups wait"
-		} else {
-			fix += "; or accept fewer copies with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
 		}
+		fix += "; or accept fewer copies with trunkline topic alter " + p.Topic + " --set min.insync=" + strconv.Itoa(max(len(p.Running), 1))
 		all = append(all, Finding{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
 			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})
 	}

@@ -278,6 +278,9 @@ func (a *app) alterCommand() *cobra.Command {
 			if err := c.AlterTopic(ctx, args[0], settings); err != nil {
 				return err
 			}
+			if args[0] == clustercmd.GroupsTopic { // TOPIC INFO does not describe it
+				return a.printGroupsMinInSync(settings["min.insync"])
+			}
 			return a.describeTopic(ctx, c, args)
 		}),
 	}
@@ -287,6 +290,15 @@ func (a *app) alterCommand() *cobra.Command {
 	completeSetFlag(alter, false)
 	alter.DisableFlagsInUseLine = true
 	return alter
+}
+
+func (a *app) printGroupsMinInSync(value string) error {
+	if a.json {
+		n, _ := strconv.Atoi(value) // the server has accepted it
+		return a.printJSON(map[string]any{"name": clustercmd.GroupsTopic, "settings": map[string]int{"min.insync": n}})
+	}
+	_, err := fmt.Fprintf(a.out, "%s has min.insync=%s\n", clustercmd.GroupsTopic, value)
+	return err
 }
 
 // addReplicas appends the value of --replicas to settings, if the flag was given.

@@ -124,7 +124,27 @@ func cutSetting(text string) (key, value string, _ *errcode.Error) {
 
 // AlterTopic changes settings of a topic. Each is written as key=value.
 func (s *Service) AlterTopic(ctx context.Context, name string, settings []string) *errcode.Error {
+	if name == broker.GroupsTopic {
+		return s.alterGroupsTopic(ctx, settings)
+	}
 	return s.AlterStream(ctx, name, settings, nil)
+}
+
+// alterGroupsTopic changes min.insync, so that consumer groups can continue after brokers are lost.
+func (s *Service) alterGroupsTopic(ctx context.Context, settings []string) *errcode.Error {
+	for _, text := range settings {
+		if !strings.HasPrefix(text, "min.insync=") {
+			return errcode.New(errcode.BadSetting, fmt.Sprintf("%q cannot be set for %s", clip(text), broker.GroupsTopic), "change only min.insync")
+		}
+	}
+	change, fault := alteration(settings)
+	if fault != nil {
+		return fault
+	}
+	if err := s.Broker.AlterGroupsTopic(ctx, change); err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	return nil
 }
 
 // AlterStream also replaces what JetStream's API has stored, unless stream is nil.

@@ -31,9 +31,18 @@ type Alteration struct {
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
 // not fail. A new plan is valid as soon as the metadata has it.
 func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) error {
+	return b.alter(ctx, b.Lookup, name, a)
+}
+
+// AlterGroupsTopic is AlterTopic for GroupsTopic, which AlterTopic does not find.
+func (b *Broker) AlterGroupsTopic(ctx context.Context, a Alteration) error {
+	return b.alter(ctx, b.lookup, GroupsTopic, a)
+}
+
+func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error {
 	err := b.change(ctx, func(ctx context.Context) error {
 		for try := 1; ; try++ {
-			err := b.alterLocked(ctx, b.Lookup([]byte(name)), name, a)
+			err := b.alterLocked(ctx, lookup([]byte(name)), name, a)
 			if !errors.Is(err, errOvertaken) || try == advanceTries {
 				return err
 			}

@@ -248,3 +248,25 @@ func TestCommandsWriteOnceAfterATimeout(t *testing.T) {
 		for topic in lines bench copy; do trunkline sub $topic@earliest --exit --json | grep -c offset; done`,
 		b[1].PID(), b[2].PID(), led("lines"), led("bench"), single.Client, b[0].Client), true, "3\n5\n1\n")
 }
+
+func TestGroupsContinueOnOneBrokerWithLowerMinInSync(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t)
+	last, run := c.brokers[2], shellAt(t, c.brokers[2])
+	run("trunkline topic create orders && trunkline pub orders a && trunkline pub orders b", true, "…")
+	commitBilling(t, c.brokers[0], "orders/0@0", "orders/0@1")
+	c.awaitHealth()
+	for _, settings := range []string{"partitions=2", "min.insync=1 retention.time=1s", "min.insync=4"} {
+		ask(t, last, "TOPIC ALTER __groups "+settings, "-ERR BAD_SETTING")
+	}
+	c.brokers[0].Kill()
+	c.brokers[1].Kill()
+	run("trunkline topic alter __groups --set min.insync=1", true, "__groups has min.insync=1\n")
+	run("trunkline topic alter __groups --set min.insync=1 --json", true, `…"settings":{"min.insync":1}…`)
+	ask(t, last, "TOPIC ALTER orders min.insync=1", "+OK")
+	awaitAnswer(t, last, "COMMITTED billing", `"offset":1`)
+	run("trunkline sub orders --group billing --exit", true, "b\n")
+	last.Term()
+	last.Restart()
+	awaitAnswer(t, last, "COMMITTED billing", `"offset":2`)
+}
