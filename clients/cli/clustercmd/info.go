@@ -69,7 +69,7 @@ func describe(c *trunkline.Cluster) string {
 		noteHidden(&b, len(c.Offline))
 	}
 	describeReplicas(&b, "BELOW MIN.INSYNC", c.BelowMinInSync)
-	describeReplicas(&b, "UNDER-REPLICATED", stillWritable(c))
+	describeReplicas(&b, "UNDER-REPLICATED", aboveMinimum(c))
 	return b.String()
 }
 
@@ -147,7 +147,11 @@ func Examine(c *trunkline.Cluster) []Finding {
 		}
 	}
 	if c.MetadataError != "" {
-		all = append(all, Finding{What: "topics work, but they cannot be created or changed until the metadata store is back: " + c.MetadataError,
+		subject := "topics work, but they"
+		if len(stalled(c)) > 0 || len(c.BelowMinInSync) > 0 || len(c.Offline) > 0 {
+			subject = "topics"
+		}
+		all = append(all, Finding{What: subject + " cannot be created or changed until the metadata store is back: " + c.MetadataError,
 			Fix: "start ZooKeeper, or look for a firewall between it and the brokers"})
 	}
 	if len(versions) > 1 {

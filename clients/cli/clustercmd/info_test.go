@@ -121,3 +121,21 @@ func TestExamineWarnsOfMissingMetadataStore(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 }
+
+func TestExamineReportsPartitionsThatWaitForTheMetadataStore(t *testing.T) {
+	p := trunkline.PartitionReplicas{Topic: "t", Leader: 1, Replicas: []int32{1, 2, 3}, Running: []int32{1, 2}, MinInSync: 2}
+	for inSync, works := range map[int]bool{2: true, 3: false} {
+		p.ISR = p.Replicas[:inSync]
+		all := Examine(&trunkline.Cluster{Level: 2, MetadataError: "away", UnderReplicated: []trunkline.PartitionReplicas{p}})
+		if len(all) != 2 || all[0].Failed == works || strings.Contains(all[0].What+all[1].What, "work") != works {
+			t.Errorf("%d in sync: got %+v", inSync, all)
+		}
+	}
+}
+
+func TestExamineNamesOneBrokerInTheSingular(t *testing.T) {
+	all := examineReplicas(&trunkline.Cluster{BelowMinInSync: []trunkline.PartitionReplicas{{Leader: trunkline.NoLeader, ISR: []int32{1}}}})
+	if !strings.HasPrefix(all[0].Fix, "start broker 1; if its data") {
+		t.Errorf("got %+v", all)
+	}
+}

@@ -37,9 +37,19 @@ func describeReplicas(b *strings.Builder, title string, all []trunkline.Partitio
 	noteHidden(b, len(all))
 }
 
-// stillWritable returns the under-replicated partitions that accept publishes.
-func stillWritable(c *trunkline.Cluster) []trunkline.PartitionReplicas {
+// aboveMinimum returns the under-replicated partitions with at least min.insync running replicas.
+func aboveMinimum(c *trunkline.Cluster) []trunkline.PartitionReplicas {
 	return slices.DeleteFunc(slices.Clone(c.UnderReplicated), func(p trunkline.PartitionReplicas) bool { return len(p.Running) < p.MinInSync })
+}
+
+// isStalled reports whether a partition waits for a replica that only the metadata store can remove from the ISR.
+func isStalled(c *trunkline.Cluster, p trunkline.PartitionReplicas) bool {
+	return c.MetadataError != "" && len(p.Running) < len(p.ISR)
+}
+
+// stalled returns the partitions that have enough replicas, but wait for the metadata store.
+func stalled(c *trunkline.Cluster) []trunkline.PartitionReplicas {
+	return slices.DeleteFunc(aboveMinimum(c), func(p trunkline.PartitionReplicas) bool { return !isStalled(c, p) })
 }
 
 // examineReplicas reports the partitions that lack replicas, each under its worst problem.
@@ -58,8 +68,12 @@ func examineReplicas(c *trunkline.Cluster) (all []Finding) {
 		if len(brokers) == 0 {
 			brokers = p.Replicas
 		}
+		noun, whose := "brokers", "their"
+		if len(brokers) == 1 {
+			noun, whose = "broker", "its"
+		}
 		all = append(all, Finding{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas runs%s", p.Topic, p.Partition, others(orphans)),
-			fmt.Sprintf("start the brokers %s; if their data are lost, see trunkline cluster elect --unclean %s/%d --dry-run", ListBrokers(brokers), p.Topic, p.Partition)})
+			fmt.Sprintf("start %s %s; if %s data are lost, see trunkline cluster elect --unclean %s/%d --dry-run", noun, ListBrokers(brokers), whose, p.Topic, p.Partition)})
 	}
 	if len(refusing) > 0 {
 		p := refusing[0]
@@ -71,9 +85,14 @@ func examineReplicas(c *trunkline.Cluster) (all []Finding) {
 		all = append(all, Finding{true, fmt.Sprintf("%s/%d has %d of the %d in-sync replicas that it needs, so %s%s",
 			p.Topic, p.Partition, len(p.Running), p.MinInSync, effect, others(refusing)), fix})
 	}
-	if short := stillWritable(c); len(short) > 0 {
+	if stopped := stalled(c); len(stopped) > 0 {
+		p := stopped[0]
+		all = append(all, Finding{true, fmt.Sprintf("%s/%d has stopped: an in-sync replica is down, and cannot be removed without the metadata store%s", p.Topic, p.Partition, others(stopped)),
+			"start ZooKeeper, and the brokers that are down"})
+	}
+	if short := slices.DeleteFunc(aboveMinimum(c), func(p trunkline.PartitionReplicas) bool { return isStalled(c, p) }); len(short) > 0 {
 		p := short[0]
-		all = append(all, Finding{false, fmt.Sprintf("%s/%d works, but only %d of its %d replicas are in sync%s", p.Topic, p.Partition, len(p.Running), len(p.Replicas), others(short)),
+		all = append(all, Finding{false, fmt.Sprintf("%s/%d works, but has only %d of its %d replicas in sync%s", p.Topic, p.Partition, len(p.Running), len(p.Replicas), others(short)),
 			"start the brokers that are down; a running one catches up by itself, or its log says why not"})
 	}
 	return all

@@ -117,7 +117,7 @@ func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
 	run("trunkline cluster info", true, "…\nUNDER-REPLICATED  LEADER  REPLICAS  IN SYNC AND RUNNING  MIN.INSYNC\n__groups/0 …")
 	run("trunkline topic ls", true, "TOPIC …REPLICAS\norders … 3\n")
 	run("trunkline topic alter orders --set min.insync=3 && trunkline doctor", false,
-		"…orders/0 has 2 of the 3 in-sync replicas that it needs…--set min.insync=2…__groups/0 works, but only 2 of its 3 replicas…")
+		"…orders/0 has 2 of the 3 in-sync replicas that it needs…--set min.insync=2…__groups/0 works, but has only 2 of its 3 replicas…")
 }
 
 func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
