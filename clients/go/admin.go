@@ -354,9 +354,10 @@ type PartitionReplicas struct {
 // ClusterBroker is a broker of a Cluster. Host and Port are its address for clients; Port is 0 if it is not known.
 type ClusterBroker struct {
 	Broker
-	State       string `json:"state"`            // "running" or "down"
-	Reason      string `json:"reason,omitempty"` // why the broker is down
-	Partitions  int    `json:"partitions"`       // number of partitions that the broker leads
+	State       string `json:"state"`              // "running" or "down"
+	Reason      string `json:"reason,omitempty"`   // why the broker is down
+	Partitions  int    `json:"partitions"`         // number of partitions that the broker leads
+	Replicas    int    `json:"replicas,omitempty"` // number of partitions that it leads or follows; 0 without a cluster
 	Incarnation int64  `json:"incarnation,omitempty"`
 	HTTP        string `json:"http,omitempty"`    // HOST:PORT
 	Version     string `json:"version,omitempty"` // of the server; empty if the broker is down for long

@@ -46,9 +46,18 @@ func describe(c *trunkline.Cluster) string {
 		fmt.Fprintf(&b, "cluster %s, controller: broker %d\n", c.ID, *c.Controller)
 	}
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "BROKER\tADDRESS\tSTATE\tPARTITIONS\tVERSION")
+	head := "BROKER\tADDRESS\tSTATE\tPARTITIONS\tVERSION"
+	counted := slices.ContainsFunc(c.Brokers, func(m trunkline.ClusterBroker) bool { return m.Replicas > 0 })
+	if counted {
+		head += "\tREPLICAS"
+	}
+	fmt.Fprintln(t, head)
 	for _, m := range c.Brokers {
-		fmt.Fprintf(t, "%d\t%s\t%s\t%d\t%s\n", m.ID, cmp.Or(addressOf(m), "unknown"), m.State, m.Partitions, cmp.Or(m.Version, "unknown"))
+		fmt.Fprintf(t, "%d\t%s\t%s\t%d\t%s", m.ID, cmp.Or(addressOf(m), "unknown"), m.State, m.Partitions, cmp.Or(m.Version, "unknown"))
+		if counted {
+			fmt.Fprintf(t, "\t%d", m.Replicas)
+		}
+		fmt.Fprintln(t)
 	}
 	_ = t.Flush() // a strings.Builder accepts everything
 	for _, m := range c.Brokers {
@@ -70,6 +79,9 @@ func describe(c *trunkline.Cluster) string {
 	}
 	describeReplicas(&b, "BELOW MIN.INSYNC", c.BelowMinInSync)
 	describeReplicas(&b, "UNDER-REPLICATED", aboveMinimum(c))
+	if len(c.BelowMinInSync) > 0 { // the metric counts both tables
+		fmt.Fprintf(&b, "\nunder-replicated partitions, including those below min.insync: %d\n", len(c.UnderReplicated))
+	}
 	return b.String()
 }
 

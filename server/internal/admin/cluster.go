@@ -74,9 +74,10 @@ type PartitionReplicas struct {
 // ClusterBroker is a broker of a cluster.
 type ClusterBroker struct {
 	Broker
-	State       string `json:"state"`            // "running" or "down"
-	Reason      string `json:"reason,omitempty"` // why it is down
-	Partitions  int    `json:"partitions"`       // that it leads
+	State       string `json:"state"`              // "running" or "down"
+	Reason      string `json:"reason,omitempty"`   // why it is down
+	Partitions  int    `json:"partitions"`         // that it leads
+	Replicas    int    `json:"replicas,omitempty"` // partitions that it leads or follows; only in a cluster
 	Incarnation int64  `json:"incarnation,omitempty"`
 	HTTP        string `json:"http,omitempty"`
 	Version     string `json:"version,omitempty"`
@@ -112,12 +113,15 @@ func (s *Service) ClusterInfo(host string, port int) Cluster {
 	if t := s.Broker.LookupGroups(); t != nil && joined {
 		topics = slices.Insert(topics, 0, t) // first, so that no limit hides it
 	}
-	led := s.countLed(&c, topics)
+	led, held := s.countLed(&c, topics)
 	for _, m := range s.members(view, led) {
 		b := ClusterBroker{Broker: Broker{ID: int(m.ID)}, State: StateRunning, Partitions: led[int(m.ID)], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
 		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
 		if b.ID == s.BrokerID && b.Port == 0 {
 			b.Host, b.Port = host, port
+		}
+		if joined {
+			b.Replicas = held[b.ID]
 		}
 		if m.Down != nil {
 			b.State, b.Reason = stateDown, m.Down.Error()
@@ -149,9 +153,9 @@ func (s *Service) members(view broker.View, led map[int]int) []broker.Member {
 	return all
 }
 
-// countLed counts the partitions that each broker with replicas leads, and adds those that are offline to c.
-func (s *Service) countLed(c *Cluster, topics []*broker.Topic) map[int]int {
-	led := make(map[int]int)
+// countLed counts the partitions that each broker with replicas leads and holds, and adds those that are offline to c.
+func (s *Service) countLed(c *Cluster, topics []*broker.Topic) (led, held map[int]int) {
+	led, held = make(map[int]int), make(map[int]int)
 	for _, t := range topics {
 		for i := range t.Meta.Partitions {
 			at := s.placement(t, i)
@@ -161,6 +165,9 @@ func (s *Service) countLed(c *Cluster, topics []*broker.Topic) map[int]int {
 					n++
 				}
 				led[id] = n
+				if t.Meta.Name != broker.GroupsTopic {
+					held[id]++
+				}
 			}
 			p, fault := t.Open(partition.ID(i))
 			if p != nil {
@@ -175,7 +182,7 @@ func (s *Service) countLed(c *Cluster, topics []*broker.Topic) map[int]int {
 			}
 		}
 	}
-	return led
+	return led, held
 }
 
 // checkReplicas adds the partitions of a topic that lack replicas to c, whose brokers are complete.

@@ -61,7 +61,7 @@ func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	wantMetrics(t, behind, 2, 2, 2)
 	awaitAnswer(t, behind, "METADATA orders", `"leader":-1,`)
 	run("trunkline topic info orders", true, "…LEADER  EPOCH  REPLICAS  IN SYNC…none…STORAGE_UNAVAILABLE…")
-	run("trunkline cluster info", true, "…\n__groups/0  none …\norders/0    none …\nBELOW MIN.INSYNC …")
+	run("trunkline cluster info", true, "…\n__groups/0  none …\norders/0    none …\nBELOW MIN.INSYNC …including those below min.insync: 2\n")
 	run("trunkline doctor", false, "…__groups/0 has no leader…(and 1 more)…cluster elect --unclean __groups/0 --dry-run…")
 	run("trunkline __complete cluster elect --unclean ''", true, "__groups/0\norders/0\n:…")
 	run("trunkline cluster elect orders/0", false, "…add --unclean…")
@@ -110,6 +110,7 @@ func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
 	run := shellAt(t, at)
 	sendToEach(t, victim, "x")
 	wantMetrics(t, at, 0, 0, 0)
+	run("trunkline cluster info", true, "…  REPLICAS\n1 … 3\n2 … 3\n3 … 3\n")
 	victim.Kill()
 	run(`trunkline get orders >a 2>/dev/null & trunkline sub orders@earliest --exit >b & trunkline sub orders@earliest -c 3 >c 2>/dev/null &
 		trunkline sub orders --group billing --exit >d & wait; for f in a b c d; do sort $f | xargs; done`, true, strings.Repeat("x-0 x-1 x-2\n", 4))
