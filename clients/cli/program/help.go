@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/typo"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -43,6 +44,19 @@ func (a *app) completionCommand() *cobra.Command {
 			a.started = true
 			return script(cmd.Root())
 		},
+	}
+}
+
+// completeNoFiles keeps shells from offering file names for the flags that take numbers or durations.
+func completeNoFiles(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		switch f.Value.Type() {
+		case "int", "int32", "int64", "float64", "duration":
+			_ = cmd.RegisterFlagCompletionFunc(f.Name, cobra.NoFileCompletions) // an existing completion stays
+		}
+	})
+	for _, sub := range cmd.Commands() {
+		completeNoFiles(sub)
 	}
 }
 

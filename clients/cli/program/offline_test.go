@@ -116,3 +116,9 @@ func TestCommandsPassASilentFirstServer(t *testing.T) {
 		}
 	}
 }
+
+func TestNumericFlagCompletesNoFiles(t *testing.T) {
+	if got := runWith(t, t.Context(), nil, "__complete", "topic", "alter", "x", "--replicas", ""); got.out != ":4\n" {
+		t.Errorf("got %+v", got)
+	}
+}
