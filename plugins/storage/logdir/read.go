@@ -109,6 +109,12 @@ func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, err
 			return nil, err
 		}
 		b, err := r.batch(ctx)
+		if r.bad != nil && r.at < r.next {
+			if pos, base, ok := r.following(ctx); ok && r.at < base && base <= r.next {
+				r.bad, r.pos, r.at, r.r, r.w = nil, pos, base, 0, 0
+				continue // the damaged batch is before the requested offset
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -241,14 +247,9 @@ func (r *Reader) Skip(ctx context.Context) record.Offset {
 		return r.next
 	}
 	r.bad = nil
-	if r.r+record.HeaderBytes <= r.w {
-		if size, err := record.SizeOf((*r.buf)[r.r:r.w]); err == nil {
-			behind := Reader{log: r.log, seg: r.seg, pos: r.pos + int64(size), limit: r.limit, next: r.next}
-			if b, err := behind.peek(ctx); err == nil && b > r.next {
-				r.pos, r.at, r.next, r.r, r.w = behind.pos, b, b, 0, 0
-				return r.next
-			}
-		}
+	if pos, base, ok := r.following(ctx); ok && base > r.next {
+		r.pos, r.at, r.next, r.r, r.w = pos, base, base, 0, 0
+		return r.next
 	}
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()
@@ -256,6 +257,20 @@ func (r *Reader) Skip(ctx context.Context) record.Offset {
 	r.at = max(r.at, r.seg.next)
 	r.next = max(r.next, r.seg.next)
 	return r.next
+}
+
+// following returns the batch after the damaged one, if the length of that leads to a valid header.
+func (r *Reader) following(ctx context.Context) (pos int64, base record.Offset, ok bool) {
+	if r.r+record.HeaderBytes > r.w {
+		return 0, 0, false
+	}
+	size, err := record.SizeOf((*r.buf)[r.r:r.w])
+	if err != nil {
+		return 0, 0, false
+	}
+	behind := Reader{log: r.log, seg: r.seg, pos: r.pos + int64(size), limit: r.limit, next: r.next}
+	base, err = behind.peek(ctx)
+	return behind.pos, base, err == nil
 }
 
 // peek returns the base offset of the batch at pos if its header is sound.

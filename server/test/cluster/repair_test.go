@@ -164,7 +164,8 @@ func TestDamageOfAllReplicasIsReportedByEachBroker(t *testing.T) {
 	}
 	for _, s := range b {
 		run := shellAt(t, s)
-		run("trunkline sub t@earliest -c 1 2>err; grep -o -m1 'CORRUPT' err", true, "intact\nCORRUPT\n")
+		run("trunkline sub t/0@1 --exit", true, "intact\n")
+		run("timeout 30 trunkline sub t@earliest -c 1 2>err; grep -o -m1 'CORRUPT' err", true, "intact\nCORRUPT\n")
 		run("trunkline sub t@earliest --exit", false, "…CORRUPT…")
 		if got := query(s, "GET t/0@0"); !strings.Contains(got, "CORRUPT") {
 			t.Error(got)
