@@ -33,6 +33,9 @@ const (
 	// unplacedBytesMax and unplacedRecordsMax are limits for such batches. Another batch is sent only while less is in
 	// flight.
 	unplacedBytesMax, unplacedRecordsMax = 4 << 20, 16 << 10
+	// misplacedTriesMax limits the attempts of a batch in doubt whose partition the server does not have. A broker may
+	// see a new partition late, but the topic may also have been created again with fewer partitions.
+	misplacedTriesMax = 8
 )
 
 // delivery is a batch that is being delivered. It needs one request, or one request per record if only the server can
@@ -349,14 +352,19 @@ func (q *queue) evaluateBatch(d *delivery) bool {
 	}
 	// The topic's message.bytes may have been reduced.
 	tooLarge := fault.HasCode(err, errcode.TooLarge) && len(b.completions) > 1 && !b.resized && !d.inDoubt
+	misplaced := b.plan >= 0 && (fault.HasCode(err, errcode.PlanStale) || fault.HasCode(err, errcode.UnknownPartition))
+	repeat := d.refusal != ""
 	switch {
-	case b.plan >= 0 && (fault.HasCode(err, errcode.PlanStale) || fault.HasCode(err, errcode.UnknownPartition)), tooLarge:
+	case misplaced && d.inDoubt: // with another partition or other numbers, it could be stored twice
+		d.misplaced++
+		repeat = d.misplaced < misplacedTriesMax
+	case misplaced, tooLarge:
 		d.stale = true
 		t.startReplan()
 	case fault.HasCode(err, errcode.TopicDeleted) || fault.HasCode(err, errcode.UnknownTopic):
 		t.startReplan() // so that waiting records are assigned to partitions before new ones
 	}
-	if again := d.stale || d.refusal != "" && d.ctx.Err() == nil; !again && q.isFinal(d.ctx, unknown, err) {
+	if again := d.stale || repeat && d.ctx.Err() == nil; !again && q.isFinal(d.ctx, unknown, err) {
 		q.numbering.abandon(d)
 		q.completeInOrder(b, &what, withCause(d.ctx, err))
 		return true

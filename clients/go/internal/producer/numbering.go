@@ -42,8 +42,9 @@ type numbered struct {
 	ordinal int // position among the batches of its epoch, from 1; 0: the batch has no numbers
 	// inDoubt is true if the batch may be in the log with these numbers. It must then keep its numbers, records and
 	// partition, so that the server recognizes it.
-	inDoubt bool
-	refusal errcode.Code // why the last attempt's numbers were refused; empty if they were not
+	inDoubt   bool
+	refusal   errcode.Code // why the last attempt's numbers were refused; empty if they were not
+	misplaced int          // attempts in doubt that were refused because of their partition
 }
 
 // number writes the next sequence numbers into a sealed batch, unless it has some. The queue must have a link.
