@@ -171,7 +171,7 @@ func (l *Log) write(w *appendSlot, b []byte, written func()) error {
 		w.preallocate()
 	}
 	failpoint.Hit("core.append.begun")
-	if err := w.writeGroup(b); err != nil {
+	if err := w.writeGroup(b, w.sync && !l.dir.isSyncing()); err != nil {
 		if !isFull(err) {
 			return l.fenceUnknown("write", err)
 		}
@@ -198,11 +198,14 @@ func (l *Log) write(w *appendSlot, b []byte, written func()) error {
 // pieceBytes is the size of the pieces in which a large group is written.
 const pieceBytes = 256 << 10
 
-// writeGroup writes b at the slot's position. For a large group, it asks the kernel to start writing to disk after each
-// piece. This shortens the sync of 1 MiB from 1.1 ms to 0.9 ms. The sync reports errors of these early disk writes.
-func (w *appendSlot) writeGroup(b []byte) error {
+// writeGroup writes b at the slot's position. If early is true, it asks the kernel to start writing to disk after each
+// piece of a large group. The sync reports errors of these early disk writes.
+//
+// On an idle disk, this shortens the sync of 1 MiB from 1.1 ms to 0.9 ms. On a busy one, the additional requests cost a
+// tenth of the throughput.
+func (w *appendSlot) writeGroup(b []byte, early bool) error {
 	pos := w.pos
-	for w.sync && len(b) >= 2*pieceBytes {
+	for early && len(b) >= 2*pieceBytes {
 		if _, err := w.file.WriteAt(b[:pieceBytes], pos); err != nil {
 			return err
 		}

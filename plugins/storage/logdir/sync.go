@@ -67,6 +67,9 @@ func (d *Dir) sync(f vfs.File) error {
 	return nil
 }
 
+// isSyncing reports whether any log of the directory waits for the disk.
+func (d *Dir) isSyncing() bool { return len(d.syncs.running) > 0 }
+
 // Sync makes all appended records durable. It may run at the same time as Append. A failure fences the directory.
 func (l *Log) Sync() error {
 	l.mu.Lock()
