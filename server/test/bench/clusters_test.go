@@ -55,7 +55,7 @@ func produceToCluster(tb testing.TB, l copiesLoad) copiesResult {
 	}
 	defer func() { _ = c.Close() }()
 	isHealthy := createReplicated(tb, c, brokers)
-	p, err := c.NewProducer(trunkline.WithBatchBytes(copiesBatchBytes), trunkline.WithBufferBytes(copiesBufferBytes), trunkline.WithLinger(copiesLinger))
+	p, err := c.NewProducer(trunkline.WithBatchBytes(*batchLimit), trunkline.WithBufferBytes(copiesBufferBytes), trunkline.WithLinger(copiesLinger))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -151,7 +151,7 @@ func (k *kafkaCluster) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, 
 // connect returns a client when all brokers run. Idempotence and acks=all are the client's defaults.
 func (k *kafkaCluster) connect(tb testing.TB) *kgo.Client {
 	c, err := kgo.NewClient(kgo.SeedBrokers(k.brokers[0].Address), kgo.WithHooks(k), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(copiesBatchBytes), kgo.ProducerLinger(copiesLinger),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(int32(*batchLimit)), kgo.ProducerLinger(copiesLinger),
 		kgo.MaxBufferedBytes(copiesBufferBytes), kgo.MaxBufferedRecords(copiesBufferBytes))
 	if err != nil {
 		tb.Fatal(err)

@@ -18,13 +18,13 @@ var (
 	roundTime  = flag.Duration("round", 30*time.Second, "length of a round of BenchmarkThreeCopies")
 	roundCount = flag.Int("rounds", 3, "number of rounds of BenchmarkThreeCopies, after one to warm up")
 	valueBytes = flag.Int("value", 1024, "bytes of a record's value in BenchmarkThreeCopies")
+	batchLimit = flag.Int("batch", 1<<20, "bytes of a batch in BenchmarkThreeCopies; the default of Kafka's producer is 16384")
 )
 
 // The load of BenchmarkThreeCopies, for both systems.
 const (
 	copies           = 3
 	copiesPartitions = 12
-	copiesBatchBytes = 1 << 20
 	copiesLinger     = 5 * time.Millisecond // Kafka's default
 	// copiesInFlight is the number of full batches per partition without an answer. The load enforces it, because the
 	// clients count requests differently: ours per partition, franz-go per broker.
@@ -52,8 +52,8 @@ func newCopiesLoad(tb testing.TB, length time.Duration) copiesLoad {
 		tb.Fatal(err)
 	}
 	free := int64(fs.Bavail) * fs.Bsize
-	if free < 2<<30 || *valueBytes < 1 || *valueBytes > copiesBatchBytes/2 || *roundCount < 1 {
-		tb.Fatalf("need 2 GiB in %s (%d MiB are free), -value from 1 to %d, and at least one round", os.TempDir(), free>>20, copiesBatchBytes/2)
+	if free < 2<<30 || *valueBytes < 1 || *valueBytes > *batchLimit/2 || *batchLimit < 1<<10 || *batchLimit > 1<<20 || *roundCount < 1 {
+		tb.Fatalf("need 2 GiB in %s (%d MiB are free), -batch from 1 KiB to 1 MiB, -value up to half of it, and a round", os.TempDir(), free>>20)
 	}
 	return copiesLoad{value: bytes.Repeat([]byte("v"), *valueBytes), length: length, bytesMax: free * 8 / 10 / copies}
 }
@@ -88,7 +88,7 @@ func (l copiesLoad) produce(ctx context.Context, send func(partition, n int, don
 	stuck := time.AfterFunc(l.length+2*time.Minute, func() { fail(context.DeadlineExceeded) })
 	defer stuck.Stop()
 	const recordOverhead = 12
-	records := copiesBatchBytes / (len(l.value) + recordOverhead)
+	records := *batchLimit / (len(l.value) + recordOverhead)
 	ready := make(chan int, copiesPartitions*copiesInFlight) // a partition for each batch that may be sent
 	for i := range cap(ready) {
 		ready <- i % copiesPartitions
@@ -110,7 +110,7 @@ func (l copiesLoad) produce(ctx context.Context, send func(partition, n int, don
 					ready <- partition
 				}
 			})
-			r.bytes, stored = r.bytes+int64(records*len(l.value)), stored+copiesBatchBytes
+			r.bytes, stored = r.bytes+int64(records*len(l.value)), stored+int64(*batchLimit)
 		}
 	}
 	return r, nil
