@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -43,6 +44,25 @@ func (a Assignment) WithState(s replica.Assignment) Assignment {
 		a.ISR[i] = InSync{one.Broker, one.Number}
 	}
 	return a
+}
+
+// StoredPart is an assignment as the metadata store has it, in a form that brokers send to each other.
+type StoredPart struct {
+	Key      string            `json:"key"`
+	Value    json.RawMessage   `json:"value"`
+	Version  metadata.Version  `json:"version"`
+	Revision metadata.Revision `json:"revision"`
+}
+
+// Stored encodes the assignment, including the fields of later versions.
+func (a Assignment) Stored(id PartID) (StoredPart, error) {
+	text, err := a.text()
+	return StoredPart{partKey(id.TopicID, id.Partition), text, a.Version, a.Revision}, err
+}
+
+// Decode is the inverse of Assignment.Stored.
+func (s StoredPart) Decode() (PartID, Assignment, error) {
+	return DecodePart(metadata.Event{Entry: metadata.Entry{Key: s.Key, Value: s.Value, Version: s.Version, Revision: s.Revision}})
 }
 
 // PartChange replaces an assignment.

@@ -64,4 +64,6 @@ const (
 	KindFetch Kind = 16
 	// KindReplica asks for the state of a replica.
 	KindReplica Kind = 17
+	// KindAssignments asks for the assignments of partitions that have changed.
+	KindAssignments Kind = 18
 )

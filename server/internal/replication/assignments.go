@@ -27,9 +27,16 @@ type assignments struct {
 	log     *slog.Logger
 	due     signal
 
-	mu    sync.Mutex
-	all   map[catalog.PartID]catalog.Assignment
-	queue []proposal // a few per partition at most, because each proposer waits for its last one
+	mu      sync.Mutex
+	all     map[catalog.PartID]noted
+	changes uint64     // number of the newest change
+	queue   []proposal // a few per partition at most, because each proposer waits for its last one
+}
+
+// noted is an assignment, and the number of the change that has brought it to this process.
+type noted struct {
+	catalog.Assignment
+	number uint64
 }
 
 // proposal is a change of an assignment by compare-and-set.
@@ -41,14 +48,30 @@ type proposal struct {
 }
 
 func newAssignments(store func(context.Context) (metadata.Store, error), changed func(catalog.PartID), log *slog.Logger) *assignments {
-	return &assignments{store: store, changed: changed, log: log, due: make(signal, 1), all: make(map[catalog.PartID]catalog.Assignment)}
+	return &assignments{store: store, changed: changed, log: log, due: make(signal, 1), all: make(map[catalog.PartID]noted)}
 }
 
 func (s *assignments) get(id catalog.PartID) (catalog.Assignment, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a, ok := s.all[id]
-	return a, ok
+	return a.Assignment, ok
+}
+
+// changedAfter returns the assignments with a higher number.
+func (s *assignments) changedAfter(number uint64) map[catalog.PartID]noted {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if number == s.changes {
+		return nil
+	}
+	changed := make(map[catalog.PartID]noted)
+	for id, a := range s.all {
+		if a.number > number {
+			changed[id] = a
+		}
+	}
+	return changed
 }
 
 // note stores an assignment unless a newer one is known.
@@ -56,7 +79,8 @@ func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 	s.mu.Lock()
 	isNew := a.Revision > s.all[id].Revision
 	if isNew {
-		s.all[id] = a
+		s.changes++
+		s.all[id] = noted{a, s.changes}
 	}
 	s.mu.Unlock()
 	if isNew {
@@ -86,7 +110,7 @@ func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.all, func(id catalog.PartID, a catalog.Assignment) bool {
+	maps.DeleteFunc(s.all, func(id catalog.PartID, a noted) bool {
 		_, exists := all[id]
 		return !exists && a.Revision <= revision
 	})

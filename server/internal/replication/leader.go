@@ -42,6 +42,8 @@ func (m *Manager) Serve(r *peer.Request) {
 		m.serveFetch(r)
 	case peer.KindReplica:
 		m.serveDescription(r)
+	case peer.KindAssignments:
+		m.serveAssignments(r)
 	default: // of a later version
 		r.Answer()
 	}

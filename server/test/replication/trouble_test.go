@@ -140,7 +140,8 @@ func TestTroubleLeaderCutFromZooKeeperIsReplaced(t *testing.T) {
 	c.send(c.leader, "all")
 	c.awaitFailover()
 	c.send(c.leader, "1")
-	c.send(c.leader, "all")
+	c.publish(c.leader) // it gets the new leader from the other brokers, and forwards
+	c.leader.ReadAll("t", 0)
 	c.verify()
 }
 

@@ -100,6 +100,24 @@ func (b *Broker) WaitFor(topic, what string, ok func(Partition) bool) (all []Par
 	return all
 }
 
+// WaitReplicated waits until all replicas are in sync, including those of the consumer groups.
+func (c *Cluster) WaitReplicated() {
+	c.t.Helper()
+	for _, b := range c.Brokers {
+		Await(c.t, fmt.Sprintf("broker %d reports all replicas in sync", b.ID), func() error {
+			var info struct {
+				Offline         []any
+				UnderReplicated []any `json:"under_replicated"`
+			}
+			err := b.Query("CLUSTER INFO", &info)
+			if err == nil && len(info.Offline)+len(info.UnderReplicated) > 0 {
+				err = fmt.Errorf("%+v", info)
+			}
+			return err
+		})
+	}
+}
+
 // WaitInSync waits until each broker reports a leader and a complete ISR for every partition, and returns them.
 func (c *Cluster) WaitInSync(topic string) (all []Partition) {
 	c.t.Helper()
