@@ -26,6 +26,8 @@ type description struct {
 	LastEpoch     record.Epoch  `json:"last_epoch"`
 	End           record.Offset `json:"end"`
 	HighWatermark record.Offset `json:"high_watermark"`
+	Start         record.Offset `json:"start"`                // 0 from earlier versions
+	LostStart     bool          `json:"lost_start,omitempty"` // see local
 }
 
 // longest returns the first log with the newest records. An empty log has no epoch, so that only its end counts.
@@ -38,9 +40,17 @@ func longest(logs []description) description {
 	})
 }
 
+// mostComplete returns the log for an unclean election: the longest, except for one whose lost first records another
+// log has. Followers would delete those.
+func mostComplete(logs []description) description {
+	return longest(slices.DeleteFunc(slices.Clone(logs), func(l description) bool {
+		return l.LostStart && slices.ContainsFunc(logs, func(other description) bool { return other.Start < l.Start && l.Start <= other.End })
+	}))
+}
+
 func (d *driver) describe() (l description) {
 	d.replica.Inspect(func(m *replica.Replica) {
-		l = description{d.self.Broker, d.self.Number, m.Epoch(), m.LastEpoch(), m.Synced(), m.HighWatermark()}
+		l = description{d.self.Broker, d.self.Number, m.Epoch(), m.LastEpoch(), m.Synced(), m.HighWatermark(), d.log.LogStart(), d.part.local.lostStart.Load()}
 	})
 	return l
 }
@@ -66,11 +76,14 @@ func (p *part) describe(ctx context.Context, a *assignment) iter.Seq[description
 	return func(yield func(description) bool) {
 		var calls sync.WaitGroup
 		defer calls.Wait()
-		ctx, cancel := context.WithTimeout(ctx, describeTime)
+		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		answers := make(chan *description, len(a.Replicas))
 		for _, broker := range a.Replicas {
-			calls.Go(func() { answers <- p.describeAt(ctx, broker) })
+			calls.Go(func() {
+				l, _ := p.describeAt(ctx, broker)
+				answers <- l
+			})
 		}
 		for range a.Replicas {
 			if l := <-answers; l != nil && !yield(*l) {
@@ -80,23 +93,33 @@ func (p *part) describe(ctx context.Context, a *assignment) iter.Seq[description
 	}
 }
 
-// describeAt returns the description of one broker's replica, or nil.
-func (p *part) describeAt(ctx context.Context, broker int32) *description {
-	if d := p.active.Load(); broker == p.m.opt.Broker && d != nil {
-		return new(d.describe())
+// describeAt returns the description of one broker's replica. The error is errNotOpen if the broker has no open one.
+func (p *part) describeAt(ctx context.Context, broker int32) (*description, error) {
+	if broker == p.m.opt.Broker {
+		if d := p.active.Load(); d != nil {
+			return new(d.describe()), nil
+		}
+		return nil, errNotOpen
 	}
 	to := p.m.opt.Link(broker)
 	if to == nil {
-		return nil
+		return nil, peer.ErrAway
 	}
+	ctx, cancel := context.WithTimeout(ctx, describeTime)
+	defer cancel()
 	question, _ := json.Marshal(p.id) // a text and a number: this cannot fail
 	answer, err := to.Call(ctx, peer.KindReplica, question)
 	defer answer.Free()
 	var l description
-	if err != nil || json.Unmarshal(answer.Body, &l) != nil || l.Broker != broker {
-		return nil
+	switch {
+	case err != nil:
+		return nil, err
+	case len(answer.Body) == 0:
+		return nil, errNotOpen
+	case json.Unmarshal(answer.Body, &l) != nil || l.Broker != broker:
+		return nil, errCodec
 	}
-	return &l
+	return &l, nil
 }
 
 var errUnconfirmed = errors.New("its leader can reach neither the metadata store nor enough followers, and may have been replaced")

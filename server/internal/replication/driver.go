@@ -104,7 +104,7 @@ func (d *driver) doEffects() error {
 		var err error
 		switch e := effect.(type) {
 		case replica.Fetch:
-			d.request(e)
+			err = d.request(e)
 		case replica.Truncate:
 			err = d.cut(e.Next)
 		case replica.Restart:
@@ -150,7 +150,8 @@ func (d *driver) applyAssignment() {
 			d.following.retry = time.After(verifyPause)
 			return
 		}
-		l.unverified, l.lostStart = false, false
+		l.unverified = false
+		l.lostStart.Store(false)
 	}
 	if d.assignment = a; a.Epoch != before.Epoch {
 		d.following.reset()

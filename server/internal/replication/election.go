@@ -68,7 +68,7 @@ func (p *part) electLongest(ctx context.Context) {
 			return
 		}
 	}
-	if err := p.elect(ctx, a, longest(logs)); err != nil {
+	if err := p.elect(ctx, a, mostComplete(logs)); err != nil {
 		p.log.Debug("partition has no leader yet", "err", err)
 	}
 }
@@ -104,7 +104,7 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 	if len(logs) == 0 {
 		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available", fmt.Sprintf("start one of the brokers %v", a.Replicas))
 	}
-	best := longest(logs)
+	best := mostComplete(logs)
 	e := Election{Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark, Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers()}
 	for _, l := range logs {
 		if _, inSync := a.Entry(l.Broker); inSync {

@@ -40,20 +40,26 @@ func (f *following) reset() {
 }
 
 // request sends a request to the leader. It needs no deadline of its own: the leader keeps it until there are records,
-// and the connection ends when the leader is silent.
-func (d *driver) request(e replica.Fetch) {
+// and the connection ends when the leader is silent. The only error is errRefetch.
+func (d *driver) request(e replica.Fetch) error {
 	if e.Epoch != d.assignment.Epoch {
-		return
+		return nil
 	}
 	f := &d.following
 	if f.fetch, f.link = e, d.part.m.opt.Link(e.Leader.Broker); f.link == nil {
 		d.fetchFailed(peer.ErrAway)
-		return
+		return nil
+	}
+	if err := d.compareStart(e); errors.Is(err, errRefetch) {
+		return err
+	} else if err != nil {
+		d.fetchFailed(err)
+		return nil
 	}
 	r := request{id: d.part.id, incarnation: d.self.Number, Fetch: e}
 	d.replica.Inspect(func(m *replica.Replica) { f.committed = m.HighWatermark() })
 	r.highWatermark = f.committed
-	if l := &d.part.local; l.unverified || l.lostStart {
+	if d.part.local.unverified {
 		r.highWatermark = -1 // so that an idle leader answers too
 	}
 	r.start = d.log.LogStart()
@@ -66,6 +72,33 @@ func (d *driver) request(e replica.Fetch) {
 		}
 		answers <- answer{m, err}
 	}, r.encode())
+	return nil
+}
+
+// compareStart returns errRefetch if the log lacks the leader's first records. It precedes the first request, which can
+// bring the replica into the ISR. As a leader, such a replica would make the others delete these records.
+//
+// The records are missing after a loss of files, or if an unclean election has reused offsets below an empty log.
+func (d *driver) compareStart(e replica.Fetch) error {
+	l, start := &d.part.local, d.log.LogStart()
+	_, inSync := d.assignment.Entry(d.self.Broker)
+	mayBeReused := e.LastEpoch < 0 && start > 0 && !inSync && d.assignment.Unclean > l.compared
+	if !mayBeReused && !l.lostStart.Load() {
+		return nil
+	}
+	leader, err := d.part.describeAt(d.ctx, e.Leader.Broker)
+	switch {
+	case err != nil:
+		return err
+	case leader.Epoch != e.Epoch:
+		return replica.ErrOtherEpoch
+	case leader.Start < start:
+		l.refetch = true
+		return errRefetch
+	}
+	l.compared = e.Epoch
+	l.lostStart.Store(false)
+	return nil
 }
 
 // fetchPauses are short at first, because a follower can see a new epoch before its leader does.
@@ -96,7 +129,7 @@ func (d *driver) receive(a answer) error {
 	f := &d.following
 	f.answer = nil
 	r, g, err := a.parse(f.fetch.Offset)
-	if errors.Is(err, errInsideBatch) || err == nil && r.kind == replyRecords && d.part.local.lostStart && r.start < d.log.LogStart() {
+	if errors.Is(err, errInsideBatch) {
 		d.part.local.refetch = true
 		return errRefetch
 	}
@@ -111,10 +144,8 @@ func (d *driver) receive(a answer) error {
 		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
 	default:
 		err = d.append(r.marks, g)
-		l := &d.part.local
-		l.lostStart = false
 		if err == nil && g.Next >= r.highWatermark && (len(g.Bytes) == 0 || record.Batch(g.Bytes).Epoch() == f.fetch.Epoch) {
-			l.unverified = false // it has all committed records
+			d.part.local.unverified = false // it has all committed records
 		}
 	}
 	switch {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
@@ -13,16 +14,17 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 )
 
-// local is the log of this broker. Only part.run uses it.
+// local is the log of this broker. Only part.run uses it, except that others read lostStart.
 type local struct {
 	log   commitlog.Copy // nil: it is not open
 	end   record.Offset  // of the records that the last driver has reported as written
 	epoch record.Epoch   // the highest that a driver has seen; -1: there was no driver
 	lost  bool           // records may be missing, and the in-sync entry is not withdrawn yet
 
-	unverified bool // it was recovered after a crash, and not compared with another replica since
-	lostStart  bool // its first segments are missing, and are fetched when there is a leader
-	refetch    bool // it is to be emptied, see errRefetch
+	unverified bool         // it was recovered after a crash, and not compared with another replica since
+	lostStart  atomic.Bool  // its first segments are missing, and are fetched when there is a leader
+	compared   record.Epoch // the last epoch in which its start was compared with that of a leader
+	refetch    bool         // it is to be emptied, see errRefetch
 }
 
 // openWait is how long an attempt waits for the plugin and for a descriptor.
@@ -35,13 +37,15 @@ func (p *part) attach() (*driver, error) {
 	}
 	l := &p.local
 	if l.refetch {
-		l.refetch, l.lostStart = false, false
+		l.refetch = false
 		if err := p.withdraw(0, false); err != nil {
 			return nil, err
 		}
 		if err := l.log.Restart(p.work, 0); err != nil {
 			return nil, err
 		}
+		l.lostStart.Store(false)
+		l.compared = l.epoch
 	}
 	if end := l.log.End(); l.lost || end < max(l.end, record.Offset(p.committed.Load())) {
 		l.lost = true
@@ -49,10 +53,10 @@ func (p *part) attach() (*driver, error) {
 			return nil, err
 		}
 	}
-	if l.lostStart {
+	if l.lostStart.Load() {
 		// The last replica in sync goes on without them, as a single one does.
 		if err := p.withdraw(l.log.End(), false); errors.Is(err, errLastInSync) {
-			l.lostStart = false
+			l.lostStart.Store(false)
 			p.log.Error("the first segments of the last replica in sync are missing", "log_start", int64(l.log.LogStart()))
 		} else if err != nil {
 			return nil, err
@@ -127,7 +131,7 @@ func (p *part) openLog(replace bool) error {
 		return errors.Join(errors.New("the store of the topic does not support replicas"), l.Close(p.work))
 	}
 	p.local.lost = p.local.lost || cut != nil && cut.Dirty
-	p.local.lostStart = p.local.log.LostStart()
+	p.local.lostStart.Store(p.local.log.LostStart())
 	return nil
 }
 

@@ -144,6 +144,44 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 	}
 }
 
+func TestUnsyncedReplicaWithoutItsFirstSegmentIsNotElected(t *testing.T) {
+	t.Parallel()
+	b := startQuick(t, 3)
+	ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB sync=never", "+OK")
+	for range 4 {
+		ask(t, b[0], "PUB t 40000\r\n"+strings.Repeat("x", 40000), "+OK")
+	}
+	for _, s := range b {
+		s.Kill()
+	}
+	if err := os.Remove(segmentsOf(b[0], "t")[0]); err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range b {
+		s.Restart()
+	}
+	awaitEqualFiles(t, "t", b...)
+	awaitAnswer(t, b[0], "TOPIC INFO t", `"log_start":0,"high_watermark":4`)
+}
+
+func TestEmptyLogFetchesOffsetsThatAnUncleanElectionHasReused(t *testing.T) {
+	t.Parallel()
+	b := startQuick(t, 2)
+	ask(t, b[0], "TOPIC CREATE t replicas=2 min.insync=1", "+OK")
+	awaitInSync(t, b[0], "t", 2)
+	b[1].Term()
+	ask(t, b[0], "SEND t old", "+OK t/0@0")
+	ask(t, b[0], "TOPIC TRIM t/0@1", "+OK")
+	b[0].Term()
+	b[1].Restart()
+	awaitAnswer(t, b[1], "CLUSTER ELECT t/0 unclean=true", `"leader":2`)
+	awaitAnswer(t, b[1], "SEND t new", "+OK t/0@0")
+	b[0].Restart()
+	awaitInSync(t, b[1], "t", 2)
+	b[1].Term()
+	awaitAnswer(t, b[0], "TOPIC INFO t", `"log_start":0,"high_watermark":1`)
+}
+
 func TestTrimSurvivesAHandover(t *testing.T) {
 	b := startQuick(t, 3)
 	ask(t, b[0], "TOPIC CREATE t", "+OK")
