@@ -15,7 +15,7 @@ const electHelp = `Give a partition a leader although none of its in-sync replic
 becomes the leader. The records that it lacks are lost permanently, also if they were acknowledged, and new records get
 their offsets. If one of the in-sync brokers can be started, do that instead: then nothing is lost.
 
-The command does not ask for confirmation; --dry-run shows the effect. A partition that has a leader is refused.
+The command does not ask for confirmation; --dry-run shows the effect. A partition with a working leader is refused.
 trunkline cluster info lists those without one. ` + GroupsTopic + `/0 holds the positions of all consumer groups.`
 
 // GroupsTopic is the server's internal topic for consumer groups.

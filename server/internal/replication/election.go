@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -94,10 +95,7 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 	}
 	a, name := p.assignment.Load(), p.served.Address()
 	logs := p.candidates(ctx, a)
-	// A leader that runs and is alone in sync stays the leader when its log fails.
-	leader := a.Leader.Broker
-	failed := (leader == m.opt.Broker || m.reaches(leader)) && !slices.ContainsFunc(logs, func(l description) bool { return l.Broker == leader })
-	if a.HasLeader() && !failed {
+	if a.HasLeader() && !p.hasFailedLeader(ctx, a) {
 		return Election{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%s has a leader, broker %d", name, a.Leader.Broker),
 			"an unclean election is for partitions without one; a dead leader is removed when its session has ended")
 	}
@@ -116,6 +114,13 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 		return e, nil
 	}
 	return e, p.elect(ctx, a, best)
+}
+
+// hasFailedLeader reports whether the leader runs without a usable log. If it is alone in sync, it stays the leader
+// then. A silent one does not count, because its log may be intact.
+func (p *part) hasFailedLeader(ctx context.Context, a *assignment) bool {
+	_, err := p.describeAt(ctx, a.Leader.Broker)
+	return errors.Is(err, errNotOpen)
 }
 
 // ErrSingleReplica refuses an election for a partition with one replica.

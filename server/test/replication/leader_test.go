@@ -107,3 +107,15 @@ func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
 		ended.Wait()
 	}
 }
+
+func TestUncleanElectionRefusesALeaderThatIsOnlySilent(t *testing.T) {
+	c := startTrouble(t, proxied.Options{Session: 20 * time.Second})
+	c.Cut(c.leader.ID, c.follower.ID)
+	c.publish(c.leader)
+	c.awaitShrink()
+	c.Cut(c.third.ID, c.follower.ID)
+	if a := c.follower.Ask("CLUSTER ELECT t/0 unclean=true"); !strings.Contains(a.Line, "has a leader") {
+		t.Errorf("the answer is %q", a.Line)
+	}
+	c.verify()
+}
