@@ -92,6 +92,16 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 	return &routedReader{Reader: reader, part: p, route: r}, nil
 }
 
+// Extent works like Log.Extent. After damage it returns logdir.ErrMoved, if another replica has taken over.
+func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	r := p.route.Load()
+	e, err := r.log.Extent(ctx, off, end, limit)
+	if err != nil {
+		return nil, p.readFailed(ctx, r, err)
+	}
+	return e, nil
+}
+
 // routedReader reads only as long as its route is valid. The log of a former leader can differ from the new leader's.
 type routedReader struct {
 	Reader

@@ -353,7 +353,7 @@ func (it *fetchItem) read(ctx context.Context, limit int64, first bool) (outbox.
 		return outbox.Piece{}, 0, errcode.New(errcode.OffsetOutOfRange, "", "")
 	}
 	end := it.part.HighWatermark()
-	e, err := it.part.Log().Extent(ctx, it.off, end, limit)
+	e, err := it.part.Extent(ctx, it.off, end, limit)
 	var damage *logdir.CorruptError
 	switch {
 	case errors.Is(err, logdir.ErrEnd):

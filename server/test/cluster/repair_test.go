@@ -14,7 +14,7 @@ import (
 )
 
 // Positions in the first batch of a segment.
-const inEpoch, inRecord = 14, 100
+const inLength, inEpoch, inRecord = 8, 14, 100
 
 // flipByte changes a byte of a file. It returns a function that reports whether the file is whole again.
 func flipByte(t *testing.T, path string, at int) (isWhole func() bool) {
@@ -63,6 +63,19 @@ func TestDamageOnEveryReplicaIsRepaired(t *testing.T) {
 		harness.Eventually(t, "each replica is repaired", isWhole)
 	}
 	h.Check(t, b[0], 1)
+}
+
+func TestFetchOfADamagedHeaderStartsTheRepair(t *testing.T) {
+	t.Parallel()
+	b := startQuick(t, 3)
+	ask(t, b[0], "TOPIC CREATE t", "+OK")
+	ask(t, b[0], "SEND t x", "+OK")
+	flipByte(t, segmentsOf(b[0], "t")[0], inLength)
+	if got := query(b[0], "FETCH t/0@0"); strings.Contains(got, "CORRUPT") {
+		t.Fatal(got)
+	}
+	awaitAnswer(t, b[0], "FETCH t/0@0", "BATCH t/0@0")
+	awaitEqualFiles(t, "t", b...)
 }
 
 func TestLostFilesAreFetchedAgain(t *testing.T) {
