@@ -40,7 +40,7 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas; "+
 			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, only)
 	}
-	if dead, err := n.isDead(ctx, s, id); !dead {
+	if err := n.checkDead(ctx, s, id); err != nil {
 		return -1, err
 	}
 	n.log.Warn("this empty data directory replaces that of a dead broker; its partitions will be fetched from other replicas", "broker", id, "partitions", replicas)
@@ -71,23 +71,22 @@ func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []ca
 	return n, only, err
 }
 
-// isDead reports whether the session of a broker has ended. If it may still end, the error makes the start wait and try
-// again.
-func (n *Node) isDead(ctx context.Context, s metadata.Store, id int32) (bool, error) {
+// checkDead returns nil if the session of a broker has ended. If it may still end, the error makes the start wait and
+// try again.
+func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error {
 	live, _, err := catalog.LiveBrokers(ctx, s)
-	if err != nil {
-		return false, err
-	}
-	if !slices.ContainsFunc(live, func(b catalog.LiveBroker) bool { return b.ID == id }) {
-		return true, nil
+	if err != nil || !slices.ContainsFunc(live, func(b catalog.LiveBroker) bool { return b.ID == id }) {
+		return err
 	}
 	if n.waiting.IsZero() {
 		n.waiting = time.Now()
 	}
-	if time.Since(n.waiting) > n.opt.Timing.Session+sessionSlack {
-		return false, nil
+	if time.Since(n.waiting) <= n.opt.Timing.Session+sessionSlack {
+		return waitError{id}
 	}
-	return false, waitError{id}
+	// Joining under another number could not be undone.
+	return fmt.Errorf("%w: broker %d of the cluster is another data directory, and is still registered; to replace it, start again when its session has ended; "+
+		"to join as an additional broker, choose a free --broker-id and another address", ErrRefused, id)
 }
 
 // sessionSlack is how much later than its timeout a session may end.

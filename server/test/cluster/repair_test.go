@@ -123,6 +123,18 @@ func TestEmptyDirectoryReplacesDeadBroker(t *testing.T) {
 	h.Check(t, b[1], 3)
 }
 
+func TestEmptyDirectoryIsRefusedWhileItsPredecessorIsRegistered(t *testing.T) {
+	t.Parallel()
+	zk, address := zookeepertest.Start(t).Address, harness.FreeAddress(t)
+	b := []*harness.Server{harness.Start(t, "--zookeeper", zk), harness.Start(t, "--zookeeper", zk, "--listen", address)}
+	connected(t, b...)
+	ask(t, b[0], "TOPIC CREATE t replicas=2", "+OK")
+	refused := harness.Prepare(t, t.TempDir(), "--zookeeper", zk, "--advertise", address)
+	if err := refused.Launch(); err == nil || !strings.Contains(refused.Stderr(), "is still registered") {
+		t.Fatalf("%v: %s", err, refused.Stderr())
+	}
+}
+
 func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 	for name, damage := range map[string]func(paths []string) error{
 		"first segment": func(paths []string) error { return os.Remove(paths[0]) },
