@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -137,11 +138,12 @@ type Consumer struct {
 	finished atomic.Bool  // see Finished
 
 	// Guarded by the group's lock.
-	sent    []sentRun // records that the socket has not accepted, in order
-	started bool
-	silent  bool
-	left    bool // gets no more records
-	asked   bool // the client has ended the subscription, so nothing that was sent counts as lost
+	sent       []sentRun // records that the socket has not accepted, in order
+	confirming bool      // Subscribe has not returned, and reports the end of the membership itself
+	started    bool
+	silent     bool
+	left       bool // gets no more records
+	asked      bool // the client has ended the subscription, so nothing that was sent counts as lost
 	tenure
 }
 
@@ -203,17 +205,51 @@ func (c *Coordinator) Subscribe(ctx context.Context, r QueueRequest, to Receiver
 		return nil, err
 	}
 	c.open(r.Pattern)
+	m, err := g.addSubscription(&r, to)
+	if err == nil && m.confirming {
+		err = m.confirmStart(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// confirmStart waits until the replicas have the group's start positions. Without them, the next coordinator would
+// begin at a later "now" and skip records. After an error, the member is removed.
+func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
+	g := m.sharing.group
+	err := g.coordinator.Confirm(ctx)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if m.confirming = false; err == nil && m.left {
+		err = cmp.Or(g.coordinator.ended(), errJustDeleted(g.meta.Name))
+	}
+	if err != nil {
+		m.asked = true
+		m.sharing.leaveLocked(m)
+	}
+	return err
+}
+
+func errJustDeleted(name string) *errcode.Error {
+	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "subscribe again")
+}
+
+// addSubscription adds a member, and begins to store where the group starts.
+func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errcode.Error) {
+	c := g.coordinator
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
 	case c.ended() != nil:
 		return nil, c.ended()
 	case g.deleted:
-		return nil, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "subscribe again")
+		return nil, errJustDeleted(g.meta.Name)
 	case len(g.members) >= membersMax:
-		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", name, len(g.members)), "use another group")
+		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", g.meta.Name, len(g.members)), "use another group")
 	}
-	created := g.noteCreatedSinceLocked(&r)
+	created := g.noteCreatedSinceLocked(r)
 	if g.share == nil {
 		g.share, g.stale = newSharing(g), true
 	}
@@ -231,6 +267,7 @@ func (c *Coordinator) Subscribe(ctx context.Context, r QueueRequest, to Receiver
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
+	m.confirming = g.storing > 0 && c.isReplicated()
 	return m, nil
 }
 
@@ -414,12 +451,15 @@ func (m *Consumer) Fence(name, reason string) {
 	m.left, m.tenure = true, tenure{}
 	m.sharing.members.Remove(m.id)
 	m.sharing.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
+	if m.confirming {
+		return
+	}
 	m.to.End(errcode.New(errcode.UnknownGroup, "this subscription is no member of group "+name+" any more: "+reason, "subscribe again"))
 }
 
 // Moved implements Member.
 func (m *Consumer) Moved(string) {
-	if !m.left {
+	if !m.left && !m.confirming {
 		m.to.Moved()
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
@@ -42,5 +43,21 @@ func TestSubscribersGoOnAtABrokerCutFromZooKeeper(t *testing.T) {
 	for _, s := range subscribers {
 		for s.Read() != last { // Read fails the test after a timeout
 		}
+	}
+}
+
+func TestQueueSubscriptionIsConfirmedWhenItsStartIsReplicated(t *testing.T) {
+	c := startTrouble(t, proxied.Options{Session: 20 * time.Second, LagMax: time.Minute, PublishTimeout: 2 * time.Second})
+	coordinator := c.createQueueGroup()
+	follower, s := c.Others(coordinator)[0], coordinator.Server.Dial()
+	follower.Pause()
+	if answer := s.Ask("SUB t workers 1"); !strings.HasPrefix(answer, "-ERR STORAGE_UNAVAILABLE") {
+		t.Fatalf("without the replicas, the answer is %q", answer)
+	}
+	follower.Resume()
+	c.await("+OK", func() proxied.Answer { return proxied.Answer{Line: s.Ask("SUB t workers 2")} })
+	var info struct{ Members int }
+	if err := coordinator.Query("GROUP INFO t:workers", &info); err != nil || info.Members != 1 {
+		t.Errorf("%d members, %v", info.Members, err)
 	}
 }
