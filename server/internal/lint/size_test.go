@@ -47,9 +47,7 @@ func sizes(files []*source) []finding {
 		}
 		limit(ruleFile, "", s.lines, fileLinesMax)
 		if !s.test {
-			if perPackage[s.pkg]++; perPackage[s.pkg] == packageFilesMax+1 {
-				found = append(found, finding{rulePackage, s.pkg, perPackage[s.pkg], "more than 15"})
-			}
+			perPackage[s.pkg]++
 		}
 		for _, d := range s.ast.Decls {
 			switch d := d.(type) {
@@ -68,6 +66,11 @@ func sizes(files []*source) []finding {
 					}
 				}
 			}
+		}
+	}
+	for pkg, n := range perPackage {
+		if n > packageFilesMax {
+			found = append(found, finding{rulePackage, pkg, n, fmt.Sprintf("%d", n)})
 		}
 	}
 	return found
