@@ -48,6 +48,7 @@ func faults() []fault {
 		{"kill all of ZooKeeper", func(n *nemesis) { n.killZooKeepers(n.ZooKeepers...) }},
 		{"power loss of one", func(n *nemesis) { proxied.PowerLoss(n.either); n.hold(0, 1.5) }},
 		{"power loss of all", func(n *nemesis) { proxied.PowerLoss(n.Brokers...); n.startOneFirst() }},
+		{"replace a disk", func(n *nemesis) { n.WaitReplicated(); n.either.Wipe(); n.hold(0, 1.5) }},
 		{"kill storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGKILL) }},
 		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGKILL) }},
 		{"hang storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGSTOP) }},
