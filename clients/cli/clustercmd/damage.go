@@ -34,7 +34,8 @@ func ExamineDamage(ctx context.Context, c *trunkline.Cluster) []Finding {
 	}
 	d := all[0]
 	return []Finding{{true, fmt.Sprintf("%s/%d@%d is damaged on broker %d and could not be repaired%s", d.Topic, d.Partition, d.Offset, d.Broker, others(all)),
-		"check the disk, and start the brokers that are down; if all replicas have the damage, these records are lost and readers get CORRUPT"}}
+		"check the disk, and start the brokers that are down; if all replicas have the damage, these records are lost: " +
+			"readers get CORRUPT, and no replica can be added or replaced until trunkline topic trim has deleted them"}}
 }
 
 func damageAt(ctx context.Context, address, cluster string) []trunkline.DamagedReplica {

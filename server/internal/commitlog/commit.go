@@ -147,7 +147,7 @@ func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*R
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if r := f.replica; r == nil || r.driver == nil && (r.machine.End() != base || r.machine.Epoch() != l.Epoch() || !r.machine.IsLeader()) {
-		f.replica = p.soleReplica(l) // without other replicas, the log decides what was written
+		f.replica = p.soleReplica(l) // a single replica takes its state from the log, which may have been recovered
 	}
 	r, n := f.replica, g.records()
 	switch {
