@@ -36,9 +36,12 @@ func (m *Manager) scrub(ctx context.Context) {
 	}
 }
 
-// scrub checks the closed segments, and returns how many bytes it has read.
+// scrub checks the closed segments, and the active one if a repair has failed. It returns how many bytes it has read.
 func (d *driver) scrub() (read int64) {
 	end, _ := d.log.SegmentOf(d.log.End())
+	if _, damaged := d.part.m.Damage(d.part.id); damaged {
+		end = d.log.End()
+	}
 	end = min(end, record.Offset(d.part.committed.Load()))
 	for from, failed := d.log.LogStart(), record.Offset(-1); from < end; from = max(from, d.log.LogStart()) {
 		begin, size := from, int64(0)
