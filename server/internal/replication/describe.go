@@ -40,6 +40,12 @@ func longest(logs []description) description {
 	})
 }
 
+// continues reports whether l has all records of another log, and more. Then it has the committed records if the other
+// one has, even outside the ISR. A higher last epoch would not show that, because it can be that of a failed leader.
+func (l description) continues(other description) bool {
+	return l.LastEpoch >= 0 && l.LastEpoch == other.LastEpoch && l.End > other.End && !l.LostStart
+}
+
 // mostComplete returns the log for an unclean election: the longest, except for one whose lost first records another
 // log has. Followers would delete those.
 func mostComplete(logs []description) description {

@@ -194,7 +194,7 @@ const verifyPause = 100 * time.Millisecond
 
 // verify reports whether a replica that was elected after a crash may lead. Recovery cannot distinguish damage at the
 // end of a log from an interrupted write, and the followers would cut their logs to match. So it waits for min.insync
-// replicas, without which nothing is committed anyway. If one in sync has a longer log, that one leads.
+// replicas, without which nothing is committed anyway. If one of them has more records, that one leads.
 func (d *driver) verify(a *assignment) bool {
 	p := d.part
 	logs := p.candidates(d.ctx, a)
@@ -204,17 +204,20 @@ func (d *driver) verify(a *assignment) bool {
 		}
 		return false
 	}
+	own := d.describe()
 	logs = slices.DeleteFunc(logs, func(l description) bool {
 		_, inSync := a.Entry(l.Broker)
-		return !inSync
+		return !inSync && !l.continues(own)
 	})
-	best := longest(append([]description{d.describe()}, logs...))
+	best := longest(append([]description{own}, logs...))
 	if best.Broker == d.self.Broker {
 		return true
 	}
-	if next, _ := a.Entry(best.Broker); next.Number == best.Incarnation { // otherwise it is about to renew its entry
+	if best.Epoch == a.Epoch { // otherwise a former leader can still make it truncate
+		next := replica.Incarnation{Broker: best.Broker, Number: best.Incarnation}
+		inSync := slices.DeleteFunc(slices.Clone(a.InSync), func(one replica.Incarnation) bool { return one.Broker == next.Broker })
 		p.log.Info("this broker hands the partition over", "to", next.Broker, "reason", "that replica has more records")
-		p.m.assignments.commit(d.ctx, p.change(a, a.WithLeader(next), next))
+		p.m.assignments.commit(d.ctx, p.change(a, a.WithInSync(append(inSync, next)).WithLeader(next), next))
 	}
 	return false
 }

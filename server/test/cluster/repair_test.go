@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -161,7 +162,11 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 				p := placements(t, b[0], "t")[0]
 				return p.Epoch > 0 && p.Leader <= 1
 			})
+			if slices.Contains(placements(t, b[0], "t")[0].ISR, 2) {
+				b[1], b[2] = b[2], b[1] // a broker that the controller has removed from the ISR starts first
+			}
 			b[1].Restart()
+			awaitEqualFiles(t, "t", b[:2]...)
 			b[2].Restart()
 			awaitEqualFiles(t, "t", b...)
 			h.Check(t, b[0], 1)
