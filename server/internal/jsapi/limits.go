@@ -17,17 +17,22 @@ import (
 // limitsEvery is how often streams with limits of their own are checked.
 const limitsEvery = 250 * time.Millisecond
 
+// limitsRetry is the pause after the limits of a stream could not be applied.
+const limitsRetry = 2 * time.Second
+
 // keepLimits deletes what JetStream's limits say, and topics do not do by themselves: the messages beyond max_msgs, and
 // those that all consumers of a workqueue or interest stream have acknowledged.
 func (s *Service) keepLimits() {
 	tick := time.NewTicker(limitsEvery)
 	defer tick.Stop()
 	var limited []*broker.Topic
-	checked := make(map[string]string) // what the limits depend on, by topic id
+	checked := make(map[string]string)    // what the limits depend on, by topic id
+	retryAt := make(map[string]time.Time) // after a failure, by topic id
 	for version := uint64(0); ; {
 		if now := s.Broker.Version() + 1; now != version {
 			version, limited = now, limited[:0]
 			clear(checked)
+			clear(retryAt)
 			for _, t := range s.Broker.Topics() {
 				if len(t.Meta.Stream) > 0 && hasLimits(stored(t).Config) {
 					limited = append(limited, t)
@@ -35,8 +40,12 @@ func (s *Service) keepLimits() {
 			}
 		}
 		for _, t := range limited {
-			if state := s.limitState(t); checked[t.Meta.ID] != state && s.applyLimits(s.ctx, t) {
+			switch state := s.limitState(t); {
+			case checked[t.Meta.ID] == state || time.Now().Before(retryAt[t.Meta.ID]):
+			case s.applyLimits(s.ctx, t):
 				checked[t.Meta.ID] = state
+			default:
+				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
 			}
 		}
 		select {
@@ -68,7 +77,7 @@ func (s *Service) limitState(t *broker.Topic) string {
 }
 
 // applyLimits deletes the messages of one stream that its limits do not allow. It returns false if it must be
-// retried, because the leader of a partition or of the groups is changing.
+// retried, for example because the leader of a partition or of the groups is changing.
 func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) {
 	if len(t.Meta.Stream) == 0 {
 		return true
@@ -108,6 +117,7 @@ func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) 
 		}
 		if _, err := s.Broker.Trim(ctx, p.log, min(to, p.end)); err != nil && ctx.Err() == nil {
 			s.Logger.Warn("messages beyond the limits of a stream were not deleted; will retry", "stream", t.Meta.Name, "err", err)
+			done = false
 		}
 	}
 	return done

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -396,5 +399,23 @@ func TestJetStreamConsumerInMemoryEndsWithTheServer(t *testing.T) {
 	harness.Eventually(t, "the consumer is deleted", func() bool {
 		info, err := made.Info(t.Context())
 		return err == nil && info.State.Consumers == 1
+	})
+}
+
+func TestLimitOfAStreamIsAppliedAfterAFailedTrim(t *testing.T) {
+	s := harness.Start(t)
+	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 1})
+	checkpoint := filepath.Join(s.Data, "logs", kafkalog.LogStartCheckpointName)
+	if err := errors.Join(os.RemoveAll(checkpoint), os.Mkdir(checkpoint, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	publish(t, js, "s", "a", "b")
+	harness.Eventually(t, "the trim is retried", func() bool { return strings.Count(s.Stderr(), "were not deleted; will retry") > 1 })
+	if err := os.Remove(checkpoint); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, "the first message is deleted", func() bool {
+		_, err := made.GetMsg(t.Context(), 1)
+		return errors.Is(err, jetstream.ErrMsgNotFound)
 	})
 }
