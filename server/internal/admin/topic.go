@@ -176,14 +176,13 @@ const (
 // refreshFaults has the errors of the partitions whose offsets may be stale.
 type refreshFaults map[*commitlog.Partition]*errcode.Error
 
-// refresh brings the offsets of partitions up to date that other brokers lead. Those that do not answer are described
-// as offline.
+// refresh brings the offsets of partitions up to date. Those for which this fails are described as offline.
 func refresh(topics ...*broker.Topic) refreshFaults {
 	failed := make(refreshFaults)
 	var mu sync.Mutex
 	var asks sync.WaitGroup
 	for _, t := range topics {
-		for _, p := range t.Remote() {
+		for _, p := range t.Refreshable() {
 			limit := refreshTime
 			if p.IsReplicated() && p.Down() != nil {
 				limit = recheckTime

@@ -197,10 +197,10 @@ func (b *Broker) OwnPartition(ctx context.Context, topicID string, id partition.
 	return t.partitions[id], t.faults[id]
 }
 
-// Remote returns the partitions that other brokers lead.
-func (t *Topic) Remote() (all []*commitlog.Partition) {
+// Refreshable returns the partitions that other brokers lead or replicate.
+func (t *Topic) Refreshable() (all []*commitlog.Partition) {
 	for p := range t.open() {
-		if p.IsRemote() {
+		if p.NeedsRefresh() {
 			all = append(all, p)
 		}
 	}

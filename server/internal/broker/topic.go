@@ -107,7 +107,7 @@ func (t *Topic) RefreshAll(ctx context.Context) {
 	tasks.SetLimit(refreshAtOnce)
 	for id := range t.partitions {
 		p, fault := t.Open(partition.ID(id))
-		if fault != nil || p != nil && !p.IsRemote() && !p.IsReplicated() {
+		if fault != nil || p != nil && !p.NeedsRefresh() {
 			continue
 		}
 		tasks.Go(func() error {

@@ -17,11 +17,15 @@ import (
 // leader if that is another broker. During a failover it waits for the next leader.
 func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refresh(ctx, true) }
 
+// NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
+// with followers: it may be new or replaced, or have answered with acks=1.
+func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil }
+
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
 func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error { return p.refresh(ctx, false) }
 
 func (p *Partition) refresh(ctx context.Context, forward bool) *errcode.Error {
-	if p.route.Load().remote == nil {
+	if !p.NeedsRefresh() {
 		return nil
 	}
 	for begin := time.Now(); ; {

@@ -17,13 +17,9 @@ import (
 
 // This file compares positions with the logs that groups read.
 
-// mayBeStale reports whether the high watermark of a log may lack acknowledged records until Refresh. That includes a
-// partition whose leader this broker has just become.
-func mayBeStale(log *commitlog.Partition) bool { return log.IsRemote() || log.IsReplicated() }
-
 // refreshLog opens a partition and brings its high watermark up to date. Requests for the partition report failures.
 func (c *Coordinator) refreshLog(ctx context.Context, t *broker.Topic, id partition.ID) {
-	if log, _ := t.Partition(id); log != nil && mayBeStale(log) && log.Refresh(ctx) == nil {
+	if log, _ := t.Partition(id); log != nil && log.NeedsRefresh() && log.Refresh(ctx) == nil {
 		c.refreshed.Store(log.Name, true)
 	}
 }
@@ -31,7 +27,7 @@ func (c *Coordinator) refreshLog(ctx context.Context, t *broker.Topic, id partit
 // needsRefresh reports whether refreshLog has something to do.
 func needsRefresh(t *broker.Topic, id partition.ID) bool {
 	log, err := t.Open(id)
-	return err == nil && (log == nil || mayBeStale(log)) && !hasNoLeader(t, id)
+	return err == nil && (log == nil || log.NeedsRefresh()) && !hasNoLeader(t, id)
 }
 
 // hasNoLeader reports whether no in-sync replica of a partition runs. That may last long, so groups do not wait for it.
@@ -58,7 +54,7 @@ func (c *Coordinator) refreshTopic(t *broker.Topic) {
 // certain is false, the limit may be higher, and refreshLog finds it.
 func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, certain bool) {
 	switch {
-	case mayBeStale(log):
+	case log.NeedsRefresh():
 		_, certain = c.refreshed.Load(log.Name)
 		return log.HighWatermark(), certain
 	case c.isReplicated(): // the groups may have run at another broker since the log was opened

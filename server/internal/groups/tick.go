@@ -311,7 +311,7 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 			continue // a position, or a partition that was added: from its first record
 		}
 		p, err := t.Open(at.ID)
-		stale := p != nil && mayBeStale(p) && !g.fresh[t.Meta.Name] && !g.sharesRecords() // Subscribe has refreshed it
+		stale := p != nil && p.NeedsRefresh() && !g.fresh[t.Meta.Name] && !g.sharesRecords() // Subscribe has refreshed it
 		if (p == nil && err == nil || stale) && !hasNoLeader(t, at.ID) {
 			g.openTopicLocked(t)
 			return nil, false

@@ -110,6 +110,10 @@ func TestTroubleZombieLeaderAcknowledgesNothing(t *testing.T) {
 	if records, err := c.dial(c.leader).Get("t", 0, 0); err == nil {
 		t.Errorf("the former leader returned a stale log: %v", records)
 	}
+	var info struct{ Partitions []struct{ Error string } }
+	if err := c.leader.Query("TOPIC INFO t", &info); err != nil || info.Partitions[0].Error == "" {
+		t.Errorf("the former leader described a stale log: %v, %v", info, err)
+	}
 	c.verify()
 }
 
