@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strconv"
@@ -231,14 +232,14 @@ func (m *Metadata) addresses() (all []string) {
 }
 
 // placement returns the running brokers of a cluster and the leader of each partition of a topic. The zero value stands
-// for a leader that is not running. If there is only one broker, placement returns nil.
-func (m *Metadata) placement(t *Topic) (brokers, leaders []link.Broker) {
+// for a leader that is not running. If there is only one broker and clustered is false, placement returns nil.
+func (m *Metadata) placement(t *Topic, clustered bool) (brokers, leaders []link.Broker) {
 	for _, b := range m.Brokers {
 		if b.Port > 0 { // otherwise clients use another broker
 			brokers = append(brokers, link.Broker{Cluster: m.Cluster, ID: b.ID, Address: net.JoinHostPort(b.Host, strconv.Itoa(b.Port))})
 		}
 	}
-	several := len(m.Brokers) > 1
+	several := clustered || len(m.Brokers) > 1
 	for i := range t.Partitions {
 		at := slices.IndexFunc(brokers, func(b link.Broker) bool { return b.ID == t.Partitions[i].Leader })
 		if at < 0 {
@@ -251,6 +252,39 @@ func (m *Metadata) placement(t *Topic) (brokers, leaders []link.Broker) {
 		return nil, nil
 	}
 	return brokers, leaders
+}
+
+// terms returns the leader epoch of each partition.
+func (t *Topic) terms() []link.Term {
+	all := make([]link.Term, len(t.Partitions))
+	for i := range t.Partitions {
+		if p := &t.Partitions[i]; len(p.Replicas) > 1 {
+			all[i] = link.Term{TopicID: t.ID, Epoch: p.Epoch}
+		}
+	}
+	return all
+}
+
+// survey requests METADATA from several brokers, and calls apply for each topic that an answer describes. If the names
+// do not fit on one line, it requests a random part of them.
+func (c *Client) survey(ctx context.Context, topics []string, apply func(*Metadata, *Topic)) {
+	text := []byte("METADATA")
+	for _, i := range rand.Perm(len(topics)) {
+		if len(text)+len(topics[i])+len(" \r\n") <= c.opt.ControlLine {
+			text = append(append(text, ' '), topics[i]...)
+		}
+	}
+	for _, data := range c.main.Survey(ctx, string(text)) {
+		var m Metadata
+		if decode("METADATA", data, &m) != nil {
+			continue
+		}
+		for i := range m.Topics {
+			if t := &m.Topics[i]; t.Error == "" {
+				apply(&m, t)
+			}
+		}
+	}
 }
 
 // PartitionOffset is the offset of a position in one partition.

@@ -404,7 +404,8 @@ func WithoutRetry() Option { return func(o *options) { o.Once = true } }
 
 // WithMetadataAge sets how old the client's metadata of a topic may become before it is requested again, 10 s by
 // default. Consumers and resumed subscriptions use it to notice new partitions. The server notifies producers of new
-// partitions. In a cluster, producers and consumers also use it to notice new leaders.
+// partitions. In a cluster, producers and consumers also use it to notice new leaders. While requests for a
+// replicated partition fail or are overdue, they ask several brokers for its leader without waiting for this time.
 func WithMetadataAge(d time.Duration) Option {
 	return func(o *options) { o.metadataAge = max(d, time.Millisecond) }
 }

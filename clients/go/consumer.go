@@ -26,6 +26,8 @@ const (
 	prefetchBytesDefault = 32 << 20
 	fetchWaitDefault     = 5 * time.Second
 	fetchWaitMost        = time.Minute
+	// Only a missing answer shows that a leader is silent, so a longer wait would delay a failover.
+	replicatedWaitDefault = time.Second
 )
 
 // WithFetchBytes limits the bytes that one request fetches, 8 MiB by default. A larger batch is delivered nevertheless.
@@ -42,9 +44,13 @@ func WithPrefetchBytes(n int64) ConsumerOption {
 }
 
 // WithFetchWait sets how long the server may wait for new records before it sends an empty answer. The default is 5 s,
-// the maximum a minute. It does not delay records: the server sends them as soon as they exist.
+// or 1 s for replicated partitions. The maximum is a minute. It does not delay records: the server sends them as soon as
+// they exist. A consumer needs about this time to notice a silent leader.
 func WithFetchWait(d time.Duration) ConsumerOption {
-	return func(o *consumerOptions) { o.Wait = min(max(d, time.Millisecond), fetchWaitMost) }
+	return func(o *consumerOptions) {
+		o.Wait = min(max(d, time.Millisecond), fetchWaitMost)
+		o.ReplicatedWait = o.Wait
+	}
 }
 
 // UntilLatest ends the consumer after the records that existed when it was created. Then Records ends and Poll returns
@@ -146,7 +152,7 @@ func (c *Client) NewConsumer(ctx context.Context, addresses []string, opts ...Co
 
 // newConsumer returns a consumer without addresses that has not started.
 func (c *Client) newConsumer(opts []ConsumerOption) *Consumer {
-	opt := fetch.Options{FetchBytes: fetchBytesDefault, PrefetchBytes: prefetchBytesDefault, Wait: fetchWaitDefault, MetadataAge: c.opt.metadataAge}
+	opt := fetch.Options{FetchBytes: fetchBytesDefault, PrefetchBytes: prefetchBytesDefault, Wait: fetchWaitDefault, ReplicatedWait: replicatedWaitDefault, MetadataAge: c.opt.metadataAge}
 	for _, o := range opts {
 		o((*consumerOptions)(&opt))
 	}
@@ -235,14 +241,23 @@ func (h fetchHost) Describe(ctx context.Context, topics []string) ([]fetch.Topic
 	}
 	list := make([]fetch.Topic, len(m.Topics))
 	for i := range m.Topics {
-		t := &m.Topics[i]
-		list[i] = fetch.Topic{Name: t.Name, ID: t.ID, Error: t.Error}
-		for j := range t.Partitions {
-			list[i].Partitions = append(list[i].Partitions, t.Partitions[j].Partition)
-		}
-		_, list[i].Leaders = m.placement(t)
+		list[i] = h.topic(m, &m.Topics[i])
 	}
 	return list, nil
+}
+
+func (h fetchHost) Survey(ctx context.Context, topics []string) (list []fetch.Topic) {
+	h.c.survey(ctx, topics, func(m *Metadata, t *Topic) { list = append(list, h.topic(m, t)) })
+	return list
+}
+
+func (h fetchHost) topic(m *Metadata, t *Topic) fetch.Topic {
+	out := fetch.Topic{Name: t.Name, ID: t.ID, Error: t.Error, Terms: t.terms()}
+	for i := range t.Partitions {
+		out.Partitions = append(out.Partitions, t.Partitions[i].Partition)
+	}
+	_, out.Leaders = m.placement(t, h.Clustered())
+	return out
 }
 
 func (h fetchHost) Clustered() bool { return h.c.clustered.Load() }

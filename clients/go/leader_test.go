@@ -224,6 +224,19 @@ func TestLeadersWithoutUsableAddressCostNoFunction(t *testing.T) {
 	}
 }
 
+// Without the list of brokers, the producer would keep its links to the silent ones.
+func TestProducerGetsPlacementFromTheLastBroker(t *testing.T) {
+	s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)})
+	if err := c.CreateTopic(longContext(t), "t", TopicConfig{Partitions: 1}); err != nil {
+		t.Fatal(err)
+	}
+	s.StopBroker(2)
+	got, err := producerHost{newTestProducer(t, c)}.Describe(longContext(t), "t")
+	if err != nil || len(got.Brokers) != 1 || len(got.Leaders) != 1 {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
 func TestIdleLinksToLeadersEnd(t *testing.T) {
 	s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)}, WithPingInterval(10*time.Millisecond))
 	ctx := longContext(t)

@@ -374,9 +374,8 @@ func (h producerHost) Describe(ctx context.Context, topic string) (*producer.Top
 	case t.Plan == nil || len(t.Partitions) == 0:
 		return nil, violation("METADATA has no plan or no partitions of %s", topic)
 	}
-	brokers, leaders := m.placement(t)
 	out := &producer.Topic{
-		Placement: producer.Placement{Brokers: brokers, Leaders: leaders}, Plan: partition.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}, Partitions: len(t.Partitions),
+		Placement: *h.placement(m, t), Plan: partition.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}, Partitions: len(t.Partitions),
 	}
 	if n, ok := t.Settings["message.bytes"].(json.Number); ok {
 		if v, err := n.Int64(); err == nil {
@@ -384,6 +383,15 @@ func (h producerHost) Describe(ctx context.Context, topic string) (*producer.Top
 		}
 	}
 	return out, nil
+}
+
+func (h producerHost) Survey(ctx context.Context, topics []string, apply func(string, *producer.Placement)) {
+	h.p.client.survey(ctx, topics, func(m *Metadata, t *Topic) { apply(t.Name, h.placement(m, t)) })
+}
+
+func (h producerHost) placement(m *Metadata, t *Topic) *producer.Placement {
+	brokers, leaders := m.placement(t, h.p.client.clustered.Load())
+	return &producer.Placement{Brokers: brokers, Leaders: leaders, Terms: t.terms()}
 }
 
 func (h producerHost) MaxPayload() int { return int(h.p.client.maxPayload.Load()) }

@@ -18,13 +18,14 @@ import (
 
 // Options are immutable once New has read them.
 type Options struct {
-	FetchBytes    int64 // limit for the size of one request
-	PrefetchBytes int64 // limit for the bytes that were fetched and not released
-	Wait          time.Duration
-	UntilLatest   bool // end after the records that exist when a partition is added
-	Reuse         bool // reuse the memory of released chunks
-	Ballast       bool // make the garbage collector run less often while there is much to read
-	MetadataAge   time.Duration
+	FetchBytes     int64 // limit for the size of one request
+	PrefetchBytes  int64 // limit for the bytes that were fetched and not released
+	Wait           time.Duration
+	ReplicatedWait time.Duration // replaces Wait in requests for replicated partitions; at most Wait
+	UntilLatest    bool          // end after the records that exist when a partition is added
+	Reuse          bool          // reuse the memory of released chunks
+	Ballast        bool          // make the garbage collector run less often while there is much to read
+	MetadataAge    time.Duration
 }
 
 const (
@@ -40,6 +41,8 @@ const (
 type Host interface {
 	// Describe requests the metadata of topics, in the given order.
 	Describe(ctx context.Context, topics []string) ([]Topic, error)
+	// Survey asks several brokers for the leaders of topics. It returns the topics of all answers.
+	Survey(ctx context.Context, topics []string) []Topic
 	// Clustered reports whether there are several brokers.
 	Clustered() bool
 	// Fetched is called for each block of batches that has arrived.
@@ -58,6 +61,7 @@ type Topic struct {
 	Error      errcode.Code
 	Partitions []partition.ID
 	Leaders    []link.Broker // by index in Partitions; the zero value stands for a broker that is not running; empty: there is only one broker
+	Terms      []link.Term   // by index in Partitions
 }
 
 // Fetched describes batches that have arrived.
@@ -91,6 +95,7 @@ type Fetcher struct {
 	bytes      int64                   // guarded by mu; size of the chunks that are not released
 	reserved   int64                   // guarded by mu; sum of the sizes that the requests in flight ask for
 	leaders    []*requester            // guarded by mu; one for each broker that leads partitions
+	watching   bool                    // guarded by mu; the goroutines for replicated partitions were started
 	final      error                   // guarded by mu; the error that ended the fetching
 }
 
@@ -122,6 +127,8 @@ type partitionState struct {
 	failures int        // number of failures in a row
 	retryAt  time.Time  // time from which the partition may be fetched again
 	leader   *requester // nil: the leader is not known, or there is only one broker
+
+	leadership link.Leadership // guarded by Fetcher.mu
 }
 
 // New returns a Fetcher without partitions.

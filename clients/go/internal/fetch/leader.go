@@ -29,19 +29,20 @@ func (f *Fetcher) placeLocked(t *Topic) (moved bool) {
 		if p == nil {
 			continue
 		}
-		var to link.Broker
-		if i < len(t.Leaders) {
-			to = t.Leaders[i]
+		p.leadership.Update(link.LeadershipAt(t.Leaders, t.Terms, i))
+		if leader := f.leaderLocked(p.leadership.Leader); leader != p.leader {
+			p.leader, p.retryAt, moved = leader, time.Time{}, true
 		}
-		if leader := f.leaderLocked(to); leader != p.leader {
-			p.leader, moved = leader, true
+		if p.leadership.IsReplicated() && !f.watching {
+			f.watching = true
+			f.wg.Go(func() { link.Watch(f.stop, f.checkOverdue) })
 		}
 	}
 	return moved
 }
 
 // leaderLocked returns the requester for a broker, and starts it if there is none. It returns nil for the zero Broker.
-// Only the home requester may call it, because Close does not wait for goroutines that are started by others.
+// Only goroutines of wg may call it, because Close does not wait for goroutines that are started by others.
 func (f *Fetcher) leaderLocked(b link.Broker) *requester {
 	if b == (link.Broker{}) {
 		return nil
@@ -59,11 +60,14 @@ func (f *Fetcher) leaderLocked(b link.Broker) *requester {
 }
 
 // servesLocked reports whether this requester fetches a partition.
-func (r *requester) servesLocked(p *partitionState) bool {
+func (r *requester) servesLocked(p *partitionState) bool { return r == r.requesterLocked(p) }
+
+// requesterLocked returns the requester that fetches a partition.
+func (f *Fetcher) requesterLocked(p *partitionState) *requester {
 	if p.leader == nil || p.leader.state == unreachable {
-		return r == r.home
+		return f.home
 	}
-	return r == p.leader
+	return p.leader
 }
 
 // isNeeded reports whether there are partitions for this requester. The home requester is always needed if there is

@@ -37,6 +37,7 @@ type requester struct {
 	wake    chan struct{} // one slot; signals that there may be something to fetch, or room for it
 	state   leaderState   // guarded by Fetcher.mu
 	waiting io.Writer     // guarded by Fetcher.mu; the connection while a FETCH is in flight, or nil
+	due     time.Time     // guarded by Fetcher.mu; when the answer is overdue; zero: the last request was answered
 
 	dialer    link.Dialer
 	refreshed time.Time // time of the last METADATA; zero: request it again
@@ -164,14 +165,18 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 	}
 	r.requested = r.requested[:0]
 	r.rotate++
+	wait := r.opt.Wait
 	for i := range r.partitions {
 		p := r.partitions[(i+r.rotate)%len(r.partitions)]
 		switch {
-		case p.paused || p.damaged || p.end >= 0 && p.next >= p.end || !r.servesLocked(p) || r.final != nil:
+		case !r.isWantedLocked(p) || !r.servesLocked(p):
 		case p.retryAt.After(now):
 			pause = min(pause, p.retryAt.Sub(now))
 		default:
 			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end})
+			if p.leadership.IsReplicated() {
+				wait = r.opt.ReplicatedWait
+			}
 		}
 	}
 	// A request for less than half of the usual size is not worth it, because there will be more room soon.
@@ -182,7 +187,12 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 	}
 	room = max(room, 1)
 	r.reserved += room
-	return room, min(pause, r.opt.Wait)
+	return room, min(pause, wait)
+}
+
+// isWantedLocked reports whether more records of a partition should be fetched.
+func (f *Fetcher) isWantedLocked(p *partitionState) bool {
+	return !p.paused && !p.damaged && (p.end < 0 || p.next < p.end) && f.final == nil
 }
 
 // release undoes the reservation of choose. The bytes that have arrived are now counted themselves.
@@ -210,6 +220,7 @@ func (r *requester) rest(ctx context.Context, pause time.Duration) error {
 	if !r.isNeeded() {
 		return errIdle
 	}
+	r.expectAnswer(0)
 	if err := r.write([]byte("PING\r\n")); err != nil {
 		return err
 	}
@@ -218,6 +229,7 @@ func (r *requester) rest(ctx context.Context, pause time.Duration) error {
 			return err
 		}
 		if r.frame.Kind == line.FramePong {
+			r.noteAnswer()
 			return nil
 		}
 	}
@@ -311,6 +323,7 @@ func (r *requester) encode(room int64, wait time.Duration) {
 // fetch sends one request and reads its answer.
 func (r *requester) fetch(room int64, wait time.Duration) error {
 	r.encode(room, wait)
+	r.expectAnswer(wait)
 	if err := r.write(r.text); err != nil {
 		return err
 	}
@@ -347,6 +360,7 @@ func (r *requester) fetch(room int64, wait time.Duration) error {
 				return err
 			}
 		case line.FrameOK:
+			r.noteAnswer()
 			return nil
 		case line.FrameErr:
 			return link.ServerError(&r.frame, r.link.Errors)

@@ -64,6 +64,7 @@ type damage struct {
 }
 
 func (host) Describe(context.Context, []string) ([]Topic, error) { return nil, nil }
+func (host) Survey(context.Context, []string) []Topic            { return nil }
 func (host) Clustered() bool                                     { return false }
 func (host) Fetched(Fetched)                                     {}
 func (host) Gap(string, partition.ID, record.Offset, record.Offset) error {

@@ -21,7 +21,8 @@ type known struct {
 // Set replaces the addresses. A server without a cluster reports none.
 func (k *Known) Set(cluster string, addresses []string) { k.newest.Store(&known{cluster, addresses}) }
 
-// Read replaces the addresses by those in the JSON of an INFO. It ignores invalid JSON.
+// Read replaces the addresses by those in the JSON of an INFO. It ignores invalid JSON. It also ignores a broker that
+// reports only itself, because that broker may be cut off from the others.
 func (k *Known) Read(info []byte) {
 	var in struct {
 		URLs      []string `json:"connect_urls"`
@@ -29,7 +30,7 @@ func (k *Known) Read(info []byte) {
 			Cluster string `json:"cluster"`
 		} `json:"trunkline"`
 	}
-	if json.Unmarshal(info, &in) == nil && len(in.URLs) > 0 {
+	if json.Unmarshal(info, &in) == nil && len(in.URLs) > 1 {
 		k.Set(in.Trunkline.Cluster, in.URLs)
 	}
 }

@@ -18,6 +18,7 @@ type outcome struct {
 type attempt struct {
 	errors fault.Maker
 	done   chan struct{} // closed when all requests that were sent have an answer
+	link   *link.Link    // the link of a numbered batch; immutable once the attempt is in progress.newest
 
 	mu       sync.Mutex
 	outcomes []outcome // guarded by mu; one for each request

@@ -63,6 +63,8 @@ type delivery struct {
 // must call finishDelivery.
 func (q *queue) deliver(ctx context.Context, b *batch) {
 	q.topic.active.Store(true)
+	q.progress.busy.Store(true)
+	defer q.progress.busy.Store(false)
 	if q.isMoved() {
 		q.chain.link = nil
 	}
@@ -240,6 +242,10 @@ func (q *queue) sendWhole(d *delivery) (int, error) {
 		return 0, err
 	}
 	q.chain.last = d.attempt
+	if d.ordinal > 0 {
+		d.attempt.link = q.chain.link
+		q.progress.newest.Store(d.attempt)
+	}
 	return 1, nil
 }
 
@@ -332,10 +338,12 @@ func (q *queue) evaluateBatch(d *delivery) bool {
 	}
 	what := sent{ack: o.ack, packed: len(b.packed), plain: b.builder.Size(), took: time.Since(b.started)}
 	if err == nil {
+		q.progress.checks.Store(0)
 		q.completeAcked()
 		q.acked = ackedBatch{b, what}
 		return true
 	}
+	q.progress.failed.Store(true)
 	q.chain.link = nil
 	if d.refusal, d.stale = d.refusalOf(err), false; d.refusal == errcode.SequenceUnknown {
 		// Unlike the server, the client has the outcomes of the earlier attempts.

@@ -37,6 +37,8 @@ type Options struct {
 type Host interface {
 	// Describe requests a topic's metadata; nil if the topic does not exist.
 	Describe(ctx context.Context, topic string) (*Topic, error)
+	// Survey asks several brokers for the leaders of topics, and calls apply for each topic in each answer.
+	Survey(ctx context.Context, topics []string, apply func(topic string, at *Placement))
 	// MaxPayload returns the largest payload that the server accepts.
 	MaxPayload() int
 	// Produced is called when a batch has its outcome.

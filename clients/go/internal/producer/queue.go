@@ -64,7 +64,9 @@ type queue struct {
 	offered bool     // guarded by mu; a record without a key may begin the next batch
 	shut    bool     // guarded by mu; the queue accepts no more records
 
-	leader atomic.Pointer[link.Leader] // nil: not known, or there is only one broker
+	leader     atomic.Pointer[link.Leader] // nil: not known, or there is only one broker
+	leadership link.Leadership             // guarded by routes.mu
+	progress   progress
 
 	// Used by the queue's goroutine.
 	acked     ackedBatch

@@ -2,6 +2,7 @@ package producer
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 type Placement struct {
 	Brokers []link.Broker // all brokers that are running
 	Leaders []link.Broker // by partition; the zero value stands for a broker that is not running
+	Terms   []link.Term   // by partition
 }
 
 // routes holds the links to the leaders of partitions.
@@ -21,6 +23,7 @@ type routes struct {
 	leaders   *link.Leaders
 	clustered atomic.Bool   // there are several brokers
 	detour    chan struct{} // one slot; signals that a batch was not sent to its leader
+	mu        sync.Mutex    // held while leaders are applied
 }
 
 // route applies the leaders of a topic's partitions. The caller holds mu.
@@ -29,14 +32,15 @@ func (t *topicProducer) route(at *Placement) {
 	if len(at.Leaders) > 0 && !p.routes.clustered.Swap(true) {
 		p.startFollowing()
 	}
+	p.routes.mu.Lock()
+	defer p.routes.mu.Unlock()
+	current := true
 	for i, q := range t.all {
-		var to link.Broker
-		if i < len(at.Leaders) {
-			to = at.Leaders[i]
-		}
-		q.leader.Store(p.routes.leaders.Find(to))
+		current = q.leadership.Update(link.LeadershipAt(at.Leaders, at.Terms, i)) && current
+		q.leader.Store(p.routes.leaders.Find(q.leadership.Leader))
+		q.progress.replicated.Store(q.leadership.IsReplicated())
 	}
-	if len(at.Brokers) > 0 {
+	if len(at.Brokers) > 0 && current {
 		p.routes.leaders.Retain(at.Brokers)
 	}
 }
@@ -46,6 +50,7 @@ func (p *Producer) startFollowing() {
 	defer p.mu.Unlock()
 	if !p.over {
 		p.wg.Go(p.followLeaders)
+		p.wg.Go(func() { link.Watch(p.stop, p.checkOverdue) })
 	}
 }
 

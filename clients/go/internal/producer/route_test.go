@@ -22,12 +22,13 @@ func (maker) Link(_ bool, err error) error                     { return err }
 
 type host struct{ topic *Topic }
 
-func (h host) Describe(context.Context, string) (*Topic, error) { return h.topic, nil }
-func (host) MaxPayload() int                                    { return 1 << 20 }
-func (host) Produced(Produced)                                  {}
-func (host) Retried(Retried)                                    {}
-func (host) Failure(f Failure) error                            { return f.Err }
-func (host) Lost(error)                                         {}
+func (h host) Describe(context.Context, string) (*Topic, error)         { return h.topic, nil }
+func (host) Survey(context.Context, []string, func(string, *Placement)) {}
+func (host) MaxPayload() int                                            { return 1 << 20 }
+func (host) Produced(Produced)                                          {}
+func (host) Retried(Retried)                                            {}
+func (host) Failure(f Failure) error                                    { return f.Err }
+func (host) Lost(error)                                                 {}
 
 // handler is that of a link without subscriptions.
 type handler struct{ link.Handler }

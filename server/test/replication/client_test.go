@@ -1,0 +1,59 @@
+package replication
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+// PINGs and the periodic METADATA are too rare to help the client here.
+func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
+	for name, fail := range map[string]func(*trouble){
+		"silent":   func(c *trouble) { c.leader.Pause() },
+		"isolated": func(c *trouble) { c.Isolate(c.leader) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := startTrouble(t, proxied.Options{})
+			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+			defer cancel()
+			client, err := trunkline.Dial(ctx, c.leader.Address, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = client.Close() }()
+			producer, err := client.NewProducer()
+			if err != nil {
+				t.Fatal(err)
+			}
+			consumer, err := client.NewConsumer(ctx, []string{"t"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			roundTrip := func(value string, meanwhile func()) {
+				if err := producer.Produce(ctx, "t", &trunkline.Message{Value: []byte(value)}, nil); err != nil {
+					t.Fatal(err)
+				}
+				meanwhile()
+				begin := time.Now()
+				if err := producer.Flush(ctx); err != nil {
+					t.Fatalf("produce %s: %v", value, err)
+				}
+				written := time.Since(begin)
+				if got, err := consumer.Poll(ctx, 10); err != nil || len(got) != 1 || string(got[0].Value) != value {
+					t.Fatalf("consume %s: %v, %v", value, got, err)
+				}
+				t.Logf("%s was written after %v and read after %v", value, written, time.Since(begin))
+			}
+			roundTrip("a", func() {})
+			fail(c)
+			roundTrip("b", func() {
+				c.follower.WaitFor("t", "another broker leads", func(p proxied.Partition) bool { return p.Leader > 0 && p.Leader != c.leader.ID })
+			})
+			roundTrip("c", func() {})
+		})
+	}
+}
