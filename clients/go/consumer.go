@@ -70,6 +70,9 @@ func WithBallast() ConsumerOption { return func(o *consumerOptions) { o.Ballast 
 // CorruptError reports data that fails its checksum. The Consumer continues after the damaged data, unless To is -1. In
 // that case the start of the next record is unknown, and the partition waits for a Seek past the damage. Other
 // partitions continue.
+//
+// In a replicated partition, the Consumer first makes the leader check the data, so that an intact replica takes over.
+// It reports the error only if the data is still damaged after that.
 type CorruptError struct {
 	Topic     string
 	Partition PartitionID
@@ -260,6 +263,17 @@ func (h fetchHost) topic(m *Metadata, t *Topic) fetch.Topic {
 	return out
 }
 
+func (h fetchHost) Verify(ctx context.Context, topic string, id PartitionID, at Offset) error {
+	r, err := h.c.Get(ctx, string(address.AppendAddress(nil, topic, id, at)), 1)
+	if err != nil {
+		return err
+	}
+	for _, failure := range r.Messages(ctx) {
+		err = joinErrors(err, failure)
+	}
+	return err
+}
+
 func (h fetchHost) Clustered() bool { return h.c.clustered.Load() }
 
 func (h fetchHost) Fetched(f fetch.Fetched) {
@@ -435,7 +449,7 @@ func (c *Consumer) fill(ctx context.Context) (final bool, _ error) {
 			return true, context.Cause(ctx)
 		}
 		if d.chunk != nil {
-			if ready, err := d.decode(); ready || err != nil {
+			if ready, err := d.decode(c.fetcher); ready || err != nil {
 				return false, err
 			}
 			c.fetcher.Release(d.chunk, false)

@@ -63,14 +63,17 @@ func (d *decoder) some(limit int) []Record {
 }
 
 // decode decodes records until at least one is ready. It returns false at the end of the chunk, and an error for
-// damage.
-func (d *decoder) decode() (ready bool, _ error) {
+// damage that f does not fetch again.
+func (d *decoder) decode(f *fetch.Fetcher) (ready bool, _ error) {
 	for !d.chunk.Stale() {
 		if len(d.records) > 0 {
 			return true, nil
 		}
 		if failed := d.failed; failed != nil {
 			d.failed = nil
+			if f.Refetch(d.chunk) {
+				return false, nil
+			}
 			d.chunk.MoveTo(failed.To)
 			return false, failed
 		}

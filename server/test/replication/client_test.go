@@ -18,7 +18,7 @@ func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startTrouble(t, proxied.Options{})
-			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience/2)
 			defer cancel()
 			client, err := trunkline.Dial(ctx, c.leader.Address, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
 			if err != nil {

@@ -43,6 +43,8 @@ type Host interface {
 	Describe(ctx context.Context, topics []string) ([]Topic, error)
 	// Survey asks several brokers for the leaders of topics. It returns the topics of all answers.
 	Survey(ctx context.Context, topics []string) []Topic
+	// Verify reads one record with GET, which makes the leader check its batch.
+	Verify(ctx context.Context, topic string, id partition.ID, at record.Offset) error
 	// Clustered reports whether there are several brokers.
 	Clustered() bool
 	// Fetched is called for each block of batches that has arrived.
@@ -86,6 +88,8 @@ type Fetcher struct {
 	home  *requester    // requests METADATA, and fetches the partitions whose leaders are not connected
 	stale atomic.Bool   // the home requester must request METADATA
 
+	suspect chan struct{} // one slot; signals a pending verification; nil until a partition is replicated, then immutable
+
 	sources []*source // changed only by the home requester once it runs
 
 	mu         sync.Mutex
@@ -95,7 +99,6 @@ type Fetcher struct {
 	bytes      int64                   // guarded by mu; size of the chunks that are not released
 	reserved   int64                   // guarded by mu; sum of the sizes that the requests in flight ask for
 	leaders    []*requester            // guarded by mu; one for each broker that leads partitions
-	watching   bool                    // guarded by mu; the goroutines for replicated partitions were started
 	final      error                   // guarded by mu; the error that ended the fetching
 }
 
@@ -128,7 +131,8 @@ type partitionState struct {
 	retryAt  time.Time  // time from which the partition may be fetched again
 	leader   *requester // nil: the leader is not known, or there is only one broker
 
-	leadership link.Leadership // guarded by Fetcher.mu
+	leadership   link.Leadership // guarded by Fetcher.mu
+	verification verification    // guarded by Fetcher.mu
 }
 
 // New returns a Fetcher without partitions.

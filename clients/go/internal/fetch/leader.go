@@ -33,9 +33,10 @@ func (f *Fetcher) placeLocked(t *Topic) (moved bool) {
 		if leader := f.leaderLocked(p.leadership.Leader); leader != p.leader {
 			p.leader, p.retryAt, moved = leader, time.Time{}, true
 		}
-		if p.leadership.IsReplicated() && !f.watching {
-			f.watching = true
+		if p.leadership.IsReplicated() && f.suspect == nil {
+			f.suspect = make(chan struct{}, 1)
 			f.wg.Go(func() { link.Watch(f.stop, f.checkOverdue) })
+			f.wg.Go(f.runVerifications)
 		}
 	}
 	return moved

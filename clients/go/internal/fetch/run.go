@@ -192,7 +192,7 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 
 // isWantedLocked reports whether more records of a partition should be fetched.
 func (f *Fetcher) isWantedLocked(p *partitionState) bool {
-	return !p.paused && !p.damaged && (p.end < 0 || p.next < p.end) && f.final == nil
+	return !p.paused && !p.damaged && !p.verification.pending && (p.end < 0 || p.next < p.end) && f.final == nil
 }
 
 // release undoes the reservation of choose. The bytes that have arrived are now counted themselves.
@@ -474,12 +474,17 @@ func (r *requester) skipGap(a *requested, low, high record.Offset) {
 	}
 }
 
-// reportDamage reports damaged data whose end is unknown. The partition is not read any more until a Seek.
+// reportDamage reports damaged data whose end is unknown. The partition is not read any more until a Seek. A
+// replicated partition gets a verification first.
 func (r *requester) reportDamage(a *requested, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := a.partition
 	if !a.isCurrentLocked() {
+		return
+	}
+	if at := a.from; r.beginVerificationLocked(p, at, p.verification.fetched) {
+		p.verification.fetched = &at
 		return
 	}
 	p.damaged = true

@@ -63,10 +63,11 @@ type damage struct {
 	error
 }
 
-func (host) Describe(context.Context, []string) ([]Topic, error) { return nil, nil }
-func (host) Survey(context.Context, []string) []Topic            { return nil }
-func (host) Clustered() bool                                     { return false }
-func (host) Fetched(Fetched)                                     {}
+func (host) Describe(context.Context, []string) ([]Topic, error)               { return nil, nil }
+func (host) Survey(context.Context, []string) []Topic                          { return nil }
+func (host) Verify(context.Context, string, partition.ID, record.Offset) error { return nil }
+func (host) Clustered() bool                                                   { return false }
+func (host) Fetched(Fetched)                                                   {}
 func (host) Gap(string, partition.ID, record.Offset, record.Offset) error {
 	return errors.New("gap")
 }
