@@ -147,6 +147,7 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			b := startQuick(t, 3)
 			ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
 			h := fill(t, b[0], "t", 1000)
@@ -157,10 +158,11 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 			if err := damage(segmentsOf(b[0], "t")); err != nil {
 				t.Fatal(err)
 			}
+			<-time.After(6 * time.Second) // otherwise a dead broker that is still registered may be elected
 			b[0].Restart()
 			harness.Eventually(t, "the sessions of the others have ended", func() bool {
 				p := placements(t, b[0], "t")[0]
-				return p.Epoch > 0 && p.Leader <= 1
+				return p.Epoch > 0 && p.Leader <= 1 && len(p.ISR) == 2
 			})
 			if slices.Contains(placements(t, b[0], "t")[0].ISR, 2) {
 				b[1], b[2] = b[2], b[1] // a broker that the controller has removed from the ISR starts first
