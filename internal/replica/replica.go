@@ -137,6 +137,12 @@ func (r *Replica) EpochAt(off record.Offset) record.Epoch {
 // LastEpoch returns the leader epoch of the last record, or -1.
 func (r *Replica) LastEpoch() record.Epoch { return r.log.epochs.last() }
 
+// LastEpochStart returns the offset of the first record with LastEpoch, or the end of a log without records.
+func (r *Replica) LastEpochStart() record.Offset {
+	_, start := r.log.epochs.end(r.LastEpoch()-1, r.log.next)
+	return start
+}
+
 // Epoch returns the highest known leader epoch, or -1.
 func (r *Replica) Epoch() record.Epoch { return r.epoch }
 

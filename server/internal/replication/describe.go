@@ -26,8 +26,11 @@ type description struct {
 	LastEpoch     record.Epoch  `json:"last_epoch"`
 	End           record.Offset `json:"end"`
 	HighWatermark record.Offset `json:"high_watermark"`
-	Start         record.Offset `json:"start"`                // 0 from earlier versions
-	LostStart     bool          `json:"lost_start,omitempty"` // see local
+	// Earlier versions do not send the following.
+	Start          record.Offset `json:"start"`
+	LastEpochStart record.Offset `json:"last_epoch_start"`
+	PriorEpoch     record.Epoch  `json:"prior_epoch"`          // of the record before LastEpochStart
+	LostStart      bool          `json:"lost_start,omitempty"` // see local
 }
 
 // longest returns the first log with the newest records. An empty log has no epoch, so that only its end counts.
@@ -43,7 +46,11 @@ func longest(logs []description) description {
 // continues reports whether l has all records of another log, and more. Then it has the committed records if the other
 // one has, even outside the ISR. A higher last epoch would not show that, because it can be that of a failed leader.
 func (l description) continues(other description) bool {
-	return l.LastEpoch >= 0 && l.LastEpoch == other.LastEpoch && l.End > other.End && !l.LostStart
+	shared := l.LastEpoch // of l's record at the end of the other log
+	if other.End == l.LastEpochStart {
+		shared = l.PriorEpoch
+	}
+	return shared == other.LastEpoch && l.LastEpoch >= 0 && l.End > other.End && !l.LostStart
 }
 
 // mostComplete returns the log for an unclean election: the longest, except for one whose lost first records another
@@ -56,7 +63,11 @@ func mostComplete(logs []description) description {
 
 func (d *driver) describe() (l description) {
 	d.replica.Inspect(func(m *replica.Replica) {
-		l = description{d.self.Broker, d.self.Number, m.Epoch(), m.LastEpoch(), m.Synced(), m.HighWatermark(), d.log.LogStart(), d.part.local.lostStart.Load()}
+		l = description{
+			Broker: d.self.Broker, Incarnation: d.self.Number, Epoch: m.Epoch(), HighWatermark: m.HighWatermark(),
+			Start: d.log.LogStart(), End: m.Synced(), LostStart: d.part.local.lostStart.Load(),
+			LastEpoch: m.LastEpoch(), LastEpochStart: m.LastEpochStart(), PriorEpoch: m.EpochAt(m.LastEpochStart() - 1),
+		}
 	})
 	return l
 }

@@ -204,12 +204,15 @@ func (d *driver) verify(a *assignment) bool {
 		}
 		return false
 	}
-	own := d.describe()
-	logs = slices.DeleteFunc(logs, func(l description) bool {
+	best := longest(slices.DeleteFunc(append([]description{d.describe()}, logs...), func(l description) bool {
 		_, inSync := a.Entry(l.Broker)
-		return !inSync && !l.continues(own)
-	})
-	best := longest(append([]description{own}, logs...))
+		return !inSync && l.Broker != d.self.Broker
+	}))
+	for _, l := range logs {
+		if l.continues(best) {
+			best = l
+		}
+	}
 	if best.Broker == d.self.Broker {
 		return true
 	}

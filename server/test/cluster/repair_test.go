@@ -137,25 +137,35 @@ func TestEmptyDirectoryIsRefusedWhileItsPredecessorIsRegistered(t *testing.T) {
 }
 
 func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
-	for name, damage := range map[string]func(paths []string) error{
-		"first segment": func(paths []string) error { return os.Remove(paths[0]) },
-		"last batch": func(paths []string) error {
-			path := paths[len(paths)-1]
-			data, err := os.ReadFile(path)
-			beforeBoot := time.Unix(1e9, 0) // then recovery expects interrupted writes
-			return errors.Join(err, os.Truncate(path, int64(bytes.Index(data, []byte("newest")))), os.Chtimes(path, beforeBoot, beforeBoot))
-		},
+	cutLast := func(paths []string) error {
+		path := paths[len(paths)-1]
+		data, err := os.ReadFile(path)
+		beforeBoot := time.Unix(1e9, 0) // then recovery expects interrupted writes
+		return errors.Join(err, os.Truncate(path, int64(bytes.Index(data, []byte("newest")))), os.Chtimes(path, beforeBoot, beforeBoot))
+	}
+	for name, row := range map[string]struct {
+		damage   func(paths []string) error
+		handover bool // before the last batch
+	}{
+		"first segment":          {damage: func(paths []string) error { return os.Remove(paths[0]) }},
+		"last batch":             {damage: cutLast},
+		"only batch of an epoch": {damage: cutLast, handover: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := startQuick(t, 3)
 			ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
 			h := fill(t, b[0], "t", 1000)
+			if row.handover {
+				b[0].Term()
+				b[0].Restart()
+				awaitInSync(t, b[0], "t", 3)
+			}
 			h.Acked[strings.Fields(b[0].Dial().Ask("SEND t newest"))[1]] = "newest"
 			for _, s := range b {
 				s.Kill()
 			}
-			if err := damage(segmentsOf(b[0], "t")); err != nil {
+			if err := row.damage(segmentsOf(b[0], "t")); err != nil {
 				t.Fatal(err)
 			}
 			<-time.After(6 * time.Second) // otherwise a dead broker that is still registered may be elected
