@@ -61,6 +61,7 @@ func TestConsumerReportsDamageOnlyWithoutAnIntactReplica(t *testing.T) {
 				}
 			}
 			harness.Eventually(t, "the damaged leader has resigned", func() bool { return placements(t, b[leader], row.topic)[0].Epoch > 0 })
+			awaitEqualFiles(t, row.topic, b...)
 		})
 	}
 }
