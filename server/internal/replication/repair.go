@@ -153,7 +153,7 @@ func (d *driver) repair(damage *logdir.CorruptError) error {
 	if d.leads() {
 		d.handOver(d.ctx, handover{reason: "its log is damaged", drain: drainTime, force: true})
 	}
-	if damage.Offset >= record.Offset(d.part.committed.Load()) {
+	if damage.Offset >= d.describe().HighWatermark {
 		return errors.New("the damaged records are not committed, so those of the leader may be others")
 	}
 	return d.log.Mend(d.part.work, damage, func(_ context.Context, from record.Offset) ([]byte, error) {
@@ -164,7 +164,7 @@ func (d *driver) repair(damage *logdir.CorruptError) error {
 		if !served.IsRemote() {
 			return nil, errors.New("no other replica leads")
 		}
-		return readBatches(d.ctx, served.Log(), from, min(served.HighWatermark(), record.Offset(d.part.committed.Load())))
+		return readBatches(d.ctx, served.Log(), from, min(served.HighWatermark(), d.describe().HighWatermark))
 	})
 }
 
