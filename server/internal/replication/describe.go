@@ -29,8 +29,8 @@ type description struct {
 	// Earlier versions do not send the following.
 	Start          record.Offset `json:"start"`
 	LastEpochStart record.Offset `json:"last_epoch_start"`
-	PriorEpoch     record.Epoch  `json:"prior_epoch"`          // of the record before LastEpochStart
-	LostStart      bool          `json:"lost_start,omitempty"` // see local
+	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
+	IntactStart    bool          `json:"intact_start"` // see local.lostStart
 }
 
 // longest returns the first log with the newest records. An empty log has no epoch, so that only its end counts.
@@ -46,18 +46,38 @@ func longest(logs []description) description {
 // continues reports whether l has all records of another log, and more. Then it has the committed records if the other
 // one has, even outside the ISR. A higher last epoch would not show that, because it can be that of a failed leader.
 func (l description) continues(other description) bool {
-	shared := l.LastEpoch // of l's record at the end of the other log
-	if other.End == l.LastEpochStart {
+	shared := l.LastEpoch // an epoch that l has up to the end of the other log, or further
+	if other.End <= l.LastEpochStart {
 		shared = l.PriorEpoch
 	}
-	return shared == other.LastEpoch && l.LastEpoch >= 0 && l.End > other.End && !l.LostStart
+	return shared == other.LastEpoch && l.LastEpoch >= 0 && l.End > other.End && l.IntactStart
 }
 
-// mostComplete returns the log for an unclean election: the longest, except for one whose lost first records another
-// log has. Followers would delete those.
+// afterCrash returns the log that should lead in place of own, or own. It is the longest in sync, or one that continues
+// that log without records which an unclean election has given up.
+func afterCrash(a replica.Assignment, own description, logs []description) description {
+	inSync := []description{own}
+	for _, l := range logs {
+		if _, ok := a.Entry(l.Broker); ok {
+			inSync = append(inSync, l)
+		}
+	}
+	best := []description{longest(inSync)}
+	for _, l := range logs {
+		if l.continues(best[0]) && l.LastEpoch >= a.Unclean {
+			best = append(best, l)
+		}
+	}
+	return longest(best)
+}
+
+// mostComplete returns the log for an unclean election. It is the longest, unless that one has lost its first segments
+// and another has more records. Followers delete what precedes their leader's log.
 func mostComplete(logs []description) description {
 	return longest(slices.DeleteFunc(slices.Clone(logs), func(l description) bool {
-		return l.LostStart && slices.ContainsFunc(logs, func(other description) bool { return other.Start < l.Start && l.Start <= other.End })
+		return !l.IntactStart && slices.ContainsFunc(logs, func(other description) bool {
+			return other.Start < l.Start && l.Start <= other.End && other.End-other.Start > l.End-l.Start
+		})
 	}))
 }
 
@@ -65,7 +85,7 @@ func (d *driver) describe() (l description) {
 	d.replica.Inspect(func(m *replica.Replica) {
 		l = description{
 			Broker: d.self.Broker, Incarnation: d.self.Number, Epoch: m.Epoch(), HighWatermark: m.HighWatermark(),
-			Start: d.log.LogStart(), End: m.Synced(), LostStart: d.part.local.lostStart.Load(),
+			Start: d.log.LogStart(), End: m.Synced(), IntactStart: !d.part.local.lostStart.Load(),
 			LastEpoch: m.LastEpoch(), LastEpochStart: m.LastEpochStart(), PriorEpoch: m.EpochAt(m.LastEpochStart() - 1),
 		}
 	})

@@ -204,15 +204,7 @@ func (d *driver) verify(a *assignment) bool {
 		}
 		return false
 	}
-	best := longest(slices.DeleteFunc(append([]description{d.describe()}, logs...), func(l description) bool {
-		_, inSync := a.Entry(l.Broker)
-		return !inSync && l.Broker != d.self.Broker
-	}))
-	for _, l := range logs {
-		if l.continues(best) {
-			best = l
-		}
-	}
+	best := afterCrash(a.Assignment, d.describe(), logs)
 	if best.Broker == d.self.Broker {
 		return true
 	}

@@ -1,0 +1,59 @@
+package replication
+
+import (
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// logOf describes a log whose records have these epochs.
+func logOf(broker int32, epochs ...record.Epoch) description {
+	l := description{Broker: broker, LastEpoch: -1, PriorEpoch: -1, IntactStart: true}
+	for _, epoch := range epochs {
+		if epoch != l.LastEpoch {
+			l.PriorEpoch, l.LastEpoch, l.LastEpochStart = l.LastEpoch, epoch, l.End
+		}
+		l.End++
+	}
+	return l
+}
+
+func TestAfterCrashChoosesALogWithAllCommittedRecords(t *testing.T) {
+	for name, row := range map[string]struct {
+		logs    []description // brokers 1 and 2 are in sync
+		unclean record.Epoch
+		want    int32
+	}{
+		"equal":                  {logs: []description{logOf(2, 1, 1), logOf(3, 1, 1)}, want: 1},
+		"longer in sync":         {logs: []description{logOf(2, 1, 1, 1)}, want: 2},
+		"longer outside the ISR": {logs: []description{logOf(3, 1, 1, 1)}, want: 3},
+		"next epoch":             {logs: []description{logOf(3, 1, 1, 2)}, want: 3},
+		"longer and next epoch":  {logs: []description{logOf(3, 1, 1, 1, 2)}, want: 3},
+		"failed leader":          {logs: []description{logOf(3, 1, 2, 2)}, want: 1},
+		"diverged from the ISR":  {logs: []description{logOf(2, 1, 1, 1), logOf(3, 1, 1, 2, 2)}, want: 2},
+		"two branches":           {logs: []description{logOf(3, 1, 1, 1, 1), logOf(4, 1, 1, 2)}, want: 4},
+		"given up":               {logs: []description{logOf(3, 1, 1, 1)}, unclean: 2, want: 1},
+		"earlier version":        {logs: []description{{Broker: 3, LastEpoch: 1, End: 3}}, want: 1},
+	} {
+		a := replica.Assignment{InSync: []replica.Incarnation{{Broker: 1, Number: 1}, {Broker: 2, Number: 1}}, Unclean: row.unclean}
+		if got := afterCrash(a, logOf(1, 1, 1), row.logs).Broker; got != row.want {
+			t.Errorf("%s: broker %d leads, want %d", name, got, row.want)
+		}
+	}
+}
+
+func TestMostCompleteKeepsTheMostRecords(t *testing.T) {
+	for name, row := range map[string]struct {
+		longest description
+		want    int32
+	}{
+		"trimmed":                {description{Broker: 1, Start: 100, End: 130, IntactStart: true}, 1},
+		"lost more than it adds": {description{Broker: 1, Start: 100, End: 130}, 2},
+		"adds more than it lost": {description{Broker: 1, Start: 100, End: 9000}, 1},
+	} {
+		if got := mostComplete([]description{row.longest, {Broker: 2, End: 120, IntactStart: true}}).Broker; got != row.want {
+			t.Errorf("%s: broker %d leads, want %d", name, got, row.want)
+		}
+	}
+}
