@@ -225,6 +225,9 @@ func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
 	if m.confirming = false; err == nil && m.left {
 		err = cmp.Or(g.coordinator.ended(), errJustDeleted(g.meta.Name))
 	}
+	if err == nil && g.unstored {
+		err = errcode.New(errcode.StorageUnavailable, "the start of group "+g.meta.Name+" is not stored yet", "see the server's log, then subscribe again")
+	}
 	if err != nil {
 		m.asked = true
 		m.sharing.leaveLocked(m)
@@ -267,7 +270,7 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
-	m.confirming = g.storing > 0 && c.isReplicated()
+	m.confirming = (g.storing > 0 || g.unstored) && c.isReplicated()
 	return m, nil
 }
 
