@@ -72,7 +72,7 @@ func WithBallast() ConsumerOption { return func(o *consumerOptions) { o.Ballast 
 // partitions continue.
 //
 // In a replicated partition, the Consumer first makes the leader check the data, so that an intact replica takes over.
-// It reports the error only if the data is still damaged after that.
+// It reports the error if the data is still damaged after that, or if no leader has checked it within 15 s.
 type CorruptError struct {
 	Topic     string
 	Partition PartitionID

@@ -17,6 +17,7 @@ type decoder struct {
 	decoded Offset       // the offset after the last record read from the current batch
 	records []Record
 	failed  *CorruptError // damage found after the records; not reported yet
+	intact  bool          // the newest batch has passed its checksum, so all replicas have the same bytes
 	names   names
 	reader  codec.Reader
 	rec     record.Record
@@ -71,7 +72,7 @@ func (d *decoder) decode(f *fetch.Fetcher) (ready bool, _ error) {
 		}
 		if failed := d.failed; failed != nil {
 			d.failed = nil
-			if f.Refetch(d.chunk) {
+			if !d.intact && f.Refetch(d.chunk) {
 				return false, nil
 			}
 			d.chunk.MoveTo(failed.To)
@@ -133,7 +134,8 @@ const recordBytesLeast = 7
 func (d *decoder) openBatch() {
 	b := record.Batch(d.rest[:record.Batch(d.rest).Size()])
 	d.rest, d.decoded = d.rest[len(b):], b.BaseOffset()
-	if err := b.Check(); err != nil {
+	err := b.Check()
+	if d.intact = err == nil; !d.intact {
 		d.fail(b, err)
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -78,9 +79,12 @@ func (f *Fetcher) verifyIfPending(ctx context.Context, p *partitionState) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTime)
 	defer cancel()
 	err := f.host.Verify(ctx, p.topic, p.id, v.offset)
+	for tries := 1; err != nil && fault.IsRetriable(err) && f.link.Backoff.Wait(ctx, tries) == nil; tries++ {
+		err = f.host.Verify(ctx, p.topic, p.id, v.offset)
+	}
 	f.link.Log.Warn("fetched a damaged batch; will fetch it again", "component", purpose, "topic", p.topic, "partition", p.id, "offset", v.offset, "err", err)
 	f.mu.Lock()
-	p.verification.pending = p.verification.offset != v.offset // another one may have begun
+	p.verification.pending = p.verification.pending && p.verification.offset != v.offset // another one may have begun
 	f.mu.Unlock()
 	f.findLeaders()
 	f.interrupt()

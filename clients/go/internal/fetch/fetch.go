@@ -291,6 +291,7 @@ func (f *Fetcher) Seek(topic string, to map[partition.ID]record.Offset) {
 	f.mu.Lock()
 	for _, p := range f.selectLocked(topic, partition.None) {
 		if o, ok := to[p.id]; ok {
+			p.verification = verification{}
 			f.moveLocked(p, o)
 		}
 	}
