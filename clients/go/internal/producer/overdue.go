@@ -32,6 +32,8 @@ func (p *Producer) checkOverdue(ctx context.Context) bool {
 			s := &q.progress
 			if s.replicated.Load() && (s.failed.Swap(false) || s.busy.Load()) && s.checks.Add(1) >= overdueChecks {
 				overdue = append(overdue, q)
+			} else {
+				s.stranded = nil
 			}
 		}
 		t.mu.RUnlock()
@@ -72,10 +74,20 @@ func (q *queue) leaveFormerLeader() {
 	default:
 	}
 	to := leader.Living()
-	if to == a.link {
+	if to == nil || to == a.link || a.link == p.session.Living() && p.isSendingSingly() {
 		return
 	}
-	if s.stranded = a; to != nil && previous != nil && previous.link == a.link {
+	if s.stranded = a; previous != nil && previous.link == a.link {
 		a.link.Fail(errStranded)
 	}
+}
+
+// isSendingSingly reports whether records without sequence numbers are in flight on the session's link.
+func (p *Producer) isSendingSingly() bool {
+	for _, t := range *p.topics.Load() {
+		if t.unplaced.progress.busy.Load() {
+			return true
+		}
+	}
+	return false
 }
