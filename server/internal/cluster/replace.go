@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -35,10 +36,10 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	switch {
 	case err != nil || replicas == 0:
 		return -1, err
-	case only != "":
+	case len(only) > 0:
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
 			"or give up the records: delete the topic, or run trunkline cluster elect --unclean if it has other replicas; "+
-			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, only)
+			"to join as an additional broker, choose a free --broker-id", ErrRefused, id, listSome(only))
 	}
 	if err := n.checkDead(ctx, s, id); err != nil {
 		return -1, err
@@ -47,12 +48,21 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	return at, nil
 }
 
-// countReplicas returns the number of replicated partitions on a broker, and the address of a partition whose records
+// listSome lists the first names, and counts the others.
+func listSome(names []string) string {
+	const namesMax = 10
+	if len(names) <= namesMax {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:namesMax], ", "), len(names)-namesMax)
+}
+
+// countReplicas returns the number of replicated partitions on a broker, and the addresses of those whose records
 // no other broker has.
-func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []catalog.Broker) (n int, only string, _ error) {
+func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []catalog.Broker) (n int, only []string, _ error) {
 	contents, err := catalog.Load(ctx, s)
 	if err != nil {
-		return 0, "", err
+		return 0, nil, err
 	}
 	parts, err := catalog.AllParts(ctx, s)
 	hasRecords := func(one catalog.InSync) bool {
@@ -64,7 +74,7 @@ func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []ca
 				n++
 			}
 			if i < int(t.Partitions) && slices.Contains(a.InSyncBrokers(), id) && !slices.ContainsFunc(a.ISR, hasRecords) {
-				only = fmt.Sprintf("%s/%d", t.Name, i)
+				only = append(only, fmt.Sprintf("%s/%d", t.Name, i))
 			}
 		}
 	}

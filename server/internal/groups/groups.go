@@ -227,6 +227,9 @@ func (c *Coordinator) wait(ctx context.Context) *errcode.Error {
 				return ErrMoved
 			}
 		case <-ctx.Done():
+			if c.isReplicated() {
+				return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
+			}
 			return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; the server's log says what they wait for")
 		}
 	}

@@ -28,7 +28,7 @@ func (t *term) holds() (bool, <-chan struct{}) {
 }
 
 // ErrMoved is the error of a request that has reached a former coordinator. The request had no effect.
-var ErrMoved = errcode.New(errcode.StorageUnavailable, "the consumer groups are moving to another broker", "try again")
+var ErrMoved = errcode.New(errcode.StorageUnavailable, "the consumer groups are moving to another broker, or wait for replicas of "+topicName, "try again")
 
 var (
 	errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is going down", "try again when it is back")

@@ -109,12 +109,12 @@ func TestEmptyDirectoryReplacesDeadBroker(t *testing.T) {
 	b := []*harness.Server{harness.Start(t, "--zookeeper", zk), harness.Start(t, "--zookeeper", zk, "--listen", address), harness.Start(t, "--zookeeper", zk)}
 	connected(t, b...)
 	ask(t, b[0], "TOPIC CREATE t partitions=3", "+OK")
-	ask(t, b[0], "TOPIC CREATE single partitions=3 replicas=1", "+OK")
+	ask(t, b[0], "TOPIC CREATE single partitions=6 replicas=1", "+OK")
 	h := fill(t, b[0], "t", 1000)
 	b[1].Kill()
 
 	refused := harness.Prepare(t, t.TempDir(), "--zookeeper", zk, "--listen", address)
-	if err := refused.Launch(); err == nil || !strings.Contains(refused.Stderr(), "the only current copy of single/1") {
+	if err := refused.Launch(); err == nil || !strings.Contains(refused.Stderr(), "the only current copy of single/1, single/4") {
 		t.Fatalf("%v: %s", err, refused.Stderr())
 	}
 	ask(t, b[0], "TOPIC DELETE single", "+OK")
