@@ -350,8 +350,10 @@ type Cluster struct {
 	// Level is the version of what the brokers exchange. 0: the server is alone.
 	Level int `json:"level"`
 	// MetadataError says why topics cannot be created or changed now, for example because ZooKeeper cannot be reached.
-	MetadataError string          `json:"metadata_error,omitempty"`
-	Brokers       []ClusterBroker `json:"brokers"`
+	MetadataError string `json:"metadata_error,omitempty"`
+	// GroupsMinInSync is the min.insync of the consumer groups, or 0 if they have fewer than three replicas.
+	GroupsMinInSync int             `json:"groups_min_insync,omitempty"`
+	Brokers         []ClusterBroker `json:"brokers"`
 	// Offline contains at most 1000 partitions.
 	Offline []OfflinePartition `json:"offline"`
 	// UnderReplicated contains at most 1000 partitions of which a replica is down or not in sync.

@@ -173,6 +173,9 @@ func Examine(c *trunkline.Cluster) []Finding {
 		}
 		all = append(all, Finding{What: "the brokers have different versions: " + strings.Join(list, "; "), Fix: "finish the upgrade: install the newest version on all"})
 	}
+	if c.GroupsMinInSync == 1 {
+		all = append(all, lowMinInSync(GroupsTopic, ""))
+	}
 	return all
 }
 

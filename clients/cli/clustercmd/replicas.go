@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -109,14 +110,54 @@ func others[T any](all []T) string {
 // replicasAdvised is the number of replicas with which a topic works while any one broker is down.
 const replicasAdvised = 3
 
-// ExamineTopics reports topics with a single replica in a cluster with enough brokers for more.
-func ExamineTopics(brokers int, topics []trunkline.Topic) []Finding {
+// ExamineTopics reports topics with a single replica in a cluster with enough brokers for more, and those with a low
+// min.insync.
+func ExamineTopics(brokers int, topics []trunkline.Topic) (all []Finding) {
 	single := slices.DeleteFunc(slices.Clone(topics), func(t trunkline.Topic) bool {
 		return fmt.Sprint(t.Settings["replicas"]) != "1" || t.Settings["storage"] != "filelog" // other stores have no replicas
 	})
-	if brokers < replicasAdvised || len(single) == 0 {
+	if brokers >= replicasAdvised && len(single) > 0 {
+		all = append(all, Finding{false, fmt.Sprintf("%s has one replica, so a dead disk loses its records%s", single[0].Name, others(single)),
+			fmt.Sprintf("trunkline topic alter %s --replicas %d adds copies", single[0].Name, replicasAdvised)})
+	}
+	low := slices.DeleteFunc(slices.Clone(topics), func(t trunkline.Topic) bool {
+		return numberOf(&t, "replicas") < replicasAdvised || numberOf(&t, "min.insync") != 1
+	})
+	if len(low) > 0 {
+		all = append(all, lowMinInSync(low[0].Name, others(low)))
+	}
+	return all
+}
+
+// lowMinInSync reports a setting that is easily forgotten after an outage.
+func lowMinInSync(topic, more string) Finding {
+	return Finding{false, topic + " has min.insync=1, so an acknowledged record may be on a single disk" + more,
+		"when two replicas are in sync: trunkline topic alter " + topic + " --set min.insync=2"}
+}
+
+// numberOf returns a numeric setting, or 0.
+func numberOf(t *trunkline.Topic, key string) int {
+	n, _ := strconv.Atoi(fmt.Sprint(t.Settings[key]))
+	return n
+}
+
+// ReplicaNotes returns what the table of a topic's partitions does not show about their replicas.
+func ReplicaNotes(ctx context.Context, c *trunkline.Client, t *trunkline.Topic) (notes []string) {
+	wanted := numberOf(t, "replicas")
+	if wanted < 2 {
 		return nil
 	}
-	return []Finding{{false, fmt.Sprintf("%s has one replica, so a dead disk loses its records%s", single[0].Name, others(single)),
-		fmt.Sprintf("trunkline topic alter %s --replicas %d adds copies", single[0].Name, replicasAdvised)}}
+	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return len(p.Replicas) < wanted }) {
+		notes = append(notes, "more replicas are added in the background, as far as brokers run")
+	}
+	info, err := c.ClusterInfo(ctx)
+	if err != nil {
+		return append(notes, fmt.Sprintf("the state of the brokers is not known: %v", err))
+	}
+	for _, b := range info.Brokers {
+		if b.State != stateRunning && slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return slices.Contains(p.ISR, b.ID) }) {
+			notes = append(notes, fmt.Sprintf("broker %d is in sync, but down; trunkline cluster info shows which partitions refuse publishes", b.ID))
+		}
+	}
+	return notes
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
@@ -264,12 +265,24 @@ func lineFailure(err error) error {
 	return err
 }
 
-// repeatHooks reports connections that end and return, and counts records that were sent again although they may
-// already be written.
+// quietRetryTime is how long the server may refuse records before the reason is printed.
+const quietRetryTime = 3 * time.Second
+
+// repeatHooks reports connections that end and return, and refusals that last. It counts records that were sent again
+// although they may already be written.
 func (a *app) repeatHooks() (trunkline.Hooks, *atomic.Int64) {
 	var repeated atomic.Int64
 	hooks := a.connectionHooks("", behindLast)
+	var refusedSince, reported sync.Map // by partition, until its next batch has an outcome; by error code
+	hooks.Produced = func(p trunkline.Produced) { refusedSince.Delete(p.Partition) }
 	hooks.Retried = func(r trunkline.Retried) {
+		if refusal, ok := errors.AsType[*trunkline.ServerError](r.Err); ok && refusal.Code != errcode.ChainBroken {
+			if since, _ := refusedSince.LoadOrStore(r.Partition, time.Now()); time.Since(since.(time.Time)) > quietRetryTime {
+				if _, again := reported.Swap(refusal.Code, true); !again {
+					fmt.Fprintf(a.streams.err, "trunkline: will retry: %v\n", refusal)
+				}
+			}
+		}
 		if r.Unknown && !r.Idempotent {
 			repeated.Add(int64(r.Records))
 		}

@@ -452,7 +452,8 @@ func (a *app) listTopics(ctx context.Context, c *trunkline.Client, _ []string) e
 	if replicated {
 		head = append(head, "REPLICAS")
 	}
-	if slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return countOffline(&t) > 0 }) {
+	offline := slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return countOffline(&t) > 0 })
+	if offline {
 		head = append(head, "OFFLINE PARTITIONS")
 	}
 	w.row(head...)
@@ -470,8 +471,8 @@ func (a *app) listTopics(ctx context.Context, c *trunkline.Client, _ []string) e
 		if replicated {
 			row = append(row, strconv.Itoa(countReplicas(&t)))
 		}
-		if n := countOffline(&t); n > 0 { // the numbers of records and bytes in them can be old
-			row = append(row, strconv.Itoa(n))
+		if offline { // the numbers of records and bytes in them can be old
+			row = append(row, strconv.Itoa(countOffline(&t)))
 		}
 		w.row(row...)
 	}
@@ -550,7 +551,11 @@ func (a *app) describeTopic(ctx context.Context, c *trunkline.Client, args []str
 		}
 		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%d\t%d\t\n", p.Partition, brokers, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
 	}
-	return w.Flush()
+	err = w.Flush()
+	for _, note := range clustercmd.ReplicaNotes(ctx, c, t) {
+		a.note("%s", note)
+	}
+	return err
 }
 
 func (a *app) deleteTopic(ctx context.Context, c *trunkline.Client, name string, f destroyFlags) error {

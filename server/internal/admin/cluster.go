@@ -38,9 +38,11 @@ type Cluster struct {
 	Controller *int   `json:"controller"` // null: none is known
 	Level      int    `json:"level"`      // 0: the server is alone and uses its own metadata
 	// MetadataError says why topics cannot be created or changed now, for example because ZooKeeper cannot be reached.
-	MetadataError string             `json:"metadata_error,omitempty"`
-	Brokers       []ClusterBroker    `json:"brokers"`
-	Offline       []OfflinePartition `json:"offline"`
+	MetadataError string `json:"metadata_error,omitempty"`
+	// GroupsMinInSync is set if the consumer groups have three replicas or more.
+	GroupsMinInSync int                `json:"groups_min_insync,omitempty"`
+	Brokers         []ClusterBroker    `json:"brokers"`
+	Offline         []OfflinePartition `json:"offline"`
 	// UnderReplicated has the partitions of which a replica is down or not in sync. Those in BelowMinInSync also refuse
 	// publishes.
 	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
@@ -112,6 +114,9 @@ func (s *Service) ClusterInfo(host string, port int) Cluster {
 	topics := s.Sorted()
 	if t := s.Broker.LookupGroups(); t != nil && joined {
 		topics = slices.Insert(topics, 0, t) // first, so that no limit hides it
+		if t.Set.Replicas >= 3 {
+			c.GroupsMinInSync = t.Set.InSyncMin()
+		}
 	}
 	led, held := s.countLed(&c, topics)
 	for _, m := range s.members(view, led) {

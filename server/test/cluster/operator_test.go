@@ -267,7 +267,20 @@ func TestGroupsContinueOnOneBrokerWithLowerMinInSync(t *testing.T) {
 	ask(t, last, "TOPIC ALTER orders min.insync=1", "+OK")
 	awaitAnswer(t, last, "COMMITTED billing", `"offset":1`)
 	run("trunkline sub orders --group billing --exit", true, "b\n")
+	run("trunkline doctor", false, "…__groups has min.insync=1…orders has min.insync=1…--set min.insync=2…")
 	last.Term()
 	last.Restart()
 	awaitAnswer(t, last, "COMMITTED billing", `"offset":2`)
+}
+
+func TestCommandsExplainMissingReplicas(t *testing.T) {
+	t.Parallel()
+	b := startQuick(t, 2)
+	run := shellAt(t, b[0])
+	run("trunkline topic create single && trunkline topic create orders --replicas 2 --set min.insync=2 && trunkline pub orders a", true, "…")
+	b[1].Term()
+	awaitAnswer(t, b[0], "SEND orders b", "fewer replicas in sync")
+	run("trunkline topic info orders", true, "…broker 2 is in sync, but down…")
+	run("trunkline topic alter single --replicas 2", true, "…more replicas are added in the background…")
+	run("echo c | trunkline pub orders --lines 2>err & until grep -s 'will retry' err; do sleep 0.1; done; kill -9 $!", true, "…fewer replicas in sync…")
 }
