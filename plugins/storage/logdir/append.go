@@ -135,7 +135,7 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			if w.pos > 0 && !pinned {
 				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
 			}
-			if w.sync && l.dir.info.inPlace.Load() {
+			if w.sync && l.dir.info.inPlace.Load() && (size <= fillBusyMax || !l.dir.isSyncing()) {
 				w.fill = l.preallocated.fill(size, w.pos+size, l.set.SegmentBytes)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates

@@ -40,6 +40,9 @@ const (
 	// fillGroupMax is the size of the largest group with filler. For larger groups, writing each place twice takes
 	// longer than the commit.
 	fillGroupMax = 64 << 10
+	// fillBusyMax replaces fillGroupMax while other logs are being synced. They share the commit, and need the disk's
+	// bandwidth.
+	fillBusyMax = 8 << 10
 )
 
 // filler is created at its first use, because plugin processes contain this package too but never write filler.
