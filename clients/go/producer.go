@@ -189,9 +189,9 @@ func (l *lostRecords) err() error {
 	return err
 }
 
-// Producer collects records into batches and keeps up to three batches per partition in flight. The server writes no
-// batch after one that failed. So records for one partition are stored in the order of the calls, even if batches are
-// sent again.
+// Producer collects records into batches and keeps up to three batches per partition in flight, or five with replicas.
+// The server writes no batch after one that failed. So records for one partition are stored in the order of the calls,
+// even if batches are sent again.
 //
 // A Producer is idempotent: a batch that is sent again is stored once, also after a restart of the server or a change
 // of the leader. A retry can store records twice only in these cases:

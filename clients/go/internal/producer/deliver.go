@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/publish"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -109,7 +110,7 @@ func (q *queue) follow(inFlight []*delivery) *batch {
 	case q.id >= 0:
 		// The link is nil after a batch has failed. Then the batches in flight are evaluated before the next one is
 		// sent.
-		if l := q.chain.link; l != nil && len(inFlight) < inFlightBatchesMax && l.Unsent() < unsentBytesMax && !q.isMoved() {
+		if l := q.chain.link; l != nil && len(inFlight) < q.inFlightMax() && l.Unsent() < unsentBytesMax && !q.isMoved() {
 			return q.dequeueNext(size)
 		}
 	case len(inFlight) < unplacedBatchesMax && size < unplacedBytesMax && records < unplacedRecordsMax && !q.topic.isMissing():
@@ -118,6 +119,15 @@ func (q *queue) follow(inFlight []*delivery) *batch {
 		return b
 	}
 	return nil
+}
+
+// inFlightMax returns the limit for batches in flight. With replicas, a batch also waits for the followers, so the limit
+// is the highest that idempotence permits.
+func (q *queue) inFlightMax() int {
+	if q.progress.replicated.Load() {
+		return sequence.BatchesMax
+	}
+	return inFlightBatchesMax
 }
 
 // resend waits for the answers of all batches and repeats the failed ones. It returns the batches in flight. If it
