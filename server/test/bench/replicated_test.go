@@ -19,17 +19,16 @@ var (
 	roundCount = flag.Int("rounds", 3, "number of rounds of BenchmarkThreeCopies, after one to warm up")
 	valueBytes = flag.Int("value", 1024, "bytes of a record's value in BenchmarkThreeCopies")
 	batchLimit = flag.Int("batch", 1<<20, "bytes of a batch in BenchmarkThreeCopies; the default of Kafka's producer is 16384")
+	// The load enforces this limit, because the clients count requests differently: ours per partition, franz-go per broker.
+	batchesInFlight = flag.Int("inflight", 3, "full batches per partition without an answer in BenchmarkThreeCopies")
 )
 
 // The load of BenchmarkThreeCopies, for both systems.
 const (
-	copies           = 3
-	copiesPartitions = 12
-	copiesLinger     = 5 * time.Millisecond // Kafka's default
-	// copiesInFlight is the number of full batches per partition without an answer. The load enforces it, because the
-	// clients count requests differently: ours per partition, franz-go per broker.
-	copiesInFlight    = 3
-	copiesBufferBytes = 1 << 30 // never reached
+	copies            = 3
+	copiesPartitions  = 12
+	copiesLinger      = 5 * time.Millisecond // Kafka's default
+	copiesBufferBytes = 1 << 30              // never reached
 )
 
 // copiesLoad describes a round.
@@ -89,7 +88,7 @@ func (l copiesLoad) produce(ctx context.Context, send func(partition, n int, don
 	defer stuck.Stop()
 	const recordOverhead = 12
 	records := *batchLimit / (len(l.value) + recordOverhead)
-	ready := make(chan int, copiesPartitions*copiesInFlight) // a partition for each batch that may be sent
+	ready := make(chan int, copiesPartitions*max(*batchesInFlight, 1)) // a partition for each batch that may be sent
 	for i := range cap(ready) {
 		ready <- i % copiesPartitions
 	}
