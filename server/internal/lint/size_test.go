@@ -10,7 +10,7 @@ import (
 const (
 	ruleFunction  = "a function has at most 100 lines"
 	ruleFile      = "a file has at most 800 lines"
-	rulePackage   = "a package has at most 15 files beside tests"
+	rulePackage   = "a package has at most 6,000 lines without tests"
 	ruleInterface = "an interface has at most 8 methods"
 	ruleStruct    = "a struct has at most 20 fields"
 	ruleParams    = "a function takes at most 4 parameters after ctx"
@@ -19,7 +19,7 @@ const (
 const (
 	functionLinesMax    = 100
 	fileLinesMax        = 800
-	packageFilesMax     = 15
+	packageLinesMax     = 6000
 	interfaceMethodsMax = 8
 	structFieldsMax     = 20
 	parametersMax       = 4
@@ -47,7 +47,7 @@ func sizes(files []*source) []finding {
 		}
 		limit(ruleFile, "", s.lines, fileLinesMax)
 		if !s.test {
-			perPackage[s.pkg]++
+			perPackage[s.pkg] += s.lines
 		}
 		for _, d := range s.ast.Decls {
 			switch d := d.(type) {
@@ -69,7 +69,7 @@ func sizes(files []*source) []finding {
 		}
 	}
 	for pkg, n := range perPackage {
-		if n > packageFilesMax {
+		if n > packageLinesMax {
 			found = append(found, finding{rulePackage, pkg, n, fmt.Sprintf("%d", n)})
 		}
 	}
