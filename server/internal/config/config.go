@@ -165,6 +165,12 @@ func loadAll(args, env []string) (Config, *loader, error) {
 	for _, arg := range flags.Args() {
 		l.fault("unexpected argument %q; --help shows what there is", arg)
 	}
+	if *opt.nats {
+		for name, value := range natsDefaults() {
+			l.values.SetDefault(name, value)
+			l.origin[name] = "--nats" // until another source sets the key
+		}
+	}
 	c := Config{File: *opt.file, Test: *opt.test}
 	if !flags.Changed("config") {
 		c.File = findFile(env)

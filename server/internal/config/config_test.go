@@ -477,3 +477,30 @@ func TestSecondDocumentIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestNATSFlagChangesOnlyDefaults(t *testing.T) {
+	for _, tt := range []struct {
+		name, file   string
+		args, env    []string
+		listen, http string
+		own          bool
+	}{
+		{name: "alone", listen: "127.0.0.1:4222", http: "127.0.0.1:8222", own: true},
+		{name: "flag", args: []string{"--listen", "127.0.0.1:8765"}, listen: "127.0.0.1:8765", http: "127.0.0.1:8222", own: true},
+		{name: "variable", env: []string{"TRUNKLINE_HTTP=-"}, listen: "127.0.0.1:4222", own: true},
+		{name: "file", file: "listen: 0.0.0.0:1\ntopics: {auto_create: true}\n", listen: "0.0.0.0:1", http: "127.0.0.1:8222"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c, err := load(t, tt.file, append(tt.args, "--nats"), tt.env)
+			if err != nil || c.Listen != tt.listen || c.HTTP != tt.http || !c.Topics.AutoCreate || c.Topics.AutoCreateOwn != tt.own {
+				t.Errorf("got %s, %s, %+v, %v", c.Listen, c.HTTP, c.Topics, err)
+			}
+		})
+	}
+	shown, err := Show([]string{"--nats", "--http", "-"}, nil, true)
+	for _, want := range []string{"listen: 127.0.0.1:4222  # --nats\n", "http: '-'  # --http\n", "auto_create: own  # --nats\n"} {
+		if !strings.Contains(shown, want) {
+			t.Errorf("config show lacks %q: %v", want, err)
+		}
+	}
+}

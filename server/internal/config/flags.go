@@ -12,6 +12,7 @@ import (
 type options struct {
 	file          *string
 	test, version *bool
+	nats          *bool
 }
 
 // flagSet declares the flags of the server. Their values are texts, read by their keys, so that a fault in one reads
@@ -24,6 +25,7 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 	opt := options{
 		file: f.StringP("config", "c", "", "read this configuration `FILE`"),
 		test: f.BoolP("test", "t", false, "check the configuration and exit"),
+		nats: f.Bool("nats", false, "take the place of a nats-server: the default ports are 4222 and 8222, and topics.auto_create is own"),
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
@@ -33,6 +35,11 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 		}
 	}
 	return f, opt
+}
+
+// natsDefaults returns the defaults that --nats changes.
+func natsDefaults() map[string]string {
+	return map[string]string{"listen": "127.0.0.1:4222", "http": "127.0.0.1:8222", "topics.auto_create": "own"}
 }
 
 // placeholders returns the word for each flag's value in the help.
