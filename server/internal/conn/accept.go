@@ -87,6 +87,7 @@ type Server struct {
 	lastID atomic.Uint64
 
 	slowConsumers atomic.Int64
+	libraryTopic  sync.Once // logs the first topic that a NATS library's publish creates
 
 	admin     admin.Service
 	jetstream atomic.Pointer[jsapi.Service] // set by Serve

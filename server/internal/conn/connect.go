@@ -32,6 +32,7 @@ type info struct {
 	Port       int           `json:"port"`
 	Headers    bool          `json:"headers"`
 	MaxPayload int           `json:"max_payload"`
+	JetStream  bool          `json:"jetstream"`
 	ClientID   uint64        `json:"client_id"`
 	ClientIP   string        `json:"client_ip"`
 	URLs       []string      `json:"connect_urls,omitempty"`
@@ -108,7 +109,7 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
 	text, _ := json.Marshal(info{ // cannot fail for fields of these types
 		ServerID: id.ServerID, ServerName: id.Name, Version: NATSLevel, Proto: 1, Go: runtime.Version(),
-		Host: host, Port: number, Headers: true, MaxPayload: c.srv.opt.Limits.Payload, ClientID: c.id, ClientIP: peer,
+		Host: host, Port: number, Headers: true, MaxPayload: c.srv.opt.Limits.Payload, JetStream: true, ClientID: c.id, ClientIP: peer,
 		URLs: urls, Connected: reason == connected, LameDuck: reason == leaving,
 		Trunkline: infoTrunkline{Version: id.Version, Protocol: Protocol, Broker: id.Broker, Cluster: id.Cluster, HTTP: id.HTTP},
 	})

@@ -109,6 +109,11 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 	if refusal == nil {
 		return nil
 	}
+	if c.opt.nats && refusal.Err.Code == errcode.NameCollision && cmd.Verb != line.Send && isBare(&addr) { // it cannot become a topic
+		c.pub.run = nil
+		c.pub.remember(addr.Topic, route{live: true})
+		return c.publishLive(cmd, addr.Topic, reply)
+	}
 	if len(reply) > 0 {
 		c.refuseReply(reply, *refusal)
 		if !c.opt.verbose {
@@ -320,7 +325,7 @@ func (c *conn) isLive(cmd *line.Command, addr *address.Address, reply []byte) (b
 	if cmd.Verb == line.Send {
 		return false, nil
 	}
-	bare := !addr.HasKey && addr.Partition == partition.None
+	bare := isBare(addr)
 	found := c.lookup(addr.Topic)
 	switch {
 	case found.live && !bare:
@@ -336,10 +341,12 @@ func (c *conn) isLive(cmd *line.Command, addr *address.Address, reply []byte) (b
 	return false, nil
 }
 
+func isBare(addr *address.Address) bool { return !addr.HasKey && addr.Partition == partition.None }
+
 // staysLive reports whether a subject stays live when a NATS library publishes to it, so that no topic is created. A
 // topic would take the messages away from the services and work queues of the subject.
 func (c *conn) staysLive(subject []byte) bool {
-	return c.srv.tuned.Load().AutoCreateOwn || c.pub.served.Is(c.srv.live, subject) || !c.broker().HasRoomForTopic()
+	return c.srv.tuned.Load().AutoCreateOwn || c.pub.served.Is(c.srv.live, subject) || c.srv.live.IsInbox(subject) || !c.broker().HasRoomForTopic()
 }
 
 // lookup returns the route of a subject. Results are cached, so that live subjects need no lock of the broker.
@@ -375,8 +382,14 @@ func (c *conn) lookup(subject []byte) route {
 	if r.topic != nil && !c.opt.echo {
 		c.subs.addTopic(r.topic)
 	}
+	p.remember(subject, r)
+	return r
+}
+
+// remember caches the route of a subject until the topics change.
+func (p *publisher) remember(subject []byte, r route) {
 	if len(subject) > routeBytesMax {
-		return r
+		return
 	}
 	if len(p.routes) >= routesMax {
 		clear(p.routes)
@@ -385,7 +398,6 @@ func (c *conn) lookup(subject []byte) route {
 		p.routes = make(map[string]route)
 	}
 	p.routes[string(subject)] = r
-	return r
 }
 
 // errLive is the error for reading records of a live subject.
@@ -427,6 +439,12 @@ func (c *conn) topicFor(addr *address.Address) (*broker.Topic, *errcode.Error) {
 		var err error
 		if t, err = c.broker().EnsureTopic(c.ctx, string(name), addr.Partition); err != nil {
 			return nil, errcode.From(err, errcode.MetadataUnavailable)
+		}
+		if c.opt.nats {
+			c.srv.libraryTopic.Do(func() {
+				c.log.Warn("a publish of a NATS library has created a topic, so its subject differs from core NATS; further ones are not logged",
+					"topic", t.Meta.Name, "do", "to replace a nats-server, start with --nats or set topics.auto_create: own")
+			})
 		}
 		if !c.opt.echo {
 			c.subs.addTopic(t)

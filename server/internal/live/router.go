@@ -97,6 +97,7 @@ type Router struct {
 	version atomic.Uint64 // counts changes of the trie
 	count   atomic.Int64  // number of subscriptions in the trie
 	remotes atomic.Int64  // how many of them belong to other brokers
+	inboxes inboxes       // has its own lock, under which no other is taken
 
 	mu      sync.RWMutex
 	root    node
@@ -276,13 +277,14 @@ func (r *Router) HasReceiver(subject []byte) bool {
 }
 
 // HasQueue reports whether there is a queue subscription for a subject at any broker, because Publish would reach it.
+// Patterns that begin with a wildcard do not count, see Served.
 func (r *Router) HasQueue(subject []byte) bool {
 	if r.count.Load() == 0 {
 		return false
 	}
 	var m matches
 	r.match(subject, &m)
-	return len(m.members) > 0 || slices.ContainsFunc(m.remote, func(s *Sub) bool { return s.queueGroup != "" })
+	return slices.ContainsFunc(append(m.members, m.remote...), func(s *Sub) bool { return s.queueGroup != "" && !s.isMonitor() })
 }
 
 // find collects the subscriptions for a message.
@@ -352,6 +354,9 @@ func (s *Sub) deliver(m *Message) bool {
 	subscriber := s.subscriber.Load()
 	if subscriber == nil || s.notFrom != nil && s.notFrom == m.From {
 		return false
+	}
+	if len(m.Reply) > 0 { // before the answer can arrive
+		s.router.inboxes.add(m.Reply)
 	}
 	if !(*subscriber).Deliver(m) {
 		return false
