@@ -88,3 +88,6 @@ func (r *openRecords) offsets() []record.Offset {
 	}
 	return all
 }
+
+// Open returns how many records were read and are not done.
+func (r *Records) Open() int { return r.open.count }

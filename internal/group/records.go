@@ -190,11 +190,11 @@ func (r *Records) Deliveries() Deliveries {
 	return d
 }
 
-// Redelivered returns how many records are in flight that were delivered more than once.
+// Redelivered returns how many records were delivered more than once and are not done.
 func (r *Records) Redelivered() int {
 	n := 0
 	for _, off := range r.open.offsets() {
-		if o, _ := r.open.get(off); o.state == InFlight && o.attempts > 1 {
+		if o, _ := r.open.get(off); o.attempts > 1 {
 			n++
 		}
 	}

@@ -32,10 +32,10 @@ func ParseRecorded(value string) (patterns []string, ok bool) {
 }
 
 // namesReserved reports whether a pattern names subjects of the server or of replies. Patterns that begin with a wildcard do not
-// match these subjects.
+// match these subjects. JetStream's advisories may be recorded.
 func namesReserved(pattern string) bool {
 	first, _, _ := strings.Cut(pattern, ".")
-	return first == "$JS" || first == "$SYS" || first == "$SRV" || first == "_INBOX"
+	return first == "$JS" && !strings.HasPrefix(pattern, "$JS.EVENT.") || first == "$SYS" || first == "$SRV" || first == "_INBOX"
 }
 
 // Records reports whether a topic with a pattern records a subject. A wildcard at the start of the pattern does not stand for

@@ -238,7 +238,7 @@ func ParseAck(payload []byte) (kind AckKind, delay time.Duration, reason string,
 	case "+WPI":
 		return InProgress, 0, "", true
 	case "+TERM":
-		return Terminated, 0, string(rest), true
+		return Terminated, 0, string(bytes.TrimSpace(rest)), true
 	}
 	return Acked, 0, "", false
 }

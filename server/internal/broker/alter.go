@@ -26,7 +26,14 @@ func fits(d storage.Description, s setting.Topic) *errcode.Error {
 	return nil
 }
 
-func logSettings(s setting.Topic) logdir.Settings {
+// queueSegmentMin is the least size to which its limit reduces the segments of a queue. One open job keeps all later ones.
+const queueSegmentMin = 4 << 20
+
+func logSettings(t *Topic) logdir.Settings {
+	s := t.Set
+	if retentionBytes(t) != s.RetentionBytes {
+		s.SegmentBytes, s.RetentionBytes = min(s.SegmentBytes, max(s.RetentionBytes/8, queueSegmentMin)), -1
+	}
 	modes := map[setting.SyncMode]logdir.SyncMode{
 		setting.SyncBatch: logdir.SyncBatch, setting.SyncInterval: logdir.SyncInterval, setting.SyncNever: logdir.SyncNever,
 	}
@@ -36,30 +43,31 @@ func logSettings(s setting.Topic) logdir.Settings {
 	}
 }
 
-func partitionSettings(s setting.Topic) commitlog.Settings {
+func partitionSettings(t *Topic) commitlog.Settings {
+	s := &t.Set
 	return commitlog.Settings{
 		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, Synced: s.Sync == setting.SyncBatch,
-		SegmentBytes: logSettings(s).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
+		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 	}
 }
 
 // apply applies the settings of t to its open partitions. Its error includes errs.
 func (b *Broker) apply(t *Topic, errs ...error) error {
-	set := logSettings(t.Set)
+	set := logSettings(t)
 	for p := range t.open() {
 		if p.IsReplicated() { // the replication has altered its log
-			p.Alter(partitionSettings(t.Set))
+			p.Alter(partitionSettings(t))
 			continue
 		}
 		// An acknowledgement may say "disk" only while the log syncs each group. So the log starts to do this before
 		// the partition's settings change, and stops only afterwards.
 		if t.Set.Sync != setting.SyncBatch {
-			p.Alter(partitionSettings(t.Set))
+			p.Alter(partitionSettings(t))
 		}
 		if err := p.Log().Alter(set); err != nil {
 			errs = append(errs, fmt.Errorf("alter %s: %w", p.Name, err))
 		}
-		p.Alter(partitionSettings(t.Set))
+		p.Alter(partitionSettings(t))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, "the settings are written, but not every partition could be synced",

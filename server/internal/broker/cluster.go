@@ -214,7 +214,7 @@ func (b *Broker) openRemote(t *Topic, first int) {
 		if !b.isSole(&t.Meta, i) {
 			name := t.name(i)
 			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Parts[i].Leader), commitlog.Options{
-				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t.Set), Logger: b.log, Snapshots: b.opt.Snapshots,
+				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t), Logger: b.log, Snapshots: b.opt.Snapshots,
 				Durable: "disk", Observe: b.opt.ObserveWrite, // only stores on disk have replicas
 			})
 		}

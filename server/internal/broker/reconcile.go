@@ -261,7 +261,7 @@ type opening struct {
 func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
 	var reopened reopened
 	l, cut, err := keep.OpenLog(ctx, name, logdir.OpenOptions{
-		Create: o.create, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t.Set),
+		Create: o.create, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return b.advanceEpoch(ctx, name) },
 		Reopened: reopened.tell, Wait: o.wait,
 	})
@@ -270,7 +270,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	}
 	b.logCut(name, cut)
 	p := commitlog.Open(name, l, commitlog.Options{
-		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t.Set), Logger: b.log,
+		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
 		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots,
 	})
 	reopened.part.Store(p)

@@ -97,7 +97,7 @@ func (b *Broker) replicate(t *Topic) error {
 		return nil
 	}
 	return t.state.replicas.SetTopic(&replication.Topic{
-		Name: t.Meta.Name, ID: t.Meta.ID, Replicas: t.Set.Replicas, MinInSync: t.Set.InSyncMin(), Log: logSettings(t.Set),
+		Name: t.Meta.Name, ID: t.Meta.ID, Replicas: t.Set.Replicas, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
 		Sticky: isInternal(t.Meta.Name), Assignments: t.Meta.Parts[:len(t.partitions)],
 		Partition: func(id int) *commitlog.Partition {
 			if newest := t.Current(); id < len(newest.partitions) {

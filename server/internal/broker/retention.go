@@ -79,7 +79,7 @@ type retentionCheck struct {
 func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 	checks := make(map[*commitlog.Partition]retentionCheck, len(w.checks))
 	for _, t := range topics {
-		rule := logdir.Retention{Time: t.Set.RetentionTime, Bytes: t.Set.RetentionBytes}
+		rule := logdir.Retention{Time: t.Set.RetentionTime, Bytes: retentionBytes(t)}
 		for p := range t.open() {
 			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() {
 				continue
@@ -108,12 +108,21 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 	w.checks = checks
 }
 
+// retentionBytes returns the size to which a store limits the partitions of a topic. A store would also count the
+// acknowledged records of a queue, so package jsapi applies that limit.
+func retentionBytes(t *Topic) int64 {
+	if t.Set.RetentionBytes >= 0 && t.Meta.IsQueue() {
+		return -1
+	}
+	return t.Set.RetentionBytes
+}
+
 // expire applies retention to p and reports whether the store has answered.
 func (b *Broker) expire(ctx context.Context, t *Topic, p *commitlog.Partition) bool {
 	ctx, cancel := context.WithTimeout(ctx, expireTimeout)
 	defer cancel()
 	before := p.Log().Stats().LogStart
-	start, err := p.Log().Expire(ctx, t.Set.RetentionTime, t.Set.RetentionBytes, p.HighWatermark())
+	start, err := p.Log().Expire(ctx, t.Set.RetentionTime, retentionBytes(t), p.HighWatermark())
 	switch {
 	case err != nil && ctx.Err() == nil:
 		b.log.Warn("retention failed; will retry", "partition", p.Name.String(), "err", err)

@@ -159,7 +159,10 @@ func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 		s.waiting = append(s.waiting, a.Stored)
 		s.saveAt = now
 	}
-	if !s.saveAt.IsZero() {
+	if s.group.isPulled() {
+		s.group.idleFrom = now
+	}
+	if !s.saveAt.IsZero() || s.consumer != "" && a.Kind != jetstream.Acked {
 		s.startLocked() // members may have left
 	}
 	if a.Kind != jetstream.Acked || a.Stored != nil || !s.group.sharesRecords() || s.openingsLocked(p) != before {
@@ -180,7 +183,7 @@ func (s *sharing) openingsLocked(p *sharedPartition) openings {
 	o := openings{save: !s.saveAt.IsZero(), room: s.members.HasRoom()}
 	if p != nil {
 		_, o.again = p.records.Again()
-		o.full = p.records.Full()
+		o.full = p.records.Full() || s.isFullLocked()
 	}
 	return o
 }
@@ -279,17 +282,16 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 		return p.applyInOrderLocked(a, now)
 	}
 	off, attempt := a.Of.Offset, a.Of.Attempt
+	if s.consumer != "" { // in JetStream, a report about an earlier delivery counts, too
+		attempt = p.records.Attempts(off)
+	}
 	switch a.Kind {
 	case jetstream.Refused:
 		return p.records.Nak(now, off, attempt, a.Delay)
 	case jetstream.InProgress:
 		return p.records.Extend(now, off, attempt)
 	case jetstream.Terminated:
-		cause := "a member ended it (+TERM)"
-		if a.Reason != "" {
-			cause += ": " + a.Reason
-		}
-		return p.records.Terminate(off, attempt, cause)
+		return s.terminateLocked(p, a, attempt)
 	}
 	if a.Of.Run == s.group.coordinator.run && p.records.Attempts(off) == 0 {
 		return false // it was not delivered: the acknowledgement is for a group or topic of the same name that was deleted

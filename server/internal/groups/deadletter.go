@@ -46,6 +46,7 @@ func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
 	for _, f := range p.records.TakeFailures() {
 		s.group.coordinator.log.Warn("consumer group gives a record up", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(f.Offset),
 			"attempts", f.Attempts, "cause", f.Cause, "dead_letter", s.group.set.Records.DeadLetter)
+		s.reportFailureLocked(p, f)
 		if s.group.set.Records.DeadLetter == "" {
 			s.buriedLocked(deadLetter{p, f}, now)
 			continue

@@ -95,7 +95,9 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 		if ready || m.accepted.Load() > 0 {
 			s.collectLocked(m, now)
 		}
+		s.blockSatedLocked(m)
 	}
+	s.updateAloneLocked(now)
 	if s.failed.Swap(false) {
 		s.saveAt, s.unsaved = now.Add(saveRetry), true
 		for _, p := range s.list {
@@ -128,7 +130,7 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 		if p.log == nil {
 			continue
 		}
-		_, _, ok := p.nextLocked()
+		_, _, ok := s.nextLocked(p)
 		idle = idle && !ok
 		if ok && ready && room && s.ownerHasRoomLocked(p) {
 			if now.Before(p.pausedUntil) {
@@ -154,6 +156,7 @@ func (s *sharing) updateLocked(now time.Time) (next time.Time) {
 		if p.log == nil {
 			continue
 		}
+		s.trimLocked(p)
 		p.records.Tick(now)
 		s.giveUpLocked(p, now)
 		if p.records.Changed() {
@@ -259,7 +262,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 	defer g.mu.Unlock()
 	now := time.Now()
 	for range roundRecords {
-		from, at, ok := p.nextLocked()
+		from, at, ok := s.nextLocked(p)
 		if !ok || p.removed || ctx.Err() != nil {
 			return
 		}
@@ -267,6 +270,9 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 			err := s.readLocked(ctx, p, from, at)
 			switch {
 			case p.removed || ctx.Err() != nil:
+				return
+			case g.storing > 0, from == &p.fresh && from.filter != s.filter.text: // it may have passed records that a new filter selects
+				from.loaded = false
 				return
 			case from.loaded:
 			case s.passLocked(p, from, at, err):
@@ -427,7 +433,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bo
 				s.leaveLocked(m)
 			}
 			from.loaded = false
-			return true
+			return !s.blockSatedLocked(m)
 		}
 	}
 }

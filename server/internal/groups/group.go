@@ -87,6 +87,9 @@ func (c *Coordinator) newGroup(meta catalog.Group) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
+	if meta.Consumer != nil {
+		c.keepFailed(meta.Name, &set)
+	}
 	g := &Group{coordinator: c, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
 	if set.Share == group.ShareRecords {
 		g.share = newSharing(g)
@@ -104,6 +107,9 @@ func (g *Group) sharesRecords() bool { return g.kind == group.ShareRecords }
 func (g *Group) begin() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.inherited && g.isPulled() { // clients may work on records of the last term
+		g.idleFrom = g.idleFrom.Add(g.set.Records.AckWait)
+	}
 	if g.set.Inactive > 0 {
 		g.scheduleLocked(g.set.Inactive)
 	}

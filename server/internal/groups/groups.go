@@ -43,6 +43,8 @@ type Coordinator struct {
 	tasks    taskset.Set
 	run      int64 // random, see jetstream.Delivery
 	changes  atomic.Uint64
+	streams  atomic.Pointer[Streams] // nil: SetStreams was not called
+	unserved atomic.Bool             // a stored group is missing in groups
 
 	term      atomic.Pointer[term] // nil: it has not begun, or there is no cluster
 	replaced  chan struct{}        // see Replaced
@@ -197,6 +199,7 @@ func (c *Coordinator) load() error {
 		g, err := c.newGroup(meta)
 		if err != nil {
 			c.log.Error("consumer group is not served, because its settings cannot be read", "group", meta.Name, "err", err)
+			c.unserved.Store(true)
 			continue
 		}
 		if s := saved[meta.ID]; s != nil {
@@ -315,6 +318,11 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	if err != nil {
 		return nil, false, errcode.From(err, errcode.MetadataUnavailable)
 	}
+	if topic, _, scoped := strings.Cut(name, ":"); scoped {
+		if fault := c.readersChange(ctx, topic); fault != nil {
+			return nil, false, fault
+		}
+	}
 	meta.ID = datadir.RandomID()
 	meta, err = catalog.CreateGroup(ctx, store, meta)
 	if err != nil && !errors.Is(err, catalog.ErrExists) {
@@ -374,9 +382,17 @@ func (c *Coordinator) alter(ctx context.Context, name string, consumer json.RawM
 	if g.deleted { // another group may have the name now
 		fault = g.errDeleted()
 	} else if fault = change(&set); fault == nil {
+		if meta.Consumer != nil || consumer != nil {
+			c.keepFailed(name, &set)
+		}
 		fault = g.checkAlterLocked(&set)
 	}
 	g.mu.Unlock()
+	if fault != nil {
+		return fault
+	}
+	resume, fault := g.prepareFilter(ctx, set.Records.Patterns())
+	defer resume()
 	if fault != nil {
 		return fault
 	}
@@ -443,6 +459,9 @@ func (g *Group) awaitLeaving() {
 
 func (g *Group) delete(ctx context.Context, store metadata.Store, force bool) *errcode.Error {
 	g.awaitLeaving()
+	if err := g.coordinator.readersChange(ctx, g.topicsRead()...); err != nil {
+		return err
+	}
 	g.admin.Lock()
 	defer g.admin.Unlock()
 	g.mu.Lock()

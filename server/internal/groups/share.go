@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -37,10 +36,10 @@ type sharing struct {
 	saveAt    time.Time              // when changes are stored; zero: there are none
 	checkAt   time.Time              // when members are checked
 	waiting   []func(*errcode.Error) // for the next changes to be stored
-	volatile  bool                   // see QueueRequest
 	deferred  []Ack                  // see deferLocked
 
 	filter filter
+	apiConsumer
 	replies
 	deadLetters
 	counts
@@ -48,7 +47,6 @@ type sharing struct {
 
 // replies is what reply subjects are made of, see subjectLocked.
 type replies struct {
-	consumer  string            // name of the consumer in JetStream's API; empty: the API has not created the group
 	streams   map[string]string // names of topics by their names in reply subjects
 	subjects  jetstream.SubjectWriter
 	delivered uint64 // deliveries in this term
@@ -102,6 +100,8 @@ type Waiter interface {
 	Begin()
 	// Idle reports that the member has got all records that there are.
 	Idle()
+	// Wants reports whether a client waits for a record. After false, Consumer.Progress is called when one does.
+	Wants() bool
 }
 
 // Delivery is a record on its way to a member. It is valid during the call.
@@ -164,9 +164,7 @@ func (m *Consumer) noteSent(p *sharedPartition, off record.Offset) {
 func newSharing(g *Group) *sharing {
 	s := &sharing{group: g, wake: make(chan struct{}, 1), consumers: make(map[group.Consumer]*Consumer), parts: make(map[group.Partition]*sharedPartition)}
 	s.streams = make(map[string]string)
-	if _, name, scoped := strings.Cut(g.meta.Name, ":"); scoped && g.meta.Consumer != nil {
-		s.consumer = group.UnescapeQueue(name)
-	}
+	s.apiConsumer = newAPIConsumer(&g.meta)
 	s.setMembers()
 	return s
 }

@@ -43,6 +43,7 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if err := group.CheckName(name); err != nil {
 		return err
 	}
+	c.keepFailed(name, &s.Settings)
 	if err := s.Settings.Check(); err != nil {
 		return err
 	}
@@ -134,19 +135,27 @@ func (g *Group) consumerNow() (StreamConsumer, []unread) {
 	c.Delivered.Consumer = s.delivered
 	above := uint64(0) // deliveries of records above the floor
 	for _, p := range s.list {
-		open := p.records.Deliveries()
+		log, start := g.logOf(p), record.Offset(0)
+		if log != nil { // trimLocked has no effect before the group has opened the log
+			s.trimLocked(p)
+			start = log.Log().Stats().LogStart
+		}
+		open, position, next := p.records.Deliveries(), max(p.records.Position(), start), max(p.records.Next(), start)
+		if next >= s.skip.From && next < s.skip.To {
+			position, next, open.Next = s.skip.To, s.skip.To, s.skip.To
+		}
 		c.Unacknowledged += open.Delivered
 		c.Redelivered += p.records.Redelivered()
-		c.AckFloor.Stream = max(c.AckFloor.Stream, sequenceBefore(p, p.records.Position()))
+		c.AckFloor.Stream = max(c.AckFloor.Stream, sequenceBefore(p, position))
 		if c.Settings.Records.Filter == "" {
-			above += uint64(max(open.Next-p.records.Position(), 0))
+			above += uint64(max(open.Next-position, 0))
 		} else {
 			above += uint64(open.Delivered)
 		}
-		c.Delivered.Stream = max(c.Delivered.Stream, sequenceBefore(p, open.Next))
+		c.Delivered.Stream = max(c.Delivered.Stream, sequenceBefore(p, max(open.Next, start)))
 		c.Pending += int64(open.Undelivered)
-		if log := g.logOf(p); log != nil {
-			rest = append(rest, unread{log, p.records.Next()})
+		if log != nil {
+			rest = append(rest, unread{log, next})
 		}
 	}
 	c.AckFloor.Consumer = s.delivered - min(above, s.delivered)
@@ -174,60 +183,5 @@ func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
 	return jetstream.Sequence(p.at.ID, next-1)
 }
 
-// Floor is how far the groups that read a topic have finished a partition.
-type Floor struct {
-	Offset   record.Offset // the lowest one that some group has not finished
-	Patterns []string      // subjects that the groups get; nil: all
-	None     bool          // no group reads the topic
-}
-
-// FloorOf returns the floor of a partition. It is false if it is not known, because the groups are not loaded or one
-// that reads the topic has no position yet.
-func (c *Coordinator) FloorOf(at group.Partition) (f Floor, ok bool) {
-	if !c.Runs() {
-		return f, false
-	}
-	f.None = true
-	all := false
-	for _, g := range c.all() {
-		next, patterns, state := g.floorOf(at)
-		switch state {
-		case readsNot:
-			continue
-		case startUnknown:
-			return f, false
-		}
-		if f.None || next < f.Offset {
-			f.Offset = next
-		}
-		f.None, f.Patterns, all = false, append(f.Patterns, patterns...), all || patterns == nil
-	}
-	if all {
-		f.Patterns = nil
-	}
-	return f, true
-}
-
-// reading is how a group reads a partition.
-type reading uint8
-
-const (
-	readsNot reading = iota
-	startUnknown
-	reads
-)
-
-func (g *Group) floorOf(at group.Partition) (next record.Offset, patterns []string, _ reading) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if next, has := g.state.Next(at); has {
-		return next, g.set.Records.Patterns(), reads
-	}
-	if g.readsLocked(at.Topic) {
-		return 0, nil, startUnknown
-	}
-	return 0, nil, readsNot
-}
-
-// Changes counts changes of groups and their positions. While it is the same, so is every Floor.
+// Changes counts changes of groups and their positions. While it is the same, so is every Reading.
 func (c *Coordinator) Changes() uint64 { return c.changes.Load() }

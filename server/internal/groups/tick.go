@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 const (
@@ -73,6 +74,9 @@ func (g *Group) tick() {
 	}
 	if g.share != nil {
 		g.share.signal()
+		if g.share.consumer != "" {
+			g.share.startLocked() // see updateAloneLocked
+		}
 	}
 	before := g.state.Generation()
 	effects, _ := g.state.Step(now, group.Tick{}) // cannot fail
@@ -109,6 +113,9 @@ func (g *Group) checkMembersLocked(now time.Time) {
 func (g *Group) expireLocked(now time.Time) {
 	if g.set.Inactive == 0 || len(g.members) > 0 {
 		return
+	}
+	if g.isBusyLocked() {
+		g.idleFrom = now
 	}
 	if left := g.set.Inactive - now.Sub(g.idleFrom); left > 0 {
 		g.scheduleLocked(left)
@@ -329,7 +336,7 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 			continue
 		}
 		switch {
-		case g.set.Start != group.Latest:
+		case g.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
 			start[id] = p.Log().Stats().LogStart
 		case g.undecided[at]: // the group has begun before the partition was opened
 			start[id] = p.Opened()

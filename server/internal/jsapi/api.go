@@ -46,6 +46,8 @@ type Service struct {
 
 	joining     sync.Mutex // held while a courier joins its group
 	making      sync.Mutex // held while a consumer of a work queue is created
+	altering    sync.Mutex // held while a storedStream is replaced
+	advisories  advisories
 	lastCourier atomic.Uint64
 	pushWake    chan struct{} // one element: there are new push consumers
 
@@ -58,7 +60,9 @@ type Service struct {
 func New(o Options) *Service {
 	s := &Service{Options: o, couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]string), pushWake: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	for _, task := range []func(){s.keepLimits, s.runPushes} {
+	s.advisories.wake = make(chan struct{}, 1)
+	s.Groups.SetStreams(s)
+	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories} {
 		s.tasks.Go(func() {
 			select {
 			case <-s.Groups.Loaded(): // in a cluster, one broker does this for all

@@ -79,7 +79,6 @@ func TestParseConsumerNames(t *testing.T) {
 }
 
 func TestConsumerSettings(t *testing.T) {
-	stream := streamConfig{Subjects: []string{"a.*"}}
 	for config, want := range map[string]string{
 		`{}`: "", `{"filter_subject":"a.*"}`: "a.*", `{"filter_subject":">"}`: "", `{"filter_subject":"a.b"}`: "a.b", `{"filter_subjects":["a.b","a.c"]}`: "a.b,a.c",
 	} {
@@ -87,7 +86,7 @@ func TestConsumerSettings(t *testing.T) {
 		if fault != nil {
 			t.Fatal(fault.Description)
 		}
-		set := c.settings(stream)
+		set := c.settings()
 		if err := set.Check(); err != nil || set.Records.Filter != want || set.Share != group.ShareRecords {
 			t.Errorf("%s: %+v, %v", config, set, err)
 		}

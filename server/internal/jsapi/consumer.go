@@ -184,7 +184,7 @@ func (s *Service) makeConsumer(ctx context.Context, t *broker.Topic, c consumerC
 		return fault
 	}
 	g := groups.StreamConsumer{
-		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(configOf(t)), Config: storedConsumer{time.Now().UTC(), c}.encode(),
+		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{time.Now().UTC(), c}.encode(),
 	}
 	err := s.Groups.CreateConsumer(ctx, g, start)
 	switch {
@@ -250,7 +250,7 @@ func (s *Service) changeConsumer(ctx context.Context, t *broker.Topic, before st
 		}
 	}
 	g := groups.StreamConsumer{
-		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(configOf(t)), Config: storedConsumer{before.Created, c}.encode(),
+		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{before.Created, c}.encode(),
 	}
 	if err := s.Groups.AlterConsumer(ctx, g); err != nil {
 		return faultOf(err)

@@ -264,7 +264,7 @@ func (c *consumerConfig) checkStream(t *broker.Topic, others []groups.StreamCons
 }
 
 // settings returns the settings of the group.
-func (c *consumerConfig) settings(stream streamConfig) group.Settings {
+func (c *consumerConfig) settings() group.Settings {
 	set := group.QueueSettings()
 	set.Start = group.Earliest
 	if c.DeliverPolicy == deliverNew {
@@ -285,18 +285,13 @@ func (c *consumerConfig) settings(stream streamConfig) group.Settings {
 	if r.InFlightMax = c.MaxAckPending; c.MaxAckPending <= 0 {
 		r.InFlightMax = maxAckLimit
 	}
-	if r.DeliverMax = max(c.MaxDeliver, 0); r.DeliverMax > 0 && stream.Retention == retentionWork { // otherwise the failed messages would be deleted
-		r.DeadLetter = stream.Name + failedSuffix
-	}
+	r.DeliverMax = max(c.MaxDeliver, 0)
 	r.AckWait = boundWait(c.AckWait)
 	for _, pause := range c.Backoff {
 		r.Backoff = append(r.Backoff, boundWait(pause))
 	}
 	return set
 }
-
-// failedSuffix follows the name of a work queue in the name of the topic for messages that were delivered too often.
-const failedSuffix = "_failed"
 
 // boundWait keeps a time within the limits that groups have.
 func boundWait(ns int64) time.Duration {

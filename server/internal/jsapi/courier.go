@@ -17,7 +17,7 @@ import (
 // courier is the member of a consumer's group through which its messages leave: in answer to requests (pull.go), or to
 // the subject in its configuration (push.go). It sends them as live messages, so any connection can receive them.
 //
-// The group calls Send, Begin, Idle, End and Moved with its own lock held. The courier's lock is taken after it, so
+// The group calls Send, Begin, Idle, Wants, End and Moved with its own lock held. The courier's lock is taken after it, so
 // methods of the member that lock the group are called without the courier's lock.
 type courier struct {
 	service *Service
@@ -302,6 +302,13 @@ func (c *courier) Idle() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.idleLocked()
+}
+
+// Wants implements groups.Waiter.
+func (c *courier) Wants() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.pulls) > 0 || c.push.bound || c.over
 }
 
 // Silent implements groups.Receiver. Requests have times, and live messages are sent only to subscriptions that exist.

@@ -2,16 +2,14 @@ package jsapi
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/groups"
 )
 
 // limitsEvery is how often streams with limits of their own are checked.
@@ -20,14 +18,17 @@ const limitsEvery = 250 * time.Millisecond
 // limitsRetry is the pause after the limits of a stream could not be applied.
 const limitsRetry = 2 * time.Second
 
-// keepLimits deletes what JetStream's limits say, and topics do not do by themselves: the messages beyond max_msgs, and
-// those that all consumers of a workqueue or interest stream have acknowledged.
+// limitsShare makes the checks of one stream take at most a fifth of the time. A check of a full queue visits every job.
+const limitsShare = 5
+
+// keepLimits deletes what JetStream's limits say, and topics do not do by themselves: the messages beyond max_msgs. Of a
+// workqueue or interest stream, it also deletes the acknowledged messages and those beyond max_bytes.
 func (s *Service) keepLimits() {
 	tick := time.NewTicker(limitsEvery)
 	defer tick.Stop()
 	var limited []*broker.Topic
 	checked := make(map[string]string)    // what the limits depend on, by topic id
-	retryAt := make(map[string]time.Time) // after a failure, by topic id
+	retryAt := make(map[string]time.Time) // after a failure or a long check, by topic id
 	for version := uint64(0); ; {
 		if now := s.Broker.Version() + 1; now != version {
 			version, limited = now, limited[:0]
@@ -40,10 +41,11 @@ func (s *Service) keepLimits() {
 			}
 		}
 		for _, t := range limited {
-			switch state := s.limitState(t); {
-			case checked[t.Meta.ID] == state || time.Now().Before(retryAt[t.Meta.ID]):
+			switch state, begin := s.limitState(t), time.Now(); {
+			case checked[t.Meta.ID] == state || begin.Before(retryAt[t.Meta.ID]):
 			case s.applyLimits(s.ctx, t):
 				checked[t.Meta.ID] = state
+				retryAt[t.Meta.ID] = begin.Add(limitsShare * time.Since(begin))
 			default:
 				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
 			}
@@ -79,65 +81,100 @@ func (s *Service) limitState(t *broker.Topic) string {
 // applyLimits deletes the messages of one stream that its limits do not allow. It returns false if it must be
 // retried, for example because the leader of a partition or of the groups is changing.
 func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) {
-	if len(t.Meta.Stream) == 0 {
+	t = t.Current()
+	if !hasLimits(stored(t).Config) {
 		return true
 	}
-	c := stored(t).Config
-	if !hasLimits(c) {
-		return true
-	}
-	done = true
-	for _, p := range extents(ctx, t) {
-		to := p.start
-		if c.MaxMsgs > 0 {
-			to = max(to, p.end-record.Offset(max(c.MaxMsgs/int64(t.Meta.Partitions), 1)))
-		}
-		if c.Retention != retentionLimits {
-			floor, ok := s.Groups.FloorOf(group.Partition{Topic: t.Meta.Name, ID: p.log.Name.ID})
-			switch {
-			case !ok || floor.None && c.Retention == retentionWork:
-			case floor.None:
-				to = p.end
-			case c.Retention == retentionWork && floor.Patterns != nil:
-				to = max(to, s.taken(ctx, t, p, floor))
-			default:
-				to = max(to, floor.Offset)
+	all := extents(ctx, t)
+	done = len(all) == int(t.Meta.Partitions)
+	for _, p := range all {
+		if err := s.limit(ctx, t, p); err != nil {
+			done = false
+			if ctx.Err() == nil && !errors.Is(err, errNotReady) {
+				s.Logger.Warn("messages beyond the limits of a stream were not deleted; will retry", "stream", t.Meta.Name, "err", err)
 			}
-		}
-		if to <= p.start {
-			continue
-		}
-		if p.log.IsReplicated() && p.log.Down() != nil {
-			done = false
-			continue
-		}
-		// A former coordinator lacks the consumers that were created since.
-		if c.Retention != retentionLimits && s.Groups.Confirm(ctx) != nil {
-			return false
-		}
-		if _, err := s.Broker.Trim(ctx, p.log, min(to, p.end)); err != nil && ctx.Err() == nil {
-			s.Logger.Warn("messages beyond the limits of a stream were not deleted; will retry", "stream", t.Meta.Name, "err", err)
-			done = false
 		}
 	}
 	return done
 }
 
-// taken returns the first offset below the floor whose subject no consumer gets. A work queue keeps it until there is
-// one. If there is no such record, it returns the floor.
-func (s *Service) taken(ctx context.Context, t *broker.Topic, p extent, floor groups.Floor) record.Offset {
-	from := cursor.New(p.log, p.start)
-	defer from.Release()
-	var r record.Record
-	for {
-		off, ok, err := from.Record(ctx, min(floor.Offset, p.end), &r)
-		switch {
-		case err != nil:
-			return p.start
-		case !ok:
-			return floor.Offset
-		case !group.MatchesAny(floor.Patterns, jetstream.Subject(&r, t.Meta.Name)):
-			return off
+// errNotReady means that nothing may be deleted now, because groups are missing or a leader changes.
+var errNotReady = errors.New("the consumers or the partition are not available")
+
+// limit trims one partition.
+func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
+	stream := stored(t)
+	most := size{messages: -1, bytes: t.Set.RetentionBytes}
+	if n := stream.Config.MaxMsgs; n > 0 {
+		most.messages = max(n/int64(t.Meta.Partitions), 1)
+	}
+	finished, to := p.start, p.end-record.Offset(most.messages)
+	if stream.Config.Retention != retentionLimits {
+		jobs, err := s.openJobs(t, p)
+		if err != nil {
+			return err
+		}
+		if finished, err = jobs.first(ctx); err != nil {
+			return err
+		}
+		// ReadersChange stores its offset before the readers change, so it is read after them.
+		if to, err = jobs.evict(ctx, max(finished, stored(t.Current()).Uncounted[p.log.Name.ID]), most); err != nil {
+			return err
 		}
 	}
+	switch to = max(to, finished); {
+	case to <= p.start:
+		return nil
+	case p.log.IsReplicated() && p.log.Down() != nil:
+		return errNotReady
+	case stream.Config.Retention != retentionLimits:
+		if s.Groups.Confirm(ctx) != nil { // a former coordinator lacks the consumers that were created since
+			return errNotReady
+		}
+		s.Groups.PassOver(t, p.log, finished)
+	}
+	_, err := s.Broker.Trim(ctx, p.log, to)
+	return err
+}
+
+// ReadersChange implements groups.Streams. Only the groups store which jobs after an open one are acknowledged. After
+// the change, these jobs could look open and evict it. So the records that exist now no longer count for the limits.
+func (s *Service) ReadersChange(ctx context.Context, topic string) *errcode.Error {
+	t := s.Broker.Lookup([]byte(topic))
+	if t == nil || !t.Meta.IsQueue() || stored(t).Config.MaxMsgs <= 0 && t.Set.RetentionBytes < 0 {
+		return nil
+	}
+	s.altering.Lock()
+	defer s.altering.Unlock()
+	stream, changed := stored(t.Current()), false
+	if stream.Uncounted == nil {
+		stream.Uncounted = make(map[partition.ID]record.Offset)
+	}
+	all := extents(ctx, t)
+	if len(all) < int(t.Meta.Partitions) {
+		return errcode.New(errcode.StorageUnavailable, "a partition of stream "+topic+" is offline", "try again")
+	}
+	for _, p := range all {
+		if id := p.log.Name.ID; p.end > stream.Uncounted[id] && s.hasGaps(ctx, t, p) {
+			stream.Uncounted[id], changed = p.end, true
+		}
+	}
+	if !changed {
+		return nil
+	}
+	return s.Admin.AlterStream(ctx, topic, nil, stream.encode())
+}
+
+// hasGaps reports whether a finished job may follow an open one.
+func (s *Service) hasGaps(ctx context.Context, t *broker.Topic, p extent) bool {
+	jobs, err := s.openJobs(t, p)
+	if err != nil {
+		return true
+	}
+	first, err := jobs.first(ctx)
+	if err != nil {
+		return true
+	}
+	open, err := jobs.count(ctx, first, false)
+	return err != nil || open.messages < int64(p.end-first)
 }

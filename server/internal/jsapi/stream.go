@@ -188,7 +188,10 @@ func (s *Service) updateStream(ctx context.Context, names []string, r *Request) 
 	if fault != nil {
 		return nil, fault
 	}
-	before := stored(t)
+	s.altering.Lock()
+	defer s.altering.Unlock()
+	next := stored(t.Current())
+	next.Config = c
 	switch now := configOf(t); {
 	case !t.IsRecording():
 		return nil, refused("a change of a topic that does not record subjects is", "use trunkline topic alter")
@@ -196,10 +199,14 @@ func (s *Service) updateStream(ctx context.Context, names []string, r *Request) 
 		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not change retention policy")
 	case c.Storage != now.Storage:
 		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not change storage type")
+	case now.DenyDelete && !c.DenyDelete:
+		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not cancel deny message deletes")
+	case now.DenyPurge && !c.DenyPurge:
+		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not cancel deny purge")
 	case c.partitions() != int64(t.Meta.Partitions):
 		return nil, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
 	}
-	if err := s.Admin.AlterStream(ctx, t.Meta.Name, c.settings(), storedStream{before.Created, c}.encode()); err != nil {
+	if err := s.Admin.AlterStream(ctx, t.Meta.Name, c.settings(), next.encode()); err != nil {
 		return nil, streamFault(err)
 	}
 	return s.describe(ctx, t.Current()), nil

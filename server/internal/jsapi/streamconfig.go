@@ -9,7 +9,10 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // streamConfig is the configuration of a stream, with the fields that a topic can have.
@@ -56,9 +59,9 @@ var streamHints = map[string]string{
 const partitionsKey = "trunkline.partitions"
 
 const (
-	retentionLimits   = "limits"
-	retentionInterest = "interest"
-	retentionWork     = "workqueue"
+	retentionLimits   = string(catalog.RetentionLimits)
+	retentionInterest = string(catalog.RetentionInterest)
+	retentionWork     = string(catalog.RetentionWork)
 	duplicatesDefault = 2 * time.Minute
 )
 
@@ -174,6 +177,8 @@ func (c *streamConfig) settings() []string {
 type storedStream struct {
 	Created time.Time    `json:"created"`
 	Config  streamConfig `json:"config"`
+	// Uncounted has for each partition an offset below which records do not count for the limits, see ReadersChange.
+	Uncounted map[partition.ID]record.Offset `json:"uncounted,omitempty"`
 }
 
 // stored reads the stream configuration from the metadata of a topic. It is empty if the API has not created the topic.

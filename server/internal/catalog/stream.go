@@ -1,0 +1,29 @@
+package catalog
+
+import "encoding/json"
+
+// Retention is a stream's rule for deleting messages, with JetStream's names.
+type Retention string
+
+// The rules. With interest and workqueue, acknowledgements delete messages.
+const (
+	RetentionLimits   Retention = "limits"
+	RetentionInterest Retention = "interest"
+	RetentionWork     Retention = "workqueue"
+)
+
+// Retention returns the rule of a topic. It is RetentionLimits if JetStream's API has not created the topic.
+func (t *Topic) Retention() Retention {
+	var stream struct {
+		Config struct {
+			Retention Retention `json:"retention"`
+		} `json:"config"`
+	}
+	if len(t.Stream) == 0 || json.Unmarshal(t.Stream, &stream) != nil || stream.Config.Retention == "" {
+		return RetentionLimits
+	}
+	return stream.Config.Retention
+}
+
+// IsQueue reports whether acknowledgements delete the topic's records. Its limits then count only the other records.
+func (t *Topic) IsQueue() bool { return t.Retention() != RetentionLimits }

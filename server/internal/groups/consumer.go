@@ -1,0 +1,174 @@
+package groups
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// This file has the rules in which the consumers of JetStream's API differ from other groups.
+
+// Streams is JetStream's API, as far as groups call it.
+type Streams interface {
+	// GaveUp reports a record that a consumer does not deliver again. The group is locked, so it must not block.
+	GaveUp(GivenUp)
+	// ReadersChange is called before a group of a topic is created or deleted, or gets another filter. Acknowledged
+	// records may look unacknowledged afterwards. An error prevents the change.
+	ReadersChange(ctx context.Context, topic string) *errcode.Error
+}
+
+// GivenUp is a record that was delivered too often, or that a client has terminated.
+type GivenUp struct {
+	Topic, Consumer string
+	Last            StreamPosition // Consumer is set only with Terminated
+	Deliveries      int
+	Terminated      bool
+	Reason          string // of the client
+}
+
+// SetStreams makes the groups call s from now on.
+func (c *Coordinator) SetStreams(s Streams) { c.streams.Store(&s) }
+
+// apiConsumer is the part of sharing for JetStream's API.
+type apiConsumer struct {
+	consumer string      // name in the API; empty: the API has not created the group
+	volatile bool        // see QueueRequest
+	pushes   bool        // records are sent without requests
+	skip     group.Range // offsets before the consumer's start that had no records when it was created
+}
+
+func newAPIConsumer(meta *catalog.Group) apiConsumer {
+	_, name, scoped := strings.Cut(meta.Name, ":")
+	if !scoped || meta.Consumer == nil {
+		return apiConsumer{}
+	}
+	var stored struct {
+		Skip   group.Range `json:"skip"`
+		Config struct {
+			DeliverSubject string `json:"deliver_subject"`
+		} `json:"config"`
+	}
+	_ = json.Unmarshal(meta.Consumer, &stored) // written by package jsapi
+	return apiConsumer{consumer: group.UnescapeQueue(name), pushes: stored.Config.DeliverSubject != "", skip: stored.Skip}
+}
+
+// FailedSuffix follows the name of a stream in the name of the default topic for its dead letters.
+const FailedSuffix = "_failed"
+
+// keepFailed gives a consumer a topic for dead letters if its stream would delete the records that it gives up.
+func (c *Coordinator) keepFailed(name string, set *group.Settings) {
+	topic, _, _ := strings.Cut(name, ":")
+	if r := &set.Records; r.Explicit && r.DeliverMax > 0 && r.DeadLetter == "" {
+		if t := c.broker.Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
+			r.DeadLetter = topic + FailedSuffix
+		}
+	}
+}
+
+// nextLocked works like the method of p, within the limits of a consumer.
+func (s *sharing) nextLocked(p *sharedPartition) (from *source, at record.Offset, ok bool) {
+	from, at, ok = p.nextLocked()
+	if !ok || s.consumer == "" || from != &p.fresh || from.loaded {
+		return from, at, ok
+	}
+	if at >= s.skip.From && at < s.skip.To {
+		p.records.Pass(min(s.skip.To, p.log.HighWatermark()), false)
+		return s.nextLocked(p)
+	}
+	return from, at, !s.isFullLocked()
+}
+
+// isFullLocked reports whether a consumer has max_ack_pending records without an acknowledgement. Records that wait for
+// their next delivery count, too, so a limit of 1 keeps the order.
+func (s *sharing) isFullLocked() bool {
+	set := &s.group.set.Records
+	if s.consumer == "" || !set.Explicit || set.KeyOrder {
+		return false
+	}
+	open := 0
+	for _, p := range s.list {
+		open += p.records.Open()
+	}
+	return open >= set.InFlightMax
+}
+
+// blockSatedLocked blocks a member that has no request for records, and reports whether it is one. Reading ahead for it
+// would apply a filter and a limit that may change before the next request.
+func (s *sharing) blockSatedLocked(m *Consumer) bool {
+	sated := m.waits != nil && !m.waits.Wants()
+	if sated {
+		s.members.Block(m.id, true)
+	}
+	return sated
+}
+
+// trimLocked ends the deliveries of a consumer whose records were deleted, so that they do not count for its limit.
+func (s *sharing) trimLocked(p *sharedPartition) {
+	if s.consumer != "" && p.log != nil && !s.group.restored[p.at] {
+		p.records.Trim(p.log.Log().Stats().LogStart)
+	}
+}
+
+// updateAloneLocked handles the timeouts of a consumer without members, whose clients may still work on records.
+func (s *sharing) updateAloneLocked(now time.Time) {
+	if s.consumer == "" || len(s.consumers) > 0 || s.group.deleted {
+		return
+	}
+	if next := s.updateLocked(now); !next.IsZero() {
+		s.group.scheduleLocked(max(next.Sub(now), 0))
+	}
+}
+
+// isPulled reports whether clients ask for the group's records, and so are no members while they work on them.
+func (g *Group) isPulled() bool {
+	return g.share != nil && g.share.consumer != "" && !g.share.pushes && g.set.Records.Explicit
+}
+
+// isBusyLocked reports whether clients that are no members work on records, or will get delayed ones.
+func (g *Group) isBusyLocked() bool {
+	if !g.isPulled() {
+		return false
+	}
+	info := g.share.infoLocked()
+	return info.InFlight+info.Delayed > 0
+}
+
+// causeTerminated begins the cause of a record that a client has given up.
+const causeTerminated = "a member ended it (+TERM)"
+
+// terminateLocked gives a record up at the request of a client. It returns false if that has no effect.
+func (s *sharing) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool {
+	off, cause := a.Of.Offset, causeTerminated
+	if a.Reason != "" {
+		cause += ": " + a.Reason
+	}
+	if !p.records.Terminate(off, attempt, cause) {
+		waits := attempt > 0 && p.records.State(off) != group.InFlight // for its next delivery
+		if s.consumer == "" || !waits || !p.records.Ack(off) {
+			return false
+		}
+	}
+	s.reportLocked(p, off, GivenUp{Last: StreamPosition{Consumer: a.Of.Count}, Deliveries: a.Of.Attempt, Terminated: true, Reason: a.Reason})
+	return true
+}
+
+// reportFailureLocked reports a record that was delivered too often.
+func (s *sharing) reportFailureLocked(p *sharedPartition, f group.Failure) {
+	if !strings.HasPrefix(f.Cause, causeTerminated) {
+		s.reportLocked(p, f.Offset, GivenUp{Deliveries: f.Attempts})
+	}
+}
+
+func (s *sharing) reportLocked(p *sharedPartition, off record.Offset, g GivenUp) {
+	if to := s.group.coordinator.streams.Load(); to != nil && s.consumer != "" {
+		g.Topic, g.Consumer, g.Last.Stream = p.at.Topic, s.consumer, jetstream.Sequence(p.at.ID, off)
+		(*to).GaveUp(g)
+	}
+}
