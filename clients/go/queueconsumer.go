@@ -1,6 +1,7 @@
 package trunkline
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -60,6 +61,8 @@ type QueueConsumer struct {
 	final   error         // guarded by mu; why no more records follow
 	ackWait time.Duration // guarded by mu; after this time the server delivers a record again; 0: never
 	taken   time.Time     // guarded by mu; when the application got its last record
+	seen    string        // guarded by mu; reply subject of the last record that the application got; empty: none
+	leaving bool          // guarded by mu; the server takes back the records that arrive and need an acknowledgement
 }
 
 // unackedBytesMax is the size of received records from which the consumer stops reading, so that the server sends records to
@@ -232,18 +235,40 @@ func (c *QueueConsumer) serve(l *queueLink) (closed bool) {
 		defer tick.Stop()
 		due = tick.C
 	}
+	var busy <-chan time.Time
+	if interval > busyEvery {
+		busy = time.Tick(busyEvery)
+	}
 	for {
 		select {
 		case <-c.stop:
 			return true
 		case <-l.ended:
 			return false
+		case now := <-busy:
+			if subject := c.nextWaiting(now); subject != "" {
+				c.acks.send(&queueAck{subject: subject, payload: inProgress})
+			}
 		case now := <-due:
 			for _, subject := range c.extend(now) {
 				c.acks.send(&queueAck{subject: subject, payload: inProgress})
 			}
 		}
 	}
+}
+
+// busyEvery is how often a consumer with waiting records reports that it is working. The server sends more and more
+// records to a member without any report, because it may be collecting a batch.
+const busyEvery = time.Second
+
+// nextWaiting returns the reply subject of the next record, or "" if there is none or the application may hang.
+func (c *QueueConsumer) nextWaiting(now time.Time) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.waiting) == 0 || now.Sub(c.taken) >= c.ackWait-c.ackWait/extensionsPerWait || c.waiting[0].isExpired(now) {
+		return ""
+	}
+	return c.waiting[0].reply
 }
 
 // extend extends the time of waiting records, and returns their reply subjects. If the application has got no record for as
@@ -271,14 +296,26 @@ func (c *QueueConsumer) leave(l *queueLink) error {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	settings, err := c.settings(ctx, l.link)
-	// With ack=explicit, the server delivers the records that are in flight to other members when the connection ends, but
-	// not after an UNSUB. Without it, they count as processed, so all that were sent must arrive first.
-	if err != nil || settings["ack"] != "explicit" {
+	if err == nil && settings["ack"] == "explicit" {
+		// Servers that refuse this option release the records when the connection ends, and count their deliveries.
+		_, _ = l.link.Call(ctx, "UNSUB "+queueSID+" seen="+c.lastSeen(), false)
+	} else { // the records count as processed, so all that were sent must arrive first
 		_, err = l.link.Call(ctx, "UNSUB "+queueSID, false)
 	}
 	l.link.Close()
 	c.dropUnfinished()
 	return c.acks.lost(err)
+}
+
+// lastSeen ends the delivery of records that need an acknowledgement, and returns the value for UNSUB's option seen.
+func (c *QueueConsumer) lastSeen() string {
+	c.mu.Lock()
+	c.leaving = true
+	c.mu.Unlock()
+	c.dropUnfinished()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return cmp.Or(c.seen, "none")
 }
 
 // dropUnfinished removes the waiting records that the server delivers again, because their connection has ended.
@@ -331,9 +368,12 @@ func (l *queueLink) Message(f *line.Frame) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if out.reply == "" {
+	switch {
+	case out.reply == "":
 		c.unacked += out.size()
-	} else if c.ackWait > 0 {
+	case c.leaving:
+		return nil
+	case c.ackWait > 0:
 		out.until = time.Now().Add(c.ackWait)
 	}
 	c.waiting = append(c.waiting, out)
@@ -463,6 +503,8 @@ func (c *QueueConsumer) take(limit int, now time.Time) (_ []QueueRecord, final b
 	for i := range some {
 		if some[i].reply == "" {
 			c.unacked -= some[i].size()
+		} else {
+			c.seen = some[i].reply
 		}
 	}
 	signal(c.room)
@@ -472,9 +514,9 @@ func (c *QueueConsumer) take(limit int, now time.Time) (_ []QueueRecord, final b
 // Close leaves the group and returns when the server has received all acknowledgements. It returns an error if some did not
 // arrive. Then the server delivers their records again.
 //
-// With ack=explicit, other members get the records that the application has not acknowledged. Otherwise the records that the
-// consumer has received count as processed. Records and Poll still return them, and then ErrClosed. Close may be called more
-// than once.
+// With ack=explicit, other members get the records that the application has not acknowledged. Only those that Records or
+// Poll have returned count as delivered. Without ack=explicit, the records that the consumer has received count as
+// processed. Records and Poll still return them, and then ErrClosed. Close may be called more than once.
 func (c *QueueConsumer) Close() error {
 	c.close()
 	return c.err

@@ -14,6 +14,12 @@ type Consumers struct {
 	// Short gives each member only as many records as it needs to stay busy. A record that waits in a member's buffer would
 	// hold back the later ones with its key.
 	Short bool
+	// Isolating is set while suspects wait. Paced members then get no other records, so that they become free for them.
+	Isolating bool
+
+	now        int64 // time of the last Tick, in nanoseconds since the epoch
+	stalled    int   // members, see isolation
+	deliveries uint64
 
 	all  []consumerLoad // by id
 	next int            // index of the member that is asked first
@@ -27,6 +33,7 @@ type consumerLoad struct {
 	window   int  // with Short: how many records it may have in flight
 	limited  bool // it could have got a record, but had window of them
 	calm     int  // records that it has finished since window was too small
+	pace
 }
 
 const (
@@ -45,7 +52,7 @@ func (c *Consumers) hasRoom(l *consumerLoad, window int) bool {
 		l.limited = true
 		return false
 	}
-	return true
+	return !l.paced || c.allows(l)
 }
 
 // adapt changes the window of a member that has finished a record.
@@ -84,12 +91,18 @@ func (c *Consumers) Add(id Consumer) {
 // Remove removes a member.
 func (c *Consumers) Remove(id Consumer) {
 	if i, found := c.find(id); found {
+		c.setStalled(&c.all[i], false)
 		c.all = slices.Delete(c.all, i, i+1)
 	}
 }
 
-// HasRoom reports whether Choose would return a member.
+// HasRoom reports whether Choose would return a member, or ChooseAlone while suspects wait.
 func (c *Consumers) HasRoom() bool {
+	if c.Isolating {
+		if _, ok := c.ChooseAlone(); ok {
+			return true
+		}
+	}
 	window := c.Window()
 	for i := range c.all {
 		if c.hasRoom(&c.all[i], window) {

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -42,11 +41,15 @@ const (
 
 // openRecord is a record that was read and is not done.
 type openRecord struct {
-	state    RecordState
-	consumer Consumer // that has it in flight; 0: none
-	attempts int      // deliveries so far
-	due      int64    // nanoseconds since the epoch; 0: never. Without pointers the map costs the garbage collector nothing
-	key      uint64   // 0: the record has no key
+	state     RecordState
+	suspicion Suspicion
+	doubtful  bool     // if this delivery is not acknowledged, another record may be the cause
+	consumer  Consumer // that has it in flight; 0: none
+	attempts  int      // deliveries so far
+	due       int64    // nanoseconds since the epoch; 0: never. Without pointers the map costs the garbage collector nothing
+	key       uint64   // 0: the record has no key
+	number    uint64   // of the delivery among those of the group
+	sequence  int64    // of the delivery among those of the member
 }
 
 // Failure is a record that was given up.
@@ -70,13 +73,13 @@ type Records struct {
 	unsaved  Ranges        // became done since the last TakeUnsaved
 	open     openRecords
 	ready    []record.Offset // open records that can be delivered again, ascending
+	suspects []record.Offset // the same for those that are delivered alone
 	keys     map[uint64][]record.Offset
 	held     int       // records that wait for an earlier one with their key
 	due      time.Time // no record is due earlier; zero: none is
 	failures []Failure
 	skipped  int64
-	attempts map[record.Offset]int // of records that were delivered before r was created, and not read since
-	retried  []record.Offset       // records whose delivery has failed since the last TakeRetried
+	retries
 }
 
 // NewRecords returns the state of a partition that continues at position. Records in done are not delivered.
@@ -90,35 +93,13 @@ func NewRecords(rules Rules, members *Consumers, position record.Offset, done Ra
 }
 
 // SetRules changes the rules for later deliveries. Explicit and KeyOrder must stay.
-func (r *Records) SetRules(rules Rules) { r.rules = rules }
-
-// SetAttempts sets how often records were delivered in vain before r was created.
-func (r *Records) SetAttempts(attempts map[record.Offset]int) { r.attempts = attempts }
-
-// Retried returns how often records were delivered in vain that are not done: all of them, or those that have changed since
-// the last call. It is empty if the rules do not depend on it.
-func (r *Records) Retried(all bool) map[record.Offset]int {
-	found := make(map[record.Offset]int)
-	if all {
-		maps.DeleteFunc(r.attempts, func(off record.Offset, _ int) bool { return r.State(off) == Done })
-		maps.Copy(found, r.attempts)
-		r.retried = r.open.offsets()
+func (r *Records) SetRules(rules Rules) {
+	suspects := r.suspects
+	r.rules, r.suspects = rules, nil
+	for _, off := range suspects {
+		r.offer(off)
 	}
-	for _, off := range r.retried {
-		o, _ := r.open.get(off)
-		if o.state == InFlight {
-			o.attempts--
-		}
-		if o.attempts > 0 && r.countsAttempts() {
-			found[off] = o.attempts
-		}
-	}
-	r.retried = nil
-	return found
 }
-
-// countsAttempts reports whether the number of deliveries has an effect.
-func (r *Records) countsAttempts() bool { return r.rules.DeliverMax > 0 || len(r.rules.Backoff) > 0 }
 
 // Changed reports whether there is something to store.
 func (r *Records) Changed() bool { return len(r.unsaved) > 0 || len(r.retried) > 0 }
@@ -149,6 +130,11 @@ func (r *Records) Count() (inFlight, delayed int) {
 		case InFlight:
 			inFlight++
 		case Delayed:
+			delayed++
+		}
+	}
+	for off, stored := range r.earlier {
+		if !stored.Until.IsZero() && r.State(off) != Done {
 			delayed++
 		}
 	}
@@ -223,9 +209,7 @@ func (r *Records) Read(off record.Offset, key uint64) (deliver bool) {
 	if r.State(off) == Done {
 		return false
 	}
-	o := openRecord{attempts: r.attempts[off]}
-	delete(r.attempts, off)
-	return r.admit(off, o, key)
+	return r.resume(off, key)
 }
 
 // admit adds an open record and returns whether it can be delivered now.
@@ -264,6 +248,11 @@ func (r *Records) Reopen(off record.Offset, key uint64) bool {
 
 // Again returns the first record that was read earlier and can be delivered now.
 func (r *Records) Again() (off record.Offset, ok bool) {
+	if len(r.suspects) > 0 {
+		if _, ok := r.members.ChooseAlone(); ok {
+			return r.suspects[0], true
+		}
+	}
 	if len(r.ready) == 0 {
 		return 0, false
 	}
@@ -275,9 +264,12 @@ func (r *Records) Again() (off record.Offset, ok bool) {
 func (r *Records) Deliver(now time.Time, off record.Offset, to Consumer) (attempt int) {
 	r.unready(off)
 	o, _ := r.open.get(off)
-	o.state, o.consumer = InFlight, to
+	o.state, o.consumer, o.doubtful = InFlight, to, false
 	o.attempts++
-	r.members.Move(to, 1)
+	r.members.noteDelivery(now.UnixNano(), &o, r.holdFor(&o))
+	if r.stopping {
+		r.retried = append(r.retried, off)
+	}
 	if wait := r.rules.wait(o.attempts); r.rules.Explicit && wait > 0 {
 		o.due = r.expect(now.Add(wait))
 	}
@@ -317,9 +309,12 @@ func (r *Records) AckRange(one Range) {
 
 // Nak makes a record available again after delay. It returns false if the record is not in flight with this attempt.
 func (r *Records) Nak(now time.Time, off record.Offset, attempt int, delay time.Duration) bool {
-	if _, ok := r.delivery(off, attempt); !ok {
+	o, ok := r.delivery(off, attempt)
+	if !ok {
 		return false
 	}
+	o.suspicion, o.doubtful = Unsuspected, false
+	r.open.set(off, o)
 	r.again(now, off, delay, "the last member refused it (-NAK)")
 	return true
 }
@@ -347,6 +342,9 @@ func (r *Records) Extend(now time.Time, off record.Offset, attempt int) bool {
 	}
 	o.due = r.expect(now.Add(r.rules.wait(attempt)))
 	r.open.set(off, o)
+	if l := r.members.load(o.consumer); l != nil {
+		l.activeAt, l.holdUntil = now.UnixNano(), max(l.holdUntil, now.Add(l.hold).UnixNano())
+	}
 	return true
 }
 
@@ -383,7 +381,7 @@ func (r *Records) Tick(now time.Time) {
 			r.open.set(off, o)
 			r.offer(off)
 		default:
-			r.again(now, off, 0, "no acknowledgement came in time")
+			r.expire(now, off, o)
 		}
 	}
 }
@@ -460,12 +458,12 @@ func (r *Records) TakeFailures() []Failure {
 // again delivers a record again after delay, or gives it up.
 func (r *Records) again(now time.Time, off record.Offset, delay time.Duration, cause string) {
 	o, _ := r.open.get(off)
-	if r.rules.DeliverMax > 0 && o.attempts >= r.rules.DeliverMax {
+	if r.rules.DeliverMax > 0 && o.attempts >= r.rules.DeliverMax && !o.doubtful {
 		r.fail(off, o, cause)
 		return
 	}
 	r.members.Move(o.consumer, -1)
-	if r.countsAttempts() {
+	if r.rules.Explicit {
 		r.retried = append(r.retried, off)
 	}
 	o.state, o.consumer, o.due = Available, 0, 0
@@ -495,18 +493,27 @@ func (r *Records) expect(t time.Time) int64 {
 
 // offer adds a record to those that can be delivered again.
 func (r *Records) offer(off record.Offset) {
-	if i, found := slices.BinarySearch(r.ready, off); !found {
-		r.ready = slices.Insert(r.ready, i, off)
+	list := &r.ready
+	if r.IsSuspect(off) {
+		list = &r.suspects
+	}
+	if i, found := slices.BinarySearch(*list, off); !found {
+		*list = slices.Insert(*list, i, off)
 	}
 }
 
 func (r *Records) unready(off record.Offset) {
-	if len(r.ready) == 0 {
-		return
+	if len(r.ready) > 0 || len(r.suspects) > 0 {
+		r.ready, r.suspects = without(r.ready, off), without(r.suspects, off)
 	}
-	if i, found := slices.BinarySearch(r.ready, off); found {
-		r.ready = slices.Delete(r.ready, i, i+1)
+}
+
+// without removes an offset from an ascending list.
+func without(list []record.Offset, off record.Offset) []record.Offset {
+	if i, found := slices.BinarySearch(list, off); found {
+		return slices.Delete(list, i, i+1)
 	}
+	return list
 }
 
 // finish marks a record as done.

@@ -380,7 +380,7 @@ func TestRetriedRestoresTheCountOfDeliveries(t *testing.T) {
 		r.Deliver(now, off, 1)
 	}
 	r.Nak(now, 1, 1, 0)
-	if got := r.Retried(false); len(got) != 1 || got[1] != 1 {
+	if got := r.Retried(false); len(got) != 1 || got[1].Attempts != 1 {
 		t.Errorf("changed: %v", got)
 	}
 	if got := r.Retried(false); len(got) != 0 {
@@ -388,11 +388,11 @@ func TestRetriedRestoresTheCountOfDeliveries(t *testing.T) {
 	}
 	r.Deliver(now, 1, 1)
 	all := r.Retried(true)
-	if len(all) != 1 || all[1] != 1 {
+	if len(all) != 1 || all[1].Attempts != 1 {
 		t.Errorf("all: %v", all)
 	}
 	next := NewRecords(rules, &Consumers{}, 0, nil)
-	next.SetAttempts(all)
+	next.SetRetries(all)
 	for off, want := range []int{1, 2, 1} {
 		next.Read(record.Offset(off), 0)
 		if got := next.Deliver(now, record.Offset(off), 1); got != want {

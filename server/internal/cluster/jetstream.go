@@ -35,7 +35,17 @@ func (n *Node) PassToGroups(m *jetstream.Message) bool {
 	return to != nil && to.Post(peer.KindJetStream, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
 }
 
-// serveJetStream handles such a message. Requests may block, so each has a goroutine.
+// FlushToGroups implements conn.Peers. Messages are handled in their order, and every version refuses an empty command.
+func (n *Node) FlushToGroups(ctx context.Context) {
+	leader, _ := n.broker.GroupsLeader()
+	if to := n.link(leader); to != nil {
+		if m, err := to.Call(ctx, peer.KindCall); err == nil {
+			m.Free()
+		}
+	}
+}
+
+// serveJetStream handles a message of PassToGroups. Requests may block, so each has a goroutine.
 func (n *Node) serveJetStream(r *peer.Request) {
 	m, ok := parseMessage(r.Body)
 	if !ok {

@@ -55,6 +55,8 @@ type Peers interface {
 	// PassToGroups passes a message for JetStream's API on to the broker that runs the consumer groups. It returns
 	// false if that broker cannot be reached.
 	PassToGroups(m *jetstream.Message) bool
+	// FlushToGroups returns when that broker has applied the acknowledgements that were passed on, or ctx has ended.
+	FlushToGroups(ctx context.Context)
 }
 
 // Tuning holds the options that can change while the server runs. Limits per connection apply to connections accepted

@@ -143,7 +143,8 @@ type connect struct {
 	Pedantic   *bool  `json:"pedantic,omitempty"`
 	Echo       *bool  `json:"echo,omitempty"`
 	NoReply    bool   `json:"no_responders"`
-	Relay      bool   `json:"relay,omitempty"` // see options
+	Relay      bool   `json:"relay,omitempty"`          // see options
+	Address    string `json:"client_address,omitempty"` // with Relay: where the other broker's client is
 }
 
 // parseConnect parses the JSON of CONNECT. Without JSON, all fields have their defaults.

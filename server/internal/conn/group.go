@@ -27,6 +27,7 @@ type memberships struct {
 	joined    map[string]*groups.Membership // by name; only the reader uses them
 	elsewhere relay.Session                 // of groups that another broker runs
 	relayed   []string                      // topics that existed when the client of another broker sent the next SUB; only the reader uses them
+	gone      bool                          // the client of another broker has ended its connection; only the reader uses it
 	pulls     jsapi.ForwardedPulls
 }
 
@@ -110,10 +111,13 @@ func (c *conn) Connect() []byte {
 	if known := c.seen.client.Load(); known != nil {
 		ask = *known
 	}
-	ask.Relay = true
+	ask.Relay, ask.Address = true, c.nc.RemoteAddr().String()
 	text, _ := json.Marshal(ask) // texts and numbers: this cannot fail
 	return text
 }
+
+// FlushAcks implements relay.Owner.
+func (c *conn) FlushAcks(ctx context.Context) { c.srv.opt.Peers.FlushToGroups(ctx) }
 
 // Ping implements relay.Owner.
 func (c *conn) Ping(queued func(number int64)) bool {
@@ -369,5 +373,5 @@ func (c *conn) leaveGroups() {
 	for _, m := range c.groups.joined {
 		m.Disconnect()
 	}
-	c.groups.elsewhere.Close()
+	c.groups.elsewhere.Close(!c.down.Load())
 }

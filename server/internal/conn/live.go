@@ -162,6 +162,7 @@ func (c *conn) passToGroups(cmd *line.Command, subject, reply []byte) (taken boo
 	if isAPI && !jsapi.IsNext(string(subject)) && !c.box.WaitAnswered(c.stop) { // it sees everything that was published before
 		return true, nil
 	}
+	c.awaitAnswersBeforeNak(cmd)
 	c.ok()
 	if c.srv.opt.Peers.PassToGroups(&jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload}) {
 		return true, nil

@@ -51,8 +51,14 @@ func (q *queueMember) noteExisting(topics []*broker.Topic) {
 // relayedTopicsMax limits the topics that another broker may name for one subscription.
 const relayedTopicsMax = 1 << 17
 
-// noteRelayed handles "SUB existing=<id>,…" of another broker. The SUB that it belongs to follows.
+// noteRelayed handles what another broker reports about its client. "SUB existing=<id>,…" precedes the SUB that it
+// belongs to. "SUB gone=true" precedes the end of the connection, if the client has caused it.
 func (c *conn) noteRelayed(cmd *line.Command) {
+	if string(cmd.Args[0]) == "gone=true" {
+		c.groups.gone = true
+		c.ok()
+		return
+	}
 	ids, ok := bytes.CutPrefix(cmd.Args[0], []byte("existing="))
 	all := append(c.groups.relayed, strings.Split(string(ids), ",")...)
 	switch {
@@ -191,7 +197,7 @@ func (q *queueMember) keepJoining(quiet time.Duration) {
 	}
 }
 
-// leave ends the membership. Records in the outbox are still sent. If the connection has ended, disconnect does it.
+// leave ends the membership. Records in the outbox are still sent. If the connection has ended, leaveQueues does it.
 func (q *queueMember) leave() {
 	if isClosed(q.sub.conn.stop) {
 		return
@@ -204,14 +210,34 @@ func (q *queueMember) leave() {
 	}
 }
 
-// disconnect ends all memberships after the writer has ended. Records that were not sent go to other members.
-func (l *subscriptions) disconnect() {
+// stop ends the membership for UNSUB <sid> seen=<reply subject>|none.
+func (q *queueMember) stop(seen []byte) *errcode.Error {
+	var last *jetstream.Delivery
+	if d, ok := jetstream.ParseDelivery(seen); ok {
+		last = &d
+	} else if string(seen) != "none" {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not the reply subject of a record", clip(seen)), "send it as it was received, or seen=none")
+	}
+	if m := q.member.Load(); m != nil {
+		m.Stop(last)
+	}
+	if m := q.remote.Load(); m != nil {
+		m.Stop(string(seen))
+	}
+	return nil
+}
+
+// leaveQueues ends all memberships after the writer has ended. Records that were not sent go to other members.
+func (c *conn) leaveQueues() {
+	// Earlier versions send no address and no "SUB gone=true".
+	innocent := c.down.Load() || c.opt.relay && c.seen.client.Load().Address != "" && !c.groups.gone
+	l := &c.subs
 	l.mu.Lock()
 	all := l.queues
 	l.queues = nil
 	l.mu.Unlock()
 	for _, m := range all {
-		m.Disconnect()
+		m.Disconnect(innocent)
 	}
 }
 
@@ -323,6 +349,7 @@ func (c *conn) acknowledge(cmd *line.Command, subject, reply []byte) (taken bool
 		return true, nil
 	}
 	k.Flush()
+	c.awaitAnswersBeforeNak(cmd)
 	a, err := c.srv.readAck(c.ctx, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload})
 	if a == nil && err == nil { // it is of a real JetStream, behind a client
 		return false, nil
@@ -330,16 +357,30 @@ func (c *conn) acknowledge(cmd *line.Command, subject, reply []byte) (taken bool
 	c.publishToSubscribers(cmd, subject)
 	all := c.srv.opt.Groups.Current()
 	if err == nil {
+		if a.Kind == jetstream.Refused { // the answer precedes the next delivery
+			a.Accepted = c.ok
+		}
 		err = all.Acknowledge(c.ctx, a)
 	}
 	switch {
 	case err == nil:
-		k.Start(all, subject, a)
+		if k.Start(all, subject, a); a.Accepted != nil {
+			return true, nil
+		}
 	case err != groups.ErrMoved: // after a move, the record is delivered again
 		return true, err
 	}
 	c.ok()
 	return true, nil
+}
+
+// awaitAnswersBeforeNak keeps the answer to a -NAK from waiting for earlier answers, while its record is delivered
+// again.
+func (c *conn) awaitAnswersBeforeNak(cmd *line.Command) {
+	if c.opt.verbose && bytes.HasPrefix(cmd.Payload, []byte("-NAK")) {
+		c.pub.run = nil
+		c.box.WaitAnswered(c.stop)
+	}
 }
 
 // readAck reads the acknowledgement of a record. It returns nil if the subject is not the reply subject of a record

@@ -102,7 +102,7 @@ func (c *conn) run(read func() error) {
 	}
 	c.guard(c.subs.endAll) // stop its subscriptions
 	c.tasks.Wait()
-	c.guard(c.subs.disconnect)
+	c.guard(c.leaveQueues)
 }
 
 // guard runs f and reports whether it returned. If f panics, guard closes the connection at once.
@@ -140,7 +140,7 @@ func (c *conn) serve(read func() error) {
 	c.sendReason(reason)
 	c.box.Finish()
 	c.tasks.Wait()
-	c.subs.disconnect()
+	c.leaveQueues()
 	if c.peer != nil && c.writerErr == nil {
 		c.srv.opt.Peers.Adopt(c.nc, c.peer)
 		return

@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -334,7 +335,15 @@ func (c *conn) handleUnsub(cmd *line.Command) {
 		return
 	}
 	limit := 0
-	if len(cmd.Args) == 2 {
+	sub, _ := c.subs.find(cmd.Args[0])
+	if seen, ok := bytes.CutPrefix(cmd.Args[len(cmd.Args)-1], []byte("seen=")); ok && len(cmd.Args) == 2 {
+		if sub != nil && sub.queue != nil {
+			if err := sub.queue.stop(seen); err != nil {
+				c.fail(cmd, err)
+				return
+			}
+		}
+	} else if len(cmd.Args) == 2 {
 		n, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
 		if err != nil {
 			c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("max %q is not a number", clip(cmd.Args[1])), "use "+line.Unsub.Usage()))
@@ -342,7 +351,7 @@ func (c *conn) handleUnsub(cmd *line.Command) {
 		}
 		limit = int(n)
 	}
-	if sub, _ := c.subs.find(cmd.Args[0]); sub != nil {
+	if sub != nil {
 		over := sub.out.Limit(limit)
 		if over && limit == 0 && sub.addr.Position.Kind == address.None {
 			sub.drain()

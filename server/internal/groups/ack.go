@@ -25,6 +25,9 @@ type Ack struct {
 	// Stored is called at most once, when the acknowledgement is stored or could not be. It must not block. Nil: the
 	// client does not wait.
 	Stored func(*errcode.Error)
+	// Accepted is called by Acknowledge before the report has any effect, unless there is an error. It must not block,
+	// and may be nil.
+	Accepted func()
 }
 
 // GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its
@@ -66,6 +69,9 @@ func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
 	defer g.mu.Unlock()
 	if g.share == nil {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("group %s has no queue subscriptions", a.Of.Group), "commit positions with COMMIT")
+	}
+	if a.Accepted != nil {
+		a.Accepted()
 	}
 	g.share.acknowledgeLocked(a, []deliveredRecord{{a.Of.Offset, a.Of.Attempt}})
 	return nil
@@ -151,7 +157,7 @@ func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 		a.Of.Offset, a.Of.Attempt = r.offset, r.attempt
 		if !known || !s.applyLocked(p, a, now) {
 			s.staleAcks++
-		} else if a.Kind == jetstream.Acked {
+		} else if a.Kind == jetstream.Acked || p.records.Changed() {
 			s.changedLocked(p, now)
 		}
 	}
@@ -278,10 +284,13 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if a.Kind != jetstream.Acked && a.Of.Run != s.group.coordinator.run {
 		return false // it is about a delivery of an earlier term, and this one has the same number
 	}
+	off, attempt := a.Of.Offset, a.Of.Attempt
+	if a.Kind != jetstream.InProgress && a.Of.Run == s.group.coordinator.run {
+		p.records.Reach(now, off, attempt)
+	}
 	if !s.group.sharesRecords() {
 		return p.applyInOrderLocked(a, now)
 	}
-	off, attempt := a.Of.Offset, a.Of.Attempt
 	if s.consumer != "" { // in JetStream, a report about an earlier delivery counts, too
 		attempt = p.records.Attempts(off)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -124,6 +125,9 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 	earlier(s.saveAt)
 	earlier(s.releaseOwnedLocked(now))
 	earlier(s.updateLocked(now))
+	s.members.Isolating = slices.ContainsFunc(s.list, func(p *sharedPartition) bool {
+		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
+	})
 	ready := g.storing == 0 && !g.unstored // the start is stored before the first delivery
 	idle, room := ready, !g.sharesRecords() || s.members.HasRoom()
 	for _, p := range s.list {
@@ -199,9 +203,10 @@ func (s *sharing) stopLocked() {
 	}
 }
 
-// checkLocked excludes members that show no sign of life, until they do.
+// checkLocked adapts the windows of members, and excludes those that show no sign of life, until they do.
 func (s *sharing) checkLocked(now time.Time) {
 	s.checkAt = now.Add(checkEvery)
+	s.members.Tick(now)
 	for _, m := range s.consumers {
 		if silent := m.to.Silent(now); silent != m.silent {
 			m.silent = silent
@@ -406,7 +411,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bo
 		return true
 	}
 	for {
-		id, ok := s.chooseLocked(p)
+		id, ok := s.chooseLocked(p, from.off)
 		if !ok {
 			return false
 		}
@@ -414,6 +419,9 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bo
 		s.out = Delivery{Log: p.log, Offset: from.off, Record: &from.rec, Reply: s.subjectLocked(p, from)}
 		s.out.Number, s.out.Explicit = s.delivered+1, s.group.set.Records.Explicit
 		sent := m.to.Send(&s.out)
+		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
+			sent = Full
+		}
 		switch sent {
 		case Full:
 			s.members.Block(id, true)

@@ -78,7 +78,19 @@ type entryPosition struct {
 	Done  [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)
 	Reset bool               `json:"reset,omitempty"` // earlier entries about what is done do not count
 	Moves int64              `json:"moves,omitempty"` // how often the position was moved
-	Tried [][2]int64         `json:"tried,omitempty"` // offsets of records that are not done, and how often they were delivered
+	Tried []entryRetry       `json:"tried,omitempty"`
+}
+
+// entryRetry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay in
+// milliseconds since the epoch or 0, and its suspicion. Missing numbers are 0, and further ones are ignored.
+type entryRetry [4]int64
+
+func (e entryRetry) retry() group.Retry {
+	r := group.Retry{Attempts: int(e[1]), Suspicion: group.Suspicion(e[3])}
+	if e[2] != 0 {
+		r.Until = time.UnixMilli(e[2])
+	}
+	return r
 }
 
 const (
@@ -460,7 +472,7 @@ type saved struct {
 	positions  map[group.Partition]group.StoredPosition
 	done       map[group.Partition]group.Ranges // with share=records
 	moves      map[group.Partition]int64
-	attempts   map[group.Partition]map[record.Offset]int
+	retries    map[group.Partition]map[record.Offset]group.Retry
 	ends       map[group.Partition]record.Offset // of logs in memory
 	epochs     map[logID]record.Epoch
 	redriven   []letterEnd
@@ -495,7 +507,7 @@ func (s *saved) apply(e entry) {
 func (s *saved) change(e entry) {
 	if e.Snapshot || s.positions == nil {
 		*s = saved{positions: make(map[group.Partition]group.StoredPosition), done: make(map[group.Partition]group.Ranges), moves: make(map[group.Partition]int64),
-			attempts: make(map[group.Partition]map[record.Offset]int), ends: make(map[group.Partition]record.Offset), epochs: make(map[logID]record.Epoch)}
+			retries: make(map[group.Partition]map[record.Offset]group.Retry), ends: make(map[group.Partition]record.Offset), epochs: make(map[logID]record.Epoch)}
 	}
 	s.lost, s.givenUp = max(s.lost, e.Lost), max(s.givenUp, e.GivenUp)
 	if len(e.Redriven) > 0 {
@@ -519,7 +531,7 @@ func (s *saved) change(e entry) {
 		at := group.Partition{Topic: p.Topic, ID: p.Partition}
 		if p.Reset || s.positions[at].TopicID != p.TopicID {
 			delete(s.done, at)
-			delete(s.attempts, at)
+			delete(s.retries, at)
 		}
 		s.positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped}
 		s.moves[at], s.epochs[logID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
@@ -527,12 +539,12 @@ func (s *saved) change(e entry) {
 			delete(s.ends, at)
 		}
 		for _, tried := range p.Tried {
-			if s.attempts[at] == nil {
-				s.attempts[at] = make(map[record.Offset]int)
+			if s.retries[at] == nil {
+				s.retries[at] = make(map[record.Offset]group.Retry)
 			}
-			s.attempts[at][record.Offset(tried[0])] = int(tried[1])
+			s.retries[at][record.Offset(tried[0])] = tried.retry()
 		}
-		maps.DeleteFunc(s.attempts[at], func(off record.Offset, _ int) bool { return off < p.Next })
+		maps.DeleteFunc(s.retries[at], func(off record.Offset, _ group.Retry) bool { return off < p.Next })
 		for _, r := range p.Done {
 			s.done[at] = s.done[at].Add(group.Range{From: r[0], To: r[1]})
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them for it,
@@ -139,12 +140,15 @@ func (s *sharing) ownerHasRoomLocked(p *sharedPartition) bool {
 	return p.owner == nil || !p.removed && !p.revoked && !p.owner.left && s.members.CanReceive(p.owner.id)
 }
 
-// chooseLocked returns the member that gets the next record of a partition.
-func (s *sharing) chooseLocked(p *sharedPartition) (group.Consumer, bool) {
-	if s.group.sharesRecords() {
-		return s.members.Choose()
+// chooseLocked returns the member that gets a record of a partition.
+func (s *sharing) chooseLocked(p *sharedPartition, off record.Offset) (group.Consumer, bool) {
+	switch {
+	case !s.group.sharesRecords():
+		return p.owner.id, s.ownerHasRoomLocked(p)
+	case p.records.IsSuspect(off):
+		return s.members.ChooseAlone()
 	}
-	return p.owner.id, s.ownerHasRoomLocked(p)
+	return s.members.Choose()
 }
 
 // applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too. It

@@ -99,12 +99,52 @@ func appendRanges(dst [][2]record.Offset, ranges group.Ranges, position record.O
 	return dst
 }
 
-func tried(attempts map[record.Offset]int) [][2]int64 {
-	var all [][2]int64
-	for _, off := range slices.Sorted(maps.Keys(attempts)) {
-		all = append(all, [2]int64{int64(off), int64(attempts[off])})
+func tried(retries map[record.Offset]group.Retry) []entryRetry {
+	var all []entryRetry
+	for _, off := range slices.Sorted(maps.Keys(retries)) {
+		r := retries[off]
+		one := entryRetry{int64(off), int64(r.Attempts), 0, int64(r.Suspicion)}
+		if !r.Until.IsZero() {
+			one[2] = r.Until.UnixMilli()
+		}
+		all = append(all, one)
 	}
 	return all
+}
+
+// SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
+// them. Call it before this broker stops or hands the groups over. It waits for at most lastSaveTime.
+func (c *Coordinator) SaveDeliveries() {
+	if !c.Runs() {
+		return
+	}
+	all := c.all()
+	stored, pending := make(chan *errcode.Error, len(all)), 0
+	for _, g := range all {
+		g.mu.Lock()
+		if g.sharesRecords() && g.share.countInFlightLocked() {
+			pending++
+			g.share.saveLocked(func(err *errcode.Error) { stored <- err })
+		}
+		g.mu.Unlock()
+	}
+	for late := time.After(lastSaveTime); pending > 0; pending-- {
+		select {
+		case <-stored: // storeLocked logs a failure
+		case <-late:
+			return
+		}
+	}
+}
+
+// countInFlightLocked makes the deliveries in flight part of the progress, and reports whether there is any to store.
+func (s *sharing) countInFlightLocked() (changed bool) {
+	for _, p := range s.list {
+		p.records.CountInFlight()
+		p.changed = p.changed || p.records.Changed()
+		changed = changed || p.changed
+	}
+	return changed
 }
 
 // completeLocked makes an entry replace everything that was stored about the partition.
@@ -120,7 +160,7 @@ func (s *sharing) restore(positions []group.StoredPosition, from *saved) {
 	s.lost, s.givenUp, s.redriven = from.lost, from.givenUp, from.redriven
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.done[stored.Partition])
-		p.records.SetAttempts(from.attempts[p.at])
+		p.records.SetRetries(from.retries[p.at])
 		p.moves = from.moves[p.at]
 		s.stampLocked(p)
 		s.parts[p.at] = p
@@ -192,7 +232,11 @@ func (s *sharing) alterLocked(before group.Rules) {
 			p.records.SetRules(s.group.set.Rules())
 			continue
 		}
+		retries := p.records.Retried(true)
 		s.renewLocked(p, p.records.Position(), p.records.DoneAbove())
+		if set.Explicit {
+			p.records.SetRetries(retries)
+		}
 	}
 	s.signal()
 }

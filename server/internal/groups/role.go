@@ -49,6 +49,7 @@ func NewRole(o Options) *Role {
 
 // Close stops the background work. Members must have left before.
 func (r *Role) Close() {
+	r.Current().SaveDeliveries()
 	close(r.stop)
 	r.tasks.Wait()
 	r.Current().close()

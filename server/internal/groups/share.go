@@ -315,7 +315,11 @@ func (m *Consumer) Start() {
 		return
 	}
 	m.started = true
-	s.members.Add(m.id)
+	if s.isPacedLocked(m) {
+		s.members.AddPaced(m.id)
+	} else {
+		s.members.Add(m.id)
+	}
 	if s.consumer != "" {
 		for _, p := range s.list {
 			p.records.Adopt(m.id)
@@ -326,6 +330,11 @@ func (m *Consumer) Start() {
 	}
 	s.startLocked()
 	s.signal()
+}
+
+// isPacedLocked reports whether the group chooses a member's window. JetStream's clients do that themselves.
+func (s *sharing) isPacedLocked(m *Consumer) bool {
+	return s.group.sharesRecords() && s.group.set.Records.Explicit && m.waits == nil
 }
 
 // startLocked starts the goroutine unless it runs.
@@ -358,8 +367,46 @@ func (m *Consumer) Leave() {
 	m.sharing.leaveLocked(m)
 }
 
+// Stop works like Leave for a client that acknowledges no further records. Its application has seen those up to the
+// delivery with the reply subject seen, or none if that is nil. Other members get the records in flight at once, and
+// the unseen deliveries do not count.
+func (m *Consumer) Stop(seen *jetstream.Delivery) {
+	s := m.sharing
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	if now := time.Now(); s.group.set.Records.Explicit && !m.left {
+		last := uint64(0)
+		if seen != nil && seen.Run == s.group.coordinator.run {
+			last = seen.Count + s.members.Deliveries() - s.delivered
+		}
+		for _, p := range s.list {
+			p.records.Recall(now, m.id, last)
+		}
+		s.releaseAllLocked(m, now, false)
+	}
+	m.asked = true
+	s.leaveLocked(m)
+}
+
+// releaseAllLocked makes the records available again that a member has in flight. innocent is as in Records.Blame.
+func (s *sharing) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
+	s.blameLocked(m, innocent)
+	for _, p := range s.list {
+		if p.records.Leave(now, m.id); p.records.Changed() {
+			s.changedLocked(p, now)
+		}
+	}
+}
+
+func (s *sharing) blameLocked(m *Consumer, innocent bool) {
+	for _, p := range s.list {
+		p.records.Blame(m.id, innocent)
+	}
+}
+
 func (s *sharing) leaveLocked(m *Consumer) {
 	if !m.left {
+		s.blameLocked(m, false)
 		m.left, m.releaseBy = true, time.Now().Add(releaseTime)
 		s.members.Remove(m.id)
 		if !m.owns {
@@ -387,10 +434,10 @@ func (m *Consumer) Finished() bool { return m.finished.Load() }
 const lastSaveTime = 2 * time.Second
 
 // Disconnect ends the membership because the connection has ended. Records that the socket has not accepted go to other
-// members. Progress must not be called any more.
-func (m *Consumer) Disconnect() {
+// members. With innocent, a broker has ended the connection, and not the client. Progress must not be called any more.
+func (m *Consumer) Disconnect(innocent bool) {
 	s := m.sharing
-	if stored := s.disconnect(m); stored != nil {
+	if stored := s.disconnect(m, innocent); stored != nil {
 		select {
 		case <-stored:
 		case <-time.After(lastSaveTime): // the disk hangs, and a stop of the server waits for this connection
@@ -399,7 +446,7 @@ func (m *Consumer) Disconnect() {
 }
 
 // disconnect returns a channel that reports when the progress is stored, if m was the last member.
-func (s *sharing) disconnect(m *Consumer) <-chan *errcode.Error {
+func (s *sharing) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	if m.finished.Load() {
@@ -410,9 +457,7 @@ func (s *sharing) disconnect(m *Consumer) <-chan *errcode.Error {
 	if !m.asked && !s.group.set.Records.Explicit {
 		s.lost += m.to.Unconfirmed()
 	}
-	for _, p := range s.list {
-		p.records.Leave(now, m.id)
-	}
+	s.releaseAllLocked(m, now, innocent)
 	m.sent, m.asked = nil, true
 	s.leaveLocked(m) // nothing is in flight
 	s.signal()

@@ -122,7 +122,10 @@ func (p *program) serve() (err error) {
 	s.reload, s.settle = func() { p.reload(&s, b); links.apply(p.cfg.Bridges) }, b.EndChanges
 	if node != nil {
 		node.Start(b, s.clients, s.clients.LiveSubjects())
-		s.handOver = node.Replicas().Leave
+		s.handOver = func(ctx context.Context) {
+			consumers.Current().SaveDeliveries()
+			node.Replicas().Leave(ctx)
+		}
 		defer node.Close()
 	}
 	s.serveClients()

@@ -68,6 +68,7 @@ func accepting(text string) func(string) string {
 type owner struct{}
 
 func (owner) Connect() []byte            { return []byte("{}") }
+func (owner) FlushAcks(context.Context)  {}
 func (owner) Ping(func(int64)) (ok bool) { return false }
 
 // client is a session whose output arrives at out.
@@ -85,7 +86,7 @@ func newClient(t *testing.T) *client {
 	writer.Go(func() { _ = c.Box.Write(near) })
 	t.Cleanup(func() {
 		close(stop)
-		c.Close()
+		c.Close(true)
 		c.Box.Kill()
 		_ = near.Close()
 		_ = far.Close()
@@ -185,7 +186,7 @@ func TestRefusedSubscriptionReturnsTheError(t *testing.T) {
 	if _, err := c.Subscribe(t.Context(), Target{Address: at}, r); err == nil || err.Code != errcode.BadArgs || err.Text() != "no such queue; use another" {
 		t.Errorf("got %v", err)
 	}
-	c.Close()
+	c.Close(true)
 	if len(lost) > 0 {
 		t.Error("a subscription that was refused is reported as lost")
 	}

@@ -23,6 +23,8 @@ type Owner interface {
 	// Ping sends the client a PING, and calls queued with its number while the outbox is locked. It returns false if
 	// the client answers none, because it is a person.
 	Ping(queued func(number int64)) bool
+	// FlushAcks waits until the client's acknowledgements have arrived. They use another connection than the Relay.
+	FlushAcks(ctx context.Context)
 }
 
 // Session is what a client has at the broker that runs the groups. It connects when it is first used.
@@ -223,16 +225,45 @@ func (u *Subscription) Start() { u.start.Do(func() { close(u.started) }) }
 
 // Leave ends the membership.
 func (u *Subscription) Leave() {
+	if r := u.end(); r != nil {
+		r.Ask([]byte("UNSUB "+u.sid+"\r\n"), func([]byte, error) {})
+	}
+}
+
+// Stop ends the membership with UNSUB's option seen.
+func (u *Subscription) Stop(seen string) {
+	if r := u.end(); r != nil && !u.session.askLast(r, "UNSUB "+u.sid+" seen="+seen) {
+		_ = r.nc.Close() // an earlier version releases the records when the connection ends
+	}
+}
+
+// end stops passing records on. It returns the connection, or nil if the membership has ended before.
+func (u *Subscription) end() *Relay {
 	u.Start()
 	s := u.session
 	if !s.remove(u) {
-		return
+		return nil
 	}
 	s.mu.Lock()
-	r := s.relay
-	s.mu.Unlock()
-	if r != nil {
-		r.Ask([]byte("UNSUB "+u.sid+"\r\n"), func([]byte, error) {})
+	defer s.mu.Unlock()
+	return s.relay
+}
+
+// lastAnswerTime limits how long the end of a membership waits for the other broker.
+const lastAnswerTime = 2 * time.Second
+
+// askLast sends a command after the client's acknowledgements, and reports whether it has succeeded.
+func (s *Session) askLast(r *Relay, command string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), lastAnswerTime)
+	defer cancel()
+	s.Owner.FlushAcks(ctx)
+	done := make(chan bool, 1)
+	r.Ask([]byte(command+"\r\n"), func(frame []byte, err error) { done <- err == nil && frame[0] == '+' })
+	select {
+	case ok := <-done:
+		return ok
+	case <-ctx.Done():
+		return false
 	}
 }
 
@@ -316,13 +347,18 @@ func (s *Session) Ended(reason error) {
 	}
 }
 
-// Close ends the session, because the client has gone.
-func (s *Session) Close() {
+// Close ends the session, because the client's connection has ended. Without byClient, this broker has ended it. The
+// records in flight are then not suspected.
+func (s *Session) Close(byClient bool) {
 	s.mu.Lock()
-	r := s.relay
+	r, subscribed := s.relay, len(s.subs) > 0
 	s.over = true
 	s.mu.Unlock()
-	if r != nil {
-		r.Close()
+	if r == nil {
+		return
 	}
+	if subscribed && byClient {
+		s.askLast(r, "SUB gone=true")
+	}
+	r.Close()
 }

@@ -1,0 +1,81 @@
+package group
+
+import (
+	"maps"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Retry is what is stored of a record that was delivered and is not done.
+type Retry struct {
+	Attempts  int
+	Until     time.Time // end of its delay; zero: it has none
+	Suspicion Suspicion
+}
+
+// retries is the part of Records that outlasts a restart, beside the records that are done.
+type retries struct {
+	earlier  map[record.Offset]Retry // of records that were delivered before r was created, and not read since
+	retried  []record.Offset         // records whose Retry has changed since the last call of Retried
+	stopping bool                    // see CountInFlight
+}
+
+// SetRetries sets the records that were delivered in vain before r was created.
+func (r *Records) SetRetries(all map[record.Offset]Retry) { r.earlier = all }
+
+// Retried returns the records that were delivered in vain and are not done: all of them, or those that have changed
+// since the last call.
+func (r *Records) Retried(all bool) map[record.Offset]Retry {
+	found := make(map[record.Offset]Retry)
+	if all {
+		maps.DeleteFunc(r.earlier, func(off record.Offset, _ Retry) bool { return r.State(off) == Done })
+		maps.Copy(found, r.earlier)
+		r.retried = r.open.offsets()
+	}
+	for _, off := range r.retried {
+		o, _ := r.open.get(off)
+		one := Retry{Attempts: o.attempts, Suspicion: o.suspicion}
+		switch {
+		case o.state == Delayed:
+			one.Until = time.Unix(0, o.due)
+		case o.state == InFlight && !r.stopping:
+			one.Attempts--
+		}
+		if one.Attempts > 0 {
+			found[off] = one
+		}
+	}
+	r.retried = nil
+	return found
+}
+
+// CountInFlight makes Retried count the deliveries in flight, too, from now on. Call it before a planned stop. At other
+// times it would cost an entry for each delivery.
+func (r *Records) CountInFlight() {
+	if r.rules.Explicit {
+		r.stopping, r.retried = true, r.open.offsets()
+	}
+}
+
+// resume adds an open record with what was stored of it, and returns whether it can be delivered now.
+func (r *Records) resume(off record.Offset, key uint64) (deliver bool) {
+	if len(r.earlier) == 0 {
+		return r.admit(off, openRecord{}, key)
+	}
+	stored := r.earlier[off]
+	delete(r.earlier, off)
+	if !r.admit(off, openRecord{attempts: stored.Attempts, suspicion: stored.Suspicion}, key) {
+		return false
+	}
+	switch o, _ := r.open.get(off); {
+	case !stored.Until.IsZero():
+		o.state, o.due = Delayed, r.expect(stored.Until)
+		r.open.set(off, o)
+	case r.isSuspect(&o):
+		r.offer(off)
+	default:
+		return true
+	}
+	return false
+}
