@@ -9,10 +9,12 @@ import (
 type Bridge struct {
 	Name  string `json:"name"`
 	NATS  string `json:"nats"`            // addresses of the NATS servers
-	State string `json:"state"`           // "running", "waiting", "starting" or "stopped"
+	State string `json:"state"`           // "running", "waiting", "standby", "starting" or "stopped"
 	Error string `json:"error,omitempty"` // why the bridge waits
 	// Flows contains the imports and exports, in the order of the configuration.
 	Flows []BridgeFlow `json:"flows"`
+	// DeadLetter is the topic for the messages that the bridge gives up. It exists from the first one on.
+	DeadLetter string `json:"dead_letter,omitempty"`
 }
 
 // BridgeFlow describes one import or export of a Bridge. The counters begin at 0 with each start of the bridge.
@@ -31,6 +33,7 @@ type BridgeFlow struct {
 	Looped      int64   `json:"looped"`   // messages that were not copied, because they had passed this bridge before
 	Dropped     int64   `json:"dropped"`  // messages of core subjects that were lost
 	Restarts    int64   `json:"restarts"` // attempts after the first one
+	GivenUp     int64   `json:"given_up"` // messages that can never be copied, and were stored as dead letters
 }
 
 // Bridges lists the server's bridges.

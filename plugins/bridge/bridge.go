@@ -3,8 +3,10 @@
 package bridge
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -23,6 +25,9 @@ type Config struct {
 	Name   string `json:"name"`
 	Server string `json:"server,omitempty"` // HOST:PORT of the Trunkline server; empty: the one that runs the bridge
 	NATS   string `json:"nats"`             // URLs with commas between them
+	Domain string `json:"domain,omitempty"` // JetStream domain of the streams; empty: that of the NATS server
+
+	DeadLetter string `json:"dead_letter,omitempty"` // topic for messages that can never be copied; empty: a name made by the bridge
 
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
@@ -78,6 +83,9 @@ func (c *Config) Check() error {
 	if err := c.checkConnection(); err != nil {
 		return err
 	}
+	if err := address.ValidTopic(c.DeadLetterTopic()); err != nil {
+		return fmt.Errorf("dead_letter: %w", plain(err))
+	}
 	if len(c.Import)+len(c.Export) == 0 {
 		return fmt.Errorf("there is nothing to copy; add import or export")
 	}
@@ -85,11 +93,14 @@ func (c *Config) Check() error {
 	for i := range c.Import {
 		in := &c.Import[i]
 		if err := in.check(); err != nil {
-			return fmt.Errorf("import %d: %w", i+1, err)
+			return flowFault("import", i, err)
+		}
+		if in.To == c.DeadLetterTopic() {
+			return flowFault("import", i, fmt.Errorf("to is the topic for dead letters; name another dead_letter"))
 		}
 		reader, flow := in.From()+" "+c.ConsumerName(in, ""), in.From()+" "+in.To
 		if readers[reader] || flows[flow] {
-			return fmt.Errorf("import %d: %s is imported twice; leave one out, or name another topic and another consumer", i+1, in.From())
+			return flowFault("import", i, fmt.Errorf("%s is imported twice; leave one out, or name another topic and another consumer", in.From()))
 		}
 		readers[reader], flows[flow] = true, true
 	}
@@ -97,15 +108,24 @@ func (c *Config) Check() error {
 	for i := range c.Export {
 		out := &c.Export[i]
 		if err := out.check(); err != nil {
-			return fmt.Errorf("export %d: %w", i+1, err)
+			return flowFault("export", i, err)
+		}
+		if out.Topic == c.DeadLetterTopic() {
+			return flowFault("export", i, fmt.Errorf("topic is the bridge's own topic for dead letters; export it with another bridge"))
 		}
 		reader, flow := c.GroupName(out), out.Topic+" "+out.Subject
 		if readers[reader] || flows[flow] {
-			return fmt.Errorf("export %d: topic %s is exported twice; leave one out, or name another subject and another group", i+1, out.Topic)
+			return flowFault("export", i, fmt.Errorf("topic %s is exported twice; leave one out, or name another subject and another group", out.Topic))
 		}
 		readers[reader], flows[flow] = true, true
 	}
 	return nil
+}
+
+// flowFault returns a fault of the import or export with this index.
+func flowFault(direction string, index int, err error) error {
+	number := strconv.Itoa(index + 1)
+	return within(err, direction+" "+number+":", direction, number)
 }
 
 // From describes the source: a subject, a stream, or a stream and the subject to import from it.
@@ -132,6 +152,8 @@ func (c *Config) checkConnection() error {
 		}
 	}
 	switch {
+	case strings.ContainsAny(c.Domain, ".*> \t"):
+		return fmt.Errorf("domain %.64q is no name of a JetStream domain; write the name alone, such as hub", c.Domain)
 	case ways > 1:
 		return fmt.Errorf("user, token, nkey and creds exclude each other; keep one of them")
 	case (c.User == "") != (c.Password == ""):
@@ -224,6 +246,17 @@ func (c *Config) GroupName(out *Export) string {
 		return out.Group
 	}
 	return "bridge-" + c.Name + "-" + word(out.Topic)
+}
+
+// DeadLetterTopic returns the topic for messages that can never be copied.
+func (c *Config) DeadLetterTopic() string { return cmp.Or(c.DeadLetter, "bridge."+c.Name+".failed") }
+
+// StartsTopic returns the topic with the times at which the imports with StartLatest have first started.
+func (c *Config) StartsTopic() string { return "bridge." + c.Name + ".starts" }
+
+// IsOwnTopic reports whether this bridge or another one keeps a topic for itself. Patterns do not export such topics.
+func (c *Config) IsOwnTopic(name string) bool {
+	return name == c.DeadLetter || address.Match("bridge.*.failed", name) || address.Match("bridge.*.starts", name)
 }
 
 // word replaces everything but letters, digits, - and _, and keeps different wildcards apart.

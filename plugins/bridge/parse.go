@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -10,6 +11,29 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/typo"
 )
+
+// PathError is a fault at a place in the configuration.
+type PathError struct {
+	Path []string // keys, and positions in lists from 1. The last key may not exist
+	Err  error
+}
+
+func (e *PathError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the fault.
+func (e *PathError) Unwrap() error { return e.Err }
+
+// within returns a fault of the part that steps lead to. Its text begins with the name of that part. A fault that has no
+// path yet begins with the key that it is about, if there is one.
+func within(err error, name string, steps ...string) error {
+	if inner := new(PathError); errors.As(err, &inner) {
+		steps = append(steps, inner.Path...)
+	} else {
+		key, _, _ := strings.Cut(err.Error(), " ")
+		steps = append(steps, strings.TrimRight(key, ":,"))
+	}
+	return &PathError{steps, fmt.Errorf("%s %w", name, err)}
+}
 
 // Parse reads and checks a list of bridges as YAML or JSON decodes it. Unknown keys are faults.
 func Parse(value any) ([]Config, error) {
@@ -27,14 +51,15 @@ func Parse(value any) ([]Config, error) {
 				where = fmt.Sprintf("%.64s", name)
 			}
 		}
-		if err := decode(item, reflect.ValueOf(c).Elem()); err != nil {
-			return nil, fmt.Errorf("%s: %w", where, err)
+		err := decode(item, reflect.ValueOf(c).Elem())
+		if err == nil {
+			err = c.Check()
 		}
-		if err := c.Check(); err != nil {
-			return nil, fmt.Errorf("%s: %w", where, err)
+		if err != nil {
+			return nil, within(err, where+":", strconv.Itoa(i+1))
 		}
 		if names[c.Name] {
-			return nil, fmt.Errorf("%s is there twice; rename one of them", where)
+			return nil, within(errors.New("is there twice; rename one of them"), where, strconv.Itoa(i+1), "name")
 		}
 		names[c.Name] = true
 	}
@@ -57,7 +82,7 @@ func decode(value any, into reflect.Value) error {
 		into.Set(reflect.MakeSlice(into.Type(), len(items), len(items)))
 		for i, item := range items {
 			if err := decode(item, into.Index(i)); err != nil {
-				return fmt.Errorf("%d: %w", i+1, err)
+				return within(err, strconv.Itoa(i+1)+":", strconv.Itoa(i+1))
 			}
 		}
 	case reflect.Bool:
@@ -70,10 +95,10 @@ func decode(value any, into reflect.Value) error {
 		switch v := value.(type) {
 		case string:
 			into.SetString(v)
-		case int, float64, bool:
-			return fmt.Errorf("%v is a %T where a text belongs; write it in quotes", v, v)
-		default:
+		case nil:
 			return fmt.Errorf("has no text behind it")
+		default: // the value may be a password, so it is not repeated
+			return fmt.Errorf("is not a text in YAML; write it in quotes")
 		}
 	}
 	return nil
@@ -97,10 +122,10 @@ func decodeGroup(value any, into reflect.Value) error {
 			if near := typo.Nearest(strings.ToLower(key), known, max(len(key)/3, 1)); near != "" {
 				hint = "did you mean " + near + "?"
 			}
-			return fmt.Errorf("unknown key %.64s; %s", key, hint)
+			return &PathError{[]string{key}, fmt.Errorf("unknown key %.64s; %s", key, hint)}
 		}
 		if err := decode(group[key], into.Field(i)); err != nil {
-			return fmt.Errorf("%s %w", strings.ToLower(key), err)
+			return within(err, strings.ToLower(key), key)
 		}
 	}
 	return nil

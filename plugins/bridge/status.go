@@ -11,6 +11,7 @@ const (
 	StateStarting = "starting"
 	StateRunning  = "running"
 	StateWaiting  = "waiting" // Error says for what; the bridge retries
+	StateStandby  = "standby" // another process with the same configuration copies the messages
 	StateStopped  = "stopped"
 )
 
@@ -21,6 +22,8 @@ type Status struct {
 	State string
 	Error string // why it waits
 	Flows []Flow
+	// DeadLetter is the topic for the messages that the bridge gives up. It exists from the first one on.
+	DeadLetter string
 }
 
 // The directions of a Flow.
@@ -44,18 +47,32 @@ type Flow struct {
 	Lag       int64   // messages that wait to be copied; -1: unknown
 	Looped    int64   // not copied, because they had passed this bridge before
 	Dropped   int64   // lost messages of core subjects
+	GivenUp   int64   // stored as dead letters
 	Restarts  int64   // attempts after the first one
 }
 
-// Sum sets the state of the bridge to the worst one of its flows.
+// Describe returns the status of a bridge that has not started.
+func (c *Config) Describe() Status {
+	st := Status{Name: c.Name, NATS: Redacted(c.NATS), State: StateStarting, DeadLetter: c.DeadLetterTopic()}
+	for i := range c.Import {
+		st.Flows = append(st.Flows, Flow{Direction: DirectionImport, From: c.Import[i].From(), To: c.Import[i].To, State: StateStarting, Lag: -1})
+	}
+	for _, out := range c.Export {
+		st.Flows = append(st.Flows, Flow{Direction: DirectionExport, From: out.Topic, To: out.Subject, State: StateStarting, Lag: -1})
+	}
+	return st
+}
+
+// Sum sets the state of the bridge to the worst one of its flows. It is on standby only if all its flows are.
 func (s *Status) Sum() {
-	s.State, s.Error = StateRunning, ""
+	s.State, s.Error = StateStandby, ""
 	for _, f := range s.Flows {
 		switch {
 		case f.State == StateWaiting:
 			s.State, s.Error = StateWaiting, f.From+" → "+f.To+": "+f.Error
 			return
-		case f.State != StateRunning:
+		case f.State == StateStandby:
+		case f.State != StateRunning || s.State == StateStandby:
 			s.State = f.State
 		}
 	}

@@ -178,6 +178,19 @@ func (t *Template) Expand(dst []byte, v Values) []byte {
 	return dst
 }
 
+// Pattern returns a pattern for the subjects of records that differ from v only in their key and headers.
+func (t *Template) Pattern(v Values) string {
+	const mark = "\uFFFF" // no character, so a template does not contain it
+	v.Key, v.Header = []byte(mark), func(string) string { return mark }
+	tokens := strings.Split(string(t.Expand(nil, v)), ".")
+	for i, token := range tokens {
+		if strings.Contains(token, mark) {
+			tokens[i] = "*"
+		}
+	}
+	return strings.Join(tokens, ".")
+}
+
 // clean replaces characters that a topic or subject cannot have, and dots that would make an empty token.
 func (t *Template) clean(value []byte) {
 	for i, c := range value {

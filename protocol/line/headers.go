@@ -237,6 +237,9 @@ func AppendHeaders(dst []byte, r *record.Record, opt HeaderOptions) (block []byt
 	return append(dst, '\r', '\n'), leftOut
 }
 
+// IsHeaderName reports whether a header block can contain this name.
+func IsHeaderName(name []byte) bool { return isToken(name) }
+
 func isField(name []byte) bool {
 	switch string(name) {
 	case headerKey, headerKeyBase64, headerTimestamp, headerNullValue:

@@ -89,6 +89,9 @@ func (s *Shell) describe(ctx context.Context, c *trunkline.Client, args []string
 	}
 	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "bridge %s\n  state\t%s\n  NATS server\t%s\n", b.Name, b.State, b.NATS)
+	if b.DeadLetter != "" {
+		fmt.Fprintf(t, "  dead letters\t%s\n", b.DeadLetter)
+	}
 	if len(b.Flows) == 0 && b.Error != "" { // otherwise the flow below has the error
 		fmt.Fprintf(t, "  error\t%s\n", b.Error)
 	}
@@ -97,7 +100,7 @@ func (s *Shell) describe(ctx context.Context, c *trunkline.Client, args []string
 		for _, row := range [][2]string{
 			{"state", f.State}, {"since", f.Since}, {"messages", humanize.Comma(f.Messages)}, {"payload", address.FormatBytes(f.Bytes >> 10 << 10)},
 			{"per second", humanize.Comma(int64(f.Rate))}, {"lag", lag(f.Lag)}, {"looped", notZero(f.Looped)}, {"dropped", notZero(f.Dropped)},
-			{"restarts", notZero(f.Restarts)}, {"last error", f.LastError}, {"last error at", f.LastErrorAt},
+			{"given up", notZero(f.GivenUp)}, {"restarts", notZero(f.Restarts)}, {"last error", f.LastError}, {"last error at", f.LastErrorAt},
 		} {
 			if row[1] != "" {
 				fmt.Fprintf(t, "  %s\t%s\n", row[0], row[1])
@@ -112,29 +115,4 @@ func notZero(n int64) string {
 		return ""
 	}
 	return humanize.Comma(n)
-}
-
-// Finding is a problem of a bridge.
-type Finding struct{ What, Fix string }
-
-// Examine returns the problems of bridges, for trunkline doctor.
-func Examine(bridges []trunkline.Bridge) []Finding {
-	var all []Finding
-	for _, b := range bridges {
-		if len(b.Flows) == 0 && b.Error != "" {
-			all = append(all, Finding{b.Name + " does not run: " + b.Error, "the server's log says more"})
-		}
-		for _, f := range b.Flows {
-			what := fmt.Sprintf("%s %s → %s", f.Direction, f.From, f.To)
-			if f.State == "waiting" {
-				all = append(all, Finding{b.Name + " waits, " + what + ": " + f.LastError,
-					"it continues by itself; look at the NATS server, or at the bridge's configuration"})
-			}
-			if f.Dropped > 0 {
-				all = append(all, Finding{fmt.Sprintf("%s has lost %s messages, %s: %s", b.Name, humanize.Comma(f.Dropped), what, f.LastError),
-					"import from a stream, which keeps its messages"})
-			}
-		}
-	}
-	return all
 }

@@ -49,9 +49,10 @@ type doctor struct {
 	*app
 	url, http, data string
 	findings        []finding
-	brokers         int             // in the cluster; 0: the server is alone
-	offline         map[string]bool // partitions that the check of the cluster has reported, by address
-	largest         struct {        // the partition on disk that has the most bytes
+	brokers         int                       // in the cluster; 0: the server is alone
+	members         []trunkline.ClusterBroker // nil without a cluster
+	offline         map[string]bool           // partitions that the check of the cluster has reported, by address
+	largest         struct {                  // the partition on disk that has the most bytes
 		address string
 		bytes   int64
 	}
@@ -304,7 +305,7 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 		return
 	}
 	if info.Level > 0 {
-		d.brokers = len(info.Brokers)
+		d.brokers, d.members = len(info.Brokers), info.Brokers
 		d.offline = make(map[string]bool)
 		for _, p := range info.Offline {
 			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
@@ -484,12 +485,12 @@ func (d *doctor) bridges(ctx context.Context, c *trunkline.Client) {
 		d.fail("bridges", "try again; if it stays, the server's log says more", "%v", err)
 		return
 	}
-	found := bridgecmd.Examine(bridges)
+	count, found := bridgecmd.Examine(ctx, c, bridges, d.members)
 	for _, f := range found {
 		d.warn("bridges", f.Fix, "%s", f.What)
 	}
-	if len(bridges) > 0 && len(found) == 0 {
-		d.ok("bridges", "%d", len(bridges))
+	if count > 0 && len(found) == 0 {
+		d.ok("bridges", "%d", count)
 	}
 }
 

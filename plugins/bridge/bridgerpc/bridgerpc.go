@@ -28,7 +28,7 @@ func (s *service) Status(context.Context, *bridgepb.StatusRequest) (*bridgepb.St
 	for _, f := range st.Flows {
 		resp.Flows = append(resp.Flows, &bridgepb.Flow{
 			Direction: f.Direction, From: f.From, To: f.To, State: f.State, Error: f.Error, Since: toMilli(f.Since), ErrorAt: toMilli(f.ErrorAt),
-			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, Restarts: f.Restarts,
+			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, GivenUp: f.GivenUp, Restarts: f.Restarts,
 		})
 	}
 	return resp, nil
@@ -45,7 +45,7 @@ func Status(ctx context.Context, cc grpc.ClientConnInterface) (bridge.Status, er
 		st.Flows = append(st.Flows, bridge.Flow{
 			Direction: f.GetDirection(), From: f.GetFrom(), To: f.GetTo(), State: f.GetState(), Error: f.GetError(), Since: fromMilli(f.GetSince()),
 			ErrorAt: fromMilli(f.GetErrorAt()), Messages: f.GetMessages(), Bytes: f.GetBytes(), Rate: f.GetRate(), Lag: f.GetLag(), Looped: f.GetLooped(),
-			Dropped: f.GetDropped(), Restarts: f.GetRestarts(),
+			Dropped: f.GetDropped(), GivenUp: f.GetGivenUp(), Restarts: f.GetRestarts(),
 		})
 	}
 	return st, nil

@@ -4,12 +4,15 @@
 // failure. The next session finds out what the previous one has copied, in the same way as after a crash. So there is
 // one way to recover, and no library repeats messages in another order.
 //
-//   - Import of a stream: each record contains the sequence of its message in a header. A session reads the records
+//   - Import of a stream: each record contains the sequence and the time of its message. A session reads the records
 //     since the oldest message without an acknowledgement, and copies only the missing ones. So every message is stored
 //     once and in order.
 //   - Import of core subjects: messages wait in memory while a server is away, up to a limit.
 //   - Export: a consumer group stores the positions. They are committed after the NATS server has acknowledged the
 //     messages. JetStream drops repeated messages by their id.
+//
+// A session holds the lock of its flow, so processes with the same configuration take turns. A message that can never be
+// copied becomes a dead letter, and the session continues.
 package nats
 
 import (
@@ -46,14 +49,15 @@ func Start(o Options) (*Bridge, error) {
 	for i := range b.config.Import {
 		in := &b.config.Import[i]
 		f := newFlow(bridge.DirectionImport, in.From(), in.To, b.log)
+		l := newLock(&b.config, bridge.Redacted(b.config.NATS), b.config.Domain, in.From(), in.Consumer)
 		convert, err := newRecorder(in)
 		if err != nil {
 			cancel()
 			return nil, err
 		}
-		session := (&subjectImport{flow: f, bridge: b, in: in, records: convert}).session
+		session := (&subjectImport{flow: f, bridge: b, in: in, records: convert, lock: l}).session
 		if in.Stream != "" {
-			session = (&streamImport{flow: f, bridge: b, in: in, records: convert}).session
+			session = (&streamImport{flow: f, bridge: b, in: in, records: convert, lock: l}).session
 		}
 		b.flows, sessions = append(b.flows, f), append(sessions, session)
 	}
@@ -65,7 +69,8 @@ func Start(o Options) (*Bridge, error) {
 			cancel()
 			return nil, err
 		}
-		b.flows, sessions = append(b.flows, f), append(sessions, (&export{flow: f, bridge: b, out: out, subject: subject}).session)
+		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(&b.config, b.config.GroupName(out)), outcomes: map[string]error{}}
+		b.flows, sessions = append(b.flows, f), append(sessions, e.session)
 	}
 	for i, f := range b.flows {
 		b.wg.Go(func() { f.run(ctx, sessions[i]) })

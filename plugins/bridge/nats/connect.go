@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,8 +95,30 @@ func connectNATS(ctx context.Context, c *bridge.Config, purpose string, fail fun
 	return dialNATS(ctx, c, purpose, natsgo.NoReconnect(),
 		natsgo.ClosedHandler(func(nc *natsgo.Conn) { fail(lostNATS(nc.LastError())) }),
 		natsgo.ErrorHandler(func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
-			fail(fmt.Errorf("connection to the NATS server: %w", err))
+			if !errors.Is(err, natsgo.ErrBadHeaderMsg) { // such a message arrives without its headers
+				fail(fmt.Errorf("connection to the NATS server: %w", err))
+			}
 		}))
+}
+
+// flush waits until the NATS server has handled everything that was sent. The server answers the PING also after it has
+// denied a command, so flush returns that denial.
+func flush(ctx context.Context, nc *natsgo.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
+	defer cancel()
+	err := nc.FlushWithContext(ctx)
+	if last := nc.LastError(); isDenial(last) {
+		return last
+	}
+	if err != nil {
+		return fmt.Errorf("flush to the NATS server: %w", cmp.Or(context.Cause(ctx), err))
+	}
+	return nil
+}
+
+// isDenial reports whether the NATS server has refused a command and keeps the connection.
+func isDenial(err error) bool {
+	return errors.Is(err, natsgo.ErrPermissionViolation) || errors.Is(err, natsgo.ErrMaxSubscriptionsExceeded)
 }
 
 func lostNATS(cause error) error {

@@ -1,20 +1,21 @@
 package nats
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 const (
@@ -36,10 +37,15 @@ type export struct {
 	bridge  *Bridge
 	out     *bridge.Export
 	subject *bridge.Template
+	lock    *lock
+	// outcomes has, by message id, the records that were in flight when a session ended: nil for a stored record, errSuspect,
+	// errGivenUp or a permanentError. The goroutine that publishes uses it.
+	outcomes map[string]error
 }
 
 // published is a message in flight.
 type published struct {
+	id        string // empty: the record is not exported
 	topic     string
 	partition trunkline.PartitionID
 	offset    trunkline.Offset
@@ -57,28 +63,38 @@ type exportSession struct {
 	ring    *ring[published]
 	replies []string // reply subjects of the ring's slots
 
+	unanswered atomic.Int64                   // messages for which JetStream's answer is missing
+	positions  map[partition]trunkline.Offset // last done record, until it is committed; used by the goroutine that commits
+
 	idsMu sync.Mutex
 	ids   map[string]string // guarded by idsMu; beginning of message ids by topic
 
 	// Used by the goroutine that publishes.
-	message natsgo.Msg
-	buf     []byte
+	message   natsgo.Msg
+	buf       []byte
+	unflushed []int // slots of core messages that the NATS server has not confirmed
+	dead      *deadLetters
 }
 
 func (e *export) session(parent context.Context) error {
 	ctx, fail := context.WithCancelCause(parent)
 	defer fail(nil)
-	s := &exportSession{export: e, fail: fail, ring: newRing[published](exportInFlightMax), ids: map[string]string{}}
+	s := &exportSession{export: e, fail: fail, ring: newRing[published](exportInFlightMax), ids: map[string]string{}, positions: map[partition]trunkline.Offset{}}
 	s.message.Header = natsgo.Header{}
 	var err error
 	if s.nc, err = connectNATS(ctx, &e.bridge.config, "export "+e.out.Topic, fail); err != nil {
 		return err
 	}
 	defer s.nc.Close()
+	if err := e.lock.await(ctx, e.flow, fail); err != nil {
+		return err
+	}
+	defer e.lock.release()
 	if s.client, err = dialTrunkline(ctx, &e.bridge.config); err != nil {
 		return err
 	}
-	defer func() { _ = s.client.Close() }() // it publishes nothing
+	defer func() { _ = s.client.Close() }() // the outcome of each dead letter was reported
+	s.dead = e.bridge.deadLetters(e.flow, s.client)
 	s.self = e.bridge.config.Name + "-" + serverID(s.client)
 	if err := s.join(ctx); err != nil {
 		return err
@@ -89,14 +105,28 @@ func (e *export) session(parent context.Context) error {
 			return err
 		}
 	}
-	e.flow.running()
+	if len(e.outcomes) == 0 { // otherwise the export waits until a record is done
+		e.flow.running()
+	}
 	var tasks sync.WaitGroup
-	tasks.Go(func() { fail(s.publishAll(ctx)) })
+	var refusal error
+	tasks.Go(func() { refusal = s.publishAll(ctx); fail(refusal) })
 	tasks.Go(func() { s.watchLag(ctx) })
-	err = s.commitAll(ctx)
-	fail(err)
+	fail(s.commitAll(ctx))
 	tasks.Wait()
-	return err
+	return errors.Join(cmp.Or(refusal, context.Cause(ctx)), s.end()) // the publisher's error names the record
+}
+
+// end waits briefly for the answers to the messages in flight, and commits.
+func (s *exportSession) end() error {
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	for until := time.Now().Add(closeTimeout / 3); s.unanswered.Load() > 0 && !s.nc.IsClosed() && time.Now().Before(until); {
+		_ = wait(ctx, ackPause) // ctx ends later than the loop
+	}
+	s.remove()
+	s.remember()
+	return s.commit(ctx)
 }
 
 // join joins the consumer group, and creates it if it does not exist.
@@ -134,64 +164,109 @@ func (s *exportSession) publishAll(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		first := s.ring.head.Load()
 		for i := range records {
 			if err := s.publish(ctx, &records[i]); err != nil {
 				return err
 			}
 		}
-		if s.out.JetStream {
-			continue
-		}
-		if err := s.flush(ctx); err != nil {
+		if err := s.confirm(ctx); err != nil {
 			return err
-		}
-		for n := first; n < s.ring.head.Load(); n++ {
-			s.ring.finish(int(n % uint64(len(s.ring.slots))))
 		}
 	}
 }
 
-// flush waits until the NATS server has received all messages.
-func (s *exportSession) flush(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
-	defer cancel()
-	if err := s.nc.FlushWithContext(ctx); err != nil {
-		return fmt.Errorf("flush to the NATS server: %w", err)
+// confirm finishes the core messages in flight when the NATS server has accepted them.
+func (s *exportSession) confirm(ctx context.Context) error {
+	if len(s.unflushed) == 0 {
+		return nil
 	}
+	if err := flush(ctx, s.nc); err != nil {
+		return err
+	}
+	for _, i := range s.unflushed {
+		s.ring.finish(i)
+	}
+	s.unflushed = s.unflushed[:0]
 	return nil
 }
 
+// publish publishes a record, skips it, or stores it as a dead letter.
 func (s *exportSession) publish(ctx context.Context, r *trunkline.Record) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	i, err := s.ring.add(ctx)
 	if err != nil {
 		return err
 	}
-	slot := &s.ring.slots[i].value
-	*slot = published{topic: r.Topic, partition: r.Partition, offset: r.Offset, bytes: len(r.Value)}
-	ok, err := s.convert(ctx, r)
+	id, err := s.convert(ctx, r)
 	if err != nil {
 		return err
 	}
-	if !ok {
-		slot.bytes = -1
-		s.flow.looped.Add(1)
-		s.ring.publish()
-		s.ring.finish(i)
-		return nil
-	}
-	if s.out.JetStream {
-		s.message.Reply = s.replies[i]
-	}
+	slot := &s.ring.slots[i].value
+	*slot = published{id: id, topic: r.Topic, partition: r.Partition, offset: r.Offset, bytes: len(r.Value)}
 	s.ring.publish()
-	if err := s.nc.PublishMsg(&s.message); err != nil {
-		return fmt.Errorf("publish %s/%d@%d to %s: %w", r.Topic, r.Partition, r.Offset, s.message.Subject, err)
+	outcome, known := s.outcomes[id]
+	switch {
+	case id == "", errors.Is(outcome, errGivenUp):
+		slot.bytes, outcome = -1, nil
+	case !known:
+		if outcome = s.sendAhead(i); outcome == nil {
+			return nil
+		}
+	case errors.Is(outcome, errSuspect):
+		if err := s.confirm(ctx); err != nil {
+			return err
+		}
+		outcome = s.sendAlone(ctx, valuesOf(r))
 	}
+	if outcome != nil {
+		slot.bytes = -1
+		if err := s.handleRefusal(ctx, r, id, outcome); err != nil {
+			return err
+		}
+	}
+	delete(s.outcomes, id)
+	s.ring.finish(i)
 	return nil
 }
 
-// convert fills s.message with a record. It returns false if the record has passed this bridge before.
-func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (bool, error) {
+// sendAhead publishes s.message for a slot of the ring, and does not wait for its outcome.
+func (s *exportSession) sendAhead(slot int) error {
+	if !s.out.JetStream {
+		err := s.send()
+		if err == nil {
+			s.unflushed = append(s.unflushed, slot)
+		}
+		return err
+	}
+	s.message.Reply = s.replies[slot]
+	err := s.send()
+	if err == nil {
+		s.unanswered.Add(1)
+	}
+	return err
+}
+
+// handleRefusal stores a record as a dead letter if the cause is permanent. Otherwise it returns why the export waits.
+func (s *exportSession) handleRefusal(ctx context.Context, r *trunkline.Record, id string, cause error) error {
+	origin := fmt.Sprintf("%s/%d@%d", r.Topic, r.Partition, r.Offset)
+	if !isPermanent(cause) {
+		return fmt.Errorf("publish %s to %.300s: %w; to skip this record: trunkline group seek %s %s/%d@%d --force",
+			origin, s.message.Subject, cause, s.bridge.config.GroupName(s.out), r.Topic, r.Partition, r.Offset+1)
+	}
+	s.outcomes[id] = cause // the NATS server may have ended the session
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return s.dead.write(ctx, &trunkline.Message{Key: r.Key, Value: r.Value, Headers: r.Headers, Timestamp: r.Timestamp}, origin, cause)
+}
+
+// convert fills s.message with a record, and returns its id. It returns "" for a record that is not exported.
+func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (string, error) {
+	if r.Topic != s.out.Topic && s.bridge.config.IsOwnTopic(r.Topic) { // a refused dead letter would cause the next one
+		return "", nil
+	}
 	m := &s.message
 	clear(m.Header)
 	path := ""
@@ -201,23 +276,25 @@ func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (bool,
 		case h.Name == headerPath:
 			path = string(h.Value)
 		case !strings.HasPrefix(h.Name, natsPrefix):
-			m.Header[h.Name] = append(m.Header[h.Name], string(h.Value))
+			addHeader(m.Header, h)
 		}
 	}
 	if path != "" && hasPassed(path, s.self) {
-		return false, nil
+		s.flow.looped.Add(1)
+		return "", nil
 	}
 	id, err := s.idOf(ctx, r.Topic)
 	if err != nil {
-		return false, err
+		return "", err
 	}
 	s.buf = strconv.AppendInt(append(append(s.buf[:0], id...), '/'), int64(r.Partition), 10)
 	s.buf = strconv.AppendInt(append(s.buf, '@'), int64(r.Offset), 10)
-	m.Header[headerID] = []string{string(s.buf)}
+	id = string(s.buf)
+	m.Header[headerID] = []string{id}
 	if path != "" {
 		path += ", "
 	}
-	m.Header[headerPath] = []string{path + s.self + "/" + string(s.buf)}
+	m.Header[headerPath] = []string{path + s.self + "/" + id}
 	if r.Key != nil {
 		name, value := keyHeader(r.Key)
 		m.Header[name] = []string{value}
@@ -225,16 +302,13 @@ func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (bool,
 	if r.Value == nil {
 		m.Header[headerNull] = []string{"true"}
 	}
-	s.buf = s.subject.Expand(s.buf[:0], bridge.Values{Topic: r.Topic, Partition: int32(r.Partition), Key: r.Key, Header: func(name string) string {
-		for i := range r.Headers {
-			if r.Headers[i].Name == name {
-				return string(r.Headers[i].Value)
-			}
-		}
-		return ""
-	}})
+	s.buf = s.subject.Expand(s.buf[:0], valuesOf(r))
 	m.Subject, m.Data = string(s.buf), r.Value
-	return true, nil
+	return id, nil
+}
+
+func valuesOf(r *trunkline.Record) bridge.Values {
+	return bridge.Values{Topic: r.Topic, Partition: int32(r.Partition), Key: r.Key, Header: func(name string) string { return headerOf(r, name) }}
 }
 
 // idBytes is the length of the part of a topic's id that is used in message ids.
@@ -284,38 +358,20 @@ func (s *exportSession) listen() error {
 		if err == nil {
 			err = ackError(m)
 		}
-		if err != nil {
-			s.fail(fmt.Errorf("export to %s: %w", s.out.Subject, err))
+		switch {
+		case errors.Is(err, errNoAck): // a stream may still answer
 			return
+		case err != nil:
+			s.fail(fmt.Errorf("export to %s: %w", s.out.Subject, err))
+		default:
+			s.ring.finish(i)
 		}
-		s.ring.finish(i)
+		s.unanswered.Add(-1)
 	})
 	if err != nil {
 		return err
 	}
 	return sub.SetPendingLimits(-1, -1) // the ring limits them
-}
-
-// ackError returns why JetStream has not stored a message, or nil.
-func ackError(m *natsgo.Msg) error {
-	if len(m.Data) == 0 {
-		return errors.New("no stream of the NATS server has this subject; create one, or leave jetstream out")
-	}
-	if !bytes.Contains(m.Data, []byte(`"error"`)) {
-		return nil
-	}
-	var answer struct {
-		Error *struct {
-			Description string `json:"description"`
-		} `json:"error"`
-	}
-	if err := json.Unmarshal(m.Data, &answer); err != nil {
-		return fmt.Errorf("acknowledgement cannot be read: %w", err)
-	}
-	if answer.Error != nil {
-		return fmt.Errorf("stream refuses a message: %s", answer.Error.Description)
-	}
-	return nil
 }
 
 // partition is a partition of a topic.
@@ -324,59 +380,58 @@ type partition struct {
 	id    trunkline.PartitionID
 }
 
-// commitAll commits the positions behind acknowledged messages until ctx ends.
+// commitAll commits the positions after acknowledged messages until ctx ends.
 func (s *exportSession) commitAll(ctx context.Context) error {
 	tick := time.NewTicker(commitPause)
 	defer tick.Stop()
-	positions, progress := map[partition]trunkline.Offset{}, time.Now()
+	progress, tail := time.Now(), s.ring.tail.Load()
 	for {
 		select {
 		case <-s.ring.finished:
-			s.remove(positions)
-			progress = time.Now()
+			s.remove()
 		case <-tick.C:
-			if s.ring.inFlight() == 0 {
-				progress = time.Now()
+			if now := s.ring.tail.Load(); s.ring.inFlight() == 0 || now != tail {
+				progress, tail = time.Now(), now
 			} else if time.Since(progress) > ackTimeout {
 				return fmt.Errorf("NATS server has acknowledged nothing for %s", ackTimeout)
 			}
-			if err := s.commit(ctx, positions); err != nil {
+			if len(s.positions) > 0 {
+				s.flow.running()
+			}
+			if err := s.commit(ctx); err != nil {
 				return err
 			}
 		case <-ctx.Done():
-			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-			defer cancel()
-			s.remove(positions)
-			return errors.Join(context.Cause(ctx), s.commit(last, positions))
+			return context.Cause(ctx)
 		}
 	}
 }
 
 // remove removes the acknowledged messages at the beginning of the ring and notes their positions.
-func (s *exportSession) remove(positions map[partition]trunkline.Offset) {
+func (s *exportSession) remove() {
 	s.ring.remove(func(m *published) {
 		if m.bytes >= 0 {
 			s.flow.copied(m.bytes)
 		}
-		positions[partition{m.topic, m.partition}] = m.offset
+		s.positions[partition{m.topic, m.partition}] = m.offset
 	})
 }
 
-// commit commits positions and forgets them.
-func (s *exportSession) commit(ctx context.Context, positions map[partition]trunkline.Offset) error {
-	if len(positions) == 0 {
+// commit commits the noted positions and forgets them.
+func (s *exportSession) commit(ctx context.Context) error {
+	if len(s.positions) == 0 {
 		return nil
 	}
-	records := make([]*trunkline.Record, 0, len(positions))
-	for p, offset := range positions {
+	records := make([]*trunkline.Record, 0, len(s.positions))
+	for p, offset := range s.positions {
 		records = append(records, &trunkline.Record{Topic: p.topic, Partition: p.id, Offset: offset})
 	}
-	clear(positions)
 	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
 	defer cancel()
 	if err := s.group.Commit(ctx, records...); err != nil && !errors.Is(err, trunkline.ErrNotOwner) { // the next owner copies the records again
 		return err
 	}
+	clear(s.positions)
 	return nil
 }
 
@@ -388,6 +443,9 @@ func (s *exportSession) watchLag(ctx context.Context) {
 		lag, err := s.lag(ctx)
 		if err == nil {
 			s.flow.lag.Store(lag)
+		}
+		if err == nil && lag == 0 {
+			s.flow.running()
 		}
 		select {
 		case <-tick.C:
@@ -404,5 +462,11 @@ func (s *exportSession) lag(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return lag.Lag, nil
+	sum := int64(0)
+	for _, p := range lag.Partitions {
+		if address.Match(s.out.Topic, p.Topic) { // the group may have read other topics before
+			sum += max(p.Lag, 0)
+		}
+	}
+	return sum, nil
 }

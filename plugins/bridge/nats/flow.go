@@ -2,6 +2,8 @@ package nats
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -20,16 +22,22 @@ const healthyAfter = 10 * time.Second
 // rateSeconds is the time over which rates are computed.
 const rateSeconds = 5
 
+// stallSeconds is how long a running flow may make no progress while messages wait, before it is reported as waiting.
+const stallSeconds = 20
+
 // flow is the state of one import or export, and repeats its sessions.
 type flow struct {
 	log *slog.Logger
 
-	messages, bytes, looped, dropped atomic.Int64
-	lag                              atomic.Int64 // -1: unknown
+	messages, bytes, looped, dropped, givenUp atomic.Int64
+	lag                                       atomic.Int64 // -1: unknown
 
 	mu      sync.Mutex
 	state   bridge.Flow            // guarded by mu; without the counters
 	samples [rateSeconds + 1]int64 // guarded by mu; values of messages, one per second, the newest first
+
+	stalled                     int   // guarded by mu; seconds without progress while messages wait
+	sampledProgress, sampledLag int64 // guarded by mu
 }
 
 func newFlow(direction, from, to string, log *slog.Logger) *flow {
@@ -42,13 +50,17 @@ func newFlow(direction, from, to string, log *slog.Logger) *flow {
 // run repeats session until ctx ends.
 func (f *flow) run(ctx context.Context, session func(context.Context) error) {
 	for failures := 0; ; {
-		begin := time.Now()
+		begin, before := time.Now(), f.progress()
 		err := session(ctx)
+		f.lag.Store(-1)
 		if ctx.Err() != nil {
 			f.change(bridge.StateStopped)
 			return
 		}
-		if time.Since(begin) > healthyAfter {
+		if errors.Is(err, errStandby) {
+			continue
+		}
+		if time.Since(begin) > healthyAfter || f.progress() != before {
 			failures = 0
 		}
 		failures++
@@ -94,6 +106,13 @@ func (f *flow) running() {
 	}
 }
 
+// standby marks the flow as run by another process.
+func (f *flow) standby() {
+	if f.change(bridge.StateStandby) {
+		f.log.Info("bridge stands by, because another process copies these messages")
+	}
+}
+
 // change sets the state and reports whether it was another one.
 func (f *flow) change(state string) bool {
 	f.mu.Lock()
@@ -111,11 +130,19 @@ func (f *flow) copied(bytes int) {
 	f.bytes.Add(int64(bytes))
 }
 
+// progress returns the number of messages that are done.
+func (f *flow) progress() int64 { return f.messages.Load() + f.looped.Load() + f.givenUp.Load() }
+
 func (f *flow) sample() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	copy(f.samples[1:], f.samples[:])
 	f.samples[0] = f.messages.Load()
+	progress, lag := f.progress(), f.lag.Load()
+	if f.stalled++; lag <= 0 || lag < f.sampledLag || progress != f.sampledProgress {
+		f.stalled = 0
+	}
+	f.sampledProgress, f.sampledLag = progress, lag
 }
 
 func (f *flow) status() bridge.Flow {
@@ -123,6 +150,11 @@ func (f *flow) status() bridge.Flow {
 	defer f.mu.Unlock()
 	st := f.state
 	st.Messages, st.Bytes, st.Looped, st.Dropped, st.Lag = f.messages.Load(), f.bytes.Load(), f.looped.Load(), f.dropped.Load(), f.lag.Load()
+	st.GivenUp = f.givenUp.Load()
+	if st.State == bridge.StateRunning && f.stalled >= stallSeconds {
+		st.State, st.Since, st.ErrorAt = bridge.StateWaiting, new(time.Now().Add(-time.Duration(f.stalled)*time.Second)), new(time.Now())
+		st.Error = fmt.Sprintf("nothing was copied for %ds, although %d messages wait", f.stalled, st.Lag)
+	}
 	st.Rate = float64(f.samples[0]-f.samples[rateSeconds]) / rateSeconds
 	return st
 }

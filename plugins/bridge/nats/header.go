@@ -7,12 +7,14 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // Headers that a bridge adds.
@@ -170,6 +172,19 @@ func (r *recorder) bytes(s string) []byte {
 
 func (r *recorder) add(name, value string) {
 	r.record.Headers = append(r.record.Headers, trunkline.Header{Name: name, Value: r.bytes(value)})
+}
+
+// addHeader adds a record's header to a message. It omits a name that NATS cannot carry. A value that would not arrive
+// unchanged goes under <name>-Base64, as the server sends it to its own subscribers.
+func addHeader(to natsgo.Header, h *trunkline.Header) {
+	name, value := h.Name, string(h.Value)
+	if !line.IsHeaderName([]byte(name)) {
+		return
+	}
+	if strings.ContainsAny(value, "\r\n") || strings.Trim(value, " \t") != value || !utf8.ValidString(value) {
+		name, value = name+"-Base64", base64.StdEncoding.EncodeToString(h.Value)
+	}
+	to[name] = append(to[name], value)
 }
 
 // keyHeader returns the header that contains a record's key, as the server writes it to NATS clients.

@@ -1,12 +1,14 @@
 package nats
 
 import (
+	"bytes"
 	"errors"
 	"log/slog"
 	"testing"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
@@ -119,12 +121,82 @@ func TestAckError(t *testing.T) {
 		{"refused", `{"error":{"code":503,"description":"maximum messages exceeded"}}`, true},
 		{"no stream", "", true},
 		{"cut", `{"error":`, true},
+		{"stored in a domain", `{"stream":"S","domain":"hub","seq":1}`, false},
+		{"a service", "ok", true},
+		{"a service with JSON", `{"stream":"S"}`, true},
+		{"no sequence", `{"stream":"S","seq":0}`, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if err := ackError(&natsgo.Msg{Data: []byte(c.data)}); (err != nil) != c.fails {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+func TestSplitFitsEveryMessage(t *testing.T) {
+	long := bytes.Repeat([]byte("x"), 3000)
+	for name, m := range map[string]*source{
+		"long value":  {data: long},
+		"long key":    {header: natsgo.Header{"Key": {string(long)}}},
+		"long header": {header: natsgo.Header{"H": {string(long)}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var joined []byte
+			for _, part := range split((&recorder{}).convert(m), nil, 1024) {
+				if n := bytesBound(part); n > 1024 {
+					t.Errorf("a part has %d bytes", n)
+				}
+				joined = append(joined, part.Value...)
+			}
+			if !bytes.Contains(joined, long) {
+				t.Errorf("the parts have %q", joined)
+			}
+		})
+	}
+}
+
+func TestAdmitRemovesInstructionsThatTheServerWouldApply(t *testing.T) {
+	all := &targets{known: map[string]*target{"t": {bytesMax: 1024, singly: true}}}
+	m := (&recorder{}).convert(&source{header: natsgo.Header{"Nats-Expected-Stream": {"S"}, headerID: {"1"}, "Nats-TTL": {"1h"}}})
+	if _, err := all.admit(t.Context(), "t", m); err != nil || len(m.Headers) != 3 || m.Headers[0].Name != headerID { // and subject and path
+		t.Errorf("%v, %v", m.Headers, err)
+	}
+}
+
+func TestPastComparesSequenceAndTime(t *testing.T) {
+	at := time.UnixMilli(100_000)
+	p := &past{last: 9, topics: map[string]*topicEnd{"t": {stored: map[stamp]struct{}{{7, at.UnixMilli()}: {}}}}}
+	for when, want := range map[time.Time]bool{at: true, at.Add(time.Second): false} {
+		if got, err := p.contains(t.Context(), "t", &source{sequence: 7, time: when}, false); got != want || err != nil {
+			t.Errorf("at %v: %v, %v", when, got, err)
+		}
+	}
+}
+
+// TestAckFloorIsTheStartOfANewConsumer uses the answer of nats-server 2.10.
+func TestAckFloorIsTheStartOfANewConsumer(t *testing.T) {
+	s := &streamSession{consumer: &jetstream.ConsumerInfo{
+		Config: jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy}, Delivered: jetstream.SequenceInfo{Stream: 50},
+	}}
+	if floor, err := s.ackFloor(t.Context()); floor != 50 || err != nil {
+		t.Error(floor, err)
+	}
+}
+
+func TestFlowWithoutProgressWaits(t *testing.T) {
+	f := newFlow(bridge.DirectionImport, "a", "b", slog.New(slog.DiscardHandler))
+	f.running()
+	f.lag.Store(5)
+	for range stallSeconds {
+		f.sample()
+	}
+	if st := f.status(); st.State != bridge.StateWaiting || st.Error != "nothing was copied for 20s, although 5 messages wait" {
+		t.Errorf("%+v", st)
+	}
+	f.copied(1)
+	if f.sample(); f.status().State != bridge.StateRunning {
+		t.Errorf("%+v", f.status())
 	}
 }
 

@@ -33,6 +33,9 @@ type pull struct {
 	subject  string // of the requests
 	inbox    string
 	request  []byte
+	single   []byte       // requests one message of any size
+	batch    int          // messages of one request
+	ahead    int          // another request is sent when at most this many messages are open
 	open     int          // messages that were requested and have not arrived
 	last     atomic.Int64 // time of the last message or heartbeat, in nanoseconds
 	handling atomic.Bool  // a message is being handled, which may take long
@@ -41,13 +44,13 @@ type pull struct {
 type pullRequest struct {
 	Batch     int           `json:"batch"`
 	Expires   time.Duration `json:"expires"`
-	MaxBytes  int           `json:"max_bytes"`
+	MaxBytes  int           `json:"max_bytes,omitempty"`
 	Heartbeat time.Duration `json:"idle_heartbeat"`
 }
 
 // newPull subscribes to the messages of a consumer and requests the first ones.
-func newPull(nc *natsgo.Conn, c *jetstream.ConsumerInfo, handle natsgo.MsgHandler) (*pull, error) {
-	p := &pull{nc: nc, subject: "$JS.API.CONSUMER.MSG.NEXT." + c.Stream + "." + c.Name, inbox: nc.NewInbox()}
+func newPull(nc *natsgo.Conn, api string, c *jetstream.ConsumerInfo, handle natsgo.MsgHandler) (*pull, error) {
+	p := &pull{nc: nc, subject: api + "CONSUMER.MSG.NEXT." + c.Stream + "." + c.Name, inbox: nc.NewInbox()}
 	r := pullRequest{Batch: pullBatch / 2, Expires: pullExpires, MaxBytes: max(pullBytesLeast, int(nc.MaxPayload())+overheadBytes), Heartbeat: heartbeat}
 	if limit := c.Config.MaxRequestBatch; limit > 0 {
 		r.Batch = min(r.Batch, limit)
@@ -55,10 +58,15 @@ func newPull(nc *natsgo.Conn, c *jetstream.ConsumerInfo, handle natsgo.MsgHandle
 	if limit := c.Config.MaxRequestMaxBytes; limit > 0 {
 		r.MaxBytes = limit
 	}
-	var err error
-	if p.request, err = json.Marshal(r); err != nil {
-		return nil, err
+	if limit := c.Config.MaxRequestExpires; limit > 0 {
+		r.Expires, r.Heartbeat = min(r.Expires, limit), min(r.Heartbeat, limit/3)
 	}
+	if p.batch = r.Batch; c.Config.MaxWaiting != 1 {
+		p.ahead = r.Batch
+	}
+	p.request, _ = json.Marshal(r) // cannot fail: numbers
+	r.Batch, r.MaxBytes = 1, 0
+	p.single, _ = json.Marshal(r)
 	sub, err := nc.Subscribe(p.inbox, func(m *natsgo.Msg) {
 		p.handling.Store(true)
 		handle(m)
@@ -77,11 +85,11 @@ func newPull(nc *natsgo.Conn, c *jetstream.ConsumerInfo, handle natsgo.MsgHandle
 
 // ask sends requests until enough messages are requested.
 func (p *pull) ask() error {
-	for p.open <= pullBatch/2 {
+	for p.open <= p.ahead {
 		if err := p.nc.PublishRequest(p.subject, p.inbox, p.request); err != nil {
 			return fmt.Errorf("request messages: %w", err)
 		}
-		p.open += pullBatch / 2
+		p.open += p.batch
 	}
 	return nil
 }
@@ -97,15 +105,20 @@ func (p *pull) received(m *natsgo.Msg) (isStatus bool, _ error) {
 		return false, p.ask()
 	}
 	text := m.Header.Get("Description")
+	tooLarge := strings.HasPrefix(text, "Message Size Exceeds MaxBytes")
 	switch {
 	case status == "100": // heartbeat
 		return true, nil
-	case status == "404", status == "408", strings.HasPrefix(text, "Batch Completed"), strings.HasPrefix(text, "Message Size Exceeds MaxBytes"):
+	case status == "404", status == "408", strings.HasPrefix(text, "Batch Completed"), tooLarge:
 		left, err := strconv.Atoi(m.Header.Get("Nats-Pending-Messages"))
 		if err != nil {
 			left = p.open
 		}
 		p.open = max(p.open-left, 0)
+		if tooLarge && left >= p.batch { // the next message alone exceeds the limit
+			p.open++
+			return true, p.nc.PublishRequest(p.subject, p.inbox, p.single)
+		}
 		return true, p.ask()
 	case status == "503":
 		return true, errors.New("JetStream does not answer requests for messages")

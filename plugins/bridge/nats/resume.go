@@ -5,39 +5,31 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"strconv"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
-const (
-	// clockStep is how far the clock of a NATS server may have gone back between two messages.
-	clockStep = 5 * time.Second
-	// settleTime is the time in which the Trunkline server writes what it has received from a bridge that was killed.
-	settleTime = 300 * time.Millisecond
-)
+// settleTime is the time in which the Trunkline server writes what it has received from a bridge that was killed.
+const settleTime = 300 * time.Millisecond
 
 // resume copies the messages that were delivered before and not acknowledged. JetStream would deliver them only after
 // newer ones.
 func (s *streamSession) resume(ctx context.Context) error {
-	floor, delivered := s.consumer.AckFloor.Stream, s.consumer.Delivered.Stream
-	s.settled.Store(floor)
-	s.highest, s.next = delivered, s.consumer.Delivered.Consumer+1
-	info := s.stream.CachedInfo()
-	s.past = &past{client: s.client, self: s.records.self, stream: s.in.Stream}
-	first, err := s.get(ctx, floor+1)
-	if err != nil || first == nil {
+	floor, err := s.ackFloor(ctx)
+	if err != nil {
 		return err
 	}
-	s.past.since, s.past.last = first.Time.Add(-clockStep), info.State.LastSeq
-	if created := info.Created.Truncate(time.Millisecond); s.past.since.Before(created) { // an older stream of that name had the same sequences
-		s.past.since = created
+	delivered, info := s.consumer.Delivered.Stream, s.stream.CachedInfo()
+	s.settled.Store(floor)
+	s.highest, s.next = delivered, s.consumer.Delivered.Consumer+1
+	s.past = &past{
+		client: s.client, self: s.records.self, stream: s.in.Stream, created: info.Created, last: max(info.State.LastSeq, delivered), topics: map[string]*topicEnd{},
 	}
-	if delivered == floor {
+	if delivered <= floor {
 		return nil
 	}
 	if err := wait(ctx, settleTime); err != nil {
@@ -45,7 +37,6 @@ func (s *streamSession) resume(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	before := s.skipped
 	for m, err := range s.between(ctx, floor+1, delivered) {
 		if err == nil {
 			reply := ""
@@ -69,8 +60,36 @@ func (s *streamSession) resume(ctx context.Context) error {
 	if err := s.nc.Publish(ackSubject(s.consumer, delivered), ackBody); err != nil { // otherwise JetStream may wait for it until ackWait is over
 		return err
 	}
-	s.flow.log.Debug("bridge has copied what was in flight", "after", floor, "to", delivered, "stored_before", s.skipped-before)
+	s.flow.log.Debug("bridge has copied what was in flight", "after", floor, "to", delivered)
 	return nil
+}
+
+// ackFloor returns the sequence up to which the consumer needs no acknowledgement. Until its first acknowledgement,
+// nats-server 2.10 reports 0 for a consumer that has begun later. Then the newest delivered messages are those in flight.
+func (s *streamSession) ackFloor(ctx context.Context) (uint64, error) {
+	c := s.consumer
+	switch {
+	case c.AckFloor.Stream > 0 || c.Config.DeliverPolicy == jetstream.DeliverAllPolicy:
+		return c.AckFloor.Stream, nil
+	case c.NumAckPending == 0:
+		return c.Delivered.Stream, nil
+	}
+	for back := uint64(c.NumAckPending); ; back *= 8 { // messages of other subjects may lie between them
+		floor := c.Delivered.Stream - min(back, c.Delivered.Stream)
+		var found []uint64
+		for m, err := range s.between(ctx, floor+1, c.Delivered.Stream) {
+			if err != nil {
+				return 0, err
+			}
+			found = append(found, m.sequence)
+		}
+		if len(found) >= c.NumAckPending {
+			return found[len(found)-c.NumAckPending] - 1, nil
+		}
+		if floor == 0 {
+			return 0, nil
+		}
+	}
 }
 
 // resumeBatch is the number of messages that are read at a time.
@@ -86,13 +105,21 @@ func (s *streamSession) between(ctx context.Context, first, last uint64) iter.Se
 			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: first, FilterSubject: s.consumer.Config.FilterSubject,
 			FilterSubjects: s.consumer.Config.FilterSubjects, AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute,
 		})
+		if errors.As(err, new(*jetstream.APIError)) { // for example, the stream or the account limits its consumers
+			s.betweenSingly(ctx, first, last)(yield)
+			return
+		}
 		if err != nil {
 			yield(nil, fmt.Errorf("read stream %s again: %w", s.in.Stream, err))
 			return
 		}
 		defer func() { _ = s.stream.DeleteConsumer(ctx, c.CachedInfo().Name) }() // it ends by itself otherwise
+		size := uint64(resumeBatch)
+		if limit := c.CachedInfo().Config.MaxRequestBatch; limit > 0 {
+			size = min(size, uint64(limit))
+		}
 		for pending := c.CachedInfo().NumPending; pending > 0; {
-			batch, err := c.Fetch(int(min(pending, resumeBatch)), jetstream.FetchMaxWait(callTimeout))
+			batch, err := c.Fetch(int(min(pending, size)), jetstream.FetchMaxWait(callTimeout))
 			if err != nil {
 				yield(nil, err)
 				return
@@ -128,7 +155,9 @@ func (s *streamSession) betweenSingly(ctx context.Context, first, last uint64) i
 			if m == nil || m.Sequence > last {
 				return
 			}
-			if !yield(&source{subject: m.Subject, header: m.Header, data: m.Data, time: m.Time, stream: s.in.Stream, sequence: m.Sequence}, nil) {
+			filters := s.consumer.Config.FilterSubjects
+			wanted := len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool { return address.Match(f, m.Subject) })
+			if wanted && !yield(&source{subject: m.Subject, header: m.Header, data: m.Data, time: m.Time, stream: s.in.Stream, sequence: m.Sequence}, nil) {
 				return
 			}
 			next = m.Sequence + 1
@@ -180,67 +209,4 @@ func wait(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-}
-
-// past knows which messages earlier sessions have stored without an acknowledgement.
-type past struct {
-	client *trunkline.Client
-	self   string // the bridge in paths
-	stream string
-	since  time.Time // time of the first message that is not acknowledged
-	last   uint64    // newest message that an earlier session can have stored; 0: none
-	topics map[string]map[uint64]struct{}
-}
-
-// contains reports whether a topic has a message already. It reads the end of each topic once.
-func (p *past) contains(ctx context.Context, topic string, sequence uint64) (bool, error) {
-	if sequence > p.last {
-		return false, nil
-	}
-	stored, ok := p.topics[topic]
-	if !ok {
-		var err error
-		if stored, err = p.read(ctx, topic); err != nil {
-			return false, fmt.Errorf("read the end of topic %s: %w", topic, err)
-		}
-		if p.topics == nil {
-			p.topics = map[string]map[uint64]struct{}{}
-		}
-		p.topics[topic] = stored
-	}
-	_, ok = stored[sequence]
-	return ok, nil
-}
-
-// read returns the sequences of the messages that a topic has since the time p.since.
-func (p *past) read(ctx context.Context, topic string) (map[uint64]struct{}, error) {
-	at := topic + "@" + p.since.UTC().Format("2006-01-02T15:04:05.000Z")
-	c, err := p.client.NewConsumer(ctx, []string{at}, trunkline.UntilLatest(), trunkline.ReuseRecords())
-	if errors.Is(err, trunkline.ErrNotFound) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	stored := map[uint64]struct{}{}
-	for r, err := range c.Records(ctx) {
-		if errors.Is(err, trunkline.ErrCorrupt) || errors.Is(err, trunkline.ErrOffsetOutOfRange) {
-			continue // these records are lost
-		}
-		if err != nil {
-			return nil, err
-		}
-		for i := range r.Headers {
-			if r.Headers[i].Name != headerPath || r.Timestamp.Before(p.since) {
-				continue
-			}
-			if text, ok := strings.CutPrefix(placeOf(string(r.Headers[i].Value), p.self), p.stream+":"); ok {
-				if n, err := strconv.ParseUint(text, 10, 64); err == nil {
-					stored[n] = struct{}{}
-				}
-			}
-		}
-	}
-	return stored, nil
 }

@@ -63,6 +63,14 @@ func (r *ring[T]) remove(f func(*T)) {
 	signal(r.room)
 }
 
+// each calls f for each message in the ring. No message may be added or removed meanwhile.
+func (r *ring[T]) each(f func(value *T, done bool)) {
+	for n := r.tail.Load(); n < r.head.Load(); n++ {
+		s := &r.slots[n%uint64(len(r.slots))]
+		f(&s.value, s.done.Load())
+	}
+}
+
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

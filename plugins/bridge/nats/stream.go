@@ -13,7 +13,6 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 const (
@@ -35,6 +34,9 @@ type streamImport struct {
 	bridge  *Bridge
 	in      *bridge.Import
 	records *recorder
+	lock    *lock
+	// firstStart is the time of the first start of an import with start: latest; zero: not known.
+	firstStart time.Time
 }
 
 // delivered is a message in flight.
@@ -52,20 +54,26 @@ type streamSession struct {
 	client   *trunkline.Client
 	links    links
 	stream   jetstream.Stream
-	consumer *jetstream.ConsumerInfo
+	handle   jetstream.Consumer
+	consumer *jetstream.ConsumerInfo // at the start of the session
 	producer *trunkline.Producer
 	ring     *ring[delivered]
 	complete []func(trunkline.Ack, error) // callbacks of the ring's slots
 	settled  atomic.Uint64                // all messages up to this sequence are stored
 	pending  atomic.Uint64                // messages behind the newest one
-	past     *past
+	reading
+}
 
-	mu       sync.Mutex // held while a message is handled
-	over     bool       // guarded by mu
-	next     uint64     // guarded by mu; expected consumer sequence
-	highest  uint64     // guarded by mu; sequence of the newest message
-	skipped  int        // guarded by mu; messages that an earlier session has stored
-	requests *pull      // guarded by mu
+// reading is the part of a streamSession that handles messages.
+type reading struct {
+	mu       sync.Mutex   // held while a message is handled
+	over     bool         // guarded by mu
+	next     uint64       // guarded by mu; expected consumer sequence
+	highest  uint64       // guarded by mu; sequence of the newest message
+	requests *pull        // guarded by mu
+	past     *past        // guarded by mu
+	targets  *targets     // guarded by mu
+	dead     *deadLetters // guarded by mu
 }
 
 // session copies messages until something fails.
@@ -78,6 +86,10 @@ func (s *streamImport) session(parent context.Context) error {
 		return err
 	}
 	defer run.nc.Close()
+	if err := s.lock.await(ctx, s.flow, run.abort); err != nil {
+		return err
+	}
+	defer s.lock.release()
 	if run.client, err = dialTrunkline(ctx, &s.bridge.config, trunkline.WithDialer(run.links.dial), trunkline.WithoutRetry()); err != nil {
 		return err
 	}
@@ -90,6 +102,7 @@ func (s *streamImport) session(parent context.Context) error {
 		run.complete[i] = func(_ trunkline.Ack, err error) { run.outcome(i, err) }
 	}
 	err = run.copy(ctx)
+	fail(err) // a message that is being handled may wait for the server
 	run.end()
 	return err
 }
@@ -98,7 +111,9 @@ func (s *streamImport) session(parent context.Context) error {
 func (s *streamSession) copy(ctx context.Context) error {
 	server := serverID(s.client)
 	s.records.self = s.bridge.config.Name + "-" + server
-	if err := ensureTopic(ctx, s.client, s.records.fixed); err != nil {
+	s.dead = s.bridge.deadLetters(s.flow, s.client)
+	var err error
+	if s.targets, err = openTargets(ctx, s.client, s.records.fixed); err != nil {
 		return err
 	}
 	if err := s.open(ctx, s.bridge.config.ConsumerName(s.in, server)); err != nil {
@@ -108,12 +123,13 @@ func (s *streamSession) copy(ctx context.Context) error {
 		return err
 	}
 	s.mu.Lock()
-	requests, err := newPull(s.nc, s.consumer, func(m *natsgo.Msg) { s.message(ctx, m) })
+	requests, err := newPull(s.nc, apiPrefix(&s.bridge.config), s.consumer, func(m *natsgo.Msg) { s.message(ctx, m) })
 	s.requests = requests
 	s.mu.Unlock()
 	if err != nil {
 		return err
 	}
+	s.flow.lag.Store(int64(s.consumer.NumPending))
 	s.flow.running()
 	return s.acknowledge(ctx)
 }
@@ -124,9 +140,10 @@ func (s *streamSession) acknowledge(ctx context.Context) error {
 	defer watch.Stop()
 	pause := time.NewTimer(ackPause)
 	defer pause.Stop()
-	for {
+	for idle := true; ; {
 		select {
 		case <-s.ring.finished:
+			idle = false
 			if err := s.remove(); err != nil {
 				return err
 			}
@@ -139,9 +156,22 @@ func (s *streamSession) acknowledge(ctx context.Context) error {
 			if err := s.requests.check(); err != nil {
 				return err
 			}
+			if idle {
+				s.askLag(ctx)
+			}
+			idle = true
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+	}
+}
+
+// askLag updates the lag of a consumer that delivers nothing, for example because it is paused.
+func (s *streamSession) askLag(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if info, err := s.handle.Info(ctx); err == nil { // the heartbeats decide whether the session ends
+		s.flow.lag.Store(int64(info.NumPending) + int64(s.ring.inFlight()))
 	}
 }
 
@@ -176,13 +206,21 @@ func (s *streamSession) outcome(i int, err error) {
 		s.ring.finish(i)
 		return
 	}
-	s.links.cut()
+	s.abort(err)
+}
+
+// abort ends the session, and sends no further record.
+func (s *streamSession) abort(err error) {
 	s.fail(err)
+	s.links.cut()
 }
 
 // end waits until the outcomes of all records in flight are known, if that is possible. The next session would
 // otherwise read the topic before the server has written them.
 func (s *streamSession) end() {
+	if s.lock.check() != nil {
+		s.links.cut()
+	}
 	s.mu.Lock()
 	s.over = true
 	s.mu.Unlock()
@@ -243,91 +281,42 @@ func (s *streamSession) submit(ctx context.Context, m *source, reply string) err
 	}
 	slot := &s.ring.slots[i].value
 	*slot = delivered{reply: reply, sequence: m.sequence, bytes: -1}
+	s.ring.publish()
 	if path := m.header.Get(headerPath); path != "" && hasPassed(path, s.records.self) {
 		s.flow.looped.Add(1)
-		s.ring.publish()
 		s.ring.finish(i)
 		return nil
 	}
-	topic := s.records.topicOf(m)
-	stored, err := s.past.contains(ctx, topic, m.sequence)
-	if err != nil {
-		return err
+	topic, r := s.records.topicOf(m), s.records.convert(m)
+	stored := false
+	to, err := s.targets.admit(ctx, topic, r)
+	if err == nil {
+		stored, err = s.past.contains(ctx, topic, m, to.appendTime)
 	}
-	if stored {
-		s.skipped++
-		s.ring.publish()
-		s.ring.finish(i)
-		return nil
+	if err == nil {
+		err = s.lock.check()
 	}
-	slot.bytes = len(m.data)
-	s.ring.publish()
-	if err := s.producer.Produce(ctx, topic, s.records.convert(m), s.complete[i]); err != nil {
-		return fmt.Errorf("message %d of stream %s: %w", m.sequence, m.stream, err)
+	if err == nil && !stored {
+		slot.bytes = len(m.data)
+		if err = produce(ctx, s.producer, topic, r, s.complete[i]); err == nil {
+			return nil
+		}
+		slot.bytes = -1
 	}
-	return nil
-}
-
-// open finds the stream and its consumer, and creates the consumer if it does not exist.
-func (s *streamSession) open(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	js, err := jetstream.New(s.nc)
-	if err != nil {
-		return err
-	}
-	if s.stream, err = js.Stream(ctx, s.in.Stream); errors.Is(err, jetstream.ErrStreamNotFound) {
-		return fmt.Errorf("stream %s does not exist on the NATS server; create it, or correct its name", s.in.Stream)
+	origin := fmt.Sprintf("message %d of stream %s", m.sequence, m.stream)
+	if cause := err; isPermanent(cause) {
+		if stored, err = s.past.contains(ctx, s.dead.topic, m, false); err == nil && !stored {
+			err = s.dead.write(ctx, r, origin, cause)
+		}
 	} else if err != nil {
-		return fmt.Errorf("stream %s: %w", s.in.Stream, err)
+		err = fmt.Errorf("%s: %w", origin, err)
 	}
-	if n := s.stream.CachedInfo().Config.Metadata["trunkline.partitions"]; n != "" && n != "1" { // their sequences do not ascend
-		return fmt.Errorf("stream %s is a Trunkline topic with %s partitions, which can only be exported; add the bridge to that server", s.in.Stream, n)
+	if err == nil {
+		s.ring.finish(i)
 	}
-	consumer, err := s.stream.Consumer(ctx, name)
-	if errors.Is(err, jetstream.ErrConsumerNotFound) {
-		config := jetstream.ConsumerConfig{
-			Durable: name, Description: "Trunkline bridge " + s.bridge.config.Name, FilterSubject: s.in.Subject, AckPolicy: jetstream.AckAllPolicy,
-			AckWait: ackWait, MaxAckPending: importInFlightMax,
-		}
-		if s.in.Start == bridge.StartLatest {
-			config.DeliverPolicy = jetstream.DeliverNewPolicy
-		}
-		if consumer, err = s.stream.CreateConsumer(ctx, config); err != nil { // work queues and Trunkline servers require the other policy
-			config.AckPolicy = jetstream.AckExplicitPolicy
-			consumer, err = s.stream.CreateConsumer(ctx, config)
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("consumer %s of stream %s: %w", name, s.in.Stream, err)
-	}
-	s.consumer = consumer.CachedInfo()
-	if s.consumer.Config.AckPolicy == jetstream.AckNonePolicy {
-		return fmt.Errorf("consumer %s of stream %s has ack_policy none, which loses messages; name another consumer", name, s.in.Stream)
-	}
-	return nil
+	return err
 }
 
 func (s *streamSession) isWorkQueue() bool {
 	return s.stream.CachedInfo().Config.Retention == jetstream.WorkQueuePolicy
-}
-
-// ensureTopic creates a topic that does not exist. An empty name stands for topics that depend on the messages.
-func ensureTopic(ctx context.Context, c *trunkline.Client, name string) error {
-	if name == "" {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	m, err := c.Metadata(ctx, name)
-	if err != nil {
-		return err
-	}
-	if m.Topics[0].Error != errcode.UnknownTopic {
-		return nil
-	}
-	if err := c.CreateTopic(ctx, name, trunkline.TopicConfig{}); err != nil && !errors.Is(err, trunkline.ErrExists) {
-		return err
-	}
-	return nil
 }

@@ -2,7 +2,10 @@ package nats
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	natsgo "github.com/nats-io/nats.go"
@@ -21,109 +24,218 @@ type subjectImport struct {
 	bridge  *Bridge
 	in      *bridge.Import
 	records *recorder
+	lock    *lock
 }
 
-func (s *subjectImport) session(ctx context.Context) error {
-	client, err := dialTrunkline(ctx, &s.bridge.config)
+// subjectSession is a session of a subjectImport.
+type subjectSession struct {
+	*subjectImport
+	producer   *trunkline.Producer
+	subscribed atomic.Bool
+	unlock     chan struct{} // one slot; the lock is lost, or another process should get it
+	inFlight   atomic.Int64  // messages that have left the subscription and have no outcome
+	waiting    int           // messages in the subscription at the last look
+	overflown  int           // messages that the subscription had dropped at the last look
+
+	mu      sync.Mutex   // held while a message is handled
+	targets *targets     // guarded by mu
+	dead    *deadLetters // guarded by mu
+}
+
+func (in *subjectImport) session(parent context.Context) error {
+	ctx, fail := context.WithCancelCause(parent)
+	defer fail(nil)
+	client, err := dialTrunkline(ctx, &in.bridge.config)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = client.Close() }() // the outcome of each record was reported
 	server := serverID(client)
-	s.records.self = s.bridge.config.Name + "-" + server
-	if err := ensureTopic(ctx, client, s.records.fixed); err != nil {
+	in.records.self = in.bridge.config.Name + "-" + server
+	s := &subjectSession{subjectImport: in, unlock: make(chan struct{}, 1), dead: in.bridge.deadLetters(in.flow, client)}
+	if s.targets, err = openTargets(ctx, client, in.records.fixed); err != nil {
 		return err
 	}
-	producer, err := client.NewProducer()
-	if err != nil {
+	if s.producer, err = client.NewProducer(); err != nil {
 		return err
 	}
-	nc, err := s.connect(ctx)
+	nc, err := s.connect(ctx, fail)
 	if err != nil {
 		return err
 	}
 	defer nc.Close()
-	sub, err := nc.QueueSubscribe(s.in.Subject, s.bridge.config.ConsumerName(s.in, server), func(m *natsgo.Msg) { s.message(ctx, producer, m) })
-	if err != nil {
-		return fmt.Errorf("subscribe to %s: %w", s.in.Subject, err)
-	}
-	if err := sub.SetPendingLimits(-1, pendingBytesMax); err != nil {
+	if err := in.lock.await(ctx, in.flow, func(error) { signal(s.unlock) }); err != nil {
 		return err
 	}
-	if err := nc.FlushTimeout(callTimeout); err != nil {
-		return fmt.Errorf("subscribe to %s: %w", s.in.Subject, err)
+	defer in.lock.release()
+	copying, stop := context.WithCancel(context.WithoutCancel(ctx)) // messages that have arrived are copied after the end of ctx
+	defer stop()
+	sub, err := nc.QueueSubscribe(in.in.Subject, in.bridge.config.ConsumerName(in.in, server), func(m *natsgo.Msg) { s.message(copying, m) })
+	if err != nil {
+		return fmt.Errorf("subscribe to %s: %w", in.in.Subject, err)
 	}
-	s.flow.running()
+	defer s.end(sub, stop)
+	if err := errors.Join(sub.SetPendingLimits(-1, pendingBytesMax), flush(ctx, nc)); err != nil {
+		return fmt.Errorf("subscribe to %s: %w", in.in.Subject, err)
+	}
+	s.subscribed.Store(true)
+	in.flow.running()
+	var task sync.WaitGroup
+	task.Go(func() { fail(s.keepLock(ctx, nc)) })
 	s.watch(ctx, sub)
-	return s.end(sub, producer)
+	task.Wait()
+	return context.Cause(ctx)
 }
 
-// connect opens a connection that is replaced when it ends.
-func (s *subjectImport) connect(ctx context.Context) (*natsgo.Conn, error) {
+// connect opens a connection that is replaced when it ends. It calls fail if the subscription has ended for good.
+func (s *subjectSession) connect(ctx context.Context, fail func(error)) (*natsgo.Conn, error) {
 	return dialNATS(ctx, &s.bridge.config, "import "+s.in.Subject, natsgo.MaxReconnects(-1), natsgo.ReconnectWait(pauses.Min),
 		natsgo.IgnoreAuthErrorAbort(),
 		natsgo.DisconnectErrHandler(func(_ *natsgo.Conn, err error) {
-			if ctx.Err() == nil {
+			if !s.subscribed.Load() { // without a connection, the session must not take the lock
+				fail(lostNATS(err))
+			} else if ctx.Err() == nil {
 				s.flow.fail(lostNATS(err))
+				signal(s.unlock)
 			}
 		}),
-		natsgo.ReconnectHandler(func(*natsgo.Conn) { s.flow.running() }),
+		natsgo.ReconnectHandler(func(*natsgo.Conn) {
+			if ctx.Err() == nil {
+				s.flow.running()
+			}
+		}),
+		natsgo.ClosedHandler(func(nc *natsgo.Conn) { fail(lostNATS(nc.LastError())) }),
 		natsgo.ErrorHandler(func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
+			if isDenial(err) {
+				fail(fmt.Errorf("subscribe to %s: %w", s.in.Subject, err))
+				return
+			}
 			s.flow.note(fmt.Errorf("connection to the NATS server: %w", err))
 		}))
 }
 
-// message copies a message. It runs on the subscription's goroutine, and waits there while the producer is full.
-func (s *subjectImport) message(ctx context.Context, producer *trunkline.Producer, m *natsgo.Msg) {
+// keepLock acquires the lock again whenever it is lost, and returns errStandby if another process has it. Until then the
+// session continues: a gap would lose messages, while two members of the queue group only change their order. Without a
+// connection to NATS, the session leaves the lock to others.
+func (s *subjectSession) keepLock(ctx context.Context, nc *natsgo.Conn) error {
+	for ctx.Err() == nil {
+		select {
+		case <-s.unlock:
+		case <-ctx.Done():
+			continue
+		}
+		s.lock.release()
+		err := natsgo.ErrDisconnected
+		if nc.IsConnected() {
+			err = s.lock.acquire(ctx, func() error { return errStandby }, func(error) { signal(s.unlock) })
+		}
+		if errors.Is(err, errStandby) {
+			return err
+		}
+		if err != nil && lockPauses.Wait(ctx, 1) == nil {
+			signal(s.unlock)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// message copies a message. It runs on the subscription's goroutine, and waits there while the producer is full or the
+// Trunkline server is away.
+func (s *subjectSession) message(ctx context.Context, m *natsgo.Msg) {
 	if path := m.Header.Get(headerPath); path != "" && hasPassed(path, s.records.self) {
 		s.flow.looped.Add(1)
 		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inFlight.Add(1)
 	in := &source{subject: m.Subject, header: m.Header, data: m.Data, time: time.Now()}
-	bytes := len(m.Data)
-	err := producer.Produce(ctx, s.records.topicOf(in), s.records.convert(in), func(_ trunkline.Ack, err error) {
-		if err != nil {
+	for failures := 1; ; failures++ {
+		err := ctx.Err()
+		if err == nil {
+			err = s.submit(ctx, in)
+		}
+		switch {
+		case err == nil && failures > 1:
+			s.flow.running()
+			return
+		case err == nil:
+			return
+		case ctx.Err() != nil:
 			s.drop(err)
 			return
 		}
-		s.flow.copied(bytes)
-	})
-	if err != nil {
-		s.drop(err)
+		s.flow.fail(err)
+		_ = pauses.Wait(ctx, failures) // the next round looks at ctx
 	}
 }
 
-// drop counts a message that the Trunkline server refuses for good.
-func (s *subjectImport) drop(err error) {
+// submit passes a message to the producer, or stores it as a dead letter.
+func (s *subjectSession) submit(ctx context.Context, m *source) error {
+	topic, r, bytes := s.records.topicOf(m), s.records.convert(m), len(m.data)
+	_, err := s.targets.admit(ctx, topic, r)
+	if err == nil {
+		err = produce(ctx, s.producer, topic, r, func(_ trunkline.Ack, err error) {
+			if err != nil {
+				s.drop(err)
+				return
+			}
+			s.flow.copied(bytes)
+			s.inFlight.Add(-1)
+		})
+	}
+	if !isPermanent(err) {
+		return err
+	}
+	if err = s.dead.write(ctx, r, "a message of "+m.subject, err); err == nil {
+		s.inFlight.Add(-1)
+	}
+	return err
+}
+
+// drop counts a message in flight as lost.
+func (s *subjectSession) drop(err error) {
+	s.inFlight.Add(-1)
 	s.flow.dropped.Add(1)
 	s.flow.note(fmt.Errorf("message was lost: %w", err))
 }
 
 // watch updates the numbers of the subscription until ctx ends.
-func (s *subjectImport) watch(ctx context.Context, sub *natsgo.Subscription) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	before := 0
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if n, _, err := sub.Pending(); err == nil {
-			s.flow.lag.Store(int64(n))
-		}
-		if n, err := sub.Dropped(); err == nil {
-			s.flow.dropped.Add(int64(n - before))
-			before = n
-		}
+func (s *subjectSession) watch(ctx context.Context, sub *natsgo.Subscription) {
+	for wait(ctx, time.Second) == nil {
+		s.count(sub)
+		s.flow.lag.Store(int64(s.waiting) + s.inFlight.Load())
 	}
 }
 
-// end stops the subscription and waits until the messages that have arrived are stored.
-func (s *subjectImport) end(sub *natsgo.Subscription, producer *trunkline.Producer) error {
-	_ = sub.Unsubscribe() // the connection is closed next
+// count reads the numbers of the subscription, unless it has ended.
+func (s *subjectSession) count(sub *natsgo.Subscription) {
+	if n, _, err := sub.Pending(); err == nil {
+		s.waiting = n
+	}
+	if n, err := sub.Dropped(); err == nil {
+		s.flow.dropped.Add(int64(n - s.overflown))
+		s.overflown = n
+	}
+}
+
+// end ends the subscription and waits until the messages that have arrived are stored. It counts the rest as lost.
+func (s *subjectSession) end(sub *natsgo.Subscription, stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	return producer.Close(ctx)
+	drained := sub.StatusChanged(natsgo.SubscriptionClosed)
+	if sub.Drain() == nil {
+		select {
+		case <-drained:
+			s.waiting = 0
+		case <-ctx.Done():
+			s.count(sub)
+		}
+	}
+	s.flow.dropped.Add(int64(s.waiting))
+	_ = sub.Unsubscribe() // the connection is closed next
+	stop()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_ = s.producer.Close(ctx) // the outcome of each record is reported
 }

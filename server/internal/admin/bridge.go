@@ -22,6 +22,8 @@ type Bridge struct {
 	State string       `json:"state"`
 	Error string       `json:"error,omitempty"`
 	Flows []BridgeFlow `json:"flows"`
+
+	DeadLetter string `json:"dead_letter"`
 }
 
 // BridgeFlow describes one import or export of a bridge.
@@ -40,6 +42,7 @@ type BridgeFlow struct {
 	Looped    int64   `json:"looped"`
 	Dropped   int64   `json:"dropped"`
 	Restarts  int64   `json:"restarts"`
+	GivenUp   int64   `json:"given_up"`
 }
 
 // Bridges returns all bridges in the order of the configuration.
@@ -65,11 +68,11 @@ func (s *Service) Bridge(ctx context.Context, name string) (Bridge, *errcode.Err
 }
 
 func describeBridge(b bridge.Status) Bridge {
-	d := Bridge{Name: b.Name, NATS: b.NATS, State: b.State, Error: b.Error, Flows: []BridgeFlow{}}
+	d := Bridge{Name: b.Name, NATS: b.NATS, State: b.State, Error: b.Error, Flows: []BridgeFlow{}, DeadLetter: b.DeadLetter}
 	for _, f := range b.Flows {
 		d.Flows = append(d.Flows, BridgeFlow{
 			Direction: f.Direction, From: f.From, To: f.To, State: f.State, Since: formatTime(f.Since), Error: f.Error, ErrorAt: formatTime(f.ErrorAt),
-			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, Restarts: f.Restarts,
+			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, Restarts: f.Restarts, GivenUp: f.GivenUp,
 		})
 	}
 	return d

@@ -112,7 +112,9 @@ var (
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
 	groupLag        = desc("group_lag_records", "Records that the consumer group has not processed.", "group")
-	bridgeUp        = desc("bridge_up", "1 if the import or export copies messages.", bridgeLabels...)
+	bridgeUp        = desc("bridge_up", "1 if the import or export copies messages. Absent while it is on standby.", bridgeLabels...)
+	bridgeStandby   = desc("bridge_standby", "1 if another process runs the import or export.", bridgeLabels...)
+	bridgeGivenUp   = desc("bridge_given_up_total", "Messages that can never be copied, and were stored as dead letters.", bridgeLabels...)
 	bridgeMessages  = desc("bridge_messages_total", "Messages that were copied and acknowledged.", bridgeLabels...)
 	bridgeBytes     = desc("bridge_bytes_total", "Size of the payloads of these messages.", bridgeLabels...)
 	bridgeLag       = desc("bridge_lag_messages", "Messages that wait to be copied.", bridgeLabels...)
@@ -186,7 +188,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	for _, b := range c.Bridges(context.Background()) { // it has a time limit of its own
 		for _, f := range b.Flows {
 			labels := []string{b.Name, f.Direction, f.From, f.To}
-			gauge(bridgeUp, number(f.State == bridge.StateRunning), labels...)
+			if f.State != bridge.StateStandby {
+				gauge(bridgeUp, number(f.State == bridge.StateRunning), labels...)
+			}
+			gauge(bridgeStandby, number(f.State == bridge.StateStandby), labels...)
+			counter(bridgeGivenUp, f.GivenUp, labels...)
 			counter(bridgeMessages, f.Messages, labels...)
 			counter(bridgeBytes, f.Bytes, labels...)
 			counter(bridgeLooped, f.Looped, labels...)

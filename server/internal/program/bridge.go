@@ -44,13 +44,13 @@ type bridges struct {
 type bridgeProcess struct {
 	name   string
 	config []byte // as the process receives it
-	remote string // without credentials
 	cancel context.CancelFunc
 	task   sync.WaitGroup
 
 	mu         sync.Mutex
 	supervisor *host.Supervisor                             // guarded by mu; the newest one
 	ask        func(context.Context) (bridge.Status, error) // guarded by mu; nil while the process is not ready
+	last       bridge.Status                                // guarded by mu; the newest answer of the process
 }
 
 // reachable returns the address at which a process on this machine reaches a listener.
@@ -80,7 +80,7 @@ func (b *bridges) apply(configs []bridge.Config) {
 			old = slices.Delete(old, i, i+1)
 			continue
 		}
-		p := &bridgeProcess{name: c.Name, config: text, remote: bridge.Redacted(c.NATS)}
+		p := &bridgeProcess{name: c.Name, config: text, last: c.Describe()}
 		b.running, added = append(b.running, p), append(added, p)
 	}
 	stopAll(old) // first, because a changed bridge has the name of the old one
@@ -155,21 +155,31 @@ func (b *bridges) status(ctx context.Context) []bridge.Status {
 	return all
 }
 
+// status returns the state of the bridge. Without an answer of the process, the flows keep their last counters.
 func (p *bridgeProcess) status(ctx context.Context) bridge.Status {
 	p.mu.Lock()
-	ask, sup := p.ask, p.supervisor
+	ask, sup, st := p.ask, p.supervisor, p.last
 	p.mu.Unlock()
-	st := bridge.Status{NATS: p.remote, State: bridge.StateStarting}
+	st.State, st.Error = bridge.StateStarting, ""
 	if ask != nil {
-		var err error
-		if st, err = ask(ctx); err != nil {
-			st = bridge.Status{NATS: p.remote, State: bridge.StateWaiting, Error: err.Error()}
+		answer, err := ask(ctx)
+		if err == nil {
+			answer.Name, answer.DeadLetter = st.Name, st.DeadLetter
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.last = answer
+			return answer
 		}
+		st.State, st.Error = bridge.StateWaiting, "the process of the bridge does not answer: "+err.Error()
 	} else if sup != nil {
 		if process := sup.Status(); process.LastError != "" {
-			st.State, st.Error = bridge.StateWaiting, process.LastError
+			st.State, st.Error = bridge.StateWaiting, "the process of the bridge does not run: "+process.LastError
 		}
 	}
-	st.Name = p.name
+	st.Flows = slices.Clone(st.Flows)
+	for i := range st.Flows {
+		f := &st.Flows[i]
+		f.State, f.Since, f.Error, f.ErrorAt, f.Rate, f.Lag = st.State, nil, st.Error, nil, 0, -1
+	}
 	return st
 }

@@ -31,14 +31,28 @@ type house struct {
 // start starts both servers. flows is the YAML of import and export.
 func start(t *testing.T, flows string) *house {
 	t.Helper()
-	h := &house{t: t, nats: natsd.Start(t), file: filepath.Join(t.TempDir(), "trunkline.yaml")}
+	h := prepare(t, "", flows)
+	h.trunkline = harness.Start(t, "-c", h.file)
+	return h
+}
+
+// prepare starts only the NATS server, with the text of its configuration.
+func prepare(t *testing.T, config, flows string) *house {
+	t.Helper()
+	h := &house{t: t, nats: natsd.StartWith(t, config), file: filepath.Join(t.TempDir(), "trunkline.yaml")}
 	var err error
 	if h.js, err = jetstream.New(h.nats.Connect(), jetstream.WithPublishAsyncMaxPending(1<<20)); err != nil { // so that a slow machine delays no publish
 		t.Fatal(err)
 	}
 	h.configure(flows)
-	h.trunkline = harness.Start(t, "-c", h.file)
 	return h
+}
+
+// run starts the Trunkline server of a prepared house, and returns a client.
+func (h *house) run() *trunkline.Client {
+	h.t.Helper()
+	h.trunkline = harness.Start(h.t, "-c", h.file)
+	return h.dial()
 }
 
 func (h *house) configure(flows string) {

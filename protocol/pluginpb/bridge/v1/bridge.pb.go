@@ -148,6 +148,7 @@ type Flow struct {
 	Looped        int64   `protobuf:"varint,12,opt,name=looped,proto3" json:"looped,omitempty"`
 	Dropped       int64   `protobuf:"varint,13,opt,name=dropped,proto3" json:"dropped,omitempty"`
 	Restarts      int64   `protobuf:"varint,14,opt,name=restarts,proto3" json:"restarts,omitempty"`
+	GivenUp       int64   `protobuf:"varint,15,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,6 +281,13 @@ func (x *Flow) GetRestarts() int64 {
 	return 0
 }
 
+func (x *Flow) GetGivenUp() int64 {
+	if x != nil {
+		return x.GivenUp
+	}
+	return 0
+}
+
 var File_protocol_pluginpb_bridge_v1_bridge_proto protoreflect.FileDescriptor
 
 const file_protocol_pluginpb_bridge_v1_bridge_proto_rawDesc = "" +
@@ -290,7 +298,7 @@ const file_protocol_pluginpb_bridge_v1_bridge_proto_rawDesc = "" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x16\n" +
 	"\x06remote\x18\x04 \x01(\tR\x06remote\x12/\n" +
-	"\x05flows\x18\x03 \x03(\v2\x19.trunkline.bridge.v1.FlowR\x05flows\"\xcb\x02\n" +
+	"\x05flows\x18\x03 \x03(\v2\x19.trunkline.bridge.v1.FlowR\x05flows\"\xe6\x02\n" +
 	"\x04Flow\x12\x1c\n" +
 	"\tdirection\x18\x01 \x01(\tR\tdirection\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -306,7 +314,8 @@ const file_protocol_pluginpb_bridge_v1_bridge_proto_rawDesc = "" +
 	"\x03lag\x18\v \x01(\x03R\x03lag\x12\x16\n" +
 	"\x06looped\x18\f \x01(\x03R\x06looped\x12\x18\n" +
 	"\adropped\x18\r \x01(\x03R\adropped\x12\x1a\n" +
-	"\brestarts\x18\x0e \x01(\x03R\brestarts2[\n" +
+	"\brestarts\x18\x0e \x01(\x03R\brestarts\x12\x19\n" +
+	"\bgiven_up\x18\x0f \x01(\x03R\agivenUp2[\n" +
 	"\x06Bridge\x12Q\n" +
 	"\x06Status\x12\".trunkline.bridge.v1.StatusRequest\x1a#.trunkline.bridge.v1.StatusResponseBHZFgithub.com/trunkline-mq/trunkline/protocol/pluginpb/bridge/v1;bridgepbb\x06proto3"
 

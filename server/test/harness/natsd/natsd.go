@@ -19,9 +19,10 @@ import (
 
 // These variables make a test's binary a NATS server.
 const (
-	dirEnv  = "TRUNKLINE_TEST_NATSD_DIR"
-	portEnv = "TRUNKLINE_TEST_NATSD_PORT"
-	userEnv = "TRUNKLINE_TEST_NATSD_USER"
+	dirEnv    = "TRUNKLINE_TEST_NATSD_DIR"
+	portEnv   = "TRUNKLINE_TEST_NATSD_PORT"
+	userEnv   = "TRUNKLINE_TEST_NATSD_USER"
+	configEnv = "TRUNKLINE_TEST_NATSD_CONFIG"
 )
 
 // init turns this process into a NATS server if Start has started it. So a test package needs only this import.
@@ -37,6 +38,11 @@ func serve(dir string) {
 		panic(err)
 	}
 	o := &server.Options{Host: "127.0.0.1", Port: port, JetStream: true, StoreDir: dir, NoLog: true}
+	if config := os.Getenv(configEnv); config != "" {
+		if err := o.ProcessConfigString(config); err != nil {
+			panic(err)
+		}
+	}
 	if user := os.Getenv(userEnv); user != "" {
 		o.Username, o.Password = user, user
 	}
@@ -51,16 +57,23 @@ func serve(dir string) {
 
 // Server is a NATS server, which can be started again on its data and port.
 type Server struct {
-	URL  string
-	User string // and password; empty: none. It counts for the next start
-	dir  string
-	port string
-	t    testing.TB
-	cmd  *exec.Cmd
+	URL    string
+	User   string // and password; empty: none. It counts for the next start
+	dir    string
+	config string // text of the configuration file
+	port   string
+	t      testing.TB
+	cmd    *exec.Cmd
 }
 
 // Start starts a server and waits until it is ready. It is killed when the test ends.
 func Start(t testing.TB) *Server {
+	t.Helper()
+	return StartWith(t, "")
+}
+
+// StartWith works like Start, with the text of a configuration file.
+func StartWith(t testing.TB, config string) *Server {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -71,16 +84,26 @@ func Start(t testing.TB) *Server {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s.Restart()
+	s.Configure(config)
 	t.Cleanup(s.Kill)
 	return s
+}
+
+// Configure starts the server again with another configuration file.
+func (s *Server) Configure(config string) {
+	s.t.Helper()
+	if s.cmd != nil {
+		s.Kill()
+	}
+	s.config = config
+	s.Restart()
 }
 
 // Restart starts the server again.
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.cmd = exec.Command("/proc/self/exe")
-	s.cmd.Env = append(os.Environ(), dirEnv+"="+s.dir, portEnv+"="+s.port, userEnv+"="+s.User)
+	s.cmd.Env = append(os.Environ(), dirEnv+"="+s.dir, portEnv+"="+s.port, userEnv+"="+s.User, configEnv+"="+s.config)
 	s.cmd.Stderr = os.Stderr
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {

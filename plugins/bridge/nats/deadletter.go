@@ -1,0 +1,126 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// Headers of a dead letter, in addition to those of the message.
+const (
+	headerCause       = "Dead-Letter-Cause"
+	headerSource      = "Dead-Letter-Source"
+	headerBridge      = "Dead-Letter-Bridge"
+	headerPart        = "Dead-Letter-Part"         // "2/3" in the second of three records of one message
+	headerHeaderBytes = "Dead-Letter-Header-Bytes" // the value begins with a header block of this size
+)
+
+// permanentError is the reason why a message can never be copied.
+type permanentError struct{ error }
+
+func isPermanent(err error) bool {
+	return err != nil && errors.As(err, new(permanentError))
+}
+
+// ownTopic returns the settings of the topics that a bridge keeps for itself. Their source may have no age limit.
+func ownTopic() trunkline.TopicConfig {
+	return trunkline.TopicConfig{Partitions: 1, Settings: map[string]string{"retention.time": "-1"}}
+}
+
+// deadLetters stores the messages that a session gives up. Only one goroutine at a time may use it.
+type deadLetters struct {
+	flow     *flow
+	bridge   string
+	topic    string
+	client   *trunkline.Client
+	producer *trunkline.Producer // nil before the first dead letter; it is closed with the client
+}
+
+func (b *Bridge) deadLetters(f *flow, client *trunkline.Client) *deadLetters {
+	return &deadLetters{flow: f, bridge: b.config.Name, topic: b.config.DeadLetterTopic(), client: client}
+}
+
+// write stores a message and counts it as given up. source says where it came from.
+func (d *deadLetters) write(ctx context.Context, m *trunkline.Message, source string, cause error) error {
+	if err := d.store(ctx, m, source, cause); err != nil {
+		return fmt.Errorf("%s cannot be copied: %v; store it in %s: %v", source, cause, d.topic, err) // not wrapped: this failure is not permanent
+	}
+	d.flow.givenUp.Add(1)
+	d.flow.note(fmt.Errorf("%s was given up and stored in %s: %w", source, d.topic, cause))
+	return nil
+}
+
+func (d *deadLetters) store(ctx context.Context, m *trunkline.Message, source string, cause error) error {
+	config := ownTopic()
+	config.Settings["message.bytes"] = strconv.Itoa(d.client.Info().MaxPayload)
+	to, err := openTopic(ctx, d.client, d.topic, config)
+	if err != nil {
+		return err
+	}
+	parts := split(m, []trunkline.Header{
+		{Name: headerCause, Value: fmt.Appendf(nil, "%.300s", cause)}, {Name: headerSource, Value: fmt.Appendf(nil, "%.300s", source)},
+		{Name: headerBridge, Value: []byte(d.bridge)},
+	}, to.bytesMax)
+	if parts == nil {
+		return fmt.Errorf("its message.bytes of %d leaves no room; raise it", to.bytesMax)
+	}
+	if d.producer == nil {
+		if d.producer, err = d.client.NewProducer(); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
+	defer cancel()
+	_, err = d.producer.ProduceAll(ctx, d.topic+"/0", parts...)
+	return err
+}
+
+// split returns records of at most bytesMax that together contain a message, each with the added headers. It returns nil
+// if the added headers alone are too large.
+func split(m *trunkline.Message, added []trunkline.Header, bytesMax int) []*trunkline.Message {
+	const partHeaderBytes = 64
+	whole := trunkline.Message{Key: m.Key, Value: m.Value, Timestamp: m.Timestamp, Headers: slices.Concat(m.Headers, added)}
+	if bytesBound(&whole) <= bytesMax {
+		return []*trunkline.Message{&whole}
+	}
+	if bytesBound(&whole)-len(m.Value) > bytesMax/2 {
+		block, _ := line.AppendHeaders(nil, toRecord(m), line.HeaderOptions{Library: true})
+		whole.Headers = append(added, trunkline.Header{Name: headerHeaderBytes, Value: strconv.AppendInt(nil, int64(len(block)), 10)})
+		whole.Key, whole.Value = nil, append(block, m.Value...)
+	}
+	room := bytesMax - (bytesBound(&whole) - len(whole.Value)) - partHeaderBytes
+	if room <= 0 {
+		return nil
+	}
+	var parts []*trunkline.Message
+	count := (len(whole.Value) + room - 1) / room
+	for value := range slices.Chunk(whole.Value, room) {
+		part := whole
+		part.Value = value
+		part.Headers = append(slices.Clip(whole.Headers), trunkline.Header{Name: headerPart, Value: fmt.Appendf(nil, "%d/%d", len(parts)+1, count)})
+		parts = append(parts, &part)
+	}
+	return parts
+}
+
+// isIncomplete reports whether a record is a part of a dead letter, and not the last one.
+func isIncomplete(r *trunkline.Record) bool {
+	number, count, _ := strings.Cut(headerOf(r, headerPart), "/")
+	return number != count
+}
+
+// headerOf returns the value of a record's first header with this name, or "".
+func headerOf(r *trunkline.Record, name string) string {
+	for i := range r.Headers {
+		if r.Headers[i].Name == name {
+			return string(r.Headers[i].Value)
+		}
+	}
+	return ""
+}

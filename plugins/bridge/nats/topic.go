@@ -1,0 +1,150 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	plan "github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// topicsMax limits the topics to which one session adds new ones. It is the default of topics.auto_create_max.
+const topicsMax = 10000
+
+// target describes a topic to which the bridge writes.
+type target struct {
+	bytesMax   int  // of a batch
+	singly     bool // only the server can choose the partition, so records are sent as HPUB
+	appendTime bool // records get the time of the server
+}
+
+// openTopic describes a topic, and creates it if it does not exist. It returns a permanentError if no topic can have
+// this name.
+func openTopic(ctx context.Context, c *trunkline.Client, name string, config trunkline.TopicConfig) (*target, error) {
+	if err := address.ValidTopic(name); err != nil {
+		return nil, permanentError{err}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	m, err := c.Metadata(ctx, name)
+	if err == nil && m.Topics[0].Error == errcode.UnknownTopic {
+		err = c.CreateTopic(ctx, name, config)
+		if errors.Is(err, trunkline.ErrInvalid) || errors.Is(err, errcode.Of(errcode.NameCollision)) {
+			return nil, permanentError{err}
+		}
+		if err == nil || errors.Is(err, trunkline.ErrExists) {
+			m, err = c.Metadata(ctx, name)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := &m.Topics[0]
+	switch {
+	case t.Error != "":
+		return nil, fmt.Errorf("topic %s is not available: %s", name, t.Error)
+	case t.Live:
+		return nil, permanentError{fmt.Errorf("%s is a live subject in the server's configuration", name)}
+	}
+	to := &target{bytesMax: c.Info().MaxPayload, singly: t.Plan != nil && t.Plan.Kind == plan.KindCalled, appendTime: t.Settings["timestamps"] == "append"}
+	if text, ok := t.Settings["message.bytes"].(json.Number); ok {
+		if n, err := text.Int64(); err == nil {
+			to.bytesMax = min(to.bytesMax, int(n))
+		}
+	}
+	return to, nil
+}
+
+// bytesBound returns an upper bound for the size of a record, in a batch of its own or as HPUB.
+func bytesBound(m *trunkline.Message) int {
+	const recordOverhead, headerOverhead = 128, 10
+	n := recordOverhead + len(m.Key)*4/3 + len(m.Value)
+	for i := range m.Headers {
+		n += len(m.Headers[i].Name) + len(m.Headers[i].Value) + headerOverhead
+	}
+	return n
+}
+
+func toRecord(m *trunkline.Message) *record.Record {
+	r := &record.Record{Key: m.Key, Value: m.Value}
+	for _, h := range m.Headers {
+		r.Headers = append(r.Headers, record.Header{Key: []byte(h.Name), Value: h.Value})
+	}
+	return r
+}
+
+// size returns the bytes that a record counts against the topic's limit, or an upper bound that is within the limit.
+func (t *target) size(m *trunkline.Message) int {
+	if n := bytesBound(m); n <= t.bytesMax || t.singly {
+		return n
+	}
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(toRecord(m))
+	return b.Size()
+}
+
+// targets are the topics of a session of an import. Only one goroutine at a time may use them.
+type targets struct {
+	client *trunkline.Client
+	known  map[string]*target
+}
+
+// openTargets opens the topic fixed, unless it is empty because the topics depend on the messages.
+func openTargets(ctx context.Context, c *trunkline.Client, fixed string) (*targets, error) {
+	t := &targets{client: c, known: map[string]*target{}}
+	if fixed == "" {
+		return t, nil
+	}
+	var err error
+	t.known[fixed], err = openTopic(ctx, c, fixed, trunkline.TopicConfig{})
+	return t, err
+}
+
+// admit prepares a topic for a record, and the record for the topic. It returns a permanentError if the topic cannot
+// store the record. To wait for the server's refusal would be too late, because later records are in flight by then.
+func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message) (*target, error) {
+	to := t.known[topic]
+	if to == nil && len(t.known) >= topicsMax && t.isMissing(ctx, topic) {
+		return nil, permanentError{fmt.Errorf("topic %s does not exist, and the import has %d topics already", topic, len(t.known))}
+	}
+	if to == nil || to.size(m) > to.bytesMax { // the limit may have been raised
+		var err error
+		if to, err = openTopic(ctx, t.client, topic, trunkline.TopicConfig{}); err != nil {
+			return nil, err
+		}
+		t.known[topic] = to
+		if n := to.size(m); n > to.bytesMax {
+			return nil, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
+		}
+	}
+	if to.singly { // the server would apply the instructions that were meant for the message's own stream
+		m.Headers = slices.DeleteFunc(m.Headers, func(h trunkline.Header) bool {
+			return strings.HasPrefix(h.Name, natsPrefix) && h.Name != headerID && h.Name != headerSubject
+		})
+	}
+	return to, nil
+}
+
+func (t *targets) isMissing(ctx context.Context, topic string) bool {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	m, err := t.client.Metadata(ctx, topic)
+	return err == nil && m.Topics[0].Error == errcode.UnknownTopic
+}
+
+// produce queues a record. It returns a permanentError if the record cannot be sent to this topic.
+func produce(ctx context.Context, p *trunkline.Producer, topic string, m *trunkline.Message, done func(trunkline.Ack, error)) error {
+	err := p.Produce(ctx, topic, m, done)
+	if err != nil && errors.Is(err, trunkline.ErrInvalid) {
+		return permanentError{err}
+	}
+	return err
+}
