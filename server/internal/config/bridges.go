@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -34,6 +36,35 @@ func bridges() kind {
 	}}
 }
 
+// locateBridgeFault moves the origin of bridges to the line that a fault is about, if they come from the file.
+func (l *loader) locateBridgeFault(err error) {
+	var fault *bridge.PathError
+	if !errors.As(err, &fault) || !l.inFile[bridgesKey] {
+		return
+	}
+	origin, n := l.origin[bridgesKey], l.bridges
+	for _, step := range fault.Path {
+		var name *yaml.Node
+		if name, n = child(resolved(n), step); n == nil {
+			return
+		}
+		l.origin[bridgesKey] = origin[:strings.LastIndexByte(origin, ':')+1] + strconv.Itoa(name.Line)
+	}
+}
+
+// child returns a key of a mapping and its value, or twice an item of a list, counted from 1. It returns nil if there is none.
+func child(n *yaml.Node, step string) (name, value *yaml.Node) {
+	for i, one := range n.Content {
+		switch {
+		case n.Kind == yaml.SequenceNode && strconv.Itoa(i+1) == step:
+			return one, one
+		case n.Kind == yaml.MappingNode && i%2 == 0 && strings.EqualFold(one.Value, step):
+			return one, n.Content[i+1]
+		}
+	}
+	return nil, nil
+}
+
 // secrets are the keys of a bridge that are not printed.
 func secrets() []string { return []string{"password", "token"} }
 
@@ -51,9 +82,9 @@ func withoutSecrets(value any) any {
 		for key, one := range v {
 			text, isText := one.(string)
 			switch {
-			case slices.Contains(secrets(), key):
+			case slices.Contains(secrets(), strings.ToLower(key)):
 				group[key] = hidden
-			case key == "nats" && isText && bridge.Redacted(text) != text:
+			case strings.EqualFold(key, "nats") && isText && bridge.Redacted(text) != text:
 				group[key] = hidden
 			default:
 				group[key] = withoutSecrets(one)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
+	"go.yaml.in/yaml/v3"
 )
 
 // Config is a checked configuration.
@@ -134,6 +135,7 @@ type loader struct {
 	faults   []string
 	warnings []string
 	home     home
+	bridges  *yaml.Node // value of the key in the file; may be nil
 
 	untrimmed string // the value of data before a CR was taken off; empty: it is not from a flag or variable
 }
@@ -254,6 +256,7 @@ func (l *loader) apply(c *Config) {
 		}
 		if err := k.set(c, l.values.Get(k.name)); err != nil {
 			l.bad[k.name] = true
+			l.locateBridgeFault(err)
 			l.faultOf(k.name, "%v", err)
 		}
 	}

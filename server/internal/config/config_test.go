@@ -273,6 +273,8 @@ func TestFaults(t *testing.T) {
 		{"bridges by name", "bridges: {house: {nats: n}}\n", nil, nil, ":1: bridges is no list"},
 		{"a bridge with an unknown key", "bridges:\n  - {name: b, nats: n, import: [{strem: S, to: t}]}\n", nil, nil, "bridges b: import 1: unknown key strem; did you mean stream?"},
 		{"a bridge to nowhere", "bridges: [{name: b, import: [{stream: S, to: t}]}]\n", nil, nil, "nats is missing"},
+		{"the line of a key of a bridge", "bridges:\n  - name: b\n    nats: n\n    password: 007123\n", nil, nil, ":4: bridges b: password is not a text"},
+		{"the line of a key of an import", "bridges:\n  - name: b\n    nats: n\n    import:\n      - stream: S\n        to: a b\n", nil, nil, ":6: bridges b: import 1: to: "},
 		{"a bridge from config show", "bridges: [{name: b, nats: n, token: (hidden), import: [{stream: S, to: t}]}]\n", nil, nil, "write the value itself"},
 		{"in the environment", "", nil, []string{"TRUNKLINE_LOG_LEVEL=loud"}, "log.level (from TRUNKLINE_LOG_LEVEL)"},
 	} {

@@ -170,6 +170,9 @@ func (r *fileReader) value(name string, line int, n *yaml.Node) {
 	if n.Tag == "!!timestamp" || n.Tag == "!!float" {
 		value = n.Value
 	}
+	if name == bridgesKey {
+		r.bridges = n
+	}
 	r.values.Set(name, value)
 	r.origin[name] = r.path + ":" + strconv.Itoa(line)
 	r.inFile[name] = true
