@@ -36,6 +36,8 @@ type GroupRecords struct {
 	Lost      int64 `json:"lost"`       // upper bound of the records that members did not receive before they died
 	GivenUp   int64 `json:"given_up"`   // records that have failed too often
 	StaleAcks int64 `json:"stale_acks"` // acknowledgements that came too late, since the start of the server
+	// DeadLetterError says why records that were given up cannot be stored as dead letters now. They wait meanwhile.
+	DeadLetterError string `json:"dead_letter_error,omitempty"`
 }
 
 // GroupMember describes a member of a consumer group.
@@ -222,7 +224,7 @@ type RedrivenGroup struct {
 	Group   string `json:"group"`
 	DryRun  bool   `json:"dry_run"`
 	Records int    `json:"records"` // records that the group receives again
-	Deleted int    `json:"deleted"` // dead letters whose record does not exist any more
+	Deleted int    `json:"deleted"` // dead letters that cannot be delivered, because the topic of their record was deleted
 }
 
 // RedriveGroup delivers the records again that a consumer group has given up and stored as dead letters. Only this group

@@ -54,15 +54,20 @@ type QueueConsumer struct {
 	wake chan struct{} // one slot; signals a change to the goroutine that reads records
 	room chan struct{} // one slot; signals the link's reader that unacked has become smaller
 
-	mu      sync.Mutex
-	waiting []QueueRecord // guarded by mu; received, but not delivered to the application
-	unacked int           // guarded by mu; bytes of waiting records that need no acknowledgement
-	notices []error       // guarded by mu; errors after which the consumer continues
-	final   error         // guarded by mu; why no more records follow
-	ackWait time.Duration // guarded by mu; after this time the server delivers a record again; 0: never
-	taken   time.Time     // guarded by mu; when the application got its last record
-	seen    string        // guarded by mu; reply subject of the last record that the application got; empty: none
-	leaving bool          // guarded by mu; the server takes back the records that arrive and need an acknowledgement
+	mu          sync.Mutex
+	queueBuffer // guarded by mu
+}
+
+// queueBuffer is what a QueueConsumer holds for the application.
+type queueBuffer struct {
+	waiting []QueueRecord // received, but not delivered to the application
+	unacked int           // bytes of waiting records that need no acknowledgement
+	notices []error       // errors after which the consumer continues
+	final   error         // why no more records follow
+	ackWait time.Duration // after this time the server delivers a record again; 0: never
+	taken   time.Time     // when the application got its last record
+	seen    string        // reply subject of the last record that the application got; empty: none
+	leaving bool          // the server takes back the records that arrive and need an acknowledgement
 }
 
 // unackedBytesMax is the size of received records from which the consumer stops reading, so that the server sends records to

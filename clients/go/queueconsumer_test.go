@@ -144,7 +144,7 @@ func TestQueueConsumerExtendsTheTimeOfWaitingRecords(t *testing.T) {
 	begin := time.Now()
 	after := func(seconds int) time.Time { return begin.Add(time.Duration(seconds) * time.Second) }
 	waiting := func() *QueueConsumer {
-		q := &QueueConsumer{ackWait: 30 * time.Second, taken: begin}
+		q := &QueueConsumer{queueBuffer: queueBuffer{ackWait: 30 * time.Second, taken: begin}}
 		for i := range 3 {
 			q.waiting = append(q.waiting, QueueRecord{Record: Record{Offset: Offset(i)}, reply: strconv.Itoa(i), until: after(30)})
 		}

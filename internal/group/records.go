@@ -80,6 +80,7 @@ type Records struct {
 	failures []Failure
 	skipped  int64
 	retries
+	redriven
 }
 
 // NewRecords returns the state of a partition that continues at position. Records in done are not delivered.
@@ -189,8 +190,10 @@ func (r *Records) Redelivered() int {
 
 // State returns the state of a record.
 func (r *Records) State(off record.Offset) RecordState {
-	if off < r.position || r.done.Contains(off) {
-		return Done
+	if r.isPassed(off) {
+		if _, revived := r.copies[off]; !revived {
+			return Done
+		}
 	}
 	o, _ := r.open.get(off)
 	return o.state // Available if it is not open
@@ -206,7 +209,7 @@ func (r *Records) Read(off record.Offset, key uint64) (deliver bool) {
 		r.finishRange(Range{next, off})
 	}
 	r.next = off + 1
-	if r.State(off) == Done {
+	if r.isPassed(off) {
 		return false
 	}
 	return r.resume(off, key)
@@ -405,14 +408,15 @@ func (r *Records) Leave(now time.Time, member Consumer) {
 	}
 }
 
-// Trim reports that the records below start were deleted.
+// Trim reports that the records below start were deleted. Those with a Copy stay open.
 func (r *Records) Trim(start record.Offset) {
 	if start <= r.position {
 		return
 	}
 	r.skipped += int64(start-r.position) - r.done.CountBelow(start)
+	r.keepCopied(start)
 	for _, off := range r.open.offsets() {
-		if off < start {
+		if _, copied := r.copies[off]; off < start && !copied {
 			r.close(off)
 		}
 	}
@@ -524,6 +528,7 @@ func (r *Records) finish(off record.Offset) {
 
 // close removes an open record, and makes the next one with its key available.
 func (r *Records) close(off record.Offset) {
+	r.dropCopy(off)
 	o, ok := r.open.get(off)
 	if !ok {
 		return

@@ -209,7 +209,7 @@ func TestSlowMemberGetsEachRecordOnce(t *testing.T) {
 }
 
 func TestSkippedRecordsDoNotDelayOthersForTheirBackoff(t *testing.T) {
-	s := newShop(Rules{AckWait: 30 * time.Second, Backoff: []time.Duration{time.Second, time.Hour}, DeliverMax: 3}, 2)
+	s := newShop(Rules{AckWait: 30 * time.Second, Backoff: []time.Duration{time.Second, 5 * time.Minute}, DeliverMax: 3}, 2)
 	s.hire(&worker{does: on(skips, 0, 1)})
 	s.run(2 * time.Second)
 	s.end = 10_000
@@ -217,7 +217,7 @@ func TestSkippedRecordsDoNotDelayOthersForTheirBackoff(t *testing.T) {
 	if done := s.r.DoneAbove().Count(); done != 9998 {
 		t.Errorf("%d later records are done", done)
 	}
-	s.run(5 * time.Hour)
+	s.run(25 * time.Minute)
 	s.want(t, 0, 1)
 }
 

@@ -227,7 +227,7 @@ func (a *app) redriveCommand() *cobra.Command {
 		}
 		fmt.Fprintf(a.out, text, done.Group, countRecords(int64(done.Records)))
 		if done.Deleted > 0 {
-			a.note("trunkline: records that no longer exist in their topics: %d; only their dead letters are left", done.Deleted)
+			a.note("trunkline: records whose topic was deleted: %d; only their dead letters are left", done.Deleted)
 		}
 		return nil
 	})

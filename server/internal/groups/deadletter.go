@@ -1,30 +1,20 @@
 package groups
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
+	"github.com/trunkline-mq/trunkline/server/internal/deadletter"
 )
 
 // deadLetterRetry is the pause after a dead letter could not be stored.
 const deadLetterRetry = time.Second
-
-// deadLetterTimeout limits one attempt to store dead letters. It is long, because the next attempt may store them
-// twice.
-const deadLetterTimeout = time.Minute
 
 // deadLetter is a record that was given up and is to be stored in the topic for dead letters.
 type deadLetter struct {
@@ -34,10 +24,11 @@ type deadLetter struct {
 
 // deadLetters is what a group does with records that were given up.
 type deadLetters struct {
-	letters  []deadLetter // to be stored
-	burying  bool         // a goroutine stores them
-	redriven []letterEnd  // up to where GROUP REDRIVE has read them
-	unsaved  bool         // redriven is not stored
+	letters  []deadLetter    // to be stored
+	burying  bool            // a goroutine stores them
+	failure  error           // of the last attempt to store them
+	redriven deadletter.Ends // up to where GROUP REDRIVE has read them
+	unsaved  bool            // redriven is not stored
 }
 
 // giveUpLocked ends the delivery of records that have failed too often. With a topic for dead letters they stay in
@@ -75,11 +66,11 @@ const lettersPerRound = 1000
 func (s *sharing) bury() {
 	ctx := s.group.coordinator.ctx
 	for {
-		all, topic := s.takeLetters()
+		all, failures, box := s.takeLetters()
 		if len(all) == 0 {
 			return
 		}
-		errs := s.store(ctx, all, topic)
+		errs := box.Store(ctx, failures)
 		var failed error
 		s.group.mu.Lock()
 		now := time.Now()
@@ -90,6 +81,7 @@ func (s *sharing) bury() {
 			}
 			s.letters, failed = append(s.letters, all[i]), err // the next ones may have less trouble
 		}
+		s.failure = failed
 		s.group.mu.Unlock()
 		if ctx.Err() != nil {
 			return
@@ -97,7 +89,7 @@ func (s *sharing) bury() {
 		if failed == nil {
 			continue
 		}
-		s.group.coordinator.log.Error("dead letters were not stored; will retry", "group", s.group.meta.Name, "topic", topic, "err", failed)
+		s.group.coordinator.log.Error("dead letters were not stored; will retry", "group", s.group.meta.Name, "topic", box.Topic, "err", failed)
 		select {
 		case <-time.After(deadLetterRetry):
 		case <-ctx.Done():
@@ -106,117 +98,72 @@ func (s *sharing) bury() {
 	}
 }
 
-func (l *deadLetter) address() string {
-	return string(address.AppendAddress(nil, l.part.at.Topic, l.part.at.ID, l.Offset))
-}
-
-// takeLetters returns the next dead letters and their topic. Without any, bury must end.
-func (s *sharing) takeLetters() (all []deadLetter, topic string) {
+// takeLetters returns the next dead letters in two forms, and their topic. Without any, bury must end.
+func (s *sharing) takeLetters() (all []deadLetter, failures []deadletter.Failed, box deadletter.Box) {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
-	topic = s.group.set.Records.DeadLetter
+	box = s.boxLocked()
 	for len(s.letters) > 0 && len(all) < lettersPerRound && !s.group.deleted {
 		l := s.letters[0]
 		s.letters = s.letters[1:]
 		switch {
 		case l.part.removed || l.part.records.State(l.Offset) != group.InFlight: // the group was moved, or the record acknowledged after all
-		case topic == "":
+		case box.Topic == "":
 			s.buriedLocked(l, time.Now())
 		default:
-			all = append(all, l)
+			all, failures = append(all, l), append(failures, deadletter.Failed{Failure: l.Failure, Log: l.part.log, Copy: l.part.copyLocked(l.Offset)})
 		}
 	}
-	s.burying = len(all) > 0
-	return all, topic
+	if s.burying = len(all) > 0; !s.burying {
+		s.failure = nil
+	}
+	return all, failures, box
 }
 
-// store writes dead letters and returns when they are durable, with one result for each.
-func (s *sharing) store(ctx context.Context, all []deadLetter, topic string) []error {
-	ctx, cancel := context.WithTimeout(ctx, deadLetterTimeout)
-	defer cancel()
-	errs := make([]error, len(all))
-	t, err := s.letterTopic(ctx, topic)
-	if err != nil {
-		for i := range errs {
-			errs[i] = err
-		}
-		return errs
-	}
-	var from cursor.Cursor
-	stored := make([]chan *errcode.Error, len(all)) // nil: the letter was not written
-	for i := range all {
-		stored[i], errs[i] = s.write(ctx, &from, &all[i], t)
-	}
-	if from.Partition() != nil {
-		from.Release()
-	}
-	for i, c := range stored {
-		if c == nil {
-			continue
-		}
-		select {
-		case fault := <-c:
-			if fault != nil {
-				errs[i] = fault
-			}
-		case <-ctx.Done():
-			errs[i] = ctx.Err()
+func (s *sharing) boxLocked() deadletter.Box {
+	g := s.group
+	box := deadletter.Box{Broker: g.coordinator.broker, Logger: g.coordinator.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter}
+	for _, p := range s.list {
+		if p.at.ID == 0 {
+			box.Sources = append(box.Sources, p.at.Topic)
 		}
 	}
-	return errs
+	return box
 }
 
-// write writes a dead letter. The result gets the outcome; it is nil if the record does not exist any more and needs
-// none.
-func (s *sharing) write(ctx context.Context, from *cursor.Cursor, l *deadLetter, t *broker.Topic) (chan *errcode.Error, error) {
-	log := l.part.log
-	if from.Partition() != log || from.Offset() != l.Offset {
-		if from.Partition() != nil {
-			from.Release()
-		}
-		*from = cursor.New(log, l.Offset)
+// keepLetters makes the retention of the group's dead letters follow that of their sources.
+func (g *Group) keepLetters() {
+	g.mu.Lock()
+	if g.set.Records.DeadLetter == "" {
+		g.mu.Unlock()
+		return
 	}
-	var r record.Record
-	off, ok, err := from.Record(ctx, log.HighWatermark(), &r)
-	switch {
-	case log.Log().Stats().LogStart > l.Offset, err == nil && (!ok || off != l.Offset):
-		return nil, nil
-	case err != nil:
-		return nil, cursor.ReadFailed(log, err)
-	}
-	r.Headers = append(r.Headers, l.Headers(l.address(), s.group.meta.Name)...)
-	id := t.Next()
-	if r.Key != nil {
-		var fault *errcode.Error
-		if id, fault = t.Choose(ctx, r.Key); fault != nil {
-			return nil, fault
-		}
-	}
-	to, fault := t.Partition(id)
-	if fault != nil {
-		return nil, fault
-	}
-	stored := make(chan *errcode.Error, 1)
-	if fault := to.Publish(ctx.Done(), &r, completion{func(err *errcode.Error) { stored <- err }}); fault != nil {
-		return nil, fault
-	}
-	return stored, nil
+	box := g.share.boxLocked()
+	g.mu.Unlock()
+	box.Keep(g.coordinator.ctx)
 }
 
-// letterTopic returns the topic for dead letters, which it creates if necessary.
-func (s *sharing) letterTopic(ctx context.Context, name string) (*broker.Topic, error) {
-	b := s.group.coordinator.broker
-	if t := b.Lookup([]byte(name)); t != nil {
-		return t, nil
-	}
-	t, err := b.CreateTopic(ctx, name, broker.NewTopic{Set: setting.Defaults()})
-	var fault *errcode.Error
-	if errors.As(err, &fault) && fault.Code == errcode.TopicExists {
-		if t := b.Lookup([]byte(name)); t != nil {
-			return t, nil
+// copyLocked returns the dead letter that is read in place of a deleted record, or nil.
+func (p *sharedPartition) copyLocked(off record.Offset) *group.Copy {
+	if len(p.records.Copies()) > 0 {
+		if c, ok := p.records.CopyOf(off, p.log.Log().Stats().LogStart); ok {
+			return &c
 		}
 	}
-	return t, err
+	return nil
+}
+
+// readCopy reads the record at an offset from its dead letter. Without an error, loaded is false if that was deleted.
+func (s *source) readCopy(ctx context.Context, b *broker.Broker, at record.Offset, c *group.Copy) error {
+	s.loaded = false
+	log, err := deadletter.Open(ctx, b, *c)
+	if log == nil {
+		return err
+	}
+	err = s.read(ctx, log, c.Offset, filter{})
+	s.loaded, s.off = s.loaded && s.off == c.Offset, at
+	deadletter.Strip(&s.rec)
+	return err
 }
 
 // Redriven is the result of Redrive.
@@ -224,7 +171,7 @@ type Redriven struct {
 	Group   string `json:"group"`
 	DryRun  bool   `json:"dry_run"`
 	Records int    `json:"records"` // that the group receives again
-	Deleted int    `json:"deleted"` // dead letters whose record does not exist any more
+	Deleted int    `json:"deleted"` // dead letters whose topic was deleted
 }
 
 // Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter
@@ -235,12 +182,13 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (Re
 	if fault != nil {
 		return answer, fault
 	}
-	r := redrive{broker: c.broker, group: name}
+	var scan deadletter.Scan
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
 	had := topic == "" && g.share != nil && g.share.givenUp > 0
 	if topic != "" {
-		r.rules, r.ends = g.set.Records.Rules, slices.Clone(g.share.redriven)
+		rules := g.set.Records.Rules
+		scan = deadletter.Scan{Box: g.share.boxLocked(), Ends: slices.Clone(g.share.redriven), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
 	}
 	g.mu.Unlock()
 	if had {
@@ -250,11 +198,11 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (Re
 	if topic == "" {
 		return answer, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name), "set dead_letter=<topic> with GROUP ALTER before records fail")
 	}
-	if fault := r.read(ctx, topic); fault != nil {
+	if fault := scan.Read(ctx); fault != nil {
 		return answer, fault
 	}
 	stored := make(chan *errcode.Error, 1)
-	g.share.redrive(ctx, &r, &answer, func(err *errcode.Error) { stored <- err })
+	g.share.redrive(ctx, &scan, &answer, func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
 		return answer, fault
 	}
@@ -262,181 +210,50 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (Re
 	return answer, nil
 }
 
-// redrive collects the dead letters of a group.
-type redrive struct {
-	broker  *broker.Broker
-	group   string
-	rules   group.Rules
-	ends    []letterEnd // up to where dead letters were read
-	letters []letter
-}
-
-// letter is a dead letter that was read.
-type letter struct {
-	at      letterEnd // where the next one begins
-	source  group.Partition
-	offset  record.Offset // in source
-	key     uint64        // as Records.Reopen takes it
-	deleted bool          // the record does not exist any more
-}
-
-// nextLetter returns the offset from which the dead letters of a partition are read.
-func nextLetter(ends []letterEnd, at letterEnd) record.Offset {
-	for _, e := range ends {
-		if e.entryPartition == at.entryPartition && e.TopicID == at.TopicID { // otherwise the topic was created again
-			return e.Next
-		}
-	}
-	return 0
-}
-
-// read reads the dead letters behind r.ends, and moves these.
-func (r *redrive) read(ctx context.Context, topic string) *errcode.Error {
-	t := r.broker.Lookup([]byte(topic))
-	if t == nil {
-		return nil // it is created with the first dead letter
-	}
-	for id := range partition.ID(t.Meta.Partitions) {
-		p, fault := t.Partition(id)
-		if fault != nil {
-			return fault
-		}
-		end := letterEnd{entryPartition: entryPartition{topic, id}, TopicID: t.Meta.ID}
-		end.Next = max(nextLetter(r.ends, end), p.Log().Stats().LogStart)
-		from := cursor.New(p, end.Next)
-		fault = r.readPartition(ctx, &from, &end)
-		from.Release()
-		if fault != nil {
-			return fault
-		}
-		r.ends = append(slices.DeleteFunc(r.ends, func(e letterEnd) bool { return e.entryPartition == end.entryPartition }), end)
-	}
-	return nil
-}
-
-func (r *redrive) readPartition(ctx context.Context, from *cursor.Cursor, end *letterEnd) *errcode.Error {
-	if err := from.Partition().Refresh(ctx); err != nil {
-		return err
-	}
-	var rec record.Record
-	for last := from.Partition().HighWatermark(); ; {
-		off, ok, err := from.Record(ctx, last, &rec)
-		var damage *logdir.CorruptError
-		switch {
-		case errors.As(err, &damage):
-			from.Skip(ctx)
-			continue
-		case err != nil:
-			return cursor.ReadFailed(from.Partition(), err)
-		case !ok:
-			end.Next = max(end.Next, last)
-			return nil
-		}
-		end.Next = off + 1
-		if fault := r.add(ctx, &rec, *end); fault != nil {
-			return fault
-		}
-	}
-}
-
-// add adds a dead letter if it is the group's.
-func (r *redrive) add(ctx context.Context, rec *record.Record, at letterEnd) *errcode.Error {
-	if lastHeader(rec, group.HeaderGroup) != r.group {
-		return nil
-	}
-	addr, err := address.Parse([]byte(lastHeader(rec, group.HeaderSource)))
-	if err != nil || addr.Partition == partition.None || addr.Position.Kind != address.Offset {
-		return nil // not written by this server
-	}
-	l := letter{at: at, source: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, offset: record.Offset(addr.Position.N), key: hashKey(&r.rules, rec)}
-	exists, fault := r.exists(ctx, &l, rec)
-	l.deleted = !exists
-	r.letters = append(r.letters, l)
-	return fault
-}
-
-// lastHeader returns the value of the last header with this name. Earlier ones are of other groups, if a dead letter
-// has failed, too.
-func lastHeader(rec *record.Record, name string) string {
-	for _, h := range slices.Backward(rec.Headers) {
-		if string(h.Key) == name {
-			return string(h.Value)
-		}
-	}
-	return ""
-}
-
-// exists reports whether the log still has the record of a dead letter, and not one of a newer topic with the same
-// name.
-func (r *redrive) exists(ctx context.Context, l *letter, rec *record.Record) (bool, *errcode.Error) {
-	t := r.broker.Lookup([]byte(l.source.Topic))
-	if t == nil || int32(l.source.ID) >= t.Meta.Partitions {
-		return false, nil
-	}
-	p, fault := t.Partition(l.source.ID)
-	if fault != nil {
-		return false, fault
-	}
-	if err := p.Refresh(ctx); err != nil {
-		return false, err
-	}
-	if l.offset < p.Log().Stats().LogStart || l.offset >= p.HighWatermark() {
-		return false, nil
-	}
-	from := cursor.New(p, l.offset)
-	defer from.Release()
-	var original record.Record
-	off, ok, err := from.Record(ctx, p.HighWatermark(), &original)
-	var damage *logdir.CorruptError
-	if err != nil && !errors.As(err, &damage) {
-		return false, cursor.ReadFailed(p, err)
-	}
-	return err == nil && ok && off == l.offset && bytes.Equal(original.Key, rec.Key) && bytes.Equal(original.Value, rec.Value), nil
-}
-
 // leaveTime is how long redrive waits for records to leave the group, because their dead letters were just stored.
 const leaveTime = time.Second
 
 // redrive makes the records of dead letters available again. done is called once, when this is stored.
-func (s *sharing) redrive(ctx context.Context, r *redrive, answer *Redriven, done func(*errcode.Error)) {
+func (s *sharing) redrive(ctx context.Context, scan *deadletter.Scan, answer *Redriven, done func(*errcode.Error)) {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
-	inFlight := func(l letter) bool {
-		p := s.parts[l.source]
-		return p != nil && !l.deleted && p.records.State(l.offset) == group.InFlight
+	inFlight := func(l deadletter.Letter) bool {
+		p := s.parts[l.Source]
+		return p != nil && p.records.State(l.Offset) == group.InFlight
 	}
-	for begin := time.Now(); slices.ContainsFunc(r.letters, inFlight) && time.Since(begin) < leaveTime && ctx.Err() == nil; {
+	for begin := time.Now(); slices.ContainsFunc(scan.Letters, inFlight) && time.Since(begin) < leaveTime && ctx.Err() == nil; {
 		s.group.mu.Unlock()
 		time.Sleep(10 * time.Millisecond)
 		s.group.mu.Lock()
 	}
-	counted := make(map[group.Position]bool) // with DryRun: a record may have several dead letters
-	for i := range r.letters {
-		l := &r.letters[i]
-		p, at := s.parts[l.source], group.Position{Partition: l.source, Next: l.offset}
+	counted := make(map[group.Position]bool) // a record may have several dead letters
+	for _, l := range scan.Letters {
+		p, at := s.parts[l.Source], group.Position{Partition: l.Source, Next: l.Offset}
+		if p != nil && l.Deleted && p.records.State(l.Offset) != group.Done && s.group.logOf(p) != nil { // after a seek
+			p.records.Trim(s.group.logOf(p).Log().Stats().LogStart)
+		}
 		switch {
-		case nextLetter(s.redriven, l.at) >= l.at.Next: // another request was faster
-		case l.deleted || p == nil:
-			answer.Deleted++
-		case answer.DryRun:
-			if p.records.State(l.offset) == group.Done && !counted[at] {
-				counted[at] = true
-				answer.Records++
-			}
-		case p.records.Reopen(l.offset, l.key):
+		case s.redriven.Next(l.At.TopicID, l.At.ID) > l.At.Offset, counted[at]: // another request was faster
+		case p != nil && p.records.State(l.Offset) == group.Done:
+			counted[at] = true
 			answer.Records++
-			p.incomplete = true
-			s.changedLocked(p, time.Now())
+			if !answer.DryRun {
+				p.records.Redrive(l.Offset, l.Key, l.At, l.Deleted)
+				p.incomplete = true
+				s.changedLocked(p, time.Now())
+			}
+		case p == nil || l.Deleted && p.records.Copies()[l.Offset] == group.Copy{}:
+			answer.Deleted++
 		}
 	}
 	if answer.DryRun {
 		done(nil)
 		return
 	}
-	for i := range r.ends {
-		r.ends[i].Next = max(r.ends[i].Next, nextLetter(s.redriven, r.ends[i]))
+	for i, end := range scan.Ends {
+		scan.Ends[i].Next = max(end.Next, s.redriven.Next(end.TopicID, end.Partition))
 	}
-	s.redriven, s.unsaved = r.ends, true
+	s.redriven, s.unsaved = scan.Ends, true
 	s.saveLocked(done)
 	s.signal()
 }

@@ -298,6 +298,11 @@ func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *sour
 	filter := s.filter
 	if from == &p.again { // it was delivered before
 		filter.text = ""
+		if c := p.copyLocked(at); c != nil {
+			s.group.mu.Unlock()
+			defer s.group.mu.Lock()
+			return from.readCopy(ctx, s.group.coordinator.broker, at, c)
+		}
 	}
 	if from.readBuffered(p.log, at, filter) {
 		return nil
@@ -353,10 +358,14 @@ func (s *sharing) passLocked(p *sharedPartition, from *source, at record.Offset,
 	var truncated *commitlog.TruncatedError
 	start := p.log.Log().Stats().LogStart
 	log := s.group.coordinator.log
+	copied := from == &p.again && p.copyLocked(at) != nil
 	switch {
+	case copied && from.cur.Partition() == p.log: // the original was deleted meanwhile
+		from.release()
 	case errors.As(err, &truncated):
+		from.release()
 		s.truncateLocked(p)
-	case start > at:
+	case start > at && !copied:
 		p.records.Trim(start)
 	case errors.As(err, &damage):
 		log.Error("consumer group passes over damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)

@@ -561,6 +561,7 @@ func (c *Coordinator) watchTopics() {
 		names, seen, changed, ok = c.broker.ChangedTopics(seen)
 		for _, g := range c.all() {
 			g.topicsChanged(names, !ok || len(names) == 0)
+			g.keepLetters()
 		}
 		if !ok || len(names) > 0 {
 			c.missing(gone, names)

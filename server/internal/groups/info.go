@@ -42,11 +42,12 @@ type Info struct {
 
 // RecordsInfo describes what queue subscriptions have received.
 type RecordsInfo struct {
-	InFlight  int   `json:"in_flight"`
-	Delayed   int   `json:"delayed"`    // will be delivered again later
-	Lost      int64 `json:"lost"`       // at most so many records were sent to members that died, and not received
-	GivenUp   int64 `json:"given_up"`   // records that have failed too often
-	StaleAcks int64 `json:"stale_acks"` // acknowledgements that came too late, since the start of the server
+	InFlight        int    `json:"in_flight"`
+	Delayed         int    `json:"delayed"`                     // will be delivered again later
+	Lost            int64  `json:"lost"`                        // at most so many records were sent to members that died, and not received
+	GivenUp         int64  `json:"given_up"`                    // records that have failed too often
+	StaleAcks       int64  `json:"stale_acks"`                  // acknowledgements that came too late, since the start of the server
+	DeadLetterError string `json:"dead_letter_error,omitempty"` // why dead letters wait to be stored
 }
 
 // MemberInfo describes a member.
@@ -268,7 +269,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (PartitionLag, *commitlog.P
 	}
 	lag.LogStart, lag.HighWatermark = part.Log().Stats().LogStart, part.HighWatermark()
 	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
-	lag.Lag = max(int64(lag.HighWatermark-max(lag.Offset, lag.LogStart))-lag.Done, 0)
+	lag.Lag += max(int64(lag.HighWatermark-max(lag.Offset, lag.LogStart))-lag.Done, 0)
 	return lag, part
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
@@ -41,17 +42,10 @@ type entry struct {
 	Positions  []entryPosition `json:"positions,omitempty"`
 	Lost       int64           `json:"lost,omitempty"`     // 0: as before
 	GivenUp    int64           `json:"given_up,omitempty"` // 0: as before
-	Redriven   []letterEnd     `json:"redriven,omitempty"` // empty: as before
+	Redriven   deadletter.Ends `json:"redriven,omitempty"` // empty: as before
 	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
 	// position do not count.
 	Undecided []entryPartition `json:"undecided,omitempty"`
-}
-
-// letterEnd is the offset up to which the dead letters of one partition were delivered again.
-type letterEnd struct {
-	entryPartition
-	TopicID string        `json:"id"`
-	Next    record.Offset `json:"next"`
 }
 
 type entryMember struct {
@@ -75,10 +69,19 @@ type entryPosition struct {
 	End     record.Offset `json:"end,omitempty"` // of a log in memory
 
 	// With share=records.
-	Done  [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)
-	Reset bool               `json:"reset,omitempty"` // earlier entries about what is done do not count
-	Moves int64              `json:"moves,omitempty"` // how often the position was moved
-	Tried []entryRetry       `json:"tried,omitempty"`
+	Done     [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)
+	Reset    bool               `json:"reset,omitempty"` // earlier entries about what is done do not count
+	Moves    int64              `json:"moves,omitempty"` // how often the position was moved
+	Tried    []entryRetry       `json:"tried,omitempty"`
+	Copies   []entryCopies      `json:"copies,omitempty"`   // only with Reset
+	Uncopied []record.Offset    `json:"uncopied,omitempty"` // records with copies that are done
+}
+
+// entryCopies has the records that GROUP REDRIVE has made available from one partition with dead letters.
+type entryCopies struct {
+	entryPartition
+	TopicID string             `json:"id"`
+	Offsets [][2]record.Offset `json:"offsets"` // of a record and of its dead letter
 }
 
 // entryRetry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay in
@@ -181,11 +184,6 @@ func (j *journal) renew(ctx context.Context) error {
 	_, err := j.coordinator.broker.RenewInternalTopic(ctx, topicName, settings())
 	return err
 }
-
-// completion reports the outcome of one record.
-type completion struct{ done func(*errcode.Error) }
-
-func (c completion) Resolved(o commitlog.Outcome) { c.done(o.Err) }
 
 // append stores an entry of a group after those before it. done is called once and must not block.
 func (j *journal) append(groupID string, e entry, done func(*errcode.Error)) {
@@ -473,9 +471,10 @@ type saved struct {
 	done       map[group.Partition]group.Ranges // with share=records
 	moves      map[group.Partition]int64
 	retries    map[group.Partition]map[record.Offset]group.Retry
+	copies     map[group.Partition]map[record.Offset]group.Copy
 	ends       map[group.Partition]record.Offset // of logs in memory
 	epochs     map[logID]record.Epoch
-	redriven   []letterEnd
+	redriven   deadletter.Ends
 	undecided  []entryPartition
 	topics     []string
 	counts
@@ -507,7 +506,7 @@ func (s *saved) apply(e entry) {
 func (s *saved) change(e entry) {
 	if e.Snapshot || s.positions == nil {
 		*s = saved{positions: make(map[group.Partition]group.StoredPosition), done: make(map[group.Partition]group.Ranges), moves: make(map[group.Partition]int64),
-			retries: make(map[group.Partition]map[record.Offset]group.Retry), ends: make(map[group.Partition]record.Offset), epochs: make(map[logID]record.Epoch)}
+			copies: make(map[group.Partition]map[record.Offset]group.Copy), retries: make(map[group.Partition]map[record.Offset]group.Retry), ends: make(map[group.Partition]record.Offset), epochs: make(map[logID]record.Epoch)}
 	}
 	s.lost, s.givenUp = max(s.lost, e.Lost), max(s.givenUp, e.GivenUp)
 	if len(e.Redriven) > 0 {
@@ -532,6 +531,10 @@ func (s *saved) change(e entry) {
 		if p.Reset || s.positions[at].TopicID != p.TopicID {
 			delete(s.done, at)
 			delete(s.retries, at)
+			s.copies[at] = copiesIn(p.Copies)
+		}
+		for _, off := range p.Uncopied {
+			delete(s.copies[at], off)
 		}
 		s.positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped}
 		s.moves[at], s.epochs[logID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
@@ -544,7 +547,7 @@ func (s *saved) change(e entry) {
 			}
 			s.retries[at][record.Offset(tried[0])] = tried.retry()
 		}
-		maps.DeleteFunc(s.retries[at], func(off record.Offset, _ group.Retry) bool { return off < p.Next })
+		maps.DeleteFunc(s.retries[at], func(off record.Offset, _ group.Retry) bool { return off < p.Next && s.copies[at][off] == group.Copy{} })
 		for _, r := range p.Done {
 			s.done[at] = s.done[at].Add(group.Range{From: r[0], To: r[1]})
 		}

@@ -53,10 +53,10 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 		s.group.state.Advance(p.at, p.records.Position(), p.skipped+p.records.Skipped())
 		one := s.group.entryPosition(s.group.state.Stored(p.at))
 		one.Moves = p.moves
-		if unsaved := p.records.TakeUnsaved(); p.incomplete {
+		if unsaved, uncopied := p.records.TakeUnsaved(), p.records.TakeUncopied(); p.incomplete {
 			s.completeLocked(&one)
 		} else {
-			one.Done, one.Tried = appendRanges(nil, unsaved, one.Next), tried(p.records.Retried(false))
+			one.Done, one.Tried, one.Uncopied = appendRanges(nil, unsaved, one.Next), tried(p.records.Retried(false)), uncopied
 		}
 		p.incomplete = false
 		if e.Positions = append(e.Positions, one); len(e.Positions) == positionsPerEntry {
@@ -112,6 +112,27 @@ func tried(retries map[record.Offset]group.Retry) []entryRetry {
 	return all
 }
 
+func entryCopiesOf(copies map[record.Offset]group.Copy) (all []entryCopies) {
+	for off, c := range copies {
+		i := slices.IndexFunc(all, func(e entryCopies) bool { return e.TopicID == c.TopicID && e.Partition == c.ID })
+		if i < 0 {
+			i, all = len(all), append(all, entryCopies{entryPartition: entryPartition{c.Topic, c.ID}, TopicID: c.TopicID})
+		}
+		all[i].Offsets = append(all[i].Offsets, [2]record.Offset{off, c.Offset})
+	}
+	return all
+}
+
+func copiesIn(all []entryCopies) map[record.Offset]group.Copy {
+	copies := make(map[record.Offset]group.Copy)
+	for _, e := range all {
+		for _, pair := range e.Offsets {
+			copies[pair[0]] = group.Copy{Partition: group.Partition{Topic: e.Topic, ID: e.Partition}, TopicID: e.TopicID, Offset: pair[1]}
+		}
+	}
+	return copies
+}
+
 // SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
 // them. Call it before this broker stops or hands the groups over. It waits for at most lastSaveTime.
 func (c *Coordinator) SaveDeliveries() {
@@ -152,6 +173,7 @@ func (s *sharing) completeLocked(e *entryPosition) {
 	e.Reset = true
 	if p := s.parts[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
 		e.Done, e.Moves, e.Tried = appendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, tried(p.records.Retried(true))
+		e.Copies = entryCopiesOf(p.records.Copies())
 	}
 }
 
@@ -161,6 +183,7 @@ func (s *sharing) restore(positions []group.StoredPosition, from *saved) {
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.done[stored.Partition])
 		p.records.SetRetries(from.retries[p.at])
+		p.records.SetCopies(from.copies[p.at])
 		p.moves = from.moves[p.at]
 		s.stampLocked(p)
 		s.parts[p.at] = p
@@ -245,7 +268,9 @@ func (s *sharing) alterLocked(before group.Rules) {
 func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
 	p.skipped += p.records.Skipped()
 	p.records.Abandon()
+	copies := p.records.Copies()
 	p.records = group.NewRecords(s.group.set.Rules(), &s.members, position, done)
+	p.records.SetCopies(copies)
 	p.incomplete = true
 	s.changedLocked(p, time.Now())
 }

@@ -518,6 +518,9 @@ func (m *Consumer) Ping() {}
 
 func (s *sharing) infoLocked() *RecordsInfo {
 	info := &RecordsInfo{Lost: s.lost, GivenUp: s.givenUp, StaleAcks: s.staleAcks}
+	if s.failure != nil {
+		info.DeadLetterError = s.failure.Error()
+	}
 	for _, p := range s.list {
 		inFlight, delayed := p.records.Count()
 		info.InFlight += inFlight
@@ -530,5 +533,6 @@ func (s *sharing) infoLocked() *RecordsInfo {
 func (s *sharing) lagLocked(lag *PartitionLag) {
 	if p := s.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		lag.Offset, lag.Skipped, lag.Done = p.records.Position(), p.skipped+p.records.Skipped(), p.records.DoneAbove().Count()
+		lag.Lag = p.records.Revived()
 	}
 }

@@ -122,10 +122,7 @@ func (p *program) serve() (err error) {
 	s.reload, s.settle = func() { p.reload(&s, b); links.apply(p.cfg.Bridges) }, b.EndChanges
 	if node != nil {
 		node.Start(b, s.clients, s.clients.LiveSubjects())
-		s.handOver = func(ctx context.Context) {
-			consumers.Current().SaveDeliveries()
-			node.Replicas().Leave(ctx)
-		}
+		s.handOver = func(ctx context.Context) { consumers.Current().SaveDeliveries(); node.Replicas().Leave(ctx) }
 		defer node.Close()
 	}
 	s.serveClients()

@@ -86,7 +86,13 @@ func TestRedriveDeliversFailedRecordsOnce(t *testing.T) {
 			publishNumbers(t, nc, "jobs", 11, 12)
 			groupHas(t, s, `"given_up":6`, `"lag":0`)
 			request(t, l, "TOPIC TRIM jobs/0@latest", "+OK …")
-			redrive("", `"dry_run":false,"records":0,"deleted":1`)
+			redrive("", `"dry_run":false,"records":1,"deleted":0`)
+			groupHas(t, s, `"given_up":7`, `"lag":0`)
+			request(t, l, "TOPIC DELETE jobs", "+OK jobs")
+			harness.Eventually(t, "the group has no such topic", func() bool {
+				l.Ask("GROUP REDRIVE jobs:workers dry_run=true")
+				return strings.HasSuffix(l.Read(), `"records":0,"deleted":1}`)
+			})
 		})
 	}
 }
@@ -120,4 +126,67 @@ func TestRedriveReachesMembers(t *testing.T) {
 	request(t, l, "GROUP REDRIVE jobs:other", "-ERR BAD_SETTING 'group jobs:other stores no dead letters; …'")
 	request(t, l, "GROUP ALTER jobs:workers dead_letter=", "+OK jobs:workers")
 	request(t, l, "GROUP REDRIVE jobs:workers", "-ERR BAD_SETTING 'group jobs:workers has no topic for dead letters now, but has given up records; …'")
+}
+
+// The original is deleted before or after the redrive, and the server is killed in between.
+func TestRedriveOutlivesTheOriginal(t *testing.T) {
+	for _, steps := range [][]string{
+		{"TOPIC TRIM jobs/0@latest", "GROUP REDRIVE jobs:workers"},
+		{"GROUP REDRIVE jobs:workers", "TOPIC TRIM jobs/0@latest"},
+	} {
+		s := harness.Start(t)
+		l := explicitGroup(t, s, "dead_letter=dead")
+		nc := connectNATS(t, s)
+		failing(t, nc, true)
+		publishNumbers(t, nc, "jobs", 0, 4)
+		groupHas(t, s, `"given_up":2`, `"lag":0`)
+		nc.Close()
+		groupHas(t, s, `"members":0`)
+		for _, step := range steps {
+			if strings.HasPrefix(l.Ask(step), "DATA") {
+				expect(t, l, `…"records":2,"deleted":0}`)
+			}
+		}
+		s.Kill()
+		s.Restart()
+		l = subscribeJobs(t, s)
+		report(t, s, nextJob(t, l, 1, 1), "+ACK") // MSG: it has no headers
+		nextJob(t, l, 3, 1)
+		s.Kill()
+		s.Restart()
+		groupHas(t, s, `"lag":1,`)
+		got := failing(t, connectNATS(t, s), false)
+		groupHas(t, s, `"lag":0,`)
+		if !slices.Equal(got(), []string{"3"}) {
+			t.Errorf("%q: got %q", steps, got())
+		}
+		l = s.Dial()
+		l.Ask("GROUP LAG jobs:workers")
+		expect(t, l, `…"offset":4,…"skipped":0}]}`)
+	}
+}
+
+func TestDeadLettersFitAndLastAsLongAsTheirSource(t *testing.T) {
+	s := harness.Start(t)
+	l := explicitGroup(t, s, "dead_letter=dead")
+	keeps := func(want string) {
+		t.Helper()
+		harness.Eventually(t, "dead has retention.time="+want, func() bool {
+			l.Ask("TOPIC INFO dead")
+			return strings.Contains(l.Read(), `"retention.time":"`+want+`"`)
+		})
+	}
+	request(t, l, "TOPIC ALTER jobs retention.time=30d", "+OK …")
+	nc := connectNATS(t, s)
+	failing(t, nc, true)
+	if err := nc.Publish("jobs", []byte(strings.Repeat("1", 1<<20))); err != nil {
+		t.Fatal(err)
+	}
+	groupHas(t, s, `"given_up":1`, `"lag":0`)
+	keeps("30d")
+	request(t, l, "TOPIC ALTER jobs retention.time=90d", "+OK …")
+	keeps("90d")
+	request(t, l, "TOPIC TRIM jobs/0@latest", "+OK …")
+	request(t, l, "GROUP REDRIVE jobs:workers", "DATA …")
+	groupHas(t, s, `"given_up":2`, `"lag":0`)
 }
