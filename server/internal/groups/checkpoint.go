@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // checkpointInterval is how often changed positions are copied to the metadata store. That store takes some hundred changes a
@@ -157,7 +158,7 @@ func (c *Coordinator) Restore(ctx context.Context) (Restored, *errcode.Error) {
 		}
 		g.state.Restore(time.Now(), 0, positions, nil)
 		if g.sharesRecords() {
-			g.share.restore(positions, &saved{})
+			g.share.restore(positions, &entry.State{})
 		}
 		g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 		s := g.summaryLocked()

@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // Member is the client of a membership. Its methods are called with the group locked: they must not block or call the
@@ -79,7 +80,7 @@ type starts struct {
 	restored  map[group.Partition]bool          // positions from before a restart, which may be behind the end of a log that has lost records
 	ends      map[group.Partition]record.Offset // of logs in memory before the restart
 	inherited bool                              // the group was created in an earlier term
-	epochs    map[logID]record.Epoch            // leader epochs of the positions, see epochLocked; nil without a cluster
+	epochs    map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked; nil without a cluster
 }
 
 func (c *Coordinator) newGroup(meta catalog.Group) (*Group, error) {

@@ -14,87 +14,17 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/deadletter"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 // topicName is the internal topic with the state of all groups.
 const topicName = broker.GroupsTopic
-
-// entryVersion is the version of the entries that are written. FORMAT.md describes them.
-const entryVersion = 1
-
-// entry is the value of a record in __groups. Its key is the group's id. Entries of one group apply in their order.
-type entry struct {
-	Version    int             `json:"v"`
-	Snapshot   bool            `json:"snapshot,omitempty"` // earlier entries of the group do not count
-	Part       int             `json:"part,omitempty"`     // of a snapshot with several entries: 1 to Parts. It counts when it is complete
-	Parts      int             `json:"parts,omitempty"`
-	Topics     []string        `json:"topics,omitempty"` // topics and patterns that the members read; set with Members
-	Generation int64           `json:"generation,omitempty"`
-	Members    *[]entryMember  `json:"members,omitempty"` // nil: as before
-	Positions  []entryPosition `json:"positions,omitempty"`
-	Lost       int64           `json:"lost,omitempty"`     // 0: as before
-	GivenUp    int64           `json:"given_up,omitempty"` // 0: as before
-	Redriven   deadletter.Ends `json:"redriven,omitempty"` // empty: as before
-	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
-	// position do not count.
-	Undecided []entryPartition `json:"undecided,omitempty"`
-}
-
-type entryMember struct {
-	ID         string           `json:"id"`
-	Topics     []string         `json:"topics"`
-	SessionMS  int64            `json:"session_ms"`
-	Partitions []entryPartition `json:"partitions"`
-}
-
-type entryPartition struct {
-	Topic     string       `json:"topic"`
-	Partition partition.ID `json:"partition"`
-}
-
-type entryPosition struct {
-	entryPartition
-	TopicID string        `json:"id"`
-	Epoch   record.Epoch  `json:"epoch"` // leader epoch of the partition
-	Next    record.Offset `json:"next"`
-	Skipped int64         `json:"skipped,omitempty"`
-	End     record.Offset `json:"end,omitempty"` // of a log in memory
-
-	// With share=records.
-	Done     [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)
-	Reset    bool               `json:"reset,omitempty"` // earlier entries about what is done do not count
-	Moves    int64              `json:"moves,omitempty"` // how often the position was moved
-	Tried    []entryRetry       `json:"tried,omitempty"`
-	Copies   []entryCopies      `json:"copies,omitempty"`   // only with Reset
-	Uncopied []record.Offset    `json:"uncopied,omitempty"` // records with copies that are done
-}
-
-// entryCopies has the records that GROUP REDRIVE has made available from one partition with dead letters.
-type entryCopies struct {
-	entryPartition
-	TopicID string             `json:"id"`
-	Offsets [][2]record.Offset `json:"offsets"` // of a record and of its dead letter
-}
-
-// entryRetry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay in
-// milliseconds since the epoch or 0, and its suspicion. Missing numbers are 0, and further ones are ignored.
-type entryRetry [4]int64
-
-func (e entryRetry) retry() group.Retry {
-	r := group.Retry{Attempts: int(e[1]), Suspicion: group.Suspicion(e[3])}
-	if e[2] != 0 {
-		r.Until = time.UnixMilli(e[2])
-	}
-	return r
-}
 
 const (
 	// snapshotBytes is how much is written before a snapshot of all groups replaces the entries so far.
@@ -186,14 +116,14 @@ func (j *journal) renew(ctx context.Context) error {
 }
 
 // append stores an entry of a group after those before it. done is called once and must not block.
-func (j *journal) append(groupID string, e entry, done func(*errcode.Error)) {
+func (j *journal) append(groupID string, e entry.Entry, done func(*errcode.Error)) {
 	j.coordinator.changes.Add(1)
 	j.enqueue(groupID, e, done)
 }
 
 // enqueue works like append, but does not count as a change.
-func (j *journal) enqueue(groupID string, e entry, done func(*errcode.Error)) {
-	e.Version = entryVersion
+func (j *journal) enqueue(groupID string, e entry.Entry, done func(*errcode.Error)) {
+	e.Version = entry.Version
 	value, err := json.Marshal(e)
 	if err != nil {
 		done(errcode.Wrap(errcode.NotSupported, err, "the group's state cannot be encoded", "report this"))
@@ -370,7 +300,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 		}
 		positions = positions[n:]
 		g.coordinator.journal.append(g.meta.ID, e, one)
-		e = entry{}
+		e = entry.Entry{}
 	}
 }
 
@@ -422,17 +352,17 @@ func (g *Group) topicsLocked() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-func (g *Group) entryLocked(positions []group.Position, members bool) entry {
-	e := entry{}
+func (g *Group) entryLocked(positions []group.Position, members bool) entry.Entry {
+	e := entry.Entry{}
 	for _, p := range positions {
 		e.Positions = append(e.Positions, g.completePosition(g.state.Stored(p.Partition)))
 	}
 	if members {
-		list := []entryMember{}
+		list := []entry.Member{}
 		for _, m := range g.state.StaticMembers() {
-			one := entryMember{ID: m.ID, Topics: m.Patterns, SessionMS: m.Session.Milliseconds(), Partitions: []entryPartition{}}
+			one := entry.Member{ID: m.ID, Topics: m.Patterns, SessionMS: m.Session.Milliseconds(), Partitions: []entry.Place{}}
 			for _, p := range m.Partitions {
-				one.Partitions = append(one.Partitions, entryPartition{p.Topic, p.ID})
+				one.Partitions = append(one.Partitions, entry.Place{Topic: p.Topic, Partition: p.ID})
 			}
 			list = append(list, one)
 		}
@@ -442,7 +372,7 @@ func (g *Group) entryLocked(positions []group.Position, members bool) entry {
 }
 
 // completePosition returns an entry that replaces earlier ones about its partition.
-func (g *Group) completePosition(p group.StoredPosition) entryPosition {
+func (g *Group) completePosition(p group.StoredPosition) entry.Position {
 	e := g.entryPosition(p)
 	if g.share != nil {
 		g.share.completeLocked(&e)
@@ -450,8 +380,8 @@ func (g *Group) completePosition(p group.StoredPosition) entryPosition {
 	return e
 }
 
-func (g *Group) entryPosition(p group.StoredPosition) entryPosition {
-	e := entryPosition{entryPartition: entryPartition{p.Topic, p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped}
+func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
+	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped}
 	if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		e.Epoch = g.epochLocked(t, p.Partition)
 		if t.Meta.Store() != catalog.DefaultStore {
@@ -463,107 +393,13 @@ func (g *Group) entryPosition(p group.StoredPosition) entryPosition {
 	return e
 }
 
-// saved is the stored state of a group.
-type saved struct {
-	generation group.Generation
-	members    []group.StoredMember
-	positions  map[group.Partition]group.StoredPosition
-	done       map[group.Partition]group.Ranges // with share=records
-	moves      map[group.Partition]int64
-	retries    map[group.Partition]map[record.Offset]group.Retry
-	copies     map[group.Partition]map[record.Offset]group.Copy
-	ends       map[group.Partition]record.Offset // of logs in memory
-	epochs     map[logID]record.Epoch
-	redriven   deadletter.Ends
-	undecided  []entryPartition
-	topics     []string
-	counts
-
-	snapshot *saved // incomplete
-	parts    int    // of snapshot
-}
-
-// apply applies the next entry of the group.
-func (s *saved) apply(e entry) {
-	if e.Parts == 0 {
-		s.change(e)
-		return
-	}
-	if e.Part == 1 {
-		s.snapshot, s.parts = &saved{}, 0
-	}
-	if s.snapshot == nil || e.Part != s.parts+1 {
-		s.snapshot = nil // a part is missing, because the disk was full or the server was killed. The earlier entries still exist
-		return
-	}
-	s.parts++
-	s.snapshot.change(e)
-	if e.Part == e.Parts {
-		*s = *s.snapshot
-	}
-}
-
-func (s *saved) change(e entry) {
-	if e.Snapshot || s.positions == nil {
-		*s = saved{positions: make(map[group.Partition]group.StoredPosition), done: make(map[group.Partition]group.Ranges), moves: make(map[group.Partition]int64),
-			copies: make(map[group.Partition]map[record.Offset]group.Copy), retries: make(map[group.Partition]map[record.Offset]group.Retry), ends: make(map[group.Partition]record.Offset), epochs: make(map[logID]record.Epoch)}
-	}
-	s.lost, s.givenUp = max(s.lost, e.Lost), max(s.givenUp, e.GivenUp)
-	if len(e.Redriven) > 0 {
-		s.redriven = e.Redriven
-	}
-	if len(e.Undecided) > 0 {
-		s.undecided = e.Undecided
-	}
-	s.generation = max(s.generation, group.Generation(e.Generation))
-	if e.Members != nil {
-		s.members, s.topics = nil, e.Topics
-		for _, m := range *e.Members {
-			one := group.StoredMember{ID: m.ID, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond}
-			for _, p := range m.Partitions {
-				one.Partitions = append(one.Partitions, group.Partition{Topic: p.Topic, ID: p.Partition})
-			}
-			s.members = append(s.members, one)
-		}
-	}
-	for _, p := range e.Positions {
-		at := group.Partition{Topic: p.Topic, ID: p.Partition}
-		if p.Reset || s.positions[at].TopicID != p.TopicID {
-			delete(s.done, at)
-			delete(s.retries, at)
-			s.copies[at] = copiesIn(p.Copies)
-		}
-		for _, off := range p.Uncopied {
-			delete(s.copies[at], off)
-		}
-		s.positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped}
-		s.moves[at], s.epochs[logID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
-		if s.ends[at] = p.End; p.End == 0 {
-			delete(s.ends, at)
-		}
-		for _, tried := range p.Tried {
-			if s.retries[at] == nil {
-				s.retries[at] = make(map[record.Offset]group.Retry)
-			}
-			s.retries[at][record.Offset(tried[0])] = tried.retry()
-		}
-		maps.DeleteFunc(s.retries[at], func(off record.Offset, _ group.Retry) bool { return off < p.Next && s.copies[at][off] == group.Copy{} })
-		for _, r := range p.Done {
-			s.done[at] = s.done[at].Add(group.Range{From: r[0], To: r[1]})
-		}
-		if len(s.done[at]) > 0 {
-			s.done[at] = s.done[at].From(p.Next)
-		}
-	}
-}
-
 // load reads the state of all groups, by group id.
-func (j *journal) load(ctx context.Context) (map[string]*saved, error) {
+func (j *journal) load(ctx context.Context) (map[string]*entry.State, error) {
 	p, err := j.partition(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all := make(map[string]*saved)
+	all := make(map[string]*entry.State)
 	from := cursor.New(p, p.Log().Stats().LogStart)
 	defer from.Release()
 	end := p.HighWatermark()
@@ -582,56 +418,56 @@ func (j *journal) load(ctx context.Context) (map[string]*saved, error) {
 			return all, nil
 		}
 		j.written.Add(int64(len(r.Value)))
-		var e entry
+		var e entry.Entry
 		if err := json.Unmarshal(r.Value, &e); err != nil || e.Version < 1 {
 			return nil, fmt.Errorf("read %s: record %d is no entry: %w", topicName, offset, err)
 		}
-		if e.Version > entryVersion {
-			return nil, fmt.Errorf("read %s: record %d has version %d, and this server knows %d; start a newer server", topicName, offset, e.Version, entryVersion)
+		if e.Version > entry.Version {
+			return nil, fmt.Errorf("read %s: record %d has version %d, and this server knows %d; start a newer server", topicName, offset, e.Version, entry.Version)
 		}
 		s := all[string(r.Key)]
 		if s == nil {
-			s = &saved{}
+			s = &entry.State{}
 			all[string(r.Key)] = s
 		}
-		s.apply(e)
+		s.Apply(e)
 	}
 }
 
 // restore sets the state of a group that was just created from metadata.
-func (g *Group) restore(s *saved) {
+func (g *Group) restore(s *entry.State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	positions := make([]group.StoredPosition, 0, len(s.positions))
-	for _, p := range s.positions {
+	positions := make([]group.StoredPosition, 0, len(s.Positions))
+	for _, p := range s.Positions {
 		positions = append(positions, p)
 	}
-	g.state.Restore(time.Now(), s.generation, positions, s.members)
-	g.restored, g.ends = make(map[group.Partition]bool), s.ends
+	g.state.Restore(time.Now(), s.Generation, positions, s.Members)
+	g.restored, g.ends = make(map[group.Partition]bool), s.Ends
 	if g.coordinator.broker.InCluster() {
-		g.epochs = s.epochs
+		g.epochs = s.Epochs
 	}
 	for _, p := range positions {
-		if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.ends[p.Partition] > 0 {
+		if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0 {
 			g.restored[p.Partition] = true
 		}
 	}
 	if g.sharesRecords() {
 		g.share.restore(positions, s)
-	} else if s.lost > 0 {
+	} else if s.Lost > 0 {
 		g.share = newSharing(g)
-		g.share.lost = s.lost
+		g.share.lost = s.Lost
 	}
-	if len(s.topics) > 0 && !g.sharesRecords() {
-		g.patterns = map[string][]string{"": s.topics}
+	if len(s.Topics) > 0 && !g.sharesRecords() {
+		g.patterns = map[string][]string{"": s.Topics}
 		for _, t := range g.coordinator.broker.Topics() { // created while the groups were not loaded
 			if _, ok := g.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && g.set.Start == group.Latest && g.readsLocked(t.Meta.Name) {
 				g.noteCreatedLocked(t.Meta.ID)
 			}
 		}
 	}
-	for _, p := range s.undecided {
-		if at := (group.Partition{Topic: p.Topic, ID: p.Partition}); s.positions[at].TopicID == "" {
+	for _, p := range s.Undecided {
+		if at := (group.Partition{Topic: p.Topic, ID: p.Partition}); s.Positions[at].TopicID == "" {
 			if g.undecided == nil {
 				g.undecided = make(map[group.Partition]bool)
 			}
@@ -639,11 +475,11 @@ func (g *Group) restore(s *saved) {
 			g.noteTopicLocked(p.Topic, 0)
 		}
 	}
-	if len(s.members) > 0 {
+	if len(s.Members) > 0 {
 		if g.patterns == nil {
 			g.patterns = make(map[string][]string)
 		}
-		for _, m := range s.members {
+		for _, m := range s.Members {
 			g.patterns[m.ID] = m.Patterns
 		}
 		g.stale = true

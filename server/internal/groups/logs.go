@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // This file compares positions with the logs that groups read.
@@ -92,12 +93,6 @@ func (g *Group) moveBackLocked(at group.Partition, end record.Offset) {
 	}
 }
 
-// logID identifies a partition, also among topics that had the same name.
-type logID struct {
-	topicID string
-	id      partition.ID
-}
-
 // takeElectionLocked reports whether a partition has had an unclean election that its position does not account for,
 // and where the log ended then. The caller corrects the position. Comparing it with the present end is not enough,
 // because new records get the offsets of the lost ones.
@@ -110,7 +105,7 @@ func (g *Group) takeElectionLocked(at group.Partition) (end record.Offset, cut b
 		return 0, false
 	}
 	a, _ := t.Assignment(int(at.ID))
-	key := logID{t.Meta.ID, at.ID}
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
 	if seen, known := g.epochs[key]; !known || seen >= a.Unclean {
 		return 0, false
 	}
@@ -126,9 +121,9 @@ func (g *Group) epochLocked(t *broker.Topic, at group.Partition) record.Epoch {
 		return t.Meta.Epochs[at.ID]
 	}
 	if g.epochs == nil {
-		g.epochs = make(map[logID]record.Epoch)
+		g.epochs = make(map[entry.LogID]record.Epoch)
 	}
-	key := logID{t.Meta.ID, at.ID}
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
 	if seen, known := g.epochs[key]; !known || seen >= a.Unclean || g.share != nil && g.share.followsLocked(at) {
 		g.epochs[key] = max(seen, a.Epoch)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // changedLocked has the progress of a partition stored soon.
@@ -44,7 +45,7 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 		return
 	}
 	s.group.changed = true
-	e := entry{Lost: s.lost, GivenUp: s.givenUp}
+	e := entry.Entry{Lost: s.lost, GivenUp: s.givenUp}
 	for _, p := range s.list {
 		if !p.changed {
 			continue
@@ -56,7 +57,7 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 		if unsaved, uncopied := p.records.TakeUnsaved(), p.records.TakeUncopied(); p.incomplete {
 			s.completeLocked(&one)
 		} else {
-			one.Done, one.Tried, one.Uncopied = appendRanges(nil, unsaved, one.Next), tried(p.records.Retried(false)), uncopied
+			one.Done, one.Tried, one.Uncopied = entry.AppendRanges(nil, unsaved, one.Next), entry.RetriesOf(p.records.Retried(false)), uncopied
 		}
 		p.incomplete = false
 		if e.Positions = append(e.Positions, one); len(e.Positions) == positionsPerEntry {
@@ -70,7 +71,7 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 	s.storeLocked(e, done)
 }
 
-func (s *sharing) storeLocked(e entry, done func(*errcode.Error)) {
+func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 	if s.volatile {
 		if done != nil {
 			s.group.coordinator.tasks.Go(func() { done(nil) }) // without the group's lock, as below
@@ -87,50 +88,6 @@ func (s *sharing) storeLocked(e entry, done func(*errcode.Error)) {
 			done(err)
 		}
 	})
-}
-
-// appendRanges appends the parts of ranges that are above a position.
-func appendRanges(dst [][2]record.Offset, ranges group.Ranges, position record.Offset) [][2]record.Offset {
-	for _, r := range ranges {
-		if r.To > position {
-			dst = append(dst, [2]record.Offset{max(r.From, position), r.To})
-		}
-	}
-	return dst
-}
-
-func tried(retries map[record.Offset]group.Retry) []entryRetry {
-	var all []entryRetry
-	for _, off := range slices.Sorted(maps.Keys(retries)) {
-		r := retries[off]
-		one := entryRetry{int64(off), int64(r.Attempts), 0, int64(r.Suspicion)}
-		if !r.Until.IsZero() {
-			one[2] = r.Until.UnixMilli()
-		}
-		all = append(all, one)
-	}
-	return all
-}
-
-func entryCopiesOf(copies map[record.Offset]group.Copy) (all []entryCopies) {
-	for off, c := range copies {
-		i := slices.IndexFunc(all, func(e entryCopies) bool { return e.TopicID == c.TopicID && e.Partition == c.ID })
-		if i < 0 {
-			i, all = len(all), append(all, entryCopies{entryPartition: entryPartition{c.Topic, c.ID}, TopicID: c.TopicID})
-		}
-		all[i].Offsets = append(all[i].Offsets, [2]record.Offset{off, c.Offset})
-	}
-	return all
-}
-
-func copiesIn(all []entryCopies) map[record.Offset]group.Copy {
-	copies := make(map[record.Offset]group.Copy)
-	for _, e := range all {
-		for _, pair := range e.Offsets {
-			copies[pair[0]] = group.Copy{Partition: group.Partition{Topic: e.Topic, ID: e.Partition}, TopicID: e.TopicID, Offset: pair[1]}
-		}
-	}
-	return copies
 }
 
 // SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
@@ -169,22 +126,22 @@ func (s *sharing) countInFlightLocked() (changed bool) {
 }
 
 // completeLocked makes an entry replace everything that was stored about the partition.
-func (s *sharing) completeLocked(e *entryPosition) {
+func (s *sharing) completeLocked(e *entry.Position) {
 	e.Reset = true
 	if p := s.parts[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
-		e.Done, e.Moves, e.Tried = appendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, tried(p.records.Retried(true))
-		e.Copies = entryCopiesOf(p.records.Copies())
+		e.Done, e.Moves, e.Tried = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, entry.RetriesOf(p.records.Retried(true))
+		e.Copies = entry.CopiesOf(p.records.Copies())
 	}
 }
 
 // restore sets the progress to a stored one.
-func (s *sharing) restore(positions []group.StoredPosition, from *saved) {
-	s.lost, s.givenUp, s.redriven = from.lost, from.givenUp, from.redriven
+func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
+	s.lost, s.givenUp, s.redriven = from.Lost, from.GivenUp, from.Redriven
 	for _, stored := range positions {
-		p := s.newPartition(stored, from.done[stored.Partition])
-		p.records.SetRetries(from.retries[p.at])
-		p.records.SetCopies(from.copies[p.at])
-		p.moves = from.moves[p.at]
+		p := s.newPartition(stored, from.Done[stored.Partition])
+		p.records.SetRetries(from.Retries[p.at])
+		p.records.SetCopies(from.Copies[p.at])
+		p.moves = from.Moves[p.at]
 		s.stampLocked(p)
 		s.parts[p.at] = p
 	}

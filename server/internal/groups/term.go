@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // term is the time in which one Coordinator runs the groups of a cluster. It lies within one leadership of __groups.
@@ -94,7 +95,7 @@ func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error {
 	ctx, cancel := context.WithTimeout(ctx, c.journal.timeout)
 	defer cancel()
 	stored := make(chan *errcode.Error, 1)
-	c.journal.enqueue("", entry{}, func(err *errcode.Error) { stored <- err })
+	c.journal.enqueue("", entry.Entry{}, func(err *errcode.Error) { stored <- err })
 	var err *errcode.Error
 	select {
 	case err = <-stored:
@@ -136,7 +137,7 @@ func (c *Coordinator) watchTerm(t *term) {
 			c.endTerm(errUnconfirmed)
 		case t.log.MayBeBehind() && time.Since(probed) > probeEvery:
 			probed = time.Now()
-			c.journal.enqueue("", entry{}, func(*errcode.Error) {}) // a failure ends the term
+			c.journal.enqueue("", entry.Entry{}, func(*errcode.Error) {}) // a failure ends the term
 		}
 		select {
 		case <-changed:

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 const (
@@ -330,7 +331,7 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 			}
 			if !g.undecided[at] {
 				g.undecided[at] = true
-				g.coordinator.journal.append(g.meta.ID, entry{Undecided: g.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
+				g.coordinator.journal.append(g.meta.ID, entry.Entry{Undecided: g.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
 			}
 			g.noteTopicLocked(t.Meta.Name, startRetry)
 			continue
@@ -373,10 +374,10 @@ func (g *Group) openTopicLocked(t *broker.Topic) {
 }
 
 // undecidedLocked returns the partitions that were offline when the group began to read them.
-func (g *Group) undecidedLocked() []entryPartition {
-	var all []entryPartition
+func (g *Group) undecidedLocked() []entry.Place {
+	var all []entry.Place
 	for at := range g.undecided {
-		all = append(all, entryPartition{at.Topic, at.ID})
+		all = append(all, entry.Place{Topic: at.Topic, Partition: at.ID})
 	}
 	return all
 }

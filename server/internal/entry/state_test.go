@@ -1,0 +1,35 @@
+package entry
+
+import (
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+func at(id partition.ID, next record.Offset) []Position {
+	return []Position{{Place: Place{"t", id}, TopicID: "1", Next: next}}
+}
+
+// A snapshot in several entries replaces the state only if it is complete.
+func TestIncompleteSnapshotIsIgnored(t *testing.T) {
+	var s State
+	s.Apply(Entry{Positions: append(at(0, 5), at(1, 7)...)})
+	next := func(id partition.ID) record.Offset { return s.Positions[group.Partition{Topic: "t", ID: id}].Next }
+	s.Apply(Entry{Snapshot: true, Part: 1, Parts: 2, Positions: at(0, 6)})
+	if next(0) != 5 || next(1) != 7 {
+		t.Errorf("after the first of two parts: %v", s.Positions)
+	}
+	s.Apply(Entry{Positions: at(1, 8)}) // the server was killed before the second part
+	s.Apply(Entry{Snapshot: true, Part: 1, Parts: 3, Positions: at(0, 9)})
+	s.Apply(Entry{Part: 3, Parts: 3, Positions: at(1, 1)})
+	if next(0) != 5 || next(1) != 8 {
+		t.Errorf("after a snapshot without its second part: %v", s.Positions)
+	}
+	s.Apply(Entry{Snapshot: true, Part: 1, Parts: 2, Positions: at(0, 10)})
+	s.Apply(Entry{Part: 2, Parts: 2, Positions: at(1, 11)})
+	if next(0) != 10 || next(1) != 11 {
+		t.Errorf("after a complete snapshot: %v", s.Positions)
+	}
+}
