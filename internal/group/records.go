@@ -432,6 +432,7 @@ func (r *Records) Pass(off record.Offset, damaged bool) {
 	if damaged {
 		r.skipped += int64(off - next)
 	}
+	r.next = off
 	r.finishRange(Range{next, off})
 }
 
