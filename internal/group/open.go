@@ -91,3 +91,6 @@ func (r *openRecords) offsets() []record.Offset {
 
 // Open returns how many records were read and are not done.
 func (r *Records) Open() int { return r.open.count }
+
+// OpenOffsets returns these records, ascending.
+func (r *Records) OpenOffsets() []record.Offset { return r.open.offsets() }

@@ -2,6 +2,7 @@ package group
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -78,4 +79,14 @@ func (r *Records) resume(off record.Offset, key uint64) (deliver bool) {
 		return true
 	}
 	return false
+}
+
+// IsBusy reports whether a record is in flight, or has a delay that has not ended.
+func (r *Records) IsBusy(now time.Time) bool {
+	for off, stored := range r.earlier {
+		if stored.Until.After(now) && r.State(off) != Done {
+			return true
+		}
+	}
+	return slices.ContainsFunc(r.open.offsets(), func(off record.Offset) bool { return r.State(off) != Available })
 }

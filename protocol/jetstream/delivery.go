@@ -221,11 +221,14 @@ const (
 )
 
 // ParseAck parses the payload of an acknowledgement: +ACK or nothing, -NAK [{"delay":ns}], +WPI, or +TERM [reason].
-// +NXT is +ACK, because the server sends the next record anyway. It returns false for any other payload.
+// +NXT is +ACK, see CutNext. It returns false for any other payload.
 func ParseAck(payload []byte) (kind AckKind, delay time.Duration, reason string, ok bool) {
+	if _, next := CutNext(payload); next {
+		return Acked, 0, "", true
+	}
 	word, rest, _ := bytes.Cut(payload, []byte{' '})
 	switch string(word) {
-	case "", "+ACK", "+NXT", "+OK":
+	case "", "+ACK", "+OK":
 		return Acked, 0, "", true
 	case "-NAK":
 		var options struct {
@@ -241,4 +244,9 @@ func ParseAck(payload []byte) (kind AckKind, delay time.Duration, reason string,
 		return Terminated, 0, string(bytes.TrimSpace(rest)), true
 	}
 	return Acked, 0, "", false
+}
+
+// CutNext returns the request for messages that follows in an acknowledgement +NXT, and false for other payloads.
+func CutNext(payload []byte) (request []byte, ok bool) {
+	return bytes.CutPrefix(payload, []byte("+NXT"))
 }

@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -9,7 +10,7 @@ import (
 // SubjectHeader is the stored header with the subject of a record, in topics that record subjects. It is the last one.
 const SubjectHeader = "Nats-Subject"
 
-var subjectHeader = []byte(SubjectHeader)
+var subjectHeader, keyHeader = []byte(SubjectHeader), []byte("Key")
 
 // SetSubject stores the subject in a record that is being published. Without a key of its own the subject is also its key, so
 // that the records of one subject keep their order. A header of that name from the client is dropped.
@@ -25,6 +26,19 @@ func SetSubject(r *record.Record, subject []byte) {
 		r.Key = subject
 	}
 }
+
+// SetLibrarySubject works like SetSubject for a message that a NATS library publishes to a stream. CutSubject then returns
+// all its headers, also a Nats-Subject, and a Key that equals the subject.
+func SetLibrarySubject(r *record.Record, subject []byte) {
+	if r.Key == nil {
+		r.Key = subject
+	} else if bytes.Equal(r.Key, subject) && !slices.ContainsFunc(r.Headers, isKey) {
+		r.Headers = append(r.Headers, record.Header{Key: keyHeader, Value: subject})
+	}
+	r.Headers = append(r.Headers, record.Header{Key: subjectHeader, Value: subject})
+}
+
+func isKey(h record.Header) bool { return string(h.Key) == "Key" || string(h.Key) == "Key-Base64" }
 
 // Subject returns the subject of a stored record. A record that was published to the topic itself has the topic's name.
 func Subject(r *record.Record, topic string) []byte {

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/groups"
 	"github.com/trunkline-mq/trunkline/server/internal/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/outbox"
@@ -210,9 +211,25 @@ func (s *Server) ServeJetStream(ctx context.Context, broker int32, m *jetstream.
 	if !s.opt.Groups.Current().Runs() {
 		return
 	}
-	if a, err := s.readAck(ctx, m); err == nil && a != nil {
-		_ = s.opt.Groups.Current().Acknowledge(ctx, a) // an acknowledgement without effect has no answer
+	a, err := s.readAck(ctx, m)
+	if err != nil || a == nil || s.opt.Groups.Current().Acknowledge(ctx, a) != nil {
+		return // an acknowledgement without effect has no answer
 	}
+	if r, js := nextRequest(m, a), s.JetStream(); r != nil && js != nil {
+		r.From, r.Remote = elsewhere(broker), true
+		js.HandleLater(r)
+	}
+}
+
+// nextRequest returns the request for messages in an acknowledgement +NXT, with slices of its own, or nil. Only the
+// consumers of JetStream's API need one, whose reply subjects lack the group's full name.
+func nextRequest(m *jetstream.Message, a *groups.Ack) *jsapi.Request {
+	if payload, ok := jetstream.CutNext(m.Payload); ok {
+		if d, _ := jetstream.ParseDelivery(m.Subject); d.Group != a.Of.Group {
+			return &jsapi.Request{Subject: jsapi.NextSubject(d.Stream, d.Group), Reply: bytes.Clone(m.Reply), Payload: bytes.Clone(payload)}
+		}
+	}
+	return nil
 }
 
 // literalSubject reports whether subject is valid and not a pattern. It first searches for * and >, because most

@@ -151,10 +151,15 @@ func (c *conn) publishRecord(cmd *line.Command, addr *address.Address) *jetstrea
 			}
 		}
 	}
-	if c.lookup(addr.Topic).recorded {
+	switch found := c.lookup(addr.Topic); {
+	case found.recorded && c.opt.nats && len(found.topic.Meta.Stream) > 0:
+		c.publishToSubscribers(cmd, addr.Topic)
+		jetstream.SetLibrarySubject(rec, addr.Topic)
+		rec.Timestamp = c.pub.now // consumers start by the time of arrival; a header Timestamp stays a header
+	case found.recorded:
 		c.publishToSubscribers(cmd, addr.Topic)
 		jetstream.SetSubject(rec, addr.Topic)
-	} else {
+	default:
 		c.live.flush()
 	}
 	to, err := c.partitionFor(addr, rec, want)

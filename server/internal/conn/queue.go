@@ -350,7 +350,8 @@ func (c *conn) acknowledge(cmd *line.Command, subject, reply []byte) (taken bool
 	}
 	k.Flush()
 	c.awaitAnswersBeforeNak(cmd)
-	a, err := c.srv.readAck(c.ctx, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload})
+	m := &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload}
+	a, err := c.srv.readAck(c.ctx, m)
 	if a == nil && err == nil { // it is of a real JetStream, behind a client
 		return false, nil
 	}
@@ -366,6 +367,10 @@ func (c *conn) acknowledge(cmd *line.Command, subject, reply []byte) (taken bool
 	case err == nil:
 		if k.Start(all, subject, a); a.Accepted != nil {
 			return true, nil
+		}
+		if r := nextRequest(m, a); r != nil {
+			r.From = c.box
+			c.srv.JetStream().Handle(c.ctx, r)
 		}
 	case err != groups.ErrMoved: // after a move, the record is delivered again
 		return true, err
@@ -402,7 +407,7 @@ func (s *Server) readAck(ctx context.Context, m *jetstream.Message) (*groups.Ack
 	if a.Kind, a.Delay, a.Reason, ok = jetstream.ParseAck(m.Payload); !ok {
 		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no acknowledgement", clip(m.Payload)), `send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`)
 	}
-	if len(m.Reply) > 0 {
+	if len(m.Reply) > 0 && nextRequest(m, a) == nil {
 		to := slices.Clone(m.Reply)
 		a.Stored = func(err *errcode.Error) {
 			if err == nil { // otherwise the request times out, and the record may be delivered again

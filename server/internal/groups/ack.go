@@ -325,10 +325,8 @@ func (s *sharing) subjectLocked(p *sharedPartition, from *source) []byte {
 		return nil
 	}
 	pending := from.pending
-	if from == &p.again { // later records that were not delivered yet, as for any other delivery
-		if pending = p.fresh.pending; p.fresh.reader == nil {
-			pending = max(int64(p.log.HighWatermark()-p.records.Next()), 0)
-		}
+	if from == &p.again && s.filter.text == "" { // later records that were not delivered yet, as for any other delivery
+		pending = max(int64(p.log.HighWatermark()-p.records.Next()), 0)
 	}
 	d := jetstream.Delivery{
 		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.off) + 1, Partition: p.at.ID, Offset: from.off,

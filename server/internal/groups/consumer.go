@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -132,12 +133,8 @@ func (g *Group) isPulled() bool {
 }
 
 // isBusyLocked reports whether clients that are no members work on records, or will get delayed ones.
-func (g *Group) isBusyLocked() bool {
-	if !g.isPulled() {
-		return false
-	}
-	info := g.share.infoLocked()
-	return info.InFlight+info.Delayed > 0
+func (g *Group) isBusyLocked(now time.Time) bool {
+	return g.isPulled() && slices.ContainsFunc(g.share.list, func(p *sharedPartition) bool { return p.records.IsBusy(now) })
 }
 
 // causeTerminated begins the cause of a record that a client has given up.

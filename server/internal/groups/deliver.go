@@ -296,12 +296,14 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 // readLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
 func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *source, at record.Offset) error {
 	filter := s.filter
-	if from == &p.again { // it was delivered before
-		filter.text = ""
+	if from == &p.again {
 		if c := p.copyLocked(at); c != nil {
 			s.group.mu.Unlock()
 			defer s.group.mu.Lock()
 			return from.readCopy(ctx, s.group.coordinator.broker, at, c)
+		}
+		if filter.text != "" {
+			return s.readAgainLocked(ctx, p, at)
 		}
 	}
 	if from.readBuffered(p.log, at, filter) {
@@ -310,6 +312,22 @@ func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *sour
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
 	return from.read(ctx, p.log, at, filter)
+}
+
+// readAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
+// the filter selects as pending.
+func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
+	f, next, selected := s.filter, p.records.Next(), p.fresh.reader
+	s.group.mu.Unlock()
+	defer s.group.mu.Lock()
+	if p.fresh.filter != f.text {
+		selected = f.index.Of(p.log).NewReader(f.patterns)
+	}
+	err := p.again.read(ctx, p.log, at, filter{})
+	if err == nil {
+		p.again.pending, err = selected.Count(ctx, next)
+	}
+	return err
 }
 
 // read reads the record at an offset or, from the log's new records, the next one that the filter selects.

@@ -18,8 +18,9 @@ import (
 
 // Reading is how far a group has read a partition. It has acknowledged the records in Done that Patterns select.
 type Reading struct {
-	Done     group.Ranges // empty if the group has no position yet
-	Patterns []string     // nil: all subjects
+	Done     group.Ranges    // empty if the group has no position yet
+	Patterns []string        // nil: all subjects
+	Open     []record.Offset // with Patterns: records that were read and are not done, also under an earlier filter
 }
 
 // Readings returns one Reading for each group that reads a partition. It returns false unless all groups and their
@@ -65,6 +66,9 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 			g.share.truncateLocked(p)
 		}
 		next, r.Done = p.records.Position(), slices.Clone(p.records.DoneAbove())
+		if r.Patterns != nil {
+			r.Open = p.records.OpenOffsets()
+		}
 	}
 	r.Done = r.Done.Add(group.Range{To: next})
 	return r, !g.restored[at]

@@ -115,7 +115,7 @@ func (g *Group) expireLocked(now time.Time) {
 	if g.set.Inactive == 0 || len(g.members) > 0 {
 		return
 	}
-	if g.isBusyLocked() {
+	if g.isBusyLocked(now) {
 		g.idleFrom = now
 	}
 	if left := g.set.Inactive - now.Sub(g.idleFrom); left > 0 {

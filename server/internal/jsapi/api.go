@@ -52,13 +52,13 @@ type Service struct {
 	pushWake    chan struct{} // one element: there are new push consumers
 
 	mu       sync.Mutex
-	couriers map[consumerID]*courier // of consumers whose clients want messages
-	pushes   map[consumerID]string   // deliver subjects of all push consumers
+	couriers map[consumerID]*courier   // of consumers whose clients want messages
+	pushes   map[consumerID]pushConfig // of all push consumers
 }
 
 // New returns a service.
 func New(o Options) *Service {
-	s := &Service{Options: o, couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]string), pushWake: make(chan struct{}, 1)}
+	s := &Service{Options: o, couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.advisories.wake = make(chan struct{}, 1)
 	s.Groups.SetStreams(s)
@@ -79,8 +79,8 @@ func (s *Service) Close() {
 	s.cancel()
 	s.tasks.Close() // no more couriers join
 	s.mu.Lock()
-	for _, subject := range s.pushes {
-		s.Live.Watch(subject, nil)
+	for _, c := range s.pushes {
+		s.Live.Watch(c.DeliverSubject, nil)
 	}
 	all := slices.Collect(maps.Values(s.couriers))
 	s.mu.Unlock()
@@ -104,6 +104,7 @@ type Request struct {
 
 const (
 	apiPrefix  = "$JS.API."
+	nextPrefix = apiPrefix + "CONSUMER.MSG.NEXT."
 	flowPrefix = "$JS.FC."
 )
 
@@ -117,7 +118,7 @@ func hasPrefix(subject []byte, prefix string) bool {
 }
 
 // IsNext reports whether a request asks a consumer for messages. It need not wait for earlier publishes.
-func IsNext(subject string) bool { return strings.HasPrefix(subject, apiPrefix+"CONSUMER.MSG.NEXT.") }
+func IsNext(subject string) bool { return strings.HasPrefix(subject, nextPrefix) }
 
 // Handle carries out a request and answers it.
 func (s *Service) Handle(ctx context.Context, r *Request) {
@@ -141,6 +142,12 @@ func (s *Service) Handle(ctx context.Context, r *Request) {
 	}
 	s.reply(string(r.Reply), nil, text)
 }
+
+// HandleLater works like Handle, but does not block. The slices of r must stay valid.
+func (s *Service) HandleLater(r *Request) { s.tasks.Go(func() { s.Handle(s.ctx, r) }) }
+
+// NextSubject returns the subject of requests for a consumer's messages.
+func NextSubject(stream, consumer string) string { return nextPrefix + stream + "." + consumer }
 
 // reply sends a message to a reply subject.
 func (s *Service) reply(to string, header, payload []byte) int {

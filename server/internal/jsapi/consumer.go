@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -52,9 +53,7 @@ func (s *Service) describeConsumer(t *broker.Topic, g *groups.StreamConsumer) co
 	if !g.Settings.Records.Explicit { // it is done when it was sent
 		info.AckPending, info.AckFloor = 0, info.Delivered
 	}
-	if subject := stored.Config.DeliverSubject; subject != "" {
-		info.PushBound = s.Live.HasReceiver([]byte(subject))
-	}
+	info.PushBound = stored.Config.DeliverSubject != "" && s.isBound(stored.Config.pushConfig)
 	if c := s.courier(consumerID{t.Meta.Name, g.Name}); c != nil {
 		info.Waiting = c.waiting()
 	}
@@ -123,6 +122,9 @@ func (s *Service) createConsumer(ctx context.Context, names []string, r *Request
 	}
 	others := all
 	if at >= 0 {
+		if fault := checkChange(storedOf(&all[at]).Config, c); fault != nil {
+			return nil, fault
+		}
 		others = slices.Delete(slices.Clone(all), at, at+1)
 	}
 	if fault := c.checkStream(t, others); fault != nil {
@@ -141,6 +143,9 @@ func (s *Service) createConsumer(ctx context.Context, names []string, r *Request
 	}
 	return s.consumerInfo(ctx, []string{names[0], c.Name}, r)
 }
+
+// nameBytesMax is JetStream's limit for the name of a consumer.
+const nameBytesMax = 255
 
 func parseConsumer(names []string, payload []byte) (ask createRequest, c consumerConfig, _ *fault) {
 	if err := json.Unmarshal(payload, &ask); err != nil {
@@ -166,8 +171,13 @@ func parseConsumer(names []string, payload []byte) (ask createRequest, c consume
 		c.Name = names[1]
 	}
 	c.Name = cmp.Or(c.Name, c.Durable, datadir.RandomID()[:8])
-	if len(c.Name) > 64 || strings.ContainsAny(c.Name, `.*> /\`) {
-		return ask, c, badConsumer(10103, "durable name can not contain '.', '*', '>'")
+	switch {
+	case strings.ContainsAny(c.Name, ".*> /\\\t\r\n"):
+		return ask, c, badConsumer(10103, "durable name can not contain '.', '*', '>', slashes or blanks")
+	case len(c.Name) > nameBytesMax:
+		return ask, c, badConsumer(10102, fmt.Sprintf("consumer name is too long, maximum allowed is %d", nameBytesMax))
+	case group.CheckName(group.QueueName(names[0], c.Name)) != nil:
+		return ask, c, badConsumer(10102, "consumer name is too long for a stream with this name")
 	}
 	c.setDefaults()
 	return ask, c, c.check()
@@ -183,9 +193,11 @@ func (s *Service) makeConsumer(ctx context.Context, t *broker.Topic, c consumerC
 	if fault != nil {
 		return fault
 	}
-	g := groups.StreamConsumer{
-		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{time.Now().UTC(), c}.encode(),
+	stored := storedConsumer{Created: time.Now().UTC(), Config: c}
+	if first := start[0].Position.N; c.DeliverPolicy == deliverSequence && first < c.start().N {
+		stored.Skip = group.Range{From: record.Offset(first), To: record.Offset(c.start().N)}
 	}
+	g := groups.StreamConsumer{Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: stored.encode()}
 	err := s.Groups.CreateConsumer(ctx, g, start)
 	switch {
 	case err == nil:
@@ -213,10 +225,8 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *consumerConfi
 		}
 		at := c.start()
 		switch {
-		case at.Kind == address.Offset && at.N > int64(p.HighWatermark()):
-			return nil, badConsumer(10094, fmt.Sprintf("the start sequence %d is behind the end of the stream, %d", c.StartSeq, p.HighWatermark()))
 		case at.Kind == address.Offset:
-			at.N = max(at.N, int64(p.Log().Stats().LogStart))
+			at.N = min(max(at.N, int64(p.Log().Stats().LogStart)), int64(p.HighWatermark()))
 		case at.Kind == address.LastN && len(c.filters()) > 0:
 			at = address.Position{Kind: address.Latest}
 			for _, f := range c.filters() {
@@ -234,23 +244,28 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *consumerConfi
 	return all, nil
 }
 
-// changeConsumer applies another configuration. Where the consumer has begun, and how it acknowledges, cannot change.
-func (s *Service) changeConsumer(ctx context.Context, t *broker.Topic, before storedConsumer, c consumerConfig) *fault {
+// checkChange refuses a change of where a consumer has begun, or of how it delivers.
+func checkChange(before, c consumerConfig) *fault {
 	for _, fixed := range []struct {
 		same bool
 		what string
 	}{
-		{before.Config.DeliverPolicy == c.DeliverPolicy, "deliver policy"}, {before.Config.StartSeq == c.StartSeq, "start sequence"},
-		{sameTime(before.Config.StartTime, c.StartTime), "start time"}, {before.Config.AckPolicy == c.AckPolicy, "ack policy"},
-		{(before.Config.DeliverSubject == "") == (c.DeliverSubject == ""), "deliver subject"}, {before.Config.FlowControl == c.FlowControl, "flow control"},
-		{before.Config.MaxWaiting == c.MaxWaiting, "max waiting"},
+		{before.DeliverPolicy == c.DeliverPolicy, "deliver policy"}, {before.StartSeq == c.StartSeq, "start sequence"},
+		{sameTime(before.StartTime, c.StartTime), "start time"}, {before.AckPolicy == c.AckPolicy, "ack policy"},
+		{(before.DeliverSubject == "") == (c.DeliverSubject == ""), "deliver subject"}, {before.FlowControl == c.FlowControl, "flow control"},
+		{before.MaxWaiting == c.MaxWaiting, "max waiting"}, {before.MemoryStorage == c.MemoryStorage, "storage type"},
 	} {
 		if !fixed.same {
 			return newFault(500, codeInvalidConsumer, fixed.what+" can not be updated")
 		}
 	}
+	return nil
+}
+
+// changeConsumer applies another configuration.
+func (s *Service) changeConsumer(ctx context.Context, t *broker.Topic, before storedConsumer, c consumerConfig) *fault {
 	g := groups.StreamConsumer{
-		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{before.Created, c}.encode(),
+		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{before.Created, c, before.Skip}.encode(),
 	}
 	if err := s.Groups.AlterConsumer(ctx, g); err != nil {
 		return faultOf(err)
@@ -317,10 +332,13 @@ func (s *Service) consumerList(ctx context.Context, names []string, r *Request) 
 	for i := range all {
 		found[i] = s.describeConsumer(t, &all[i])
 	}
-	return struct {
-		page
-		Consumers []consumerInfoBody `json:"consumers"`
-	}{part, found}, nil
+	return consumerPage{part, found}, nil
+}
+
+// consumerPage is the answer to CONSUMER.LIST.
+type consumerPage struct {
+	page
+	Consumers []consumerInfoBody `json:"consumers"`
 }
 
 // deleteConsumer answers CONSUMER.DELETE.<stream>.<consumer>.

@@ -3,13 +3,13 @@ package jsapi
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/groups"
 )
@@ -147,8 +147,6 @@ func (c *consumerConfig) check() *fault {
 		return badConsumer(10183, "consumer ack wait needs to be positive")
 	case len(c.Backoff) > 0 && c.MaxDeliver != -1 && len(c.Backoff) > c.MaxDeliver:
 		return badConsumer(10116, "max deliver is required to be > length of backoff values")
-	case c.MaxAckPending > maxAckLimit:
-		return badConsumer(10121, fmt.Sprintf("consumer max ack pending exceeds system limit of %d", maxAckLimit))
 	}
 	if fault := c.checkFilters(); fault != nil {
 		return fault
@@ -251,11 +249,11 @@ func (c *consumerConfig) checkStream(t *broker.Topic, others []groups.StreamCons
 	}
 	for _, other := range others {
 		theirs := other.Settings.Records.Patterns()
-		if len(theirs) == 0 || len(c.filters()) == 0 {
+		if len(c.filters()) == 0 {
 			return badConsumer(10099, "multiple non-filtered consumers not allowed on workqueue stream")
 		}
 		for _, f := range c.filters() {
-			if slices.ContainsFunc(theirs, func(p string) bool { return address.Overlap(p, f) }) {
+			if theirs == nil || slices.ContainsFunc(theirs, func(p string) bool { return address.Overlap(p, f) }) {
 				return badConsumer(10100, "filtered consumer not unique on workqueue stream")
 			}
 		}
@@ -282,7 +280,7 @@ func (c *consumerConfig) settings() group.Settings {
 	if r.Explicit = c.AckPolicy == ackExplicit; !r.Explicit {
 		return set
 	}
-	if r.InFlightMax = c.MaxAckPending; c.MaxAckPending <= 0 {
+	if r.InFlightMax = c.MaxAckPending; c.MaxAckPending <= 0 || c.MaxAckPending > maxAckLimit {
 		r.InFlightMax = maxAckLimit
 	}
 	r.DeliverMax = max(c.MaxDeliver, 0)
@@ -306,17 +304,23 @@ func (c *consumerConfig) start() address.Position {
 	case deliverLast:
 		return address.Position{Kind: address.LastN, N: 1}
 	case deliverSequence:
-		return address.Position{Kind: address.Offset, N: int64(jetstream.OffsetOf(c.StartSeq))}
+		return address.Position{Kind: address.Offset, N: int64(min(c.StartSeq-1, math.MaxInt64))}
 	case deliverTime:
-		return address.Position{Kind: address.Time, N: c.StartTime.Add(time.Millisecond - 1).UnixMilli()}
+		return since(*c.StartTime)
 	}
 	return address.Position{Kind: address.Earliest}
+}
+
+// since returns the position of the first record whose timestamp is not before t.
+func since(t time.Time) address.Position {
+	return address.Position{Kind: address.Time, N: t.Add(time.Millisecond - 1).UnixMilli()}
 }
 
 // storedConsumer is what a group's metadata holds for this package.
 type storedConsumer struct {
 	Created time.Time      `json:"created"`
 	Config  consumerConfig `json:"config"`
+	Skip    group.Range    `json:"skip,omitzero"` // from the end of the log to a later opt_start_seq; package groups reads it
 }
 
 func (s storedConsumer) encode() json.RawMessage {

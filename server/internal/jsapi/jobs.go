@@ -26,6 +26,7 @@ type jobs struct {
 // reader is a group that reads the partition.
 type reader struct {
 	done   group.Ranges
+	open   []record.Offset      // also if the filter no longer selects them
 	filter *subjectindex.Reader // nil: the group selects all records
 }
 
@@ -41,7 +42,7 @@ func (s *Service) openJobs(t *broker.Topic, p extent) (*jobs, error) {
 	j, work := &jobs{extent: p}, t.Meta.Retention() == catalog.RetentionWork
 	var patterns []string
 	for _, r := range readings {
-		one := reader{done: r.Done}
+		one := reader{done: r.Done, open: r.Open}
 		if r.Patterns != nil {
 			one.filter = s.Subjects.Of(p.log).NewReader(r.Patterns)
 		}
@@ -58,6 +59,9 @@ func (s *Service) openJobs(t *broker.Topic, p extent) (*jobs, error) {
 
 // next returns the first record in [from, end) that the group selects and has not acknowledged, or else end.
 func (r *reader) next(ctx context.Context, from, end record.Offset) (record.Offset, error) {
+	if i, _ := slices.BinarySearch(r.open, from); i < len(r.open) {
+		end = min(end, r.open[i])
+	}
 	for from < end {
 		i, _ := slices.BinarySearchFunc(r.done, from, func(one group.Range, off record.Offset) int { return cmp.Compare(one.To, off+1) })
 		if i < len(r.done) && r.done[i].From <= from {

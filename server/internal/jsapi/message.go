@@ -2,6 +2,7 @@ package jsapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,23 +11,28 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/deadletter"
+	"github.com/trunkline-mq/trunkline/server/internal/groups"
 )
 
 // getRequest selects one message of a stream.
 type getRequest struct {
-	Seq    uint64 `json:"seq"`
-	Last   string `json:"last_by_subj"`
-	Next   string `json:"next_by_subj"`
-	Batch  int    `json:"batch"`
-	Multi  []any  `json:"multi_last"`
-	UpSeq  uint64 `json:"up_to_seq"`
-	UpTime string `json:"up_to_time"`
+	Seq    uint64     `json:"seq"`
+	Last   string     `json:"last_by_subj"`
+	Next   string     `json:"next_by_subj"`
+	Since  *time.Time `json:"start_time"`
+	Batch  int        `json:"batch"`
+	Multi  []any      `json:"multi_last"`
+	UpSeq  uint64     `json:"up_to_seq"`
+	UpTime string     `json:"up_to_time"`
 }
 
 // message is a stored message. Its slices are its own.
@@ -43,12 +49,19 @@ func (s *Service) find(ctx context.Context, t *broker.Topic, ask getRequest) (me
 	switch {
 	case ask.Batch > 1 || len(ask.Multi) > 0 || ask.UpSeq > 0 || ask.UpTime != "":
 		return message{}, refused("getting several messages at once is", "use a consumer")
+	case ask.Since != nil && (ask.Seq > 0 || ask.Last != ""):
+	case ask.Since != nil:
+		return s.firstSince(ctx, t, cmp.Or(ask.Next, ">"), *ask.Since)
 	case ask.Last != "" && ask.Seq == 0 && ask.Next == "":
 		return s.last(ctx, t, ask.Last)
-	case ask.Next != "":
+	case ask.Next != "" && ask.Last == "":
 		return s.following(ctx, t, ask.Next, max(ask.Seq, 1))
 	case ask.Seq > 0 && ask.Last == "":
-		return s.read(ctx, t, jetstream.PartitionOf(ask.Seq), jetstream.OffsetOf(ask.Seq))
+		m, fault := s.read(ctx, t, jetstream.PartitionOf(ask.Seq), jetstream.OffsetOf(ask.Seq))
+		if fault == errNoMessage && t.Meta.IsQueue() {
+			return s.failed(ctx, t, ask.Seq)
+		}
+		return m, fault
 	}
 	return message{}, errBadRequest
 }
@@ -63,6 +76,9 @@ func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, of
 		if err := p.Refresh(ctx); err != nil {
 			return message{}, faultOf(err)
 		}
+	}
+	if off < 0 || off >= p.HighWatermark() {
+		return message{}, errNoMessage
 	}
 	from := cursor.New(p, off)
 	defer from.Release()
@@ -155,6 +171,8 @@ func (s *Service) directGet(ctx context.Context, names []string, r *Request) (an
 	switch {
 	case fault == errNoMessage:
 		return refuse("404 Message Not Found")
+	case fault == errBadRequest:
+		return refuse("408 Bad Request")
 	case fault != nil:
 		return refuse("408 Bad Request: " + fault.Description)
 	}
@@ -204,6 +222,55 @@ func (s *Service) following(ctx context.Context, t *broker.Topic, subject string
 		return message{}, errNoMessage
 	}
 	return s.read(ctx, t, id, off)
+}
+
+// firstSince returns the first message of a subject or pattern from a time on.
+func (s *Service) firstSince(ctx context.Context, t *broker.Topic, subject string, at time.Time) (message, *fault) {
+	oldest, found := message{}, errNoMessage
+	for _, p := range extents(ctx, t) {
+		off, err := cursor.Seek(ctx, p.log, since(at), address.Earliest, 0)
+		if err != nil {
+			return oldest, faultOf(err)
+		}
+		switch m, fault := s.following(ctx, t, subject, jetstream.Sequence(p.log.Name.ID, off)); {
+		case fault == nil && (found != nil || m.at.Before(oldest.at)):
+			oldest, found = m, nil
+		case fault != nil && fault != errNoMessage:
+			return oldest, fault
+		}
+	}
+	return oldest, found
+}
+
+// failed returns a message that a consumer has moved to the stream's dead letters. Programs ask for it after the
+// advisory, because JetStream keeps it in the stream. The search reads all dead letters.
+func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (message, *fault) {
+	newest, found := message{}, errNoMessage
+	letters := s.Broker.Lookup([]byte(t.Meta.Name + groups.FailedSuffix))
+	if letters == nil {
+		return newest, found
+	}
+	id, off, created := jetstream.PartitionOf(seq), jetstream.OffsetOf(seq), stored(t).Created.UnixMilli()
+	source := address.AppendAddress(nil, t.Meta.Name, id, off)
+	for _, p := range extents(ctx, letters) {
+		from := cursor.New(p.log, p.start)
+		defer from.Release()
+		for r := new(record.Record); ; {
+			_, ok, err := from.Record(ctx, p.end, r)
+			if err != nil {
+				return newest, faultOf(cursor.ReadFailed(p.log, err))
+			}
+			if !ok {
+				break
+			}
+			isSource := func(h record.Header) bool { return string(h.Key) == group.HeaderSource && bytes.Equal(h.Value, source) }
+			if slices.ContainsFunc(r.Headers, isSource) && r.Timestamp >= created { // and not of a deleted stream with the same name
+				deadletter.Strip(r)
+				newest, found = messageOf(t, id, off, r), nil
+			}
+		}
+	}
+	return newest, found
 }
 
 // subjects counts the messages of each subject that matches a pattern.

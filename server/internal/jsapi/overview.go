@@ -2,7 +2,10 @@ package jsapi
 
 import (
 	"context"
+	"fmt"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
 // Overview is what the monitoring page /jsz shows, in the form of NATS servers.
@@ -63,12 +66,23 @@ const (
 // accountName is what tools know as the account of clients without a login.
 const accountName = "$G"
 
-// Overview describes all streams.
-func (s *Service) Overview(ctx context.Context, d Details, configs bool) Overview {
+// Overview describes all streams, in the same way on every broker. It returns an error if the consumers are not
+// available, because autoscalers would take their absence for an empty backlog.
+func (s *Service) Overview(ctx context.Context, d Details, configs bool) (Overview, error) {
 	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: apiCalls{s.requests.Load(), s.errors.Load()}}}
 	var all []streamDetail
+	var elsewhere coordinatorClient
+	defer elsewhere.close()
 	for _, t := range s.Admin.Sorted() {
-		info := s.describe(ctx, t)
+		consumers, err := s.consumersAnywhere(ctx, t, &elsewhere)
+		if err != nil {
+			return o, fmt.Errorf("list the consumers of %s: %w", t.Meta.Name, err)
+		}
+		if s.Groups.Runs() {
+			s.applyLimits(ctx, t)
+		}
+		info := describeLogs(ctx, t)
+		info.State.Consumers = len(consumers)
 		o.Streams++
 		o.Consumers += info.State.Consumers
 		o.Messages += info.State.Messages
@@ -80,10 +94,8 @@ func (s *Service) Overview(ctx context.Context, d Details, configs bool) Overvie
 		if configs {
 			one.Config = &info.Config
 		}
-		if consumers, err := s.Groups.Consumers(ctx, t.Meta.Name); err == nil && d >= ConsumerDetails {
-			for i := range consumers {
-				one.Consumers = append(one.Consumers, s.describeConsumer(t, &consumers[i]))
-			}
+		if d >= ConsumerDetails {
+			one.Consumers = consumers
 		}
 		all = append(all, one)
 	}
@@ -91,5 +103,25 @@ func (s *Service) Overview(ctx context.Context, d Details, configs bool) Overvie
 	if d >= AccountDetails {
 		o.Accounts = []account{{Name: accountName, ID: accountName, stats: o.stats, Streams: all}}
 	}
-	return o
+	return o, nil
+}
+
+// consumersAnywhere describes the consumers of a stream, whichever broker runs them.
+func (s *Service) consumersAnywhere(ctx context.Context, t *broker.Topic, elsewhere *coordinatorClient) (all []consumerInfoBody, _ error) {
+	if s.Broker.InCluster() && !s.Groups.Runs() {
+		switch leader, exists := s.Broker.GroupsLeader(); {
+		case !exists:
+			return nil, nil // no group was created yet
+		case leader != s.Broker.ID():
+			return elsewhere.consumers(ctx, s.Broker.AddressOf(leader), streamName(t))
+		}
+	}
+	consumers, err := s.Groups.Consumers(ctx, t.Meta.Name)
+	if err != nil {
+		return nil, err
+	}
+	for i := range consumers {
+		all = append(all, s.describeConsumer(t, &consumers[i]))
+	}
+	return all, nil
 }

@@ -13,6 +13,7 @@ import (
 // push is the state of a consumer that sends messages without requests.
 type push struct {
 	bound   bool // there are subscriptions
+	check   live.Bound
 	beatAt  time.Time
 	unread  int // bytes since the client has answered a flow control request
 	pending int // bytes in unread before the request that is not answered
@@ -61,7 +62,7 @@ func (c *courier) pushLocked(size int) bool {
 	if !p.bound || c.paused[nil] || c.cfg.FlowControl && p.unread >= flowWindow {
 		return false
 	}
-	if c.sendLocked(c.cfg.DeliverSubject) == 0 {
+	if !c.isBoundLocked() || c.sendLocked(c.cfg.DeliverSubject) == 0 {
 		p.bound = false // tick notices the next subscription
 		return false
 	}
@@ -71,6 +72,15 @@ func (c *courier) pushLocked(size int) bool {
 		c.askLocked()
 	}
 	return true
+}
+
+func (c *courier) isBoundLocked() bool {
+	return c.push.check.Is(c.service.Live, c.cfg.DeliverSubject, c.cfg.DeliverGroup)
+}
+
+// isBound reports whether a push consumer has subscribers. Others than its queue group must not use up its messages.
+func (s *Service) isBound(c pushConfig) bool {
+	return new(live.Bound).Is(s.Live, c.DeliverSubject, c.DeliverGroup)
 }
 
 // askLocked sends a flow control request. The client answers it when it has read everything before it.
@@ -85,7 +95,7 @@ func (c *courier) askLocked() {
 // tickPushLocked sends a heartbeat if one is due, and reports whether there are subscriptions.
 func (c *courier) tickPushLocked(now time.Time) bool {
 	p := &c.push
-	bound := c.service.Live.HasReceiver([]byte(c.cfg.DeliverSubject))
+	bound := c.isBoundLocked()
 	if bound && !p.bound {
 		p.bound, p.unread, p.asked, p.beatAt = true, 0, false, now.Add(time.Duration(c.cfg.Heartbeat))
 		c.member.Progress(0)
@@ -114,26 +124,26 @@ const (
 func (s *Service) startPush(id consumerID, cfg consumerConfig) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.addPushLocked(id, cfg.DeliverSubject)
+	s.addPushLocked(id, cfg.pushConfig)
 	s.wakePushes()
 }
 
 // addPushLocked makes runPushes deliver when a client subscribes to a subject.
-func (s *Service) addPushLocked(id consumerID, subject string) {
-	if old := s.pushes[id]; old != "" && old != subject {
+func (s *Service) addPushLocked(id consumerID, c pushConfig) {
+	if old := s.pushes[id].DeliverSubject; old != "" && old != c.DeliverSubject {
 		s.Live.Watch(old, nil)
 	}
-	s.pushes[id] = subject
-	s.Live.Watch(subject, s.wakePushes)
+	s.pushes[id] = c
+	s.Live.Watch(c.DeliverSubject, s.wakePushes)
 }
 
 // removePush forgets a push consumer that was deleted.
 func (s *Service) removePush(id consumerID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if subject, ok := s.pushes[id]; ok {
+	if c, ok := s.pushes[id]; ok {
 		delete(s.pushes, id)
-		s.Live.Watch(subject, nil)
+		s.Live.Watch(c.DeliverSubject, nil)
 	}
 }
 
@@ -200,8 +210,8 @@ func (s *Service) duePushes() []consumerID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var due []consumerID
-	for id, subject := range s.pushes {
-		if s.couriers[id] == nil && s.Live.HasReceiver([]byte(subject)) {
+	for id, c := range s.pushes {
+		if s.couriers[id] == nil && s.isBound(c) {
 			due = append(due, id)
 		}
 	}
@@ -221,9 +231,9 @@ func (s *Service) loadConsumers() {
 				if fault := s.removeConsumer(s.ctx, id); fault != nil {
 					s.Logger.Warn("a consumer without storage remains after a restart", "stream", id.topic, "consumer", id.name, "err", fault.Description)
 				}
-			} else if subject := storedOf(&all[i]).Config.DeliverSubject; subject != "" {
+			} else if c := storedOf(&all[i]).Config.pushConfig; c.DeliverSubject != "" {
 				s.mu.Lock()
-				s.addPushLocked(id, subject)
+				s.addPushLocked(id, c)
 				s.mu.Unlock()
 			}
 		}

@@ -93,6 +93,15 @@ func awaitLeader(ctx context.Context, p *commitlog.Partition) *fault {
 
 func (s *Service) describe(ctx context.Context, t *broker.Topic) streamInfoBody {
 	s.applyLimits(ctx, t)
+	info := describeLogs(ctx, t)
+	if consumers, err := s.Groups.Consumers(ctx, t.Meta.Name); err == nil {
+		info.State.Consumers = len(consumers)
+	}
+	return info
+}
+
+// describeLogs describes a stream without its consumers.
+func describeLogs(ctx context.Context, t *broker.Topic) streamInfoBody {
 	info := streamInfoBody{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
 	state := &info.State
 	for i, p := range extents(ctx, t) {
@@ -113,9 +122,6 @@ func (s *Service) describe(ctx context.Context, t *broker.Topic) streamInfoBody 
 				state.LastTime = last
 			}
 		}
-	}
-	if consumers, err := s.Groups.Consumers(ctx, t.Meta.Name); err == nil {
-		state.Consumers = len(consumers)
 	}
 	return info
 }

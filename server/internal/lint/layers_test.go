@@ -153,7 +153,7 @@ var layers = map[string][]string{
 	"server/internal/relay":   {"protocol", "server/internal/outbox"},
 	"server/internal/monitor": {"plugins/bridge", "plugins/host", "protocol", "server/internal/admin", "server/internal/broker", "server/internal/conn", "server/internal/groups", "server/internal/jsapi"},
 	"server/internal/jsapi": {"protocol", "server/internal/admin", "server/internal/broker", "server/internal/catalog", "server/internal/commitlog", "server/internal/cursor", "server/internal/datadir",
-		"server/internal/groups", "server/internal/live", "server/internal/subjectindex", "server/internal/taskset"},
+		"server/internal/deadletter", "server/internal/groups", "server/internal/live", "server/internal/subjectindex", "server/internal/taskset"},
 	"server/internal/topiccursor": {"protocol", "server/internal/broker", "server/internal/cursor", "server/internal/commitlog"},
 	"server/internal/admin":       {"internal/group", "plugins/bridge", "plugins/storage/logdir", "protocol", "server/internal/broker", "server/internal/commitlog", "server/internal/cursor", "server/internal/groups", "server/internal/setting", "server/internal/subjectindex"},
 	"server/internal/conn": {"plugins/bridge", "plugins/storage", "plugins/storage/logdir", "protocol", "server/internal/admin", "server/internal/broker", "server/internal/budget", "server/internal/cursor", "server/internal/echo", "server/internal/groups", "server/internal/jsapi", "server/internal/live", "server/internal/waitlist", "server/internal/commitlog", "server/internal/outbox", "server/internal/relay", "server/internal/subjectindex",

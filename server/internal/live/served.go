@@ -1,6 +1,9 @@
 package live
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Served reports to one publisher whether services use a subject. It remembers the last subject for which that was
 // true. The zero value is ready for use. It is not safe for concurrent use.
@@ -47,6 +50,27 @@ func (u *Unheard) Is(r *Router, tokens []byte) bool {
 		u.version, u.result = version, !r.reaches(tokens)
 	}
 	return u.result
+}
+
+// Bound reports to one sender whether a subject has the subscriptions for which it sends. The zero value is ready for
+// use. It is not safe for concurrent use.
+type Bound struct {
+	version             uint64 // the router's version + 1 at the last check
+	subject, queueGroup string
+	result              bool
+}
+
+// Is reports whether a subject has a subscription at any broker. If queueGroup is not empty, only its members count.
+// Patterns that begin with a wildcard do not count, see Served.
+func (b *Bound) Is(r *Router, subject, queueGroup string) bool {
+	if version := r.version.Load() + 1; b.version != version || b.subject != subject || b.queueGroup != queueGroup {
+		var m matches
+		r.match([]byte(subject), &m)
+		*b = Bound{version, subject, queueGroup, slices.ContainsFunc(slices.Concat(m.plain, m.members, m.remote), func(s *Sub) bool {
+			return (queueGroup == "" || s.queueGroup == queueGroup) && !s.isMonitor()
+		})}
+	}
+	return b.result
 }
 
 func (s *Sub) isMonitor() bool {

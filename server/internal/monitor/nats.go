@@ -181,7 +181,11 @@ func (s Source) Jsz(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the server is starting", http.StatusServiceUnavailable)
 		return
 	}
-	page := streams.Overview(ctx, details, asks("config"))
+	page, err := streams.Overview(ctx, details, asks("config"))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
 	page.ServerID = s.Identity.ServerID
 	answer(w, page)
 }

@@ -211,3 +211,61 @@ func TestAdvisoriesAreSentAndRecorded(t *testing.T) {
 		}
 	}
 }
+
+func TestInterestStreamKeepsAJobInFlightWhenTheFilterChanges(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	js, made := stream(t, s, jetstream.StreamConfig{Name: "I", Subjects: []string{"i.*"}, Retention: jetstream.InterestPolicy})
+	c := consumer(t, made, jetstream.ConsumerConfig{Durable: "c"})
+	publish(t, js, "i.a", "job")
+	m := pullOne(t, c)
+	consumer(t, made, jetstream.ConsumerConfig{Durable: "c", FilterSubject: "i.b"})
+	state(t, made)
+	must(t, m.Nak())
+	wantFetch(t, c, "i.a=job")
+}
+
+func TestFailedJobIsFoundByItsSequence(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	js, made := stream(t, s, jetstream.StreamConfig{Name: "W", Subjects: []string{"w"}, Retention: jetstream.WorkQueuePolicy})
+	publish(t, js, "w", "job")
+	must(t, pullOne(t, consumer(t, made, jetstream.ConsumerConfig{Durable: "c", MaxDeliver: 1})).Nak())
+	harness.Eventually(t, "the job has left the queue", func() bool { return state(t, made).Msgs == 0 })
+	if m, err := made.GetMsg(t.Context(), 1); err != nil || m.Subject != "w" || string(m.Data) != "job" || len(m.Header) > 0 {
+		t.Errorf("got %+v, %v", m, err)
+	}
+}
+
+func TestPushConsumerWaitsForItsQueueGroup(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	js, made := stream(t, s, jetstream.StreamConfig{Name: "S"})
+	_, err := js.Conn().SubscribeSync("to")
+	must(t, err)
+	publish(t, js, "S", "1")
+	c, err := made.CreatePushConsumer(t.Context(), jetstream.ConsumerConfig{
+		Durable: strings.Repeat("c", 255), DeliverSubject: "to", DeliverGroup: "g", AckPolicy: jetstream.AckNonePolicy,
+	})
+	must(t, err)
+	if c.CachedInfo().PushBound {
+		t.Error("a plain subscription counts as a member")
+	}
+	member, err := js.Conn().QueueSubscribeSync("to", "g")
+	must(t, err)
+	_, err = member.NextMsg(harness.Patience)
+	must(t, err)
+}
+
+func TestStartBeyondTheEndOutlastsARestart(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	_, made := stream(t, s, jetstream.StreamConfig{Name: "S"})
+	consumer(t, made, jetstream.ConsumerConfig{Durable: "c", DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 3})
+	s.Kill()
+	s.Restart()
+	js, _ := stream(t, s, jetstream.StreamConfig{Name: "S"})
+	publish(t, js, "S", "1", "2", "3")
+	_, c := reopen(t, s, "S", "c")
+	wantFetch(t, c, "S=3")
+}
