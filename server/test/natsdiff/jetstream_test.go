@@ -1,0 +1,339 @@
+package natsdiff
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+var (
+	firstSeed = flag.Uint64("seed", 0, "first seed of TestJetStreamBehavesAlike")
+	seeds     = flag.Uint64("seeds", 30, "number of its seeds")
+)
+
+// steps is the number of random requests for each seed.
+const steps = 80
+
+// The differences that the manual lists. The steps avoid the first ones, or the comparison leaves them out.
+const (
+	queueCounts     = "counts of queues"
+	repeatedJobs    = "repeated jobs"
+	changedFilter   = "changed filter"
+	failedMessages  = "failed messages"
+	redeliveryOrder = "order of redeliveries"
+	lateReports     = "late reports"
+	positions       = "positions"
+	noWait          = "requests that do not wait"
+	pendingLimit    = "limit of pending messages"
+	purgeBeyond     = "purge beyond the end"
+	otherAdvisories = "other advisories"
+)
+
+// untested are the differences in what the steps never ask for.
+var untested = []string{"exact limits", "stored bytes", "restarts", "times", "own headers", "refused updates"}
+
+// readDifferences returns the first column of the manual's table.
+func readDifferences(t *testing.T) map[string]bool {
+	t.Helper()
+	text, err := os.ReadFile("../../../clients/FROM-NATS.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, _ := strings.Cut(string(text), "| difference | in Trunkline |\n|---|---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	listed := make(map[string]bool)
+	for row := range strings.Lines(table) {
+		listed[strings.TrimSpace(strings.Split(row, "|")[1])] = true
+	}
+	return listed
+}
+
+func TestManualListsTheAcceptedDifferences(t *testing.T) {
+	known := append([]string{queueCounts, repeatedJobs, changedFilter, failedMessages, redeliveryOrder, lateReports, positions, noWait, pendingLimit, purgeBeyond, otherAdvisories}, untested...)
+	slices.Sort(known)
+	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
+		t.Errorf("manual: %q\ntest:   %q", listed, known)
+	}
+}
+
+// TestJetStreamBehavesAlike sends random requests to both servers. It compares each answer, and the state after it.
+// Use -seed N -seeds 1 to repeat a failure, and a higher -seeds to search for one. Check which server is right: about
+// one seed in 400 meets a wrong num_pending of nats-server after a purge.
+func TestJetStreamBehavesAlike(t *testing.T) {
+	theirs, ours := startNATSWith(t, &natsd.Options{JetStream: true, StoreDir: t.TempDir()}), harness.Start(t, "--nats").Client
+	accepted := readDifferences(t)
+	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			r := &run{t: t, Rand: rand.New(rand.NewPCG(seed, 0)), accepts: accepted, stream: fmt.Sprint("S", seed), consumers: make(map[string]*consumer)}
+			r.sides = [2]*side{newSide(t, theirs, r.stream), newSide(t, ours, r.stream)}
+			r.createStream()
+			for range steps {
+				r.step()
+				r.compareState()
+			}
+			r.api("STREAM.DELETE."+r.stream, nil, "success")
+		})
+	}
+}
+
+// object is JSON.
+type object = map[string]any
+
+// side is the connection to one server.
+type side struct {
+	t          *testing.T
+	nc         *nats.Conn
+	advisories *nats.Subscription
+	advised    []string
+	pushed     map[string]*nats.Subscription // by consumer
+	replies    map[string]string             // reply subjects by delivery.id
+}
+
+func newSide(t *testing.T, address, stream string) *side {
+	s := &side{t: t, nc: connect(t, address), pushed: make(map[string]*nats.Subscription), replies: make(map[string]string)}
+	s.advisories = s.subscribe("$JS.EVENT.ADVISORY.CONSUMER.*." + stream + ".*")
+	return s
+}
+
+func (s *side) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *side) subscribe(subject string) *nats.Subscription {
+	sub, err := s.nc.SubscribeSync(subject)
+	s.check(err)
+	return sub
+}
+
+func (s *side) request(subject string, header nats.Header, body []byte) *nats.Msg {
+	m, err := s.nc.RequestMsg(&nats.Msg{Subject: subject, Header: header, Data: body}, harness.Patience)
+	if err != nil {
+		return &nats.Msg{Data: fmt.Appendf(nil, `{"error":{"err_code":%q}}`, err)}
+	}
+	return m
+}
+
+// api sends a request and returns the selected fields of the answer, or its error code.
+func (s *side) api(subject string, body any, fields ...string) string {
+	return pick(s.request("$JS.API."+subject, nil, encode(body)).Data, fields...)
+}
+
+func (s *side) decode(subject string, answer any) {
+	s.check(json.Unmarshal(s.request("$JS.API."+subject, nil, nil).Data, answer))
+}
+
+func encode(body any) []byte {
+	if body == nil {
+		return nil
+	}
+	text, _ := json.Marshal(body)
+	return text
+}
+
+// pick returns fields of a JSON object as name=value. Their names are paths with dots.
+func pick(text []byte, fields ...string) string {
+	var all object
+	if json.Unmarshal(text, &all) != nil {
+		return string(text)
+	}
+	if all["error"] != nil {
+		fields = []string{"error.err_code"}
+	}
+	var found []string
+	for _, path := range fields {
+		var value any = all
+		for name := range strings.SplitSeq(path, ".") {
+			inner, _ := value.(object)
+			value = inner[name]
+		}
+		found = append(found, fmt.Sprint(path, "=", value))
+	}
+	return strings.Join(found, " ")
+}
+
+// delivery is a message that a consumer has sent.
+type delivery struct {
+	consumer             string
+	seq, attempt, number uint64
+}
+
+func (d delivery) id() string { return fmt.Sprint(d.consumer, ".", d.number) }
+
+// receive reads up to n messages, or up to a status. It returns the deliveries, and a text with all that is compared.
+func (s *side) receive(sub *nats.Subscription, n int) (all []delivery, text string) {
+	for range n {
+		m, err := sub.NextMsg(harness.Patience)
+		if err != nil {
+			return all, text + err.Error()
+		}
+		meta, err := m.Metadata()
+		if err != nil {
+			return all, text + "status " + m.Header.Get("Status") + " " + m.Header.Get("Description")
+		}
+		d := delivery{meta.Consumer, meta.Sequence.Stream, meta.NumDelivered, meta.Sequence.Consumer}
+		all, s.replies[d.id()] = append(all, d), m.Reply
+		text += fmt.Sprintf("%s %q %v %+v pending=%d; ", m.Subject, m.Data, m.Header, d, meta.NumPending)
+	}
+	return all, text
+}
+
+// advisoryList returns all advisories so far. Without others, it leaves out the kinds that only nats-server sends.
+func (s *side) advisoryList(others bool) string {
+	for n, _, _ := s.advisories.Pending(); n > 0; n-- {
+		m, err := s.advisories.NextMsg(harness.Patience)
+		s.check(err)
+		known := strings.Contains(m.Subject, "MAX_DELIVERIES") || strings.Contains(m.Subject, "MSG_TERMINATED") && !strings.Contains(string(m.Data), "deleted")
+		if known || others {
+			s.advised = append(s.advised, m.Subject+" "+pick(m.Data, "type", "stream", "consumer", "consumer_seq", "stream_seq", "deliveries", "reason"))
+		}
+	}
+	slices.Sort(s.advised)
+	return strings.Join(s.advised, "\n")
+}
+
+// run is the sequence of one seed.
+type run struct {
+	*rand.Rand
+	t         *testing.T
+	accepts   map[string]bool
+	sides     [2]*side // nats-server and this server
+	history   []string
+	stream    string
+	config    object
+	published int
+	hasFailed bool // a message has exceeded max_deliver
+	consumers map[string]*consumer
+}
+
+// consumer is what the steps know of a consumer.
+type consumer struct {
+	config    object
+	held      []delivery      // without a final acknowledgement
+	due       map[uint64]bool // sequences that -NAK has made available
+	delayed   map[uint64]bool
+	failed    bool   // a message has exceeded max_deliver
+	filtered  bool   // now or earlier
+	reordered bool   // there was a -NAK or a purge
+	pushed    uint64 // deliveries that were read
+	expected  uint64 // deliveries that a push consumer has at least when it is idle
+}
+
+// both does the same at both servers, and returns the result.
+func (r *run) both(what string, do func(*side) string) string {
+	r.t.Helper()
+	want, got := do(r.sides[0]), do(r.sides[1])
+	if want != got {
+		r.fail(what, want, got)
+	}
+	r.history = append(r.history, what+" -> "+want)
+	return want
+}
+
+func (r *run) fail(what, want, got string) {
+	r.t.Helper()
+	r.t.Fatalf("%s\nnats-server: %s\ntrunkline:   %s\nbefore it:\n%s", what, want, got, strings.Join(r.history, "\n"))
+}
+
+// api sends a request to both servers, and reports whether it has succeeded.
+func (r *run) api(subject string, body any, fields ...string) bool {
+	r.t.Helper()
+	return !strings.HasPrefix(r.both(subject+" "+string(encode(body)), func(s *side) string { return s.api(subject, body, fields...) }), "error")
+}
+
+// converge waits until both servers report the same. Both apply some effects of a request after its answer.
+func (r *run) converge(what string, read func(*side) string) {
+	r.t.Helper()
+	pause := time.NewTicker(time.Millisecond)
+	defer pause.Stop()
+	for late := time.Now().Add(harness.Patience); ; <-pause.C {
+		want, got := read(r.sides[0]), read(r.sides[1])
+		if want == got {
+			return
+		}
+		if time.Now().After(late) {
+			r.fail(what, want, got)
+		}
+	}
+}
+
+func (r *run) compareState() {
+	r.t.Helper()
+	fields := []string{"state.last_seq", "state.consumer_count"}
+	if !r.isQueue() || !r.accepts[queueCounts] {
+		fields = append(fields, "state.messages", "state.first_seq", "state.num_subjects")
+	}
+	r.converge("stream", func(s *side) string { return s.api("STREAM.INFO."+r.stream, nil, fields...) })
+	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
+		c := r.consumers[name]
+		if c.config["deliver_subject"] != nil {
+			r.readPushed(name, c)
+		}
+		fields := []string{"num_pending", "num_ack_pending", "num_waiting", "delivered.consumer_seq"}
+		if !c.failed || !r.accepts[failedMessages] {
+			fields = append(fields, "num_redelivered")
+		}
+		if !c.filtered || !r.accepts[positions] {
+			fields = append(fields, "delivered.stream_seq")
+		}
+		if !c.filtered && !c.reordered || !r.accepts[positions] {
+			fields = append(fields, "ack_floor.stream_seq")
+		}
+		r.converge("consumer "+name, func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, fields...) })
+	}
+	r.converge("advisories", func(s *side) string { return s.advisoryList(!r.accepts[otherAdvisories]) })
+}
+
+// info returns the state of a consumer at this server.
+func (r *run) info(name string) (info nats.ConsumerInfo) {
+	r.sides[1].decode("CONSUMER.INFO."+r.stream+"."+name, &info)
+	return info
+}
+
+func isFull(c nats.ConsumerInfo) bool {
+	return c.Config.MaxAckPending > 0 && c.NumAckPending >= c.Config.MaxAckPending
+}
+
+// readPushed waits until a push consumer of this server is idle, and compares what both have sent.
+func (r *run) readPushed(name string, c *consumer) {
+	r.t.Helper()
+	var info nats.ConsumerInfo
+	harness.Eventually(r.t, "the push consumer is idle", func() bool {
+		info = r.info(name)
+		return info.Delivered.Consumer >= c.expected && (info.NumPending == 0 || isFull(info))
+	})
+	if n := int(info.Delivered.Consumer - c.pushed); n > 0 {
+		r.take("pushed by "+name, c, func(s *side) ([]delivery, string) { return s.receive(s.pushed[name], n) })
+	}
+	c.pushed = info.Delivered.Consumer
+}
+
+// take compares deliveries and stores them for acknowledgements.
+func (r *run) take(what string, c *consumer, receive func(*side) ([]delivery, string)) {
+	r.t.Helper()
+	var got []delivery
+	r.both(what, func(s *side) (text string) {
+		got, text = receive(s)
+		return text
+	})
+	for _, d := range got {
+		delete(c.due, d.seq)
+		if c.config["ack_policy"] == "explicit" {
+			c.held = append(c.held, d)
+		}
+	}
+}

@@ -1,0 +1,294 @@
+package natsdiff
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// never is a time that does not pass during a test.
+const never = int64(time.Hour)
+
+func oneOf[T any](r *run, all ...T) T { return all[r.IntN(len(all))] }
+
+func (r *run) isQueue() bool { return r.config["retention"] != "limits" }
+
+func (r *run) subject() string { return r.stream + "." + oneOf(r, "a", "b", "c") }
+
+func (r *run) createStream() {
+	r.config = object{
+		"name": r.stream, "subjects": []string{r.stream + ".*"}, "allow_direct": true,
+		"retention": oneOf(r, "limits", "limits", "workqueue", "interest"), "storage": oneOf(r, "file", "memory"),
+	}
+	r.api("STREAM.CREATE."+r.stream, r.config, "config.retention")
+}
+
+// step sends one random request.
+func (r *run) step() {
+	r.t.Helper()
+	name := oneOf(r, "c", "d")
+	c := r.consumers[name]
+	switch n := r.IntN(100); {
+	case n < 28:
+		r.publish()
+	case n < 31:
+		r.purge()
+	case n < 33:
+		r.updateStream()
+	case n < 39:
+		r.get()
+	case c == nil:
+		r.createConsumer(name)
+	case n < 41:
+		r.deleteConsumer(name)
+	case n < 47:
+		r.updateConsumer(name, c)
+	case n < 68 || len(c.held) == 0:
+		r.pull(name, c)
+	default:
+		r.acknowledge(name, c)
+	}
+}
+
+func (r *run) publish() {
+	subject := r.subject()
+	header := oneOf(r, nil, nil, nats.Header{"A": {"1", "2"}}, nats.Header{"Nats-Msg-Id": {fmt.Sprint(r.IntN(5))}},
+		nats.Header{"Key": {subject}, "Nats-Subject": {"z"}}, nats.Header{"Key": {"k"}, "Timestamp": {"2020-01-01T00:00:00Z"}})
+	r.published++
+	r.both(fmt.Sprint("publish ", subject, " ", header), func(s *side) string {
+		return pick(s.request(subject, header, fmt.Append(nil, "m", r.published)).Data, "stream", "seq", "duplicate")
+	})
+}
+
+func (r *run) purge() {
+	for name, c := range r.consumers {
+		if c.config["deliver_subject"] != nil && isFull(r.info(name)) && r.accepts[pendingLimit] || len(c.due) > 0 && r.accepts[redeliveryOrder] {
+			return
+		}
+	}
+	for _, c := range r.consumers {
+		c.reordered = true
+	}
+	seq := 1 + r.IntN(r.published+2)
+	if r.accepts[purgeBeyond] {
+		var info nats.StreamInfo
+		r.sides[0].decode("STREAM.INFO."+r.stream, &info)
+		if seq = min(seq, int(info.State.LastSeq)+1); info.State.LastSeq == 0 {
+			return
+		}
+	}
+	body := oneOf(r, object{}, object{"seq": seq}, object{"keep": 1 + r.IntN(4)})
+	fields := []string{"success", "purged"}
+	if r.isQueue() && r.accepts[queueCounts] {
+		fields = fields[:1]
+		delete(body, "keep")
+	}
+	r.api("STREAM.PURGE."+r.stream, body, fields...)
+}
+
+func (r *run) updateStream() {
+	config := maps.Clone(r.config)
+	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
+		object{"description": "new"}, object{"max_consumers": 2}, object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+	if r.api("STREAM.UPDATE."+r.stream, config, "config.subjects", "config.deny_purge", "config.deny_delete", "config.max_consumers", "config.description") {
+		r.config = config
+	}
+}
+
+func (r *run) get() {
+	if r.isQueue() && r.accepts[queueCounts] {
+		return
+	}
+	seq := 1 + r.IntN(r.published+3)
+	body := oneOf(r, object{"seq": seq}, object{"last_by_subj": r.subject()}, object{"seq": seq, "next_by_subj": r.subject()},
+		object{"start_time": oneOf(r, "2021-01-01T00:00:00Z", "2200-01-01T00:00:00Z"), "next_by_subj": r.subject()})
+	r.api("STREAM.MSG.GET."+r.stream, body, "message.subject", "message.seq", "message.data")
+	r.both("DIRECT.GET", func(s *side) string {
+		m := s.request("$JS.API.DIRECT.GET."+r.stream, nil, encode(body))
+		delete(m.Header, "Nats-Time-Stamp")
+		return fmt.Sprintf("%v %q", m.Header, m.Data)
+	})
+}
+
+// keepsFinished reports whether the manual allows new readers of the stream to get other messages than in JetStream.
+func (r *run) keepsFinished() bool {
+	if !r.isQueue() || !r.accepts[repeatedJobs] {
+		return false
+	}
+	stored := func(s *side) string {
+		return s.api("STREAM.INFO."+r.stream, object{"subjects_filter": ">"}, "state.subjects", "state.first_seq")
+	}
+	return r.hasFailed || stored(r.sides[0]) != stored(r.sides[1])
+}
+
+func (r *run) filter() object {
+	return oneOf(r, object{}, object{"filter_subject": r.subject()}, object{"filter_subject": r.subject()},
+		object{"filter_subjects": []string{r.stream + ".a", r.stream + ".b"}})
+}
+
+func (r *run) createConsumer(name string) {
+	if r.keepsFinished() {
+		return
+	}
+	config := object{"durable_name": name, "ack_policy": "none"}
+	if r.IntN(6) > 0 {
+		maps.Copy(config, object{"ack_policy": "explicit", "ack_wait": never, "max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000)})
+	}
+	filter := r.filter()
+	maps.Copy(config, filter)
+	maps.Copy(config, oneOf(r, nil, nil, nil, nil, object{"deliver_policy": oneOf(r, "new", "last")},
+		object{"deliver_policy": "by_start_sequence", "opt_start_seq": 1 + r.IntN(r.published+3)},
+		object{"deliver_policy": "by_start_time", "opt_start_time": "2021-01-01T00:00:00Z"}))
+	if r.IntN(4) == 0 {
+		config["deliver_subject"] = fmt.Sprint("push.", r.stream, ".", len(r.history))
+		for _, s := range r.sides {
+			s.pushed[name] = s.subscribe(config["deliver_subject"].(string))
+		}
+	}
+	if r.setConsumer(name, "create", config) {
+		r.consumers[name] = &consumer{config: config, due: make(map[uint64]bool), delayed: make(map[uint64]bool), filtered: len(filter) > 0}
+	}
+}
+
+func (r *run) setConsumer(name, action string, config object) bool {
+	r.t.Helper()
+	return r.api("CONSUMER.CREATE."+r.stream+"."+name, object{"stream_name": r.stream, "action": action, "config": config},
+		"config.max_deliver", "config.max_ack_pending", "config.filter_subject", "config.filter_subjects", "config.deliver_policy")
+}
+
+func (r *run) deleteConsumer(name string) {
+	r.api("CONSUMER.DELETE."+r.stream+"."+name, nil, "success")
+	delete(r.consumers, name)
+}
+
+func (r *run) updateConsumer(name string, c *consumer) {
+	config := maps.Clone(c.config)
+	switch n := r.IntN(4); {
+	case n == 0:
+		maps.Copy(config, oneOf(r, object{"mem_storage": true}, object{"max_waiting": 7}, object{"description": "new"}, object{"deliver_policy": "new"}))
+	case n == 1 && r.mayChangeFilter(name):
+		delete(config, "filter_subjects")
+		config["filter_subject"] = oneOf(r, r.subject(), r.stream+".*") // after it has lost its filter, nats-server counts no new messages
+		c.filtered = true
+	case config["ack_policy"] == "none":
+		return
+	case n == 2 && len(c.due) == 0:
+		config["max_deliver"] = oneOf(r, -1, 2, 4)
+	default:
+		limit := oneOf(r, 1, 3, 100)
+		if r.accepts[pendingLimit] {
+			limit = max(limit, r.info(name).NumAckPending)
+		}
+		config["max_ack_pending"] = limit
+	}
+	if r.setConsumer(name, "update", config) {
+		c.config = config
+	}
+}
+
+// mayChangeFilter reports whether both servers must apply a new filter to the same messages.
+func (r *run) mayChangeFilter(name string) bool {
+	position := func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, "delivered.stream_seq") }
+	if r.accepts[changedFilter] && (r.config["retention"] == "workqueue" || position(r.sides[0]) != position(r.sides[1])) {
+		return false
+	}
+	if r.accepts[changedFilter] && r.isQueue() && r.info(name).NumAckPending > 0 {
+		return false
+	}
+	return !r.keepsFinished()
+}
+
+// limitBatch returns how many of n messages a request may ask for, so that it does not reach max_ack_pending.
+func (r *run) limitBatch(name string, c *consumer, n int) int {
+	info := r.info(name)
+	if info.Config.MaxAckPending <= 0 || !r.accepts[noWait] {
+		return n
+	}
+	room := max(info.Config.MaxAckPending-info.NumAckPending, 0)
+	if int(info.NumPending) < room {
+		return n
+	}
+	maps.DeleteFunc(c.due, func(seq uint64, _ bool) bool { return r.isDeleted(seq) })
+	return min(n, room+len(c.due))
+}
+
+func (r *run) isDeleted(seq uint64) bool {
+	return r.sides[0].api("STREAM.MSG.GET."+r.stream, object{"seq": seq}) != ""
+}
+
+func (r *run) pull(name string, c *consumer) {
+	batch := r.limitBatch(name, c, oneOf(r, 1, 1, 2, 5))
+	if batch == 0 {
+		return
+	}
+	r.ask(fmt.Sprint("pull ", name, " ", batch), c, batch, func(*side) (string, string) { return "$JS.API.CONSUMER.MSG.NEXT." + r.stream + "." + name, "" })
+}
+
+// ask sends a request for messages that does not wait. to returns its subject, and the start of its payload.
+func (r *run) ask(what string, c *consumer, batch int, to func(*side) (subject, prefix string)) {
+	r.t.Helper()
+	r.take(what, c, func(s *side) ([]delivery, string) {
+		sub := s.subscribe(nats.NewInbox())
+		defer func() { s.check(sub.Unsubscribe()) }()
+		subject, prefix := to(s)
+		s.check(s.nc.PublishRequest(subject, sub.Subject, append([]byte(prefix), encode(object{"batch": batch, "no_wait": true})...)))
+		return s.receive(sub, batch)
+	})
+}
+
+// acknowledge reports on a message, also on one that was purged or delivered again since.
+func (r *run) acknowledge(name string, c *consumer) {
+	d := oneOf(r, c.held...)
+	report := oneOf(r, "+ACK", "+ACK", "", "+NXT", "-NAK", "-NAK", "-NAK", fmt.Sprintf(`-NAK {"delay":%d}`, never), "+WPI", "+TERM", "+TERM no use")
+	nak, pushes := strings.HasPrefix(report, "-NAK"), c.config["deliver_subject"] != nil
+	attempts := uint64(0)
+	for _, other := range c.held {
+		if other.seq == d.seq {
+			attempts = max(attempts, other.attempt)
+		}
+	}
+	limit, _ := c.config["max_deliver"].(int)
+	fails := nak && limit > 0 && attempts >= uint64(limit)
+	switch {
+	case (nak || report == "+WPI") && (c.due[d.seq] || c.delayed[d.seq]) && r.accepts[lateReports]:
+		return
+	case report == "-NAK" && len(c.due) > 0 && slices.Max(slices.Collect(maps.Keys(c.due))) > d.seq && r.accepts[redeliveryOrder]:
+		return
+	case fails && (report != "-NAK" || len(c.due) > 0) && r.accepts[failedMessages]: // nats-server notices it only at the next delivery
+		return
+	}
+	purged := r.isDeleted(d.seq)
+	if purged && strings.HasPrefix(report, "+TERM") && r.accepts[lateReports] {
+		return
+	}
+	if (report == "+NXT" || fails) && !pushes && r.limitBatch(name, c, 2) < 2 { // a request follows
+		return
+	}
+	if fails || !nak && report != "+WPI" {
+		c.held = slices.DeleteFunc(c.held, func(other delivery) bool { return other.seq == d.seq })
+		delete(c.due, d.seq)
+	}
+	c.reordered = c.reordered || nak
+	what := fmt.Sprintf("%q for %+v", report, d)
+	if report == "+NXT" {
+		r.ask(what, c, 1, func(s *side) (string, string) { return s.replies[d.id()], "+NXT " })
+		return
+	}
+	r.both(what, func(s *side) string { return string(s.request(s.replies[d.id()], nil, []byte(report)).Data) })
+	switch {
+	case !nak || purged:
+	case fails:
+		c.failed, r.hasFailed = true, true
+		if !pushes {
+			r.pull(name, c)
+		}
+	case report != "-NAK":
+		c.delayed[d.seq] = true
+	default:
+		c.due[d.seq], c.expected = true, c.pushed+1
+	}
+}
