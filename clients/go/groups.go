@@ -1,9 +1,11 @@
 package trunkline
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -13,10 +15,12 @@ import (
 type Group struct {
 	Name       string `json:"name"`
 	ID         string `json:"id"`
-	Generation int64  `json:"generation"` // number of the newest change of partition owners
-	Members    int    `json:"members"`    // number of connected members
-	Partitions int    `json:"partitions"` // number of partitions in which the group has a position
-	Lag        int64  `json:"lag"`        // records that the group has not processed yet
+	Generation int64  `json:"generation"`         // number of the newest change of partition owners
+	Members    int    `json:"members"`            // number of connected members
+	Partitions int    `json:"partitions"`         // number of partitions in which the group has a position
+	Lag        int64  `json:"lag"`                // records that the group has not processed yet
+	GivenUp    int64  `json:"given_up,omitempty"` // records that have failed too often
+	Skipped    int64  `json:"skipped,omitempty"`  // records that were deleted before the group read them
 }
 
 // GroupInfo describes a consumer group with its settings and members, in the protocol's JSON.
@@ -44,10 +48,14 @@ type GroupRecords struct {
 type GroupMember struct {
 	ID string `json:"id"`
 	// Connected is false for a member that may still return within its session.
-	Connected  bool     `json:"connected"`
-	Topics     []string `json:"topics"`              // topics and patterns that the member reads
-	Partitions int      `json:"partitions"`          // number of partitions that the member owns
-	InFlight   int      `json:"in_flight,omitempty"` // records that the member has not acknowledged
+	Connected   bool      `json:"connected"`
+	Topics      []string  `json:"topics"`                 // topics and patterns that the member reads
+	Partitions  int       `json:"partitions"`             // number of partitions that the member owns
+	InFlight    int       `json:"in_flight,omitempty"`    // records that the member has not acknowledged
+	Address     string    `json:"address,omitempty"`      // HOST:PORT of the member's connection
+	ClientName  string    `json:"client_name,omitempty"`  // see WithName
+	LastCommit  time.Time `json:"last_commit,omitzero"`   // of the last commit or acknowledgement; zero if there was none
+	IdleSeconds float64   `json:"idle_seconds,omitempty"` // time since LastCommit, or since the member has joined
 }
 
 // GroupLag describes how far a consumer group is behind, in the protocol's JSON.
@@ -56,6 +64,7 @@ type GroupLag struct {
 	Lag        int64               `json:"lag"`         // records that the group has not processed yet
 	LagSeconds float64             `json:"lag_seconds"` // age of the oldest record that is not processed
 	Partitions []GroupPartitionLag `json:"partitions"`
+	MemberList []GroupMember       `json:"member_list,omitempty"` // only if the members share records
 }
 
 // GroupPartitionLag describes how far a consumer group is behind in one partition. Unknown offsets are -1.
@@ -148,6 +157,20 @@ func (c *Client) DeleteGroup(ctx context.Context, name string, force bool) error
 	_, repeated, err := c.ask(ctx, text)
 	if err != nil && !(repeated && fault.HasCode(err, errcode.UnknownGroup)) {
 		return fmt.Errorf("delete group %s: %w", name, err)
+	}
+	return nil
+}
+
+// DeleteGroupPositions deletes the positions of a consumer group in a topic that it does not read any more, so that the
+// topic adds nothing to its lag. It returns ErrGroupActive if a member reads the topic, and ErrNotFound if the group has
+// no position there, unless the request was repeated after a lost connection.
+func (c *Client) DeleteGroupPositions(ctx context.Context, name, topic string) error {
+	if err := cmp.Or(checkField("group name", name), checkField("topic name", topic)); err != nil {
+		return err
+	}
+	_, repeated, err := c.ask(ctx, "GROUP DELETE "+name+" topic="+topic)
+	if err != nil && !(repeated && fault.HasCode(err, errcode.UnknownTopic)) {
+		return fmt.Errorf("delete positions of group %s: %w", name, err)
 	}
 	return nil
 }

@@ -7,12 +7,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,7 +22,6 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -90,7 +87,8 @@ func (a *app) doctorCommand() *cobra.Command {
 			"code 0: no errors, perhaps warnings. Exit code 10: errors.\n" +
 			"\n" +
 			"Groups whose oldest record has waited for more than 10 s are looked at twice within 3 s. It warns of members that\n" +
-			"have committed nothing in between, and of a lag that grows. A group with lag and without members is only a note.",
+			"have committed nothing in between, and of a lag that grows. A group with lag and without members is only a note.\n" +
+			"It also warns of records that a group has given up, or that were deleted before it read them.",
 		Args: argCount(0, 0), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringVar(&d.http, "http", "", "the `HOST:PORT` where the server answers HTTP; default is what the server says; - does not ask")
@@ -371,105 +369,6 @@ func (d *doctor) topics(ctx context.Context, c *trunkline.Client) {
 	}
 	if offline == 0 {
 		d.ok("topics", "%d with %d partitions", len(topics), partitions)
-	}
-}
-
-// A group is behind if its oldest record has waited for lagSecondsMax. Such groups are looked at again after lagPause.
-// Consumers commit every second by default.
-const (
-	lagSecondsMax = 10
-	lagPause      = 3 * time.Second
-)
-
-// bridgeGroups begins the names of the groups of bridges. The check of bridges is about them.
-const bridgeGroups = "bridge-"
-
-// expires reports whether a group without members is deleted within an hour, such as those of ordered JetStream
-// consumers.
-func (d *doctor) expires(ctx context.Context, c *trunkline.Client, group string) bool {
-	info, err := c.GroupInfo(ctx, group)
-	if err != nil {
-		return false
-	}
-	after, err := address.ParseDuration(info.Settings["inactive_threshold"])
-	return err == nil && after > 0 && after <= time.Hour
-}
-
-// groups looks for consumer groups that fall behind.
-func (d *doctor) groups(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, 10*doctorPatience)
-	defer cancel()
-	groups, err := c.Groups(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) { // an older server
-		return
-	}
-	lagOf := func(name string) *trunkline.GroupLag {
-		lag, failure := c.GroupLag(ctx, name)
-		if failure != nil && !errors.Is(failure, trunkline.ErrNotFound) { // else it was deleted meanwhile
-			err = failure
-		}
-		return lag
-	}
-	members := 0
-	var behind []*trunkline.GroupLag
-	for _, g := range groups {
-		members += g.Members
-		if g.Lag == 0 {
-			continue
-		}
-		if g.Members == 0 {
-			if strings.HasPrefix(g.Name, bridgeGroups) || d.expires(ctx, c, g.Name) {
-				continue
-			}
-			d.remark("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name, "%s has no members and a lag of %s", g.Name, countRecords(g.Lag))
-			continue
-		}
-		if lag := lagOf(g.Name); lag != nil && lag.LagSeconds > lagSecondsMax {
-			behind = append(behind, lag)
-		}
-	}
-	if len(behind) > 0 {
-		select {
-		case <-time.After(lagPause):
-		case <-ctx.Done():
-		}
-	}
-	for _, before := range behind {
-		if lag := lagOf(before.Name); lag != nil {
-			d.compareLag(before, lag)
-		}
-	}
-	if err != nil {
-		d.fail("groups", "try again; if it stays, the server's log says more", "%v", err)
-		return
-	}
-	d.ok("groups", "%d with %d members", len(groups), members)
-}
-
-// compareLag reports members that did not read between two looks at their group, or else that the lag has grown.
-func (d *doctor) compareLag(before, now *trunkline.GroupLag) {
-	old := make(map[place]trunkline.GroupPartitionLag)
-	for _, p := range before.Partitions {
-		old[place{p.Topic, p.Partition}] = p
-	}
-	idle := make(map[string][]string) // partitions by member
-	for _, p := range now.Partitions {
-		was := old[place{p.Topic, p.Partition}]
-		if p.Member != "" && p.Member == was.Member && p.Offset == was.Offset && p.Lag > 0 && p.LagSeconds > lagSecondsMax {
-			idle[p.Member] = append(idle[p.Member], fmt.Sprintf("%s/%d", p.Topic, p.Partition))
-		}
-	}
-	for _, member := range slices.Sorted(maps.Keys(idle)) {
-		where := idle[member][0]
-		if n := len(idle[member]); n > 1 {
-			where += fmt.Sprintf(" and %d more", n-1)
-		}
-		d.warn("groups", "see whether that program is stuck; if it ends, other members get its partitions",
-			"member %s of %s has committed nothing for %v, although records wait in %s", member, now.Name, lagPause, where)
-	}
-	if len(idle) == 0 && now.Lag > before.Lag {
-		d.warn("groups", "start more members, up to one per partition; trunkline group lag "+now.Name+" --watch shows the lag",
-			"%s falls behind: its lag has grown from %s to %s in %v", now.Name, humanize.Comma(before.Lag), countRecords(now.Lag), lagPause)
 	}
 }
 

@@ -90,7 +90,7 @@ func TestCompareLagReportsIdleMembersOrGrowth(t *testing.T) {
 				return sum
 			}
 			var d doctor
-			d.compareLag(lag(tc.before), lag(tc.now))
+			d.compareLag(lag(tc.before), lag(tc.now), nil)
 			got := ""
 			for _, f := range d.findings {
 				got += f.What

@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,7 +81,7 @@ With ack=explicit:
 
   ack_wait            Time for the acknowledgement, after which the record is delivered again. Default: 30s.
   backoff             Times that replace ack_wait, such as 1s,10s,1m. Default: none.
-  max_deliver         How often a record is delivered before it is given up. Default: -1, without limit.
+  max_deliver         A record that fails after so many deliveries is given up. Default: -1, without limit.
   dead_letter         Topic for records that are given up. Default: none.
   order               With key, the records of each key keep their order. Default: none.
 `
@@ -181,19 +182,32 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 	if r := g.Records; r != nil {
 		fmt.Fprintf(a.out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
 	}
-	if len(g.MemberList) == 0 {
+	return a.printMembers(g.MemberList)
+}
+
+func (a *app) printMembers(all []trunkline.GroupMember) error {
+	if len(all) == 0 {
 		return nil
 	}
 	w := a.table()
-	w.row("  MEMBER", "STATE", "PARTITIONS", "TOPICS")
-	for _, m := range g.MemberList {
-		state := "connected"
+	w.row("  MEMBER", "STATE", "PARTITIONS", "TOPICS", "ADDRESS", "CLIENT", "LAST COMMIT")
+	for _, m := range all {
+		state, commit := "connected", "none"
 		if !m.Connected {
 			state = "away" // it may return within its session
 		}
-		w.row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "))
+		if !m.LastCommit.IsZero() {
+			commit = age(m.IdleSeconds) + " ago"
+		}
+		w.row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), clientName(&m), commit)
 	}
 	return w.flush()
+}
+
+// clientName returns the name that a member's program has chosen, without control characters.
+func clientName(m *trunkline.GroupMember) string {
+	quoted := strconv.QuoteToGraphic(cmp.Or(m.ClientName, "-"))
+	return quoted[1 : len(quoted)-1]
 }
 
 func countRecords(n int64) string {
@@ -237,14 +251,22 @@ func (a *app) redriveCommand() *cobra.Command {
 func (a *app) removeGroupCommand() *cobra.Command {
 	var f destroyFlags
 	var force bool
+	var topic string
 	cmd := &cobra.Command{
-		Use: "rm NAME [--dry-run] [--force] [--yes]", Short: "Delete a group and its positions", Args: argCount(1, 1), ValidArgsFunction: a.completeGroups,
+		Use: "rm NAME [--topic TOPIC] [--dry-run] [--force] [--yes]", Short: "Delete a group and its positions", Args: argCount(1, 1), ValidArgsFunction: a.completeGroups,
 		SuggestFor: []string{"delete", "remove"}, Example: "  trunkline group rm billing --dry-run",
 	}
 	f.declare(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "delete the group although it has members; they get an error")
+	cmd.Flags().BoolVar(&force, "force", false, "delete the group although it has members or a bridge uses it")
+	cmd.Flags().StringVar(&topic, "topic", "", "delete only the positions in a `TOPIC` that the group does not read any more")
 	cmd.Long = "Delete a group and its positions, permanently. No records are deleted. " + asksHelp
 	cmd.RunE = a.withGroup(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		if err := a.checkBridgeGroup(ctx, c, args[0], force || f.dryRun); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("topic") {
+			return a.deletePositions(ctx, c, args[0], topic, f)
+		}
 		if f.dryRun {
 			return a.dryDeleteGroup(ctx, c, args[0], force)
 		}
@@ -263,7 +285,55 @@ func (a *app) removeGroupCommand() *cobra.Command {
 	return cmd
 }
 
-// groupLossJSON is the output of group rm --dry-run --json.
+// bridgeGroups begins the names of the groups in which bridges store how far they have exported.
+const bridgeGroups = "bridge-"
+
+// checkBridgeGroup warns before the group of a bridge is deleted. It refuses that if the bridge is configured.
+func (a *app) checkBridgeGroup(ctx context.Context, c *trunkline.Client, name string, force bool) error {
+	if !strings.HasPrefix(name, bridgeGroups) {
+		return nil
+	}
+	const loss = "without it, the export sends records again or leaves some out"
+	bridges, _ := c.Bridges(ctx) // without them, the warning remains
+	for _, b := range bridges {
+		if strings.HasPrefix(name, bridgeGroups+b.Name+"-") && !force {
+			return fmt.Errorf("group %s has the position of bridge %s: %s; trunkline group seek moves it, and --force deletes it", name, b.Name, loss)
+		}
+	}
+	a.note("trunkline: warning: a bridge may keep its position in %s: %s", name, loss)
+	return nil
+}
+
+// deletePositions deletes the positions of a group in one topic.
+func (a *app) deletePositions(ctx context.Context, c *trunkline.Client, name, topic string, f destroyFlags) error {
+	lag, err := c.GroupLag(ctx, name)
+	if err != nil {
+		return err
+	}
+	loss := groupLossJSON{DryRun: f.dryRun, Group: name}
+	for _, p := range lag.Partitions {
+		if p.Topic == topic {
+			loss.Partitions, loss.Lag = loss.Partitions+1, loss.Lag+p.Lag
+		}
+	}
+	text := "would be deleted"
+	if !f.dryRun {
+		if err := a.confirm(ctx, f.yes, "Delete the positions of "+name+" in "+topic+"?"); err != nil {
+			return err
+		}
+		if err := c.DeleteGroupPositions(ctx, name, topic); err != nil {
+			return err
+		}
+		text = "are deleted"
+	}
+	if a.json {
+		return a.printJSON(loss)
+	}
+	_, err = fmt.Fprintf(a.out, "the positions of %s in %s %s; partitions: %d, lag: %s\n", name, topic, text, loss.Partitions, countRecords(loss.Lag))
+	return err
+}
+
+// groupLossJSON is the JSON output of group rm with --dry-run or --topic.
 type groupLossJSON struct {
 	DryRun     bool   `json:"dry_run"`
 	Group      string `json:"group"`

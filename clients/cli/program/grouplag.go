@@ -142,7 +142,12 @@ func (a *app) printLag(lag *trunkline.GroupLag) error {
 	w.row("PARTITION", "MEMBER", "POSITION", "END", "LAG", "OLDEST", "SKIPPED")
 	for _, p := range lag.Partitions {
 		at, member, oldest := fmt.Sprintf("%s/%d", p.Topic, p.Partition), p.Member, ""
-		if member == "" {
+		switch n := len(lag.MemberList); {
+		case n == 1:
+			member = lag.MemberList[0].ID
+		case n > 1:
+			member = "any of " + strconv.Itoa(n)
+		case member == "":
 			member = "none"
 		}
 		if p.Error != "" {
@@ -154,7 +159,7 @@ func (a *app) printLag(lag *trunkline.GroupLag) error {
 		}
 		w.row(at, member, strconv.FormatInt(int64(p.Offset), 10), strconv.FormatInt(int64(p.HighWatermark), 10), strconv.FormatInt(p.Lag, 10), oldest, strconv.FormatInt(p.Skipped, 10))
 	}
-	return w.flush()
+	return cmp.Or(w.flush(), a.printMembers(lag.MemberList))
 }
 
 func (a *app) seekCommand() *cobra.Command {

@@ -41,6 +41,9 @@ func Group(ctx context.Context, all *groups.Coordinator, verb string, args []str
 			data, err = all.Redrive(ctx, args[0], dryRun)
 		}
 	case "DELETE":
+		if len(args) == 2 && strings.HasPrefix(args[1], "topic=") {
+			return args[0], nil, all.DeletePositions(ctx, args[0], args[1][len("topic="):])
+		}
 		var force bool
 		if force, err = nameAndOption(verb, args, "force=true"); err == nil {
 			detail, err = args[0], all.Delete(ctx, args[0], force)

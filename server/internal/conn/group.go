@@ -141,6 +141,7 @@ func (c *conn) handleJoin(cmd *line.Command) {
 		c.fail(cmd, err)
 		return
 	}
+	r.Client = c.client()
 	m, generation, err := c.srv.opt.Groups.Current().Join(c.ctx, name, r, member{c, c.opt.relay})
 	if err != nil {
 		c.fail(cmd, err)
@@ -153,6 +154,21 @@ func (c *conn) handleJoin(cmd *line.Command) {
 	c.reply(cmd, m.ID+" "+strconv.FormatInt(int64(generation), 10), nil, nil)
 	m.Start()
 }
+
+// client describes the program at the other end, or the one for which another broker acts.
+func (c *conn) client() groups.Client {
+	who := groups.Client{Address: c.nc.RemoteAddr().String()}
+	if ask := c.seen.client.Load(); ask != nil {
+		who.Name = ask.Name[:min(len(ask.Name), clientNameMax)]
+		if ask.Relay && ask.Address != "" {
+			who.Address = ask.Address[:min(len(ask.Address), clientNameMax)]
+		}
+	}
+	return who
+}
+
+// clientNameMax limits the bytes that a client adds to GROUP INFO.
+const clientNameMax = 200
 
 func parseJoin(cmd *line.Command) (name string, r groups.JoinRequest, _ *errcode.Error) {
 	if len(cmd.Args) < 2 {

@@ -88,7 +88,7 @@ func (q *queueMember) join() *errcode.Error {
 	if elsewhere {
 		return q.joinElsewhere(relay.Target(at))
 	}
-	m, err := s.conn.srv.opt.Groups.Current().Subscribe(s.conn.ctx, groups.QueueRequest{Pattern: s.name, Queue: s.queueGroup, Existing: q.existing}, q)
+	m, err := s.conn.srv.opt.Groups.Current().Subscribe(s.conn.ctx, groups.QueueRequest{Pattern: s.name, Queue: s.queueGroup, Existing: q.existing, Client: s.conn.client()}, q)
 	if err != nil {
 		return err
 	}

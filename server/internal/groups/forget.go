@@ -3,9 +3,12 @@ package groups
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -93,6 +96,40 @@ func (c *Coordinator) isDeleted(ref topicRef) (bool, error) {
 		return true, nil
 	}
 	return err == nil && meta.ID != ref.id, err
+}
+
+// DeletePositions removes the positions of a group in a topic that its members do not read. It is stored on return.
+func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *errcode.Error {
+	g, fault := c.find(ctx, name)
+	if fault == nil {
+		fault = c.readersChange(ctx, topic)
+	}
+	if fault != nil {
+		return fault
+	}
+	g.mu.Lock()
+	positions := g.state.Positions()
+	i := slices.IndexFunc(positions, func(p group.StoredPosition) bool { return p.Topic == topic })
+	switch {
+	case i < 0:
+		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no position in topic %.64s", name, topic), "GROUP LAG shows its topics")
+	case g.sharesRecords():
+		fault = errcode.New(errcode.BadArgs, fmt.Sprintf("all members of group %s read topic %s", name, topic), "GROUP SEEK moves its positions")
+	case g.readsLocked(topic) && (len(g.members) > 0 || g.state.Members() > 0):
+		fault = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, topic), "stop it first")
+	}
+	if fault != nil {
+		g.mu.Unlock()
+		return fault
+	}
+	g.forgetPatternsLocked()
+	g.updateTopicsLocked(time.Now())
+	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
+	g.changed = true
+	stored := make(chan *errcode.Error, 1)
+	g.snapshotLocked(func(err *errcode.Error) { stored <- err })
+	g.mu.Unlock()
+	return <-stored
 }
 
 func (g *Group) forget(ref topicRef) {

@@ -43,7 +43,7 @@ type Group struct {
 	kind     group.Share // set.Share, which does not change
 	state    *group.Group
 	members  map[string]Member // those that are connected
-	sessions map[string]time.Duration
+	sessions map[string]*session
 	patterns map[string][]string // of each member, also of those that have left last
 	storing  int                 // start positions that are being stored: members get no partitions meanwhile
 	unstored bool                // start positions could not be stored
@@ -55,6 +55,19 @@ type Group struct {
 	topicNews
 	starts
 	checkpointed
+}
+
+// Client identifies the program of a member.
+type Client struct {
+	Address string `json:"address,omitempty"`     // of its connection, also if that is to another broker
+	Name    string `json:"client_name,omitempty"` // from CONNECT
+}
+
+// session is the connection of a member.
+type session struct {
+	client            Client
+	timeout           time.Duration
+	joined, committed time.Time // committed is zero before the first commit
 }
 
 // checkpointed compares the group with its last checkpoint.
@@ -132,6 +145,7 @@ type JoinRequest struct {
 	Patterns []string      // topics, which may have wildcards
 	ID       string        // of a member that may return; empty: a new one
 	Session  time.Duration // 0: the default
+	Client   Client
 }
 
 func (r *JoinRequest) check() *errcode.Error {
@@ -199,14 +213,14 @@ func (c *Coordinator) Join(ctx context.Context, name string, r JoinRequest, m Me
 		r.ID = "m-" + datadir.RandomID()[:12]
 	}
 	if g.members == nil {
-		g.members, g.sessions, g.patterns = make(map[string]Member), make(map[string]time.Duration), make(map[string][]string)
+		g.members, g.sessions, g.patterns = make(map[string]Member), make(map[string]*session), make(map[string][]string)
 	}
 	g.forgetPatternsLocked()
 	if old := g.members[r.ID]; old != nil {
 		old.Fence(name, "another client has joined with the member id "+r.ID)
 	}
 	effects, _ := g.state.Step(time.Now(), group.Join{Member: r.ID, Static: static, Patterns: r.Patterns, Session: r.Session}) // cannot fail
-	g.members[r.ID], g.sessions[r.ID], g.patterns[r.ID], g.stale = nil, r.Session, r.Patterns, true
+	g.members[r.ID], g.sessions[r.ID], g.patterns[r.ID], g.stale = nil, &session{r.Client, r.Session, time.Now(), time.Time{}}, r.Patterns, true
 	g.runLocked(effects)
 	g.members[r.ID] = m
 	return &Membership{group: g, member: m, ID: r.ID}, g.state.Generation(), nil
@@ -330,6 +344,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		done(m.refused(err))
 		return
 	}
+	g.sessions[m.ID].committed = time.Now()
 	g.saveLocked(group.Save{Positions: positions}, done)
 }
 

@@ -85,6 +85,9 @@ func (c *Coordinator) close() {
 	c.tasks.Close()
 }
 
+// errUnreadable means that the log of the groups is the reason why they cannot be loaded, and not the metadata store.
+var errUnreadable = errors.New(topicName + " cannot be read")
+
 // loadRetry is the pause after groups could not be loaded.
 const loadRetry = time.Second
 
@@ -102,7 +105,7 @@ func (c *Coordinator) serve() {
 
 // keepLoading returns when the groups are loaded, or false if the coordinator is closed.
 func (c *Coordinator) keepLoading() bool {
-	var waiting, damaged sync.Once
+	var waiting, damaged, other sync.Once
 	for c.awaitRole() {
 		c.loading.Lock()
 		err := c.loadLocked()
@@ -119,10 +122,15 @@ func (c *Coordinator) keepLoading() bool {
 			waiting.Do(func() {
 				c.log.Warn("consumer groups wait for replicas; will retry", "err", err, "do", "start the brokers that trunkline cluster info shows as down")
 			})
-		default:
+		case errors.Is(err, errUnreadable):
 			damaged.Do(func() {
 				c.log.Error("consumer groups cannot be loaded; will retry", "err", err,
-					"do", "repair the partition __groups/0, or give up its log with trunkline group restore")
+					"do", "correct the cause or repair the partition __groups/0; only if its log is lost for good, give it up with trunkline group restore")
+			})
+		default:
+			other.Do(func() {
+				c.log.Error("consumer groups cannot be loaded; will retry", "err", err,
+					"do", "start the metadata store (ZooKeeper) and the brokers that are down; trunkline doctor shows what is missing")
 			})
 		}
 		select {

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -27,8 +28,10 @@ type Summary struct {
 	ID         string `json:"id"`
 	Generation int64  `json:"generation"`
 	Members    int    `json:"members"`
-	Partitions int    `json:"partitions"` // with a position
-	Lag        int64  `json:"lag"`        // records
+	Partitions int    `json:"partitions"`         // with a position
+	Lag        int64  `json:"lag"`                // records
+	GivenUp    int64  `json:"given_up,omitempty"` // as in RecordsInfo
+	Skipped    int64  `json:"skipped,omitempty"`  // as in PartitionLag, in all partitions
 }
 
 // Info describes a group.
@@ -57,6 +60,9 @@ type MemberInfo struct {
 	Topics     []string `json:"topics"`
 	Partitions int      `json:"partitions"`
 	InFlight   int      `json:"in_flight,omitempty"` // records
+	Client
+	LastCommit  time.Time `json:"last_commit,omitzero"`   // or acknowledgement
+	IdleSeconds float64   `json:"idle_seconds,omitempty"` // since then, or since it has joined
 }
 
 // Lag describes how far a group is behind.
@@ -65,6 +71,7 @@ type Lag struct {
 	Lag        int64          `json:"lag"`         // records
 	LagSeconds float64        `json:"lag_seconds"` // age of the oldest record that was not committed
 	Partitions []PartitionLag `json:"partitions"`
+	Members    []MemberInfo   `json:"member_list,omitempty"` // with share=records, where partitions have no owners
 }
 
 // PartitionLag describes one partition of a group. Unknown offsets are -1.
@@ -98,14 +105,22 @@ func (c *Coordinator) List(ctx context.Context) (List, *errcode.Error) {
 
 func (g *Group) summary(ctx context.Context) Summary {
 	g.mu.Lock()
-	s, filtered := g.summaryLocked(), g.set.Records.Filter != ""
+	s := g.summaryLocked()
+	g.mu.Unlock()
+	g.filterLag(ctx, &s)
+	return s
+}
+
+// filterLag corrects the lag in the summary of a group that gets only some subjects.
+func (g *Group) filterLag(ctx context.Context, s *Summary) {
+	g.mu.Lock()
+	filtered := g.set.Records.Filter != ""
 	g.mu.Unlock()
 	if filtered && s.Lag > 0 {
 		if lag, err := g.coordinator.Lag(ctx, s.Name); err == nil {
 			s.Lag = lag.Lag
 		}
 	}
-	return s
 }
 
 func (g *Group) summaryLocked() Summary {
@@ -113,7 +128,10 @@ func (g *Group) summaryLocked() Summary {
 	for _, p := range g.state.Positions() {
 		lag, _ := g.partitionLag(p)
 		s.Partitions++
-		s.Lag += lag.Lag
+		s.Lag, s.Skipped = s.Lag+lag.Lag, s.Skipped+lag.Skipped
+	}
+	if g.share != nil {
+		s.GivenUp = g.share.givenUp
 	}
 	return s
 }
@@ -126,8 +144,17 @@ func (c *Coordinator) Info(ctx context.Context, name string) (Info, *errcode.Err
 	}
 	c.refreshLogs(ctx, g)
 	g.mu.Lock()
-	defer g.mu.Unlock()
-	info := Info{Summary: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, Details: []MemberInfo{}}
+	info := Info{Summary: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, Details: g.membersLocked()}
+	if g.share != nil {
+		info.Records = g.share.infoLocked()
+	}
+	g.mu.Unlock()
+	g.filterLag(ctx, &info.Summary)
+	return info, nil
+}
+
+func (g *Group) membersLocked() []MemberInfo {
+	all := []MemberInfo{}
 	owned := make(map[string]int)
 	for _, p := range g.state.Positions() {
 		owned[g.state.Owner(p.Partition)]++
@@ -142,14 +169,16 @@ func (c *Coordinator) Info(ctx context.Context, name string) (Info, *errcode.Err
 	for _, id := range ids {
 		one := MemberInfo{ID: id, Connected: g.members[id] != nil, Topics: g.patterns[id], Partitions: owned[id]}
 		if m, ok := g.members[id].(*Consumer); ok {
-			one.InFlight = g.share.members.InFlight(m.id)
+			one.InFlight, one.LastCommit = g.share.members.InFlight(m.id), g.share.members.FinishedAt(m.id)
 		}
-		info.Details = append(info.Details, one)
+		if s := g.sessions[id]; s != nil {
+			one.Client, one.LastCommit = s.client, cmp.Or(one.LastCommit, s.committed)
+			one.IdleSeconds = time.Since(cmp.Or(one.LastCommit, s.joined)).Round(time.Millisecond).Seconds()
+			one.LastCommit = one.LastCommit.UTC().Truncate(time.Millisecond)
+		}
+		all = append(all, one)
 	}
-	if g.share != nil {
-		info.Records = g.share.infoLocked()
-	}
-	return info, nil
+	return all
 }
 
 // Lag returns how far a group is behind in each partition.
@@ -167,15 +196,19 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (Lag, *errcode.Error
 		lag, part := g.partitionLag(p)
 		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
 	}
+	if g.sharesRecords() {
+		all.Members = g.membersLocked()
+	}
 	g.mu.Unlock()
 	now := time.Now()
 	for i := range all.Partitions { // reads from disk
 		lag := &all.Partitions[i]
-		if err := g.countFiltered(ctx, lag, parts[i]); err != nil {
-			return all, err
+		oldest, err := g.countFiltered(ctx, lag, parts[i])
+		if err != nil {
+			return all, cursor.ReadFailed(parts[i], err)
 		}
-		if lag.Lag > 0 {
-			lag.LagSeconds = ageOf(ctx, parts[i], max(lag.Offset, lag.LogStart), now).Seconds()
+		if lag.Lag > 0 && parts[i] != nil {
+			lag.LagSeconds = ageOf(ctx, parts[i], oldest, now).Seconds()
 		}
 		all.Lag += lag.Lag
 		all.LagSeconds = max(all.LagSeconds, lag.LagSeconds)
@@ -183,27 +216,37 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (Lag, *errcode.Error
 	return all, nil
 }
 
-// countFiltered corrects the lag of a group that gets only some subjects.
-func (g *Group) countFiltered(ctx context.Context, lag *PartitionLag, log *commitlog.Partition) *errcode.Error {
+// countFiltered corrects the lag of a group that gets only some subjects. For all groups, it returns the offset of the
+// oldest record that is not done.
+func (g *Group) countFiltered(ctx context.Context, lag *PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
+	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
 	patterns := g.set.Records.Patterns()
-	open, next := int64(0), max(lag.Offset, lag.LogStart)
-	if g.share != nil {
-		if p := g.share.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
-			read := p.records.Deliveries()
-			open, next = int64(read.Delivered+read.Undelivered), p.records.Next()
-		}
+	if patterns == nil || log == nil || lag.Lag == 0 {
+		g.mu.Unlock()
+		return oldest, nil
+	}
+	open, next, done := 0, oldest, group.Ranges(nil)
+	if p := g.share.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
+		open, next = p.records.Open(), max(p.records.Next(), oldest)
+		done = slices.Clone(p.records.DoneAbove()).From(next) // after a restart
 	}
 	g.mu.Unlock()
-	if patterns == nil || log == nil || lag.Lag == 0 {
-		return nil
+	own := g.coordinator.subjects.Of(log).NewReader(patterns)
+	count := func(from record.Offset) (n int64) {
+		if err == nil {
+			n, err = own.Count(ctx, from)
+		}
+		return n
 	}
-	n, err := g.coordinator.subjects.Of(log).Count(ctx, patterns, next)
-	if err != nil {
-		return cursor.ReadFailed(log, err)
+	lag.Lag = int64(open) + count(next)
+	for _, r := range done {
+		lag.Lag -= count(r.From) - count(r.To)
 	}
-	lag.Lag = open + n
-	return nil
+	if err == nil {
+		oldest, _, err = own.Next(ctx, oldest)
+	}
+	return oldest, err
 }
 
 const (

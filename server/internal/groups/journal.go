@@ -93,8 +93,12 @@ func (j *journal) partition(ctx context.Context) (*commitlog.Partition, error) {
 		return nil, fmt.Errorf("open topic %s: %w", topicName, err)
 	}
 	p, fault := t.Partition(0)
-	if fault != nil {
+	switch {
+	case fault == nil:
+	case t.Set.Replicas > 1, fault.Code == errcode.MetadataUnavailable: // the log may be intact, here or elsewhere
 		return nil, fault
+	default:
+		return nil, fmt.Errorf("%w: %w", errUnreadable, fault)
 	}
 	j.part = p
 	return p, nil
@@ -420,7 +424,7 @@ func (j *journal) load(ctx context.Context) (map[string]*entry.State, error) {
 		j.written.Add(int64(len(r.Value)))
 		var e entry.Entry
 		if err := json.Unmarshal(r.Value, &e); err != nil || e.Version < 1 {
-			return nil, fmt.Errorf("read %s: record %d is no entry: %w", topicName, offset, err)
+			return nil, fmt.Errorf("%w: record %d is no entry: %w", errUnreadable, offset, err)
 		}
 		if e.Version > entry.Version {
 			return nil, fmt.Errorf("read %s: record %d has version %d, and this server knows %d; start a newer server", topicName, offset, e.Version, entry.Version)

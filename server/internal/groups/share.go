@@ -144,6 +144,7 @@ type Consumer struct {
 	silent     bool
 	left       bool // gets no more records
 	asked      bool // the client has ended the subscription, so nothing that was sent counts as lost
+	session    session
 	tenure
 }
 
@@ -186,6 +187,7 @@ type QueueRequest struct {
 	// Existing has the ids of the topics that existed when the client subscribed. Others that match are read from their
 	// first record.
 	Existing []string
+	Client   Client
 }
 
 // Subscribe makes a queue subscription a member of its group, which is created if necessary. It gets records after
@@ -258,13 +260,14 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	m := g.share.addLocked(to)
 	first := len(g.members) == 0
 	if g.members == nil {
-		g.members, g.sessions = make(map[string]Member), make(map[string]time.Duration)
+		g.members, g.sessions = make(map[string]Member), make(map[string]*session)
 	}
 	if g.patterns == nil {
 		g.patterns = make(map[string][]string)
 	}
 	g.forgetPatternsLocked()
-	g.members[m.memberID], g.sessions[m.memberID], g.patterns[m.memberID] = m, sessionDefault, []string{r.Pattern}
+	m.session = session{client: r.Client, timeout: sessionDefault, joined: time.Now()}
+	g.members[m.memberID], g.sessions[m.memberID], g.patterns[m.memberID] = m, &m.session, []string{r.Pattern}
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
@@ -474,6 +477,9 @@ func (s *sharing) collectLocked(m *Consumer, now time.Time) {
 	n := int(m.accepted.Swap(0))
 	if s.group.set.Records.Explicit { // the client reports what is done
 		return
+	}
+	if n > 0 {
+		m.session.committed = now
 	}
 	complete := 0 // runs
 	for i := 0; n > 0; i++ {

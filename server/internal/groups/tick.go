@@ -89,7 +89,7 @@ func (g *Group) tick() {
 		g.scheduleLocked(time.Until(end))
 	}
 	for _, session := range g.sessions {
-		g.scheduleLocked(session / checksPerSession)
+		g.scheduleLocked(session.timeout / checksPerSession)
 	}
 	g.expireLocked(now)
 }
@@ -97,7 +97,7 @@ func (g *Group) tick() {
 // checkMembersLocked ends the membership of clients that are silent for longer than their session.
 func (g *Group) checkMembersLocked(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(g.members)) {
-		m, session := g.members[id], g.sessions[id]
+		m, session := g.members[id], g.sessions[id].timeout
 		switch idle := m.Idle(now); {
 		case idle >= session:
 			m.Fence(g.meta.Name, "the client was silent for longer than its session of "+address.FormatDuration(session))

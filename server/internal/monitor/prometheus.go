@@ -11,6 +11,7 @@ import (
 	"os"
 	"strconv"
 	"time"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -111,6 +112,8 @@ var (
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
+	groupGivenUp    = desc("group_given_up_records_total", "Records that the consumer group has given up, because they have failed.", "group")
+	groupSkipped    = desc("group_skipped_records_total", "Records that were deleted before the consumer group read them.", "group")
 	groupLag        = desc("group_lag_records", "Records that the consumer group has not processed.", "group")
 	bridgeUp        = desc("bridge_up", "1 if the import or export copies messages. Absent while it is on standby.", bridgeLabels...)
 	bridgeStandby   = desc("bridge_standby", "1 if another process runs the import or export.", bridgeLabels...)
@@ -132,10 +135,10 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 // Collect implements prometheus.Collector.
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, validLabels(labels)...)
 	}
 	counter := func(d *prometheus.Desc, v int64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), labels...)
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), validLabels(labels)...)
 	}
 	gauge(buildInfo, 1, c.Identity.Version)
 	gauge(up, number(c.Broker.Ready() == nil))
@@ -181,7 +184,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(pluginUp, number(p.State == host.StateReady), p.Kind, p.Name)
 		counter(pluginRestarts, int64(p.Restarts), p.Kind, p.Name)
 	}
-	c.collectGroups(gauge)
+	c.collectGroups(gauge, counter)
 	if c.Bridges == nil {
 		return
 	}
@@ -204,7 +207,17 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-func (c collector) collectGroups(gauge func(d *prometheus.Desc, v float64, labels ...string)) {
+// validLabels replaces the values that are no UTF-8 by their quoted form, because Prometheus refuses them.
+func validLabels(labels []string) []string {
+	for i, value := range labels {
+		if !utf8.ValidString(value) {
+			labels[i] = strconv.Quote(value)
+		}
+	}
+	return labels
+}
+
+func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
 	ctx, cancel := context.WithTimeout(context.Background(), groupsTime)
 	defer cancel()
 	all := c.Groups.Current()
@@ -219,6 +232,8 @@ func (c collector) collectGroups(gauge func(d *prometheus.Desc, v float64, label
 	for _, g := range list.Groups {
 		gauge(groupMembers, float64(g.Members), g.Name)
 		gauge(groupLag, float64(g.Lag), g.Name)
+		counter(groupGivenUp, g.GivenUp, g.Name)
+		counter(groupSkipped, g.Skipped, g.Name)
 		seconds := 0.0
 		if g.Lag > 0 {
 			lag, err := all.Lag(ctx, g.Name)
