@@ -131,17 +131,6 @@ func Open(opt Options) (*Store, error) {
 	return s, nil
 }
 
-func openFile(path string) (*bbolt.DB, error) {
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType})
-	switch {
-	case errors.Is(err, bolterrors.ErrTimeout):
-		return nil, ErrLocked
-	case errors.Is(err, bolterrors.ErrInvalid), errors.Is(err, bolterrors.ErrVersionMismatch), errors.Is(err, bolterrors.ErrChecksum):
-		return nil, fmt.Errorf("%w: %w", ErrFormat, err)
-	}
-	return db, err
-}
-
 // create builds the file under another name and renames it, so that a half-made one is never found.
 func create(path string) error {
 	dir := filepath.Dir(path)

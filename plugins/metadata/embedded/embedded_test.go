@@ -112,7 +112,11 @@ func TestFileThatIsNotOursIsAClearError(t *testing.T) {
 	}{
 		{"text", func(p string) error { return os.WriteFile(p, []byte(strings.Repeat("text ", 5000)), 0o600) }, ErrFormat},
 		{"empty", func(p string) error { return os.WriteFile(p, nil, 0o600) }, ErrFormat},
-		{"cut off", func(p string) error { return os.WriteFile(p, make([]byte, 100), 0o600) }, nil},
+		{"cut off", func(p string) error { return os.WriteFile(p, make([]byte, 100), 0o600) }, ErrFormat},
+		{"only its header", func(p string) error { return errors.Join(create(p), os.Truncate(p, 2*int64(os.Getpagesize()))) }, ErrFormat},
+		{"zeros after its header", func(p string) error {
+			return errors.Join(create(p), os.Truncate(p, 2*int64(os.Getpagesize())), os.Truncate(p, 1<<20))
+		}, ErrFormat},
 		{"newer", func(p string) error {
 			return change(p, func(tx *bbolt.Tx) error {
 				return tx.Bucket(bucketMeta()).Put(keyFormat(), binary.BigEndian.AppendUint32(nil, formatVersion+1))
