@@ -156,6 +156,8 @@ type Description struct {
 	// or not, while a session is open, the session's keys stay at least as long as Renew has promised. After a while
 	// those that were not taken over are deleted.
 	Successors bool
+	// SessionTimeout is how long a silent session lasts, as far as the store knows it now. 0: not known.
+	SessionTimeout time.Duration
 }
 
 // ConflictError says which key was not as the transaction demands. It keeps its shape across the wire.

@@ -69,6 +69,7 @@ func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
 	}
 	return metadata.Description{
 		Name: resp.GetName(), Version: resp.GetVersion(), Shared: resp.GetShared(), Successors: resp.GetSuccessors(),
+		SessionTimeout: time.Duration(max(resp.GetSessionTimeoutMs(), 0)) * time.Millisecond,
 	}, nil
 }
 

@@ -43,7 +43,9 @@ func (s *service) Describe(ctx context.Context, _ *metadatapb.DescribeRequest) (
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return &metadatapb.DescribeResponse{Name: d.Name, Version: d.Version, Shared: d.Shared, Successors: d.Successors}, nil
+	return &metadatapb.DescribeResponse{
+		Name: d.Name, Version: d.Version, Shared: d.Shared, Successors: d.Successors, SessionTimeoutMs: d.SessionTimeout.Milliseconds(),
+	}, nil
 }
 
 func (s *service) Get(ctx context.Context, r *metadatapb.GetRequest) (*metadatapb.GetResponse, error) {

@@ -394,7 +394,16 @@ func (s *Store) makeRoot(ctx context.Context) error {
 			continue
 		}
 		path := s.layout.root[:i]
-		_, err := read(ctx, s.link, func(c *zk.Conn) (string, error) { return c.Create(path, nil, zk.FlagPersistent, s.acl) })
+		_, err := read(ctx, s.link, func(c *zk.Conn) (string, error) {
+			// Create checks the parent's rights first, also for a node that exists. Only such a node can deny Exists.
+			if exists, _, err := c.Exists(path); exists || errors.Is(err, zk.ErrNoAuth) {
+				return path, nil
+			}
+			return c.Create(path, nil, zk.FlagPersistent, s.acl)
+		})
+		if errors.Is(err, zk.ErrNoAuth) {
+			return fmt.Errorf("%w to the parent of %s; let an administrator create %s, or choose another chroot", ErrDenied, path, s.layout.root)
+		}
 		if err != nil && !errors.Is(err, zk.ErrNodeExists) {
 			return s.clarify(fmt.Errorf("make the chroot %s: %w", path, err))
 		}

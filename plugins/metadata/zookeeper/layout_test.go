@@ -32,6 +32,9 @@ func TestOnAHealthyServer(t *testing.T) {
 		"a digest keeps others out":                        testDigestKeepsOthersOut,
 		"what is not ours is left alone":                   testWhatIsNotOursIsLeftAlone,
 		"a closed store answers so":                        testClosedStoreAnswersSo,
+		"a chroot is below a closed parent":                testChrootBelowAClosedParent,
+		"a digest protects earlier nodes":                  testDigestProtectsEarlierNodes,
+		"describe has the granted session":                 testDescribeHasTheGrantedSession,
 		"the root is a chroot":                             testRootAsChroot,
 		"a key that came back is not reaped":               testKeyThatCameBackIsNotReaped,
 	} {

@@ -51,6 +51,7 @@ type link struct {
 	changed   chan struct{} // closed and replaced by each change
 	closed    bool
 	granted   time.Duration // the session's timeout as the server sees it
+	refusal   error         // why the last dial has failed; nil: it has not
 }
 
 // client is one of the library's, from Connect to Close. The link's mutex guards known, socket and over.
@@ -103,12 +104,12 @@ func (q quiet) Printf(format string, args ...any) {
 
 func (l *link) dial(c *client, network, address string, timeout time.Duration) (net.Conn, error) {
 	timeout = min(timeout, dialTimeoutMax, l.opt.Session/4)
-	nc, err := net.DialTimeout(network, address, timeout)
-	if err != nil {
-		return nil, err
-	}
+	nc, err := l.opt.names.dial(network, address, timeout)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.refusal = err; err != nil {
+		return nil, err
+	}
 	if c.over {
 		return nil, errors.Join(ErrClosed, nc.Close())
 	}
@@ -119,6 +120,10 @@ func (l *link) dial(c *client, network, address string, timeout time.Duration) (
 func (l *link) grant(session time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.anew && session != l.granted && session != l.opt.Session.Truncate(time.Millisecond) {
+		l.log.Warn("ZooKeeper grants another session timeout than zookeeper.session; a dead broker is noticed after the granted time",
+			"granted", session.String(), "configured", l.opt.Session.String())
+	}
 	l.granted = session
 }
 
@@ -243,7 +248,11 @@ func (l *link) unavailable(ctx context.Context) error {
 	l.mu.Lock()
 	away, servers := !l.connected, strings.Join(l.opt.Servers, ",")
 	since := time.Since(l.since).Round(100 * time.Millisecond)
+	refusal := l.refusal
 	l.mu.Unlock()
+	if away && refusal != nil {
+		return fmt.Errorf("%w: no connection to ZooKeeper at %s for %s (%v): %w", metadata.ErrUnavailable, servers, since, refusal, ctx.Err())
+	}
 	if away {
 		return fmt.Errorf("%w: no connection to ZooKeeper at %s for %s: %w", metadata.ErrUnavailable, servers, since, ctx.Err())
 	}

@@ -174,8 +174,9 @@ func (n *session) ID() metadata.SessionID { return n.id }
 // Lost is closed when ZooKeeper says that the session expired, by Close, and by the store's end.
 func (n *session) Lost() <-chan struct{} { return n.lost }
 
-// Renew makes a sync on the session's connection, which goes to the leader: a server that was cut off from it answers
-// pings all the same. The session outlives that by its timeout, of which we promise some less.
+// Renew commits a check on the session's connection, which needs a majority of the servers. A server that was cut off
+// still answers pings, and a leader that was cut off still answers a sync. The session outlives the check by its timeout,
+// and Renew promises a part of that.
 func (n *session) Renew(ctx context.Context) (time.Time, error) {
 	if err := ctx.Err(); err != nil {
 		return time.Time{}, err
@@ -189,7 +190,9 @@ func (n *session) Renew(ctx context.Context) (time.Time, error) {
 	}
 	for {
 		asked := time.Now()
-		_, err := ask(ctx, n.link, func(c *zk.Conn) (string, error) { return c.Sync(n.store.layout.live()) })
+		_, err := ask(ctx, n.link, func(c *zk.Conn) ([]zk.MultiResponse, error) {
+			return c.Multi(&zk.CheckVersionRequest{Path: n.store.layout.live(), Version: -1})
+		})
 		select {
 		case <-n.lost:
 			return time.Time{}, fmt.Errorf("%w: %016x", metadata.ErrSessionLost, uint64(n.id))

@@ -54,7 +54,7 @@ var (
 	// ErrFormat means that the data below the chroot belongs to another program or to a newer version.
 	ErrFormat = errors.New("not metadata that this version can read")
 	// ErrDenied means that ZooKeeper denies access to the nodes.
-	ErrDenied = errors.New("ZooKeeper denies access: the nodes were made with another digest, or with one where there is none now")
+	ErrDenied = errors.New("ZooKeeper denies access")
 	// ErrOptions says that the store was set up wrongly.
 	ErrOptions = errors.New("ZooKeeper is not set up right")
 	// ErrClosed says that the store or watch was closed.
@@ -71,6 +71,8 @@ type Options struct {
 	// RequireRenew ends a session when Renew was not called for its timeout. Otherwise this process would keep the
 	// session of a broker alive that hangs or is paused.
 	RequireRenew bool
+
+	names *names // set by Open
 }
 
 func (o *Options) check() error {
@@ -134,8 +136,10 @@ func Open(opt Options) (*Store, error) {
 	if err := opt.check(); err != nil {
 		return nil, err
 	}
+	opt.names = newNames()
 	l, err := newLink(opt, true)
 	if err != nil {
+		opt.names.close()
 		return nil, err
 	}
 	s := &Store{
@@ -147,12 +151,16 @@ func Open(opt Options) (*Store, error) {
 	s.tasks.Go(s.follow)
 	s.tasks.Go(s.reap)
 	s.tasks.Go(s.trimNow)
+	if opt.Digest != "" {
+		s.tasks.Go(s.protect)
+	}
 	return s, nil
 }
 
-// Describe returns name and version.
+// Describe returns name and version, and the session timeout that ZooKeeper has granted.
 func (s *Store) Describe(ctx context.Context) (metadata.Description, error) {
-	return metadata.Description{Name: Name, Version: Version, Shared: true, Successors: true}, ctx.Err()
+	_, granted := s.link.session()
+	return metadata.Description{Name: Name, Version: Version, Shared: true, Successors: true, SessionTimeout: granted}, ctx.Err()
 }
 
 // bound sets a call's deadline slightly before its caller's, so that the caller gets an error with a reason.
@@ -223,7 +231,7 @@ func (s *Store) readKey(ctx context.Context, key string) (metadata.Entry, error)
 // clarify adds advice to ZooKeeper's errors about access rights.
 func (s *Store) clarify(err error) error {
 	if errors.Is(err, zk.ErrNoAuth) || errors.Is(err, zk.ErrAuthFailed) {
-		return fmt.Errorf("%w (below %s)", ErrDenied, s.layout.root+"/")
+		return fmt.Errorf("%w below %s: the nodes were made with another digest, or with one where there is none now, or an administrator has restricted them", ErrDenied, s.layout.root+"/")
 	}
 	return err
 }
@@ -319,6 +327,7 @@ func (s *Store) Close() error {
 		s.history.Close()
 		s.mirror.fail(ErrClosed)
 		s.link.close()
+		s.opt.names.close()
 	}
 	s.tasks.Wait()
 	return nil

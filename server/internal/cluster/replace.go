@@ -91,8 +91,13 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 	if n.waiting.IsZero() {
 		n.waiting = time.Now()
 	}
-	if time.Since(n.waiting) <= n.opt.Timing.Session+sessionSlack {
-		return waitError{id}
+	d, err := s.Describe(ctx)
+	if err != nil {
+		return err
+	}
+	// The backend may grant longer sessions than are configured.
+	if until := n.waiting.Add(max(n.opt.Timing.Session, d.SessionTimeout) + sessionSlack); time.Now().Before(until) {
+		return waitError{id, until}
 	}
 	// Joining under another number could not be undone.
 	return fmt.Errorf("%w: broker %d of the cluster is another data directory, and is still registered; to replace it, start again when its session has ended; "+
@@ -103,7 +108,13 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 const sessionSlack = 3 * time.Second
 
 // waitError means that a broker is still registered. Like an unavailable store, it is a reason to try again.
-type waitError struct{ broker int32 }
+type waitError struct {
+	broker int32
+	until  time.Time
+}
+
+// Until returns when the session has ended at the latest, if the broker is dead.
+func (e waitError) Until() time.Time { return e.until }
 
 func (e waitError) Error() string {
 	return fmt.Sprintf("this empty data directory can replace that of broker %d when its session has ended", e.broker)

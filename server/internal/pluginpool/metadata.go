@@ -67,28 +67,35 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 	})
 }
 
-// admit calls Options.Admit until the metadata backend answers.
+// admit calls Options.Admit until the metadata backend answers. An error with the method Until extends the wait.
 func (p *Pool) admit(ctx context.Context, store metadata.Store) error {
-	ctx, cancel := context.WithTimeout(ctx, backendTimeout)
-	defer cancel()
+	begin := time.Now()
+	end := begin.Add(backendTimeout)
 	for why := error(nil); ; {
-		err := p.opt.Admit(ctx, store)
+		limited, cancel := context.WithDeadline(ctx, end)
+		err := p.opt.Admit(limited, store)
+		cut := limited.Err() != nil
+		cancel()
 		if err == nil || !Temporary(err) {
 			return err
 		}
-		if ctx.Err() != nil && why != nil {
+		if cut && why != nil {
 			err = why // the last attempt was only cut off
+		}
+		var known interface{ Until() time.Time }
+		if errors.As(err, &known) && known.Until().Add(backendTimeout/2).After(end) {
+			end = known.Until().Add(backendTimeout / 2)
 		}
 		p.opt.Waiting(err)
 		if why == nil {
-			p.log.Warn("waiting for the metadata backend", "at most", backendTimeout.String(), "err", err)
+			p.log.Warn("waiting for the metadata backend", "at most", end.Sub(begin).Round(time.Second).String(), "err", err)
 		}
 		why = err
-		t := time.NewTimer(backendPoll)
 		select {
-		case <-t.C:
+		case <-time.After(backendPoll):
 		case <-ctx.Done():
-			t.Stop()
+		}
+		if ctx.Err() != nil || time.Now().After(end) {
 			return fmt.Errorf("%w (waited %s; start ZooKeeper there, or name other servers with --zookeeper)", err, backendTimeout)
 		}
 	}

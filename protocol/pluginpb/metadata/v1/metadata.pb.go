@@ -69,9 +69,11 @@ type DescribeResponse struct {
 	Shared bool `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
 	// A put can take over a key from an earlier session (Put.from). If the plugin process ends while a session is open,
 	// the session's keys stay at least as long as Renew has promised, and are deleted later if nobody takes them over.
-	Successors    bool `protobuf:"varint,4,opt,name=successors,proto3" json:"successors,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Successors bool `protobuf:"varint,4,opt,name=successors,proto3" json:"successors,omitempty"`
+	// How long a silent session lasts, as far as the store knows it now. 0: not known.
+	SessionTimeoutMs int64 `protobuf:"varint,5,opt,name=session_timeout_ms,json=sessionTimeoutMs,proto3" json:"session_timeout_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
@@ -130,6 +132,13 @@ func (x *DescribeResponse) GetSuccessors() bool {
 		return x.Successors
 	}
 	return false
+}
+
+func (x *DescribeResponse) GetSessionTimeoutMs() int64 {
+	if x != nil {
+		return x.SessionTimeoutMs
+	}
+	return 0
 }
 
 // Entry is a key with its value.
@@ -948,14 +957,15 @@ var File_protocol_pluginpb_metadata_v1_metadata_proto protoreflect.FileDescripto
 const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	",protocol/pluginpb/metadata/v1/metadata.proto\x12\x15trunkline.metadata.v1\"\x11\n" +
-	"\x0fDescribeRequest\"x\n" +
+	"\x0fDescribeRequest\"\xa6\x01\n" +
 	"\x10DescribeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
 	"\x06shared\x18\x03 \x01(\bR\x06shared\x12\x1e\n" +
 	"\n" +
 	"successors\x18\x04 \x01(\bR\n" +
-	"successors\"\x7f\n" +
+	"successors\x12,\n" +
+	"\x12session_timeout_ms\x18\x05 \x01(\x03R\x10sessionTimeoutMs\"\x7f\n" +
 	"\x05Entry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
