@@ -31,6 +31,9 @@ func newNode(cfg config.Config, data *datadir.Dir, at cluster.Addresses, log *sl
 		}
 		return nil, nil
 	}
+	if at.Clients == "" {
+		return nil, fmt.Errorf("listen is %s, but no address of this machine was found at which other brokers reach it; set advertise to HOST:PORT", cfg.Listen)
+	}
 	secret, err := readSecret(cfg.Cluster.SecretFile)
 	if err != nil {
 		return nil, err
@@ -39,27 +42,6 @@ func newNode(cfg config.Config, data *datadir.Dir, at cluster.Addresses, log *sl
 		Data: data, Local: local(data.Path, log), Secret: secret, Software: version, Addresses: at, Logger: log,
 		Timing: replication.Timing{LagMax: cfg.ReplicaLagMax, Session: cfg.Zookeeper.Session, Publish: cfg.Limits.PublishTimeout},
 	}), nil
-}
-
-// secretBytesMin is the size of the shortest secret that is accepted.
-const secretBytesMin = 16
-
-// readSecret returns nil without a file: then the brokers use a secret that is in the metadata.
-func readSecret(path string) ([]byte, error) {
-	if path == "" {
-		return nil, nil
-	}
-	secret, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("cluster.secret_file: %w", err)
-	}
-	for len(secret) > 0 && (secret[len(secret)-1] == '\n' || secret[len(secret)-1] == '\r') {
-		secret = secret[:len(secret)-1]
-	}
-	if len(secret) < secretBytesMin {
-		return nil, fmt.Errorf("cluster.secret_file %s has %d bytes; write at least %d random ones, the same for all brokers", path, len(secret), secretBytesMin)
-	}
-	return secret, nil
 }
 
 // local returns what the data directory has from the time before it joined a cluster.
@@ -100,33 +82,34 @@ func local(data string, log *slog.Logger) cluster.Local {
 	}
 }
 
-// clusterAddresses returns where other brokers and their clients reach this server.
+// clusterAddresses returns where other brokers and their clients reach this server. Clients is empty if that is unknown.
 func clusterAddresses(cfg config.Config, clients, web net.Listener) cluster.Addresses {
 	at := cluster.Addresses{Clients: cfg.Advertise}
 	if at.Clients == "" {
-		at.Clients = outside(clients)
+		if address, found := outside(clients); found {
+			at.Clients = address
+		}
 	}
 	at.Peers = at.Clients
 	if web != nil {
-		at.HTTP = outside(web)
+		at.HTTP, _ = outside(web) // at least this machine reaches it
 	}
 	return at
 }
 
 // outside returns the address of a listener for other machines. A listener on all addresses is reached at the machine's
-// first one that is not a loopback address.
-func outside(l net.Listener) string {
+// first one that is not a loopback address. If there is none, found is false and the address is a loopback address.
+func outside(l net.Listener) (address string, found bool) {
 	at, ok := l.Addr().(*net.TCPAddr)
 	if !ok || !at.IP.IsUnspecified() {
-		return l.Addr().String()
+		return l.Addr().String(), true
 	}
-	found := "127.0.0.1"
+	port := strconv.Itoa(at.Port)
 	addresses, _ := net.InterfaceAddrs() // without them, only this machine reaches the server
 	for _, a := range addresses {
 		if n, ok := a.(*net.IPNet); ok && !n.IP.IsLoopback() && !n.IP.IsLinkLocalUnicast() && (n.IP.To4() != nil || at.IP.To4() == nil) {
-			found = n.IP.String()
-			break
+			return net.JoinHostPort(n.IP.String(), port), true
 		}
 	}
-	return net.JoinHostPort(found, strconv.Itoa(at.Port))
+	return net.JoinHostPort("127.0.0.1", port), false
 }

@@ -65,6 +65,13 @@ func run(args, env []string, stderr io.Writer) int {
 	if err != nil {
 		return refuse(err, stderr)
 	}
+	secret, err := readSecret(cfg.Cluster.SecretFile)
+	if err != nil && cfg.Test { // a start reports it when it needs the secret
+		return refuse(err, stderr)
+	}
+	if w := secretWarning(cfg.Cluster.SecretFile, secret); w != "" {
+		cfg.Warnings = append(cfg.Warnings, w)
+	}
 	for _, w := range cfg.Warnings {
 		_, _ = fmt.Fprintf(stderr, "trunkline-server: warning: %s\n", w)
 	}

@@ -1,0 +1,61 @@
+//go:build linux
+
+package program
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// secretBytesMin is the size of the shortest secret that is accepted.
+const secretBytesMin = 16
+
+// readSecret returns nil without a file: then the brokers use a secret that is in the metadata.
+func readSecret(path string) ([]byte, error) {
+	if path == "" {
+		return nil, nil
+	}
+	secret, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("cluster.secret_file: %w", err)
+	}
+	if secret = bytes.TrimRight(secret, "\r\n"); len(secret) < secretBytesMin {
+		return nil, fmt.Errorf("cluster.secret_file %s has %d bytes; write at least %d random ones, the same for all brokers", path, len(secret), secretBytesMin)
+	}
+	return secret, nil
+}
+
+// secretWarning names the invisible bytes that an editor may have added to a secret, or returns "". They stay part of the
+// secret, because other brokers may have the same file.
+func secretWarning(path string, secret []byte) string {
+	const mark = "\uFEFF"
+	var stray []string
+	if bytes.HasPrefix(secret, []byte("\xff\xfe")) || bytes.HasPrefix(secret, []byte("\xfe\xff")) {
+		stray = append(stray, "the byte-order mark of UTF-16")
+	}
+	if utf8.Valid(secret) { // otherwise it is random bytes
+		text, marked := strings.CutPrefix(string(secret), mark)
+		if marked {
+			stray = append(stray, "a byte-order mark (BOM)")
+		}
+		rest := strings.TrimLeftFunc(text, unicode.IsSpace)
+		if n := len(text) - len(rest); n > 0 {
+			stray = append(stray, fmt.Sprintf("white space at its start (%.20q)", text[:n]))
+		}
+		if end := rest[len(strings.TrimRightFunc(rest, unicode.IsSpace)):]; end != "" {
+			stray = append(stray, fmt.Sprintf("trailing white space (%.20q)", end))
+		}
+		if strings.Contains(strings.TrimSpace(rest), "\r\n") {
+			stray = append(stray, "CR LF between its lines")
+		}
+	}
+	if stray == nil {
+		return ""
+	}
+	return fmt.Sprintf("cluster.secret_file %s has %s; these bytes are part of the secret, so the files of all brokers must have them, or none",
+		path, strings.Join(stray, " and "))
+}
