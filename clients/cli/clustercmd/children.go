@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"regexp"
@@ -111,7 +112,36 @@ var logLine = regexp.MustCompile(`^\d\d:\d\d:\d\d\.\d+ (DEBUG|INFO)\b`)
 // classify reports whether a line of a broker means that it serves clients, and whether people should see it.
 func classify(line string) (isReady, shown bool) {
 	isReady = strings.HasPrefix(line, "ready client=")
-	return isReady, !isReady && line != "" && !logLine.MatchString(line)
+	return isReady, !isReady && line != "" && !logLine.MatchString(line) && !strings.Contains(line, " WARN  "+peerEnded)
+}
+
+// peerEnded is a warning that repeats "no connection to a broker" for the other direction.
+const peerEnded = "connection of a broker has ended"
+
+// repeatWindow is the time in which lines with the same message count as one event.
+const repeatWindow = 10 * time.Second
+
+var logMessage = regexp.MustCompile(`^\d\d:\d\d:\d\d\.\d+ \w+ +((.*?)(  .*)?)$`)
+
+// repeats holds when each event was last shown. Every broker reports the end of another one, for each connection to it.
+type repeats map[string]time.Time
+
+// isNew reports whether a line is the first one about its event.
+func (r repeats) isNew(line string, now time.Time) bool {
+	m := logMessage.FindStringSubmatch(line)
+	if m == nil {
+		return true
+	}
+	event := m[1]
+	if about := aboutBroker.FindString(line); about != "" {
+		event = m[2] + " " + about
+	}
+	maps.DeleteFunc(r, func(_ string, shown time.Time) bool { return now.Sub(shown) > repeatWindow })
+	if _, shown := r[event]; shown {
+		return false
+	}
+	r[event] = now
+	return true
 }
 
 // endings maps the beginning of a warning to the message that says that its cause is over. People see that message only

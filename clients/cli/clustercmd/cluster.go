@@ -18,8 +18,9 @@ import (
 type cluster struct {
 	*plan
 	pause  time.Duration
-	events chan event  // needs no buffer: start and up read it all the time
-	held   []event     // warnings during the start
+	events chan event // needs no buffer: start and up read it all the time
+	held   []event    // warnings during the start
+	shown  repeats
 	pids   map[int]int // of the brokers
 
 	brokers, zookeeper       sync.WaitGroup
@@ -27,7 +28,7 @@ type cluster struct {
 }
 
 func newCluster(p *plan, pause time.Duration) *cluster {
-	return &cluster{plan: p, pause: pause, events: make(chan event), pids: make(map[int]int), endBrokers: func() {}, endZookeeper: func() {}}
+	return &cluster{plan: p, pause: pause, events: make(chan event), pids: make(map[int]int), shown: repeats{}, endBrokers: func() {}, endZookeeper: func() {}}
 }
 
 // start starts all programs. The first broker founds the cluster before the others join it.

@@ -32,7 +32,7 @@ const (
 )
 
 const upHelp = `Start a ZooKeeper and several brokers on this machine, to try out a cluster. They listen on 127.0.0.1 only, and end
-with this command. It prints what to type next, and then the warnings and errors of the brokers.
+with this command. It prints what to type next, and then one line for each warning or error of the brokers.
 
 With three or more brokers, topics have three replicas: if you kill a broker, the others take over within seconds.
 A broker that has ended starts again after some time, and catches up. The data are deleted at the end. With --data they
@@ -199,7 +199,7 @@ func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 	for {
 		select {
 		case e := <-c.events:
-			s.tell(e, o.restart)
+			s.tell(e, o.restart, c.shown)
 		case <-signalled.Done():
 			return ctx.Err() // nil after TERM: it ends as it should
 		}
@@ -273,7 +273,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	}
 	s.Note("To see a %s, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", effect, c.pids[c.Brokers], c.Brokers, o.restart, end)
 	for _, e := range c.held {
-		s.tell(e, o.restart)
+		s.tell(e, o.restart, c.shown)
 	}
 	return err
 }
@@ -304,10 +304,12 @@ func commandName() string {
 }
 
 // tell prints an event. A broker that has not ended before is not mentioned when it is ready.
-func (s *Shell) tell(e event, restart string) {
+func (s *Shell) tell(e event, restart string, shown repeats) {
 	switch e.kind {
 	case said:
-		s.Note("%v: %s", e.of, e.text)
+		if shown.isNew(e.text, time.Now()) {
+			s.Note("%v: %s", e.of, e.text)
+		}
 	case ready:
 		s.Note("%v runs again, with pid %d", e.of, e.pid)
 	case ended:

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // options returns the flags of a command line: defaults, changed by set, which names the flags that were given.
@@ -180,6 +181,29 @@ func TestWarningsEndOnce(t *testing.T) {
 	} {
 		if got := open.ends(tc.line); got != tc.ends {
 			t.Errorf("%s: got %v", tc.line, got)
+		}
+	}
+}
+
+func TestRepeatsShowOneLineForEachEvent(t *testing.T) {
+	r, begin := repeats{}, time.Now()
+	for _, c := range []struct {
+		line  string
+		after time.Duration
+		want  bool
+	}{
+		{"10:00:00.001 WARN  no connection to a broker; will retry  broker=3  err=EOF", 0, true},
+		{"10:00:00.002 WARN  no connection to a broker; will retry  for=replication  broker=3  err=refused", 0, false},
+		{"10:00:00.003 WARN  no connection to a broker; will retry  broker=2  err=EOF", 0, true},
+		{"10:00:00.004 WARN  broker has left  broker=3", 0, true},
+		{"10:00:00.005 WARN  partition is offline  partition=a/0", 0, true},
+		{"10:00:00.006 WARN  partition is offline  partition=a/1", 0, true},
+		{"panic: again", 0, true},
+		{"panic: again", 0, true},
+		{"10:01:00.000 WARN  broker has left  broker=3", time.Minute, true},
+	} {
+		if got := r.isNew(c.line, begin.Add(c.after)); got != c.want {
+			t.Errorf("%s: %v", c.line, got)
 		}
 	}
 }
