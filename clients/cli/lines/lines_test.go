@@ -128,7 +128,7 @@ func TestParseRecordReadsBackWhatMarshalJSONWrites(t *testing.T) {
 
 func TestParseRecordRefusesWhatWouldBeMisread(t *testing.T) {
 	for text, want := range map[string]string{
-		`{}`: "no value", `null`: "no value", `{"key":"k"}`: "no value", ` `: "EOF", `[]`: "array", ` [{`: "array", `"x"`: "cannot unmarshal",
+		`{}`: "no value", `null`: "no value", `{"key":"k"}`: "no value", ` `: "EOF", `[]`: "array", ` [{`: "array", `"x"`: "write an object",
 		"{\"value\":\"\xe9\"}": "not UTF-8", `{"value":"\ud800"}`: "surrogate", `{"value":"\udc00x"}`: "surrogate", `{"value":"\ud800\u0041"}`: "surrogate",
 		`{"value":"x","vlaue":1}`: "unknown field", `{"value":"x"} {}`: "more behind", `{"value":"x","value_base64":"eA=="}`: "both",
 		`{"value_base64":"x"}`: "no base64", `{"value":"x","header_list":[{"value":"1"}]}`: "no name",
@@ -143,5 +143,26 @@ func TestParseRecordRefusesWhatWouldBeMisread(t *testing.T) {
 		if m, err := ParseRecord([]byte(text)); err != nil || string(m.Value) != want {
 			t.Errorf("%s: %q, %v", text, m.Value, err)
 		}
+	}
+}
+
+func TestParseRecordShowsTheFormOfAField(t *testing.T) {
+	for text, want := range map[string]string{
+		`{"value":"v","timestamp":1700000000000}`:  `write "timestamp":"2026-11-22T08:00:00.000Z"`,
+		`{"value":"v","headers":{"a":"b"}}`:        `write "headers":{"name":["text"]}`,
+		`{"value":"v","key":17}`:                   `key has a JSON number in the wrong place; write "key":"text"`,
+		`{"value":{"a":1}}`:                        `write "value":"text"`,
+		`{"value":"v","header_list":[{"name":1}]}`: `write "header_list":[{`,
+		`17`: `it is a JSON number; write an object`,
+	} {
+		if _, err := ParseRecord([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
+func TestParseRecordAcceptsABlankInATime(t *testing.T) {
+	if m, err := ParseRecord([]byte(`{"value":"v","timestamp":"1970-01-01 01:00:01+01:00"}`)); err != nil || m.Timestamp.UnixMilli() != 1000 {
+		t.Error(m.Timestamp, err)
 	}
 }

@@ -33,16 +33,16 @@ func (o *optional[T]) UnmarshalJSON(text []byte) error {
 
 // recordLine is a record in the protocol's JSON. Its offset and partition are ignored, because it is published as new.
 type recordLine struct {
-	Topic       json.RawMessage           `json:"topic"`
-	Partition   json.RawMessage           `json:"partition"`
-	Offset      json.RawMessage           `json:"offset"`
-	Timestamp   optional[timestamp.Milli] `json:"timestamp"`
-	Key         optional[string]          `json:"key"`
-	KeyBase64   optional[string]          `json:"key_base64"`
-	Value       optional[string]          `json:"value"`
-	ValueBase64 optional[string]          `json:"value_base64"`
-	Headers     map[string][]string       `json:"headers"`
-	HeaderList  []headerLine              `json:"header_list"`
+	Topic       json.RawMessage      `json:"topic"`
+	Partition   json.RawMessage      `json:"partition"`
+	Offset      json.RawMessage      `json:"offset"`
+	Timestamp   optional[recordTime] `json:"timestamp"`
+	Key         optional[string]     `json:"key"`
+	KeyBase64   optional[string]     `json:"key_base64"`
+	Value       optional[string]     `json:"value"`
+	ValueBase64 optional[string]     `json:"value_base64"`
+	Headers     map[string][]string  `json:"headers"`
+	HeaderList  []headerLine         `json:"header_list"`
 }
 
 type headerLine struct {
@@ -50,6 +50,46 @@ type headerLine struct {
 	NameBase64  optional[string] `json:"name_base64"`
 	Value       optional[string] `json:"value"`
 	ValueBase64 optional[string] `json:"value_base64"`
+}
+
+// recordTime is a time in RFC 3339, which may have a blank in place of its T.
+type recordTime timestamp.Milli
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *recordTime) UnmarshalText(text []byte) error {
+	if ms, ok := timestamp.Parse(bytes.Replace(text, []byte(" "), []byte("T"), 1)); ok {
+		*t = recordTime(ms)
+		return nil
+	}
+	return (*timestamp.Milli)(t).UnmarshalText(text) // for its error
+}
+
+// explain replaces an error about Go's types by the form that the field needs.
+func explain(err error) error {
+	var wrong *json.UnmarshalTypeError
+	if !errors.As(err, &wrong) {
+		return err
+	}
+	field, _, _ := strings.Cut(wrong.Field, ".")
+	form, ok := map[string]string{
+		"timestamp": `"2026-11-22T08:00:00.000Z"`, "headers": `{"name":["text"]}`, "header_list": `[{"name":"text","value":"text"}]`,
+	}[field]
+	switch {
+	case field == "":
+		return fmt.Errorf(`it is a JSON %s; write an object such as {"key":"text","value":"text"}`, wrong.Value)
+	case !ok:
+		form = `"text"`
+	}
+	return fmt.Errorf(`%s has a JSON %s in the wrong place; write "%s":%s`, field, wrong.Value, field, form)
+}
+
+// NamesPartition reports whether a record that ParseRecord has accepted names a partition other than 0.
+func NamesPartition(text []byte) bool {
+	if !bytes.Contains(text, []byte(`"partition"`)) || bytes.Contains(text, []byte(`"partition":0,`)) { // most lines need no second pass
+		return false
+	}
+	var l struct{ Partition int }
+	return json.Unmarshal(text, &l) == nil && l.Partition != 0
 }
 
 // IsBlank reports whether a line is blank, as the last line of a file may be.
@@ -67,7 +107,7 @@ func ParseRecord(text []byte) (m trunkline.Message, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&l); err != nil {
-		return m, fmt.Errorf("%w: %v", ErrNoRecord, err)
+		return m, fmt.Errorf("%w: %v", ErrNoRecord, explain(err))
 	}
 	if d.More() {
 		return m, fmt.Errorf("%w: there is more behind it", ErrNoRecord)
@@ -86,7 +126,7 @@ func ParseRecord(text []byte) (m trunkline.Message, err error) {
 	}
 	switch at := l.Timestamp; {
 	case at.value != nil:
-		m.Timestamp = at.value.Time()
+		m.Timestamp = timestamp.Milli(*at.value).Time()
 	case at.present:
 		m.Timestamp = time.UnixMilli(trunkline.NoTimestamp)
 	}

@@ -37,6 +37,7 @@ type lineSource struct {
 	crlf      bool              // a CR in front of an LF is no data
 	blank     int               // lines of --records without anything in them
 	returns   int               // lines that end in a CR which is data
+	placed    bool              // a line of --records names a partition other than 0
 }
 
 func newLineSource(in io.Reader, limit int, f *pubFlags) *lineSource {
@@ -65,6 +66,7 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 		if s.m, err = lines.ParseRecord(text); err != nil {
 			return nil, number, &lines.Error{Err: err}
 		}
+		s.placed = s.placed || lines.NamesPartition(text)
 		return &s.m, number, nil
 	}
 	if bytes.HasSuffix(text, []byte{'\r'}) {
@@ -350,6 +352,9 @@ func (a *app) publishLines(ctx context.Context, by measure.Publisher, to string,
 	defer t.mu.Unlock()
 	t.countLocked()
 	a.note("%s", t.summary(source.count(), size, time.Since(start)))
+	if source.placed {
+		a.note("the partition in the lines was ignored: the key of each record chooses it, or an address such as orders/2")
+	}
 	if source.returns > 0 && source.returns >= source.count()-1 { // the last line may have no end
 		a.note("the lines end in CR LF, and each record has the CR; --crlf removes it")
 	}

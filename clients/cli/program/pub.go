@@ -40,9 +40,10 @@ func (a *app) pubCommand() *cobra.Command {
 		Long: "Publish BODY, a file, or standard input as one record, and print its address. Empty input makes an empty record.\n" +
 			"\n" +
 			"With --lines each line is a record. Lines end at LF; a CR is data unless --crlf is given. With --records each\n" +
-			"line is a record in the JSON that sub and get print with --json. Both read UTF-8, and UTF-16 with a byte-order\n" +
-			"mark. For up to two minutes they reconnect, and send unconfirmed records again. If some may be\n" +
-			"stored twice, standard error has their number. Without these flags nothing is sent again.\n" +
+			"line is a record in the JSON that sub and get print with --json; its topic, partition and offset are ignored.\n" +
+			"Both read UTF-8, and UTF-16 with a byte-order mark. For up to two minutes they reconnect, and send unconfirmed\n" +
+			"records again. If some may be stored twice, standard error has their number. Without these flags nothing is\n" +
+			"sent again.\n" +
 			"\n" +
 			"With --count, BODY, key and headers are templates: {{.Count}} is the record's number from 1, {{.Time}} the time,\n" +
 			"{{.Unix}} the time in seconds, {{random 8}} a random text of 8 letters and digits.\n" +
