@@ -54,6 +54,10 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	if !begun {
 		return r, true
 	}
+	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.share.running && (g.restored[at] || p.log.Truncations() != p.truncations) {
+		g.share.signal() // its goroutine may be reading, and has to correct the position itself
+		return nil, false
+	}
 	g.resumeLocked(at, log) // the offsets of lost records are used again
 	next, _ := g.state.Next(at)
 	if p := g.sharedLocked(t, at); p != nil {
