@@ -187,6 +187,9 @@ func (p *Parser) Buffered() int { return p.w - p.r }
 // OpenLine reports whether the unread input is an incomplete control line.
 func (p *Parser) OpenLine() bool { return p.w > p.r && bytes.IndexByte(p.buf[p.r:p.w], '\n') < 0 }
 
+// Unread returns the input that Next has not returned yet. It is valid until the next Buffer call.
+func (p *Parser) Unread() []byte { return p.buf[p.r:p.w] }
+
 // HandOver splits the unread input. p keeps the commands that taken, a copy of p, has already parsed. next gets the
 // rest and replaces the buffer for further reads. So one goroutine can handle p's commands while another reads.
 func (p *Parser) HandOver(taken, next *Parser) {

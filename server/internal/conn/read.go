@@ -258,6 +258,10 @@ func (c *conn) handleAll(cmd *line.Command) error {
 		}
 		for range commandsPerLook {
 			ok, err := c.parser.Next(cmd)
+			if err == nil && c.isInterrupted(cmd, ok) {
+				c.box.Answer(func(dst []byte) []byte { return append(dst, telnetNoMark...) })
+				return errTelnet
+			}
 			if err != nil || !ok {
 				if c.keepalive.pongDue {
 					c.handlePing()
