@@ -131,11 +131,6 @@ type Consumer struct {
 // The consumer reads partitions that are added to a topic from their first record, and also a topic that was deleted
 // and created again. It notices new partitions and new topics from a failed request, from the next METADATA (see
 // WithMetadataAge) and from every new connection.
-//
-// Close a consumer before you delete its topic, because otherwise it can miss records in one case. While the consumer
-// is paused or its buffer is full, it sends no requests. During that time, the topic may be deleted, created again and
-// filled beyond the consumer's position. The consumer then reads the new log from the old position, until the next
-// METADATA.
 func (c *Client) NewConsumer(ctx context.Context, addresses []string, opts ...ConsumerOption) (*Consumer, error) {
 	if len(addresses) == 0 {
 		return nil, invalid("there is no address to consume")

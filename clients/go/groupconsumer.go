@@ -125,7 +125,9 @@ func (c *Client) NewGroupConsumer(ctx context.Context, group string, topics []st
 	if fetching.UntilLatest {
 		return nil, invalid("a GroupConsumer does not end at the latest record; leave UntilLatest out")
 	}
-	g.consumer = c.newConsumer(g.opt.consumer)
+	g.consumer = c.newConsumer(append(g.opt.consumer, func(o *consumerOptions) {
+		o.Outdated = func(tag any) { g.member.Recommit(tag.(*member.Assignment)) }
+	}))
 	g.member = member.New(groupHost{g}, &c.opt.Options, g.opt.Options)
 	if err := g.member.Join(ctx); err != nil {
 		return nil, fmt.Errorf("join group %s: %w", group, err)

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -57,6 +58,7 @@ type fetchAsk struct {
 // fetchItem is one partition of a FETCH.
 type fetchItem struct {
 	name        string        // the topic's name in the request
+	topicID     string        // that the topic must have; empty: any
 	topic       *broker.Topic // nil if the topic does not exist
 	id          partition.ID
 	pos         address.Position
@@ -98,8 +100,32 @@ func (c *conn) newFetch(cmd *line.Command) (*fetch, *errcode.Error) {
 	for i := range ask.items {
 		it := &ask.items[i]
 		it.topic = c.broker().Lookup([]byte(it.name))
+		c.checkTopicID(it)
 	}
 	return &fetch{fetchAsk: ask, conn: c, now: c.pub.now, end: make(chan struct{}), wake: make(chan struct{}, 1)}, nil
+}
+
+// fetches is what a connection keeps from one FETCH to the next.
+type fetches struct {
+	poll     chan struct{}     // closed to end the long poll of the newest FETCH; may be nil
+	topicIDs map[string]string // by name: the ids that requests have named for existing topics
+}
+
+// checkTopicID refuses a topic that was deleted and created again, because the offset belongs to the earlier one. An id
+// also holds for later requests, so that these can be lines.
+func (c *conn) checkTopicID(it *fetchItem) {
+	if it.topic == nil {
+		return
+	}
+	if it.topicID != "" {
+		if c.topicIDs == nil {
+			c.topicIDs = make(map[string]string)
+		}
+		c.topicIDs[it.name] = string(clip([]byte(it.topicID)))
+	}
+	if want := c.topicIDs[it.name]; want != "" && want != it.topic.Meta.ID {
+		it.topic, it.fault = nil, errcode.TopicDeleted
+	}
 }
 
 // parseFetch parses the arguments of a FETCH, which stand on its line or in a JSON payload.
@@ -183,6 +209,7 @@ type fetchJSON struct {
 	Wait       json.RawMessage `json:"wait"` // "500ms", or a number of milliseconds
 	Partitions []struct {
 		Topic     string       `json:"topic"`
+		TopicID   string       `json:"topic_id"`
 		Partition partition.ID `json:"partition"`
 		Offset    int64        `json:"offset"`
 	} `json:"partitions"`
@@ -208,7 +235,7 @@ func (f *fetchAsk) readJSON(text []byte) *errcode.Error {
 		return errcode.New(errcode.BadJSON, "wait of FETCH is no time", `send "500ms", or a number of milliseconds`)
 	}
 	for _, p := range ask.Partitions {
-		f.items = append(f.items, fetchItem{name: p.Topic, id: p.Partition, pos: address.Position{Kind: address.Offset, N: p.Offset}})
+		f.items = append(f.items, fetchItem{name: p.Topic, topicID: p.TopicID, id: p.Partition, pos: address.Position{Kind: address.Offset, N: p.Offset}})
 	}
 	return nil
 }
@@ -236,7 +263,7 @@ func (f *fetchAsk) readWait(text json.RawMessage) error {
 // locate finds the partition and resolves the start position. It runs after this connection's earlier publishes.
 func (it *fetchItem) locate(ctx context.Context, nowMS int64) {
 	if it.topic == nil {
-		it.fault = errcode.UnknownTopic
+		it.fault = cmp.Or(it.fault, errcode.UnknownTopic)
 		return
 	}
 	p, err := it.topic.Partition(it.id)

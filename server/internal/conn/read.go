@@ -33,10 +33,10 @@ type conn struct {
 	pub    publisher
 
 	lifetime
-	quit bool          // QUIT was read
-	peer []byte        // arguments of PEER: another broker has connected; nil: it is a client
-	poll chan struct{} // closed to end the long poll of the newest FETCH; may be nil
-	down atomic.Bool   // the server is shutting down
+	fetches
+	quit bool        // QUIT was read
+	peer []byte      // arguments of PEER: another broker has connected; nil: it is a client
+	down atomic.Bool // the server is shutting down
 
 	live      livePublishers // publishes to live subjects
 	keepalive keepalive

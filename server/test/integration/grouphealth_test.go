@@ -110,3 +110,19 @@ func TestDeletingTheGroupOfABridgeWarns(t *testing.T) {
 	succeeds(t, s, nil, "group", "create", "bridge-house-orders")
 	prints(t, s, "group rm bridge-house-orders", "warning: a bridge may keep its position")
 }
+
+func TestFetchRefusesATopicWithAnotherID(t *testing.T) {
+	s := harness.Start(t)
+	l := s.Dial()
+	request(t, l, "SEND t x", "+OK t/0@0 disk")
+	l.Ask("TOPIC INFO t")
+	id := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(l.Read())[1]
+	body := `{"partitions":[{"topic":"t","topic_id":"` + id + `","partition":0,"offset":1}]}`
+	request(t, l, "FETCH "+itoa(len(body))+"\n"+body, "+OK")
+	request(t, l, "TOPIC DELETE t", "+OK t")
+	for range 2 {
+		request(t, l, "SEND t y", "+OK …")
+	}
+	request(t, l, "FETCH t/0@1", "PART t/0 -1 -1 TOPIC_DELETED")
+	expect(t, l, "+OK")
+}

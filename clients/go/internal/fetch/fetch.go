@@ -26,6 +26,8 @@ type Options struct {
 	Reuse          bool          // reuse the memory of released chunks
 	Ballast        bool          // make the garbage collector run less often while there is much to read
 	MetadataAge    time.Duration
+	// Outdated is called with the Tag of an Assignment whose topic was created again. It must not block.
+	Outdated func(tag any)
 }
 
 const (
@@ -125,6 +127,8 @@ type partitionState struct {
 	// Guarded by Fetcher.mu.
 	next     record.Offset // offset of the next record to fetch
 	end      record.Offset // with UntilLatest: offset at which reading ends; otherwise -1
+	topicID  string        // of the topic that next belongs to; empty: an assigned partition waits for METADATA
+	outdated time.Time     // since when an assigned partition has the id of a deleted topic
 	paused   bool
 	damaged  bool       // waits for a Seek past damage with an unknown end
 	failures int        // number of failures in a row
@@ -158,6 +162,7 @@ func (f *Fetcher) Add(topic, id string, only partition.ID, positions []Position)
 	f.sources = append(f.sources, &source{topic: topic, only: only, id: id})
 	for _, at := range positions {
 		p := f.addPartitionLocked(key{topic, at.Partition}, at.Offset)
+		p.topicID = id
 		p.high.Store(int64(at.HighWatermark))
 		if f.opt.UntilLatest {
 			p.end = at.HighWatermark
@@ -182,7 +187,7 @@ func (f *Fetcher) Assign(all []Assignment) {
 		f.addPartitionLocked(key{a.Topic, a.Partition}, a.Offset).tag = a.Tag
 	}
 	f.mu.Unlock()
-	f.findLeaders()
+	f.stale.Store(true)
 	f.interrupt()
 }
 

@@ -1,6 +1,7 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -39,9 +40,6 @@ func (f *Fetcher) topics() []string {
 	for _, s := range f.sources {
 		names = append(names, s.topic)
 	}
-	if !f.host.Clustered() {
-		return names
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.partitions { // a consumer group assigns partitions without a source
@@ -65,6 +63,7 @@ func (r *requester) refresh(ctx context.Context) error {
 			return err
 		}
 		r.mu.Lock()
+		moved = r.identifyLocked(topics) || moved
 		for i := range topics {
 			for _, s := range r.sources {
 				if s.topic == topics[i].Name {
@@ -80,6 +79,38 @@ func (r *requester) refresh(ctx context.Context) error {
 		r.interrupt()
 	}
 	return nil
+}
+
+const (
+	// noTopicID matches no topic.
+	noTopicID = "-"
+	// reassignTime is how long a partition of a topic that was created again waits for the group to assign or end it.
+	// Otherwise the assignment is for the new topic, and the earlier METADATA came from a broker that lagged.
+	reassignTime = 10 * time.Second
+)
+
+// identifyLocked gives assigned partitions the ids of their topics, which an ASSIGN does not have. It reports whether a
+// partition can be fetched that could not before.
+func (f *Fetcher) identifyLocked(topics []Topic) (changed bool) {
+	ids := make(map[string]string, len(topics))
+	for i := range topics {
+		ids[topics[i].Name] = cmp.Or(topics[i].ID, noTopicID)
+	}
+	for _, p := range f.partitions {
+		switch id := ids[p.topic]; {
+		case p.tag == nil || id == "":
+		case id == p.topicID:
+			p.outdated = time.Time{}
+		case id == noTopicID && p.topicID != "":
+		case p.topicID == "", p.topicID == noTopicID, p.next == 0, !p.outdated.IsZero() && time.Since(p.outdated) > reassignTime:
+			p.topicID, p.outdated, changed = id, time.Time{}, true
+		case p.outdated.IsZero():
+			if p.outdated = time.Now(); f.opt.Outdated != nil {
+				f.opt.Outdated(p.tag)
+			}
+		}
+	}
+	return changed
 }
 
 // compareLocked compares a source with the current metadata of its topic. It adds new partitions, and removes those of
@@ -101,6 +132,7 @@ func (f *Fetcher) compareLocked(s *source, t *Topic) {
 			continue
 		}
 		p := f.addPartitionLocked(at, 0)
+		p.topicID = t.ID
 		if f.opt.UntilLatest {
 			p.end = 0
 		}

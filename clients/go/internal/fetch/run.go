@@ -45,6 +45,7 @@ type requester struct {
 	requested []requested
 	found     int // index in requested at which the next call of find starts
 	text      []byte
+	named     map[string]string // by topic: the ids that the server checks on this connection
 	frame     line.Frame
 	conn      net.Conn
 	parser    *line.FrameParser
@@ -64,6 +65,7 @@ type requested struct {
 	epoch     int64
 	from      record.Offset
 	end       record.Offset
+	topicID   string
 }
 
 // isCurrentLocked reports whether the partition still waits for the requested records. Another requester may have
@@ -117,7 +119,7 @@ func (f *Fetcher) isFinal(err error) bool {
 
 // use fetches over a connection until it ends, and closes it. worked means that at least one FETCH was answered.
 func (r *requester) use(ctx context.Context, conn net.Conn, parser *line.FrameParser) (worked bool, _ error) {
-	r.conn, r.parser = conn, parser
+	r.conn, r.parser, r.named = conn, parser, make(map[string]string)
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	defer r.setBallast(false)
@@ -173,7 +175,7 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 		case p.retryAt.After(now):
 			pause = min(pause, p.retryAt.Sub(now))
 		default:
-			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end})
+			r.requested = append(r.requested, requested{p, p.epoch.Load(), p.next, p.end, p.topicID})
 			if p.leadership.IsReplicated() {
 				wait = r.opt.ReplicatedWait
 			}
@@ -192,7 +194,7 @@ func (r *requester) choose() (room int64, pause time.Duration) {
 
 // isWantedLocked reports whether more records of a partition should be fetched.
 func (f *Fetcher) isWantedLocked(p *partitionState) bool {
-	return !p.paused && !p.damaged && !p.verification.pending && (p.end < 0 || p.next < p.end) && f.final == nil
+	return (p.tag == nil || p.topicID != "") && !p.paused && !p.damaged && !p.verification.pending && (p.end < 0 || p.next < p.end) && f.final == nil
 }
 
 // release undoes the reservation of choose. The bytes that have arrived are now counted themselves.
@@ -289,18 +291,23 @@ func readError(err error) error {
 // requestBytesMost limits the length of a request's line. By default, servers accept lines of 4096 bytes.
 const requestBytesMost = 4000
 
-// encode encodes a FETCH for the chosen partitions. It uses JSON if their addresses do not fit on one line.
+// namingBytesMax keeps a request for thousands of topics within the server's limit. Later requests name their ids.
+const namingBytesMax = 256 << 10
+
+// encode encodes a FETCH for the chosen partitions. It uses JSON if their addresses do not fit on one line, or if
+// the server needs the id of a topic.
 func (r *requester) encode(room int64, wait time.Duration) {
 	ms := max(wait.Milliseconds(), 1)
 	b := append(r.text[:0], "FETCH"...)
+	fits := true
 	for i := range r.requested {
 		a := &r.requested[i]
 		b = address.AppendAddress(append(b, ' '), a.partition.topic, a.partition.id, a.from)
-		if len(b) > requestBytesMost {
+		if fits = len(b) <= requestBytesMost && r.named[a.partition.topic] == a.topicID; !fits {
 			break
 		}
 	}
-	if len(b) <= requestBytesMost {
+	if fits {
 		b = strconv.AppendInt(append(b, " max="...), room, 10)
 		b = strconv.AppendInt(append(b, " wait="...), ms, 10)
 		r.text = append(b, "ms\r\n"...)
@@ -313,7 +320,13 @@ func (r *requester) encode(room int64, wait time.Duration) {
 			body = append(body, ',')
 		}
 		name, _ := json.Marshal(a.partition.topic) // cannot fail for a string
-		body = fmt.Appendf(body, `{"topic":%s,"partition":%d,"offset":%d}`, name, a.partition.id, a.from)
+		body = fmt.Appendf(body, `{"topic":%s,"partition":%d,"offset":%d`, name, a.partition.id, a.from)
+		if r.named[a.partition.topic] != a.topicID && len(body) < namingBytesMax {
+			r.named[a.partition.topic] = a.topicID
+			id, _ := json.Marshal(a.topicID)
+			body = fmt.Appendf(body, `,"topic_id":%s`, id)
+		}
+		body = append(body, '}')
 	}
 	body = append(body, "]}"...)
 	b = strconv.AppendInt(append(b[:0], "FETCH "...), int64(len(body)), 10)
@@ -452,6 +465,7 @@ func (r *requester) handlePart() error {
 		r.reportDamage(a, r.link.Errors.Server(code, "the server says so", true))
 		return nil
 	case errcode.UnknownTopic, errcode.TopicDeleted, errcode.UnknownPartition:
+		delete(r.named, a.partition.topic)
 		r.expireMetadata()
 	}
 	r.postpone(a, code)

@@ -33,6 +33,13 @@ func (m *Member) Commit(ctx context.Context, positions []Position) error {
 // CommitAll works like Commit, for all records that were handed over to the application.
 func (m *Member) CommitAll(ctx context.Context) error { return m.store(ctx, m.tracker.processAll()) }
 
+// Recommit makes the next commit include an assignment. So the member notices if the server has ended it.
+func (m *Member) Recommit(a *Assignment) {
+	m.tracker.mu.Lock()
+	defer m.tracker.mu.Unlock()
+	a.committed = min(a.committed, a.processed-1)
+}
+
 func errNotOwner(topic string, id any) error {
 	return fmt.Errorf("%w: %s/%v", fault.ErrNotOwner, topic, id)
 }
