@@ -221,6 +221,10 @@ func (r *Relay) dispatch(f *line.Frame, text []byte) error {
 			return errOutOfStep
 		}
 		answer(text, nil)
+	case line.FrameAsyncErr:
+		if errcode.Code(f.Code) != errcode.ShuttingDown { // the client's own broker stays
+			r.client.Event(text)
+		}
 	default:
 		r.client.Event(text)
 	}

@@ -1,0 +1,28 @@
+package groups
+
+import (
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// A full disk can refuse the start positions and accept the shorter entry of Confirm.
+func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
+	for _, failure := range []*errcode.Error{nil, errcode.New(errcode.StorageFull, "the disk is full", "")} {
+		g, err := (&Coordinator{ctx: t.Context()}).newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := g.share.addLocked(nil)
+		g.members, g.unstored, m.confirming = map[string]Member{m.memberID: m}, failure != nil, true
+		fault := m.confirmStart(t.Context())
+		g.mu.Lock()
+		g.deleted = true // no tick follows
+		if refused := fault != nil && fault.Code.Retriable(); refused != (failure != nil) || refused != (len(g.members) == 0) || refused != m.Finished() {
+			t.Errorf("after %v: %v, with %d members", failure, fault, len(g.members))
+		}
+		g.mu.Unlock()
+	}
+}
