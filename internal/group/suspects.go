@@ -24,6 +24,8 @@ type isolation struct {
 	trial   int64 // number of the newest delivery of a suspect
 	doubted int64 // deliveries up to this number were in flight when another one timed out
 	stalled bool  // a delivery has timed out since the member's last report
+	// graceUntil is when a stalled member is trusted again after it has caused a record to be given up; 0: it has not.
+	graceUntil int64
 
 	// The member may have skipped its last record, as with backoff. So it gets another one at holdUntil, although it
 	// should have none. That pause doubles each time, so that a slow member runs out of records.
@@ -33,6 +35,13 @@ type isolation struct {
 
 // holdMin is the first value of isolation.hold.
 const holdMin = 5 * time.Second
+
+// A member that hangs looks like one that skips all records. It gets graceWaits times the time for an acknowledgement to
+// recover or be replaced, but at most graceMax. Waiting for ever would keep a series of bad records from being given up.
+const (
+	graceWaits = 10
+	graceMax   = 10 * time.Minute
+)
 
 // isolate notes the next delivery to a member. hold is how long a suspect stays alone; 0: the record is none.
 func (c *Consumers) isolate(l *consumerLoad, now int64, hold time.Duration) {
@@ -54,7 +63,9 @@ func (c *Consumers) isReserved(l *consumerLoad) bool {
 
 // isTrusted reports whether a timeout at a member is evidence against the record. A member that hangs would otherwise
 // use up the deliveries of records that others can process.
-func (c *Consumers) isTrusted(l *consumerLoad) bool { return !l.stalled || c.stalled == len(c.all) }
+func (c *Consumers) isTrusted(l *consumerLoad) bool {
+	return !l.stalled || c.stalled == len(c.all) && c.now >= l.graceUntil
+}
 
 func (c *Consumers) setStalled(l *consumerLoad, stalled bool) {
 	switch {
@@ -62,6 +73,7 @@ func (c *Consumers) setStalled(l *consumerLoad, stalled bool) {
 		c.stalled++
 	case !stalled && l.stalled:
 		c.stalled--
+		l.graceUntil = 0
 	}
 	l.stalled = stalled
 }
@@ -128,6 +140,8 @@ func (r *Records) expire(now time.Time, off record.Offset, o openRecord) {
 		only := o.sequence == l.sent && o.sequence == max(l.reached, l.doubted)+1
 		if o.sequence <= l.doubted || !only && o.sequence != l.trial || !r.members.isTrusted(l) {
 			o.doubtful, o.suspicion = true, max(o.suspicion, Suspect)
+		} else if r.rules.DeliverMax > 0 && o.attempts >= r.rules.DeliverMax && l.graceUntil == 0 {
+			l.graceUntil = now.Add(min(graceWaits*r.rules.wait(o.attempts), graceMax)).UnixNano()
 		}
 		l.doubted = l.sent
 		r.members.setStalled(l, true)

@@ -188,10 +188,19 @@ func TestHungMemberGivesUpNoRecordThatOthersProcess(t *testing.T) {
 	}
 }
 
+func TestOnlyMemberThatHangsHasTimeToBeReplaced(t *testing.T) {
+	s := newShop(Rules{AckWait: time.Second, DeliverMax: 2}, 50)
+	w := s.hire(&worker{does: on(hangs, 0)})
+	s.run(10 * time.Second)
+	w.does = on(crashes, 0)
+	s.run(time.Minute)
+	s.want(t, 0)
+}
+
 func TestMemberThatAcknowledgesNothingGivesAllRecordsUp(t *testing.T) {
 	s := newShop(Rules{AckWait: 100 * time.Millisecond, DeliverMax: 2}, 3)
 	s.hire(&worker{does: on(skips, 0, 1, 2)})
-	s.run(time.Second)
+	s.run(3 * time.Second)
 	if s.want(t, 0, 1, 2); s.deliveries != 6 {
 		t.Errorf("%d deliveries", s.deliveries)
 	}
@@ -217,7 +226,7 @@ func TestSkippedRecordsDoNotDelayOthersForTheirBackoff(t *testing.T) {
 	if done := s.r.DoneAbove().Count(); done != 9998 {
 		t.Errorf("%d later records are done", done)
 	}
-	s.run(25 * time.Minute)
+	s.run(40 * time.Minute)
 	s.want(t, 0, 1)
 }
 

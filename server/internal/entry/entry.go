@@ -54,7 +54,8 @@ type Position struct {
 	Epoch   record.Epoch  `json:"epoch"` // leader epoch of the partition
 	Next    record.Offset `json:"next"`
 	Skipped int64         `json:"skipped,omitempty"`
-	End     record.Offset `json:"end,omitempty"` // of a log in memory
+	End     record.Offset `json:"end,omitempty"`           // of a log in memory
+	Delay   int64         `json:"delayed_until,omitempty"` // with share=partitions; milliseconds since the epoch
 
 	// With share=records.
 	Done     [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)

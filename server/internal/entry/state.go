@@ -26,6 +26,7 @@ type State struct {
 	Retries       map[group.Partition]map[record.Offset]group.Retry
 	Copies        map[group.Partition]map[record.Offset]group.Copy
 	Ends          map[group.Partition]record.Offset // of logs in memory
+	Delays        map[LogID]time.Time
 	Epochs        map[LogID]record.Epoch
 	Redriven      deadletter.Ends
 	Undecided     []Place
@@ -59,7 +60,7 @@ func (s *State) Apply(e Entry) {
 func (s *State) change(e Entry) {
 	if e.Snapshot || s.Positions == nil {
 		*s = State{Positions: make(map[group.Partition]group.StoredPosition), Done: make(map[group.Partition]group.Ranges), Moves: make(map[group.Partition]int64),
-			Copies: make(map[group.Partition]map[record.Offset]group.Copy), Retries: make(map[group.Partition]map[record.Offset]group.Retry), Ends: make(map[group.Partition]record.Offset), Epochs: make(map[LogID]record.Epoch)}
+			Copies: make(map[group.Partition]map[record.Offset]group.Copy), Retries: make(map[group.Partition]map[record.Offset]group.Retry), Ends: make(map[group.Partition]record.Offset), Delays: make(map[LogID]time.Time), Epochs: make(map[LogID]record.Epoch)}
 	}
 	s.Lost, s.GivenUp = max(s.Lost, e.Lost), max(s.GivenUp, e.GivenUp)
 	if len(e.Redriven) > 0 {
@@ -93,6 +94,9 @@ func (s *State) change(e Entry) {
 		s.Moves[at], s.Epochs[LogID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
 		if s.Ends[at] = p.End; p.End == 0 {
 			delete(s.Ends, at)
+		}
+		if s.Delays[LogID{p.TopicID, p.Partition}] = time.UnixMilli(p.Delay); p.Delay == 0 {
+			delete(s.Delays, LogID{p.TopicID, p.Partition})
 		}
 		for _, tried := range p.Tried {
 			if s.Retries[at] == nil {

@@ -289,7 +289,7 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 		p.records.Reach(now, off, attempt)
 	}
 	if !s.group.sharesRecords() {
-		return p.applyInOrderLocked(a, now)
+		return s.applyInOrderLocked(p, a, now)
 	}
 	if s.consumer != "" { // in JetStream, a report about an earlier delivery counts, too
 		attempt = p.records.Attempts(off)

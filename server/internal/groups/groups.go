@@ -553,6 +553,9 @@ func (c *Coordinator) watchTopics() {
 	c.missing(gone, nil)
 	for {
 		c.forget(gone)
+		for _, g := range c.all() {
+			g.keepLetters()
+		}
 		var retry <-chan time.Time
 		if len(gone) > 0 {
 			retry = time.After(forgetRetry)
@@ -569,7 +572,6 @@ func (c *Coordinator) watchTopics() {
 		names, seen, changed, ok = c.broker.ChangedTopics(seen)
 		for _, g := range c.all() {
 			g.topicsChanged(names, !ok || len(names) == 0)
-			g.keepLetters()
 		}
 		if !ok || len(names) > 0 {
 			c.missing(gone, names)

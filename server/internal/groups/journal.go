@@ -386,6 +386,11 @@ func (g *Group) completePosition(p group.StoredPosition) entry.Position {
 
 func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
 	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped}
+	if g.share != nil && len(g.share.delays) > 0 {
+		if until := g.share.delays[entry.LogID{TopicID: p.TopicID, ID: p.ID}]; time.Until(until) > 0 {
+			e.Delay = until.UnixMilli()
+		}
+	}
 	if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		e.Epoch = g.epochLocked(t, p.Partition)
 		if t.Meta.Store() != catalog.DefaultStore {
@@ -458,9 +463,9 @@ func (g *Group) restore(s *entry.State) {
 	}
 	if g.sharesRecords() {
 		g.share.restore(positions, s)
-	} else if s.Lost > 0 {
+	} else if s.Lost > 0 || len(s.Delays) > 0 {
 		g.share = newSharing(g)
-		g.share.lost = s.Lost
+		g.share.lost, g.share.delays = s.Lost, s.Delays
 	}
 	if len(s.Topics) > 0 && !g.sharesRecords() {
 		g.patterns = map[string][]string{"": s.Topics}

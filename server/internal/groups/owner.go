@@ -6,6 +6,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them for it,
@@ -45,7 +46,7 @@ func (m *Consumer) Assign(_ string, generation group.Generation, positions []gro
 			s.removeLocked(old)
 		}
 		p := s.newPartition(s.group.state.Stored(at.Partition), nil)
-		p.owner = m
+		p.owner, p.pausedUntil = m, s.delays[p.logID()]
 		s.stampLocked(p)
 		p.stamp += int64(generation)
 		s.parts[at.Partition], s.list = p, append(s.list, p)
@@ -153,7 +154,7 @@ func (s *sharing) chooseLocked(p *sharedPartition, off record.Offset) (group.Con
 
 // applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too. It
 // returns false if it has no effect, for example because an earlier record was refused and all later ones are sent again.
-func (p *sharedPartition) applyInOrderLocked(a *Ack, now time.Time) bool {
+func (s *sharing) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if !p.records.IsInFlight(a.Of.Offset, a.Of.Attempt) {
 		return false
 	}
@@ -162,8 +163,11 @@ func (p *sharedPartition) applyInOrderLocked(a *Ack, now time.Time) bool {
 	case jetstream.Refused:
 		p.records.Rewind(now, a.Of.Offset)
 		p.pausedUntil = now.Add(a.Delay)
+		s.delays[p.logID()] = p.pausedUntil
 	default:
 		p.records.AckRange(group.Range{From: p.records.Position(), To: a.Of.Offset + 1})
 	}
 	return true
 }
+
+func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.at.ID} }

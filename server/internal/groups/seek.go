@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // SeekRequest says where a group continues.
@@ -98,6 +99,7 @@ func (c *Coordinator) Seek(ctx context.Context, name string, r SeekRequest) (Mov
 func (s *sharing) seekLocked(to []group.Position) {
 	for _, at := range to {
 		p := s.parts[at.Partition]
+		delete(s.delays, entry.LogID{TopicID: s.group.state.Stored(at.Partition).TopicID, ID: at.ID})
 		switch {
 		case s.group.sharesRecords():
 			s.group.takeElectionLocked(at.Partition) // the new position refers to the present log

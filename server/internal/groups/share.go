@@ -15,15 +15,15 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/entry"
 )
 
 // sharing sends records to the queue subscriptions of a group: each record to any of them, or with share=partitions to
 // the owner of its partition. While there are subscriptions, one goroutine reads the log and sends the records, see
 // deliver.go. It alone uses the cursors; everything else is guarded by the group's lock.
 type sharing struct {
-	group  *Group
-	wake   chan struct{} // one element: the goroutine has something to do
-	failed atomic.Bool   // changes were not stored
+	group *Group
+	wake  chan struct{} // one element: the goroutine has something to do
 
 	members   group.Consumers
 	consumers map[group.Consumer]*Consumer // also those that have left and have records in their output
@@ -33,16 +33,23 @@ type sharing struct {
 	replaced  []*sharedPartition // the goroutine releases their cursors
 	out       Delivery           // that is being sent
 	running   bool
-	saveAt    time.Time              // when changes are stored; zero: there are none
-	checkAt   time.Time              // when members are checked
-	waiting   []func(*errcode.Error) // for the next changes to be stored
-	deferred  []Ack                  // see deferLocked
+	checkAt   time.Time                 // when members are checked
+	deferred  []Ack                     // see deferLocked
+	delays    map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
 
 	filter filter
+	saving
 	apiConsumer
 	replies
 	deadLetters
 	counts
+}
+
+// saving is the state of storing the progress, see progress.go.
+type saving struct {
+	failed  atomic.Bool            // changes were not stored
+	saveAt  time.Time              // when changes are stored; zero: there are none
+	waiting []func(*errcode.Error) // for the next changes to be stored
 }
 
 // replies is what reply subjects are made of, see subjectLocked.
@@ -164,7 +171,7 @@ func (m *Consumer) noteSent(p *sharedPartition, off record.Offset) {
 
 func newSharing(g *Group) *sharing {
 	s := &sharing{group: g, wake: make(chan struct{}, 1), consumers: make(map[group.Consumer]*Consumer), parts: make(map[group.Partition]*sharedPartition)}
-	s.streams = make(map[string]string)
+	s.streams, s.delays = make(map[string]string), make(map[entry.LogID]time.Time)
 	s.apiConsumer = newAPIConsumer(&g.meta)
 	s.setMembers()
 	return s

@@ -126,3 +126,20 @@ func TestAnswerToNakPrecedesTheNextDelivery(t *testing.T) {
 		expect(t, l, "+OK")
 	}
 }
+
+func TestDelayOfAnOwnedPartitionOutlastsARestart(t *testing.T) {
+	s := harness.Start(t)
+	l := s.Dial()
+	request(t, l, "TOPIC CREATE jobs partitions=2", "+OK jobs")
+	request(t, l, "GROUP CREATE jobs:workers ack=explicit", "+OK jobs:workers")
+	request(t, l, "SEND jobs/0 later", "+OK jobs/0@0 disk")
+	report(t, s, nextJob(t, subscribeJobs(t, s), 0, 1), `-NAK {"delay":3600000000000}`)
+	s.Kill()
+	s.Restart()
+	l = subscribeJobs(t, s)
+	for i := range 2 {
+		request(t, s.Dial(), "SEND jobs/1 now", "+OK …")
+		expect(t, l, fmt.Sprintf("MSG jobs/1@%d …", i))
+		l.Read()
+	}
+}
