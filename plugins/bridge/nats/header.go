@@ -85,6 +85,7 @@ type source struct {
 	time     time.Time
 	stream   string // empty for a core message
 	sequence uint64
+	again    bool // the server has refused this core message once
 }
 
 // topicOf returns the topic for a message.

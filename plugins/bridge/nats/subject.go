@@ -17,6 +17,9 @@ import (
 // pendingBytesMax limits the core messages that wait in memory while the Trunkline server is away.
 const pendingBytesMax = 256 << 20
 
+// oversizeMax limits the messages that wait for a second attempt. Further ones are lost.
+const oversizeMax = 256
+
 // subjectImport copies core messages into topics. NATS does not repeat them, so a session keeps its connections, and
 // both clients reconnect.
 type subjectImport struct {
@@ -33,6 +36,7 @@ type subjectSession struct {
 	producer   *trunkline.Producer
 	subscribed atomic.Bool
 	unlock     chan struct{} // one slot; the lock is lost, or another process should get it
+	oversize   chan *source  // messages that the server has refused, because a limit was lowered during the session
 	inFlight   atomic.Int64  // messages that have left the subscription and have no outcome
 	waiting    int           // messages in the subscription at the last look
 	overflown  int           // messages that the subscription had dropped at the last look
@@ -52,7 +56,7 @@ func (in *subjectImport) session(parent context.Context) error {
 	defer func() { _ = client.Close() }() // the outcome of each record was reported
 	server := serverID(client)
 	in.records.self = in.bridge.config.Name + "-" + server
-	s := &subjectSession{subjectImport: in, unlock: make(chan struct{}, 1), dead: in.bridge.deadLetters(in.flow, client)}
+	s := &subjectSession{subjectImport: in, unlock: make(chan struct{}, 1), oversize: make(chan *source, oversizeMax), dead: in.bridge.deadLetters(in.flow, client)}
 	if s.targets, err = openTargets(ctx, client, in.records.fixed); err != nil {
 		return err
 	}
@@ -69,6 +73,9 @@ func (in *subjectImport) session(parent context.Context) error {
 	}
 	defer in.lock.release()
 	copying, stop := context.WithCancel(context.WithoutCancel(ctx)) // messages that have arrived are copied after the end of ctx
+	var again sync.WaitGroup
+	again.Go(func() { s.resubmit(copying) })
+	defer again.Wait()
 	defer stop()
 	sub, err := nc.QueueSubscribe(in.in.Subject, in.bridge.config.ConsumerName(in.in, server), func(m *natsgo.Msg) { s.message(copying, m) })
 	if err != nil {
@@ -146,10 +153,30 @@ func (s *subjectSession) message(ctx context.Context, m *natsgo.Msg) {
 		s.flow.looped.Add(1)
 		return
 	}
+	s.inFlight.Add(1)
+	s.copy(ctx, &source{subject: m.Subject, header: m.Header, data: m.Data, time: time.Now()})
+}
+
+// resubmit compares oversize messages with the present limits, and so makes them dead letters, until ctx ends.
+func (s *subjectSession) resubmit(ctx context.Context) {
+	for {
+		select {
+		case m := <-s.oversize:
+			m.again = true
+			s.copy(ctx, m)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// copy submits a message in flight, and retries until ctx ends.
+func (s *subjectSession) copy(ctx context.Context, in *source) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.inFlight.Add(1)
-	in := &source{subject: m.Subject, header: m.Header, data: m.Data, time: time.Now()}
+	if in.again {
+		clear(s.targets.known)
+	}
 	for failures := 1; ; failures++ {
 		err := ctx.Err()
 		if err == nil {
@@ -177,7 +204,7 @@ func (s *subjectSession) submit(ctx context.Context, m *source) error {
 	if err == nil {
 		err = produce(ctx, s.producer, topic, r, func(_ trunkline.Ack, err error) {
 			if err != nil {
-				s.drop(err)
+				s.handleFailure(m, err)
 				return
 			}
 			s.flow.copied(bytes)
@@ -191,6 +218,18 @@ func (s *subjectSession) submit(ctx context.Context, m *source) error {
 		s.inFlight.Add(-1)
 	}
 	return err
+}
+
+// handleFailure handles the failure of a message in flight. It does not block.
+func (s *subjectSession) handleFailure(m *source, err error) {
+	if errors.Is(err, trunkline.ErrTooLarge) && !m.again {
+		select {
+		case s.oversize <- m:
+			return
+		default:
+		}
+	}
+	s.drop(err)
 }
 
 // drop counts a message in flight as lost.
@@ -238,4 +277,5 @@ func (s *subjectSession) end(sub *natsgo.Subscription, stop func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.producer.Close(ctx) // the outcome of each record is reported
+	s.flow.dropped.Add(int64(len(s.oversize)))
 }

@@ -229,6 +229,30 @@ func TestImportGivesUpWhatNoTopicCanStore(t *testing.T) {
 	}
 }
 
+func TestImportGivesUpAMessageAboveALoweredLimit(t *testing.T) {
+	t.Parallel()
+	for name, source := range map[string]string{"stream": "stream: IN", "core": "subject: in"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := start(t, "import:\n  - {"+source+", to: t}")
+			h.stream("IN", "in")
+			c := h.dial()
+			harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
+			if err := c.AlterTopic(t.Context(), "t", map[string]string{"message.bytes": "1KiB"}); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := h.js.Publish(t.Context(), "in", make([]byte, 2000)); err != nil {
+				t.Fatal(err)
+			}
+			h.publish("in", 0, 3)
+			h.wantNumbers(c, "t", 0, 3)
+			if letter := h.read(c, deadLetters, 1)[0]; len(letter.Value) != 2000 {
+				t.Errorf("the dead letter has %d bytes", len(letter.Value))
+			}
+		})
+	}
+}
+
 func TestImportWaitsWhileItsSubscriptionIsDenied(t *testing.T) {
 	t.Parallel()
 	h := prepare(t, denying(`subscribe: {deny: "in"}`), login+"import:\n  - {subject: in, to: t}")
