@@ -33,7 +33,7 @@ func TestQueueSubscriptionOwnsPartitions(t *testing.T) {
 	}
 	groupHas(t, s, `"lag":0,`)
 	request(t, two, "SUB jobs workers 2", "+OK")
-	groupHas(t, s, `"settled":true`, `"partitions":1}`)
+	groupHas(t, s, `"settled":true`, `"partitions":1,"address"`)
 	request(t, l, "SEND jobs/0 x", "+OK jobs/0@3 disk")
 	request(t, l, "SEND jobs/1 y", "+OK jobs/1@0 disk")
 	first, second := one, two // either partition may have moved
@@ -159,7 +159,7 @@ func TestSilentOwnerHasNoPartitionsUntilItAnswers(t *testing.T) {
 	_, id, _ := strings.Cut(l.Read(), `"member_list":[{"id":"`)
 	id, _, _ = strings.Cut(id, `"`)
 	request(t, other, "SUB jobs workers 1", "+OK")
-	groupHas(t, s, `"id":"`+id+`","connected":true,"topics":["jobs"],"partitions":0}`, `"partitions":1}`)
+	groupHas(t, s, `"id":"`+id+`","connected":true,"topics":["jobs"],"partitions":0,"address"`, `"partitions":1,"address"`)
 	request(t, l, "SEND jobs y", "+OK jobs/0@1 disk")
 	harness.Eventually(t, "the other member has the partition", func() bool {
 		l.Send("GROUP LAG jobs:workers\n")
