@@ -312,9 +312,14 @@ func isFull(c nats.ConsumerInfo) bool {
 func (r *run) readPushed(name string, c *consumer) {
 	r.t.Helper()
 	var info nats.ConsumerInfo
-	harness.Eventually(r.t, "the push consumer is idle", func() bool {
-		info = r.info(name)
-		return info.Delivered.Consumer >= c.expected && (info.NumPending == 0 || isFull(info))
+	r.converge("push consumer "+name, func(s *side) string {
+		if s == r.sides[0] {
+			return "idle"
+		}
+		if info = r.info(name); info.Delivered.Consumer >= c.expected && (info.NumPending == 0 || isFull(info)) {
+			return "idle"
+		}
+		return fmt.Sprintf("%+v", info)
 	})
 	if n := int(info.Delivered.Consumer - c.pushed); n > 0 {
 		r.take("pushed by "+name, c, func(s *side) ([]delivery, string) { return s.receive(s.pushed[name], n) })
