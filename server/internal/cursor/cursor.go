@@ -122,8 +122,8 @@ func (c *Cursor) selected(ctx context.Context, end record.Offset, r *record.Reco
 			c.next = max(c.next, end)
 			return 0, false, nil
 		}
-		if c.reader != nil && next > c.reader.Offset()+seekRecords {
-			c.Release()
+		if c.reader != nil && next > c.reader.Offset() && (next > c.reader.Offset()+seekRecords || c.reader.Offset() < c.part.Log().LogStart()) {
+			c.Release() // the records in between are many, or were deleted
 		}
 		c.next = next
 		off, ok, err := c.read(ctx, end, r)
