@@ -11,8 +11,8 @@
 //   - Export: a consumer group stores the positions. They are committed after the NATS server has acknowledged the
 //     messages. JetStream drops repeated messages by their id.
 //
-// A session holds the lock of its flow, so processes with the same configuration take turns. A message that can never be
-// copied becomes a dead letter, and the session continues.
+// In a cluster, a session holds the lock of its flow, so brokers with the same configuration take turns. A message that
+// can never be copied becomes a dead letter, and the session continues.
 package nats
 
 import (
@@ -28,6 +28,8 @@ import (
 type Options struct {
 	Config bridge.Config // checked
 	Logger *slog.Logger
+	// Standalone says that no server runs this bridge. Then it takes turns with others also without a cluster.
+	Standalone bool
 }
 
 // Bridge is a running bridge.
@@ -49,7 +51,7 @@ func Start(o Options) (*Bridge, error) {
 	for i := range b.config.Import {
 		in := &b.config.Import[i]
 		f := newFlow(bridge.DirectionImport, in.From(), in.To, b.log)
-		l := newLock(&b.config, bridge.Redacted(b.config.NATS), b.config.Domain, in.From(), in.Consumer)
+		l := newLock(&b.config, o.Standalone, bridge.Redacted(b.config.NATS), b.config.Domain, in.From(), in.Consumer)
 		convert, err := newRecorder(in)
 		if err != nil {
 			cancel()
@@ -69,7 +71,7 @@ func Start(o Options) (*Bridge, error) {
 			cancel()
 			return nil, err
 		}
-		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(&b.config, b.config.GroupName(out)), outcomes: map[string]error{}}
+		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(&b.config, o.Standalone, b.config.GroupName(out)), outcomes: map[string]error{}}
 		b.flows, sessions = append(b.flows, f), append(sessions, e.session)
 	}
 	for i, f := range b.flows {

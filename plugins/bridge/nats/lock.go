@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -39,6 +40,7 @@ var errStandby = errors.New("another process runs this import or export")
 type lock struct {
 	config *bridge.Config
 	group  string
+	always bool   // also on a server without a cluster, where no other broker can have the bridge
 	former string // id of the last membership, which the server may not have ended yet
 
 	client *trunkline.Client // nil while the lock is not held
@@ -49,9 +51,9 @@ type lock struct {
 }
 
 // newLock returns the lock of a flow. Flows with the same identity exclude each other.
-func newLock(c *bridge.Config, identity ...string) *lock {
+func newLock(c *bridge.Config, always bool, identity ...string) *lock {
 	sum := sha256.Sum256([]byte(strings.Join(identity, "\n")))
-	return &lock{config: c, group: fmt.Sprintf("bridge-%s-lock-%x", c.Name, sum[:4]), begin: time.Now()}
+	return &lock{config: c, always: always, group: fmt.Sprintf("bridge-%s-lock-%x", c.Name, sum[:4]), begin: time.Now()}
 }
 
 // await acquires the lock, and keeps f on standby while another process holds it.
@@ -65,6 +67,10 @@ func (l *lock) acquire(ctx context.Context, taken func() error, lost func(error)
 	client, err := dialTrunkline(ctx, l.config, trunkline.WithoutRetry()) // the membership must not be renewed unnoticed
 	if err != nil {
 		return err
+	}
+	if needed, err := l.isNeeded(ctx, client); err != nil || !needed {
+		l.awake.Store(math.MaxInt64) // no pause matters
+		return errors.Join(err, client.Close())
 	}
 	for {
 		member, err := l.join(ctx, client)
@@ -86,6 +92,19 @@ func (l *lock) acquire(ctx context.Context, taken func() error, lost func(error)
 			return err
 		}
 	}
+}
+
+func (l *lock) isNeeded(ctx context.Context, client *trunkline.Client) (bool, error) {
+	if l.always {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	info, err := client.ClusterInfo(ctx)
+	if errors.Is(err, trunkline.ErrNotSupported) { // a server of a version without clusters
+		return false, nil
+	}
+	return err == nil && info.Level > 0, err
 }
 
 // join returns the only member of the group. It returns errStandby if the group has another member, and nothing if

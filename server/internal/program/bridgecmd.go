@@ -51,7 +51,7 @@ func runBridges(args, env []string, stderr io.Writer) int {
 		if c.Server == "" {
 			c.Server = cfg.Listen
 		}
-		b, err := nats.Start(nats.Options{Config: c, Logger: log.With("bridge", c.Name)})
+		b, err := nats.Start(nats.Options{Config: c, Logger: log.With("bridge", c.Name), Standalone: true})
 		if err != nil {
 			_, _ = fmt.Fprintf(stderr, "trunkline-server: bridge %s: %v\n", c.Name, err)
 			code = exitFailed

@@ -197,6 +197,9 @@ func TestServerEndsWithItsBridges(t *testing.T) {
 	h.stream("A", "a")
 	c := h.dial()
 	harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
+	if groups, err := c.Groups(t.Context()); !harness.InCluster() && (len(groups) > 0 || err != nil) {
+		t.Errorf("a single server has the groups %v, %v", groups, err)
+	}
 	if code := h.trunkline.Term(); code != 0 {
 		t.Errorf("the server ended with %d", code)
 	}
