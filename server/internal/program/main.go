@@ -66,7 +66,11 @@ func run(args, env []string, stderr io.Writer) int {
 		return refuse(err, stderr)
 	}
 	secret, err := readSecret(cfg.Cluster.SecretFile)
-	if err != nil && cfg.Test { // a start reports it when it needs the secret
+	switch {
+	case err == nil || !cfg.Test: // a start reports it when it needs the secret
+	case isForAnotherMachine(cfg.Cluster.SecretFile):
+		_, _ = fmt.Fprintf(stderr, "cluster.secret_file is not checked, because this machine has no %s\n", serviceDir)
+	default:
 		return refuse(err, stderr)
 	}
 	if w := secretWarning(cfg.Cluster.SecretFile, secret); w != "" {

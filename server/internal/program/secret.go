@@ -4,8 +4,11 @@ package program
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -27,6 +30,16 @@ func readSecret(path string) ([]byte, error) {
 		return nil, fmt.Errorf("cluster.secret_file %s has %d bytes; write at least %d random ones, the same for all brokers", path, len(secret), secretBytesMin)
 	}
 	return secret, nil
+}
+
+// serviceDir has the configuration of an installed service.
+const serviceDir = "/etc/trunkline"
+
+// isForAnotherMachine reports whether a file belongs to the service, and the service is not installed. So the
+// configuration of a broker can be checked on a workstation, which does not have the secret.
+func isForAnotherMachine(path string) bool {
+	_, err := os.Stat(serviceDir)
+	return filepath.Dir(path) == serviceDir && errors.Is(err, fs.ErrNotExist)
 }
 
 // secretWarning names the invisible bytes that an editor may have added to a secret, or returns "". They stay part of the
