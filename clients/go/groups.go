@@ -63,8 +63,8 @@ type GroupLag struct {
 	Name       string              `json:"name"`
 	Lag        int64               `json:"lag"`         // records that the group has not processed yet
 	LagSeconds float64             `json:"lag_seconds"` // age of the oldest record that is not processed
-	Partitions []GroupPartitionLag `json:"partitions"`
 	MemberList []GroupMember       `json:"member_list,omitempty"` // only if the members share records
+	Partitions []GroupPartitionLag `json:"partitions"`
 }
 
 // GroupPartitionLag describes how far a consumer group is behind in one partition. Unknown offsets are -1.

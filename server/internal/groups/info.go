@@ -70,8 +70,8 @@ type Lag struct {
 	Name       string         `json:"name"`
 	Lag        int64          `json:"lag"`         // records
 	LagSeconds float64        `json:"lag_seconds"` // age of the oldest record that was not committed
-	Partitions []PartitionLag `json:"partitions"`
 	Members    []MemberInfo   `json:"member_list,omitempty"` // with share=records, where partitions have no owners
+	Partitions []PartitionLag `json:"partitions"`
 }
 
 // PartitionLag describes one partition of a group. Unknown offsets are -1.
