@@ -61,8 +61,8 @@ type GroupMember struct {
 // GroupLag describes how far a consumer group is behind, in the protocol's JSON.
 type GroupLag struct {
 	Name       string              `json:"name"`
-	Lag        int64               `json:"lag"`         // records that the group has not processed yet
-	LagSeconds float64             `json:"lag_seconds"` // age of the oldest record that is not processed
+	Lag        int64               `json:"lag"`                   // records that the group has not processed yet
+	LagSeconds float64             `json:"lag_seconds"`           // age of the oldest record that is not processed
 	MemberList []GroupMember       `json:"member_list,omitempty"` // only if the members share records
 	Partitions []GroupPartitionLag `json:"partitions"`
 }

@@ -162,6 +162,11 @@ func TestQueueConsumerExtendsTheTimeOfWaitingRecords(t *testing.T) {
 			}
 		}
 	})
+	t.Run("the next one more often, until the application may hang", func(t *testing.T) {
+		if q := waiting(); q.nextWaiting(after(1)) != "0" || q.nextWaiting(after(25)) != "" {
+			t.Errorf("got %q and %q", q.nextWaiting(after(1)), q.nextWaiting(after(25)))
+		}
+	})
 	t.Run("not if the application hangs", func(t *testing.T) {
 		q := waiting()
 		q.waiting[2].until = after(40)

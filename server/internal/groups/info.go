@@ -68,8 +68,8 @@ type MemberInfo struct {
 // Lag describes how far a group is behind.
 type Lag struct {
 	Name       string         `json:"name"`
-	Lag        int64          `json:"lag"`         // records
-	LagSeconds float64        `json:"lag_seconds"` // age of the oldest record that was not committed
+	Lag        int64          `json:"lag"`                   // records
+	LagSeconds float64        `json:"lag_seconds"`           // age of the oldest record that was not committed
 	Members    []MemberInfo   `json:"member_list,omitempty"` // with share=records, where partitions have no owners
 	Partitions []PartitionLag `json:"partitions"`
 }
