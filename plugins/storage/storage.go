@@ -62,6 +62,9 @@ type Partition struct {
 // String is the directory's name, as in Kafka: "orders-2".
 func (p Partition) String() string { return fmt.Sprintf("%s-%d", p.Topic, p.ID) }
 
+// Address is the partition as clients and logs write it: "orders/2".
+func (p Partition) Address() string { return fmt.Sprintf("%s/%d", p.Topic, p.ID) }
+
 // LeaseEpoch counts the leases of a partition within a plugin instance and beyond: it only grows.
 type LeaseEpoch uint64
 

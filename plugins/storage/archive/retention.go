@@ -69,7 +69,7 @@ func (s *Store) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed,
 	p.mu.Unlock()
 	for i := range objects[:gone] {
 		if err := s.bucket.Delete(p.key(objects[i].name())); err != nil {
-			s.log.Warn("object below the log start is not deleted before the next start", "partition", p.name.String(), "err", err)
+			s.log.Warn("object below the log start is not deleted before the next start", "partition", p.name.Address(), "err", err)
 			break
 		}
 	}

@@ -168,7 +168,7 @@ func (s *Store) moveIn(ctx context.Context, r storage.OpenRequest) error {
 	if dropped, err := v.dropAborted(ctx); err != nil {
 		return fmt.Errorf("%s %w", name, err)
 	} else if dropped > 0 {
-		s.log.Info("skipped records of aborted transactions", "partition", name, "batches", dropped)
+		s.log.Info("skipped records of aborted transactions", "partition", r.Partition.Address(), "batches", dropped)
 		if err := v.inspect(ctx); err != nil {
 			return fmt.Errorf("%s %w", name, err)
 		}
@@ -181,9 +181,9 @@ func (s *Store) moveIn(ctx context.Context, r storage.OpenRequest) error {
 	}
 	failpoint.Hit("plugin.adopt.dressed")
 	for _, f := range v.emptied {
-		s.log.Warn("skipped an empty segment; compaction probably removed its records", "partition", name, "segment", f.base)
+		s.log.Warn("skipped an empty segment; compaction probably removed its records", "partition", r.Partition.Address(), "segment", f.base)
 	}
-	s.log.Info("partition adopted", "partition", name, "from", v.segments[0].Base, "to", v.next)
+	s.log.Info("partition adopted", "partition", r.Partition.Address(), "from", v.segments[0].Base, "to", v.next)
 	return s.disk.move(dir, s.disk.partition(name))
 }
 

@@ -69,10 +69,16 @@ func (s *Store) parked(ctx context.Context, p *part, r storage.OpenRequest) (sta
 	if r.Ceiling >= 0 && st.active().Next > r.Ceiling || s.tidy(ctx, p) != nil {
 		return state{}, false
 	}
-	active := st.active()
-	info, err := s.disk.fs.Stat(segmentPath(s.disk.partition(p.name), active.Base))
+	dir, active := s.disk.partition(p.name), st.active()
+	info, err := s.disk.fs.Stat(segmentPath(dir, active.Base))
 	if err != nil || info.Size != active.Size || info.Dev != active.dev || info.Ino != active.ino {
 		return state{}, false
+	}
+	// Other closed segments can be mended, but no replica has the trimmed batches of the first.
+	if first := st.segments[0]; first.Base < st.logStart {
+		if info, err := s.disk.fs.Stat(segmentPath(dir, first.Base)); err != nil || info.Size != first.Size {
+			return state{}, false
+		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,7 +174,7 @@ func (s *Store) identify(ctx context.Context, r storage.OpenRequest) (built bool
 	id, err := s.topicID(dir)
 	if _, known := s.recoveryPoints.get(r.Partition); known && errors.Is(err, errUnidentified) {
 		// The recovery point checkpoint lists this partition with its topic id. So the directory belongs to this topic.
-		s.log.Warn("rewriting partition.metadata", "partition", r.Partition.String(), "err", err)
+		s.log.Warn("rewriting partition.metadata", "partition", r.Partition.Address(), "err", err)
 		if id, err = r.Partition.TopicID, s.writeIdentity(dir, r.Partition.TopicID); err != nil {
 			return false, err
 		}
@@ -181,14 +187,14 @@ func (s *Store) identify(ctx context.Context, r storage.OpenRequest) (built bool
 		if err != nil {
 			return false, fmt.Errorf("set a directory of topic id %s aside: %w", id, err)
 		}
-		s.log.Warn("moved away the directory of another topic id", "partition", r.Partition.String(), "want", r.Partition.TopicID, "found", id, "now", aside)
+		s.log.Warn("moved away the directory of another topic id", "partition", r.Partition.Address(), "want", r.Partition.TopicID, "found", id, "now", aside)
 	case errors.Is(err, errUnidentified) && r.Create:
 		// The store gives a directory its final name only when it is complete. So the store has not created this one.
 		aside, err := s.disk.moveAside(dir, s.disk.quarantined(r.Partition.String(), "unknown"))
 		if err != nil {
 			return false, fmt.Errorf("set an unidentified directory aside: %w", err)
 		}
-		s.log.Warn("moved away an unidentified directory", "partition", r.Partition.String(), "now", aside)
+		s.log.Warn("moved away an unidentified directory", "partition", r.Partition.Address(), "now", aside)
 	case errors.Is(err, errUnidentified):
 		return false, s.setAside(r.Partition, err.Error())
 	case !errors.Is(err, fs.ErrNotExist):
@@ -316,7 +322,7 @@ func (s *Store) setAside(which storage.Partition, reason string) error {
 	if err != nil {
 		return fmt.Errorf("quarantine (%s): %w", reason, err)
 	}
-	s.log.Error("partition quarantined", "partition", which.String(), "reason", reason, "now", aside)
+	s.log.Error("partition quarantined", "partition", which.Address(), "reason", reason, "now", aside)
 	return fmt.Errorf("%w; %s: %s", storage.ErrQuarantined, s.restoreAdvice(which, aside), reason)
 }
 

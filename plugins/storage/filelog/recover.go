@@ -206,7 +206,7 @@ func (v *recovery) empty() error {
 	if err := d.removeLowest(v.dir, old); err != nil {
 		return err
 	}
-	v.store.log.Warn("log ends below its start; continuing with an empty log", "partition", v.r.Partition.String(), "end", v.next, "start", v.start)
+	v.store.log.Warn("log ends below its start; continuing with an empty log", "partition", v.r.Partition.Address(), "end", v.next, "start", v.start)
 	v.segments = []*segment{{Segment: storage.Segment{Base: v.start, Next: v.start, MaxTimestamp: -1}, x: noIndexes()}}
 	v.next = v.start
 	return nil
@@ -369,7 +369,7 @@ func (v *recovery) removeEnd(ctx context.Context, e end) (*storage.Cut, error) {
 	if cut.Reason == "" {
 		cut.Reason = "an earlier cut was not finished"
 	}
-	v.store.log.Warn("log cut", "partition", v.r.Partition.String(), "offset", cut.Offset, "bytes", cut.Bytes,
+	v.store.log.Warn("log cut", "partition", v.r.Partition.Address(), "offset", cut.Offset, "bytes", cut.Bytes,
 		"reason", cut.Reason, "dirty", cut.Dirty, "saved", cut.SavedAs)
 	return &cut, nil
 }

@@ -112,7 +112,7 @@ func (s *Store) restartIfDue(ctx context.Context, r storage.OpenRequest) error {
 	if err := s.disk.fs.Remove(mark); err != nil {
 		return err
 	}
-	s.log.Info("removed all records of a replica", "partition", r.Partition.String(), "start", start)
+	s.log.Info("removed all records of a replica", "partition", r.Partition.Address(), "start", start)
 	return s.disk.fs.SyncDir(dir)
 }
 
@@ -139,7 +139,7 @@ func (s *Store) resetCheckpoints(ctx context.Context, which storage.Partition, s
 
 // replace starts an empty log for a partition that is in quarantine or whose directory has no segment.
 func (s *Store) replace(ctx context.Context, r storage.OpenRequest, cause error) (storage.Opened, state, error) {
-	s.log.Warn("replacing a lost replica by an empty log", "partition", r.Partition.String(), "cause", cause)
+	s.log.Warn("replacing a lost replica by an empty log", "partition", r.Partition.Address(), "cause", cause)
 	_, err := s.disk.fs.Stat(s.disk.partition(r.Partition.String()))
 	switch {
 	case err == nil:

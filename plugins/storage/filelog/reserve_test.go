@@ -313,7 +313,7 @@ func TestRecoverySaysHowFarItIs(t *testing.T) {
 		if n := strings.Count(log.String(), "msg=recovering"); n < took-1 || n > took || took < 3 {
 			t.Errorf("%d lines in %d seconds:\n%s", n, took, log.String())
 		}
-		if !strings.Contains(log.String(), "partition=orders-2 percent=") {
+		if !strings.Contains(log.String(), "partition=orders/2 percent=") {
 			t.Errorf("log: %s", log.String())
 		}
 		if last := reports[len(reports)-1]; len(reports) < 8 || last.Done != int64(len(segment)) || last.Total != int64(len(segment)) {

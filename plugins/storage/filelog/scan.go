@@ -35,7 +35,7 @@ func (v *recovery) countScanned(ctx context.Context, n int64) {
 	}
 	if now.Sub(v.progress.logged) >= progressEvery {
 		v.progress.logged = now
-		v.store.log.Info("recovering", "partition", v.r.Partition.String(),
+		v.store.log.Info("recovering", "partition", v.r.Partition.Address(),
 			"percent", 100*v.progress.done/max(1, v.progress.total), "bytes", v.progress.done, "of", v.progress.total)
 	}
 }
@@ -271,7 +271,7 @@ func (v *recovery) reindex(g *segment, w *indexer, sealed bool) {
 		err = v.store.disk.fs.SyncDir(v.dir)
 	}
 	if g.x = x; err != nil {
-		v.store.log.Warn("cannot write indexes; they are rebuilt later", "partition", v.r.Partition.String(), "segment", g.Base, "err", err)
+		v.store.log.Warn("cannot write indexes; they are rebuilt later", "partition", v.r.Partition.Address(), "segment", g.Base, "err", err)
 		g.x = noIndexes()
 		g.x.broken = true
 	}

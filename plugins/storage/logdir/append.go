@@ -65,6 +65,9 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 	}
 	l.releaseLocked()
 	l.mu.Unlock()
+	if errors.Is(err, ErrLostRecords) {
+		l.lose(ctx, err)
+	}
 	failpoint.Hit("core.append.confirmed")
 	return err
 }
@@ -157,10 +160,13 @@ func (l *Log) releaseLocked() {
 	l.use.idle.Broadcast()
 }
 
-// write writes b at the slot's position and syncs it if required. Only this core writes the file. If its size is not
-// w.length before the write, the directory is fenced.
+// write writes b at the slot's position and syncs it if required. Only this core writes the file. If it is longer than
+// w.length before the write, the directory is fenced. If it is shorter, nothing is written.
 func (l *Log) write(w *appendSlot, b []byte, written func()) error {
 	size, err := w.file.Size()
+	if err == nil && size < w.length {
+		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, w.length, size)
+	}
 	if err == nil && size != w.length {
 		err = fmt.Errorf("segment is %d bytes long, its writer, who stands at %d, left it with %d", size, w.pos, w.length)
 	}

@@ -223,7 +223,7 @@ func (l *Log) callFailed(ctx context.Context, p *Plugin, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", ErrNoStore, err)
 	}
-	l.dir.log.Warn("storage plugin is replaced after a failed call; will retry", "partition", l.part.String(), "err", err)
+	l.dir.log.Warn("storage plugin is replaced after a failed call; will retry", "partition", l.part.Address(), "err", err)
 	return nil
 }
 

@@ -98,6 +98,9 @@ type Dir struct {
 type syncs struct {
 	running chan struct{} // one token for each
 	observe func(took time.Duration)
+
+	done, probes atomic.Uint64 // completed syncs, and completed calls of probe
+	frozen       atomic.Bool
 }
 
 // openLogs are the logs of a Dir.
@@ -149,7 +152,7 @@ func NewDir(o Options) *Dir {
 	}
 	return &Dir{
 		fs: o.FS, instance: o.Instance, log: o.Logger,
-		syncs: syncs{make(chan struct{}, o.SyncParallel), o.ObserveSync}, calls: pluginCalls{transits: make(chan struct{}, transits), failed: make(map[storage.Partition]failedOpen)},
+		syncs: syncs{running: make(chan struct{}, o.SyncParallel), observe: o.ObserveSync}, calls: pluginCalls{transits: make(chan struct{}, transits), failed: make(map[storage.Partition]failedOpen)},
 		files:   o.Budget,
 		changed: make(chan struct{}), fenced: make(chan struct{}), recovered: make(chan struct{}),
 		logs: openLogs{Logs: make(Logs[*Log])}, inodes: make(map[inode]*Log),

@@ -19,8 +19,8 @@ import (
 // ErrClosed is returned after Close or Delete.
 var ErrClosed = errors.New("log is closed")
 
-// ErrLostRecords means that the log ends before records that this core had acknowledged. The partition stays offline.
-var ErrLostRecords = errors.New("acknowledged records are missing after recovery")
+// ErrLostRecords means that the files lack records that this core had acknowledged. The partition stays offline.
+var ErrLostRecords = errors.New("acknowledged records are missing")
 
 // Settings are the settings of a log that can change while it is open.
 type Settings struct {
@@ -54,6 +54,10 @@ type OpenOptions struct {
 	// Reopened is called, with no lock held, when the log was opened again after a fence or a truncation. Readers may
 	// have got errors before, or may have read beyond the new end. May be nil.
 	Reopened func()
+	// BeforeTrim is called, with no lock held, before the records below an offset are deleted. May be nil.
+	BeforeTrim func(ctx context.Context, to record.Offset)
+	// KeepAll reports whether retention is paused. May be nil.
+	KeepAll func() bool
 	// Wait limits how long the first open waits for a plugin and a descriptor; 0: until its context ends.
 	Wait time.Duration
 	Settings
@@ -166,7 +170,7 @@ func (d *Dir) Open(ctx context.Context, part storage.Partition, o OpenOptions) (
 		if p == nil || storage.IsAnswer(err) || try == openTries || !d.replaced(ctx, p) {
 			return nil, nil, fmt.Errorf("open %s: %w", part, err)
 		}
-		d.log.Warn("opening of the partition failed; retrying", "partition", part.String(), "err", err)
+		d.log.Warn("opening of the partition failed; retrying", "partition", part.Address(), "err", err)
 	}
 }
 
@@ -225,6 +229,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 		l.dir.files.unreserve()
 		return err
 	}
+	path := pathOf(file)
 	l.mu.Lock()
 	if l.state == stateClosed || p != nil && !l.dir.isPlugin(p) {
 		err = errReplaced
@@ -244,6 +249,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 		old = l.replaceLocked(a)
 	}
 	l.epochs.load(a.Epochs)
+	l.activeLocked().path = path
 	l.dir.files.pin(l.activeLocked(), file, l)
 	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
 	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position}

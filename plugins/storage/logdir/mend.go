@@ -245,6 +245,7 @@ func (m *mender) refreshSegment() error {
 		return ErrMoved
 	}
 	clear(s.ends)
+	s.missing = false
 	if stale = stale && s != l.activeLocked(); stale {
 		l.segments[i] = &segment{base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, written: s.written, index: s.index}
 	}

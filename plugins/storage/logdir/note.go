@@ -57,7 +57,7 @@ const tick = 50 * time.Millisecond
 
 // Run maintains the directory until ctx ends. It syncs the logs that have a sync interval. Other goroutines do the work
 // that needs the plugin, so that a slow plugin delays no sync. They send notes, ask whether a full disk has space
-// again, and retry logs that are offline. A note that fails is sent again later. If a note is lost, recovery gets the
+// again, check files, and retry logs that are offline. A note that fails is sent again later. If a note is lost, recovery gets the
 // same data by scanning the log.
 func (d *Dir) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
@@ -67,6 +67,15 @@ func (d *Dir) Run(ctx context.Context) error {
 	})
 	tasks.Go(func() { every(ctx, noteEvery, d.releaseIdleBlocks) })
 	tasks.Go(func() { d.retryAll(ctx) })
+	tasks.Go(func() { every(ctx, watchEvery, d.probe) })
+	tasks.Go(func() { d.watchDisk(ctx) })
+	tasks.Go(func() {
+		every(ctx, watchEvery, func(time.Time) {
+			for _, l := range d.all() {
+				l.CheckFiles(ctx)
+			}
+		})
+	})
 	var timed []*Log // logs with a sync interval; the loop skips all others
 	var seen uint64
 	every(ctx, tick, func(now time.Time) {
@@ -150,7 +159,7 @@ func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 	}
 	if err != nil {
 		l.notes.replay()
-		l.dir.log.Debug("plugin did not accept a note; it is sent again", "partition", l.part.String(), "err", err)
+		l.dir.log.Debug("plugin did not accept a note; it is sent again", "partition", l.part.Address(), "err", err)
 		return ctx.Err() == nil && l.dir.isPlugin(p)
 	}
 	if n.Lease == l.lease {

@@ -104,7 +104,7 @@ func (l *Log) unpark(ctx, room context.Context) error {
 			if try >= openTries {
 				return l.recoverLater(nil, err)
 			}
-			l.dir.log.Warn("opening of a parked partition failed; retrying", "partition", l.part.String(), "err", err)
+			l.dir.log.Warn("opening of a parked partition failed; retrying", "partition", l.part.Address(), "err", err)
 		}
 	})
 }
@@ -137,10 +137,8 @@ func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 		l.dir.files.unreserve()
 		return l.unparkFailed(p, err)
 	}
-	if a.Lease.Next < req.Ceiling {
-		_ = l.returnLease(ctx, p, a.Lease) // after an error, the next open replaces the plugin
+	if err := l.checkRecovered(ctx, p, a, req.Ceiling); err != nil {
 		l.dir.files.unreserve()
-		err = fmt.Errorf("%w: parked log ends at %d, acknowledged up to %d", ErrLostRecords, a.Lease.Next, req.Ceiling)
 		return false, l.recoverLater(p, err)
 	}
 	if err = l.install(a, p); errors.Is(err, errReplaced) {
@@ -181,7 +179,7 @@ func (l *Log) resetParked() bool {
 	for i, s := range old {
 		l.segments[i] = &segment{
 			base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, maxOffset: s.maxOffset,
-			since: s.since, written: s.written, index: s.index, inode: s.inode, parked: i == len(old)-1,
+			since: s.since, written: s.written, index: s.index, inode: s.inode, path: s.path, parked: i == len(old)-1,
 		}
 	}
 	l.mu.Unlock()

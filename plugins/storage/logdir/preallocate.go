@@ -132,7 +132,13 @@ func (l *Log) releaseBlocks() error {
 	l.use.count++ // delays a recovery, which could shorten the file before Truncate lengthens it again
 	l.mu.Unlock()
 	now, err := file.Size()
-	if err == nil && now != length {
+	if err == nil && now < size { // the next append or CheckFiles takes the log offline
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.releaseLocked()
+		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, size, now)
+	}
+	if err == nil && now > length {
 		err = fmt.Errorf("segment is %d bytes long, its writer left it with %d", now, length)
 	}
 	if err == nil {

@@ -65,9 +65,9 @@ func (l *Log) logOffline(err error) {
 	switch {
 	case !fresh:
 	case rejected:
-		l.dir.log.Error("partition stays offline until the server is restarted; check its files first", "partition", l.part.String(), "err", err)
+		l.dir.log.Error("partition stays offline until the server is restarted; check its files first", "partition", l.part.Address(), "err", err)
 	default:
-		l.dir.log.Error("partition is offline; will retry", "partition", l.part.String(), "err", err)
+		l.dir.log.Error("partition is offline; will retry", "partition", l.part.Address(), "err", err)
 	}
 }
 
@@ -115,7 +115,7 @@ func (l *Log) retry(ctx context.Context) {
 	l.mu.Unlock()
 	switch {
 	case err == nil:
-		d.log.Info("partition is online again", "partition", l.part.String())
+		d.log.Info("partition is online again", "partition", l.part.Address())
 		l.reopened()
 	case ctx.Err() != nil, errors.Is(err, ErrClosed):
 	case errors.Is(err, ErrNoStore), errors.Is(err, errReplaced):
@@ -142,6 +142,9 @@ func (l *Log) retryAt(ctx context.Context, p *Plugin) (held bool, err error) {
 		defer release()
 		if held = req.Held != nil; held {
 			a, err := l.dir.callOpen(ctx, p, req)
+			if err == nil {
+				err = l.checkRecovered(ctx, p, a, 0)
+			}
 			if err != nil {
 				return err
 			}
@@ -215,6 +218,9 @@ func (l *Log) reopenWith(ctx context.Context, p *Plugin, req storage.OpenRequest
 	if req.Held != nil {
 		failpoint.Hit("core.readopt.asking")
 		a, err := l.dir.callOpen(ctx, p, req)
+		if err == nil {
+			err = l.checkRecovered(ctx, p, a, 0)
+		}
 		if err != nil {
 			return err
 		}
@@ -383,20 +389,33 @@ func (l *Log) recoverAt(ctx context.Context, p *Plugin, req storage.OpenRequest,
 	if err != nil {
 		return storage.Opened{}, err
 	}
-	if a.Lease.Next < req.Ceiling {
-		_ = l.returnLease(ctx, p, a.Lease) // after an error, the next open replaces the plugin
-		return storage.Opened{}, fmt.Errorf("%w: log ends at %d, acknowledged up to %d", ErrLostRecords, a.Lease.Next, confirmed)
+	if err := l.checkRecovered(ctx, p, a, req.Ceiling); err != nil {
+		return storage.Opened{}, err
 	}
 	if a.Cut != nil {
-		l.dir.log.Warn("recovery cut the end of a partition", "partition", l.part.String(), "offset", int64(a.Cut.Offset),
+		l.dir.log.Warn("recovery cut the end of a partition", "partition", l.part.Address(), "offset", int64(a.Cut.Offset),
 			"bytes", a.Cut.Bytes, "reason", a.Cut.Reason, "saved", a.Cut.SavedAs)
 	}
 	return a, nil
 }
 
+// checkRecovered returns the lease, and ErrLostRecords, if a log that was opened again lacks records below end.
+func (l *Log) checkRecovered(ctx context.Context, p *Plugin, a storage.Opened, end record.Offset) error {
+	err := l.checkStart(a)
+	if a.Lease.Next < end {
+		err = fmt.Errorf("%w: log ends at %d, acknowledged up to %d", ErrLostRecords, a.Lease.Next, end)
+	}
+	if err != nil {
+		_ = l.returnLease(ctx, p, a.Lease) // after an error, the next open replaces the plugin
+	}
+	return err
+}
+
 // returnLease returns a lease that the core has not used.
 func (l *Log) returnLease(ctx context.Context, p *Plugin, lease storage.Lease) error {
-	_ = lease.File.Close()
+	if lease.File != nil { // the core has the file if the plugin has taken it over
+		_ = lease.File.Close()
+	}
 	return p.Store.Close(ctx, storage.CloseRequest{
 		Partition: l.part, Instance: l.dir.instance, Lease: lease.Epoch, Position: lease.Position, Next: lease.Next,
 	})

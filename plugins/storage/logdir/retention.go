@@ -16,6 +16,9 @@ import (
 // Expire deletes old segments by their age and by the size of the log. The plugin proposes which ones. Records at or
 // above the high watermark, the parameter limit, are kept. Expire returns the log start.
 func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit record.Offset) (record.Offset, error) {
+	if l.opt.IsKept() {
+		return l.LogStart(), nil
+	}
 	start, err := ExpireProposed(ctx, l, limit, func() (record.Offset, error) {
 		start, err := l.propose(ctx, age, bytes, limit)
 		if kept := l.keepNewest(ctx, Retention{Time: age, Bytes: bytes}); err == nil && start > kept {
@@ -32,6 +35,9 @@ func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit 
 	}
 	return start, nil
 }
+
+// IsKept reports whether retention is paused.
+func (o *OpenOptions) IsKept() bool { return o.KeepAll != nil && o.KeepAll() }
 
 // ExpireProposed calls propose to get a new log start, and trims l to it. It returns the log start. A proposal that is
 // not above the current log start has no effect. A proposal above limit, the high watermark, is an error.
@@ -120,9 +126,12 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	if to > l.End() {
 		return 0, fmt.Errorf("trim %s to %d, beyond its end: %w", l.part, to, storage.ErrOffsetOutOfRange)
 	}
+	if l.opt.BeforeTrim != nil {
+		l.opt.BeforeTrim(ctx, to)
+	}
 	// After an error, Trim still raises the log start. RollAged and Expire free the space later.
 	if err := l.sealBelow(ctx, to); err != nil {
-		l.dir.log.Warn("trimmed segment is not deleted yet; will retry", "partition", l.part.String(), "err", err)
+		l.dir.log.Warn("trimmed segment is not deleted yet; will retry", "partition", l.part.Address(), "err", err)
 	}
 	var done storage.Trimmed
 	err := l.callPlugin(ctx, func(p *Plugin) error {
@@ -177,7 +186,7 @@ func (l *Log) applyTrim(done storage.Trimmed) (record.Offset, error) {
 		l.mu.Unlock()
 		return 0, err
 	}
-	l.logStart = max(l.logStart, done.LogStart)
+	l.logStart, l.lostStart = max(l.logStart, done.LogStart), false
 	start := l.logStart
 	gone := 0
 	for gone < len(l.segments)-1 && l.segments[gone].base < done.First {
@@ -395,6 +404,6 @@ func (l *Log) expireRolled(ctx context.Context) {
 		end = min(end, limit())
 	}
 	if _, err := l.Expire(ctx, r.Time, r.Bytes, end); err != nil {
-		l.dir.log.Debug("retention after a roll", "partition", l.part.String(), "err", err)
+		l.dir.log.Debug("retention after a roll", "partition", l.part.Address(), "err", err)
 	}
 }

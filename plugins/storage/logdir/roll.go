@@ -77,7 +77,7 @@ func (l *Log) applyRoll(active *segment, lease storage.Lease, req storage.RollRe
 		l.goOffline(err)
 		return fmt.Errorf("roll %s: %w", l.part, err)
 	}
-	next := &segment{base: lease.Base, next: lease.Base, maxTimestamp: -1, inode: inode{lease.Dev, lease.Ino}}
+	next := &segment{base: lease.Base, next: lease.Base, maxTimestamp: -1, inode: inode{lease.Dev, lease.Ino}, path: pathOf(file)}
 	l.mu.Lock()
 	down := l.refusalLocked()
 	if l.lease != req.Lease && down == nil {

@@ -31,6 +31,8 @@ type segment struct {
 	index        []place                 // ascending; batches that this core has written
 	ends         map[record.Offset]int64 // file positions where sequential readers continue, by offset; at most endsMax
 	inode        inode                   // zero if the segment was sealed before this core opened the log
+	path         string                  // of the active segment's file when it was lent; empty: it has none
+	missing      bool                    // see Log.MissingFile
 
 	// Guarded by Budget.mu.
 	file   vfs.File      // nil: not open

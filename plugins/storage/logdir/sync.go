@@ -44,6 +44,7 @@ func (d *Dir) sync(f vfs.File) error {
 	err := f.Sync()
 	took := time.Since(begin)
 	<-d.syncs.running
+	d.syncs.done.Add(1)
 	if d.syncs.observe != nil {
 		d.syncs.observe(took)
 	}

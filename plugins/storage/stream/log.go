@@ -17,13 +17,10 @@ import (
 // Log is one partition's log in a store without files. Only one goroutine appends. Any number of goroutines may read
 // the records that Append has confirmed. Log returns the errors of package logdir.
 type Log struct {
-	dir      *Dir
-	part     storage.Partition
-	epoch    record.Epoch  // immutable
-	create   bool          // immutable; whether the first open may create the log
-	adopt    bool          // immutable
-	reopened func()        // immutable; called when the end has moved without an append; may be nil
-	calls    chan struct{} // holds one token; its owner may call the plugin about this partition
+	dir   *Dir
+	part  storage.Partition
+	opt   logdir.OpenOptions // immutable
+	calls chan struct{}      // holds one token; its owner may call the plugin about this partition
 
 	mu         sync.Mutex // never held during I/O
 	set        logdir.Settings
@@ -81,14 +78,14 @@ func (l *Log) openRequest() storage.OpenRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return storage.OpenRequest{
-		Partition: l.part, Instance: l.dir.instance, Epoch: l.epoch, SegmentBytes: l.set.SegmentBytes, Ceiling: -1,
+		Partition: l.part, Instance: l.dir.instance, Epoch: l.opt.Epoch, SegmentBytes: l.set.SegmentBytes, Ceiling: -1,
 	}
 }
 
 // open opens the log for the first time.
 func (l *Log) open(ctx context.Context, up *instance) (*storage.Cut, error) {
 	r := l.openRequest()
-	r.Create, r.Adopt = l.create, l.adopt
+	r.Create, r.Adopt = l.opt.Create, l.opt.Adopt
 	o, err := l.dir.callOpen(ctx, up, r)
 	if err != nil {
 		return nil, err
@@ -147,7 +144,7 @@ func (l *Log) reopen(ctx context.Context, up *instance) error {
 		return err
 	}
 	if o.Cut != nil {
-		l.dir.log.Warn("recovery cut the end of a partition", "partition", l.part.String(), "offset", int64(o.Cut.Offset),
+		l.dir.log.Warn("recovery cut the end of a partition", "partition", l.part.Address(), "offset", int64(o.Cut.Offset),
 			"bytes", o.Cut.Bytes, "reason", o.Cut.Reason)
 	}
 	l.mu.Lock()
@@ -161,8 +158,8 @@ func (l *Log) reopen(ctx context.Context, up *instance) error {
 		l.end = l.stored
 	}
 	l.mu.Unlock()
-	if more && l.reopened != nil {
-		l.reopened()
+	if more && l.opt.Reopened != nil {
+		l.opt.Reopened()
 	}
 	return nil
 }
@@ -236,7 +233,7 @@ func (l *Log) expireFull(ctx context.Context) {
 	r := l.set.Retention
 	l.mu.Unlock()
 	if _, err := l.Expire(ctx, r.Time, r.Bytes, l.End()); err != nil {
-		l.dir.log.Debug("retention after an append", "partition", l.part.String(), "err", err)
+		l.dir.log.Debug("retention after an append", "partition", l.part.Address(), "err", err)
 	}
 }
 
@@ -263,7 +260,7 @@ func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
 			return err
 		}
 		err = up.client.Append(ctx, storage.AppendRequest{
-			Partition: l.part, Instance: l.dir.instance, Lease: lease, Epoch: l.epoch,
+			Partition: l.part, Instance: l.dir.instance, Lease: lease, Epoch: l.opt.Epoch,
 			Base: g.Base, Next: g.Next, MaxTimestamp: g.MaxTimestamp, Sum: sum, Bytes: g.Bytes,
 		})
 		switch {
@@ -286,7 +283,7 @@ func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
 			continue
 		}
 		open = err
-		l.dir.log.Warn("store is replaced after a failed append; retrying", "partition", l.part.String(), "offset", int64(g.Base), "err", err)
+		l.dir.log.Warn("store is replaced after a failed append; retrying", "partition", l.part.Address(), "offset", int64(g.Base), "err", err)
 		l.dir.replace(up, err)
 	}
 }
@@ -306,8 +303,8 @@ func (l *Log) ready(ctx context.Context, g logdir.Group) (*instance, storage.Lea
 	case g.Base != l.end:
 		return nil, 0, fmt.Errorf("group begins at %d, the log ends at %d", g.Base, l.end)
 	}
-	if e := record.Batch(g.Bytes).Epoch(); e != l.epoch {
-		return nil, 0, fmt.Errorf("group is of leader epoch %d, the log of %d", e, l.epoch)
+	if e := record.Batch(g.Bytes).Epoch(); e != l.opt.Epoch {
+		return nil, 0, fmt.Errorf("group is of leader epoch %d, the log of %d", e, l.opt.Epoch)
 	}
 	if l.at != up {
 		return nil, 0, fmt.Errorf("%w: %s is not open there", logdir.ErrNoStore, l.part)
@@ -334,7 +331,7 @@ func (l *Log) End() record.Offset {
 func (l *Log) Durable() record.Offset { return l.End() }
 
 // Epoch returns the leader epoch of new batches.
-func (l *Log) Epoch() record.Epoch { return l.epoch }
+func (l *Log) Epoch() record.Epoch { return l.opt.Epoch }
 
 // LogStart returns the offset of the first record.
 func (l *Log) LogStart() record.Offset {
@@ -395,6 +392,9 @@ func (l *Log) call(ctx context.Context, f func(up *instance) error) error {
 // Expire deletes old records by their age and by the size of the log, but keeps those from offset limit on. The store
 // proposes which ones. It returns the log start.
 func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit record.Offset) (record.Offset, error) {
+	if l.opt.IsKept() {
+		return l.LogStart(), nil
+	}
 	start, err := logdir.ExpireProposed(ctx, l, limit, func() (start record.Offset, err error) {
 		err = l.call(ctx, func(up *instance) error {
 			start, err = up.client.Expire(ctx, storage.ExpireRequest{
@@ -414,6 +414,9 @@ func (l *Log) Expire(ctx context.Context, age time.Duration, bytes int64, limit 
 func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error) {
 	if to > l.End() {
 		return 0, fmt.Errorf("trim %s to %d, beyond its end: %w", l.part, to, storage.ErrOffsetOutOfRange)
+	}
+	if l.opt.BeforeTrim != nil {
+		l.opt.BeforeTrim(ctx, to)
 	}
 	var done storage.Trimmed
 	err := l.call(ctx, func(up *instance) error {

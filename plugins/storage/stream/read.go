@@ -66,7 +66,7 @@ func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []
 		case storage.IsAnswer(err), errors.Is(err, ErrFailed), errors.Is(err, ErrBadAnswer), ctx.Err() != nil:
 			return nil, err
 		}
-		l.dir.log.Warn("store is replaced after a failed read; retrying", "partition", l.part.String(), "offset", int64(off), "err", err)
+		l.dir.log.Warn("store is replaced after a failed read; retrying", "partition", l.part.Address(), "offset", int64(off), "err", err)
 		l.dir.replace(up, err)
 	}
 }

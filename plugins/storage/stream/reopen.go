@@ -98,7 +98,7 @@ func (l *Log) beginAttempt(up *instance, attaching bool) bool {
 // finishAttempt records the result of an attempt and logs each new reason once.
 func (l *Log) finishAttempt(up *instance, err error) {
 	if l.recordAttempt(up, err) {
-		l.dir.log.Error("partition is offline; will retry", "partition", l.part.String(), "err", err)
+		l.dir.log.Error("partition is offline; will retry", "partition", l.part.Address(), "err", err)
 	}
 }
 
@@ -158,9 +158,9 @@ func (l *Log) tryReopen(ctx context.Context, up *instance) {
 	}
 	l.finishAttempt(up, err)
 	if err == nil {
-		l.dir.log.Info("partition is online again", "partition", l.part.String())
-		if l.reopened != nil {
-			l.reopened()
+		l.dir.log.Info("partition is online again", "partition", l.part.Address())
+		if l.opt.Reopened != nil {
+			l.opt.Reopened()
 		}
 	}
 }
