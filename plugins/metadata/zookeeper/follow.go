@@ -38,7 +38,7 @@ func (s *Store) follow() {
 			return
 		case err == nil:
 		case errors.Is(err, errGap):
-			s.log.Warn("metadata is read anew: this store fell behind what ZooKeeper keeps of changes")
+			s.log.Warn("metadata is read anew: ZooKeeper does not have the last changes that this store has read")
 			s.mirror.unload()
 		case errors.Is(err, metadata.ErrUnavailable): // the link says so itself
 		case errors.Is(err, ErrFormat), errors.Is(err, ErrDenied):
@@ -53,8 +53,9 @@ func (s *Store) follow() {
 
 // watch is one of ZooKeeper's one-shot watches and the node it watches.
 type watch struct {
-	path  string
-	fired <-chan zk.Event // nil: to be set
+	path    string
+	fired   <-chan zk.Event // nil: to be set
+	checked time.Time       // the start of the connection on which checkHistory has last succeeded
 }
 
 // followOn does one round: it loads everything if needed, reads to the end of the log, and waits for more.
@@ -76,6 +77,9 @@ func (s *Store) followOn(end *watch) error {
 	if err != nil {
 		return err
 	}
+	if err := s.checkHistory(ctx, end); err != nil {
+		return err
+	}
 	for from := at.seq; from < to; from += chunk {
 		if err := s.advance(ctx, place{at.gen, from}, min(from+chunk, to)); err != nil {
 			return err
@@ -94,6 +98,31 @@ func (s *Store) followOn(end *watch) error {
 	case <-tick.C:
 	case <-s.life.Done():
 	}
+	return nil
+}
+
+// checkHistory returns errGap unless ZooKeeper has the last commit of the mirror. After a new connection it may have
+// other data, or older ones from a backup.
+func (s *Store) checkHistory(ctx context.Context, end *watch) error {
+	connection := s.link.changedAt()
+	if connection.Equal(end.checked) {
+		return nil
+	}
+	v := s.mirror.view(metadata.Txn{})
+	last := s.layout.generation(v.at.gen)
+	if v.at.seq > 0 {
+		last = s.layout.change(place{v.at.gen, v.at.seq - 1})
+	}
+	if err := s.sync(ctx); err != nil {
+		return err
+	}
+	switch n, err := s.readNode(ctx, last); {
+	case errors.Is(err, zk.ErrNoNode), err == nil && metadata.Revision(n.stat.Czxid) != v.revision:
+		return errGap
+	case err != nil:
+		return err
+	}
+	end.checked = connection
 	return nil
 }
 

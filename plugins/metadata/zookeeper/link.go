@@ -335,6 +335,13 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// changedAt returns when the link was last connected or disconnected.
+func (l *link) changedAt() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.since
+}
+
 // session is the ZooKeeper session's id and how long it outlives silence.
 func (l *link) session() (id int64, timeout time.Duration) {
 	l.mu.Lock()

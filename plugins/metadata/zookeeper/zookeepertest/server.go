@@ -188,6 +188,9 @@ func (s *Server) Restart() {
 	}
 }
 
+// Data returns the directory with the server's snapshots and transaction logs.
+func (s *Server) Data() string { return filepath.Join(s.dir, "data", "version-2") }
+
 // Kill ends the server with SIGKILL and returns when it is gone. It may have ended already.
 func (s *Server) Kill() { s.end() }
 
