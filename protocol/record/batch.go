@@ -223,6 +223,11 @@ func (b Batch) SetBase(o Offset) { binary.BigEndian.PutUint64(b[baseAt:], uint64
 // bit, the largest timestamp and the checksum.
 func (b Batch) SetAppendTime(ms int64) {
 	binary.BigEndian.PutUint16(b[attributesAt:], uint16(b.Attributes()|attributeAppendTime))
+	b.SetMaxTimestamp(ms)
+}
+
+// SetMaxTimestamp changes the largest timestamp and the checksum.
+func (b Batch) SetMaxTimestamp(ms int64) {
 	binary.BigEndian.PutUint64(b[maxTimestampAt:], uint64(ms))
 	binary.BigEndian.PutUint32(b[crcAt:], checksum(b))
 }

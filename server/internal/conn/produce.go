@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/outbox"
@@ -157,7 +158,7 @@ func (u unacked) WantsOffsets() bool { return u.own }
 // Resolved logs a failure and releases requests that wait for the outcome.
 func (u unacked) Resolved(o commitlog.Outcome) {
 	if o.Err != nil {
-		u.c.log.Debug("unacknowledged PRODUCE failed", "partition", u.to.Name.String(), "err", o.Err)
+		u.c.log.Debug("unacknowledged PRODUCE failed", "partition", u.to.Name.Address(), "err", o.Err)
 	}
 	u.Done()
 }
@@ -323,18 +324,26 @@ func checkBatch(b record.Batch) error {
 	switch {
 	case b.Count() < 1 || b.Count() != b.LastDelta()+1:
 		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
-	case b.Codec() != 0:
+	case b.Codec() != 0 && b.MaxTimestamp() >= 0:
 		return nil // only consumers decompress the records
 	}
 	var r record.Record
-	it := record.NewIterator(b)
+	var records codec.Reader
+	records.Reset(b, int(codec.BatchLimit(len(b))))
+	defer records.Close()
+	latest := b.MaxTimestamp()
 	for want := b.BaseOffset(); ; want++ {
-		off, ok := it.Next(&r)
+		off, ok := records.Next(&r)
 		if !ok {
-			return it.Err()
+			break
 		}
 		if off != want {
 			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
 		}
+		latest = max(latest, r.Timestamp)
 	}
+	if latest > b.MaxTimestamp() { // some libraries send -1, and reads by time would miss the batch
+		b.SetMaxTimestamp(latest)
+	}
+	return records.Err()
 }
