@@ -60,7 +60,7 @@ func (p *Partition) rollAged() {
 		p.ids.Save()
 	}
 	if err := p.Log().RollAged(ctx); err != nil {
-		p.opt.Logger.Warn("aged segment was not ended; will retry", "partition", p.Name.String(), "err", err)
+		p.opt.Logger.Warn("aged segment was not ended; will retry", "partition", p.Name.Address(), "err", err)
 	}
 }
 
@@ -223,6 +223,9 @@ func (g *writeGroup) setOffsets(base record.Offset, epoch record.Epoch, appendTi
 func (p *Partition) failure(err error) *errcode.Error {
 	var full *logdir.FullError
 	switch {
+	case errors.As(err, &full) && p.IsReplicated(): // a trim would also empty the replicas that have room
+		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s on its leader", p.Address()),
+			"nothing was written; try again, because another replica takes over; trunkline doctor names the full disks")
 	case errors.As(err, &full):
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", p.Address()),
 			fmt.Sprintf("nothing was written; free space, or delete records: `trunkline topic trim %s@latest` deletes all of this partition, "+

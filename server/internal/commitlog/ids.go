@@ -189,3 +189,17 @@ func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, er
 		}
 	}
 }
+
+// KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
+func (p *Partition) KeepIDs(ctx context.Context, l Log, to record.Offset) {
+	p.ids.KeepIDs(ctx, scanner{l}, to)
+}
+
+// TrimmedIDs returns the saved ids of deleted records.
+func (p *Partition) TrimmedIDs() TrimmedIDs { return p.ids }
+
+// TrimmedIDs passes the ids of deleted records between replicas. Package dedup describes the methods.
+type TrimmedIDs interface {
+	Export(ctx context.Context, from, end record.Offset) (ids []byte, _ error)
+	Import(ctx context.Context, ids []byte) (next record.Offset, _ error)
+}

@@ -72,6 +72,7 @@ type Copy interface {
 type Segments interface {
 	LimitRetention(limit func() record.Offset)
 	LostStart() bool
+	MissingFile() *logdir.CorruptError
 	SegmentOf(off record.Offset) (base, next record.Offset)
 	Roll(ctx context.Context) error
 	Mend(ctx context.Context, damage *logdir.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/dedup"
@@ -176,6 +177,14 @@ func (p *Partition) MessageBytes() int { return p.set.Load().MessageBytes }
 
 // Log returns the leader's log, which readers may read up to the high watermark. Callers do not keep it.
 func (p *Partition) Log() Log { return p.route.Load().log }
+
+// MissingFile describes a lost segment of a partition without other replicas, or returns nil.
+func (p *Partition) MissingFile() *logdir.CorruptError {
+	if files, ok := p.Log().(Copy); ok && !p.IsReplicated() {
+		return files.MissingFile()
+	}
+	return nil
+}
 
 // Drain refuses new publishes, writes the pending ones, and returns when the writer has ended.
 func (p *Partition) Drain(reason *errcode.Error) { p.stop(reason, false) }

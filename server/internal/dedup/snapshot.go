@@ -109,7 +109,7 @@ func (t *Tracker) save(s *State) {
 	}
 	if err != nil {
 		_ = os.Remove(file) // the disk may be full
-		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.String(), "err", err)
+		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
 		return
 	}
 	s.slot = (s.slot + 1) % slots

@@ -2,7 +2,7 @@
 // producers, and the ids of recent records.
 //
 // The log is the only authority. A snapshot saves reading all of it, and is used only if it matches the log. So
-// snapshots are not synced, and may be deleted at any time.
+// snapshots are not synced, and may be deleted at any time. Only the ids of trimmed records have a file that counts.
 package dedup
 
 import (
@@ -71,18 +71,28 @@ func (s *State) apply(b record.Batch, from Origin, now time.Time) {
 		s.Producers.Add(b, now)
 		return
 	}
-	if from == Written || s.IDs.Window == 0 || b.Codec() != record.CodecNone || !bytes.Contains(b, idHeader) {
+	if from == Written || s.IDs.Window == 0 {
+		return
+	}
+	eachID(b, func(e entry) {
+		at := now
+		if from == Old {
+			at = e.timeAtMost(now)
+		}
+		s.IDs.Add(e.id, e.offset, at)
+	})
+}
+
+// eachID calls visit for the records of a batch that have an id.
+func eachID(b record.Batch, visit func(entry)) {
+	if sequence.IsNumbered(b) || b.Codec() != record.CodecNone || !bytes.Contains(b, idHeader) {
 		return
 	}
 	var r record.Record
 	it := record.NewIterator(b)
 	for off, ok := it.Next(&r); ok; off, ok = it.Next(&r) {
-		at := now
-		if from == Old && r.Timestamp < now.UnixMilli() {
-			at = time.UnixMilli(max(r.Timestamp, 0))
-		}
 		if id := IDOf(&r); id != (msgid.ID{}) {
-			s.IDs.Add(id, off, at)
+			visit(entry{id, off, r.Timestamp})
 		}
 	}
 }

@@ -24,12 +24,14 @@ type Options struct {
 // Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed,
 // so that a start does not wait for this.
 //
-// IsReady, Await, Drop, Stop and IsDue are safe for concurrent use. The other methods and the State belong to the
+// IsReady, Await, Drop, Stop, IsDue and the methods for trimmed records are safe for concurrent use. The other methods and the State belong to the
 // owner: the goroutine that may change the log at that time.
 type Tracker struct {
 	opt       Options
 	state     atomic.Pointer[State] // nil: to be rebuilt; changed with mu held
 	due       atomic.Int64          // when Expire has something to do, in Unix nanoseconds; 0: never
+	noIDs     atomic.Bool           // there is a state, and it has no ids
+	trimming  chan struct{}         // a token, held while the ids of trimmed records are written or used
 	untracked int64                 // bytes appended without a state; used by the owner
 	rebuilds  sync.WaitGroup
 
@@ -46,7 +48,7 @@ type rebuild struct {
 }
 
 // New returns a Tracker without a state.
-func New(o Options) *Tracker { return &Tracker{opt: o} }
+func New(o Options) *Tracker { return &Tracker{opt: o, trimming: make(chan struct{}, 1)} }
 
 var (
 	errReading = errors.New("the log is still being read")
@@ -112,6 +114,19 @@ func (t *Tracker) startRebuild(l Log, retry bool) *rebuild {
 
 // read builds a state from the newest snapshot and the log after it.
 func (t *Tracker) read(ctx context.Context, l Log) (*State, error) {
+	if err := t.lockTrimmed(ctx); err != nil {
+		return nil, err
+	}
+	defer t.unlockTrimmed()
+	for { // only the trims that were past KeepIDs can move the start
+		start := l.Stats().LogStart
+		if s, err := t.readOnce(ctx, l); err != nil || t.opt.Window() == 0 || l.Stats().LogStart == start {
+			return s, err
+		}
+	}
+}
+
+func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 	if down := l.Stats().Down; down != nil { // then the log seems to be empty
 		return nil, down
 	}
@@ -121,6 +136,10 @@ func (t *Tracker) read(ctx context.Context, l Log) (*State, error) {
 	}
 	if window := t.opt.Window(); s == nil || !s.setWindow(window) {
 		s = withoutSnapshot(ctx, l, window)
+		now := time.Now()
+		for _, e := range t.readTrimmed(0, l.Stats().LogStart) {
+			s.IDs.Add(e.id, e.offset, e.timeAtMost(now))
+		}
 	}
 	if err := s.catchUp(ctx, l); err != nil {
 		return nil, err
@@ -139,6 +158,7 @@ func (t *Tracker) Drop() {
 	}
 	t.rebuild = nil
 	t.state.Store(nil)
+	t.noIDs.Store(false)
 	t.due.Store(0)
 }
 
@@ -246,6 +266,7 @@ func (t *Tracker) noteDue(s *State) {
 		}
 	}
 	t.due.Store(due)
+	t.noIDs.Store(s.IDs.Due().IsZero())
 }
 
 // Stop ends all rebuilds and waits for them. An existing state remains usable.

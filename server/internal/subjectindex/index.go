@@ -443,7 +443,7 @@ func (x *Index) load(h *header) *tail {
 		}
 	})
 	if err != nil {
-		x.logger.Warn("subject index is built again", "partition", x.part.Name.String(), "err", err)
+		x.logger.Warn("subject index is built again", "partition", x.part.Name.Address(), "err", err)
 		return x.newTail(h.base)
 	}
 	t := x.emptyTail(h.base)
@@ -485,7 +485,7 @@ func (x *Index) rebuild(ctx context.Context, s span, reason error) error {
 	if findInFile(x.path(s.base), s, nil, func([]byte, []uint32) {}) == nil { // another caller was faster
 		return nil
 	}
-	x.logger.Warn("subject index is built again", "partition", x.part.Name.String(), "offset", int64(s.base), "err", reason)
+	x.logger.Warn("subject index is built again", "partition", x.part.Name.Address(), "offset", int64(s.base), "err", reason)
 	t := x.newTail(s.base)
 	if err := x.read(ctx, t); err != nil {
 		return err

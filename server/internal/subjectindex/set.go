@@ -132,7 +132,7 @@ func (s *Set) look(ctx context.Context, topics []Topic) {
 			text = err.Error()
 		}
 		if text != "" && text != x.fault {
-			s.log.Warn("records are not indexed by subject; will retry", "partition", x.part.Name.String(), "err", err)
+			s.log.Warn("records are not indexed by subject; will retry", "partition", x.part.Name.Address(), "err", err)
 		}
 		x.fault = text
 	}
@@ -169,7 +169,7 @@ func (s *Set) Close() {
 			continue
 		}
 		if err := x.release(ctx); err != nil {
-			s.log.Warn("subject index was not saved; the next start builds it again", "partition", x.part.Name.String(), "err", err)
+			s.log.Warn("subject index was not saved; the next start builds it again", "partition", x.part.Name.Address(), "err", err)
 		}
 		x.closed = true
 		x.unlock()

@@ -1,0 +1,188 @@
+package dedup
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// A work queue deletes a record soon after its acknowledgement, and its id must last for the whole window. So the ids
+// of records that are about to be deleted are appended to the file <topic id>/<partition>.trimmed-1, whose suffix is
+// the version of the format. Integers are big-endian:
+//
+//	0                16       24
+//	+----------------+--------+--------------------------------------+
+//	| hash of the id | offset | timestamp of the record, in ms       |
+//	+----------------+--------+--------------------------------------+
+//
+// There is no checksum: a damaged hash matches no id. Only committed records are deleted, so no truncation of the log
+// concerns the file. Saving a snapshot before each trim was rejected, because it writes all ids each time.
+const entryBytes = 32
+
+// entry is the id of a record.
+type entry struct {
+	id     msgid.ID
+	offset record.Offset
+	ms     int64
+}
+
+func (e entry) append(dst []byte) []byte {
+	be := binary.BigEndian
+	return be.AppendUint64(be.AppendUint64(append(dst, e.id[:]...), uint64(e.offset)), uint64(e.ms))
+}
+
+func entryAt(b []byte) entry {
+	return entry{msgid.ID(b), record.Offset(binary.BigEndian.Uint64(b[16:])), int64(binary.BigEndian.Uint64(b[24:]))}
+}
+
+// timeAtMost returns the time of the record, or now if that is earlier.
+func (e entry) timeAtMost(now time.Time) time.Time {
+	return time.UnixMilli(min(max(e.ms, 0), now.UnixMilli()))
+}
+
+func (t *Tracker) trimmedFile() string {
+	return filepath.Join(string(t.opt.Dir), t.opt.Name.TopicID, fmt.Sprintf("%d.trimmed-1", t.opt.Name.ID))
+}
+
+func (t *Tracker) lockTrimmed(ctx context.Context) error {
+	select {
+	case t.trimming <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (t *Tracker) unlockTrimmed() { <-t.trimming }
+
+// KeepIDs saves the ids of the records below an offset that are within the window. It logs a failure, because a trim
+// must also work on a full disk.
+func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) {
+	window := t.opt.Window()
+	if t.opt.Dir == "" || window == 0 || t.noIDs.Load() || to <= l.Stats().LogStart {
+		return
+	}
+	err := t.lockTrimmed(ctx)
+	if err == nil {
+		defer t.unlockTrimmed()
+		var ids []byte
+		since := time.Now().Add(-window).UnixMilli()
+		err = l.Scan(ctx, max(l.Stats().LogStart, l.FirstSince(ctx, since)), to, func(b record.Batch) {
+			eachID(b, func(e entry) {
+				if e.offset < to && e.ms >= since {
+					ids = e.append(ids)
+				}
+			})
+		})
+		err = errors.Join(err, t.appendTrimmed(ids))
+	}
+	if err != nil {
+		t.opt.Logger.Warn("ids of trimmed records were not saved; after a restart, their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
+	}
+}
+
+// readTrimmed returns the saved ids of the records in [from, end) that are within the window, in order.
+func (t *Tracker) readTrimmed(from, end record.Offset) (all []entry) {
+	if t.opt.Dir == "" {
+		return nil
+	}
+	b, err := os.ReadFile(t.trimmedFile())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.opt.Logger.Warn("ids of trimmed records cannot be read; their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
+	}
+	for since := time.Now().Add(-t.opt.Window()).UnixMilli(); len(b) >= entryBytes; b = b[entryBytes:] {
+		if e := entryAt(b); from <= e.offset && e.offset < end && e.ms >= since && e.id != (msgid.ID{}) {
+			all = append(all, e)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b entry) int { return cmp.Compare(a.offset, b.offset) })
+	return slices.Compact(all) // a trim that has failed saves its ids twice
+}
+
+// appendTrimmed adds entries durably. If the oldest entry has been expired for a whole window, it writes a new file.
+func (t *Tracker) appendTrimmed(ids []byte) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	file := t.trimmedFile()
+	if f, err := os.OpenFile(file, os.O_RDWR, 0); err == nil {
+		defer func() { _ = f.Close() }() // Sync reports the errors
+		var first [entryBytes]byte
+		_, readErr := f.ReadAt(first[:], 0)
+		info, err := f.Stat()
+		if age := time.Since(time.UnixMilli(entryAt(first[:]).ms)); err == nil && readErr == nil && age.Abs() < 2*t.opt.Window() {
+			if _, err := f.WriteAt(ids, info.Size()/entryBytes*entryBytes); err != nil { // it replaces a torn entry
+				return err
+			}
+			return f.Sync()
+		}
+	}
+	var kept []byte
+	for _, e := range t.readTrimmed(0, math.MaxInt64) {
+		e.ms = e.timeAtMost(time.Now()).UnixMilli()
+		kept = e.append(kept)
+	}
+	return replaceFile(file, append(kept, ids...))
+}
+
+// replaceFile writes a file of a partition durably, as a whole or not at all.
+func replaceFile(file string, content []byte) error {
+	dir := filepath.Dir(file)
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(file+".new", content, 0o644), syncPath(file+".new")); err != nil {
+		return errors.Join(err, os.Remove(file+".new"))
+	}
+	return errors.Join(os.Rename(file+".new", file), syncPath(dir), syncPath(filepath.Dir(dir)), syncPath(filepath.Dir(filepath.Dir(dir))))
+}
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// exportMax is the largest number of ids in the result of Export: 8 MiB.
+const exportMax = 1 << 18
+
+// Export returns the first saved ids of the records in [from, end), for a replica that has never had these records.
+func (t *Tracker) Export(ctx context.Context, from, end record.Offset) (ids []byte, _ error) {
+	if err := t.lockTrimmed(ctx); err != nil {
+		return nil, err
+	}
+	defer t.unlockTrimmed()
+	all := t.readTrimmed(from, end)
+	for _, e := range all[:min(len(all), exportMax)] {
+		ids = e.append(ids)
+	}
+	return ids, nil
+}
+
+// Import saves a result of Export that is not empty, and returns the offset after its last record. The next rebuild
+// uses the ids.
+func (t *Tracker) Import(ctx context.Context, ids []byte) (next record.Offset, _ error) {
+	if len(ids) == 0 || len(ids)%entryBytes != 0 {
+		return 0, fmt.Errorf("the ids of trimmed records have %d bytes", len(ids))
+	}
+	if err := t.lockTrimmed(ctx); err != nil {
+		return 0, err
+	}
+	defer t.unlockTrimmed()
+	if t.opt.Dir != "" {
+		if err := t.appendTrimmed(ids); err != nil { // the replica must go on, because its restart frees space
+			t.opt.Logger.Warn("ids of trimmed records were not saved; if this replica leads, their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
+		}
+	}
+	return entryAt(ids[len(ids)-entryBytes:]).offset + 1, nil
+}
