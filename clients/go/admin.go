@@ -362,6 +362,35 @@ type Cluster struct {
 	BelowMinInSync []PartitionReplicas `json:"below_min_insync,omitempty"`
 	// Damaged contains at most 1000 replicas, only of the broker that answers.
 	Damaged []DamagedReplica `json:"damaged,omitempty"`
+	// Problems are those of all brokers that the answering one reaches.
+	Problems []Problem `json:"problems,omitempty"`
+}
+
+// Problem is something on one broker that needs an operator, such as a frozen disk or a log without a topic.
+type Problem struct {
+	Kind   string `json:"kind"` // SPEC.md lists them under CLUSTER
+	Broker int32  `json:"broker"`
+	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
+	Failed bool   `json:"failed"` // clients are affected now
+	What   string `json:"what"`
+	Fix    string `json:"fix"`
+}
+
+// ConfirmSettings lets retention continue after the metadata were recovered without some brokers. It reports whether
+// retention was paused.
+func (c *Client) ConfirmSettings(ctx context.Context) (wasPaused bool, _ error) {
+	const text = "CLUSTER CONFIRM"
+	var answer struct {
+		WasPaused bool `json:"was_paused"`
+	}
+	a, _, err := c.askWhile(ctx, text, func(error) bool { return false })
+	if err == nil {
+		err = decode(text, a.Data, &answer)
+	}
+	if err != nil {
+		return false, fmt.Errorf("confirm the settings: %w", err)
+	}
+	return answer.WasPaused, nil
 }
 
 // NoLeader is the Leader of a partition that has none.
@@ -383,17 +412,18 @@ type PartitionReplicas struct {
 	Leader    int32       `json:"leader"`
 	Replicas  []int32     `json:"replicas"`
 	ISR       []int32     `json:"isr"`
-	Running   []int32     `json:"running"` // the part of ISR that can be reached
+	Running   []int32     `json:"running"` // the part of ISR that can be reached and keeps up
 	MinInSync int         `json:"min_insync"`
 }
 
 // ClusterBroker is a broker of a Cluster. Host and Port are its address for clients; Port is 0 if it is not known.
 type ClusterBroker struct {
 	Broker
-	State       string `json:"state"`              // "running" or "down"
-	Reason      string `json:"reason,omitempty"`   // why the broker is down
-	Partitions  int    `json:"partitions"`         // number of partitions that the broker leads
-	Replicas    int    `json:"replicas,omitempty"` // number of partitions that it leads or follows; 0 without a cluster
+	State       string `json:"state"`                // "running" or "down"
+	Reason      string `json:"reason,omitempty"`     // why the broker is down
+	Registered  bool   `json:"registered,omitempty"` // it is down for the answering broker, but runs according to the metadata
+	Partitions  int    `json:"partitions"`           // number of partitions that the broker leads
+	Replicas    int    `json:"replicas,omitempty"`   // number of partitions that it leads or follows; 0 without a cluster
 	Incarnation int64  `json:"incarnation,omitempty"`
 	HTTP        string `json:"http,omitempty"`    // HOST:PORT
 	Version     string `json:"version,omitempty"` // of the server; empty if the broker is down for long

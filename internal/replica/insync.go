@@ -125,4 +125,14 @@ func (r *Replica) countCurrent(now time.Time) int {
 	return n
 }
 
+// Lagging returns the in-sync followers of a leader that do not count for min.insync, because they lag.
+func (r *Replica) Lagging(now time.Time) (brokers []int32) {
+	for _, one := range r.assignment.InSync {
+		if p := r.leading.followers[one.Broker]; r.role == leader && one != r.me && (p == nil || r.lags(p, now)) {
+			brokers = append(brokers, one.Broker)
+		}
+	}
+	return brokers
+}
+
 func (r *Replica) minInSync() int { return r.assignment.MinInSync(r.settings.MinInSync) }

@@ -6,6 +6,7 @@ package clustercmd
 
 import (
 	"context"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -39,5 +40,25 @@ func (s *Shell) Commands() []*cobra.Command {
 			"them. The exit code is 0 even if something is offline; trunkline doctor has 10 for that.",
 		Example:    "  trunkline cluster info\n  trunkline cluster info --json -s 127.0.0.1:8767",
 		SuggestFor: []string{"describe", "show", "ls", "list", "status"}, ValidArgsFunction: cobra.NoFileCompletions,
-	}, s.electCommand(), s.upCommand()}
+	}, s.electCommand(), {
+		Use: "confirm", Short: "Let retention continue after a recovery without some brokers", Args: s.Args(0, 0), RunE: s.Connected(s.confirm),
+		Long: "After trunkline-server --recover-metadata --lost-brokers, the topics may have older settings than the lost brokers\n" +
+			"knew, such as a shorter retention. So no limit of age or size deletes records. Check the settings with trunkline\n" +
+			"topic info, correct them, and then run this command.",
+		Example: "  trunkline cluster confirm", ValidArgsFunction: cobra.NoFileCompletions,
+	}, s.upCommand()}
+}
+
+func (s *Shell) confirm(ctx context.Context, c *trunkline.Client, _ []string) error {
+	wasPaused, err := c.ConfirmSettings(ctx)
+	switch {
+	case err != nil:
+	case *s.JSON:
+		err = s.PrintJSON(map[string]bool{"was_paused": wasPaused})
+	case wasPaused:
+		_, err = fmt.Fprintln(s.Out, "the settings are confirmed; retention continues")
+	default:
+		_, err = fmt.Fprintln(s.Out, "nothing to confirm: retention is not paused")
+	}
+	return err
 }

@@ -68,6 +68,12 @@ func describe(c *trunkline.Cluster) string {
 	if c.MetadataError != "" {
 		fmt.Fprintf(&b, "topics cannot be created or changed now: %s\n", c.MetadataError)
 	}
+	for _, f := range examineProblems(c) {
+		fmt.Fprintln(&b, f.What)
+	}
+	for _, d := range c.Damaged[:min(len(c.Damaged), partitionsShown)] {
+		fmt.Fprintf(&b, "broker %d: %s/%d@%d is damaged and could not be repaired\n", d.Broker, d.Topic, d.Partition, d.Offset)
+	}
 	if len(c.Offline) > 0 {
 		b.WriteString("\n")
 		fmt.Fprintln(t, "OFFLINE\tLEADER\tREASON")
@@ -113,12 +119,33 @@ type Finding struct {
 	What, Fix string
 }
 
-// Examine returns the problems of a cluster. A server without a cluster has none.
-func Examine(c *trunkline.Cluster) []Finding {
-	if c.Level == 0 {
-		return nil
+// examineProblems returns what the brokers report of themselves. The same problem of several brokers is one finding.
+func examineProblems(c *trunkline.Cluster) (all []Finding) {
+	for i, p := range c.Problems {
+		isSame := func(other trunkline.Problem) bool { return other.What == p.What }
+		if slices.ContainsFunc(c.Problems[:i], isSame) || p.Kind == "refusing_partitions" && len(c.BelowMinInSync) > 0 { // that list says more
+			continue
+		}
+		var ids []int32
+		for _, other := range c.Problems[i:] {
+			if isSame(other) {
+				ids = append(ids, other.Broker)
+			}
+		}
+		if c.Level > 0 {
+			p.What = fmt.Sprintf("broker %s: %s", ListBrokers(ids), p.What)
+		}
+		all = append(all, Finding{p.Failed, p.What, p.Fix})
 	}
-	var all []Finding
+	return all
+}
+
+// Examine returns the problems of a cluster, or of a server without one.
+func Examine(c *trunkline.Cluster) []Finding {
+	all := examineProblems(c)
+	if c.Level == 0 {
+		return all
+	}
 	fail := func(fix, what string, args ...any) { all = append(all, Finding{true, fmt.Sprintf(what, args...), fix}) }
 	down := make(map[int32]bool)
 	versions := make(map[string][]string)
@@ -131,7 +158,11 @@ func Examine(c *trunkline.Cluster) []Finding {
 			if b.Partitions > 0 {
 				what += fmt.Sprintf("; partitions that are offline with it: %d", b.Partitions)
 			}
-			fail(fixDown(b.Reason), "%s", what)
+			fix := fixDown(b.Reason)
+			if b.Registered && c.MetadataError == "" && !strings.Contains(b.Reason, "secret") {
+				fix += "; it is still registered, so if it runs, check that " + addressOf(b) + " in its advertise is its address"
+			}
+			fail(fix, "%s", what)
 		}
 		if b.Version != "" {
 			versions[b.Version] = append(versions[b.Version], strconv.Itoa(int(b.ID)))
@@ -158,7 +189,7 @@ func Examine(c *trunkline.Cluster) []Finding {
 				"broker %d is on another machine than others, and its address %s can only be reached on its own", b.ID, addressOf(b))
 		}
 	}
-	if c.MetadataError != "" {
+	if c.MetadataError != "" && !slices.ContainsFunc(c.Problems, func(p trunkline.Problem) bool { return p.Kind == "metadata_lost" }) {
 		subject := "topics work, but they"
 		if len(stalled(c)) > 0 || len(c.BelowMinInSync) > 0 || len(c.Offline) > 0 {
 			subject = "topics"

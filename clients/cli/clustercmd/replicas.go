@@ -73,12 +73,19 @@ func examineReplicas(c *trunkline.Cluster) (all []Finding) {
 		if len(brokers) == 1 {
 			noun, whose = "broker", "its"
 		}
-		all = append(all, Finding{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas runs%s", p.Topic, p.Partition, others(orphans)),
-			fmt.Sprintf("start %s %s; if %s data are lost, see trunkline cluster elect --unclean %s/%d --dry-run", noun, ListBrokers(brokers), whose, p.Topic, p.Partition)})
+		because, fix := "runs", fmt.Sprintf("start %s %s", noun, ListBrokers(brokers))
+		if !isAnyDown(c, brokers) {
+			because, fix = "has an intact log", fmt.Sprintf("look at the log of %s %s, and put missing files back", noun, ListBrokers(brokers))
+		}
+		all = append(all, Finding{true, fmt.Sprintf("%s/%d has no leader, because none of its in-sync replicas %s%s", p.Topic, p.Partition, because, others(orphans)),
+			fmt.Sprintf("%s; if %s data are lost, see trunkline cluster elect --unclean %s/%d --dry-run", fix, whose, p.Topic, p.Partition)})
 	}
 	if len(refusing) > 0 {
 		p := refusing[0]
 		effect, fix := "publishes are refused", "start the brokers that are down"
+		if !isAnyDown(c, p.Replicas) {
+			fix = "all its brokers run: look at their disks and logs, and at the network between them"
+		}
 		if p.Topic == GroupsTopic {
 			effect = "consumer groups wait"
 		}
@@ -97,6 +104,13 @@ func examineReplicas(c *trunkline.Cluster) (all []Finding) {
 			"start the brokers that are down; a running one catches up by itself, or its log says why not"})
 	}
 	return all
+}
+
+// isAnyDown reports whether one of some brokers is not known to run.
+func isAnyDown(c *trunkline.Cluster, ids []int32) bool {
+	return slices.ContainsFunc(ids, func(id int32) bool {
+		return !slices.ContainsFunc(c.Brokers, func(b trunkline.ClusterBroker) bool { return b.ID == id && b.State == stateRunning })
+	})
 }
 
 // others returns the end of a finding that names the first of several things.

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -290,7 +291,7 @@ func (d *doctor) plugins(ctx context.Context, c *trunkline.Client) {
 	d.ok("plugins", "%d running, %d not needed now", ready, idle)
 }
 
-// cluster looks for brokers that are missing or configured wrongly. It finds nothing on a server without a cluster.
+// cluster looks for brokers that are missing, configured wrongly, or report problems.
 func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
 	defer cancel()
@@ -308,6 +309,9 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 		for _, p := range info.Offline {
 			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
 		}
+	}
+	if slices.ContainsFunc(d.findings, func(f finding) bool { return f.Fix == fixFull }) && info.Level == 0 { // /readyz has said it
+		info.Problems = slices.DeleteFunc(info.Problems, func(p trunkline.Problem) bool { return p.Kind == "disk_full" })
 	}
 	found := append(clustercmd.Examine(info), clustercmd.ExamineDamage(ctx, info)...)
 	for _, f := range found {
@@ -504,6 +508,9 @@ const fixFull = "full"
 
 // freeing returns the advice for a full disk.
 func (d *doctor) freeing() string {
+	if d.brokers > 1 { // a trim would also empty the replicas that have room
+		return "add space, or delete other files on that disk; the broker continues by itself within seconds"
+	}
 	if d.largest.address == "" {
 		advice, _ := errcode.StorageFull.Advice()
 		return advice.Fix

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // brokers returns the running brokers with the addresses for clients. The client has reached this one at host and port.
@@ -47,7 +49,8 @@ type Cluster struct {
 	// publishes.
 	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
 	BelowMinInSync  []PartitionReplicas `json:"below_min_insync,omitempty"`
-	Damaged         []DamagedReplica    `json:"damaged,omitempty"` // of this broker only
+	Damaged         []DamagedReplica    `json:"damaged,omitempty"`  // of this broker only
+	Problems        []broker.Problem    `json:"problems,omitempty"` // of all brokers that answer
 	Counts          ReplicaCounts       `json:"-"`
 }
 
@@ -69,17 +72,18 @@ type PartitionReplicas struct {
 	Leader    int    `json:"leader"`
 	Replicas  []int  `json:"replicas"`
 	ISR       []int  `json:"isr"`
-	Running   []int  `json:"running"` // the part of ISR that can be reached
+	Running   []int  `json:"running"` // the part of ISR that can be reached and keeps up
 	MinInSync int    `json:"min_insync"`
 }
 
 // ClusterBroker is a broker of a cluster.
 type ClusterBroker struct {
 	Broker
-	State       string `json:"state"`              // "running" or "down"
-	Reason      string `json:"reason,omitempty"`   // why it is down
-	Partitions  int    `json:"partitions"`         // that it leads
-	Replicas    int    `json:"replicas,omitempty"` // partitions that it leads or follows; only in a cluster
+	State       string `json:"state"`                // "running" or "down"
+	Reason      string `json:"reason,omitempty"`     // why it is down
+	Registered  bool   `json:"registered,omitempty"` // it is down for this broker, but runs according to the metadata
+	Partitions  int    `json:"partitions"`           // that it leads
+	Replicas    int    `json:"replicas,omitempty"`   // partitions that it leads or follows; only in a cluster
 	Incarnation int64  `json:"incarnation,omitempty"`
 	HTTP        string `json:"http,omitempty"`
 	Version     string `json:"version,omitempty"`
@@ -101,8 +105,9 @@ const (
 )
 
 // ClusterInfo describes the cluster as this broker sees it.
-func (s *Service) ClusterInfo(host string, port int) Cluster {
-	c := Cluster{Cluster: s.Cluster, Brokers: []ClusterBroker{}, Offline: []OfflinePartition{}}
+func (s *Service) ClusterInfo(ctx context.Context, host string, port int) Cluster {
+	health := s.Broker.ClusterHealth(ctx)
+	c := Cluster{Cluster: s.Cluster, Brokers: []ClusterBroker{}, Offline: []OfflinePartition{}, Problems: health.Problems}
 	view, joined := s.Broker.View()
 	if c.Level = view.Level; joined && view.Controller >= 0 {
 		id := int(view.Controller)
@@ -129,12 +134,16 @@ func (s *Service) ClusterInfo(host string, port int) Cluster {
 			b.Replicas = held[b.ID]
 		}
 		if m.Down != nil {
-			b.State, b.Reason = stateDown, m.Down.Error()
+			b.State, b.Reason, b.Registered = stateDown, m.Down.Error(), m.Registered
 		}
 		c.Brokers = append(c.Brokers, b)
 	}
+	lagging := make(map[catalog.PartID][]int32, len(health.Lagging))
+	for _, lag := range health.Lagging {
+		lagging[lag.PartID] = lag.Brokers
+	}
 	for _, t := range topics {
-		s.checkReplicas(&c, t)
+		s.checkReplicas(&c, t, lagging)
 	}
 	return c
 }
@@ -191,7 +200,7 @@ func (s *Service) countLed(c *Cluster, topics []*broker.Topic) (led, held map[in
 }
 
 // checkReplicas adds the partitions of a topic that lack replicas to c, whose brokers are complete.
-func (s *Service) checkReplicas(c *Cluster, t *broker.Topic) {
+func (s *Service) checkReplicas(c *Cluster, t *broker.Topic, lagging map[catalog.PartID][]int32) {
 	isDown := func(id int) bool {
 		return !slices.ContainsFunc(c.Brokers, func(b ClusterBroker) bool { return b.ID == id && b.State == StateRunning })
 	}
@@ -202,6 +211,9 @@ func (s *Service) checkReplicas(c *Cluster, t *broker.Topic) {
 		}
 		at := s.placement(t, i)
 		p := PartitionReplicas{t.Meta.Name, i, at.Leader, at.Replicas, at.ISR, slices.DeleteFunc(slices.Clone(at.ISR), isDown), t.Set.InSyncMin()}
+		if behind := lagging[catalog.PartID{TopicID: t.Meta.ID, Partition: int(i)}]; behind != nil {
+			p.Running = slices.DeleteFunc(p.Running, func(id int) bool { return slices.Contains(behind, int32(id)) })
+		}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log
 			p.Running = []int{}
 		}

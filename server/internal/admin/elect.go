@@ -39,7 +39,8 @@ func (s *Service) Elect(ctx context.Context, args []string) (Election, *errcode.
 	case int32(r.Partition) >= t.Meta.Partitions:
 		_, fault := t.Partition(r.Partition)
 		return Election{}, fault
-	case t.Set.Replicas <= 1:
+	}
+	if a, _ := t.Assignment(int(r.Partition)); t.Set.Replicas <= 1 && !a.IsInDoubt() {
 		return Election{}, r.SingleReplica()
 	}
 	e, err := s.Broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun)
@@ -50,4 +51,21 @@ func (s *Service) Elect(ctx context.Context, args []string) (Election, *errcode.
 		Topic: r.Topic, Partition: r.Partition, DryRun: r.DryRun, Leader: e.Leader, Epoch: e.Epoch,
 		LogEnd: e.End, CertainEnd: e.Certain, Lost: int64(max(e.Committed-e.End, 0)), GivenUp: append([]int32{}, e.Lost...),
 	}, nil
+}
+
+// Confirmation is the result of CLUSTER CONFIRM.
+type Confirmation struct {
+	WasPaused bool `json:"was_paused"`
+}
+
+// Confirm carries out CLUSTER CONFIRM.
+func (s *Service) Confirm(ctx context.Context, args []string) (Confirmation, *errcode.Error) {
+	if fault := CountArgs("CLUSTER CONFIRM", args, ""); fault != nil {
+		return Confirmation{}, fault
+	}
+	wasPaused, err := s.Broker.Confirm(ctx)
+	if err != nil {
+		return Confirmation{}, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	return Confirmation{wasPaused}, nil
 }

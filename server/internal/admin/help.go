@@ -21,7 +21,7 @@ var helpTexts = []struct {
 	{line.Topic, "creates, shows, changes and deletes topics.\n  TOPIC CREATE orders partitions=6 retention.time=1d\n  TOPIC LIST\n  TOPIC INFO orders\n  TOPIC ALTER orders sync=interval:1s\n  TOPIC TRIM orders/0@5\n  TOPIC DELETE orders"},
 	{line.Plugin, "shows plugins, or replaces a plugin's process.\n  PLUGIN LIST\n  PLUGIN INFO partitioner/murmur2\n  PLUGIN RELOAD partitioner/murmur2"},
 	{line.Bridge, "shows the bridges to NATS servers.\n  BRIDGE LIST\n  BRIDGE INFO house"},
-	{line.Cluster, "shows the brokers of the cluster, and what is offline or lacks replicas. ELECT gives a partition a leader\n  when all its in-sync replicas are gone, and loses the records that only these had.\n  CLUSTER INFO\n  CLUSTER ELECT orders/0 unclean=true dry_run=true"},
+	{line.Cluster, "shows the brokers of the cluster, and what is offline or lacks replicas. ELECT gives a partition a leader\n  when all its in-sync replicas are gone, and loses the records that only these had. CONFIRM lets retention\n  continue after the metadata were recovered without some brokers.\n  CLUSTER INFO\n  CLUSTER ELECT orders/0 unclean=true dry_run=true"},
 	{line.Metadata, "returns topics, their partitions and brokers as JSON.\n  METADATA\n  METADATA orders"},
 	{line.Offsets, "returns the offset for a position or a time.\n  OFFSETS orders@1h\n  OFFSETS orders/0@earliest"},
 	{line.Join, "makes this connection a member of a group, which shares the partitions of topics among its members.\n  ASSIGN says what to read, and from where; read it with GET, FETCH or SUB.\n  JOIN billing orders\n  JOIN billing shop.> member=worker-1 session=30s"},

@@ -6,6 +6,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -156,7 +157,7 @@ func (b *Broker) Close() error {
 			logs.Go(func() {
 				p.Drain(errShuttingDown)
 				if err := p.Log().Close(ctx); err != nil {
-					b.log.Warn("partition was not closed; the next start will recover it", "partition", p.Name.String(), "err", err)
+					b.log.Warn("partition was not closed; the next start will recover it", "partition", p.Name.Address(), "err", err)
 				}
 			})
 		}
@@ -173,7 +174,8 @@ func (b *Broker) Ready() error {
 	default:
 		return errors.New("starting")
 	}
-	return b.plugins.Healthy()
+	view, _ := b.View()
+	return cmp.Or(b.plugins.Healthy(), view.Unreachable)
 }
 
 // Plugin is the state of a plugin for operators.

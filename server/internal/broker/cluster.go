@@ -2,51 +2,55 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
-// Cluster is what a broker needs of the others. It is safe for concurrent use.
-type Cluster interface {
+// Members are the brokers of a cluster.
+type Members interface {
 	// Joined reports whether the metadata store is shared with other brokers.
 	Joined() bool
 	// Self returns this broker.
 	Self() catalog.Maker
 	// Running returns the ids of the other brokers that run. listed is false until they are known, after a start.
 	Running() (others []int32, listed bool)
-	// Log returns the log of a partition that another broker leads.
-	Log(p storage.Partition, leader int32) commitlog.Remote
 	// AddressOf returns where clients reach a broker that runs, or "".
 	AddressOf(broker int32) string
-	// Replicas returns the manager of the partitions that have several replicas.
-	Replicas() *replication.Manager
 	// View returns what is known of all brokers.
 	View() View
-	// Ask has another broker carry out a command, see Broker.Carry.
-	Ask(ctx context.Context, broker int32, c Command) error
+}
+
+// Cluster is what a broker needs of the others. It is safe for concurrent use.
+type Cluster interface {
+	Members
+	// Log returns the log of a partition that another broker leads.
+	Log(p storage.Partition, leader int32) commitlog.Remote
+	// Replicas returns the manager of the partitions that have several replicas.
+	Replicas() *replication.Manager
+	// Copies returns the keeper of this broker's copy of the metadata.
+	Copies() *metacopy.Keeper
+	// Ask has another broker carry out a command, see Broker.Carry. result is nil or a pointer.
+	Ask(ctx context.Context, broker int32, c Command, result any) error
 }
 
 // View is a cluster as one of its brokers sees it.
 type View struct {
-	Controller int32 // catalog.NoBroker: none is known
-	Level      int   // of the cluster
-	Away       error // why the metadata store cannot be changed, or nil
-	Members    []Member
+	Controller  int32 // catalog.NoBroker: none is known
+	Level       int   // of the cluster
+	Away        error // why the metadata store cannot be changed, or nil
+	Unreachable error // why no other broker connects to this one, or nil
+	Lost        bool  // Away is because the store is empty, older or of another cluster
+	Members     []Member
 }
 
 // Member is a broker of a cluster.
@@ -85,8 +89,10 @@ func (b *Broker) AddressOf(broker int32) string { return b.opt.Cluster.AddressOf
 
 // Command is a request of one broker to another about a topic.
 type Command struct {
-	Name  string `json:"name"`
-	Topic string `json:"topic"`
+	Name      string       `json:"name"`
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition,omitempty"`
+	DryRun    bool         `json:"dry_run,omitempty"`
 }
 
 // The commands.
@@ -95,17 +101,26 @@ const (
 	commandMake = "make"
 	// commandApply makes the asked broker serve the topic as the metadata describe it.
 	commandApply = "apply"
+	// commandElect makes the asked broker serve its only replica of a partition again. The result is an Election.
+	commandElect = "elect"
+	// commandHealth asks for the broker's Health.
+	commandHealth = "health"
 )
 
-// Carry carries out a command of another broker.
-func (b *Broker) Carry(ctx context.Context, c Command) error {
+// Carry carries out a command of another broker, and returns its result if it has one.
+func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 	switch c.Name {
 	case commandMake:
-		return b.makeOwn(ctx, c.Topic)
+		return nil, b.makeOwn(ctx, c.Topic)
 	case commandApply:
-		return b.apply1(ctx, c.Topic)
+		defer b.opt.Cluster.Copies().Save(ctx)
+		return nil, b.apply1(ctx, c.Topic)
+	case commandElect:
+		return b.ElectUnclean(ctx, c.Topic, c.Partition, c.DryRun)
+	case commandHealth:
+		return b.Health(), nil
 	}
-	return errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the command %.40q", c.Name), "update all brokers to the same version")
+	return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the command %.40q", c.Name), "update all brokers to the same version")
 }
 
 // isSole reports whether this broker has the only replica of a partition.
@@ -248,54 +263,6 @@ func (b *Broker) topicMeta(ctx context.Context, store metadata.Store, name strin
 	return meta, err
 }
 
-// newPartitions returns the interval of the partitions that a topic is getting.
-func newPartitions(meta *catalog.Topic) (first, end int) {
-	switch {
-	case meta.State == catalog.Creating:
-		return 0, int(meta.Partitions)
-	case meta.Grow != nil:
-		return int(meta.Partitions), int(meta.Grow.Partitions)
-	}
-	return int(meta.Partitions), int(meta.Partitions)
-}
-
-// assign chooses brokers for the partitions that a topic is getting. An earlier attempt may have chosen some, and stays
-// valid for brokers that can be reached. Directories at the others are empty, and are not used.
-func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog.Topic) error {
-	first, end := newPartitions(meta)
-	parts := make([]catalog.Assignment, 0, end)
-	if first > 0 {
-		known, err := catalog.Parts(ctx, store, meta.ID)
-		if err != nil {
-			return err
-		}
-		parts = append(parts, known[:min(len(known), end)]...)
-	}
-	placer, err := b.newPlacer(ctx, store, meta)
-	if err != nil {
-		return err
-	}
-	for id := first; id < end; id++ {
-		if id == len(parts) {
-			parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
-		}
-		p := &parts[id]
-		if placer.accepts(*p) {
-			continue
-		}
-		version := p.Version
-		*p = placer.place()
-		p.Version = version
-		if id < len(meta.Epochs) {
-			p.Epoch = meta.Epochs[id]
-		}
-	}
-	if err := catalog.PutParts(ctx, store, meta, first, parts[first:]); err != nil {
-		return err
-	}
-	return b.addLeaders(meta, parts)
-}
-
 // reachable returns the incarnations of the other brokers that can be reached. The list of those that run is too old
 // for some seconds after a crash.
 func (b *Broker) reachable() map[int32]int64 {
@@ -309,155 +276,27 @@ func (b *Broker) reachable() map[int32]int64 {
 	return others
 }
 
-const (
-	// makeTime limits how long another broker may take to create its directories.
-	makeTime = 20 * time.Second
-	// applyTime limits the wait for other brokers after a change. They apply it anyway when they see it in the
-	// metadata.
-	applyTime = 2 * time.Second
-)
-
-// makeEverywhere has the in-sync replicas of partitions from first on create their directories. The caller opens the
-// partitions whose only replica is here.
-func (b *Broker) makeEverywhere(ctx context.Context, meta *catalog.Topic, first int) error {
-	if meta.Parts == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, makeTime)
-	defer cancel()
-	others := make(map[int32]bool)
-	for _, a := range meta.Parts[first:] {
-		for _, one := range a.ISR {
-			others[one.Broker] = true
-		}
-	}
-	delete(others, b.ID())
-	var tasks errgroup.Group
-	tasks.Go(func() error {
-		return b.askAll(ctx, slices.Sorted(maps.Keys(others)), Command{Name: commandMake, Topic: meta.Name})
-	})
-	tasks.Go(func() error { return b.makeDirectories(ctx, meta, false) })
-	return tasks.Wait()
-}
-
-func (b *Broker) askAll(ctx context.Context, brokers []int32, c Command) error {
-	errs := make([]error, len(brokers))
-	var asks sync.WaitGroup
-	for i, id := range brokers {
-		asks.Go(func() {
-			if err := b.opt.Cluster.Ask(ctx, id, c); err != nil {
-				errs[i] = errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d did not create its partitions of topic %s: %v", id, c.Topic, err), "try again")
-			}
-		})
-	}
-	asks.Wait()
-	return errors.Join(errs...)
-}
+// applyTime limits the wait for other brokers after a change. They apply it anyway when they see it in the metadata.
+const applyTime = 2 * time.Second
 
 // settle returns when the other brokers have applied a change of a topic, so that the next request can go to any of
-// them. A broker that does not answer follows later.
+// them, and when all copies of the metadata have it. A broker that does not answer follows later.
 func (b *Broker) settle(ctx context.Context, topic string) {
 	if b.opt.Cluster == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), applyTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), metadataTimeout)
 	defer cancel()
-	if err := b.askAll(ctx, slices.Collect(maps.Keys(b.reachable())), Command{Name: commandApply, Topic: topic}); err != nil {
-		b.log.Debug("a broker has not applied a change yet", "topic", topic, "err", err)
-	}
-}
-
-// makeOwn creates the directories of the partitions that this broker will have, for the broker that makes the topic. It
-// takes no turn among the changes, because that broker may wait for a change of its own here.
-func (b *Broker) makeOwn(ctx context.Context, topic string) error {
-	store, err := b.Metadata(ctx)
-	if err != nil {
-		return err
-	}
-	meta, err := b.topicMeta(ctx, store, topic)
-	if err != nil {
-		return err
-	}
-	if err := b.awaitDeletion(ctx, &meta); err != nil {
-		return err
-	}
-	return b.makeDirectories(ctx, &meta, true)
-}
-
-// makeDirectories creates this broker's directories of new partitions, with or without those that have no other
-// replica.
-func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole bool) error {
-	e, err := b.plugins.Engine(ctx, meta.Store())
-	if err != nil {
-		return err
-	}
-	var tasks errgroup.Group
-	tasks.SetLimit(openParallel)
-	first, end := newPartitions(meta)
-	for i := first; i < min(end, len(meta.Parts)); i++ {
-		if a := meta.Parts[i]; !slices.Contains(a.Replicas, b.ID()) || !sole && !a.IsReplicated() {
-			continue
-		}
-		name := (&Topic{Meta: *meta}).name(i)
-		tasks.Go(func() error {
-			l, _, err := e.OpenLog(ctx, name, logdir.OpenOptions{Create: true})
-			if err == nil {
-				err = l.Close(ctx)
+	short, cancelShort := context.WithTimeout(ctx, applyTime)
+	defer cancelShort()
+	var waits sync.WaitGroup
+	for id := range b.reachable() {
+		waits.Go(func() {
+			if err := b.opt.Cluster.Ask(short, id, Command{Name: commandApply, Topic: topic}, nil); err != nil {
+				b.log.Debug("a broker has not applied a change yet", "topic", topic, "broker", id, "err", err)
 			}
-			if err != nil {
-				return notServed(name, err)
-			}
-			return nil
 		})
 	}
-	return tasks.Wait()
-}
-
-// awaitDeletion returns when the files of an earlier topic with the same name are deleted. Until then its store cannot
-// open the new partitions. The deletion was made at another broker, and this one applies it soon.
-func (b *Broker) awaitDeletion(ctx context.Context, meta *catalog.Topic) error {
-	for {
-		_, _, changed, _ := b.ChangedTopics(0)
-		if !b.hasEarlier(meta) {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return fmt.Errorf("an earlier topic %s is not deleted yet", meta.Name)
-		}
-	}
-}
-
-func (b *Broker) hasEarlier(meta *catalog.Topic) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for id, state := range b.ids {
-		if id != meta.ID && state.newest.Load().Meta.Name == meta.Name {
-			return true
-		}
-	}
-	return false
-}
-
-// maker returns this broker as the maker of a topic or of new partitions. Without a cluster it returns nil.
-func (b *Broker) maker() *catalog.Maker {
-	if b.opt.Cluster == nil {
-		return nil
-	}
-	self := b.opt.Cluster.Self()
-	return &self
-}
-
-// mayFinish reports whether this broker completes an interrupted creation or growth of a topic. Without a cluster it
-// always does.
-func (b *Broker) mayFinish(meta *catalog.Topic) bool {
-	if meta.Maker == nil || b.opt.Cluster == nil {
-		return true
-	}
-	if meta.Maker.Broker == b.opt.Cluster.Self().Broker {
-		return true
-	}
-	others, listed := b.opt.Cluster.Running()
-	return listed && !slices.Contains(others, meta.Maker.Broker)
+	b.opt.Cluster.Copies().Save(ctx)
+	waits.Wait()
 }

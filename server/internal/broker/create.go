@@ -43,7 +43,9 @@ func (b *Broker) ensure(ctx context.Context, name string, createLocked func(ctx 
 			}
 			return err
 		})
-		if b.opt.Cluster != nil && errors.Is(err, errcode.Of(errcode.TopicExists)) {
+		if t != nil {
+			err = nil // an adoption was completed
+		} else if b.opt.Cluster != nil && errors.Is(err, errcode.Of(errcode.TopicExists)) {
 			if t, err = b.fromElsewhere(ctx, name); t == nil && err == nil {
 				continue
 			}
@@ -135,10 +137,10 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err != nil {
 		return nil, err
 	}
-	if b.opt.Cluster != nil { // another broker may have created it
-		if _, err := catalog.Get(ctx, store, name); err == nil && !b.clearHalfMade(ctx, store, name) {
-			return nil, errExists(name)
-		}
+	if stored, err := b.topicMeta(ctx, store, name); err == nil && b.adopts(&stored) {
+		return b.continueAdoptionLocked(ctx, store, stored, n.Adopt)
+	} else if err == nil && b.opt.Cluster != nil && !b.clearHalfMade(ctx, store, name) { // another broker has created it
+		return nil, errExists(name)
 	}
 	meta := catalog.Topic{
 		Name: name, ID: datadir.RandomID(), Partitions: n.Partitions, Storage: cmp.Or(n.Storage, catalog.DefaultStore),
@@ -177,6 +179,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			b.unassign(ctx, store, meta, err)
 			if errors.Is(err, catalog.ErrUnknown) && !meta.Adopt { // another broker was faster
 				return nil, errExists(name)
+			}
+			if errors.Is(err, errcode.Of(errcode.StorageUnavailable)) {
+				return nil, err
 			}
 			return nil, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the brokers of topic %s could not be written to metadata%s", name, because(err)), "try again")
 		}
@@ -217,33 +222,11 @@ func (b *Broker) abandonLocked(ctx context.Context, store metadata.Store, half c
 	}
 }
 
-// prepareAdoption sets id, partition count and epochs from the directories below adopt.
-func prepareAdoption(ctx context.Context, from pluginpool.Logs, meta *catalog.Topic, partitions int32) error {
-	found, err := from.Adoptable(ctx, meta.Name)
-	if err != nil {
-		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("topic %s cannot be adopted: %v", meta.Name, err),
-			"put its directories, "+meta.Name+"-0 and so on, under adopt in the data directory")
-	}
-	if partitions != 0 && partitions != found.Partitions {
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("partitions=%d, but %d directories are to be adopted", partitions, found.Partitions),
-			"leave partitions out")
-	}
-	meta.Partitions = found.Partitions
-	if found.TopicID != "" {
-		meta.ID = found.TopicID
-	}
-	meta.Epochs = make([]record.Epoch, found.Partitions)
-	for i, e := range found.Epochs {
-		meta.Epochs[i] = e + 1 // e is -1 if the epoch is unknown; new records always get a new one
-	}
-	return nil
-}
-
-// clearHalfMade deletes a topic whose creation was interrupted. No client has got an answer that this topic exists. In
-// a cluster it leaves adopted topics, because their directories have records. Their maker completes them.
+// clearHalfMade deletes a topic whose creation was interrupted. No client has got an answer that this topic exists. It
+// leaves adopted topics, because their directories have records.
 func (b *Broker) clearHalfMade(ctx context.Context, store metadata.Store, name string) bool {
 	half, err := b.topicMeta(ctx, store, name)
-	if err != nil || half.State != catalog.Creating || !b.mayFinish(&half) || half.Adopt && b.opt.Cluster != nil {
+	if err != nil || half.State != catalog.Creating || !b.mayFinish(&half) || half.Adopt {
 		return false
 	}
 	return b.removeHalfMade(ctx, store, half)
@@ -256,6 +239,7 @@ func (b *Broker) removeHalfMade(ctx context.Context, store metadata.Store, half 
 		return false
 	}
 	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
+		b.incomplete.Store(true)
 		b.log.Warn("files of an incomplete topic remain; will retry", "topic", name, "id", grave.ID, "err", err)
 	}
 	return true

@@ -180,7 +180,7 @@ func (o *opener) open(ctx context.Context, l *lazyPartition) {
 		l.fault = notServed(name, err)
 		p.schedule.IsNewReason(l.fault.Err) // this reason is logged below
 		if ctx.Err() == nil {               // otherwise the topic was deleted, or the broker is closing
-			b.log.Error("partition is offline", "topic", name.Topic, "partition", int(name.ID), "err", err)
+			b.log.Error("partition is offline", "partition", name.Address(), "err", err)
 			b.reopener.add(name, p)
 		}
 		close(l.done)
@@ -196,6 +196,9 @@ func (o *opener) attempt(ctx context.Context, t *Topic, name storage.Partition, 
 	e, err := o.broker.plugins.Engine(ctx, p.store)
 	if err != nil {
 		return nil, t.Set, err
+	}
+	if a, _ := t.Assignment(int(name.ID)); a.IsInDoubt() {
+		return nil, t.Set, errInDoubt(name)
 	}
 	if p.lazy || t.lazy(e.Description()) {
 		if p.epoch, err = t.state.first.get(ctx, o.broker, t, int(name.ID)); err != nil {
@@ -216,7 +219,7 @@ func (o *opener) catchUp(l *lazyPartition, part *commitlog.Partition, set settin
 		}
 		set = t.Set
 		if err := o.broker.apply(&Topic{Meta: t.Meta, Set: set, partitions: []*commitlog.Partition{part}}); err != nil {
-			o.broker.log.Error("new settings could not be applied to a partition", "partition", part.Name.String(), "err", err)
+			o.broker.log.Error("new settings could not be applied to a partition", "partition", part.Name.Address(), "err", err)
 		}
 	}
 }

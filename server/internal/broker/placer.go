@@ -2,10 +2,12 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
@@ -19,15 +21,24 @@ type placer struct {
 	down     catalog.Loads   // of the others
 }
 
-func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *catalog.Topic) (*placer, error) {
+func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed []int32) (*placer, error) {
 	set, err := setting.Parse(meta.Settings)
 	if err != nil {
 		return nil, err
 	}
+	if err := b.opt.Cluster.View().Unreachable; err != nil {
+		return nil, errcode.Wrap(errcode.StorageUnavailable, err, err.Error(), "use another broker")
+	}
 	self := b.opt.Cluster.Self()
 	p := &placer{replicas: set.Replicas, leader: catalog.NoBroker, running: b.reachable()}
 	p.running[self.Broker] = self.Incarnation
-	if meta.Adopt || isInternal(meta.Name) { // the directories are here; the first broker that needs an internal topic leads it
+	for _, id := range failed {
+		delete(p.running, id)
+	}
+	if len(p.running) == 0 {
+		return nil, errors.New("no broker can create directories")
+	}
+	if meta.Adopt || isInternal(meta.Name) && !slices.Contains(failed, self.Broker) { // the directories are here; the first broker that needs an internal topic leads it
 		p.leader = self.Broker
 	}
 	if meta.Adopt { // further replicas are added later, because they are not in sync from the start

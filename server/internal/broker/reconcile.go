@@ -147,6 +147,11 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	if err != nil {
 		return nil, err
 	}
+	if meta.State != catalog.Live {
+		if err := b.makeEverywhere(ctx, &meta, 0); err != nil {
+			return nil, err
+		}
+	}
 	t := &Topic{
 		Meta: meta, Set: set, Plan: evaluator, state: newTopicState(), altered: make(chan struct{}),
 		partitions: make([]*commitlog.Partition, meta.Partitions), faults: make([]*errcode.Error, meta.Partitions),
@@ -177,9 +182,6 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 // makeLocked opens all partitions of a topic that is being created. Then it records in the metadata that the topic is
 // complete (catalog.Live).
 func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic) error {
-	if err := b.makeEverywhere(ctx, &t.Meta, 0); err != nil {
-		return err
-	}
 	if dirty := b.openPartitions(ctx, t, 0); len(dirty) > 0 {
 		if err := b.advanceEpochs(ctx, store, t, dirty); err != nil {
 			return err
@@ -231,7 +233,7 @@ func (b *Broker) openPartitions(ctx context.Context, t *Topic, first int) (dirty
 
 // markOffline logs and stores the reason why partition i of t is not open.
 func (b *Broker) markOffline(t *Topic, i int, err error) {
-	b.log.Error("partition is offline", "topic", t.Meta.Name, "partition", i, "err", err)
+	b.log.Error("partition is offline", "partition", t.name(i).Address(), "err", err)
 	t.faults[i] = notServed(t.name(i), err)
 }
 
@@ -263,7 +265,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	l, cut, err := keep.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return b.advanceEpoch(ctx, name) },
-		Reopened: reopened.tell, Wait: o.wait,
+		Reopened: reopened.tell, BeforeTrim: reopened.beforeTrim, KeepAll: b.RetentionPaused, Wait: o.wait,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -273,6 +275,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
 		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots,
 	})
+	reopened.log = l
 	reopened.part.Store(p)
 	reopened.tell() // the log may have been reopened before part was stored
 	return p, cut, nil
@@ -287,18 +290,25 @@ func (b *Broker) logCut(name storage.Partition, cut *storage.Cut) {
 	if cut.Dirty {
 		level = b.log.Error
 	}
-	level("recovery cut the end of a partition", "partition", name.String(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
+	level("recovery cut the end of a partition", "partition", name.Address(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
 		"reason", cut.Reason, "saved", cut.SavedAs, "acknowledged records may be missing", cut.Dirty)
 }
 
-// reopened notifies a partition when its log was reopened.
+// reopened passes the events of a log to its partition, which is made after it.
 type reopened struct {
+	log  commitlog.Log // set before part
 	part atomic.Pointer[commitlog.Partition]
 }
 
 func (r *reopened) tell() {
 	if p := r.part.Load(); p != nil {
 		p.Reopened()
+	}
+}
+
+func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {
+	if p := r.part.Load(); p != nil {
+		p.KeepIDs(ctx, r.log, to)
 	}
 }
 
@@ -416,7 +426,7 @@ func (b *Broker) closePartitions(t *Topic) {
 		}
 		p.Close(errShuttingDown)
 		if err := p.Log().Close(ctx); err != nil {
-			b.log.Warn("partition was not closed", "partition", p.Name.String(), "err", err)
+			b.log.Warn("partition was not closed", "partition", p.Name.Address(), "err", err)
 		}
 	}
 }

@@ -174,11 +174,11 @@ func (r *reopener) attempt(ctx context.Context, name storage.Partition, p *offli
 			r.discard(part)
 			return err // the partition itself could be opened, so this error is not logged
 		}
-		r.broker.log.Info("partition is online again", "topic", name.Topic, "partition", int(name.ID))
+		r.broker.log.Info("partition is online again", "partition", name.Address())
 		return nil
 	}
 	if ctx.Err() == nil && !errors.Is(err, pluginpool.ErrStarting) && !errors.Is(err, logdir.ErrNoStore) && r.isNewReason(p, err) {
-		r.broker.log.Error("partition is offline; will retry", "topic", name.Topic, "partition", int(name.ID), "err", err)
+		r.broker.log.Error("partition is offline; will retry", "partition", name.Address(), "err", err)
 		r.publishFault(ctx, name, p, err)
 	}
 	return err
@@ -197,7 +197,11 @@ func (r *reopener) open(ctx context.Context, name storage.Partition, p *offlineP
 	if err != nil {
 		return nil, t.Set, err
 	}
-	o := opening{epoch: max(p.epoch, t.Meta.Epochs[name.ID]), wait: reopenWait}
+	a, _ := t.Assignment(int(name.ID))
+	if a.IsInDoubt() {
+		return nil, t.Set, errInDoubt(name)
+	}
+	o := opening{epoch: max(p.epoch, t.Meta.Epochs[name.ID], a.Epoch), wait: reopenWait}
 	if (p.lazy || t.lazy(e.Description())) && !p.advanced {
 		if o.epoch, err = b.advanceEpoch(ctx, name); err != nil {
 			return nil, t.Set, err
@@ -224,7 +228,7 @@ func (r *reopener) discard(p *commitlog.Partition) {
 	defer cancel()
 	p.Close(errShuttingDown)
 	if err := p.Log().Close(ctx); err != nil {
-		r.broker.log.Warn("partition was not closed", "partition", p.Name.String(), "err", err)
+		r.broker.log.Warn("partition was not closed", "partition", p.Name.Address(), "err", err)
 	}
 }
 

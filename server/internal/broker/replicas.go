@@ -110,6 +110,7 @@ func (b *Broker) replicate(t *Topic) error {
 			if err != nil {
 				return nil, nil, err
 			}
+			o.KeepAll = b.RetentionPaused
 			l, cut, err := e.OpenLog(ctx, name, o)
 			b.logCut(name, cut)
 			return l, cut, err
@@ -132,28 +133,6 @@ func (t *Topic) Assignment(id int) (_ catalog.Assignment, ok bool) {
 func (t *Topic) Leader(id int) (broker int32, ok bool) {
 	a, ok := t.Assignment(id)
 	return a.Leader, ok
-}
-
-// Election is the result of ElectUnclean.
-type Election = replication.Election
-
-// ElectUnclean gives a partition without a leader one that may lack records. With dryRun it changes nothing.
-func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID, dryRun bool) (Election, error) {
-	t := b.lookup([]byte(topic))
-	switch {
-	case t == nil:
-		return Election{}, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", topic), "TOPIC LIST shows what does")
-	case id < 0 || int(id) >= len(t.partitions):
-		_, unknown := t.Partition(id)
-		return Election{}, unknown
-	case t.state.replicas == nil:
-		return Election{}, replication.ErrSingleReplica
-	}
-	e, err := t.state.replicas.ElectUnclean(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, dryRun)
-	if err != nil {
-		return Election{}, err
-	}
-	return e, nil
 }
 
 // Damage returns the first offset at which this broker's replica has damage that could not be repaired.

@@ -125,9 +125,9 @@ func (b *Broker) expire(ctx context.Context, t *Topic, p *commitlog.Partition) b
 	start, err := p.Log().Expire(ctx, t.Set.RetentionTime, retentionBytes(t), p.HighWatermark())
 	switch {
 	case err != nil && ctx.Err() == nil:
-		b.log.Warn("retention failed; will retry", "partition", p.Name.String(), "err", err)
+		b.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)
 	case err == nil && start > before:
-		b.log.Info("retention moved the log start", "partition", p.Name.String(), "from", int64(before), "to", int64(start))
+		b.log.Info("retention moved the log start", "partition", p.Name.Address(), "from", int64(before), "to", int64(start))
 	}
 	return err == nil
 }

@@ -244,11 +244,12 @@ func (b *Broker) plan(ctx context.Context, topic, by string, partitions int32) (
 // rejected, because it repeats when a clock is set back.
 func (b *Broker) DeleteTopic(ctx context.Context, name string) error {
 	err := b.change(ctx, func(ctx context.Context) error {
-		t := b.Lookup([]byte(name))
-		if t == nil {
-			return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
+		if t := b.Lookup([]byte(name)); t != nil {
+			return b.deleteLocked(ctx, t)
+		} else if b.giveUpAdoptionLocked(ctx, name) {
+			return nil
 		}
-		return b.deleteLocked(ctx, t)
+		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
 	})
 	if err == nil {
 		b.settle(ctx, name)
@@ -293,8 +294,7 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 	}
 	b.dropLocked(t)
 	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
-		// The topic is deleted for all clients. Remaining files are removed when the plugin runs again, or at the next
-		// start.
+		b.incomplete.Store(true) // the topic is deleted for all clients
 		b.log.Warn("files of a deleted topic remain; will retry", "topic", name, "id", grave.ID, "err", err)
 	}
 	b.forget(t)

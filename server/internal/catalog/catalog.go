@@ -5,9 +5,11 @@
 // /tombstones/<id> is a deleted topic whose directories may still exist. /plans/floor is the highest plan version of
 // all deleted topics.
 //
-// Only clusters have the others. /cluster/ has the cluster's id, level and secret. /brokers/<id> is a broker that has
-// joined, and /live/<id> exists while it runs. /controller names the controller. /parts/<topic id>/<partition> says
+// Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
+// broker that has joined, and /live/<id> exists while it runs. /controller names the controller. /parts/<topic id>/<partition> says
 // which brokers have a partition; epoch and leader there count, and not the epochs of the topic.
+// /marks/<generation>-<directory id> counts a broker's copies of the metadata. /recovery/<session> exists while a broker
+// waits for a recovery.
 package catalog
 
 import (

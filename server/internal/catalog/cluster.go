@@ -19,6 +19,7 @@ const (
 	levelKey      = "/cluster/level"
 	secretKey     = "/cluster/secret"
 	copyingKey    = "/cluster/copying"
+	generationKey = "/cluster/generation"
 	controllerKey = "/controller"
 	brokersPrefix = "/brokers/"
 	livePrefix    = "/live/"
@@ -33,7 +34,10 @@ type Cluster struct {
 	Secret  []byte // with which brokers authenticate to each other if no file has another; nil: none is stored
 	Copying string // the id of a directory whose metadata is being copied here; empty: none is
 
-	copying metadata.Version // of the key with Copying
+	// Generation counts how often the store was rebuilt from the brokers' copies.
+	Generation int64
+
+	version, copying metadata.Version // of the keys with ID and Copying
 }
 
 // ReadCluster reads the keys of the cluster.
@@ -48,7 +52,7 @@ func ReadCluster(ctx context.Context, s metadata.Store) (c Cluster, err error) {
 		}
 		return string(e.Value), e.Version
 	}
-	c.ID, _ = read(clusterIDKey)
+	c.ID, c.version = read(clusterIDKey)
 	c.Copying, c.copying = read(copyingKey)
 	if secret, _ := read(secretKey); secret != "" {
 		c.Secret = []byte(secret)
@@ -56,6 +60,11 @@ func ReadCluster(ctx context.Context, s metadata.Store) (c Cluster, err error) {
 	if level, _ := read(levelKey); level != "" && err == nil {
 		if c.Level, err = strconv.Atoi(level); err != nil {
 			err = fmt.Errorf("read %s: %w", levelKey, err)
+		}
+	}
+	if generation, _ := read(generationKey); generation != "" && err == nil {
+		if c.Generation, err = strconv.ParseInt(generation, 10, 64); err != nil {
+			err = fmt.Errorf("read %s: %w", generationKey, err)
 		}
 	}
 	return c, err
@@ -76,20 +85,6 @@ func FoundCluster(ctx context.Context, s metadata.Store, c Cluster) (bool, error
 		return false, nil
 	}
 	return err == nil, err
-}
-
-// BeginCopy notes that metadata is being copied here from a directory with this id. It fails if another broker has
-// begun that, or has founded a cluster, since c was read.
-func BeginCopy(ctx context.Context, s metadata.Store, c *Cluster, id string) error {
-	_, err := s.Commit(ctx, metadata.Txn{
-		Guards: []metadata.Guard{{Key: clusterIDKey, Version: metadata.Absent}, {Key: copyingKey, Version: c.copying}},
-		Puts:   []metadata.Put{{Key: copyingKey, Value: []byte(id)}},
-	})
-	if err == nil {
-		c.Copying = id
-		c.copying++
-	}
-	return err
 }
 
 // RaiseLevel replaces a level of the cluster. Another broker may have done it.
@@ -124,8 +119,12 @@ func Brokers(ctx context.Context, s metadata.Store) ([]Broker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list brokers: %w", err)
 	}
-	all := make([]Broker, 0, len(snap.Entries))
-	for _, e := range snap.Entries {
+	return decodeBrokers(snap.Entries)
+}
+
+func decodeBrokers(entries []metadata.Entry) ([]Broker, error) {
+	all := make([]Broker, 0, len(entries))
+	for _, e := range entries {
 		b := Broker{Version: e.Version}
 		id, err := idIn(e.Key, brokersPrefix)
 		if err = errors.Join(err, json.Unmarshal(e.Value, &b)); err != nil {

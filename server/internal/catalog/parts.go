@@ -32,6 +32,8 @@ type Assignment struct {
 	Adding      []int32       `json:"adding,omitempty"`      // replicas that have never been in sync
 	Unclean     record.Epoch  `json:"unclean,omitempty"`     // the last epoch that began with an unclean election
 	UncleanEnd  record.Offset `json:"unclean_end,omitempty"` // where the log ended then
+	// Recovering means that the metadata were rebuilt. The brokers in ISR compare their logs, and the best one leads.
+	Recovering bool `json:"recovering,omitempty"`
 
 	Version  metadata.Version  `json:"-"`
 	Revision metadata.Revision `json:"-"`
@@ -75,7 +77,7 @@ func decodeAssignment(e metadata.Entry) (Assignment, error) {
 	if err != nil {
 		return a, fmt.Errorf("read %s: %w", e.Key, err)
 	}
-	for _, known := range []string{"v", "leader", "epoch", "isr", "replicas", "incarnation", "adding", "unclean", "unclean_end"} {
+	for _, known := range []string{"v", "leader", "epoch", "isr", "replicas", "incarnation", "adding", "unclean", "unclean_end", "recovering"} {
 		delete(a.others, known)
 	}
 	return a, nil

@@ -10,8 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
-// IsReplicated reports whether the partition has several replicas. Otherwise its leader never changes, and the
-// incarnations have no meaning.
+// IsReplicated reports whether the partition has several replicas. Otherwise its leader never changes, and an
+// incarnation matters only if it is withdrawn.
 func (a Assignment) IsReplicated() bool { return len(a.Replicas) > 1 }
 
 // InSyncBrokers returns the brokers that have all committed records, in the order of the replicas. They need not run.
@@ -19,6 +19,19 @@ func (a Assignment) InSyncBrokers() []int32 {
 	return slices.DeleteFunc(slices.Clone(a.Replicas), func(id int32) bool {
 		return !slices.ContainsFunc(a.ISR, func(one InSync) bool { return one.Broker == id && one.Incarnation > 0 })
 	})
+}
+
+// IsInDoubt reports whether the only replica is from an older copy of its directory, and so must not be served.
+func (a Assignment) IsInDoubt() bool { return len(a.Replicas) == 1 && len(a.InSyncBrokers()) == 0 }
+
+// Withdrawn returns the assignment after a broker's log may have lost records. An only replica stays the leader, so
+// that requests reach it and get the reason.
+func (a Assignment) Withdrawn(broker int32) Assignment {
+	if a.IsReplicated() {
+		return a.WithState(a.State().Withdraw(broker))
+	}
+	a.ISR = []InSync{{Broker: broker}}
+	return a
 }
 
 // State returns the assignment for the state machine.
@@ -38,6 +51,8 @@ func (a Assignment) WithState(s replica.Assignment) Assignment {
 	a.Epoch, a.Replicas, a.Adding, a.Unclean = s.Epoch, s.Replicas, s.Adding, s.Unclean
 	if a.Leader, a.Incarnation = s.Leader.Broker, s.Leader.Number; !s.HasLeader() {
 		a.Leader = NoBroker
+	} else {
+		a.Recovering = false
 	}
 	a.ISR = make([]InSync, len(s.InSync))
 	for i, one := range s.InSync {
@@ -118,4 +133,22 @@ func ChangeParts(ctx context.Context, s metadata.Store, changes []PartChange) er
 
 func (a *Assignment) written(revision metadata.Revision) {
 	a.Version, a.Revision = a.Version+1, revision
+}
+
+// Withdrawals returns the changes after which no log of a broker counts as in sync. It leaves out topics in memory,
+// which begin empty at each start.
+func Withdrawals(ctx context.Context, s metadata.Store, broker int32) (changes []PartChange, _ error) {
+	contents, err := Load(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := AllParts(ctx, s)
+	for _, t := range contents.Topics {
+		for i, a := range parts[t.ID] {
+			if t.Store() != "memory" && slices.Contains(a.InSyncBrokers(), broker) {
+				changes = append(changes, PartChange{ID: PartID{t.ID, i}, Next: a.Withdrawn(broker)})
+			}
+		}
+	}
+	return changes, err
 }

@@ -19,12 +19,14 @@ var ErrRefused = errors.New("the data directory does not fit the cluster")
 // anything. It can be repeated after an error.
 //
 //	the store belongs to        the directory             then
-//	no cluster                  any                       its metadata are copied to the store, and it founds the cluster
-//	the directory's cluster     any                       it starts again; if the cluster has no level, it was updated
+//	no cluster                  has its own metadata      they are copied to the store, and it founds the cluster
+//	no cluster                  is new                    it founds the cluster
+//	the directory's cluster     has seen nothing newer    it starts again; if the cluster has no level, it was updated
 //	another cluster             has no topics             it joins
-//	another cluster             has topics                it is refused
+//
+// In all other cases it is refused, or recovers the store together with the other brokers.
 func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
-	c, err := catalog.ReadCluster(ctx, s)
+	c, restored, err := n.compare(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -42,7 +44,17 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 		n.secret = c.Secret
 	}
 	n.setLevel(c.Level)
-	if err := n.enter(ctx, s, c.ID); err != nil {
+	me, err := n.enter(ctx, s, c.ID, restored)
+	if err == nil && restored {
+		err = n.withdrawAll(ctx, s, me.ID)
+	}
+	if err == nil {
+		err = n.copies.Begin(ctx, s, c)
+	}
+	if err == nil {
+		err = n.connect(me)
+	}
+	if err != nil {
 		return err
 	}
 	return n.opt.Local.SetAside()
@@ -130,48 +142,54 @@ func (n *Node) assignAll(ctx context.Context, s metadata.Store) (topics int, _ e
 }
 
 // enter registers the directory under its number, under that of its predecessor, or under the next free one.
-func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string) error {
+func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, restored bool) (me catalog.Broker, _ error) {
 	dir := n.opt.Data
 	for {
 		brokers, err := catalog.Brokers(ctx, s)
 		if err != nil {
-			return err
+			return me, err
 		}
 		id := int32(dir.BrokerID)
 		at := slices.IndexFunc(brokers, func(b catalog.Broker) bool { return b.ID == id })
 		taken := at >= 0 && (dir.ID == "" || brokers[at].Directory != dir.ID)
+		if at >= 0 && brokers[at].HasLost(dir.ID) {
+			return me, fmt.Errorf("%w: a recovery of the metadata has given up %s as lost; to replace broker %d, start with its --broker-id and an empty directory", ErrRefused, dir.Path, id)
+		}
 		replaced, err := n.predecessor(ctx, s, brokers)
 		if err != nil {
-			return err
+			return me, err
 		}
 		if replaced >= 0 {
 			at, id = replaced, brokers[replaced].ID
 			brokers[at].Since = brokers[at].Incarnation + 1
 		} else if taken {
 			if err := n.mayRenumber(id); err != nil {
-				return err
+				return me, err
 			}
 			at = -1
 			for id = 1; slices.ContainsFunc(brokers, func(b catalog.Broker) bool { return b.ID == id }); id++ {
 			}
 		}
-		if err := dir.Join(clusterID, int(id)); err != nil {
-			return err
+		if err := n.checkOthers(ctx, s, id, restored); err != nil {
+			return me, err
 		}
-		me := catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1, Address: n.opt.Addresses.Peers, Process: datadir.RandomID()}
+		if err := dir.Join(clusterID, int(id)); err != nil {
+			return me, err
+		}
+		me = catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1, Address: n.opt.Addresses.Peers, Process: datadir.RandomID()}
 		if at >= 0 {
 			me.Incarnation, me.Version, me.Since = brokers[at].Incarnation+1, brokers[at].Version, brokers[at].Since
 		}
 		done, err := catalog.UpdateBroker(ctx, s, me)
 		if err != nil {
-			return err
+			return me, err
 		}
 		if !done { // another broker has taken the number at the same time
 			continue
 		}
 		me.Version++
 		n.log.Info("this broker belongs to a cluster", "cluster", clusterID, "broker", me.ID, "incarnation", me.Incarnation)
-		return n.connect(me)
+		return me, nil
 	}
 }
 

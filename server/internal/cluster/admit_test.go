@@ -44,11 +44,14 @@ func TestTopicsStayWithTheirBrokerWhenTwoFoundACluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = d.Close() })
-		n := New(Options{Data: d, Logger: quiet, Local: Local{
+		n, err := New(Options{Data: d, Logger: quiet, Local: Local{
 			Topics:   func() ([]string, error) { return topics, nil },
 			Metadata: func(context.Context) ([]metadata.Entry, error) { return entries, nil },
 			SetAside: func() error { return nil },
 		}})
+		if err != nil {
+			t.Fatal(err)
+		}
 		t.Cleanup(n.Close)
 		return n
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/interest"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/remote"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
@@ -45,8 +46,14 @@ type Options struct {
 	Secret    []byte // nil: the one in the metadata
 	Software  string // version of the server
 	Addresses Addresses
+	Listener  net.Addr // at which this process accepts clients
 	Timing    replication.Timing
-	Logger    *slog.Logger
+	Store     string // names the metadata store in messages, with its address
+	// Recover and LostBrokers are the flags of a recovery of the metadata.
+	Recover     bool
+	LostBrokers []int32
+	Fail        func(why error) // ends the server; it must not block
+	Logger      *slog.Logger
 }
 
 // Node is this broker among the others. It is safe for concurrent use.
@@ -61,10 +68,12 @@ type Node struct {
 	own      *remote.Server     // serves the partitions of this broker
 	subjects *interest.Exchange // nil before Start
 
-	secret  []byte
-	broker  *broker.Broker
-	clients Clients
-	waiting time.Time // since when Admit waits for the end of a predecessor
+	secret   []byte
+	broker   *broker.Broker
+	clients  Clients
+	copies   *metacopy.Keeper
+	recovery *metacopy.Recovery // nil: it is not permitted
+	waiting  time.Time          // since when Admit waits for the end of a predecessor
 
 	mu sync.Mutex
 	members
@@ -84,6 +93,8 @@ type members struct {
 	session    metadata.SessionID           // in which this broker is registered; NoSession: it is not yet
 	level      int                          // of the cluster
 	away       error                        // why the metadata store cannot be changed, or nil
+	callers    int                          // open connections from other brokers
+	uncalled   time.Time                    // since when there are none, although others run; zero: that is not so
 }
 
 // Addresses are where others reach this broker, as HOST:PORT.
@@ -92,8 +103,12 @@ type Addresses struct{ Clients, Peers, HTTP string }
 var _ broker.Cluster = (*Node)(nil)
 
 // New returns a node that has not joined a cluster.
-func New(o Options) *Node {
-	n := &Node{opt: o, log: o.Logger}
+func New(o Options) (n *Node, err error) {
+	n = &Node{opt: o, log: o.Logger}
+	n.copies, err = metacopy.Open(metacopy.Options{Data: o.Data, Store: o.Store, Logger: o.Logger, Replaced: func() { o.Fail(metacopy.ErrReplaced) }})
+	if err == nil {
+		err = n.permitRecovery()
+	}
 	n.members = members{live: make(map[int32]catalog.LiveBroker), known: make(map[int32]string), listed: make(chan struct{}), controller: catalog.NoBroker}
 	n.logs = remote.NewLogs(n.link)
 	n.own = remote.NewServer(
@@ -102,7 +117,7 @@ func New(o Options) *Node {
 		},
 		func(topicID string, id partition.ID) *commitlog.Partition { return n.broker.OpenPartition(topicID, id) },
 	)
-	return n
+	return n, err
 }
 
 // Joined reports whether Admit has made this broker a member of a cluster. Otherwise the metadata store is its own.
@@ -122,6 +137,7 @@ func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.ctx, n.cancel = ctx, cancel
 	n.tasks.Go(func() { n.follow(ctx) })
+	n.tasks.Go(func() { n.copies.Run(ctx) })
 	n.replicas.Start()
 	n.awaitOthers(ctx)
 }
@@ -178,8 +194,8 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 			n.clients.BrokerConnected(l.Broker())
 		},
 		Down:   func(l *peer.Link) { n.subjects.Lost(l) },
-		Joined: func(p *peer.Peer) { n.subjects.Joined(p) },
-		Gone:   func(p *peer.Peer) { n.subjects.Gone(p); n.own.Gone(p) },
+		Joined: func(p *peer.Peer) { n.subjects.Joined(p); n.countCallers(1) },
+		Gone:   func(p *peer.Peer) { n.subjects.Gone(p); n.own.Gone(p); n.countCallers(-1) },
 	})
 	n.self.Store(&me)
 	return nil
@@ -205,7 +221,20 @@ func (n *Node) Close() {
 		n.own.Wait()
 	}
 	n.tasks.Wait()
+	if n.View().Away == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
+		defer cancel()
+		if err := n.copies.Seal(ctx); err != nil {
+			n.log.Debug("the last copy of the metadata was not made", "err", err)
+		}
+	}
 }
+
+// Guard returns the metadata store as one that is away while it is not the cluster's, or is older than it was.
+func (n *Node) Guard(s metadata.Store) metadata.Store { return n.copies.Guard(s) }
+
+// Copies implements broker.Cluster.
+func (n *Node) Copies() *metacopy.Keeper { return n.copies }
 
 // Adopt serves a connection from another broker, see peer.Mesh.
 func (n *Node) Adopt(nc net.Conn, args []byte) {
@@ -275,11 +304,12 @@ func (n *Node) event(from int32, m peer.Message) {
 	m.Free()
 }
 
-// fault is the answer to a command that has failed. An empty answer means success.
-type fault struct {
-	Code errcode.Code `json:"code"`
-	What string       `json:"what"`
-	Hint string       `json:"hint,omitempty"`
+// outcome is the answer to a command. An empty answer means success without a result.
+type outcome struct {
+	Code   errcode.Code `json:"code"`
+	What   string       `json:"what"`
+	Hint   string       `json:"hint,omitempty"`
+	Result any          `json:"result,omitempty"` // without a Code: of a command that has succeeded
 }
 
 // carryTime limits the work for a command of another broker.
@@ -287,17 +317,20 @@ const carryTime = 30 * time.Second
 
 func (n *Node) carry(body []byte) []byte {
 	var c broker.Command
+	var o outcome
 	err := json.Unmarshal(body, &c)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), carryTime)
 		defer cancel()
-		err = n.broker.Carry(ctx, c)
+		o.Result, err = n.broker.Carry(ctx, c)
 	}
-	if err == nil {
+	if err != nil {
+		e := errcode.From(err, errcode.StorageUnavailable)
+		o = outcome{Code: e.Code, What: e.Text()}
+	} else if o.Result == nil {
 		return nil
 	}
-	e := errcode.From(err, errcode.StorageUnavailable)
-	text, _ := json.Marshal(fault{e.Code, e.Text(), ""}) // texts: this cannot fail
+	text, _ := json.Marshal(o) // texts and numbers: this cannot fail
 	return text
 }
 
@@ -320,7 +353,7 @@ func (n *Node) connected(ctx context.Context, id int32) (*peer.Link, error) {
 }
 
 // Ask implements broker.Cluster.
-func (n *Node) Ask(ctx context.Context, id int32, c broker.Command) error {
+func (n *Node) Ask(ctx context.Context, id int32, c broker.Command, result any) error {
 	text, err := json.Marshal(c)
 	if err != nil {
 		return err
@@ -337,9 +370,12 @@ func (n *Node) Ask(ctx context.Context, id int32, c broker.Command) error {
 	if len(m.Body) == 0 {
 		return nil
 	}
-	var f fault
+	f := outcome{Result: result}
 	if err := json.Unmarshal(m.Body, &f); err != nil {
 		return fmt.Errorf("the answer of broker %d cannot be read: %w", id, err)
+	}
+	if f.Code == "" {
+		return nil
 	}
 	return errcode.New(f.Code, f.What, f.Hint)
 }

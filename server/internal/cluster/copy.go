@@ -19,9 +19,6 @@ type Local struct {
 	SetAside func() error
 }
 
-// copyBytes limits a transaction of the copy. A ZooKeeper store rereads everything after a larger one.
-const copyBytes = 100 << 10
-
 // copyMetadata copies the directory's own metadata to a store that belongs to no cluster. c.Copying is the id of the
 // cluster whose copy was interrupted, if any.
 func (n *Node) copyMetadata(ctx context.Context, s metadata.Store, c *catalog.Cluster) error {
@@ -43,43 +40,13 @@ func (n *Node) copyMetadata(ctx context.Context, s metadata.Store, c *catalog.Cl
 	if len(entries) == 0 {
 		return nil
 	}
-	if err := catalog.BeginCopy(ctx, s, c, own); err != nil {
-		return err
-	}
-	var t metadata.Txn
-	commit := func() error {
-		if len(t.Puts)+len(t.Deletes) == 0 {
-			return nil
-		}
-		_, err := s.Commit(ctx, t)
-		t = metadata.Txn{}
-		return err
-	}
-	for _, e := range snap.Entries { // of the interrupted copy
-		if !strings.HasPrefix(e.Key, catalog.ClusterPrefix) {
-			t.Deletes = append(t.Deletes, e.Key)
-		}
-		if t.Size() > copyBytes {
-			if err := commit(); err != nil {
-				return err
-			}
-		}
-	}
-	if err := commit(); err != nil {
-		return err
-	}
+	var puts []metadata.Put
 	for _, e := range entries {
-		if e.Session != metadata.NoSession || strings.HasPrefix(e.Key, catalog.ClusterPrefix) {
-			continue
-		}
-		t.Puts = append(t.Puts, metadata.Put{Key: e.Key, Value: e.Value})
-		if t.Size() > copyBytes {
-			if err := commit(); err != nil {
-				return err
-			}
+		if e.Session == metadata.NoSession && !strings.HasPrefix(e.Key, catalog.ClusterPrefix) {
+			puts = append(puts, metadata.Put{Key: e.Key, Value: e.Value})
 		}
 	}
-	if err := commit(); err != nil {
+	if err := catalog.Replace(ctx, s, c, own, puts); err != nil {
 		return err
 	}
 	n.log.Info("the metadata of the data directory were copied", "keys", len(entries))

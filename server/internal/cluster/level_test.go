@@ -22,11 +22,14 @@ func admit(t *testing.T, s metadata.Store) error {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = d.Close() })
-	n := New(Options{Data: d, Logger: slog.New(slog.DiscardHandler), Local: Local{
+	n, err := New(Options{Data: d, Logger: slog.New(slog.DiscardHandler), Local: Local{
 		Topics:   func() ([]string, error) { return nil, nil },
 		Metadata: func(context.Context) ([]metadata.Entry, error) { return nil, nil },
 		SetAside: func() error { return nil },
 	}})
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(n.Close)
 	return n.Admit(t.Context(), s)
 }

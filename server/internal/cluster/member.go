@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -11,10 +12,9 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
-
-// errReplaced means that another process with a copy of the data directory has registered.
-var errReplaced = errors.New("another server with a copy of this data directory has taken the place of this one; stop one of them")
 
 // stayRegistered keeps the broker in the list of those that run. When the metadata plugin has ended, the session of the
 // next process takes over, so that the other brokers notice nothing.
@@ -145,7 +145,8 @@ func (n *Node) whyNot(ctx context.Context, s metadata.Store, me catalog.Broker) 
 			continue
 		}
 		if b.Process != me.Process {
-			return errReplaced
+			n.opt.Fail(metacopy.ErrReplaced)
+			return metacopy.ErrReplaced
 		}
 		n.self.Store(&b) // the answer to an earlier attempt was lost
 	}
@@ -238,9 +239,10 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 
 // View implements broker.Cluster. It includes the brokers that were running since the start of this one.
 func (n *Node) View() broker.View {
+	lost := n.copies.Away()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := broker.View{Controller: n.controller, Level: n.level, Away: n.away}
+	v := broker.View{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Lost: lost != nil}
 	for _, b := range n.live {
 		v.Members = append(v.Members, broker.Member{LiveBroker: b, Registered: true})
 	}
@@ -261,5 +263,35 @@ func (n *Node) View() broker.View {
 		}
 	}
 	slices.SortFunc(v.Members, func(a, b broker.Member) int { return cmp.Compare(a.ID, b.ID) })
+	v.Unreachable = n.unreachableLocked(v)
 	return v
+}
+
+func (n *Node) countCallers(by int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.callers += by
+	n.uncalled = time.Time{}
+}
+
+// unreachableLocked returns an error if other brokers run, and none of them connects to this one. A dead broker seems
+// to run until its session ends, so this takes as long, unless they refuse this broker.
+func (n *Node) unreachableLocked(v broker.View) error {
+	self := n.Self().Broker
+	others := slices.DeleteFunc(slices.Clone(v.Members), func(m broker.Member) bool { return m.ID == self || !m.Registered })
+	// If two brokers do not reach each other, only one of them reports it, so that clients keep the other.
+	if n.callers > 0 || v.Away != nil || len(others) == 0 || len(others) == 1 && others[0].Down != nil && self < others[0].ID {
+		n.uncalled = time.Time{}
+		return nil
+	}
+	if n.uncalled.IsZero() {
+		n.uncalled = time.Now()
+	}
+	if !slices.ContainsFunc(others, func(m broker.Member) bool { return !errors.Is(m.Down, peer.ErrRefused) }) {
+		return fmt.Errorf("no other broker accepts broker %d: %w", self, others[0].Down)
+	}
+	if time.Since(n.uncalled) > n.opt.Timing.Session+controlEvery {
+		return fmt.Errorf("no other broker reaches broker %d at its address %s", self, n.opt.Addresses.Peers)
+	}
+	return nil
 }

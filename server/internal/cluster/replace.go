@@ -34,7 +34,7 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	id := brokers[at].ID
 	replicas, only, err := countReplicas(ctx, s, id, brokers)
 	switch {
-	case err != nil || replicas == 0:
+	case err != nil || replicas == 0 && !brokers[at].IsLost():
 		return -1, err
 	case len(only) > 0:
 		return -1, fmt.Errorf("%w: broker %d of the cluster is another data directory, which has the only current copy of %s; restore that directory, "+
@@ -96,8 +96,8 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 		return err
 	}
 	// The backend may grant longer sessions than are configured.
-	if until := n.waiting.Add(max(n.opt.Timing.Session, d.SessionTimeout) + sessionSlack); time.Now().Before(until) {
-		return waitError{id, until}
+	if time.Since(n.waiting) < max(n.opt.Timing.Session, d.SessionTimeout)+sessionSlack {
+		return catalog.WaitError(fmt.Sprintf("this data directory can replace that of broker %d when its session has ended", id))
 	}
 	// Joining under another number could not be undone.
 	return fmt.Errorf("%w: broker %d of the cluster is another data directory, and is still registered; to replace it, start again when its session has ended; "+
@@ -106,18 +106,3 @@ func (n *Node) checkDead(ctx context.Context, s metadata.Store, id int32) error 
 
 // sessionSlack is how much later than its timeout a session may end.
 const sessionSlack = 3 * time.Second
-
-// waitError means that a broker is still registered. Like an unavailable store, it is a reason to try again.
-type waitError struct {
-	broker int32
-	until  time.Time
-}
-
-// Until returns when the session has ended at the latest, if the broker is dead.
-func (e waitError) Until() time.Time { return e.until }
-
-func (e waitError) Error() string {
-	return fmt.Sprintf("this empty data directory can replace that of broker %d when its session has ended", e.broker)
-}
-
-func (waitError) Unwrap() error { return metadata.ErrUnavailable }

@@ -21,10 +21,17 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// Recovery asks to rebuild the metadata of the cluster if they are lost.
+type Recovery struct {
+	Wanted      bool
+	LostBrokers []int32 // for which it does not wait
+}
+
 // Config is a checked configuration.
 type Config struct {
-	File string // the file that was read; empty without one
-	Test bool   // check the configuration and exit
+	File     string // the file that was read; empty without one
+	Test     bool   // check the configuration and exit
+	Recovery Recovery
 
 	Data      string
 	Listen    string
@@ -173,7 +180,10 @@ func loadAll(args, env []string) (Config, *loader, error) {
 			l.origin[name] = "--nats" // until another source sets the key
 		}
 	}
-	c := Config{File: *opt.file, Test: *opt.test}
+	c := Config{File: *opt.file, Test: *opt.test, Recovery: Recovery{*opt.recover, *opt.lost}}
+	if len(*opt.lost) > 0 && !*opt.recover {
+		l.fault("--lost-brokers needs --recover-metadata; to replace a broker of a working cluster, start a server with its --broker-id and an empty directory")
+	}
 	if !flags.Changed("config") {
 		c.File = findFile(env)
 	}

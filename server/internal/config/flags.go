@@ -10,6 +10,8 @@ import (
 
 // options holds the flags that are not configuration keys.
 type options struct {
+	recover       *bool
+	lost          *[]int32
 	file          *string
 	test, version *bool
 	nats          *bool
@@ -29,6 +31,9 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
+	opt.recover = f.Bool("recover-metadata", false, "if ZooKeeper has lost the cluster's data or has older ones, rebuild them from the data directories; start all brokers with it")
+	opt.lost = f.Int32Slice("lost-brokers", nil, "with --recover-metadata: do not wait for the brokers with these `IDS`, and refuse their directories from then on")
+	f.Lookup("lost-brokers").DefValue = ""
 	for _, k := range l.keys {
 		if k.flag != "" {
 			f.Var(&flagValue{text: strings.Trim(fmt.Sprint(k.def), "[]"), word: placeholders()[k.flag]}, k.flag, k.effect)

@@ -354,7 +354,9 @@ type Stats struct {
 }
 
 // ClusterInfo describes the cluster as this broker sees it, without the address that a client would reach it at.
-func (s *Server) ClusterInfo() admin.Cluster { return s.admin.ClusterInfo("", 0) }
+func (s *Server) ClusterInfo(ctx context.Context) admin.Cluster {
+	return s.admin.ClusterInfo(ctx, "", 0)
+}
 
 // Stats describes the current connections, and counts the traffic since the start.
 func (s *Server) Stats() Stats {

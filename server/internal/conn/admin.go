@@ -109,12 +109,17 @@ func (c *conn) handleMetadata(cmd *line.Command) {
 	c.reply(cmd, "", c.srv.admin.Metadata(host, port, names), nil)
 }
 
-// handleCluster handles CLUSTER INFO and ELECT.
+// handleCluster handles CLUSTER INFO, ELECT and CONFIRM.
 func (c *conn) handleCluster(cmd *line.Command) {
 	verb, args := subcommand(cmd)
 	if verb == "ELECT" {
 		election, err := c.srv.admin.Elect(c.ctx, args)
 		c.reply(cmd, "", election, err)
+		return
+	}
+	if verb == "CONFIRM" {
+		confirmation, err := c.srv.admin.Confirm(c.ctx, args)
+		c.reply(cmd, "", confirmation, err)
 		return
 	}
 	err := admin.CountArgs("CLUSTER INFO", args, "")
@@ -126,7 +131,7 @@ func (c *conn) handleCluster(cmd *line.Command) {
 		return
 	}
 	host, port := c.reached()
-	c.reply(cmd, "", c.srv.admin.ClusterInfo(host, port), nil)
+	c.reply(cmd, "", c.srv.admin.ClusterInfo(c.ctx, host, port), nil)
 }
 
 // reached returns the address to report to clients: the advertised one, or else the address that this client connected

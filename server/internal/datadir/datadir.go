@@ -238,6 +238,9 @@ func (d *Dir) identify() error {
 		return fmt.Errorf("%s is damaged: it names no broker.id or no cluster.id; restore it from a backup, or choose another data directory with --data", path)
 	}
 	if d.BrokerID != id && d.BrokerID != AnyBroker {
+		if logs, err := d.Logs(); format == FormatAlone && err == nil && len(logs) == 0 && !d.HasMetadata() {
+			return d.found(path) // all earlier starts were refused, and have fixed no number
+		}
 		return fmt.Errorf("data directory %s belongs to broker %d, not %d: start with --broker-id %d, or choose another with --data",
 			d.Path, id, d.BrokerID, id)
 	}
@@ -309,6 +312,11 @@ func (d *Dir) Join(clusterID string, brokerID int) error {
 // WriteFile replaces a small file in the directory durably.
 func (d *Dir) WriteFile(name, text string) error { return d.write(filepath.Join(d.Path, name), text) }
 
+// WritePrivate is WriteFile for a file that only the owner may read.
+func (d *Dir) WritePrivate(name, text string) error {
+	return d.writeAs(filepath.Join(d.Path, name), text, 0o600)
+}
+
 // RemoveFile removes a file in the directory durably, and reports whether it existed.
 func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
 	err := os.Remove(filepath.Join(d.Path, name))
@@ -325,8 +333,10 @@ func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
 }
 
 // write replaces a file, so that it is there as a whole or not at all.
-func (d *Dir) write(path, text string) error {
-	f, err := os.OpenFile(path+".new", os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o640)
+func (d *Dir) write(path, text string) error { return d.writeAs(path, text, 0o640) }
+
+func (d *Dir) writeAs(path, text string, mode os.FileMode) error {
+	f, err := os.OpenFile(path+".new", os.O_RDWR|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
 		return explain(d.Path, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -50,13 +51,23 @@ func protect(h http.Header) {
 func answer(w http.ResponseWriter, fault error) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	protect(w.Header())
-	if fault != nil {
+	warnings, serves := errors.AsType[Warnings](fault)
+	if fault != nil && !serves {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_, _ = fmt.Fprintln(w, fault)
 		return
 	}
 	_, _ = fmt.Fprintln(w, "ok")
+	for _, warning := range warnings {
+		_, _ = fmt.Fprintln(w, "warning:", warning)
+	}
 }
+
+// Warnings is the result of a broker that serves, but has problems. /readyz lists them, and answers 200, because taking
+// the broker out of service would not help.
+type Warnings []string
+
+func (w Warnings) Error() string { return strings.Join(w, "; ") }
 
 // Serve serves l until Shutdown; then it returns nil.
 func (s *Server) Serve(l net.Listener) error {

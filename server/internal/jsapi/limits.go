@@ -85,6 +85,9 @@ func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) 
 	if !hasLimits(stored(t).Config) {
 		return true
 	}
+	if s.Broker.RetentionPaused() {
+		return false
+	}
 	all := extents(ctx, t)
 	done = len(all) == int(t.Meta.Partitions)
 	for _, p := range all {

@@ -109,6 +109,7 @@ var (
 	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
+	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
@@ -166,8 +167,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(partitions, float64(n), state)
 	}
 	gauge(storedBytes, float64(stored))
+	c.collectProblems(gauge)
 	if c.Broker.InCluster() {
-		now := c.Clients.ClusterInfo()
+		now := c.Clients.ClusterInfo(context.Background()) // it has a time limit of its own
 		gauge(metadataUp, number(now.MetadataError == ""))
 		gauge(underReplicated, float64(now.Counts.UnderReplicated))
 		gauge(belowMinInSync, float64(now.Counts.BelowMinInSync))
@@ -243,6 +245,16 @@ func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string
 			seconds = lag.LagSeconds
 		}
 		gauge(groupLagSeconds, seconds, g.Name)
+	}
+}
+
+func (c collector) collectProblems(gauge func(d *prometheus.Desc, v float64, labels ...string)) {
+	counts := make(map[string]int)
+	for _, p := range c.Broker.Health().Problems {
+		counts[p.Kind] += p.Count
+	}
+	for _, kind := range broker.ProblemKinds() {
+		gauge(problems, float64(counts[kind]), kind)
 	}
 }
 

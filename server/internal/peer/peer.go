@@ -66,4 +66,6 @@ const (
 	KindReplica Kind = 17
 	// KindAssignments asks for the assignments of partitions that have changed.
 	KindAssignments Kind = 18
+	// KindTrimmedIDs asks for the message ids of records that a replica has deleted.
+	KindTrimmedIDs Kind = 19
 )

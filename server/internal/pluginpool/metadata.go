@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // Metadata selects the metadata plugin.
@@ -24,7 +25,9 @@ const (
 	// backendTimeout is how long a start waits for the metadata backend. The configuration's documentation has the
 	// same value.
 	backendTimeout = 30 * time.Second
-	backendPoll    = 250 * time.Millisecond
+	// admitTimeout limits one attempt to join a cluster, which may write all metadata. Each call has a shorter limit.
+	admitTimeout = 10 * time.Minute
+	backendPoll  = 250 * time.Millisecond
 )
 
 // defaultMetadata is the metadata plugin if the configuration names no other.
@@ -47,7 +50,7 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 			return []*os.File{lock}, nil
 		},
 		OnUp: func(ctx context.Context, inst *host.Instance) error {
-			store := metadatarpc.NewClient(inst.Conn())
+			var store metadata.Store = metadatarpc.NewClient(inst.Conn())
 			d, err := store.Describe(ctx)
 			if err != nil {
 				return err
@@ -58,7 +61,9 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 				}
 			}
 			// From now on, a restarted plugin is used even if its backend is not available.
-			admitted = true
+			if admitted = true; d.Shared {
+				store = p.opt.Guard(store)
+			}
 			p.metadata.set(watchedStore{store, p.opt.Unsettled})
 			p.opt.MetadataUp()
 			return nil
@@ -67,36 +72,32 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 	})
 }
 
-// admit calls Options.Admit until the metadata backend answers. An error with the method Until extends the wait.
+// admit calls Options.Admit until the metadata backend answers. A wait for other brokers has no time limit.
 func (p *Pool) admit(ctx context.Context, store metadata.Store) error {
-	begin := time.Now()
-	end := begin.Add(backendTimeout)
-	for why := error(nil); ; {
-		limited, cancel := context.WithDeadline(ctx, end)
-		err := p.opt.Admit(limited, store)
-		cut := limited.Err() != nil
+	var why error // of the last attempt
+	for end := time.Now().Add(backendTimeout); ; {
+		attempt, cancel := context.WithTimeout(ctx, admitTimeout)
+		err := p.opt.Admit(attempt, store)
 		cancel()
-		if err == nil || !Temporary(err) {
+		_, waits := errors.AsType[catalog.WaitError](err)
+		switch {
+		case waits:
+			if end = time.Now().Add(backendTimeout); why == nil || why.Error() != err.Error() {
+				p.log.Warn("the start waits", "reason", err)
+			}
+		case err == nil || !Temporary(err):
 			return err
-		}
-		if cut && why != nil {
-			err = why // the last attempt was only cut off
-		}
-		var known interface{ Until() time.Time }
-		if errors.As(err, &known) && known.Until().Add(backendTimeout/2).After(end) {
-			end = known.Until().Add(backendTimeout / 2)
-		}
-		p.opt.Waiting(err)
-		if why == nil {
-			p.log.Warn("waiting for the metadata backend", "at most", end.Sub(begin).Round(time.Second).String(), "err", err)
+		case why == nil:
+			p.log.Warn("waiting for the metadata backend", "at most", backendTimeout.String(), "err", err)
+		case time.Now().After(end):
+			return fmt.Errorf("%w (waited %s; start ZooKeeper there, or name other servers with --zookeeper)", err, backendTimeout)
 		}
 		why = err
+		p.opt.Waiting(err)
 		select {
 		case <-time.After(backendPoll):
 		case <-ctx.Done():
-		}
-		if ctx.Err() != nil || time.Now().After(end) {
-			return fmt.Errorf("%w (waited %s; start ZooKeeper there, or name other servers with --zookeeper)", err, backendTimeout)
+			return errors.Join(err, context.Cause(ctx))
 		}
 	}
 }

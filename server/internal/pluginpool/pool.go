@@ -38,7 +38,9 @@ type Options struct {
 	// Admit is called before the metadata store is used, if other brokers may use it too. It is called again after
 	// errors that may disappear.
 	Admit func(ctx context.Context, s metadata.Store) error
-	// Waiting is called after each such error.
+	// Guard wraps the client of each process of such a store, after Admit.
+	Guard func(s metadata.Store) metadata.Store
+	// Waiting is called after each error of Admit that may disappear.
 	Waiting func(why error)
 
 	// These are called when a plugin has started, or has replaced one that ended. They must not block.

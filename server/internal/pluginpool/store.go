@@ -277,13 +277,16 @@ func (p *Pool) engines() map[string]Engine {
 
 // Healthy returns the error of the first store that accepts no records, or nil.
 //
-// A broker whose disk is full or whose log directory is fenced is not ready, because it cannot accept records; etcd and
+// A broker whose disk is full or frozen, or whose log directory is fenced is not ready, because it cannot accept records; etcd and
 // JetStream do the same. A single partition that is offline, or a full memory store, does not count, because other
 // topics work.
 func (p *Pool) Healthy() error {
 	all := p.engines()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		err := all[name].Healthy()
+		if d, ok := all[name].(leases); ok && err == nil {
+			err = d.Frozen()
+		}
 		var full *logdir.FullError
 		switch {
 		case errors.As(err, &full):

@@ -3,6 +3,7 @@
 package program
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +11,11 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
-	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/config"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -23,47 +23,56 @@ import (
 )
 
 // newNode returns this server as a broker among others, or nil if its metadata are its own.
-func newNode(cfg config.Config, data *datadir.Dir, at cluster.Addresses, log *slog.Logger) (*cluster.Node, error) {
+func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.Node, error) {
 	if cfg.Metadata == config.MetadataEmbedded {
 		if data.ID != "" {
 			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's ZooKeeper with --zookeeper, or choose another directory with --data",
 				data.Path, data.BrokerID, data.ClusterID)
 		}
-		return nil, nil
+		if cfg.Recovery.Wanted {
+			return nil, errors.New("--recover-metadata is for the brokers of a cluster: name its ZooKeeper with --zookeeper")
+		}
+		return nil, checkOwnMetadata(data)
 	}
-	if at.Clients == "" {
+	if o.Addresses.Clients == "" {
 		return nil, fmt.Errorf("listen is %s, but no address of this machine was found at which other brokers reach it; set advertise to HOST:PORT", cfg.Listen)
 	}
 	secret, err := readSecret(cfg.Cluster.SecretFile)
 	if err != nil {
 		return nil, err
 	}
-	return cluster.New(cluster.Options{
-		Data: data, Local: local(data.Path, log), Secret: secret, Software: version, Addresses: at, Logger: log,
-		Timing: replication.Timing{LagMax: cfg.ReplicaLagMax, Session: cfg.Zookeeper.Session, Publish: cfg.Limits.PublishTimeout},
-	}), nil
+	o.Data, o.Local, o.Secret, o.Software = data, local(data, o.Logger), secret, version
+	o.Timing = replication.Timing{LagMax: cfg.ReplicaLagMax, Session: cfg.Zookeeper.Session, Publish: cfg.Limits.PublishTimeout}
+	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, "the store of the metadata plugin "+cfg.Metadata
+	if cfg.Metadata == config.MetadataZookeeper {
+		o.Store = fmt.Sprintf("ZooKeeper at %s with the chroot %s", strings.Join(cfg.Zookeeper.Servers, ","), cmp.Or(cfg.Zookeeper.Chroot, "/"))
+	}
+	return cluster.New(o)
+}
+
+// checkOwnMetadata refuses a directory that has logs, but has lost the list of their topics.
+func checkOwnMetadata(data *datadir.Dir) error {
+	logs, err := data.Logs()
+	if err != nil || len(logs) == 0 || data.HasMetadata() {
+		return err
+	}
+	return fmt.Errorf("data directory %s has logs, such as %s, but no %s with their topics: restore that file, or name the ZooKeeper that has the topics with --zookeeper; "+
+		"if both are lost, move the logs to the directory adopt, and run trunkline topic create NAME --set adopt=true for each topic", data.Path, logs[0].Path, data.MetadataPath())
 }
 
 // local returns what the data directory has from the time before it joined a cluster.
-func local(data string, log *slog.Logger) cluster.Local {
-	path := filepath.Join(data, "meta", "embedded.db")
+func local(data *datadir.Dir, log *slog.Logger) cluster.Local {
+	path := data.MetadataPath()
 	return cluster.Local{
 		Topics: func() (topics []string, _ error) {
-			for _, store := range []string{"logs", "archive"} {
-				entries, err := os.ReadDir(filepath.Join(data, store))
-				if err != nil && !errors.Is(err, fs.ErrNotExist) {
-					return nil, err
-				}
-				for _, e := range entries {
-					if topic, _, ok := kafkalog.ParsePartitionDir(e.Name()); ok && e.IsDir() {
-						topics = append(topics, topic)
-					}
-				}
+			logs, err := data.Logs()
+			for _, l := range logs {
+				topics = append(topics, l.Topic)
 			}
-			return topics, nil
+			return topics, err
 		},
 		Metadata: func(ctx context.Context) ([]metadata.Entry, error) {
-			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+			if !data.HasMetadata() {
 				return nil, nil
 			}
 			s, err := embedded.Open(embedded.Options{Path: path, Logger: log})

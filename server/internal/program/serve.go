@@ -20,6 +20,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/config"
 	"github.com/trunkline-mq/trunkline/server/internal/conn"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -65,7 +66,7 @@ func (p *program) serve() (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeListener(web)) }()
-	s := servers{listener: listener, web: web, lameDuck: cfg.Limits.LameDuck, failed: make(chan error, 2)} // one from each
+	s := servers{listener: listener, web: web, lameDuck: cfg.Limits.LameDuck, failed: make(chan error, 1)}
 	s.health.isNot("starting")
 	s.serveHTTP()
 	httpAddr := "-"
@@ -82,12 +83,12 @@ func (p *program) serve() (err error) {
 	s.health.isNot("starting: plugins are started and topics opened")
 	writes, begin := monitor.NewWrites(), time.Now()
 	settings := brokerOptions(cfg, data, log)
-	node, err := newNode(cfg, data, clusterAddresses(cfg, listener, web), log)
+	node, err := newNode(cfg, data, cluster.Options{Addresses: clusterAddresses(cfg, listener, web), Listener: listener.Addr(), Fail: s.fail, Logger: log})
 	if err != nil {
 		return err
 	}
 	if node != nil {
-		settings.Cluster, settings.Plugins.Admit = node, node.Admit
+		settings.Cluster, settings.Plugins.Admit, settings.Plugins.Guard = node, node.Admit, node.Guard
 		settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	}
 	settings.ObserveWrite, settings.Plugins.ObserveSync = writes.Observe, writes.ObserveSync
@@ -137,7 +138,7 @@ func (p *program) serve() (err error) {
 	tasks.Go(func() { trimHeap(calm) })
 	defer tasks.Wait()
 	defer stop()
-	s.health.is(b.Ready)
+	s.health.is(func() error { return readiness(b) })
 	_, _ = fmt.Fprintf(p.stderr, "ready client=%s http=%s data=%s\n", listener.Addr(), httpAddr, data.Path)
 	return s.run(signals, p.hups, log)
 }

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/config"
 	"github.com/trunkline-mq/trunkline/server/internal/conn"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -81,6 +82,21 @@ func (h *health) isNot(why string) { h.is(func() error { return errors.New(why) 
 
 func (h *health) now() error { return (*h.ready.Load())() }
 
+// readiness returns the result of /readyz for a broker that has started.
+func readiness(b *broker.Broker) error {
+	if err := b.Ready(); err != nil {
+		return err
+	}
+	var warnings httpd.Warnings
+	for _, p := range b.Health().Problems {
+		warnings = append(warnings, p.What)
+	}
+	if len(warnings) == 0 {
+		return nil
+	}
+	return warnings
+}
+
 // servers holds everything that accepts connections.
 type servers struct {
 	clients  *conn.Server
@@ -97,13 +113,21 @@ type servers struct {
 	failed   chan error
 }
 
+// fail ends the server. Only the first reason counts.
+func (s *servers) fail(why error) {
+	select {
+	case s.failed <- why:
+	default:
+	}
+}
+
 // serveHTTP starts HTTP before the other steps of the start, which may have to wait. /readyz tells for what.
 func (s *servers) serveHTTP() {
 	if s.web == nil {
 		return
 	}
 	s.http = httpd.New(s.health.now)
-	s.tasks.Go(func() error { s.failed <- s.http.Serve(s.web); return nil })
+	s.tasks.Go(func() error { s.fail(s.http.Serve(s.web)); return nil })
 }
 
 // addPages adds the pages for monitoring.
@@ -131,7 +155,7 @@ func (s *servers) endHTTP(log *slog.Logger) error {
 }
 
 func (s *servers) serveClients() {
-	s.tasks.Go(func() error { s.failed <- s.clients.Serve(s.listener); return nil })
+	s.tasks.Go(func() error { s.fail(s.clients.Serve(s.listener)); return nil })
 }
 
 // run waits for the end and shuts down: no new connections, queued answers out, then everybody gone.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"sync"
@@ -71,14 +72,23 @@ func afterCrash(a replica.Assignment, own description, logs []description) descr
 	return longest(best)
 }
 
-// mostComplete returns the log for an unclean election. It is the longest, unless that one has lost its first segments
-// and another has more records. Followers delete what precedes their leader's log.
-func mostComplete(logs []description) description {
-	return longest(slices.DeleteFunc(slices.Clone(logs), func(l description) bool {
-		return !l.IntactStart && slices.ContainsFunc(logs, func(other description) bool {
-			return other.Start < l.Start && l.Start <= other.End && other.End-other.Start > l.End-l.Start
+// mostComplete returns the log for an unclean election. It is the longest, with two exceptions. A log is passed over if
+// it has lost its first segments and another has more records. It is also passed over if its last epoch is that of a
+// failed leader, which has written where another log has committed records.
+func mostComplete(a replica.Assignment, logs []description) description {
+	lacksStart := func(l, other description) bool {
+		return !l.IntactStart && other.Start < l.Start && l.Start <= other.End && other.End-other.Start > l.End-l.Start
+	}
+	hasFailed := func(l, other description) bool {
+		return a.Unclean <= other.LastEpoch && other.LastEpoch < l.LastEpoch && l.LastEpochStart < other.HighWatermark && l.Start < l.LastEpochStart
+	}
+	for _, worse := range []func(l, other description) bool{lacksStart, hasFailed} {
+		all := logs
+		logs = slices.DeleteFunc(slices.Clone(all), func(l description) bool {
+			return slices.ContainsFunc(all, func(other description) bool { return worse(l, other) })
 		})
-	}))
+	}
+	return longest(logs)
 }
 
 func (d *driver) describe() (l description) {
@@ -185,4 +195,39 @@ func (d *driver) Confirm(ctx context.Context) error {
 		}
 	}
 	return errUnconfirmed
+}
+
+// Lag names the followers of a partition that are behind, although they are in the ISR. It cannot shrink below min.insync.
+type Lag struct {
+	catalog.PartID
+	Brokers []int32 `json:"brokers"`
+}
+
+// Trouble is what is wrong with the replicas of a broker.
+type Trouble struct {
+	Lagging  []Lag    // of the partitions that it leads
+	Refusing []string // describes those among them that refuse publishes
+	Offline  []string // describes its replicas that cannot be used
+}
+
+// Trouble examines the replicas of this broker.
+func (m *Manager) Trouble() (t Trouble) {
+	now := time.Now()
+	for _, p := range m.allParts() {
+		if err := p.failing.Load(); err != nil {
+			t.Offline = append(t.Offline, fmt.Sprintf("its replica of %s is offline: %v", p.served.Address(), *err))
+		} else if d := p.active.Load(); d != nil {
+			d.replica.Inspect(func(r *replica.Replica) {
+				if brokers := r.Lagging(now); len(brokers) > 0 {
+					t.Lagging = append(t.Lagging, Lag{p.id, brokers})
+				}
+				if err := r.CanPublish(now, replica.AcksAll); errors.Is(err, replica.ErrTooFewInSync) {
+					t.Refusing = append(t.Refusing, fmt.Sprintf("%s refuses publishes: %v", p.served.Address(), err))
+				}
+			})
+		}
+	}
+	slices.Sort(t.Offline)
+	slices.Sort(t.Refusing)
+	return t
 }

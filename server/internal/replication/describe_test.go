@@ -52,8 +52,19 @@ func TestMostCompleteKeepsTheMostRecords(t *testing.T) {
 		"lost more than it adds": {description{Broker: 1, Start: 100, End: 130}, 2},
 		"adds more than it lost": {description{Broker: 1, Start: 100, End: 9000}, 1},
 	} {
-		if got := mostComplete([]description{row.longest, {Broker: 2, End: 120, IntactStart: true}}).Broker; got != row.want {
+		if got := mostComplete(replica.Assignment{}, []description{row.longest, {Broker: 2, End: 120, IntactStart: true}}).Broker; got != row.want {
 			t.Errorf("%s: broker %d leads, want %d", name, got, row.want)
 		}
+	}
+}
+
+func TestMostCompletePassesOverAFailedLeader(t *testing.T) {
+	committed, failed := logOf(1, 1, 1, 1), logOf(2, 1, 2, 2, 2)
+	committed.HighWatermark = 3
+	if got := mostComplete(replica.Assignment{}, []description{committed, failed}).Broker; got != 1 {
+		t.Errorf("broker %d leads", got)
+	}
+	if got := mostComplete(replica.Assignment{Unclean: 2}, []description{committed, failed}).Broker; got != 2 {
+		t.Errorf("after an unclean election that gave those records up, broker %d leads", got)
 	}
 }

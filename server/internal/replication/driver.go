@@ -108,7 +108,9 @@ func (d *driver) doEffects() error {
 		case replica.Truncate:
 			err = d.cut(e.Next)
 		case replica.Restart:
-			err = d.cut(e.Start)
+			if err = d.fetchTrimmedIDs(e.Start); err == nil {
+				err = d.cut(e.Start)
+			}
 		case replica.ChangeInSync:
 			d.changeInSync(e)
 		case replica.Resign:

@@ -46,7 +46,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 		case changed:
 			p.log.Warn("partition has no leader, because no replica that is in sync is ready", "isr", a.stored.InSyncBrokers())
 			changes = append(changes, p.change(a, next))
-		case t.isLazy() && isAbandoned(a.Assignment):
+		case (t.isLazy() || a.stored.Recovering) && isAbandoned(a.Assignment):
 			abandoned = append(abandoned, p)
 		}
 	}
@@ -61,6 +61,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 
 // electLongest continues a partition that is not synced by batch, after all its in-sync replicas have crashed. The
 // topic's setting accepts the loss of records that none of them has on disk, as it does with a single replica.
+// It also continues a partition after a recovery of the metadata, when all its replicas have reported their logs.
 func (p *part) electLongest(ctx context.Context) {
 	a := p.assignment.Load()
 	logs := p.candidates(ctx, a)
@@ -69,7 +70,7 @@ func (p *part) electLongest(ctx context.Context) {
 			return
 		}
 	}
-	if err := p.elect(ctx, a, mostComplete(logs)); err != nil {
+	if err := p.elect(ctx, a, logs); err != nil {
 		p.log.Debug("partition has no leader yet", "err", err)
 	}
 }
@@ -102,7 +103,7 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 	if len(logs) == 0 {
 		return Election{}, errcode.New(errcode.StorageUnavailable, "no replica of "+name+" is available", fmt.Sprintf("start one of the brokers %v", a.Replicas))
 	}
-	best := mostComplete(logs)
+	best := mostComplete(a.Assignment, logs)
 	e := Election{Leader: best.Broker, Epoch: a.Epoch + 1, End: best.End, Certain: best.HighWatermark, Committed: p.served.HighWatermark(), Lost: a.stored.InSyncBrokers()}
 	for _, l := range logs {
 		if _, inSync := a.Entry(l.Broker); inSync {
@@ -113,7 +114,7 @@ func (m *Manager) ElectUnclean(ctx context.Context, id catalog.PartID, dryRun bo
 	if dryRun {
 		return e, nil
 	}
-	return e, p.elect(ctx, a, best)
+	return e, p.elect(ctx, a, logs)
 }
 
 // hasFailedLeader reports whether the leader runs without a usable log. If it is alone in sync, it stays the leader
@@ -126,8 +127,9 @@ func (p *part) hasFailedLeader(ctx context.Context, a *assignment) bool {
 // ErrSingleReplica refuses an election for a partition with one replica.
 var ErrSingleReplica = errcode.New(errcode.BadArgs, "the partition has a single replica, so no other can lead it", "start its broker")
 
-// elect makes a replica the leader that is not in sync.
-func (p *part) elect(ctx context.Context, a *assignment, winner description) *errcode.Error {
+// elect makes the most complete of some logs the leader, although it is not in sync.
+func (p *part) elect(ctx context.Context, a *assignment, logs []description) *errcode.Error {
+	winner := mostComplete(a.Assignment, logs)
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	leader := replica.Incarnation{Broker: winner.Broker, Number: winner.Incarnation}
@@ -136,6 +138,10 @@ func (p *part) elect(ctx context.Context, a *assignment, winner description) *er
 	p.m.assignments.commit(ctx, c)
 	if p.assignment.Load().Unclean != c.Next.Unclean {
 		return errcode.New(errcode.MetadataUnavailable, "the election for "+p.served.Address()+" was not confirmed", "look with TOPIC INFO, then try again")
+	}
+	if a.stored.Recovering && len(logs) >= len(a.InSync) {
+		p.log.Info("partition continues after the recovery of the metadata", "leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))
+		return nil
 	}
 	p.log.Warn("unclean election: records beyond the new leader's log are lost", "leader", winner.Broker, "epoch", int(c.Next.Epoch), "log_end", int64(winner.End))
 	return nil

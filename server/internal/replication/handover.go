@@ -166,7 +166,7 @@ func (d *driver) isSettled(to replica.Incarnation) bool {
 	d.mu.Lock()
 	f := d.parked[next.Broker]
 	d.mu.Unlock()
-	return d.replica.IsDrained() && f != nil && f.start >= d.log.LogStart() && f.highWatermark >= d.log.End()
+	return d.replica.IsDrained() && f != nil && f.start >= d.trimmedTo() && f.highWatermark >= d.log.End()
 }
 
 // setHanding reports whether the state has changed.

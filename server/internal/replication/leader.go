@@ -44,6 +44,8 @@ func (m *Manager) Serve(r *peer.Request) {
 		m.serveDescription(r)
 	case peer.KindAssignments:
 		m.serveAssignments(r)
+	case peer.KindTrimmedIDs:
+		m.serveTrimmedIDs(r)
 	default: // of a later version
 		r.Answer()
 	}
@@ -104,7 +106,7 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 		f.from.Answer(reply{kind: replyOutOfRange, offset: e.Start}.encode())
 	case replica.SendRecords:
 		segment, segmentEnd := d.log.SegmentOf(e.First)
-		own := marks{e.HighWatermark, min(d.log.LogStart(), e.HighWatermark), segment}
+		own := marks{e.HighWatermark, min(d.trimmedTo(), e.HighWatermark), segment}
 		switch {
 		case e.Next > e.First:
 			d.send(f, own, min(e.Next, segmentEnd))
@@ -116,6 +118,15 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 	default:
 		f.refuse(err)
 	}
+}
+
+// trimmedTo returns the offset below which followers delete records. The start of a log that has lost its first segments
+// is no decision to delete them.
+func (d *driver) trimmedTo() record.Offset {
+	if d.log.LostStart() {
+		return 0
+	}
+	return d.log.LogStart()
 }
 
 // park keeps a request until the leader has written more. So an idle partition causes no messages.
@@ -173,7 +184,7 @@ func (d *driver) send(f *fetch, own marks, next record.Offset) {
 		pooled := readBuffers.Get().(*[answerBytesMax]byte)
 		defer readBuffers.Put(pooled)
 		batches := pooled[:0]
-		err := d.read(max(f.Offset, own.start), min(next, d.log.End()), func(b record.Batch) bool {
+		err := d.read(max(f.Offset, d.log.LogStart()), min(next, d.log.End()), func(b record.Batch) bool {
 			fits := len(batches) == 0 || len(batches)+len(b) <= answerBytesMax
 			if fits {
 				batches = append(batches, b...)

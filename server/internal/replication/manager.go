@@ -148,7 +148,7 @@ func New(o Options) (*Manager, error) {
 // Start starts the background work. The topics that existed at the start of the broker must be set.
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
-	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.grow, m.scrub, m.saveRegularly} {
+	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.grow, m.scrub, m.restoreFiles, m.saveRegularly} {
 		m.tasks.Go(func() { task(m.ctx) })
 	}
 }
@@ -251,6 +251,9 @@ func (m *Manager) RemoveTopic(topicID string) {
 func (m *Manager) Assignment(id catalog.PartID) (catalog.Assignment, bool) {
 	return m.assignments.get(id)
 }
+
+// Note makes an assignment known that this broker has just stored.
+func (m *Manager) Note(id catalog.PartID, a catalog.Assignment) { m.assignments.note(id, a) }
 
 // assigned is called when a partition has a new assignment.
 func (m *Manager) assigned(id catalog.PartID) {

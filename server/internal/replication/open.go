@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -63,6 +64,10 @@ func (p *part) attach() (*driver, error) {
 		}
 	}
 	s, a := p.m.session.Load(), p.assignment.Load()
+	if epochs, _ := l.log.Epochs(p.work); len(epochs) > 0 && epochs[len(epochs)-1].Epoch > a.Epoch { // Attach reports the error
+		return nil, fmt.Errorf("the log has records of leader epoch %d, and the metadata end with epoch %d: they are older than the log; "+
+			"start all brokers with an empty chroot and --recover-metadata", epochs[len(epochs)-1].Epoch, a.Epoch)
+	}
 	d := newDriver(p, s.self, a)
 	var err error
 	d.replica, err = p.served.Attach(p.work, commitlog.Attachment{
@@ -96,7 +101,7 @@ func isUnusable(err error) bool {
 func (p *part) ensureOpen() error {
 	if l := p.local.log; l != nil {
 		down := l.Stats().Down
-		if !isUnusable(down) && !errors.Is(down, logdir.ErrLostRecords) {
+		if !isUnusable(down) && !errors.Is(down, logdir.ErrLostRecords) && !errors.Is(down, storage.ErrHeldMismatch) {
 			return down // the log retries by itself
 		}
 		_ = p.closeLog() // the next call recovers it
@@ -120,8 +125,10 @@ func (p *part) openLog(replace bool) error {
 		return p.ctx.Err()
 	}
 	t := p.topic.Load()
+	var l commitlog.Log
 	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
 		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened,
+		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.KeepIDs(ctx, l, to) },
 	})
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ type part struct {
 	assigning  sync.Mutex
 	active     atomic.Pointer[driver] // nil: there is no usable replica here
 	committed  atomic.Int64           // the high watermark of the replica, for the checkpoint
-	failing    atomic.Bool            // the log could not be used at the last attempt
+	failing    atomic.Pointer[error]  // why the log could not be used at the last attempt, or nil
 	resigning  atomic.Bool            // a resignation is being written
 	local      local
 
@@ -130,7 +130,7 @@ func (p *part) run() {
 		}
 		d, err := p.attach()
 		if err == nil {
-			p.failing.Store(false)
+			p.failing.Store(nil)
 			begin := time.Now()
 			if err = d.run(); time.Since(begin) > reopenPauses.Max {
 				failures, reported = 0, ""
@@ -140,7 +140,7 @@ func (p *part) run() {
 		if err == nil || p.ctx.Err() != nil {
 			continue
 		}
-		if p.failing.Store(true); err.Error() != reported {
+		if p.failing.Store(&err); err.Error() != reported {
 			reported = err.Error()
 			p.log.Error("replica is offline; will retry", "err", err)
 		}
@@ -154,7 +154,7 @@ func (p *part) tick(now time.Time) {
 	p.served.CheckLeader(now)
 	if d := p.active.Load(); d != nil {
 		d.tick(now)
-	} else if p.failing.Load() {
+	} else if p.failing.Load() != nil {
 		p.resign(false)
 	}
 }

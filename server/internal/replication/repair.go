@@ -67,6 +67,22 @@ func (d *driver) scrub() (read int64) {
 	return read
 }
 
+// restoreEvery is the time between two attempts to restore a closed segment whose file is gone.
+const restoreEvery = 2 * time.Second
+
+// restoreFiles repairs such segments until ctx ends. It does not wait for the next check, which can be hours away.
+func (m *Manager) restoreFiles(ctx context.Context) {
+	for sleep(ctx, restoreEvery) {
+		for _, p := range m.allParts() {
+			if d := p.active.Load(); d != nil {
+				if missing := d.log.MissingFile(); missing != nil {
+					d.Damaged(missing)
+				}
+			}
+		}
+	}
+}
+
 func (d *driver) isRepairing() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -112,18 +112,27 @@ func TestInterruptedGrowthIsCompletedInTheNewCluster(t *testing.T) {
 	noPanic(t, first)
 }
 
+// blockLogs puts a file where brokers need the directory of a partition.
+func blockLogs(t *testing.T, name string, brokers ...*harness.Server) (free func()) {
+	t.Helper()
+	each := func(do func(path string) error) {
+		for _, b := range brokers {
+			if err := do(filepath.Join(b.Data, "logs", name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	each(func(path string) error { return os.WriteFile(path, nil, 0o600) })
+	return func() { each(os.RemoveAll) }
+}
+
 func TestNameIsFreeAfterAFailedCreation(t *testing.T) {
 	t.Parallel()
 	brokers, meta := startOn(t, 3)
 	ask(t, brokers[0], "TOPIC CREATE old", "+OK old")
-	data := filepath.Join(brokers[2].Data, "logs") // where no directory can be made
-	if err := os.Rename(data, data+"-away"); err != nil {
-		t.Fatal(err)
-	}
+	free := blockLogs(t, "orders-0", brokers[1:]...)
 	ask(t, brokers[0], "TOPIC CREATE orders partitions=3", "-ERR STORAGE_UNAVAILABLE")
-	if err := os.Rename(data+"-away", data); err != nil {
-		t.Fatal(err)
-	}
+	free()
 	ask(t, brokers[1], "SEND orders x", "+OK orders/0@0")
 	ask(t, brokers[2], "TOPIC DELETE orders", "+OK orders")
 	ask(t, brokers[0], "TOPIC CREATE orders partitions=3", "+OK orders")
@@ -166,14 +175,9 @@ func TestTopicGrowsWithoutTheBrokerOfAFailedAttempt(t *testing.T) {
 	brokers := start(t, 3)
 	ask(t, brokers[0], "TOPIC CREATE orders", "+OK orders")
 	const grow = "TOPIC ALTER orders partitions=4 accept_reorder=true"
-	data := filepath.Join(brokers[1].Data, "logs") // where no directory can be made
-	if err := os.Rename(data, data+"-away"); err != nil {
-		t.Fatal(err)
-	}
-	ask(t, brokers[0], grow, "-ERR STORAGE_UNAVAILABLE") // broker 3 has made its directory
-	if err := os.Rename(data+"-away", data); err != nil {
-		t.Fatal(err)
-	}
+	free := blockLogs(t, "orders-1", brokers[:2]...)
+	ask(t, brokers[0], grow, "-ERR STORAGE_UNAVAILABLE") // broker 3 has made its directories
+	free()
 	brokers[2].Kill()
 	harness.Eventually(t, "the topic grows", func() bool { return brokers[0].Dial().Ask(grow) == "+OK orders" })
 	send := func(b *harness.Server) {

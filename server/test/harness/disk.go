@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -129,17 +130,24 @@ func (d *Disk) Fill(left int64) (free func()) {
 	}
 }
 
+// Freeze makes every write wait, until the returned function is called or the test ends.
+func (d *Disk) Freeze() (thaw func()) {
+	d.t.Helper()
+	d.run("fsfreeze", "--freeze", d.At)
+	thaw = sync.OnceFunc(func() { d.run("fsfreeze", "--unfreeze", d.At) })
+	d.t.Cleanup(thaw)
+	return thaw
+}
+
 // Snapshot copies the file system as it is at one moment, as volume managers do, and mounts the copy.
 func (d *Disk) Snapshot() *Disk {
 	d.t.Helper()
 	dir := d.t.TempDir()
 	copied := &Disk{t: d.t, image: filepath.Join(dir, "image"), At: filepath.Join(dir, "mount")}
 	d.run("mkdir", copied.At)
-	d.run("fsfreeze", "--freeze", d.At)
-	func() {
-		defer d.run("fsfreeze", "--unfreeze", d.At)
-		d.run("cp", "--sparse=always", d.image, copied.image)
-	}()
+	thaw := d.Freeze()
+	d.run("cp", "--sparse=always", d.image, copied.image)
+	thaw()
 	if err := copied.tryMount(); err != nil {
 		d.t.Fatal(err)
 	}

@@ -66,6 +66,7 @@ type Server struct {
 	Data   string
 	Client string // HOST:PORT
 	HTTP   string
+	Flags  []string // for the next starts, in addition to the arguments
 	env    []string // in addition to the test's own
 	args   []string
 	// descriptors is the limit on open ones; 0: the test's own.
@@ -139,6 +140,7 @@ func (s *Server) Launch() error {
 		s.args = append(slices.Clone(s.args), among(s.t, s.Data)...)
 	}
 	args := append([]string{"--data", s.Data, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"}, s.args...)
+	args = append(args, s.Flags...)
 	s.cmd = exec.Command(Binary("trunkline-server"), args...)
 	if s.descriptors > 0 {
 		limited := fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, s.descriptors) // the process stays the same

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -44,6 +45,55 @@ func TestDirectoriesAreAdopted(t *testing.T) {
 	to.Kill()
 	to.Restart()
 	ask(t, to.Dial(), "SEND t/1 d", "+OK t/1@2 disk")
+}
+
+func TestInterruptedAdoptionKeepsItsRecordsAndIsCompleted(t *testing.T) {
+	t.Parallel()
+	from, to := harness.Start(t), harness.Start(t)
+	topics, repair := []string{"again", "publish", "restart", "abandoned"}, map[string]func(){}
+	for _, topic := range topics {
+		ask(t, from.Dial(), "TOPIC CREATE "+topic+" partitions=2", "+OK "+topic)
+		ask(t, from.Dial(), "SEND "+topic+"/0 a", "+OK "+topic+"/0@0 disk")
+		ask(t, from.Dial(), "SEND "+topic+"/1 b", "+OK "+topic+"/1@0 disk")
+	}
+	from.Term()
+	if err := os.CopyFS(filepath.Join(to.Data, "adopt"), os.DirFS(filepath.Join(from.Data, "logs"))); err != nil {
+		t.Fatal(err)
+	}
+	l := to.Dial()
+	for _, topic := range topics {
+		segment := filepath.Join(to.Data, "adopt", topic+"-1", "00000000000000000000.log")
+		repair[topic] = func() { // the first call damages the value
+			text, err := os.ReadFile(segment)
+			if err == nil {
+				text[len(text)-2] ^= 1
+				err = os.WriteFile(segment, text, 0o600)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		repair[topic]()
+		for _, request := range []string{"TOPIC CREATE %s adopt=true", "TOPIC CREATE %s adopt=true", "TOPIC CREATE %s", "SEND %s x"} {
+			if got := l.Ask(fmt.Sprintf(request, topic)); !strings.HasPrefix(got, "-ERR") || !strings.Contains(got, topic+"-1") {
+				t.Fatalf("%s: %s", request, got)
+			}
+		}
+	}
+	ask(t, l, "TOPIC DELETE abandoned", "+OK abandoned")
+	ask(t, l, "SEND abandoned x", "+OK abandoned/0@0 disk")
+	repair["again"]()
+	ask(t, l, "TOPIC CREATE again adopt=true", "+OK again")
+	repair["publish"]()
+	if got := l.Ask("SEND publish c"); !strings.HasSuffix(got, "@1 disk") {
+		t.Errorf("a publish does not complete the adoption: %s", got)
+	}
+	to.Kill()
+	repair["restart"]()
+	to.Restart()
+	for _, topic := range []string{"again", "restart"} {
+		ask(t, to.Dial(), "SEND "+topic+"/0 c", "+OK "+topic+"/0@1 disk")
+	}
 }
 
 // TestAdoptedKafkaTopicsShowWhatKafkaShows takes in directories that a Kafka 4.3 broker wrote: one with a transaction that

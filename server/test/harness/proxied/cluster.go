@@ -168,7 +168,7 @@ func (c *Cluster) StartAll() {
 	var starts sync.WaitGroup
 	errs := make([]error, len(c.Brokers))
 	for i, b := range c.Brokers {
-		starts.Go(func() { errs[i] = b.launch() })
+		starts.Go(func() { errs[i] = b.TryStart() })
 	}
 	starts.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -179,12 +179,13 @@ func (c *Cluster) StartAll() {
 // Start starts the broker unless it runs, and waits until it is ready.
 func (b *Broker) Start() {
 	b.t.Helper()
-	if err := b.launch(); err != nil {
+	if err := b.TryStart(); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-func (b *Broker) launch() error {
+// TryStart is Start for tests that expect a refusal.
+func (b *Broker) TryStart() error {
 	if b.running.Swap(true) {
 		return nil
 	}

@@ -1,0 +1,102 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
+)
+
+// Election is the result of ElectUnclean.
+type Election = replication.Election
+
+// ElectUnclean gives a partition without a leader one that may lack records. With dryRun it changes nothing.
+func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID, dryRun bool) (e Election, _ error) {
+	t := b.lookup([]byte(topic))
+	switch {
+	case t == nil:
+		return e, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", topic), "TOPIC LIST shows what does")
+	case id < 0 || int(id) >= len(t.partitions):
+		_, unknown := t.Partition(id)
+		return e, unknown
+	case t.state.replicas == nil:
+		return e, replication.ErrSingleReplica
+	}
+	if a, _ := t.Assignment(int(id)); a.IsInDoubt() && a.Leader != b.ID() {
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		if err := b.opt.Cluster.Ask(ctx, a.Leader, Command{Name: commandElect, Topic: topic, Partition: id, DryRun: dryRun}, &e); err != nil {
+			return e, errcode.From(err, errcode.StorageUnavailable)
+		}
+		return e, nil
+	} else if a.IsInDoubt() {
+		err := b.change(ctx, func(ctx context.Context) (err error) {
+			e, err = b.acceptOnlyCopyLocked(ctx, t, int(id), dryRun)
+			return err
+		})
+		return e, err
+	}
+	e, err := t.state.replicas.ElectUnclean(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, dryRun)
+	if err != nil {
+		return Election{}, err
+	}
+	return e, nil
+}
+
+// errInDoubt is the reason why the only replica of a partition is not opened.
+func errInDoubt(name storage.Partition) error {
+	return fmt.Errorf("its only copy is from an older or replaced data directory, and may lack records; see trunkline cluster elect --unclean %s --dry-run", name.Address())
+}
+
+// acceptOnlyCopyLocked makes this broker's log of a partition valid again, as it is. A missing log begins empty.
+func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dryRun bool) (e Election, _ error) {
+	a, _ := t.Assignment(id)
+	if !a.IsInDoubt() { // another election was faster
+		return e, replication.ErrSingleReplica
+	}
+	end, err := b.endOfClosedLog(ctx, t, id, a.Epoch, !dryRun)
+	if err != nil {
+		return e, notServed(t.name(id), err)
+	}
+	e = Election{Leader: a.Leader, Epoch: a.Epoch + 1, End: end, Certain: end}
+	if dryRun {
+		return e, nil
+	}
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return e, err
+	}
+	a.ISR = []catalog.InSync{{Broker: a.Leader, Incarnation: b.opt.Cluster.Self().Incarnation}}
+	a.Epoch, a.Unclean, a.UncleanEnd = e.Epoch, e.Epoch, end
+	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a}}
+	if err := catalog.ChangeParts(ctx, store, change); err != nil {
+		return e, errcode.Wrap(errcode.MetadataUnavailable, err, "the election was not confirmed"+because(err), "look with TOPIC INFO, then try again")
+	}
+	t.state.replicas.Note(change[0].ID, change[0].Next)
+	b.log.Warn("unclean election: records beyond the only copy are lost", "partition", t.name(id).Address(), "log_end", int64(end))
+	b.reopener.storeUp(t.Meta.Store())
+	return e, nil
+}
+
+// endOfClosedLog returns the end of a log that is not served. A missing log ends at 0, and is created if create is true.
+func (b *Broker) endOfClosedLog(ctx context.Context, t *Topic, id int, epoch record.Epoch, create bool) (record.Offset, error) {
+	engine, err := b.plugins.Engine(ctx, t.Meta.Store())
+	if err != nil {
+		return 0, err
+	}
+	l, cut, err := engine.OpenLog(ctx, t.name(id), logdir.OpenOptions{Create: create, Epoch: epoch, Settings: logSettings(t)})
+	if errors.Is(err, storage.ErrDataMissing) && !create {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	b.logCut(t.name(id), cut)
+	return l.End(), l.Close(ctx)
+}

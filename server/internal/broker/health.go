@@ -1,0 +1,213 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
+)
+
+// Problem is something on one broker that needs an operator.
+type Problem struct {
+	Kind   string `json:"kind"` // one of ProblemKinds
+	Broker int32  `json:"broker"`
+	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
+	Failed bool   `json:"failed"` // clients are affected now
+	What   string `json:"what"`
+	Fix    string `json:"fix"`
+}
+
+// The kinds of problems.
+const (
+	problemDiskFull     = "disk_full"
+	problemDiskFrozen   = "disk_frozen"
+	problemDiskFailed   = "disk_failed"
+	problemMissingFiles = "missing_files"
+	problemReplica      = "offline_replicas"
+	problemInDoubt      = "restored_logs"
+	problemRefusing     = "refusing_partitions"
+	problemQuarantine   = "quarantined_logs"
+	problemNoTopic      = "logs_without_topic"
+	problemUnreachable  = "unreachable"
+	problemMetadataLost = "metadata_lost"
+	problemCopy         = "metadata_copy_unsaved"
+	problemUnconfirmed  = "unconfirmed_settings"
+)
+
+// ProblemKinds returns all kinds of problems.
+func ProblemKinds() []string {
+	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
+		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemUnconfirmed}
+}
+
+// Health is what only a broker itself can see.
+type Health struct {
+	Problems []Problem         `json:"problems"`
+	Lagging  []replication.Lag `json:"lagging"` // of the partitions that it leads
+}
+
+// Health examines this broker. It calls no other process.
+func (b *Broker) Health() (h Health) {
+	add := func(kind string, failed bool, all []string, fix string) {
+		if len(all) == 0 {
+			return
+		}
+		what := all[0]
+		if len(all) > 1 {
+			what += fmt.Sprintf(" (and %d more)", len(all)-1)
+		}
+		h.Problems = append(h.Problems, Problem{kind, int32(b.opt.Plugins.Data.BrokerID), len(all), failed, errcode.Clean(what), fix})
+	}
+	addError := func(kind string, failed bool, err error, fix string) {
+		if err != nil {
+			add(kind, failed, []string{err.Error()}, fix)
+		}
+	}
+	disk := b.plugins.Healthy()
+	switch _, full := errors.AsType[*logdir.FullError](disk); {
+	case full:
+		addError(problemDiskFull, true, disk, "add space, or delete other files on that disk")
+	case errors.Is(disk, logdir.ErrFrozen):
+		addError(problemDiskFrozen, true, disk, "thaw or repair the disk, or stop the broker")
+	default:
+		addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
+	}
+	if !errors.Is(disk, logdir.ErrFrozen) { // otherwise reading may block
+		add(problemMissingFiles, true, b.missingFiles(), "put the file back; a restart sets the log aside for trunkline log repair")
+		add(problemQuarantine, false, describe(b.opt.Plugins.Data.Quarantined(), "%s in the data directory is a log that was set aside"),
+			"trunkline log repair copies its valid records; delete it if its partition works and has them")
+		add(problemNoTopic, false, describe(b.logsWithoutTopic(), "%s in the data directory has records, but no topic"),
+			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true; otherwise delete them")
+	}
+	view, joined := b.View()
+	if !joined {
+		return h
+	}
+	replicas := b.opt.Cluster.Replicas().Trouble()
+	h.Lagging = replicas.Lagging
+	add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
+	add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
+	add(problemInDoubt, true, b.inDoubt(), "put the newest data directory back, or accept the loss with trunkline cluster elect --unclean")
+	addError(problemUnreachable, true, view.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
+	if view.Lost {
+		addError(problemMetadataLost, true, view.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
+	}
+	if err := b.opt.Cluster.Copies().Unsaved(); err != nil {
+		add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")
+	}
+	if b.RetentionPaused() {
+		add(problemUnconfirmed, false, []string{"retention is paused, because the metadata were recovered without some brokers, and may have old settings"},
+			"check the settings of all topics, then run trunkline cluster confirm")
+	}
+	return h
+}
+
+func describe(names []string, format string) []string {
+	for i, name := range names {
+		names[i] = fmt.Sprintf(format, name)
+	}
+	return names
+}
+
+// missingFiles describes the segments that logs without other replicas have lost.
+func (b *Broker) missingFiles() (all []string) {
+	for _, t := range b.allTopics() {
+		for p := range t.open() {
+			if missing := p.MissingFile(); missing != nil {
+				all = append(all, missing.Error())
+			}
+		}
+	}
+	slices.SortFunc(all, strings.Compare)
+	return all
+}
+
+// inDoubt describes the partitions whose only copy is on this broker and may lack records.
+func (b *Broker) inDoubt() (all []string) {
+	for _, t := range b.allTopics() {
+		for id := range t.partitions {
+			if a, _ := t.Assignment(id); a.IsInDoubt() && a.Leader == b.ID() {
+				all = append(all, fmt.Sprintf("%s/%d is offline: %v", t.Meta.Name, id, errInDoubt(t.name(id))))
+			}
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// logsWithoutTopic returns the paths of logs with records that belong to no partition of a topic.
+func (b *Broker) logsWithoutTopic() (paths []string) {
+	data := b.opt.Plugins.Data
+	logs, _ := data.Logs() // the store reports why it cannot use the directory
+	partitions := make(map[string]int32)
+	b.mu.RLock()
+	for _, state := range b.ids {
+		meta := &state.newest.Load().Meta
+		partitions[meta.Name] = max(partitions[meta.Name], meta.Partitions)
+	}
+	b.mu.RUnlock()
+	for _, l := range logs {
+		if int32(l.Partition) >= partitions[l.Topic] && !data.IsEmpty(l) {
+			paths = append(paths, l.Path)
+		}
+	}
+	return paths
+}
+
+// healthTime limits the wait for the Health of other brokers.
+const healthTime = time.Second
+
+// ClusterHealth returns the Health of all brokers that answer in time, ordered by broker.
+func (b *Broker) ClusterHealth(ctx context.Context) (all Health) {
+	view, joined := b.View()
+	if all = b.Health(); !joined {
+		return all
+	}
+	ctx, cancel := context.WithTimeout(ctx, healthTime)
+	defer cancel()
+	others := make([]Health, len(view.Members))
+	var asks sync.WaitGroup
+	for i, m := range view.Members {
+		if m.ID != b.ID() && m.Down == nil {
+			asks.Go(func() { _ = b.opt.Cluster.Ask(ctx, m.ID, Command{Name: commandHealth}, &others[i]) }) // earlier versions refuse it
+		}
+	}
+	asks.Wait()
+	for _, h := range others {
+		all.Problems, all.Lagging = append(all.Problems, h.Problems...), append(all.Lagging, h.Lagging...)
+	}
+	slices.SortStableFunc(all.Problems, func(a, b Problem) int { return int(a.Broker - b.Broker) })
+	return all
+}
+
+// RetentionPaused reports whether limits of age and size delete nothing, because their settings may be old ones.
+func (b *Broker) RetentionPaused() bool {
+	return b.opt.Cluster != nil && b.opt.Cluster.Copies().IsUnconfirmed()
+}
+
+// Confirm accepts the settings of a recovery without some brokers, so that retention continues. It reports whether it
+// was paused.
+func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
+	if !b.RetentionPaused() {
+		return false, nil
+	}
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return true, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	defer cancel()
+	if err := catalog.Confirm(ctx, store); err != nil {
+		return true, errcode.Wrap(errcode.MetadataUnavailable, err, "the confirmation could not be written to metadata"+because(err), "try again")
+	}
+	b.opt.Cluster.Copies().Save(ctx)
+	return true, nil
+}

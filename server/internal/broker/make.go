@@ -1,0 +1,233 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/setting"
+)
+
+// newPartitions returns the interval of the partitions that a topic is getting.
+func newPartitions(meta *catalog.Topic) (first, end int) {
+	switch {
+	case meta.State == catalog.Creating:
+		return 0, int(meta.Partitions)
+	case meta.Grow != nil:
+		return int(meta.Partitions), int(meta.Grow.Partitions)
+	}
+	return int(meta.Partitions), int(meta.Partitions)
+}
+
+// assign chooses brokers for the partitions that a topic is getting. An earlier attempt may have chosen some, and stays
+// valid for brokers that can be reached and have not failed. Directories at the others are empty, and are not used.
+func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed ...int32) error {
+	first, end := newPartitions(meta)
+	parts := make([]catalog.Assignment, 0, end)
+	if first > 0 || meta.Parts != nil {
+		known, err := catalog.Parts(ctx, store, meta.ID)
+		if err != nil {
+			return err
+		}
+		parts = append(parts, known[:min(len(known), end)]...)
+	}
+	placer, err := b.newPlacer(ctx, store, meta, failed)
+	if err != nil {
+		return err
+	}
+	for id := first; id < end; id++ {
+		if id == len(parts) {
+			parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
+		}
+		p := &parts[id]
+		if placer.accepts(*p) {
+			continue
+		}
+		version := p.Version
+		*p = placer.place()
+		p.Version = version
+		if id < len(meta.Epochs) {
+			p.Epoch = meta.Epochs[id]
+		}
+	}
+	if err := catalog.PutParts(ctx, store, meta, first, parts[first:]); err != nil {
+		return err
+	}
+	return b.addLeaders(meta, parts)
+}
+
+const (
+	// makeTime limits how long a broker may take to create its directories.
+	makeTime = 20 * time.Second
+	// makeLag is how much longer than min.insync other brokers it may take. Then its disk may be frozen.
+	makeLag = 8 * time.Second
+)
+
+// makeEverywhere has the in-sync replicas of partitions from first on create their directories. If some brokers fail,
+// it assigns the partitions again as if these were down. The caller opens the partitions whose only replica is here.
+func (b *Broker) makeEverywhere(ctx context.Context, meta *catalog.Topic, first int) error {
+	if meta.Parts == nil {
+		return nil
+	}
+	set, err := setting.Parse(meta.Settings)
+	if err != nil {
+		return err
+	}
+	failed, err := b.makeAtAll(ctx, meta, first, set.InSyncMin())
+	if err == nil || meta.Adopt || len(b.reachable())+1-len(failed) < set.InSyncMin() {
+		return err
+	}
+	if store, away := b.Metadata(ctx); away != nil || b.assign(ctx, store, meta, failed...) != nil {
+		return err
+	}
+	b.log.Warn("new partitions begin without some brokers", "topic", meta.Name, "brokers", failed, "err", err)
+	_, err = b.makeAtAll(ctx, meta, first, set.InSyncMin())
+	return err
+}
+
+// makeAtAll makes one attempt, and returns the brokers that have failed. When enough have succeeded, the others get
+// makeLag more.
+func (b *Broker) makeAtAll(ctx context.Context, meta *catalog.Topic, first, enough int) (failed []int32, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, makeTime)
+	defer cancel()
+	brokers := make(map[int32]bool)
+	for _, a := range meta.Parts[first:] {
+		for _, one := range a.ISR {
+			brokers[one.Broker] = true
+		}
+	}
+	late := time.AfterFunc(makeTime, cancel)
+	defer late.Stop()
+	var mu sync.Mutex
+	var errs []error
+	var tasks sync.WaitGroup
+	for id := range brokers {
+		tasks.Go(func() {
+			begin := time.Now()
+			err := b.makeAt(ctx, id, meta)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failed, errs = append(failed, id), append(errs, err)
+			} else if enough--; enough == 0 {
+				late.Reset(time.Since(begin) + makeLag)
+			}
+		})
+	}
+	tasks.Wait()
+	return failed, errors.Join(errs...)
+}
+
+func (b *Broker) makeAt(ctx context.Context, id int32, meta *catalog.Topic) error {
+	if id == b.ID() {
+		return b.makeDirectories(ctx, meta, !meta.Adopt)
+	}
+	if err := b.opt.Cluster.Ask(ctx, id, Command{Name: commandMake, Topic: meta.Name}, nil); err != nil {
+		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d did not create its partitions of topic %s: %v", id, meta.Name, err), "try again")
+	}
+	return nil
+}
+
+// makeOwn creates the directories of the partitions that this broker will have, for the broker that makes the topic. It
+// takes no turn among the changes, because that broker may wait for a change of its own here.
+func (b *Broker) makeOwn(ctx context.Context, topic string) error {
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return err
+	}
+	meta, err := b.topicMeta(ctx, store, topic)
+	if err != nil {
+		return err
+	}
+	if err := b.awaitDeletion(ctx, &meta); err != nil {
+		return err
+	}
+	return b.makeDirectories(ctx, &meta, true)
+}
+
+// makeDirectories creates this broker's directories of new partitions, with or without those that have no other
+// replica.
+func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole bool) error {
+	e, err := b.plugins.Engine(ctx, meta.Store())
+	if err != nil {
+		return err
+	}
+	var tasks errgroup.Group
+	tasks.SetLimit(openParallel)
+	first, end := newPartitions(meta)
+	for i := first; i < min(end, len(meta.Parts)); i++ {
+		if a := meta.Parts[i]; !slices.Contains(a.Replicas, b.ID()) || !sole && !a.IsReplicated() {
+			continue
+		}
+		name := (&Topic{Meta: *meta}).name(i)
+		tasks.Go(func() error {
+			l, _, err := e.OpenLog(ctx, name, logdir.OpenOptions{Create: true})
+			if err == nil {
+				err = l.Close(ctx)
+			}
+			if err != nil {
+				return notServed(name, err)
+			}
+			return nil
+		})
+	}
+	return tasks.Wait()
+}
+
+// awaitDeletion returns when the files of an earlier topic with the same name are deleted. Until then its store cannot
+// open the new partitions. The deletion was made at another broker, and this one applies it soon.
+func (b *Broker) awaitDeletion(ctx context.Context, meta *catalog.Topic) error {
+	for {
+		_, _, changed, _ := b.ChangedTopics(0)
+		if !b.hasEarlier(meta) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("an earlier topic %s is not deleted yet", meta.Name)
+		}
+	}
+}
+
+func (b *Broker) hasEarlier(meta *catalog.Topic) bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for id, state := range b.ids {
+		if id != meta.ID && state.newest.Load().Meta.Name == meta.Name {
+			return true
+		}
+	}
+	return false
+}
+
+// maker returns this broker as the maker of a topic or of new partitions. Without a cluster it returns nil.
+func (b *Broker) maker() *catalog.Maker {
+	if b.opt.Cluster == nil {
+		return nil
+	}
+	self := b.opt.Cluster.Self()
+	return &self
+}
+
+// mayFinish reports whether this broker completes an interrupted creation or growth of a topic. Without a cluster it
+// always does.
+func (b *Broker) mayFinish(meta *catalog.Topic) bool {
+	if meta.Maker == nil || b.opt.Cluster == nil {
+		return true
+	}
+	if meta.Maker.Broker == b.opt.Cluster.Self().Broker {
+		return true
+	}
+	others, listed := b.opt.Cluster.Running()
+	return listed && !slices.Contains(others, meta.Maker.Broker)
+}

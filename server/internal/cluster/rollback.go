@@ -1,0 +1,162 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
+)
+
+// recoveredName is an empty file that exists from a recovery until the next start without --recover-metadata.
+const recoveredName = "metadata-recovered"
+
+// permitRecovery prepares a recovery if the flag asks for one, and has not been left over from the last one.
+func (n *Node) permitRecovery() error {
+	if !n.opt.Recover {
+		_, err := n.opt.Data.RemoveFile(recoveredName)
+		return err
+	}
+	if _, err := os.Lstat(filepath.Join(n.opt.Data.Path, recoveredName)); errors.Is(err, fs.ErrNotExist) {
+		n.recovery = n.copies.NewRecovery(n.opt.LostBrokers)
+	} else {
+		n.log.Warn("--recover-metadata is left over from a recovery, and has no effect; remove it")
+	}
+	return nil
+}
+
+// compare reads the cluster of a store. It returns an error if the store lacks metadata that the directory depends on.
+// restored means that the directory is an older copy.
+func (n *Node) compare(ctx context.Context, s metadata.Store) (c catalog.Cluster, restored bool, err error) {
+	dir := n.opt.Data
+	if c, err = catalog.ReadCluster(ctx, s); err != nil {
+		return c, false, err
+	}
+	topics, err := n.opt.Local.Topics()
+	switch {
+	case err != nil:
+	case c.ID == dir.ClusterID && dir.ID != "":
+		restored, err = n.copies.Compare(ctx, s, c)
+	case c.ID != dir.ClusterID && (n.copies.HasTopics() || len(topics) > 0 && !dir.HasMetadata()), c.ID == "" && n.copies.HasCopy():
+		err = n.copies.Lost(c)
+	case c.ID == "" && n.opt.Recover:
+		return c, false, catalog.WaitError("this data directory has not been part of a cluster; with --recover-metadata, it waits until other brokers have recovered theirs")
+	}
+	lost, isLost := errors.AsType[*metacopy.LostError](err)
+	switch {
+	case err != nil && !isLost:
+		return c, false, err
+	case isLost && n.recovery == nil && n.opt.Recover && !lost.Foreign:
+		return c, false, fmt.Errorf("%w: %w; a second recovery needs a start without that flag in between", ErrRefused, err)
+	case isLost && (n.recovery == nil || lost.Foreign):
+		return c, false, fmt.Errorf("%w: %w", ErrRefused, err)
+	case n.recovery == nil:
+		return c, restored, nil
+	}
+	return c, restored, n.recover(ctx, s, c, isLost)
+}
+
+// recover takes part in the recovery of a store with the contents c. It returns nil if none is needed any more.
+func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster, needed bool) (err error) {
+	if !needed && n.opt.Data.ID != "" {
+		needed, err = n.recovery.IsWanted(ctx, s, c)
+	}
+	switch {
+	case err != nil:
+		return err
+	case needed:
+		err = n.recovery.Step(ctx, s, c)
+		if _, conflict := errors.AsType[*metadata.ConflictError](err); err == nil || conflict { // the next attempt reads the result
+			return catalog.WaitError("the metadata are being recovered")
+		}
+		return err
+	case n.recovery.Close():
+		n.log.Info("the metadata are recovered; remove --recover-metadata before the next start")
+		return n.opt.Data.WriteFile(recoveredName, "")
+	}
+	n.log.Info("the metadata are intact, so --recover-metadata has no effect")
+	return nil
+}
+
+// checkOthers returns an error if another running broker has this one's address, or runs with a copy of its directory.
+func (n *Node) checkOthers(ctx context.Context, s metadata.Store, id int32, restored bool) error {
+	live, _, err := catalog.LiveBrokers(ctx, s)
+	for _, b := range live {
+		var refusal error
+		switch {
+		case b.ID != id && b.Peers == n.opt.Addresses.Peers:
+			refusal = fmt.Errorf("%w: broker %d of the cluster runs with the same address, %s; give each broker its own in advertise", ErrRefused, b.ID, b.Peers)
+		case b.ID != id:
+			continue
+		default:
+			refusal = fmt.Errorf("%w: broker %d of the cluster runs at %s, and %s is a copy of its directory; stop that broker first, or choose an empty directory to add another",
+				ErrRefused, id, b.Peers, n.opt.Data.Path)
+			if n.answers(ctx, b) {
+				return refusal
+			}
+			if !restored { // the entry is that of this directory's last process, which has been killed
+				continue
+			}
+		}
+		if err := n.checkDead(ctx, s, b.ID); errors.Is(err, ErrRefused) {
+			return refusal
+		} else if err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// answerTime is how long a start waits for the greeting of a registered process with the same directory. If one that is
+// slower still runs, it ends when it notices the new one.
+const answerTime = time.Second
+
+// answers reports whether a registered broker greets at its address.
+func (n *Node) answers(ctx context.Context, b catalog.LiveBroker) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	nc, err := new(net.Dialer).DialContext(ctx, "tcp", b.Peers)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = nc.Close() }()
+	from, to := nc.LocalAddr().(*net.TCPAddr), nc.RemoteAddr().(*net.TCPAddr)
+	if own, ok := n.opt.Listener.(*net.TCPAddr); ok && own.Port == to.Port && (own.IP.Equal(to.IP) || own.IP.IsUnspecified() && from.IP.Equal(to.IP)) {
+		return false // it is this process, which does not greet yet
+	}
+	_ = nc.SetReadDeadline(time.Now().Add(answerTime))
+	greeting, _ := bufio.NewReader(nc).ReadSlice('\n') // a part is no valid JSON
+	var info struct {
+		Trunkline struct {
+			Broker  int32
+			Cluster string
+		}
+	}
+	err = json.Unmarshal([]byte(strings.TrimPrefix(string(greeting), "INFO ")), &info)
+	return err == nil && info.Trunkline.Broker == b.ID && info.Trunkline.Cluster == n.opt.Data.ClusterID
+}
+
+// withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.
+func (n *Node) withdrawAll(ctx context.Context, s metadata.Store, me int32) error {
+	n.log.Warn("this data directory is an older copy; its replicas count again when they have fetched the newer records, and only copies stay offline")
+	for {
+		changes, err := catalog.Withdrawals(ctx, s, me)
+		if err != nil || len(changes) == 0 {
+			return err
+		}
+		err = catalog.ChangeParts(ctx, s, changes[:min(len(changes), catalog.PartChangesMax)])
+		if _, conflict := errors.AsType[*metadata.ConflictError](err); err != nil && !conflict {
+			return err
+		}
+	}
+}

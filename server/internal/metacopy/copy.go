@@ -1,0 +1,114 @@
+// Package metacopy keeps a copy of the lasting metadata in a broker's data directory. With it the broker notices that
+// the metadata store or its own directory has gone back in time, and a cluster rebuilds a store that was lost. The copy
+// is a backup: no decision of a running cluster is read from it.
+//
+// Each directory has a mark in the store, see catalog.Mark. The broker advances it after it has read the store and
+// before it saves the copy, which includes the mark's version. So a store with a lower version may lack changes that
+// the copy has. The mark also names the last copy that was saved before. So a directory with an earlier one is itself
+// out of date. Revisions cannot show either, because they mean nothing across a restore.
+package metacopy
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// FileName is the copy's file in the data directory: a Copy as JSON, compressed by gzip, which adds a checksum.
+const FileName = "metadata-copy.json.gz"
+
+// formatVersion is the version of that JSON.
+const formatVersion = 1
+
+// Copy has the keys of a store that belong to no session.
+type Copy struct {
+	V       int    `json:"v"`
+	Cluster string `json:"cluster"`
+	Position
+	Mark metadata.Version  `json:"mark"` // of the directory; the store had all these keys before the mark reached it
+	Keys map[string]string `json:"keys"`
+}
+
+// Position orders the copies of a cluster's brokers.
+type Position struct {
+	Generation int64 `json:"generation"` // see catalog.Cluster
+	Marks      int64 `json:"marks"`      // the sum of the versions of all marks
+	// Revision orders copies with the same Marks. No mark has advanced between their reads, and so no restore has
+	// happened.
+	Revision metadata.Revision `json:"revision"`
+}
+
+func (p Position) compare(q Position) int {
+	return cmp.Or(cmp.Compare(p.Generation, q.Generation), cmp.Compare(p.Marks, q.Marks), cmp.Compare(p.Revision, q.Revision))
+}
+
+func newCopy(c catalog.Cluster, snap metadata.Snapshot) *Copy {
+	made := &Copy{V: formatVersion, Cluster: c.ID, Position: Position{Generation: c.Generation, Revision: snap.Revision}, Keys: make(map[string]string, len(snap.Entries))}
+	for _, e := range snap.Entries {
+		if e.Session == metadata.NoSession {
+			made.Keys[e.Key] = string(e.Value)
+		}
+		if catalog.IsMark(e.Key) {
+			made.Marks += int64(e.Version)
+		}
+	}
+	return made
+}
+
+// differsFrom reports whether c has a change that makes it worth saving.
+func (c *Copy) differsFrom(other *Copy) bool {
+	decisions := func(of *Copy) map[string]string {
+		keys := maps.Clone(of.Keys)
+		maps.DeleteFunc(keys, func(key, _ string) bool { return !catalog.IsDecision(key) })
+		return keys
+	}
+	return other == nil || !maps.Equal(decisions(c), decisions(other))
+}
+
+// load returns the copy in a directory, or nil if there is none.
+func load(data *datadir.Dir) (*Copy, error) {
+	path := filepath.Join(data.Path, FileName)
+	packed, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	var c Copy
+	var text []byte
+	unpacker, err := gzip.NewReader(bytes.NewReader(packed))
+	if err == nil {
+		text, err = io.ReadAll(unpacker)
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &c)
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s is damaged (%w): remove it, and the directory counts as one from a backup", path, err)
+	case c.V > formatVersion:
+		return nil, fmt.Errorf("%s has version %d, and this server reads up to %d: start a newer version", path, c.V, formatVersion)
+	}
+	return &c, nil
+}
+
+func (c *Copy) save(data *datadir.Dir) error {
+	var packed bytes.Buffer
+	packer, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid
+	if err := errors.Join(json.NewEncoder(packer).Encode(c), packer.Close()); err != nil {
+		return err
+	}
+	return data.WritePrivate(FileName, packed.String()) // it has the cluster's secret
+}

@@ -1,0 +1,315 @@
+package metacopy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// Options configure a Keeper.
+type Options struct {
+	Data   *datadir.Dir
+	Store  string // names the metadata store in messages, with its address
+	Logger *slog.Logger
+	// Replaced is called when another process uses a copy of the data directory. It must not block.
+	Replaced func()
+}
+
+// Keeper keeps the copy of one broker up to date. From Begin on it is safe for concurrent use.
+type Keeper struct {
+	opt     Options
+	process string          // random id of this process
+	cluster catalog.Cluster // as it was at Begin
+	key     string          // of the mark
+	changed chan struct{}   // one slot; the store may differ from the copy
+	urgent  chan struct{}   // one slot; Save is waiting
+
+	mu      sync.Mutex
+	store   metadata.Store   // the client of the newest plugin process, without the guard
+	mark    metadata.Version // the store has at least this version
+	seen    *Copy            // the newest read that the mark covers
+	saved   *Copy            // the one in the directory, or nil
+	unsaved error            // why seen is not saved, or nil
+	lost    error            // why the store counts as away, or nil
+	next    chan struct{}    // closed at the end of the next update that begins
+}
+
+// Open reads the copy of a data directory.
+func Open(o Options) (*Keeper, error) {
+	saved, err := load(o.Data)
+	if saved != nil && saved.Cluster != o.Data.ClusterID { // the directory has joined another cluster since
+		saved = nil
+	}
+	return &Keeper{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: make(chan struct{})}, err
+}
+
+// HasCopy reports whether the directory has a copy.
+func (k *Keeper) HasCopy() bool { return k.saved != nil }
+
+// HasTopics reports whether the directory has a copy with topics.
+func (k *Keeper) HasTopics() bool { return k.saved != nil && catalog.HasTopics(k.saved.Keys) }
+
+// LostError means that a store is empty, older than the broker's copy, or that of another cluster. Its text says what
+// to do.
+type LostError struct {
+	Foreign bool // the store belongs to another cluster
+	text    string
+}
+
+func (e *LostError) Error() string { return e.text }
+
+// Lost returns the error for a store with the contents c that does not have what the directory has seen.
+func (k *Keeper) Lost(c catalog.Cluster) *LostError {
+	own, recovery := k.opt.Data.ClusterID, "or start all brokers with --recover-metadata, which rebuilds it from their data directories"
+	switch {
+	case c.ID == own:
+		return &LostError{text: fmt.Sprintf("%s has older metadata than this broker has seen, as after a restore; bring its newest data back, %s", k.opt.Store, recovery)}
+	case c.ID == "" && c.Copying == own:
+		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", k.opt.Store)}
+	case c.ID == "" && c.Copying == "":
+		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the chroot, or bring its data back, %s", k.opt.Store, own, recovery)}
+	}
+	return &LostError{Foreign: true, text: fmt.Sprintf("%s belongs to cluster %.40s, and this broker to cluster %s; correct the address or the chroot, or bring its data back, "+
+		"or start all brokers with an empty chroot and --recover-metadata; to join that cluster, choose an empty or new directory with --data", k.opt.Store, cmp.Or(c.ID, c.Copying), own)}
+}
+
+// Compare compares the directory with the store of its cluster c, before Begin. It returns a *LostError if the store is
+// older. restored means that the directory is older than one with the same id that has run.
+func (k *Keeper) Compare(ctx context.Context, s metadata.Store, c catalog.Cluster) (restored bool, _ error) {
+	mark, err := catalog.ReadMark(ctx, s, catalog.MarkKey(c.Generation, k.opt.Data.ID))
+	switch own := k.savedMark(c); {
+	case err != nil:
+		return false, err
+	case k.saved != nil && k.saved.Generation > c.Generation || mark.Version < own:
+		return false, k.Lost(c)
+	default:
+		return mark.Saved > own, nil
+	}
+}
+
+// savedMark returns the mark of the saved copy, or 0 if that is not of c's generation.
+func (k *Keeper) savedMark(c catalog.Cluster) metadata.Version {
+	if k.saved == nil || k.saved.Cluster != c.ID || k.saved.Generation != c.Generation {
+		return 0
+	}
+	return k.saved.Mark
+}
+
+// Begin makes the mark that of this process, and saves a copy. From then on, all earlier states of the directory count
+// as restored. A copy that cannot be saved is no error, because a broker must start on a full disk.
+func (k *Keeper) Begin(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
+	k.cluster, k.key, k.store, k.seen = c, catalog.MarkKey(c.Generation, k.opt.Data.ID), s, nil
+	mark, err := catalog.ReadMark(ctx, s, k.key)
+	if err != nil {
+		return err
+	}
+	if _, err := s.Commit(ctx, catalog.Mark{Version: mark.Version, Saved: k.savedMark(c), Process: k.process}.Advance(k.key)); err != nil {
+		return err
+	}
+	k.mark = mark.Version + 1
+	return k.Seal(ctx)
+}
+
+// Seal saves a copy and names it in the mark, so that every earlier state of the directory counts as restored. Run must
+// not be running.
+func (k *Keeper) Seal(ctx context.Context) error {
+	err := k.update(ctx, true)
+	if err == nil {
+		_, err = k.advance(ctx)
+	}
+	return err
+}
+
+// advance raises the version of the mark and returns it.
+func (k *Keeper) advance(ctx context.Context) (metadata.Version, error) {
+	k.mu.Lock()
+	s, mark := k.store, catalog.Mark{Saved: k.savedMark(k.cluster), Process: k.process}
+	k.mu.Unlock()
+	t := mark.Advance(k.key)
+	t.Guards = nil // commit adds it
+	_, before, err := guarded{s, k}.commit(ctx, t)
+	if err != nil {
+		return 0, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.mark = max(k.mark, before+1)
+	return before + 1, nil
+}
+
+// update reads the store, and saves a copy if something has changed or always is true. It returns the errors of the
+// store. It is also the only place at which a lost store counts again, because one read shows mark and contents.
+func (k *Keeper) update(ctx context.Context, always bool) error {
+	k.mu.Lock()
+	s, least, seen, unsaved := k.store, k.mark, k.seen, k.unsaved
+	k.mu.Unlock()
+	snap, err := s.List(ctx, "/")
+	if err != nil {
+		return err
+	}
+	var mark metadata.Entry
+	if i := slices.IndexFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == k.key }); i >= 0 {
+		mark = snap.Entries[i]
+	}
+	if err := k.verify(ctx, s, mark, least); err != nil {
+		return err
+	}
+	k.setLost(nil)
+	if now := newCopy(k.cluster, snap); always || now.differsFrom(seen) {
+		if now.Mark, err = k.advance(ctx); err != nil {
+			return err
+		}
+		seen = now
+	} else if unsaved == nil {
+		return nil
+	}
+	k.mu.Lock()
+	k.seen = seen
+	k.mu.Unlock()
+	if err = seen.save(k.opt.Data); err != nil && unsaved == nil {
+		k.opt.Logger.Warn("the copy of the metadata was not saved; will retry", "err", err)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.unsaved = err; err == nil {
+		k.saved = seen
+	}
+	return nil
+}
+
+const (
+	// updateTime limits the calls of the store for one copy.
+	updateTime = 10 * time.Second
+	// retryPause is the pause after the store or the disk has failed.
+	retryPause = 500 * time.Millisecond
+	// After an update, changes wait restFactor times as long as it took, so that copies need little of the machine.
+	restFactor = 10
+	restMax    = 2 * time.Second
+)
+
+// Run saves a copy after each change until ctx ends.
+func (k *Keeper) Run(ctx context.Context) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watcher.Go(func() { k.watch(ctx) })
+	for rest := time.After(0); ctx.Err() == nil; {
+		var changed <-chan struct{}
+		if rest == nil {
+			changed = k.changed
+		}
+		select {
+		case <-rest:
+			rest = nil
+			continue
+		case <-changed:
+		case <-k.urgent:
+		case <-ctx.Done():
+			return
+		}
+		rest = time.After(k.updateOnce(ctx))
+	}
+}
+
+// updateOnce returns the pause before the next update.
+func (k *Keeper) updateOnce(ctx context.Context) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, updateTime)
+	defer cancel()
+	k.mu.Lock()
+	done := k.next
+	k.next = make(chan struct{})
+	k.mu.Unlock()
+	defer close(done)
+	begin := time.Now()
+	if err := k.update(ctx, false); err != nil || k.Unsaved() != nil {
+		raise(k.changed)
+		return retryPause
+	}
+	return min(restFactor*time.Since(begin), restMax)
+}
+
+// watch reports changes of the store until ctx ends.
+func (k *Keeper) watch(ctx context.Context) {
+	for ctx.Err() == nil {
+		err := k.watchOnce(ctx)
+		k.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
+		raise(k.changed)
+		select {
+		case <-time.After(retryPause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// watchOnce always ends with an error.
+func (k *Keeper) watchOnce(ctx context.Context) error {
+	k.mu.Lock()
+	s := k.store
+	k.mu.Unlock()
+	snap, err := s.List(ctx, catalog.ClusterPrefix) // for the revision
+	if err != nil {
+		return err
+	}
+	w, err := s.Watch(ctx, "/", snap.Revision)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = w.Close() }()
+	for raise(k.changed); ; {
+		events, err := w.Next(ctx)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsDecision(e.Key) }) {
+			// The broker acts on the change at once, so a store without it must not pass while the copy waits.
+			call, cancel := context.WithTimeout(ctx, updateTime)
+			_, _ = k.advance(call) // the update reports and repeats a failure
+			cancel()
+			raise(k.changed)
+		}
+	}
+}
+
+func raise(signal chan<- struct{}) {
+	select {
+	case signal <- struct{}{}:
+	default:
+	}
+}
+
+// Save returns when the copy has all earlier changes, when the attempt has failed, or when ctx ends.
+func (k *Keeper) Save(ctx context.Context) {
+	k.mu.Lock()
+	done := k.next
+	k.mu.Unlock()
+	raise(k.urgent)
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// Unsaved returns why the copy in the directory is out of date, or nil.
+func (k *Keeper) Unsaved() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.unsaved
+}
+
+// IsUnconfirmed reports whether the settings come from a recovery without some brokers, and are not confirmed yet.
+func (k *Keeper) IsUnconfirmed() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.seen != nil && k.seen.Keys[catalog.UnconfirmedKey] != ""
+}
+
+// ErrReplaced means that another process with a copy of the data directory has started.
+var ErrReplaced = errors.New("another server with a copy of this data directory has taken the place of this one; run only one of them")

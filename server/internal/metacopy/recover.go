@@ -1,0 +1,159 @@
+package metacopy
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// Recovery is one broker's part in rebuilding a lost store. Each broker puts a report into the store, in a session, so
+// that it disappears with the broker. When all have, the one with the newest copy writes it. Until then the store keeps
+// what it has.
+type Recovery struct {
+	keeper  *Keeper
+	lost    []int32
+	session metadata.Session // nil: there is no report
+}
+
+// report is what a broker tells the others of its directory.
+type report struct {
+	Cluster   string           `json:"cluster"`
+	Broker    int32            `json:"broker"`
+	Directory string           `json:"directory"`
+	Copy      *Position        `json:"copy"` // nil: it has none
+	Mark      metadata.Version `json:"mark"`
+	Lost      []int32          `json:"lost"` // the brokers that the operator has named
+}
+
+// NewRecovery returns a recovery that does not wait for the lost brokers.
+func (k *Keeper) NewRecovery(lost []int32) *Recovery { return &Recovery{keeper: k, lost: lost} }
+
+// reports returns the reports of the cluster's brokers, the newest copy first.
+func (r *Recovery) reports(ctx context.Context, s metadata.Store) (all []report, _ error) {
+	snap, err := s.List(ctx, catalog.RecoveryPrefix)
+	for _, e := range snap.Entries {
+		var one report
+		if json.Unmarshal(e.Value, &one) == nil && one.Cluster == r.keeper.opt.Data.ClusterID {
+			all = append(all, one)
+		}
+	}
+	none := &Position{Generation: -1}
+	slices.SortFunc(all, func(a, b report) int {
+		return cmp.Or(cmp.Or(b.Copy, none).compare(*cmp.Or(a.Copy, none)), cmp.Compare(a.Broker, b.Broker))
+	})
+	return all, err
+}
+
+// IsWanted reports whether other brokers wait for a recovery of the store with the contents c. A broker that was down
+// cannot see by itself that the store is older.
+func (r *Recovery) IsWanted(ctx context.Context, s metadata.Store, c catalog.Cluster) (bool, error) {
+	all, err := r.reports(ctx, s)
+	for _, one := range all {
+		if one.Copy == nil || one.Copy.Generation < c.Generation {
+			continue
+		}
+		mark, err := catalog.ReadMark(ctx, s, catalog.MarkKey(one.Copy.Generation, one.Directory))
+		if err != nil || mark.Version < one.Mark {
+			return err == nil, err
+		}
+	}
+	return false, err
+}
+
+// Step does the next step for a store with the contents c. It returns nil if this broker has rebuilt the store, and a
+// catalog.WaitError while it waits for others. Call it several times within the timeout of a session.
+func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
+	if err := r.report(ctx, s); err != nil {
+		return err
+	}
+	all, err := r.reports(ctx, s)
+	if err != nil {
+		return err
+	}
+	own := r.keeper.saved
+	if own == nil {
+		return catalog.WaitError("this broker has no copy of the metadata, and waits until the others have recovered them")
+	}
+	plan, missing, err := planRecovery(own, all)
+	switch {
+	case err != nil:
+		return err
+	case len(missing) > 0:
+		return catalog.WaitError(fmt.Sprintf("the recovery waits for the brokers %v: start or restart them with --recover-metadata; if their data is gone for good, add --lost-brokers", missing))
+	case all[0].Directory != r.keeper.opt.Data.ID:
+		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers them", all[0].Broker))
+	}
+	plan.Generation = max(own.Generation, c.Generation) + 1
+	if err := plan.Write(ctx, s, c); err != nil {
+		return err
+	}
+	r.keeper.opt.Logger.Warn("the metadata were recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost)
+	return nil
+}
+
+// planRecovery returns the recovery from a copy, and the brokers that it must wait for.
+func planRecovery(from *Copy, reports []report) (plan catalog.Recovery, missing []int32, _ error) {
+	plan = catalog.Recovery{Keys: maps.Clone(from.Keys)}
+	brokers, err := catalog.BrokersIn(from.Keys)
+	for _, b := range brokers {
+		at := slices.IndexFunc(reports, func(r report) bool { return r.Broker == b.ID && r.Directory == b.Directory })
+		switch {
+		case at >= 0:
+			latest := catalog.DecodeMark(metadata.Entry{Value: []byte(from.Keys[catalog.MarkKey(from.Generation, b.Directory)])}).Saved
+			if r := reports[at]; latest > 0 && (r.Copy == nil || r.Copy.Generation < from.Generation || r.Mark < latest) {
+				plan.Restored = append(plan.Restored, b.ID)
+			}
+		case b.IsLost() || slices.ContainsFunc(reports, func(r report) bool { return slices.Contains(r.Lost, b.ID) }):
+			plan.Lost = append(plan.Lost, b.ID)
+		default:
+			missing = append(missing, b.ID)
+		}
+	}
+	if len(reports) == 0 { // the session has just ended
+		return plan, nil, errors.Join(err, metadata.ErrUnavailable)
+	}
+	return plan, missing, err
+}
+
+// report keeps this broker's report in the store.
+func (r *Recovery) report(ctx context.Context, s metadata.Store) error {
+	if r.session != nil {
+		if _, err := r.session.Renew(ctx); !errors.Is(err, metadata.ErrSessionLost) {
+			return err
+		}
+		r.Close()
+	}
+	k := r.keeper
+	own := report{Cluster: k.opt.Data.ClusterID, Broker: int32(k.opt.Data.BrokerID), Directory: k.opt.Data.ID, Lost: r.lost}
+	if k.saved != nil {
+		own.Copy, own.Mark = &k.saved.Position, k.saved.Mark
+	}
+	text, _ := json.Marshal(own) // texts and numbers: this cannot fail
+	session, err := s.Session(ctx)
+	if err != nil {
+		return err
+	}
+	key := fmt.Sprintf("%s%016x", catalog.RecoveryPrefix, session.ID())
+	if _, err := s.Commit(ctx, metadata.Txn{Puts: []metadata.Put{{Key: key, Value: text, Session: session.ID()}}}); err != nil {
+		return errors.Join(err, session.Close())
+	}
+	r.session = session
+	return nil
+}
+
+// Close withdraws the report, and returns whether there was one.
+func (r *Recovery) Close() bool {
+	if r.session == nil {
+		return false
+	}
+	_ = r.session.Close() // otherwise it expires
+	r.session = nil
+	return true
+}

@@ -1,0 +1,58 @@
+package replication
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// trimmedRequest is the body of peer.KindTrimmedIDs, as JSON. The answer has the first ids of the records in
+// [From, End); see package dedup. It is empty if there are none, and from earlier versions. A single byte means
+// that the replica is not open.
+type trimmedRequest struct {
+	catalog.PartID
+	From record.Offset `json:"from"`
+	End  record.Offset `json:"end"`
+}
+
+// fetchTrimmedIDs gets the message ids of the records that the leader has deleted before this follower had them.
+func (d *driver) fetchTrimmedIDs(end record.Offset) error {
+	ctx, cancel := context.WithTimeout(d.ctx, pluginTime)
+	defer cancel()
+	for r := (trimmedRequest{d.part.id, d.log.LogStart(), end}); r.From < end && d.following.link != nil; {
+		question, _ := json.Marshal(r) // a text and numbers: this cannot fail
+		answer, err := d.following.link.Call(ctx, peer.KindTrimmedIDs, question)
+		next := end
+		if err == nil && len(answer.Body) > 0 {
+			next, err = d.part.served.TrimmedIDs().Import(ctx, answer.Body)
+		}
+		if answer.Free(); err != nil {
+			return fmt.Errorf("fetch the ids of trimmed records: %w", err)
+		}
+		r.From = max(next, r.From+1)
+	}
+	return nil
+}
+
+func (m *Manager) serveTrimmedIDs(r *peer.Request) {
+	var q trimmedRequest
+	if err := json.Unmarshal(r.Body, &q); err != nil {
+		r.Reject(err)
+		return
+	}
+	d := m.driver(q.PartID)
+	started := d != nil && d.spawn(func() {
+		if ids, err := d.part.served.TrimmedIDs().Export(d.ctx, q.From, q.End); err != nil {
+			r.Answer([]byte{0})
+		} else {
+			r.Answer(ids)
+		}
+	})
+	if !started {
+		r.Answer([]byte{0})
+	}
+}

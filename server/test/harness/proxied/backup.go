@@ -1,0 +1,57 @@
+package proxied
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+// Backup copies a directory of a process that is down or idle, and returns the copy.
+func Backup(t testing.TB, dir string) string {
+	t.Helper()
+	backup := filepath.Join(t.TempDir(), "backup")
+	if out, err := exec.Command("cp", "-a", "--sparse=always", dir, backup).CombinedOutput(); err != nil {
+		t.Fatalf("copy %s: %v: %s", dir, err, out)
+	}
+	return backup
+}
+
+// Restore replaces a directory by a backup, which is used up. With "" it only removes the directory.
+func Restore(t testing.TB, dir, backup string) {
+	t.Helper()
+	err := os.RemoveAll(dir)
+	if backup != "" {
+		err = errors.Join(err, exec.Command("mv", backup, dir).Run())
+	}
+	if err != nil {
+		t.Fatalf("restore %s: %v", dir, err)
+	}
+}
+
+// ReplaceZooKeeper restarts ZooKeeper with other data: a backup for each server, or none. It returns backups of the
+// data that the servers had.
+func (c *Cluster) ReplaceZooKeeper(backups ...string) (before []string) {
+	c.t.Helper()
+	for _, zk := range c.ZooKeepers {
+		zk.Kill()
+	}
+	backups = append(backups, make([]string, len(c.ZooKeepers))...)
+	for i, zk := range c.ZooKeepers {
+		before = append(before, Backup(c.t, zk.Data()))
+		Restore(c.t, zk.Data(), backups[i])
+		zk.Restart()
+	}
+	for _, zk := range c.ZooKeepers {
+		zk.WaitReady()
+	}
+	return before
+}
+
+// SetFlags sets more flags for the next starts of all brokers.
+func (c *Cluster) SetFlags(flags ...string) {
+	for _, b := range c.Brokers {
+		b.Server.Flags = flags
+	}
+}
