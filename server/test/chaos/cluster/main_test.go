@@ -73,6 +73,7 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 		h.setFinal(p, records)
 	}
 	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
+	failOn(t, w.jobs.check(t))
 	w.stop()
 	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {
 		t.Error("a part of the workload has recorded nothing")

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -54,6 +56,12 @@ func faults() []fault {
 		{"hang storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGSTOP) }},
 		{"hang metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGSTOP) }},
 		{"rolling restart", (*nemesis).restartInTurn},
+		{"remove a log", func(n *nemesis) { n.harmFiles(func(file string) error { return os.RemoveAll(filepath.Dir(file)) }) }},
+		{"remove a segment", func(n *nemesis) { n.harmFiles(os.Remove) }},
+		{"shorten a segment", func(n *nemesis) { n.harmFiles(func(file string) error { return os.Truncate(file, 30) }) }},
+		{"restore an old directory", (*nemesis).restoreDirectory},
+		{"empty ZooKeeper, and bring its data back", (*nemesis).lendEmptyZooKeeper},
+		{"empty ZooKeeper, and recover", (*nemesis).recoverMetadata},
 	}
 }
 

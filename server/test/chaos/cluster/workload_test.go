@@ -21,6 +21,7 @@ const goProducer = "go"
 type workload struct {
 	t       *testing.T
 	history *history
+	jobs    *jobs
 	// Both functions wait for the clients, and may be called more than once.
 	stopProducers, stop func()
 }
@@ -45,6 +46,13 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 		readers.Go(func() { w.watchPositions(reading, b) })
 	}
 	producers.Go(func() { w.produce(producing, client) })
+	w.jobs = startQueue(t, c, func(reader bool, run func(context.Context)) {
+		if reader {
+			readers.Go(func() { run(reading) })
+		} else {
+			producers.Go(func() { run(producing) })
+		}
+	})
 	proxied.Await(t, "the consumer starts", func() error {
 		consumer, err := client.NewConsumer(reading, []string{topic + "@earliest"})
 		if err == nil {

@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+// harmFiles harms a random segment of a running broker: of the load, of the work queue, or of the groups.
+func (n *nemesis) harmFiles(harm func(file string) error) {
+	n.WaitReplicated()
+	partition := n.random.IntN(partitions)
+	logs := []string{n.either.Dir(topic, partition), n.either.Dir(topic, partition), n.either.Dir(queue, 0), n.either.Dir("__groups", 0)}
+	log := logs[n.random.IntN(len(logs))]
+	files, _ := filepath.Glob(filepath.Join(log, "*.log"))
+	if len(files) == 0 {
+		n.t.Fatalf("%s has no segment", log)
+	}
+	file := files[[]int{0, n.random.IntN(len(files)), len(files) - 1}[n.random.IntN(3)]]
+	n.t.Log(file)
+	// The broker may trim the file, or begin a segment, at the same moment.
+	if err := harm(file); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTEMPTY) {
+		n.t.Fatal(err)
+	}
+	n.hold(1.2, 2) // until the broker has looked at its files
+	n.WaitReplicated()
+	proxied.Await(n.t, "the segments are back", func() error { return n.hasClosedSegments(n.either, partition) })
+}
+
+// hasClosedSegments returns an error unless b has as many bytes of a partition as the others had in closed segments.
+func (n *nemesis) hasClosedSegments(b *proxied.Broker, partition int) error {
+	closed := func(b *proxied.Broker, leaveOut int) (bytes int64) {
+		files, _ := filepath.Glob(filepath.Join(b.Dir(topic, partition), "*.log"))
+		for _, file := range files[:max(0, len(files)-leaveOut)] {
+			if info, err := os.Stat(file); err == nil {
+				bytes += info.Size()
+			}
+		}
+		return bytes
+	}
+	if want, got := closed(n.Others(b)[0], 1), closed(b, 0); got < want {
+		return fmt.Errorf("broker %d has %d bytes of %d", b.ID, got, want)
+	}
+	return nil
+}
+
+// restoreDirectory starts a broker on a snapshot of its directory, sometimes as the first of all brokers.
+func (n *nemesis) restoreDirectory() {
+	b := n.either
+	n.WaitReplicated()
+	b.Pause()
+	older := proxied.Backup(n.t, b.Server.Data)
+	b.Resume()
+	n.awaitProgress()
+	n.WaitReplicated()
+	n.hold(0.2, 1)
+	if n.random.IntN(3) > 0 {
+		b.Kill()
+	} else {
+		proxied.Kill(n.Brokers...)
+	}
+	proxied.Restore(n.t, b.Server.Data, older)
+	n.startOneFirst()
+	n.StartAll()
+	n.WaitReplicated()
+}
+
+// lendEmptyZooKeeper shows running brokers an empty ZooKeeper for a while.
+func (n *nemesis) lendEmptyZooKeeper() {
+	before := n.ReplaceZooKeeper()
+	n.hold(0.5, 2)
+	n.ReplaceZooKeeper(before...)
+}
+
+// recoverMetadata empties ZooKeeper under running brokers, and restarts them with --recover-metadata.
+func (n *nemesis) recoverMetadata() {
+	n.ReplaceZooKeeper()
+	n.hold(0, 2)
+	proxied.Kill(n.Brokers...)
+	n.SetFlags("--recover-metadata")
+	n.StartAll()
+	n.SetFlags()
+	n.awaitProgress()
+	n.restartInTurn() // a second recovery needs a start without the flag
+}
