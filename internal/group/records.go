@@ -95,9 +95,9 @@ func NewRecords(rules Rules, members *Consumers, position record.Offset, done Ra
 
 // SetRules changes the rules for later deliveries. Explicit and KeyOrder must stay.
 func (r *Records) SetRules(rules Rules) {
-	suspects := r.suspects
-	r.rules, r.suspects = rules, nil
-	for _, off := range suspects {
+	waiting := slices.Concat(r.ready, r.suspects)
+	r.rules, r.ready, r.suspects = rules, nil, nil
+	for _, off := range waiting { // DeliverMax decides which are suspects
 		r.offer(off)
 	}
 }

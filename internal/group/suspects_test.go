@@ -281,3 +281,26 @@ func TestRetriedRestoresDelaysAndSuspects(t *testing.T) {
 	next.run(time.Hour)
 	next.want(t)
 }
+
+// A suspect among the other records would be offered while no member can take it, and the caller would spin.
+func TestWaitingSuspectsAreSetApartWhenMaxDeliverIsAdded(t *testing.T) {
+	now, rules := time.Unix(1, 0), Rules{Explicit: true, AckWait: time.Minute}
+	members := &Consumers{InFlightMax: 10}
+	r := NewRecords(rules, members, 0, nil)
+	members.AddPaced(1)
+	for off := range record.Offset(2) {
+		r.Read(off, 0)
+		r.Deliver(now, off, 1)
+	}
+	r.Blame(1, false)
+	r.Leave(now, 1)
+	members.Remove(1)
+
+	rules.DeliverMax = 3
+	r.SetRules(rules)
+	members.AddPaced(2)
+	r.Deliver(now, 0, 2)
+	if off, ok := r.Again(); ok || !r.HasSuspects() {
+		t.Errorf("Again returns %d, %v while the only member has a suspect", off, ok)
+	}
+}
