@@ -1,13 +1,16 @@
 package nats
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"slices"
 	"time"
 
+	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -118,25 +121,28 @@ func (s *streamSession) between(ctx context.Context, first, last uint64) iter.Se
 		if limit := c.CachedInfo().Config.MaxRequestBatch; limit > 0 {
 			size = min(size, uint64(limit))
 		}
-		for pending := c.CachedInfo().NumPending; pending > 0; {
+		for pending, count := c.CachedInfo().NumPending, uint64(0); pending > 0; {
 			batch, err := c.Fetch(int(min(pending, size)), jetstream.FetchMaxWait(callTimeout))
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			count := 0
+			want := count + min(pending, size)
 			for m := range batch.Messages() {
 				at, ok := parseReply(m.Reply())
-				if !ok || at.stream > last {
+				if !ok || at.consumer != count+1 {
+					break
+				}
+				if at.stream > last {
 					return
 				}
 				if !yield(&source{subject: m.Subject(), header: m.Headers(), data: m.Data(), time: at.time, stream: s.in.Stream, sequence: at.stream}, nil) || at.stream == last {
 					return
 				}
-				count, pending = count+1, at.pending
+				first, count, pending = at.stream+1, count+1, at.pending
 			}
-			if count == 0 { // the stream has more, so the messages must not count as copied
-				yield(nil, errors.Join(fmt.Errorf("stream %s does not deliver messages again", s.in.Stream), batch.Error()))
+			if count < want { // for example, nats.go drops an empty message with the header Status
+				s.betweenSingly(ctx, first, last)(yield)
 				return
 			}
 		}
@@ -152,15 +158,15 @@ func (s *streamSession) betweenSingly(ctx context.Context, first, last uint64) i
 				yield(nil, err)
 				return
 			}
-			if m == nil || m.Sequence > last {
+			if m == nil || m.sequence > last {
 				return
 			}
 			filters := s.consumer.Config.FilterSubjects
-			wanted := len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool { return address.Match(f, m.Subject) })
-			if wanted && !yield(&source{subject: m.Subject, header: m.Header, data: m.Data, time: m.Time, stream: s.in.Stream, sequence: m.Sequence}, nil) {
+			wanted := len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool { return address.Match(f, m.subject) })
+			if wanted && !yield(m, nil) {
 				return
 			}
-			next = m.Sequence + 1
+			next = m.sequence + 1
 		}
 	}
 }
@@ -182,22 +188,39 @@ func (s *streamSession) store(ctx context.Context) error {
 	return nil
 }
 
-// get returns the first message from a sequence on that the consumer would deliver, or nil.
-func (s *streamSession) get(ctx context.Context, sequence uint64) (*jetstream.RawStreamMsg, error) {
+// get returns the first message from a sequence on that the consumer would deliver, or nil. It does not use GetMsg of
+// nats.go, which fails for a message with an unparsable header, and takes the header Status for an answer of the server.
+func (s *streamSession) get(ctx context.Context, sequence uint64) (*source, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	filter := s.consumer.Config.FilterSubject
-	if filter == "" {
-		filter = ">"
+	request, _ := json.Marshal(map[string]any{"seq": sequence, "next_by_subj": cmp.Or(s.consumer.Config.FilterSubject, ">")}) // cannot fail
+	var answer struct {
+		Error   *jetstream.APIError `json:"error"`
+		Message struct {
+			Subject  string    `json:"subject"`
+			Sequence uint64    `json:"seq"`
+			Header   []byte    `json:"hdrs"`
+			Data     []byte    `json:"data"`
+			Time     time.Time `json:"time"`
+		} `json:"message"`
 	}
-	m, err := s.stream.GetMsg(ctx, sequence, jetstream.WithGetMsgSubject(filter))
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
+	reply, err := s.nc.RequestWithContext(ctx, apiPrefix(&s.bridge.config)+"STREAM.MSG.GET."+s.in.Stream, request)
+	if err == nil {
+		err = json.Unmarshal(reply.Data, &answer)
+	}
+	switch m := &answer.Message; {
+	case err != nil:
+	case answer.Error != nil && answer.Error.ErrorCode == jetstream.JSErrCodeMessageNotFound:
 		return nil, nil
+	case answer.Error != nil:
+		err = answer.Error
+	case m.Sequence < sequence:
+		err = fmt.Errorf("the answer has message %d", m.Sequence)
+	default:
+		header, _ := natsgo.DecodeHeadersMsg(m.Header) // as in a delivery, unparsable headers are left out
+		return &source{subject: m.Subject, header: header, data: m.Data, time: m.Time, stream: s.in.Stream, sequence: m.Sequence}, nil
 	}
-	if err != nil {
-		return nil, fmt.Errorf("read message %d of stream %s: %w", sequence, s.in.Stream, err)
-	}
-	return m, nil
+	return nil, fmt.Errorf("read message %d of stream %s: %w", sequence, s.in.Stream, err)
 }
 
 func wait(ctx context.Context, d time.Duration) error {

@@ -2,6 +2,8 @@ package bridge
 
 import (
 	"fmt"
+	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -119,5 +121,53 @@ func TestWaitingExportReportsUnknownLag(t *testing.T) {
 	h.waits(c, "")
 	if f := h.flow(c); f.Lag != -1 {
 		t.Errorf("%+v", f)
+	}
+}
+
+// TestResumeCopiesMessagesWithOddHeaders has messages in flight that nats.go cannot parse, or takes for a status.
+func TestResumeCopiesMessagesWithOddHeaders(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name, header string
+		stream       jetstream.StreamConfig
+	}{
+		{"unparsable, one by one", "no version", jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
+		{"unparsable, direct get", "no version", jetstream.StreamConfig{MaxConsumers: 1, AllowDirect: true}},
+		{"unparsable, in batches", "no version", jetstream.StreamConfig{}},
+		{"status, direct get", "NATS/1.0\r\nStatus: 404", jetstream.StreamConfig{MaxConsumers: 1, AllowDirect: true}},
+		{"status, in batches", "NATS/1.0\r\nStatus: shipped", jetstream.StreamConfig{}},
+		{"heartbeat, in batches", "NATS/1.0\r\nStatus: 100", jetstream.StreamConfig{}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			h := prepare(t, "", "import:\n  - {stream: S, to: t, consumer: c}")
+			c.stream.Name, c.stream.Subjects = "S", []string{"in"}
+			s, err := h.js.CreateStream(t.Context(), c.stream)
+			if err != nil {
+				t.Fatal(err)
+			}
+			consumer, err := s.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", AckWait: time.Hour})
+			if err != nil {
+				t.Fatal(err)
+			}
+			raw, err := net.Dial("tcp", strings.TrimPrefix(h.nats.URL, "nats://"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer raw.Close()
+			block := c.header + "\r\n\r\n"
+			fmt.Fprintf(raw, "CONNECT {\"headers\":true}\r\nPUB in 1\r\na\r\nHPUB in %d %[1]d\r\n%s\r\nPUB in 1\r\nb\r\n", len(block), block)
+			fmt.Fprint(raw, "SUB box 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.c box 1\r\n3\r\n")
+			harness.Eventually(t, "the messages are in flight", func() bool {
+				info, err := consumer.Info(t.Context())
+				return err == nil && info.NumAckPending == 3
+			})
+			h.publish("in", 0, 1)
+			for i, r := range h.read(h.run(), "t", 4) {
+				if want := []string{"a", "", "b", "0"}[i]; string(r.Value) != want {
+					t.Errorf("record %d is %q, want %q", i, r.Value, want)
+				}
+			}
+		})
 	}
 }
