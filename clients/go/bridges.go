@@ -22,6 +22,7 @@ type BridgeFlow struct {
 	Direction   string  `json:"direction"` // "import" or "export"
 	From        string  `json:"from"`
 	To          string  `json:"to"`
+	Group       string  `json:"group,omitempty"` // consumer group with the position of an export
 	State       string  `json:"state"`
 	Since       string  `json:"since,omitempty"` // start of the state
 	LastError   string  `json:"last_error,omitempty"`

@@ -37,6 +37,7 @@ type Flow struct {
 	Direction string
 	From      string
 	To        string
+	Group     string // consumer group with the position of an export; the server adds it from the configuration
 	State     string
 	Since     *time.Time // start of this state
 	Error     string     // the last one, also after the flow has recovered
@@ -58,7 +59,7 @@ func (c *Config) Describe() Status {
 		st.Flows = append(st.Flows, Flow{Direction: DirectionImport, From: c.Import[i].From(), To: c.Import[i].To, State: StateStarting, Lag: -1})
 	}
 	for _, out := range c.Export {
-		st.Flows = append(st.Flows, Flow{Direction: DirectionExport, From: out.Topic, To: out.Subject, State: StateStarting, Lag: -1})
+		st.Flows = append(st.Flows, Flow{Direction: DirectionExport, From: out.Topic, To: out.Subject, Group: c.GroupName(&out), State: StateStarting, Lag: -1})
 	}
 	return st
 }

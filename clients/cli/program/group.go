@@ -290,18 +290,21 @@ const bridgeGroups = "bridge-"
 
 // checkBridgeGroup warns before the group of a bridge is deleted. It refuses that if the bridge is configured.
 func (a *app) checkBridgeGroup(ctx context.Context, c *trunkline.Client, name string, force bool) error {
-	if !strings.HasPrefix(name, bridgeGroups) {
-		return nil
-	}
 	const loss = "without it, the export sends records again or leaves some out"
 	bridges, _ := c.Bridges(ctx) // without them, the warning remains
-	for _, b := range bridges {
-		if strings.HasPrefix(name, bridgeGroups+b.Name+"-") && !force {
-			return fmt.Errorf("group %s has the position of bridge %s: %s; trunkline group seek moves it, and --force deletes it", name, b.Name, loss)
-		}
+	i := slices.IndexFunc(bridges, func(b trunkline.Bridge) bool { return usesGroup(&b, name) })
+	if i >= 0 && !force {
+		return fmt.Errorf("group %s has the position of bridge %s: %s; trunkline group seek moves it, and --force deletes it", name, bridges[i].Name, loss)
 	}
-	a.note("trunkline: warning: a bridge may keep its position in %s: %s", name, loss)
+	if i >= 0 || strings.HasPrefix(name, bridgeGroups) {
+		a.note("trunkline: warning: a bridge may keep its position in %s: %s", name, loss)
+	}
 	return nil
+}
+
+// usesGroup reports whether a group belongs to a bridge. The prefix covers its locks, and servers that name no groups.
+func usesGroup(b *trunkline.Bridge, name string) bool {
+	return strings.HasPrefix(name, bridgeGroups+b.Name+"-") || slices.ContainsFunc(b.Flows, func(f trunkline.BridgeFlow) bool { return f.Group == name })
 }
 
 // deletePositions deletes the positions of a group in one topic.

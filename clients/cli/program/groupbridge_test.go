@@ -8,14 +8,16 @@ import (
 )
 
 func TestGroupOfAConfiguredBridgeNeedsForce(t *testing.T) {
-	script := named + "> BRIDGE LIST\n" + data(`{"bridges":[{"name":"house"}]}`)
-	got := runWith(t, t.Context(), nil, "group", "rm", "bridge-house-orders", "-s", scripted.Start(t, script))
-	if got.code == 0 || !strings.Contains(got.err, "has the position of bridge house") {
-		t.Errorf("%+v", got)
-	}
-	script += "> GROUP DELETE bridge-house-orders force=true\n< +OK bridge-house-orders\n"
-	got = runWith(t, t.Context(), nil, "group", "rm", "bridge-house-orders", "--force", "-s", scripted.Start(t, script))
-	if got.code != 0 || !strings.Contains(got.err, "warning") {
-		t.Errorf("%+v", got)
+	for _, name := range []string{"bridge-house-orders", "own"} {
+		script := named + "> BRIDGE LIST\n" + data(`{"bridges":[{"name":"house","flows":[{"group":"own"}]}]}`)
+		got := runWith(t, t.Context(), nil, "group", "rm", name, "-s", scripted.Start(t, script))
+		if got.code == 0 || !strings.Contains(got.err, "has the position of bridge house") {
+			t.Errorf("%+v", got)
+		}
+		script += "> GROUP DELETE " + name + " force=true\n< +OK " + name + "\n"
+		got = runWith(t, t.Context(), nil, "group", "rm", name, "--force", "-s", scripted.Start(t, script))
+		if got.code != 0 || !strings.Contains(got.err, "warning") {
+			t.Errorf("%+v", got)
+		}
 	}
 }

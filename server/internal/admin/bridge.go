@@ -31,6 +31,7 @@ type BridgeFlow struct {
 	Direction string  `json:"direction"`
 	From      string  `json:"from"`
 	To        string  `json:"to"`
+	Group     string  `json:"group,omitempty"`
 	State     string  `json:"state"`
 	Since     string  `json:"since,omitempty"`
 	Error     string  `json:"last_error,omitempty"`
@@ -71,7 +72,7 @@ func describeBridge(b bridge.Status) Bridge {
 	d := Bridge{Name: b.Name, NATS: b.NATS, State: b.State, Error: b.Error, Flows: []BridgeFlow{}, DeadLetter: b.DeadLetter}
 	for _, f := range b.Flows {
 		d.Flows = append(d.Flows, BridgeFlow{
-			Direction: f.Direction, From: f.From, To: f.To, State: f.State, Since: formatTime(f.Since), Error: f.Error, ErrorAt: formatTime(f.ErrorAt),
+			Direction: f.Direction, From: f.From, To: f.To, Group: f.Group, State: f.State, Since: formatTime(f.Since), Error: f.Error, ErrorAt: formatTime(f.ErrorAt),
 			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, Restarts: f.Restarts, GivenUp: f.GivenUp,
 		})
 	}

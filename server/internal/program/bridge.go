@@ -165,6 +165,9 @@ func (p *bridgeProcess) status(ctx context.Context) bridge.Status {
 		answer, err := ask(ctx)
 		if err == nil {
 			answer.Name, answer.DeadLetter = st.Name, st.DeadLetter
+			for i := range min(len(answer.Flows), len(st.Flows)) {
+				answer.Flows[i].Group = st.Flows[i].Group
+			}
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.last = answer

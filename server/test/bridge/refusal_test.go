@@ -278,3 +278,13 @@ func TestHangingBridgeIsReportedAsDown(t *testing.T) {
 		return strings.Contains(text, `trunkline_bridge_up{bridge="house",direction="import",from="in",to="t"} 0`)
 	})
 }
+
+func TestExportNamesItsGroup(t *testing.T) {
+	t.Parallel()
+	h := start(t, "export:\n  - {topic: t, subject: out, group: own}")
+	c := h.dial()
+	harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
+	if f := h.flow(c); f.Group != "own" {
+		t.Errorf("%+v", f)
+	}
+}
