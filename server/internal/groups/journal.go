@@ -207,6 +207,27 @@ func (j *journal) abandon() {
 	}
 }
 
+// flush writes an empty entry and returns its outcome. All earlier entries have theirs by then.
+func (j *journal) flush(ctx context.Context) *errcode.Error {
+	ctx, cancel := context.WithTimeout(ctx, j.timeout)
+	defer cancel()
+	stored := make(chan *errcode.Error, 1)
+	j.enqueue("", entry.Entry{}, func(err *errcode.Error) { stored <- err })
+	select {
+	case err := <-stored:
+		return err
+	case <-ctx.Done():
+		return errUnconfirmed
+	}
+}
+
+// isIdle reports whether all entries have an outcome.
+func (j *journal) isIdle() bool {
+	j.queueMu.Lock()
+	defer j.queueMu.Unlock()
+	return len(j.pending) == 0
+}
+
 // isOverdue reports whether an entry has had no outcome within the timeout.
 func (j *journal) isOverdue() bool {
 	j.queueMu.Lock()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -88,19 +87,36 @@ func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartiti
 	return nil
 }
 
-// PassOver moves the groups with a filter to an offset below which they have nothing to read. Otherwise they would
-// report the records of other groups as skipped when these are deleted.
-func (c *Coordinator) PassOver(t *broker.Topic, log *commitlog.Partition, to record.Offset) {
+// PrepareTrim returns nil when the progress that Readings has reported is stored, and no other broker ran the groups.
+// It first moves the groups with a filter to an offset below which they have nothing to read. Otherwise groups would
+// report finished records as skipped when these are deleted.
+//
+// A full disk is no error, because the trim may be needed to make room.
+func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, log *commitlog.Partition, finished record.Offset) *errcode.Error {
 	for _, g := range c.all() {
 		g.mu.Lock()
-		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}); p != nil && g.set.Records.Filter != "" && p.records.Next() < to {
-			p.records.Pass(to, false)
-			g.share.changedLocked(p, time.Now())
-			g.share.startLocked()
-			g.share.signal()
+		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}); p != nil {
+			if g.set.Records.Filter != "" && p.records.Next() < finished {
+				p.records.Pass(finished, false)
+				p.changed = true
+				g.share.signal()
+			}
+			if p.changed {
+				g.share.saveLocked(nil)
+			}
 		}
 		g.mu.Unlock()
 	}
+	if c.isReplicated() {
+		return c.Confirm(ctx)
+	}
+	if c.journal.isIdle() {
+		return nil
+	}
+	if err := c.journal.flush(ctx); err != nil && err.Code != errcode.StorageFull {
+		return err
+	}
+	return nil
 }
 
 // readersChange calls Streams.ReadersChange for each topic.

@@ -92,16 +92,7 @@ func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error {
 	if !c.isReplicated() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.journal.timeout)
-	defer cancel()
-	stored := make(chan *errcode.Error, 1)
-	c.journal.enqueue("", entry.Entry{}, func(err *errcode.Error) { stored <- err })
-	var err *errcode.Error
-	select {
-	case err = <-stored:
-	case <-ctx.Done():
-		err = errUnconfirmed
-	}
+	err := c.journal.flush(ctx)
 	if err == nil {
 		return nil
 	}

@@ -131,10 +131,9 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 	case p.log.IsReplicated() && p.log.Down() != nil:
 		return errNotReady
 	case stream.Config.Retention != retentionLimits:
-		if s.Groups.Confirm(ctx) != nil { // a former coordinator lacks the consumers that were created since
+		if s.Groups.PrepareTrim(ctx, t, p.log, finished) != nil {
 			return errNotReady
 		}
-		s.Groups.PassOver(t, p.log, finished)
 	}
 	_, err := s.Broker.Trim(ctx, p.log, to)
 	return err

@@ -269,3 +269,30 @@ func TestStartBeyondTheEndOutlastsARestart(t *testing.T) {
 	_, c := reopen(t, s, "S", "c")
 	wantFetch(t, c, "S=3")
 }
+
+func TestQueueStoresAcknowledgementsBeforeItDeletesJobs(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	js, made := stream(t, s, jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy})
+	consumer(t, made, jetstream.ConsumerConfig{Durable: "other", FilterSubject: "w.b"})
+	c := consumer(t, made, jetstream.ConsumerConfig{Durable: "c", FilterSubject: "w.a"})
+	const rounds = 3
+	for i := range rounds + 1 {
+		publish(t, js, "w.a", fmt.Sprint(i))
+	}
+	for i := range rounds {
+		m := pullOne(t, c)
+		if string(m.Data()) != fmt.Sprint(i) {
+			t.Fatalf("got job %s, want %d", m.Data(), i)
+		}
+		must(t, m.Ack())
+		harness.Eventually(t, "the job is deleted", func() bool { return state(t, made).FirstSeq == uint64(i+2) })
+		s.Kill()
+		s.Restart()
+		made, c = reopen(t, s, "W", "c")
+		if got := succeeds(t, s, nil, "group", "ls", "--json").out; strings.Contains(got, "skipped") {
+			t.Fatalf("a finished job counts as skipped: %s", got)
+		}
+	}
+	wantFetch(t, c, fmt.Sprint("w.a=", rounds))
+}
