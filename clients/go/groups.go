@@ -42,6 +42,8 @@ type GroupRecords struct {
 	StaleAcks int64 `json:"stale_acks"` // acknowledgements that came too late, since the start of the server
 	// DeadLetterError says why records that were given up cannot be stored as dead letters now. They wait meanwhile.
 	DeadLetterError string `json:"dead_letter_error,omitempty"`
+	// LastGivenUp is when the group has last given up a record. It is zero if that is unknown.
+	LastGivenUp time.Time `json:"last_given_up,omitzero"`
 }
 
 // GroupMember describes a member of a consumer group.

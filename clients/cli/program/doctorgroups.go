@@ -22,6 +22,10 @@ const (
 	lagPause      = 3 * time.Second
 )
 
+// givenUpWarning is how long a group without dead letters causes a warning after it has given up a record. Nothing can
+// be redriven, so only time can end that warning.
+const givenUpWarning = 24 * time.Hour
+
 // expires reports whether a group without members is deleted within an hour, such as those of ordered JetStream
 // consumers.
 func (d *doctor) expires(ctx context.Context, c *trunkline.Client, group string) bool {
@@ -104,7 +108,11 @@ func (d *doctor) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 		d.warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile", "%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case g.GivenUp == 0:
 	case topic == "":
-		d.warn("groups", "the server's log has their offsets; to keep later ones: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
+		report := d.warn
+		if time.Since(info.Records.LastGivenUp) > givenUpWarning {
+			report = d.remark
+		}
+		report("groups", "the server's log has their offsets; to keep later ones: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
 			"%s has given up %s, and stores no dead letters", g.Name, countRecords(g.GivenUp))
 	default:
 		left, err := c.RedriveGroup(ctx, g.Name, true)

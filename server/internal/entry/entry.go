@@ -25,9 +25,10 @@ type Entry struct {
 	Generation int64           `json:"generation,omitempty"`
 	Members    *[]Member       `json:"members,omitempty"` // nil: as before
 	Positions  []Position      `json:"positions,omitempty"`
-	Lost       int64           `json:"lost,omitempty"`     // 0: as before
-	GivenUp    int64           `json:"given_up,omitempty"` // 0: as before
-	Redriven   deadletter.Ends `json:"redriven,omitempty"` // empty: as before
+	Lost       int64           `json:"lost,omitempty"`        // 0: as before
+	GivenUp    int64           `json:"given_up,omitempty"`    // 0: as before
+	GivenUpAt  int64           `json:"given_up_at,omitempty"` // milliseconds since the epoch; 0: as before
+	Redriven   deadletter.Ends `json:"redriven,omitempty"`    // empty: as before
 	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
 	// position do not count.
 	Undecided []Place `json:"undecided,omitempty"`

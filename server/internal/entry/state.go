@@ -32,6 +32,7 @@ type State struct {
 	Undecided     []Place
 	Topics        []string
 	Lost, GivenUp int64
+	GivenUpAt     int64
 
 	snapshot *State // incomplete
 	parts    int    // of snapshot
@@ -62,7 +63,7 @@ func (s *State) change(e Entry) {
 		*s = State{Positions: make(map[group.Partition]group.StoredPosition), Done: make(map[group.Partition]group.Ranges), Moves: make(map[group.Partition]int64),
 			Copies: make(map[group.Partition]map[record.Offset]group.Copy), Retries: make(map[group.Partition]map[record.Offset]group.Retry), Ends: make(map[group.Partition]record.Offset), Delays: make(map[LogID]time.Time), Epochs: make(map[LogID]record.Epoch)}
 	}
-	s.Lost, s.GivenUp = max(s.Lost, e.Lost), max(s.GivenUp, e.GivenUp)
+	s.Lost, s.GivenUp, s.GivenUpAt = max(s.Lost, e.Lost), max(s.GivenUp, e.GivenUp), max(s.GivenUpAt, e.GivenUpAt)
 	if len(e.Redriven) > 0 {
 		s.Redriven = e.Redriven
 	}

@@ -52,7 +52,7 @@ func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
 
 func (s *sharing) buriedLocked(l deadLetter, now time.Time) {
 	if !l.part.removed && l.part.records.Ack(l.Offset) {
-		s.givenUp++
+		s.givenUp, s.givenUpAt = s.givenUp+1, now.UnixMilli()
 		s.changedLocked(l.part, now)
 		s.startLocked()
 		s.signal()

@@ -51,6 +51,8 @@ type RecordsInfo struct {
 	GivenUp         int64  `json:"given_up"`                    // records that have failed too often
 	StaleAcks       int64  `json:"stale_acks"`                  // acknowledgements that came too late, since the start of the server
 	DeadLetterError string `json:"dead_letter_error,omitempty"` // why dead letters wait to be stored
+
+	LastGivenUp time.Time `json:"last_given_up,omitzero"`
 }
 
 // MemberInfo describes a member.

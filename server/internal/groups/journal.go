@@ -300,6 +300,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 	first.Snapshot, first.Undecided = true, g.undecidedLocked()
 	if g.share != nil {
 		first.Lost, first.GivenUp, first.Redriven = g.share.lost, g.share.givenUp, g.share.redriven
+		first.GivenUpAt = g.share.givenUpAt
 	}
 	remaining := parts
 	var mu sync.Mutex

@@ -45,7 +45,7 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 		return
 	}
 	s.group.changed = true
-	e := entry.Entry{Lost: s.lost, GivenUp: s.givenUp}
+	e := entry.Entry{Lost: s.lost, GivenUp: s.givenUp, GivenUpAt: s.givenUpAt}
 	for _, p := range s.list {
 		if !p.changed {
 			continue
@@ -136,7 +136,7 @@ func (s *sharing) completeLocked(e *entry.Position) {
 
 // restore sets the progress to a stored one.
 func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
-	s.lost, s.givenUp, s.redriven = from.Lost, from.GivenUp, from.Redriven
+	s.lost, s.givenUp, s.givenUpAt, s.redriven = from.Lost, from.GivenUp, from.GivenUpAt, from.Redriven
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.Done[stored.Partition])
 		p.records.SetRetries(from.Retries[p.at])

@@ -63,6 +63,7 @@ type replies struct {
 type counts struct {
 	lost      int64 // upper bound of the records that members did not receive
 	givenUp   int64 // records that have failed too often
+	givenUpAt int64 // when the last one was given up, in milliseconds since the epoch; 0: unknown
 	staleAcks int64 // acknowledgements without effect
 }
 
@@ -531,6 +532,9 @@ func (m *Consumer) Ping() {}
 
 func (s *sharing) infoLocked() *RecordsInfo {
 	info := &RecordsInfo{Lost: s.lost, GivenUp: s.givenUp, StaleAcks: s.staleAcks}
+	if s.givenUpAt != 0 {
+		info.LastGivenUp = time.UnixMilli(s.givenUpAt).UTC()
+	}
 	if s.failure != nil {
 		info.DeadLetterError = s.failure.Error()
 	}

@@ -126,3 +126,16 @@ func TestFetchRefusesATopicWithAnotherID(t *testing.T) {
 	request(t, l, "FETCH t/0@1", "PART t/0 -1 -1 TOPIC_DELETED")
 	expect(t, l, "+OK")
 }
+
+func TestTimeOfTheLastGivenUpRecordSurvivesARestart(t *testing.T) {
+	s := harness.Start(t)
+	explicitGroup(t, s, "")
+	nc := connectNATS(t, s)
+	failing(t, nc, true)
+	publishNumbers(t, nc, "jobs", 0, 4)
+	groupHas(t, s, `"given_up":2`, `"lag":0`)
+	nc.Close()
+	s.Term()
+	s.Restart()
+	prints(t, s, "doctor", "warn.* jobs:workers has given up 2 records, and stores no dead letters")
+}
