@@ -28,6 +28,15 @@ func lose(t *testing.T, path string, bytes int64) {
 	}
 }
 
+// loseLastRecord shortens a topic's segment, and lets an append notice that.
+func loseLastRecord(t *testing.T, s *harness.Server, l *harness.Line, topic string) {
+	t.Helper()
+	lose(t, segmentOf(s, topic), 1)
+	if got := l.Ask("SEND " + topic + " refused"); !strings.HasPrefix(got, "-ERR STORAGE_UNAVAILABLE") {
+		t.Fatalf("append to a shortened segment: %q", got)
+	}
+}
+
 // fence makes the next append to a topic end in the unknown: its segment is not what its writer left.
 func fence(t *testing.T, s *harness.Server, l *harness.Line, topic string, spoil func(path string)) {
 	t.Helper()
@@ -69,7 +78,7 @@ func TestReaderBeyondTheRecoveredEndIsTold(t *testing.T) {
 		sub.Read()
 	}
 	poll.Send(fmt.Sprintf("FETCH lazy/0@%d wait=5m\n", n))
-	fence(t, s, l, "lazy", func(path string) { lose(t, path, 1) })
+	loseLastRecord(t, s, l, "lazy")
 	answer := sendWhenRecovered(t, l, "lazy", "new")
 	if answer != fmt.Sprintf("+OK lazy/0@%d page", n-1) {
 		t.Fatalf("after the loss of one record: %q", answer)
@@ -96,7 +105,7 @@ func TestHighWatermarkFallsWithoutAnotherCommit(t *testing.T) {
 	for i := range 4 {
 		l.Ask(fmt.Sprintf("SEND lazy record %d", i))
 	}
-	fence(t, s, l, "lazy", func(path string) { lose(t, path, 1) })
+	loseLastRecord(t, s, l, "lazy")
 	harness.Eventually(t, "the high watermark falls", func() bool { return l.Ask("GET lazy/0@latest") == "+OK lazy/0@3" })
 	if got := l.Ask("GET lazy/0@4"); !strings.HasPrefix(got, "-ERR OFFSET_OUT_OF_RANGE") {
 		t.Errorf("beyond it: %q", got)
