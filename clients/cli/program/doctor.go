@@ -310,9 +310,10 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
 		}
 	}
-	if slices.ContainsFunc(d.findings, func(f finding) bool { return f.Fix == fixFull }) && info.Level == 0 { // /readyz has said it
-		info.Problems = slices.DeleteFunc(info.Problems, func(p trunkline.Problem) bool { return p.Kind == "disk_full" })
-	}
+	saidFull := info.Level == 0 && slices.ContainsFunc(d.findings, func(f finding) bool { return f.Fix == fixFull })
+	info.Problems = slices.DeleteFunc(info.Problems, func(p trunkline.Problem) bool { // other checks report these
+		return p.Kind == "disk_full" && saidFull || p.Kind == "stalled_bridges" || p.Kind == "given_up_records"
+	})
 	found := append(clustercmd.Examine(info), clustercmd.ExamineDamage(ctx, info)...)
 	for _, f := range found {
 		if f.Failed {

@@ -64,6 +64,7 @@ type Broker struct {
 	reconcileDue chan struct{}
 	incomplete   atomic.Bool // some changes of topics are not applied yet; reconcileLoop retries
 	idempotent   atomic.Bool // all brokers check sequence numbers
+	reported     atomic.Pointer[Reported]
 	mu           sync.RWMutex
 	topics       map[string]*Topic
 	ids          map[string]*topicState // by topic id; also topics whose files are being deleted

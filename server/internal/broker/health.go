@@ -39,13 +39,15 @@ const (
 	problemUnreachable  = "unreachable"
 	problemMetadataLost = "metadata_lost"
 	problemCopy         = "metadata_copy_unsaved"
+	problemBridge       = "stalled_bridges"
+	problemGivenUp      = "given_up_records"
 	problemUnconfirmed  = "unconfirmed_settings"
 )
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
-		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemUnconfirmed}
+		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBridge, problemGivenUp, problemUnconfirmed}
 }
 
 // Health is what only a broker itself can see.
@@ -53,6 +55,12 @@ type Health struct {
 	Problems []Problem         `json:"problems"`
 	Lagging  []replication.Lag `json:"lagging"` // of the partitions that it leads
 }
+
+// Reported describes the problems that other parts of the server have found.
+type Reported struct{ StalledBridges, GivenUp []string }
+
+// Report replaces them.
+func (b *Broker) Report(r Reported) { b.reported.Store(&r) }
 
 // Health examines this broker. It calls no other process.
 func (b *Broker) Health() (h Health) {
@@ -86,6 +94,10 @@ func (b *Broker) Health() (h Health) {
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
 		add(problemNoTopic, false, describe(b.logsWithoutTopic(), "%s in the data directory has records, but no topic"),
 			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true; otherwise delete them")
+	}
+	if r := b.reported.Load(); r != nil {
+		add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
+		add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
 	}
 	view, joined := b.View()
 	if !joined {

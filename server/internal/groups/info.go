@@ -91,6 +91,19 @@ type PartitionLag struct {
 	Error         errcode.Code  `json:"error,omitempty"`
 }
 
+// GivenUp returns how many records each group has given up, if any. It reads no log.
+func (c *Coordinator) GivenUp() map[string]int64 {
+	counts := make(map[string]int64)
+	for _, g := range c.all() {
+		g.mu.Lock()
+		if g.share != nil && g.share.givenUp > 0 {
+			counts[g.meta.Name] = g.share.givenUp
+		}
+		g.mu.Unlock()
+	}
+	return counts
+}
+
 // List returns all groups.
 func (c *Coordinator) List(ctx context.Context) (List, *errcode.Error) {
 	list := List{Groups: []Summary{}}

@@ -136,6 +136,7 @@ func (p *program) serve() (err error) {
 	var tasks sync.WaitGroup
 	calm, stop := context.WithCancel(ctx)
 	tasks.Go(func() { trimHeap(calm) })
+	tasks.Go(func() { reportProblems(calm, b, links, consumers) })
 	defer tasks.Wait()
 	defer stop()
 	s.health.is(func() error { return readiness(b) })

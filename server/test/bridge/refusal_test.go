@@ -168,6 +168,10 @@ func TestExportWaitsWhileItsPublishesAreDenied(t *testing.T) {
 	if f := h.flow(c); f.Messages != 1 || f.Lag == 0 {
 		t.Errorf("%+v", f)
 	}
+	harness.Eventually(t, "the cluster's problems name the bridge", func() bool {
+		info, err := c.ClusterInfo(t.Context())
+		return err == nil && len(info.Problems) == 1 && info.Problems[0].Kind == "stalled_bridges"
+	})
 	h.nats.Configure(denying(""))
 	harness.Eventually(t, "the record has arrived", func() bool {
 		s, err := h.js.Stream(t.Context(), "OUT")

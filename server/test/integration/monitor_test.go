@@ -29,7 +29,7 @@ func page(t *testing.T, s *harness.Server, path string) string {
 var metricNames = []string{
 	"trunkline_build_info", "trunkline_connections", "trunkline_connections_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records",
 	"trunkline_group_lag_seconds", "trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes",
-	"trunkline_plugin_restarts_total", "trunkline_plugin_up", "trunkline_ready", "trunkline_received_bytes_total",
+	"trunkline_plugin_restarts_total", "trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total",
 	"trunkline_received_messages_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total",
 	"trunkline_stored_bytes", "trunkline_subscriptions", "trunkline_sync_seconds", "trunkline_topics", "trunkline_write_errors_total", "trunkline_write_seconds",
 	"trunkline_written_bytes_total", "trunkline_written_records_total",
@@ -111,4 +111,16 @@ func TestMonitoringPagesOfNATS(t *testing.T) {
 		t.Errorf("/jsz: %s", all)
 	}
 	page(t, s, "/healthz")
+}
+
+func TestReadinessWarnsOfGivenUpRecords(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	l := s.Dial()
+	ask(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
+	ask(t, l, "GROUP CREATE jobs:workers share=records ack=explicit start=earliest max_deliver=1 ack_wait=100ms", "+OK jobs:workers")
+	ask(t, l, "SUB jobs workers 1", "+OK")
+	harness.Eventually(t, "/readyz warns", func() bool {
+		return strings.Contains(page(t, s, "/readyz"), "warning: group jobs:workers has given up records, 1 so far")
+	})
 }

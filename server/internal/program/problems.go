@@ -1,0 +1,74 @@
+//go:build linux
+
+package program
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/groups"
+)
+
+const (
+	problemsPause = time.Second
+	// givenUpFor is how long a record that was given up counts as a problem.
+	givenUpFor = time.Hour
+)
+
+// reportProblems tells the broker of stalled bridges and given-up records until ctx ends. So a request for its health
+// waits neither for a bridge's process nor for a group.
+func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consumers *groups.Role) {
+	recent := rises{}
+	for tick := time.Tick(problemsPause); ; {
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+		var stalled []string
+		counts := make(map[string]int64)
+		for name, n := range consumers.Current().GivenUp() {
+			counts["group "+name] = n
+		}
+		for _, link := range links.status(ctx) {
+			for _, f := range link.Flows {
+				if counts["bridge "+link.Name] += f.GivenUp; f.State == bridge.StateWaiting {
+					stalled = append(stalled, fmt.Sprintf("bridge %s waits with its %s from %s: %s", link.Name, f.Direction, f.From, f.Error))
+				}
+			}
+		}
+		givenUp := recent.update(counts, time.Now())
+		for i, name := range givenUp {
+			givenUp[i] = fmt.Sprintf("%s has given up records, %d so far", name, counts[name])
+		}
+		b.Report(broker.Reported{StalledBridges: stalled, GivenUp: givenUp})
+	}
+}
+
+// rises remembers when counters have last risen.
+type rises map[string]rise
+
+type rise struct {
+	count int64
+	at    time.Time
+}
+
+// update returns the sorted names of the counters that have risen within givenUpFor.
+func (r rises) update(counts map[string]int64, now time.Time) (names []string) {
+	maps.DeleteFunc(r, func(name string, last rise) bool { return counts[name] < last.count })
+	for name, count := range counts {
+		if count > r[name].count {
+			r[name] = rise{count, now}
+		}
+		if count > 0 && now.Sub(r[name].at) < givenUpFor {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
