@@ -324,9 +324,30 @@ func checkBatch(b record.Batch) error {
 	switch {
 	case b.Count() < 1 || b.Count() != b.LastDelta()+1:
 		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
-	case b.Codec() != 0 && b.MaxTimestamp() >= 0:
+	case b.MaxTimestamp() < 0:
+		return setMaxTimestamp(b)
+	case b.Codec() != 0:
 		return nil // only consumers decompress the records
 	}
+	var r record.Record
+	it := record.NewIterator(b)
+	for want := b.BaseOffset(); ; want++ {
+		off, ok := it.Next(&r)
+		if !ok {
+			return it.Err()
+		}
+		if off != want {
+			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
+		}
+		if r.Timestamp > b.MaxTimestamp() {
+			return setMaxTimestamp(b)
+		}
+	}
+}
+
+// setMaxTimestamp is checkBatch for a batch whose largest timestamp is too low. Some libraries send -1, and reads by
+// time would miss the batch.
+func setMaxTimestamp(b record.Batch) error {
 	var r record.Record
 	var records codec.Reader
 	records.Reset(b, int(codec.BatchLimit(len(b))))
@@ -335,15 +356,12 @@ func checkBatch(b record.Batch) error {
 	for want := b.BaseOffset(); ; want++ {
 		off, ok := records.Next(&r)
 		if !ok {
-			break
+			b.SetMaxTimestamp(latest)
+			return records.Err()
 		}
 		if off != want {
 			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
 		}
 		latest = max(latest, r.Timestamp)
 	}
-	if latest > b.MaxTimestamp() { // some libraries send -1, and reads by time would miss the batch
-		b.SetMaxTimestamp(latest)
-	}
-	return records.Err()
 }

@@ -64,4 +64,7 @@ func TestCheckBatchSetsAMissingMaxTimestamp(t *testing.T) {
 	if err := checkBatch(b); err != nil || b.MaxTimestamp() != 3000 {
 		t.Errorf("largest timestamp %d: %v", b.MaxTimestamp(), err)
 	}
+	if n := testing.AllocsPerRun(10, func() { _ = checkBatch(b) }); n > 0 {
+		t.Errorf("%v allocations for a batch that has it", n)
+	}
 }
