@@ -73,6 +73,11 @@ func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) {
 	if t.opt.Dir == "" || window == 0 || t.noIDs.Load() || to <= l.Stats().LogStart {
 		return
 	}
+	if end, ok := ctx.Deadline(); ok { // the trim needs the other half
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
+		defer cancel()
+	}
 	err := t.lockTrimmed(ctx)
 	if err == nil {
 		defer t.unlockTrimmed()
