@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -89,11 +91,12 @@ func (b *Broker) Health() (h Health) {
 		addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
 	}
 	if !errors.Is(disk, logdir.ErrFrozen) { // otherwise reading may block
-		add(problemMissingFiles, true, b.missingFiles(), "put the file back; a restart sets the log aside for trunkline log repair")
+		add(problemMissingFiles, true, b.missingFiles(), "stop the server and put the files back; for the ways without them, see Damage in conf/README.md")
 		add(problemQuarantine, false, describe(b.opt.Plugins.Data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
 		add(problemNoTopic, false, describe(b.logsWithoutTopic(), "%s in the data directory has records, but no topic"),
-			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true; otherwise delete them")
+			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true, "+
+				"after renaming them if that topic exists; otherwise delete them")
 	}
 	if r := b.reported.Load(); r != nil {
 		add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
@@ -107,7 +110,7 @@ func (b *Broker) Health() (h Health) {
 	h.Lagging = replicas.Lagging
 	add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
 	add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
-	add(problemInDoubt, true, b.inDoubt(), "put the newest data directory back, or accept the loss with trunkline cluster elect --unclean")
+	add(problemInDoubt, true, b.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
 	addError(problemUnreachable, true, view.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
 	if view.Lost {
 		addError(problemMetadataLost, true, view.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
@@ -116,7 +119,7 @@ func (b *Broker) Health() (h Health) {
 		add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")
 	}
 	if b.RetentionPaused() {
-		add(problemUnconfirmed, false, []string{"retention is paused, because the metadata were recovered without some brokers, and may have old settings"},
+		add(problemUnconfirmed, false, []string{"retention is paused, because the metadata were recovered without the changes of some brokers, and may have old settings"},
 			"check the settings of all topics, then run trunkline cluster confirm")
 	}
 	return h
@@ -129,12 +132,20 @@ func describe(names []string, format string) []string {
 	return names
 }
 
-// missingFiles describes the segments that logs without other replicas have lost.
+// missingFiles describes the files that logs without other replicas have lost.
 func (b *Broker) missingFiles() (all []string) {
 	for _, t := range b.allTopics() {
 		for p := range t.open() {
-			if missing := p.MissingFile(); missing != nil {
+			if missing := p.MissingFiles(); missing != nil {
 				all = append(all, missing.Error())
+			}
+		}
+		for id, fault := range t.faults {
+			if l := t.lazyAt(id); l != nil {
+				_, fault = l.now()
+			}
+			if fault != nil && errors.Is(fault, storage.ErrDataMissing) {
+				all = append(all, fault.Text())
 			}
 		}
 	}
@@ -171,7 +182,7 @@ func (b *Broker) logsWithoutTopic() (paths []string) {
 			paths = append(paths, l.Path)
 		}
 	}
-	return paths
+	return append(paths, data.Adoptable()...)
 }
 
 // healthTime limits the wait for the Health of other brokers.
@@ -205,8 +216,7 @@ func (b *Broker) RetentionPaused() bool {
 	return b.opt.Cluster != nil && b.opt.Cluster.Copies().IsUnconfirmed()
 }
 
-// Confirm accepts the settings of a recovery without some brokers, so that retention continues. It reports whether it
-// was paused.
+// Confirm accepts the settings of a recovery, so that retention continues. It reports whether it was paused.
 func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
 	if !b.RetentionPaused() {
 		return false, nil

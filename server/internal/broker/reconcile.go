@@ -275,6 +275,9 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
 		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots,
 	})
+	if missing := p.MissingFiles(); missing != nil {
+		b.log.Error("records are missing", "partition", name.Address(), "err", missing)
+	}
 	reopened.log = l
 	reopened.part.Store(p)
 	reopened.tell() // the log may have been reopened before part was stored

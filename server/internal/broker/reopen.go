@@ -361,6 +361,8 @@ func notServed(name storage.Partition, err error) *errcode.Error {
 	fix := "see the server's log"
 	if errors.Is(err, storage.ErrQuarantined) {
 		fix = "on the server's machine, do what the message says"
+	} else if errors.Is(err, storage.ErrDataMissing) {
+		fix = "put its files back; for the ways without them, see Damage in conf/README.md"
 	}
 	return errcode.Wrap(code, err, fmt.Sprintf("partition %s/%d is offline: %v", name.Topic, name.ID, err), fix)
 }

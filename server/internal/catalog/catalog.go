@@ -6,10 +6,10 @@
 // all deleted topics.
 //
 // Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
-// broker that has joined, and /live/<id> exists while it runs. /controller names the controller. /parts/<topic id>/<partition> says
-// which brokers have a partition; epoch and leader there count, and not the epochs of the topic.
-// /marks/<generation>-<directory id> counts a broker's copies of the metadata. /recovery/<session> exists while a broker
-// waits for a recovery.
+// broker that has joined, and /live/<id> exists while it runs. /controller names the controller.
+// /parts/<topic id>/<partition> says which brokers have a partition; epoch and leader there count, and not the epochs of
+// the topic. /marks/<generation>-<directory id> counts the changes that a broker has seen, and
+// /objections/<directory id> says that it has seen newer ones. /recovery/<session> exists while it waits for a recovery.
 package catalog
 
 import (

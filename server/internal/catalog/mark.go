@@ -30,7 +30,7 @@ func IsMark(key string) bool { return strings.HasPrefix(key, marksPrefix) }
 
 // IsDecision reports whether a change of a key must not be forgotten. The others end with a session, or are copies.
 func IsDecision(key string) bool {
-	for _, prefix := range []string{marksPrefix, checkpointsPrefix, livePrefix, controllerKey, RecoveryPrefix} {
+	for _, prefix := range []string{marksPrefix, checkpointsPrefix, livePrefix, controllerKey, RecoveryPrefix, objectionsPrefix} {
 		if strings.HasPrefix(key, prefix) {
 			return false
 		}

@@ -15,7 +15,7 @@ import (
 const (
 	// RecoveryPrefix precedes the reports of brokers that wait for a recovery.
 	RecoveryPrefix = "/recovery/"
-	// UnconfirmedKey exists after a recovery without some brokers, whose copies may have had newer settings.
+	// UnconfirmedKey exists after a recovery whose copy may lack newer settings.
 	UnconfirmedKey = "/cluster/unconfirmed"
 )
 
@@ -24,7 +24,7 @@ type WaitError string
 
 func (e WaitError) Error() string { return string(e) }
 
-// Confirm accepts the settings of a recovery without some brokers.
+// Confirm accepts the settings of a recovery.
 func Confirm(ctx context.Context, s metadata.Store) error {
 	_, err := s.Commit(ctx, metadata.Txn{Deletes: []string{UnconfirmedKey}})
 	return err
@@ -63,6 +63,7 @@ type Recovery struct {
 	Generation int64             // of the new store
 	Lost       []int32           // brokers whose directories are given up
 	Restored   []int32           // brokers whose directories are older than the copy knows them
+	Diverged   bool              // another copy has changes that this one lacks
 }
 
 // epochGap is added to all leader epochs. A copy lacks the elections of its last moments, whose epochs logs may have.
@@ -75,12 +76,12 @@ func (r Recovery) Write(ctx context.Context, s metadata.Store, c Cluster) error 
 		err = r.dropIncomplete()
 	}
 	if err == nil {
-		err = r.resetParts()
+		err = r.resetParts(brokers)
 	}
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(brokers, func(b Broker) bool { return !b.IsLost() && slices.Contains(r.Lost, b.ID) }) {
+	if r.Diverged || slices.ContainsFunc(brokers, func(b Broker) bool { return !b.IsLost() && slices.Contains(r.Lost, b.ID) }) {
 		r.Keys[UnconfirmedKey] = "{}"
 	}
 	id := r.Keys[clusterIDKey]
@@ -91,7 +92,7 @@ func (r Recovery) Write(ctx context.Context, s metadata.Store, c Cluster) error 
 		switch put := (metadata.Put{Key: e.Key, Value: e.Value}); {
 		case strings.HasPrefix(e.Key, ClusterPrefix):
 			last.Puts = append(last.Puts, put)
-		case !IsMark(e.Key) && !strings.HasPrefix(e.Key, brokersPrefix):
+		case !IsMark(e.Key) && !IsObjection(e.Key) && !strings.HasPrefix(e.Key, brokersPrefix):
 			puts = append(puts, put)
 		}
 	}
@@ -121,8 +122,11 @@ func (r Recovery) dropIncomplete() error {
 	return nil
 }
 
-// resetParts replaces the leaders and in-sync replicas of the copy, which may be out of date.
-func (r Recovery) resetParts() error {
+// resetParts replaces the leaders and in-sync replicas of the copy, which may be out of date. A partition that may
+// have had acknowledged records only on lost or restored directories waits for an unclean election.
+func (r Recovery) resetParts(brokers []Broker) error {
+	isLost := func(id int32) bool { return slices.Contains(r.Lost, id) }
+	isCurrent := 2*len(r.Lost) < len(brokers) // otherwise the lost brokers may have gone on without the others
 	for _, e := range entriesIn(r.Keys, PartsPrefix) {
 		a, err := decodeAssignment(e)
 		if err != nil {
@@ -131,14 +135,15 @@ func (r Recovery) resetParts() error {
 		a.Epoch += epochGap
 		switch {
 		case a.IsReplicated():
+			a.Recovering = (isCurrent || !slices.ContainsFunc(a.Replicas, isLost)) &&
+				slices.ContainsFunc(a.ISR, func(one InSync) bool { return !isLost(one.Broker) && !slices.Contains(r.Restored, one.Broker) })
 			a.Leader, a.Incarnation, a.ISR = NoBroker, 0, nil
 			for _, id := range a.Replicas {
-				if !slices.Contains(r.Lost, id) {
+				if !isLost(id) {
 					a.ISR = append(a.ISR, InSync{Broker: id})
 				}
 			}
-			a.Recovering = len(a.ISR) > 0
-		case slices.Contains(r.Lost, a.Leader), slices.Contains(r.Restored, a.Leader):
+		case isLost(a.Leader), slices.Contains(r.Restored, a.Leader):
 			a = a.Withdrawn(a.Leader)
 		}
 		text, err := a.text()

@@ -153,7 +153,8 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 		at := slices.IndexFunc(brokers, func(b catalog.Broker) bool { return b.ID == id })
 		taken := at >= 0 && (dir.ID == "" || brokers[at].Directory != dir.ID)
 		if at >= 0 && brokers[at].HasLost(dir.ID) {
-			return me, fmt.Errorf("%w: a recovery of the metadata has given up %s as lost; to replace broker %d, start with its --broker-id and an empty directory", ErrRefused, dir.Path, id)
+			return me, fmt.Errorf("%w: a recovery of the metadata has given up %s as lost; to replace broker %d, start with its --broker-id and an empty directory; "+
+				"if that was a mistake, recover again from this directory, in a new chroot and with the brokers of that recovery as --lost-brokers", ErrRefused, dir.Path, id)
 		}
 		replaced, err := n.predecessor(ctx, s, brokers)
 		if err != nil {

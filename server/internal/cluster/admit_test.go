@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -44,6 +45,9 @@ func TestTopicsStayWithTheirBrokerWhenTwoFoundACluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = d.Close() })
+		if err := errors.Join(os.MkdirAll(filepath.Dir(d.MetadataPath()), 0o700), os.WriteFile(d.MetadataPath(), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
 		n, err := New(Options{Data: d, Logger: quiet, Local: Local{
 			Topics:   func() ([]string, error) { return topics, nil },
 			Metadata: func(context.Context) ([]metadata.Entry, error) { return entries, nil },

@@ -89,6 +89,7 @@ type members struct {
 	known      map[int32]string             // addresses of all brokers that were live since the start
 	listed     chan struct{}                // closed when the running brokers are known for the first time
 	once       sync.Once                    // for listed
+	granted    time.Duration                // the timeout of sessions, if the store has named it
 	controller int32                        // NoBroker: none is known
 	session    metadata.SessionID           // in which this broker is registered; NoSession: it is not yet
 	level      int                          // of the cluster
@@ -176,6 +177,7 @@ func (n *Node) awaitOthers(ctx context.Context) {
 func (n *Node) connect(me catalog.Broker) (err error) {
 	n.replicas, err = replication.New(replication.Options{
 		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
+		Lost:   func() bool { return n.copies.Away() != nil },
 		Link:   func(id int32) *peer.Link { return n.fetches.Link(id) },
 		Remote: func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
 	})
@@ -221,7 +223,7 @@ func (n *Node) Close() {
 		n.own.Wait()
 	}
 	n.tasks.Wait()
-	if n.View().Away == nil {
+	if n.cancel != nil && n.View().Away == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
 		defer cancel()
 		if err := n.copies.Seal(ctx); err != nil {

@@ -101,6 +101,11 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (metadat
 	if err != nil {
 		return nil, err
 	}
+	if d, err := s.Describe(ctx); err == nil { // otherwise the configured time counts
+		n.mu.Lock()
+		n.granted = d.SessionTimeout
+		n.mu.Unlock()
+	}
 	entry := catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Level: Level, Software: n.opt.Software,
 		Session: session.ID(),
@@ -290,7 +295,7 @@ func (n *Node) unreachableLocked(v broker.View) error {
 	if !slices.ContainsFunc(others, func(m broker.Member) bool { return !errors.Is(m.Down, peer.ErrRefused) }) {
 		return fmt.Errorf("no other broker accepts broker %d: %w", self, others[0].Down)
 	}
-	if time.Since(n.uncalled) > n.opt.Timing.Session+controlEvery {
+	if time.Since(n.uncalled) > max(n.opt.Timing.Session, n.granted)+controlEvery {
 		return fmt.Errorf("no other broker reaches broker %d at its address %s", self, n.opt.Addresses.Peers)
 	}
 	return nil

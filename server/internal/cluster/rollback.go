@@ -28,7 +28,9 @@ func (n *Node) permitRecovery() error {
 		return err
 	}
 	if _, err := os.Lstat(filepath.Join(n.opt.Data.Path, recoveredName)); errors.Is(err, fs.ErrNotExist) {
-		n.recovery = n.copies.NewRecovery(n.opt.LostBrokers)
+		n.recovery = n.copies.NewRecovery(n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
+			return n.greet(ctx, broker, address) == nil
+		})
 	} else {
 		n.log.Warn("--recover-metadata is left over from a recovery, and has no effect; remove it")
 	}
@@ -66,6 +68,9 @@ func (n *Node) compare(ctx context.Context, s metadata.Store) (c catalog.Cluster
 	return c, restored, n.recover(ctx, s, c, isLost)
 }
 
+// objectionTime lets brokers that are started together tell one with an old copy that the store is older.
+const objectionTime = 5 * time.Second
+
 // recover takes part in the recovery of a store with the contents c. It returns nil if none is needed any more.
 func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster, needed bool) (err error) {
 	if !needed && n.opt.Data.ID != "" {
@@ -84,6 +89,9 @@ func (n *Node) recover(ctx context.Context, s metadata.Store, c catalog.Cluster,
 		n.log.Info("the metadata are recovered; remove --recover-metadata before the next start")
 		return n.opt.Data.WriteFile(recoveredName, "")
 	}
+	if n.opt.Data.ID != "" && time.Since(n.recovery.Began) < objectionTime {
+		return catalog.WaitError("the metadata seem intact; waiting a moment for other brokers with --recover-metadata")
+	}
 	n.log.Info("the metadata are intact, so --recover-metadata has no effect")
 	return nil
 }
@@ -101,10 +109,12 @@ func (n *Node) checkOthers(ctx context.Context, s metadata.Store, id int32, rest
 		default:
 			refusal = fmt.Errorf("%w: broker %d of the cluster runs at %s, and %s is a copy of its directory; stop that broker first, or choose an empty directory to add another",
 				ErrRefused, id, b.Peers, n.opt.Data.Path)
-			if n.answers(ctx, b) {
+			silence := n.greet(ctx, b.ID, b.Peers)
+			if silence == nil {
 				return refusal
 			}
-			if !restored { // the entry is that of this directory's last process, which has been killed
+			mayBeSlow := os.IsTimeout(silence) && b.Peers != n.opt.Addresses.Peers
+			if !restored && !mayBeSlow { // the entry is that of this directory's last process, which has been killed
 				continue
 			}
 		}
@@ -117,25 +127,30 @@ func (n *Node) checkOthers(ctx context.Context, s metadata.Store, id int32, rest
 	return err
 }
 
-// answerTime is how long a start waits for the greeting of a registered process with the same directory. If one that is
-// slower still runs, it ends when it notices the new one.
+// answerTime is how long a start waits for the greeting of another broker.
 const answerTime = time.Second
 
-// answers reports whether a registered broker greets at its address.
-func (n *Node) answers(ctx context.Context, b catalog.LiveBroker) bool {
+// errOtherServer means that an address does not lead to the expected broker.
+var errOtherServer = errors.New("another server has the address")
+
+// greet returns nil if a broker of this cluster greets at its address.
+func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
-	nc, err := new(net.Dialer).DialContext(ctx, "tcp", b.Peers)
+	nc, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return false
+		return err
 	}
 	defer func() { _ = nc.Close() }()
 	from, to := nc.LocalAddr().(*net.TCPAddr), nc.RemoteAddr().(*net.TCPAddr)
 	if own, ok := n.opt.Listener.(*net.TCPAddr); ok && own.Port == to.Port && (own.IP.Equal(to.IP) || own.IP.IsUnspecified() && from.IP.Equal(to.IP)) {
-		return false // it is this process, which does not greet yet
+		return errOtherServer // it is this process, which does not greet yet
 	}
 	_ = nc.SetReadDeadline(time.Now().Add(answerTime))
-	greeting, _ := bufio.NewReader(nc).ReadSlice('\n') // a part is no valid JSON
+	greeting, err := bufio.NewReader(nc).ReadSlice('\n')
+	if err != nil {
+		return err
+	}
 	var info struct {
 		Trunkline struct {
 			Broker  int32
@@ -143,12 +158,15 @@ func (n *Node) answers(ctx context.Context, b catalog.LiveBroker) bool {
 		}
 	}
 	err = json.Unmarshal([]byte(strings.TrimPrefix(string(greeting), "INFO ")), &info)
-	return err == nil && info.Trunkline.Broker == b.ID && info.Trunkline.Cluster == n.opt.Data.ClusterID
+	if err != nil || info.Trunkline.Broker != broker || info.Trunkline.Cluster != n.opt.Data.ClusterID {
+		return errOtherServer
+	}
+	return nil
 }
 
 // withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.
 func (n *Node) withdrawAll(ctx context.Context, s metadata.Store, me int32) error {
-	n.log.Warn("this data directory is an older copy; its replicas count again when they have fetched the newer records, and only copies stay offline")
+	n.log.Warn("this data directory is from a backup, or has lost " + metacopy.FileName + "; its replicas count again when they have fetched the newer records, and only copies stay offline")
 	for {
 		changes, err := catalog.Withdrawals(ctx, s, me)
 		if err != nil || len(changes) == 0 {

@@ -13,6 +13,7 @@ package commitlog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -20,7 +21,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/dedup"
@@ -178,10 +178,19 @@ func (p *Partition) MessageBytes() int { return p.set.Load().MessageBytes }
 // Log returns the leader's log, which readers may read up to the high watermark. Callers do not keep it.
 func (p *Partition) Log() Log { return p.route.Load().log }
 
-// MissingFile describes a lost segment of a partition without other replicas, or returns nil.
-func (p *Partition) MissingFile() *logdir.CorruptError {
-	if files, ok := p.Log().(Copy); ok && !p.IsReplicated() {
-		return files.MissingFile()
+// MissingFiles describes the lost files of a partition without other replicas, or returns nil.
+func (p *Partition) MissingFiles() error {
+	files, ok := p.Log().(Copy)
+	if !ok || p.IsReplicated() {
+		return nil
+	}
+	switch stats, segment := files.Stats(), files.MissingFile(); {
+	case errors.Is(stats.Down, storage.ErrDataMissing):
+		return stats.Down
+	case segment != nil:
+		return segment
+	case files.LostStart():
+		return fmt.Errorf("%s has lost its segments before offset %d without a trim", p.Address(), stats.LogStart)
 	}
 	return nil
 }

@@ -41,11 +41,16 @@ func (d *Dir) IsEmpty(l Log) bool {
 }
 
 // Quarantined returns the paths of the logs that were set aside, below the data directory.
-func (d *Dir) Quarantined() (paths []string) {
-	entries, _ := os.ReadDir(filepath.Join(d.Path, "quarantine")) // the store reports why it cannot use the directory
+func (d *Dir) Quarantined() []string { return d.directoriesIn("quarantine") }
+
+// Adoptable returns the paths of the logs that wait to be adopted, below the data directory.
+func (d *Dir) Adoptable() []string { return d.directoriesIn("adopt") }
+
+func (d *Dir) directoriesIn(parent string) (paths []string) {
+	entries, _ := os.ReadDir(filepath.Join(d.Path, parent)) // the store reports why it cannot use the directory
 	for _, e := range entries {
 		if e.IsDir() && e.Name() != "lost+found" {
-			paths = append(paths, filepath.Join("quarantine", e.Name()))
+			paths = append(paths, filepath.Join(parent, e.Name()))
 		}
 	}
 	return paths

@@ -43,25 +43,49 @@ type Copy struct {
 
 // Position orders the copies of a cluster's brokers.
 type Position struct {
-	Generation int64 `json:"generation"` // see catalog.Cluster
-	Marks      int64 `json:"marks"`      // the sum of the versions of all marks
-	// Revision orders copies with the same Marks. No mark has advanced between their reads, and so no restore has
+	Generation int64                       `json:"generation"`    // see catalog.Cluster
+	Versions   map[string]metadata.Version `json:"mark_versions"` // by the keys of all marks
+	// Revision orders copies with the same Versions. No mark has advanced between their reads, and so no restore has
 	// happened.
 	Revision metadata.Revision `json:"revision"`
 }
 
-func (p Position) compare(q Position) int {
-	return cmp.Or(cmp.Compare(p.Generation, q.Generation), cmp.Compare(p.Marks, q.Marks), cmp.Compare(p.Revision, q.Revision))
+// lacks returns how many marks have a higher version in one of the other copies of the same generation. It is 0 for the
+// newest copy, unless brokers have run on different states of the store.
+func (p Position) lacks(others []report) int {
+	behind := make(map[string]bool)
+	for _, other := range others {
+		if other.Copy == nil || other.Copy.Generation != p.Generation {
+			continue
+		}
+		for key, version := range other.Copy.Versions {
+			if version > p.Versions[key] {
+				behind[key] = true
+			}
+		}
+	}
+	return len(behind)
+}
+
+// compare orders two of all copies. Of two histories, that of more brokers counts as the newer.
+func (p Position) compare(q Position, all []report) int {
+	sum := func(of Position) (n metadata.Version) {
+		for _, version := range of.Versions {
+			n += version
+		}
+		return n
+	}
+	return cmp.Or(cmp.Compare(p.Generation, q.Generation), cmp.Compare(q.lacks(all), p.lacks(all)), cmp.Compare(sum(p), sum(q)), cmp.Compare(p.Revision, q.Revision))
 }
 
 func newCopy(c catalog.Cluster, snap metadata.Snapshot) *Copy {
-	made := &Copy{V: formatVersion, Cluster: c.ID, Position: Position{Generation: c.Generation, Revision: snap.Revision}, Keys: make(map[string]string, len(snap.Entries))}
+	made := &Copy{V: formatVersion, Cluster: c.ID, Position: Position{Generation: c.Generation, Versions: make(map[string]metadata.Version), Revision: snap.Revision}, Keys: make(map[string]string, len(snap.Entries))}
 	for _, e := range snap.Entries {
 		if e.Session == metadata.NoSession {
 			made.Keys[e.Key] = string(e.Value)
 		}
 		if catalog.IsMark(e.Key) {
-			made.Marks += int64(e.Version)
+			made.Versions[e.Key] = e.Version
 		}
 	}
 	return made
@@ -97,7 +121,7 @@ func load(data *datadir.Dir) (*Copy, error) {
 	}
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%s is damaged (%w): remove it, and the directory counts as one from a backup", path, err)
+		return nil, fmt.Errorf("%s is damaged (%w): remove it, and the directory counts as one from a backup: partitions with one replica then need trunkline cluster elect --unclean", path, err)
 	case c.V > formatVersion:
 		return nil, fmt.Errorf("%s has version %d, and this server reads up to %d: start a newer version", path, c.V, formatVersion)
 	}

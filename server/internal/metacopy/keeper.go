@@ -62,6 +62,7 @@ func (k *Keeper) HasTopics() bool { return k.saved != nil && catalog.HasTopics(k
 // to do.
 type LostError struct {
 	Foreign bool // the store belongs to another cluster
+	older   bool // it is that of this cluster
 	text    string
 }
 
@@ -72,7 +73,7 @@ func (k *Keeper) Lost(c catalog.Cluster) *LostError {
 	own, recovery := k.opt.Data.ClusterID, "or start all brokers with --recover-metadata, which rebuilds it from their data directories"
 	switch {
 	case c.ID == own:
-		return &LostError{text: fmt.Sprintf("%s has older metadata than this broker has seen, as after a restore; bring its newest data back, %s", k.opt.Store, recovery)}
+		return &LostError{older: true, text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore; bring its newest data back, %s", k.opt.Store, recovery)}
 	case c.ID == "" && c.Copying == own:
 		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", k.opt.Store)}
 	case c.ID == "" && c.Copying == "":
@@ -90,10 +91,22 @@ func (k *Keeper) Compare(ctx context.Context, s metadata.Store, c catalog.Cluste
 	case err != nil:
 		return false, err
 	case k.saved != nil && k.saved.Generation > c.Generation || mark.Version < own:
-		return false, k.Lost(c)
+		return false, cmp.Or(catalog.Object(ctx, s, k.opt.Data.ID), error(k.Lost(c)))
 	default:
-		return mark.Saved > own, nil
+		return mark.Saved > own, k.checkObjections(ctx, s, c)
 	}
+}
+
+// checkObjections takes this directory's objection back. It returns a *LostError if most brokers object.
+func (k *Keeper) checkObjections(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
+	if err := catalog.DropObjection(ctx, s, k.opt.Data.ID); err != nil {
+		return err
+	}
+	outvoted, err := catalog.IsOutvoted(ctx, s)
+	if outvoted {
+		return k.Lost(c)
+	}
+	return err
 }
 
 // savedMark returns the mark of the saved copy, or 0 if that is not of c's generation.
@@ -161,7 +174,19 @@ func (k *Keeper) update(ctx context.Context, always bool) error {
 		mark = snap.Entries[i]
 	}
 	if err := k.verify(ctx, s, mark, least); err != nil {
+		if lost, ok := errors.AsType[*LostError](err); ok && lost.older {
+			return errors.Join(err, catalog.Object(ctx, s, k.opt.Data.ID))
+		}
 		return err
+	}
+	if slices.ContainsFunc(snap.Entries, func(e metadata.Entry) bool { return catalog.IsObjection(e.Key) }) {
+		err := k.checkObjections(ctx, s, k.cluster)
+		if lost, ok := errors.AsType[*LostError](err); ok {
+			k.setLost(lost)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	k.setLost(nil)
 	if now := newCopy(k.cluster, snap); always || now.differsFrom(seen) {
@@ -274,6 +299,8 @@ func (k *Keeper) watchOnce(ctx context.Context) error {
 			_, _ = k.advance(call) // the update reports and repeats a failure
 			cancel()
 			raise(k.changed)
+		} else if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsObjection(e.Key) }) {
+			raise(k.changed)
 		}
 	}
 }
@@ -304,7 +331,7 @@ func (k *Keeper) Unsaved() error {
 	return k.unsaved
 }
 
-// IsUnconfirmed reports whether the settings come from a recovery without some brokers, and are not confirmed yet.
+// IsUnconfirmed reports whether the settings come from a recovery that may lack newer ones, and are not confirmed yet.
 func (k *Keeper) IsUnconfirmed() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

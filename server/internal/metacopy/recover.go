@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -17,8 +18,10 @@ import (
 // that it disappears with the broker. When all have, the one with the newest copy writes it. Until then the store keeps
 // what it has.
 type Recovery struct {
+	Began   time.Time
 	keeper  *Keeper
 	lost    []int32
+	answers func(ctx context.Context, broker int32, address string) bool
 	session metadata.Session // nil: there is no report
 }
 
@@ -32,8 +35,10 @@ type report struct {
 	Lost      []int32          `json:"lost"` // the brokers that the operator has named
 }
 
-// NewRecovery returns a recovery that does not wait for the lost brokers.
-func (k *Keeper) NewRecovery(lost []int32) *Recovery { return &Recovery{keeper: k, lost: lost} }
+// NewRecovery returns a recovery that does not wait for the lost brokers. answers reports whether one of them runs.
+func (k *Keeper) NewRecovery(lost []int32, answers func(ctx context.Context, broker int32, address string) bool) *Recovery {
+	return &Recovery{Began: time.Now(), keeper: k, lost: lost, answers: answers}
+}
 
 // reports returns the reports of the cluster's brokers, the newest copy first.
 func (r *Recovery) reports(ctx context.Context, s metadata.Store) (all []report, _ error) {
@@ -44,9 +49,9 @@ func (r *Recovery) reports(ctx context.Context, s metadata.Store) (all []report,
 			all = append(all, one)
 		}
 	}
-	none := &Position{Generation: -1}
+	none, unsorted := &Position{Generation: -1}, slices.Clone(all)
 	slices.SortFunc(all, func(a, b report) int {
-		return cmp.Or(cmp.Or(b.Copy, none).compare(*cmp.Or(a.Copy, none)), cmp.Compare(a.Broker, b.Broker))
+		return cmp.Or(cmp.Or(b.Copy, none).compare(*cmp.Or(a.Copy, none), unsorted), cmp.Compare(a.Broker, b.Broker))
 	})
 	return all, err
 }
@@ -79,7 +84,7 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	}
 	own := r.keeper.saved
 	if own == nil {
-		return catalog.WaitError("this broker has no copy of the metadata, and waits until the others have recovered them")
+		return catalog.WaitError("this broker has no copy of the metadata, and waits until the others have recovered them; if none has one, restore " + FileName)
 	}
 	plan, missing, err := planRecovery(own, all)
 	switch {
@@ -90,17 +95,24 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	case all[0].Directory != r.keeper.opt.Data.ID:
 		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers them", all[0].Broker))
 	}
+	brokers, _ := catalog.BrokersIn(own.Keys) // the plan has read them
+	for _, b := range brokers {
+		if slices.Contains(plan.Lost, b.ID) && r.answers(ctx, b.ID, b.Address) {
+			return catalog.WaitError(fmt.Sprintf("broker %d is named as lost, but runs at %s: restart it with --recover-metadata, or stop it", b.ID, b.Address))
+		}
+	}
 	plan.Generation = max(own.Generation, c.Generation) + 1
 	if err := plan.Write(ctx, s, c); err != nil {
 		return err
 	}
-	r.keeper.opt.Logger.Warn("the metadata were recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost)
+	r.keeper.opt.Logger.Warn("the metadata were recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
+		"copies_have_diverged", plan.Diverged)
 	return nil
 }
 
 // planRecovery returns the recovery from a copy, and the brokers that it must wait for.
 func planRecovery(from *Copy, reports []report) (plan catalog.Recovery, missing []int32, _ error) {
-	plan = catalog.Recovery{Keys: maps.Clone(from.Keys)}
+	plan = catalog.Recovery{Keys: maps.Clone(from.Keys), Diverged: from.lacks(reports) > 0}
 	brokers, err := catalog.BrokersIn(from.Keys)
 	for _, b := range brokers {
 		at := slices.IndexFunc(reports, func(r report) bool { return r.Broker == b.ID && r.Directory == b.Directory })

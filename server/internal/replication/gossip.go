@@ -41,7 +41,7 @@ func (m *Manager) gossip(ctx context.Context) {
 				cursors[broker] = new(gossipCursor)
 			}
 		}
-		if m.isLeased() || m.self().Number == 0 {
+		if m.isLeased() || m.self().Number == 0 || m.opt.Lost() {
 			continue
 		}
 		var polls sync.WaitGroup

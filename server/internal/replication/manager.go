@@ -32,6 +32,7 @@ type Options struct {
 	Data        *datadir.Dir
 	Timing
 	Store  func(ctx context.Context) (metadata.Store, error)
+	Lost   func() bool                   // the store has gone back, so the revisions that others have read mean nothing
 	Link   func(broker int32) *peer.Link // for replication; nil result: the broker is not known
 	Remote func(p storage.Partition) commitlog.Remote
 	Logger *slog.Logger

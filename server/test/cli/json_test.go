@@ -66,6 +66,7 @@ func jsonCases() []jsonCase {
 		{"plugin test", "plugin test murmur2 --kind partitioner --match 'says what it is'"},
 		{"bridge ls", "bridge ls"},
 		{"bridge info", "bridge info away"},
+		{"cluster confirm", "cluster confirm"},
 		{"cluster info", "cluster info"},
 		{"doctor", `doctor --http - --data "$DATA" --json; trunkline doctor --http - --data nowhere`},
 		{"context add", "context add here 127.0.0.1:8765 --description mine"},

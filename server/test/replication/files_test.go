@@ -120,6 +120,32 @@ func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
 	}
 }
 
+func TestOnlyReplicaReportsWhatItLostWhileItWasStopped(t *testing.T) {
+	s := harness.Start(t)
+	c, b := &trouble{t: t}, &proxied.Broker{Address: s.Client, Server: s}
+	c.must(b, "SEND all x")
+	c.must(b, "TOPIC CREATE first segment.bytes=64KiB")
+	for len(segments(t, b, "first", 0)) < 2 {
+		c.must(b, "SEND first "+strings.Repeat("x", 3000))
+	}
+	s.Term()
+	if err := errors.Join(os.Remove(segments(t, b, "first", 0)[0]), os.Remove(segments(t, b, "all", 0)[0])); err != nil {
+		t.Fatal(err)
+	}
+	s.Restart()
+	b.Address = s.Client
+	c.awaitPage(b, "/metrics", 200, `trunkline_problems{kind="missing_files"} 2`)
+	c.must(b, "TOPIC DELETE all")
+	c.awaitOutput(b, "trunkline doctor", "10", "first/0 has lost its segments before offset")
+	c.must(b, "TOPIC TRIM first/0@earliest")
+	c.awaitOutput(b, "trunkline doctor", "0")
+	s.Term()
+	s.Restart()
+	b.Address = s.Client
+	c.must(b, "SEND first x")
+	c.awaitPage(b, "/metrics", 200, `trunkline_problems{kind="missing_files"} 0`)
+}
+
 // limitFiles makes writes of a process fail beyond a size.
 func limitFiles(t *testing.T, pid int, bytes uint64) {
 	t.Helper()

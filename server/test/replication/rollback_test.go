@@ -187,6 +187,79 @@ func TestRecoveryWithoutABrokerPausesRetention(t *testing.T) {
 	c.awaitOutput(c.leader, "trunkline topic info short --json", "0", `"log_start":1`)
 }
 
+func TestBrokerThatWasDownLearnsOfAnOlderStore(t *testing.T) {
+	c := startTrouble(t, proxied.Options{})
+	c.third.Stop()
+	c.publish(c.leader)
+	older := proxied.Backup(t, c.ZooKeepers[0].Data())
+	c.must(c.leader, "TOPIC ALTER t retention.time=365d")
+	c.ReplaceZooKeeper(older)
+	for _, b := range c.Others(c.third) {
+		c.awaitPage(b, "/metrics", 200, `trunkline_problems{kind="metadata_lost"} 1`)
+	}
+	c.publish(c.leader)
+	if err := c.third.TryStart(); err == nil { // it was faster than the objections
+		c.awaitPage(c.third, "/metrics", 200, `trunkline_problems{kind="metadata_lost"} 1`)
+	}
+	proxied.Kill(c.Brokers...)
+	c.wantRefusal(c.third, "has older metadata")
+	c.SetFlags("--recover-metadata")
+	c.StartAll()
+	c.verify()
+	c.awaitOutput(c.third, "trunkline topic info t --json", "0", "365d")
+}
+
+func TestRecoveryFromDivergedCopiesTakesThatOfMostBrokers(t *testing.T) {
+	c := startTrouble(t, proxied.Options{})
+	c.third.Stop()
+	c.publish(c.leader)
+	older := proxied.Backup(t, c.ZooKeepers[0].Data())
+	c.must(c.leader, "TOPIC ALTER t retention.time=365d")
+	proxied.Kill(c.Brokers...)
+	c.ReplaceZooKeeper(older)
+	for range 4 { // each start and stop advances its mark
+		c.third.Start()
+		c.third.Stop()
+	}
+	c.third.Start()
+	for _, b := range c.Others(c.third) {
+		c.wantRefusal(b, "has older metadata")
+	}
+	c.awaitPage(c.third, "/metrics", 200, `trunkline_problems{kind="metadata_lost"} 1`)
+	c.third.Kill()
+	c.ReplaceZooKeeper()
+	c.SetFlags("--recover-metadata")
+	c.StartAll()
+	c.verify()
+	c.awaitOutput(c.third, "trunkline topic info t --json", "0", "365d")
+	c.awaitOutput(c.third, "trunkline doctor", "0", "retention is paused")
+}
+
+func TestRecoveryWithoutMostBrokersElectsNoOne(t *testing.T) {
+	c := startTrouble(t, proxied.Options{})
+	c.third.Kill()
+	c.publish(c.leader)
+	c.ReplaceZooKeeper()
+	c.SetFlags("--recover-metadata", "--lost-brokers", fmt.Sprintf("%d,%d", c.leader.ID, c.follower.ID))
+	var start sync.WaitGroup
+	start.Go(func() { _ = c.third.TryStart() })
+	harness.Eventually(t, "the recovery waits", func() bool { return strings.Contains(c.third.Server.Stderr(), "is named as lost, but runs") })
+	proxied.Kill(c.Others(c.third)...)
+	start.Wait()
+	c.awaitOutput(c.third, "trunkline cluster elect --unclean t/0 --dry-run", "0", "would be lost")
+	c.await("-ERR STORAGE_UNAVAILABLE", func() proxied.Answer { return c.third.Ask(proxied.Produce("t/0 acks=1", proxied.Batch("x"))) })
+	c.wantRefusal(c.leader, "if that was a mistake, recover again")
+
+	c.third.Wipe()
+	c.ReplaceZooKeeper()
+	c.SetFlags("--recover-metadata", "--lost-brokers", fmt.Sprint(c.third.ID))
+	start.Go(func() { _ = c.follower.TryStart() })
+	c.leader.Start()
+	start.Wait()
+	c.SetFlags()
+	c.verify()
+}
+
 func TestCopyOfADirectoryIsRefusedOrFetchedAgain(t *testing.T) {
 	c := startTrouble(t, proxied.Options{})
 	b := c.leader

@@ -17,6 +17,7 @@ var exempt = map[string]string{
 	"libraryheaders.txt": "it is about what NATS libraries are told",
 	"SPEC.md/Acknowledgements on a reply subject a": "it is about live subjects",
 	"SPEC.md/JetStream API a":                       "the fake server does not have it",
+	"SPEC.md/CLUSTER c":                             "the fake server has no recovery",
 	"SPEC.md/HELP a":                                "the words of HELP are the server's",
 }
 
