@@ -72,6 +72,7 @@ func Start(o Options) (*Bridge, error) {
 			return nil, err
 		}
 		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(&b.config, o.Standalone, b.config.GroupName(out)), outcomes: map[string]error{}}
+		e.idTag = idTag(out, b.config.Export[:i])
 		b.flows, sessions = append(b.flows, f), append(sessions, e.session)
 	}
 	for i, f := range b.flows {

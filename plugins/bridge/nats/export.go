@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -38,6 +40,7 @@ type export struct {
 	out     *bridge.Export
 	subject *bridge.Template
 	lock    *lock
+	idTag   string // see idTag
 	// outcomes has, by message id, the records that were in flight when a session ended: nil for a stored record, errSuspect,
 	// errGivenUp or a permanentError. The goroutine that publishes uses it.
 	outcomes map[string]error
@@ -314,6 +317,17 @@ func valuesOf(r *trunkline.Record) bridge.Values {
 // idBytes is the length of the part of a topic's id that is used in message ids.
 const idBytes = 8
 
+// idTag distinguishes the message ids of an export from those of earlier ones that may have the same records. A stream
+// that gets both would drop the second message.
+func idTag(out *bridge.Export, earlier []bridge.Export) string {
+	if !slices.ContainsFunc(earlier, func(e bridge.Export) bool {
+		return e.Topic == out.Topic || strings.ContainsAny(e.Topic+out.Topic, "*>")
+	}) {
+		return ""
+	}
+	return fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(out.Subject)))
+}
+
 // idOf returns the beginning of a topic's message ids. It contains the topic's id, because another topic of that name
 // can have the same offsets.
 func (s *exportSession) idOf(ctx context.Context, topic string) (string, error) {
@@ -329,7 +343,7 @@ func (s *exportSession) idOf(ctx context.Context, topic string) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	id = topic + "-" + m.Topics[0].ID[:min(len(m.Topics[0].ID), idBytes)]
+	id = topic + "-" + m.Topics[0].ID[:min(len(m.Topics[0].ID), idBytes)] + s.idTag
 	s.idsMu.Lock()
 	defer s.idsMu.Unlock()
 	s.ids[topic] = id

@@ -87,3 +87,13 @@ func TestExportPublishesToCoreSubjects(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoExportsOfARecordReachOneStream(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "export:\n  - {topic: t, subject: out.a, jetstream: true}\n  - {topic: t, subject: out.b, jetstream: true, group: second}")
+	stream := h.stream("OUT", "out.>")
+	store(t, h.run(), "t", keyed("k", "v"))
+	if got := fetch(t, stream, 2); got[0].Subject() == got[1].Subject() {
+		t.Errorf("both messages have the subject %s", got[0].Subject())
+	}
+}
