@@ -25,7 +25,7 @@ type Recovery struct {
 	session metadata.Session // nil: there is no report
 }
 
-// report is what a broker tells the others of its directory.
+// report describes a broker's directory for the others.
 type report struct {
 	Cluster   string           `json:"cluster"`
 	Broker    int32            `json:"broker"`

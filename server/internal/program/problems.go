@@ -20,7 +20,7 @@ const (
 	givenUpFor = time.Hour
 )
 
-// reportProblems tells the broker of stalled bridges and given-up records until ctx ends. So a request for its health
+// reportProblems passes stalled bridges and given-up records to the broker until ctx ends. So a request for its health
 // waits neither for a bridge's process nor for a group.
 func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consumers *groups.Role) {
 	recent := rises{}

@@ -18,7 +18,7 @@ func TestGivenUpRecordsCountForAnHour(t *testing.T) {
 		{0, 1, 0, []string{"a"}},
 		{59, 1, 5, []string{"a", "b"}},
 		{61, 1, 5, []string{"b"}},
-		{200, 1, 2, []string{"b"}}, // b has begun anew
+		{200, 1, 2, []string{"b"}}, // b was reset
 		{300, 1, 2, nil},
 	} {
 		got := r.update(map[string]int64{"a": step.a, "b": step.b}, begin.Add(time.Duration(step.minute)*time.Minute))

@@ -203,7 +203,7 @@ type Lag struct {
 	Brokers []int32 `json:"brokers"`
 }
 
-// Trouble is what is wrong with the replicas of a broker.
+// Trouble lists the problems of the replicas of a broker.
 type Trouble struct {
 	Lagging  []Lag    // of the partitions that it leads
 	Refusing []string // describes those among them that refuse publishes
