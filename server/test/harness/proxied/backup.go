@@ -23,7 +23,7 @@ func Restore(t testing.TB, dir, backup string) {
 	t.Helper()
 	err := os.RemoveAll(dir)
 	if backup != "" {
-		err = errors.Join(err, exec.Command("mv", backup, dir).Run())
+		err = errors.Join(err, exec.Command("mv", backup, dir).Run(), exec.Command("sync", "--file-system", dir).Run()) // a power loss may follow
 	}
 	if err != nil {
 		t.Fatalf("restore %s: %v", dir, err)
