@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Retry is what is stored of a record that was delivered and is not done.
+// Retry is the stored state of a record that was delivered and is not done.
 type Retry struct {
 	Attempts  int
 	Until     time.Time // end of its delay; zero: it has none
@@ -59,7 +59,7 @@ func (r *Records) CountInFlight() {
 	}
 }
 
-// resume adds an open record with what was stored of it, and returns whether it can be delivered now.
+// resume adds an open record with its stored state, and returns whether it can be delivered now.
 func (r *Records) resume(off record.Offset, key uint64) (deliver bool) {
 	if len(r.earlier) == 0 {
 		return r.admit(off, openRecord{}, key)

@@ -164,8 +164,8 @@ func (l *Log) isLost(ctx context.Context, e expectedFile) (lost bool) {
 	return lost
 }
 
-// lose closes a log whose files are not what it has written, and returns the lease. The store then recovers what is
-// left. Unlike a fence, this leaves the other logs alone.
+// lose closes a log whose files were deleted or changed, and returns the lease. The store then recovers the rest.
+// Unlike a fence, this leaves the other logs alone.
 func (l *Log) lose(ctx context.Context, cause error) {
 	if l.pauseAppends(ctx) != nil {
 		return // it is offline already

@@ -60,7 +60,7 @@ type Position struct {
 
 	// With share=records.
 	Done     [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)
-	Reset    bool               `json:"reset,omitempty"` // earlier entries about what is done do not count
+	Reset    bool               `json:"reset,omitempty"` // earlier entries about finished records do not count
 	Moves    int64              `json:"moves,omitempty"` // how often the position was moved
 	Tried    []Retry            `json:"tried,omitempty"`
 	Copies   []Copies           `json:"copies,omitempty"`   // only with Reset
