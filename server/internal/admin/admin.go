@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
 // Service runs the commands of one broker. It is safe for concurrent use, and its fields must not change.

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/server/internal/groups"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
 // Group carries out GROUP verb args. It returns the text after +OK or the data of the answer.

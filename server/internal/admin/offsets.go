@@ -11,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
 // Offsets holds the offsets of one position in partitions of a topic.

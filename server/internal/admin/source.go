@@ -7,9 +7,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
 // Source is what the name in an address means to a reader: a topic, or some of the subjects that a topic records.

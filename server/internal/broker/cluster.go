@@ -11,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 const (

@@ -25,13 +25,13 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/interest"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/remote"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/interest"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
-	"github.com/trunkline-mq/trunkline/server/internal/remote"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 )
 
 // recoveredName is an empty file that exists from a recovery until the next start without --recover-metadata.

@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
-	"github.com/trunkline-mq/trunkline/server/internal/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 const bridgeUsage = `usage: trunkline-server bridge [-c FILE] [--listen HOST:PORT] [-t]

@@ -18,9 +18,9 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/server/internal/config"
-	"github.com/trunkline-mq/trunkline/server/internal/console"
-	"github.com/trunkline-mq/trunkline/server/internal/hangup"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/hangup"
+	"github.com/trunkline-mq/trunkline/server/internal/program/termlog"
 )
 
 // Exit codes of the server (user documentation: README).

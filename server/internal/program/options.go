@@ -10,10 +10,10 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/config"
-	"github.com/trunkline-mq/trunkline/server/internal/conn"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broker.Options {

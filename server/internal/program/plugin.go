@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
@@ -23,7 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/memory"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
-	"github.com/trunkline-mq/trunkline/server/internal/config"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 // pluginConfig is the configuration that the server passes to a bundled plugin.

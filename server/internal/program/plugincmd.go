@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/spf13/pflag"
 

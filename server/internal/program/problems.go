@@ -11,7 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/groups"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
 const (

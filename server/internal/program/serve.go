@@ -21,13 +21,13 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
-	"github.com/trunkline-mq/trunkline/server/internal/config"
-	"github.com/trunkline-mq/trunkline/server/internal/conn"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/dedup"
-	"github.com/trunkline-mq/trunkline/server/internal/groups"
-	"github.com/trunkline-mq/trunkline/server/internal/monitor"
-	"github.com/trunkline-mq/trunkline/server/internal/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 // drainTime is how long clients may take to read their answers after SIGTERM.

@@ -17,11 +17,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/config"
-	"github.com/trunkline-mq/trunkline/server/internal/conn"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/httpd"
-	"github.com/trunkline-mq/trunkline/server/internal/monitor"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 // listenAfter works like listen. If the address is in use, and so is the data directory, it waits: after a quick

@@ -9,7 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // driver runs the replica of one incarnation on one open log. It implements commitlog.Driver.

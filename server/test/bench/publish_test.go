@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/conn"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 

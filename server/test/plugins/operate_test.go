@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )

@@ -1,0 +1,183 @@
+// Package deadletter writes the records that consumer groups give up to a topic, and reads them from there.
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/setting"
+)
+
+// Box is the topic for the dead letters of one group. The topic need not exist.
+type Box struct {
+	Broker  *broker.Broker
+	Logger  *slog.Logger
+	Group   string
+	Topic   string
+	Sources []string // topics that the group reads
+}
+
+// Failed is a record that a group has given up.
+type Failed struct {
+	group.Failure
+	Log  *commitlog.Partition
+	Copy *group.Copy // an earlier dead letter that is read instead; nil: the record is read from Log
+}
+
+// storeTimeout limits one call of Store. It is long, because the next attempt may store the letters twice.
+const storeTimeout = time.Minute
+
+// Store writes dead letters and returns when they are durable, with one result for each.
+func (b Box) Store(ctx context.Context, all []Failed) []error {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	errs := make([]error, len(all))
+	t, err := b.ensure(ctx)
+	if err != nil {
+		for i := range errs {
+			errs[i] = err
+		}
+		return errs
+	}
+	var from cursor.Cursor
+	stored := make([]outcome, len(all)) // nil: the letter was not written
+	for i := range all {
+		stored[i], errs[i] = b.write(ctx, &from, &all[i], t)
+	}
+	if from.Partition() != nil {
+		from.Release()
+	}
+	for i, c := range stored {
+		if c == nil {
+			continue
+		}
+		select {
+		case fault := <-c:
+			if fault != nil {
+				errs[i] = fault
+			}
+		case <-ctx.Done():
+			errs[i] = ctx.Err()
+		}
+	}
+	return errs
+}
+
+// outcome gets the result of one write.
+type outcome chan *errcode.Error
+
+// Resolved implements commitlog.Completion.
+func (c outcome) Resolved(o commitlog.Outcome) { c <- o.Err }
+
+// write writes a dead letter. The outcome is nil if the record does not exist any more.
+func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broker.Topic) (outcome, error) {
+	var r record.Record
+	if ok, err := b.read(ctx, from, f, &r); !ok {
+		return nil, err
+	}
+	source := address.AppendAddress(nil, f.Log.Name.Topic, f.Log.Name.ID, f.Offset)
+	r.Headers = append(r.Headers, f.Headers(string(source), b.Group)...)
+	id := t.Next()
+	if r.Key != nil {
+		var fault *errcode.Error
+		if id, fault = t.Choose(ctx, r.Key); fault != nil {
+			return nil, fault
+		}
+	}
+	to, fault := t.Partition(id)
+	if fault != nil {
+		return nil, fault
+	}
+	stored := make(outcome, 1)
+	fault = to.Publish(ctx.Done(), &r, stored)
+	if fault != nil && fault.Code == errcode.TooLarge { // message.bytes limits clients, and Produce does not check it
+		var batch record.Builder
+		batch.Reset(nil)
+		batch.Append(&r)
+		fault = to.Produce(ctx.Done(), commitlog.Batches{Bytes: batch.Finish(0, 0), Records: 1}, stored)
+	}
+	if fault != nil {
+		return nil, fault
+	}
+	return stored, nil
+}
+
+// read reads a record that was given up. It returns false without an error if the record does not exist any more.
+func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record.Record) (ok bool, err error) {
+	log, at := f.Log, f.Offset
+	if f.Copy != nil {
+		if log, err = Open(ctx, b.Broker, *f.Copy); log == nil {
+			return false, err
+		}
+		at = f.Copy.Offset
+	}
+	if from.Partition() != log || from.Offset() != at {
+		if from.Partition() != nil {
+			from.Release()
+		}
+		*from = cursor.New(log, at)
+	}
+	off, ok, err := from.Record(ctx, log.HighWatermark(), r)
+	switch {
+	case log.Log().Stats().LogStart > at, err == nil && (!ok || off != at):
+		return false, nil
+	case err != nil:
+		return false, cursor.ReadFailed(log, err)
+	case f.Copy != nil:
+		Strip(r)
+	}
+	return true, nil
+}
+
+// ensure returns the topic, which it creates if necessary.
+func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
+	if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
+		b.Keep(ctx)
+		return t, nil
+	}
+	set := setting.Defaults()
+	set.RetentionTime = b.retention(set.RetentionTime)
+	t, err := b.Broker.CreateTopic(ctx, b.Topic, broker.NewTopic{Set: set})
+	if fault, ok := errors.AsType[*errcode.Error](err); ok && fault.Code == errcode.TopicExists {
+		if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
+			return t, nil
+		}
+	}
+	return t, err
+}
+
+// retention returns the longest retention.time of the sources, and at least d. 0 is for ever.
+func (b Box) retention(d time.Duration) time.Duration {
+	for _, name := range b.Sources {
+		if t := b.Broker.Lookup([]byte(name)); t != nil && d > 0 && (t.Set.RetentionTime == 0 || t.Set.RetentionTime > d) {
+			d = t.Set.RetentionTime
+		}
+	}
+	return d
+}
+
+// Keep raises the topic's retention.time to that of the sources. It logs a failure.
+func (b Box) Keep(ctx context.Context) {
+	t := b.Broker.Lookup([]byte(b.Topic))
+	if t == nil || b.retention(t.Set.RetentionTime) == t.Set.RetentionTime {
+		return
+	}
+	err := b.Broker.AlterTopic(ctx, b.Topic, broker.Alteration{Settings: func(s *setting.Topic) *errcode.Error {
+		s.RetentionTime = b.retention(s.RetentionTime)
+		return nil
+	}})
+	if err != nil {
+		b.Logger.Warn("dead letters may be deleted before their sources, because retention.time was not raised", "group", b.Group, "topic", b.Topic, "err", err)
+		return
+	}
+	b.Logger.Info("retention.time of dead letters is raised to that of their sources", "group", b.Group, "topic", b.Topic)
+}

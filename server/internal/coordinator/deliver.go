@@ -1,0 +1,474 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+)
+
+const (
+	// roundRecords is how many records of one partition are sent before the next partition has its turn.
+	roundRecords = 256
+	// saveDelay is how long progress is gathered before it is stored. After a crash so much is delivered again.
+	saveDelay = 10 * time.Millisecond
+	// saveRetry is the pause after progress could not be stored, for example while the disk is full.
+	saveRetry = time.Second
+	// checkEvery is how often members are checked for signs of life.
+	checkEvery = time.Second
+	// offlineRetry is the pause before an unreadable partition is tried again.
+	offlineRetry = time.Second
+)
+
+// source reads records of one partition.
+type source struct {
+	cur     cursor.Cursor
+	rec     record.Record // the record that was read last; valid until the next read
+	off     record.Offset
+	loaded  bool // rec was not sent yet
+	allowed bool // Records.Read has allowed to deliver it
+
+	filter  string               // of the cursor
+	reader  *subjectindex.Reader // finds the records that the filter selects; nil: all are selected
+	pending int64                // later records in the partition
+}
+
+func (s *source) release() {
+	if s.cur.Partition() != nil {
+		s.cur.Release()
+	}
+	*s = source{}
+}
+
+// run delivers records until the group has no members, or the term has ended.
+func (s *sharing) run() {
+	ctx := s.group.coordinator.ctx
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for ctx.Err() == nil {
+		work, next := s.plan()
+		if next.IsZero() {
+			return
+		}
+		for _, p := range work {
+			s.deliver(ctx, p)
+		}
+		if len(work) > 0 {
+			continue
+		}
+		timer.Reset(time.Until(next))
+		select {
+		case <-s.wake:
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	s.stopLocked()
+}
+
+// plan does what is due and returns the partitions that have something to deliver, and the time at which it must be
+// called again at the latest. The zero time ends the goroutine.
+func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
+	g := s.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	s.releaseLocked()
+	for _, m := range s.consumers {
+		if m.waits != nil {
+			m.waits.Begin()
+		}
+		ready := m.ready.Swap(false)
+		if ready {
+			s.members.Block(m.id, m.silent)
+		}
+		if ready || m.accepted.Load() > 0 {
+			s.collectLocked(m, now)
+		}
+		s.blockSatedLocked(m)
+	}
+	s.updateAloneLocked(now)
+	if s.failed.Swap(false) {
+		s.saveAt, s.unsaved = now.Add(saveRetry), true
+		for _, p := range s.list {
+			p.changed, p.incomplete = true, true
+		}
+	}
+	if !s.saveAt.IsZero() && (!now.Before(s.saveAt) || len(s.consumers) == 0) {
+		s.saveLocked(nil)
+	}
+	if len(s.consumers) == 0 || g.deleted {
+		s.stopLocked()
+		return nil, time.Time{}
+	}
+	if !now.Before(s.checkAt) {
+		s.checkLocked(now)
+		s.retryRestoredLocked()
+	}
+	next = s.checkAt
+	earlier := func(t time.Time) {
+		if !t.IsZero() && t.Before(next) {
+			next = t
+		}
+	}
+	earlier(s.saveAt)
+	earlier(s.releaseOwnedLocked(now))
+	earlier(s.updateLocked(now))
+	s.members.Isolating = slices.ContainsFunc(s.list, func(p *sharedPartition) bool {
+		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
+	})
+	ready := g.storing == 0 && !g.unstored // the start is stored before the first delivery
+	idle, room := ready, !g.sharesRecords() || s.members.HasRoom()
+	for _, p := range s.list {
+		if p.log == nil {
+			continue
+		}
+		_, _, ok := s.nextLocked(p)
+		idle = idle && !ok
+		if ok && ready && room && s.ownerHasRoomLocked(p) {
+			if now.Before(p.pausedUntil) {
+				earlier(p.pausedUntil)
+				continue
+			}
+			work = append(work, p)
+		}
+	}
+	if idle {
+		for _, m := range s.consumers {
+			if m.waits != nil {
+				m.waits.Idle()
+			}
+		}
+	}
+	return work, next
+}
+
+// updateLocked handles timeouts and deleted records in all partitions. It returns the time of the next call.
+func (s *sharing) updateLocked(now time.Time) (next time.Time) {
+	for _, p := range s.list {
+		if p.log == nil {
+			continue
+		}
+		s.trimLocked(p)
+		p.records.Tick(now)
+		s.giveUpLocked(p, now)
+		if p.records.Changed() {
+			s.changedLocked(p, now)
+		}
+		for _, t := range [2]time.Time{s.saveAt, p.records.Deadline()} {
+			if !t.IsZero() && (next.IsZero() || t.Before(next)) {
+				next = t
+			}
+		}
+		if p.log.Truncations() != p.truncations {
+			s.truncateLocked(p)
+		}
+	}
+	return next
+}
+
+// releaseLocked releases the cursors of partitions that were replaced.
+func (s *sharing) releaseLocked() {
+	for _, p := range s.replaced {
+		p.fresh.release()
+		p.again.release()
+	}
+	s.replaced = nil
+}
+
+// stopLocked releases what the goroutine has used.
+func (s *sharing) stopLocked() {
+	s.running = false
+	s.releaseLocked()
+	for _, p := range s.list {
+		if p.log != nil {
+			p.log.Unwatch(s.wake)
+		}
+		if p.fresh.loaded && p.fresh.allowed {
+			p.records.Return(p.fresh.off)
+		}
+		p.fresh.release()
+		p.again.release()
+	}
+}
+
+// checkLocked adapts the windows of members, and excludes those that show no sign of life, until they do.
+func (s *sharing) checkLocked(now time.Time) {
+	s.checkAt = now.Add(checkEvery)
+	s.members.Tick(now)
+	for _, m := range s.consumers {
+		if silent := m.to.Silent(now); silent != m.silent {
+			m.silent = silent
+			s.members.Block(m.id, silent)
+			s.checkTenureLocked(m)
+		}
+	}
+}
+
+// truncateLocked continues after records at the end of the log were lost, because a disk failed before they were
+// synced.
+func (s *sharing) truncateLocked(p *sharedPartition) {
+	end, ok := p.log.TruncatedSince(p.truncations)
+	p.truncations = p.log.Truncations()
+	if ok {
+		s.cutLocked(p, end)
+	}
+}
+
+// cutLocked notes that a log has ended at an offset. New records have the offsets behind it again.
+func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
+	if !p.exceeds(end) {
+		return
+	}
+	var done group.Ranges
+	for _, r := range p.records.DoneAbove() {
+		done = done.Add(group.Range{From: r.From, To: min(r.To, end)})
+	}
+	for _, m := range s.consumers { // what the sockets accept from now on says nothing about the new records
+		for i := range m.sent {
+			if m.sent[i].part == p {
+				m.sent[i].part = &sharedPartition{at: p.at, removed: true}
+			}
+		}
+	}
+	p.moves++
+	s.stampLocked(p)
+	p.fresh.loaded, p.again.loaded = false, false
+	s.renewLocked(p, min(p.records.Position(), end), done)
+}
+
+// nextLocked returns the offset that is read next, and where from.
+func (p *sharedPartition) nextLocked() (from *source, at record.Offset, ok bool) {
+	if off, ok := p.records.Again(); ok {
+		return &p.again, off, true
+	}
+	if p.fresh.loaded {
+		return &p.fresh, p.fresh.off, true
+	}
+	at = p.records.Next()
+	return &p.fresh, at, p.log.HighWatermark() > at && !p.records.Full()
+}
+
+// deliver sends records of one partition while members have room, up to a limit.
+func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
+	g := s.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	for range roundRecords {
+		from, at, ok := s.nextLocked(p)
+		if !ok || p.removed || ctx.Err() != nil {
+			return
+		}
+		if !from.loaded || from.off != at {
+			err := s.readLocked(ctx, p, from, at)
+			switch {
+			case p.removed || ctx.Err() != nil:
+				return
+			case g.storing > 0, from == &p.fresh && from.filter != s.filter.text: // it may have passed records that a new filter selects
+				from.loaded = false
+				return
+			case from.loaded:
+			case s.passLocked(p, from, at, err):
+				continue
+			default:
+				p.pausedUntil = now.Add(offlineRetry)
+				return
+			}
+		}
+		if !s.sendLocked(p, from, now) {
+			return
+		}
+	}
+}
+
+// readLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
+func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *source, at record.Offset) error {
+	filter := s.filter
+	if from == &p.again {
+		if c := p.copyLocked(at); c != nil {
+			s.group.mu.Unlock()
+			defer s.group.mu.Lock()
+			return from.readCopy(ctx, s.group.coordinator.broker, at, c)
+		}
+		if filter.text != "" {
+			return s.readAgainLocked(ctx, p, at)
+		}
+	}
+	if from.readBuffered(p.log, at, filter) {
+		return nil
+	}
+	s.group.mu.Unlock()
+	defer s.group.mu.Lock()
+	return from.read(ctx, p.log, at, filter)
+}
+
+// readAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
+// the filter selects as pending.
+func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
+	f, next, selected := s.filter, p.records.Next(), p.fresh.reader
+	s.group.mu.Unlock()
+	defer s.group.mu.Lock()
+	if p.fresh.filter != f.text {
+		selected = f.index.Of(p.log).NewReader(f.patterns)
+	}
+	err := p.again.read(ctx, p.log, at, filter{})
+	if err == nil {
+		p.again.pending, err = selected.Count(ctx, next)
+	}
+	return err
+}
+
+// read reads the record at an offset or, from the log's new records, the next one that the filter selects.
+func (s *source) read(ctx context.Context, log *commitlog.Partition, at record.Offset, f filter) error {
+	if s.cur.Partition() != log || s.cur.Offset() != at || s.filter != f.text {
+		s.release()
+		s.cur = cursor.New(log, at)
+		if s.filter = f.text; f.text != "" {
+			s.reader = f.index.Of(log).NewReader(f.patterns)
+			s.cur.Select(s.reader)
+		}
+	}
+	s.allowed = false
+	end := log.HighWatermark()
+	var err error
+	s.off, s.loaded, err = s.cur.Record(ctx, end, &s.rec)
+	if s.pending = int64(end - s.off - 1); s.loaded && s.reader != nil {
+		s.pending, err = s.reader.Count(ctx, s.off+1)
+	}
+	return err
+}
+
+// readBuffered reads like read if no filter applies and the record is in memory. Otherwise it returns false.
+func (s *source) readBuffered(log *commitlog.Partition, at record.Offset, f filter) bool {
+	if f.text != "" || s.filter != "" || s.cur.Partition() != log || s.cur.Offset() != at {
+		return false
+	}
+	end := log.HighWatermark()
+	off, ok := s.cur.Buffered(end, &s.rec)
+	if ok {
+		s.off, s.loaded, s.allowed, s.pending = off, true, false, int64(end-off-1)
+	}
+	return ok
+}
+
+// filter selects the records that a group gets.
+type filter struct {
+	text     string // as in the settings; empty: all records
+	patterns []string
+	index    *subjectindex.Set
+}
+
+// passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.
+func (s *sharing) passLocked(p *sharedPartition, from *source, at record.Offset, err error) bool {
+	var damage *logdir.CorruptError
+	var truncated *commitlog.TruncatedError
+	start := p.log.Log().Stats().LogStart
+	log := s.group.coordinator.log
+	copied := from == &p.again && p.copyLocked(at) != nil
+	switch {
+	case copied && from.cur.Partition() == p.log: // the original was deleted meanwhile
+		from.release()
+	case errors.As(err, &truncated):
+		from.release()
+		s.truncateLocked(p)
+	case start > at && !copied:
+		p.records.Trim(start)
+	case errors.As(err, &damage):
+		log.Error("consumer group passes over damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)
+		from.cur.Skip(s.group.coordinator.ctx)
+		if from == &p.again {
+			p.records.Skip(at)
+		} else {
+			p.records.Pass(max(from.cur.Offset(), at+1), true)
+		}
+	case err != nil:
+		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
+		return false
+	case from == &p.again:
+		p.records.Skip(at)
+	case from.cur.Offset() > at: // there are no records, only marks
+		p.records.Pass(from.cur.Offset(), false)
+	default:
+		return false
+	}
+	s.changedLocked(p, time.Now())
+	return true
+}
+
+// keySeed makes the hashes of keys.
+var keySeed = maphash.MakeSeed()
+
+// hashKey returns the hash of a record's key, or 0 if keys do not matter or the record has none.
+func hashKey(rules *group.Rules, r *record.Record) uint64 {
+	if !rules.KeyOrder || r.Key == nil {
+		return 0
+	}
+	return maphash.Bytes(keySeed, r.Key) | 1
+}
+
+// sendLocked sends the record of a source to a member. It returns false if none has room.
+func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bool {
+	if from == &p.fresh && !from.allowed {
+		if from.off < p.records.Next() || !p.records.Read(from.off, hashKey(&s.group.set.Records.Rules, &from.rec)) {
+			from.loaded = false
+			return true
+		}
+		from.allowed = true
+	}
+	if from == &p.fresh && from.filter != s.filter.text { // it was read before the filter was changed
+		if s.filter.text != "" && !group.MatchesAny(s.filter.patterns, jetstream.Subject(&from.rec, p.at.Topic)) {
+			p.records.Ack(from.off)
+			s.changedLocked(p, now)
+		}
+	}
+	if p.records.State(from.off) != group.Available { // it was acknowledged or deleted in the meantime
+		from.loaded = false
+		return true
+	}
+	for {
+		id, ok := s.chooseLocked(p, from.off)
+		if !ok {
+			return false
+		}
+		m := s.consumers[id]
+		s.out = Delivery{Log: p.log, Offset: from.off, Record: &from.rec, Reply: s.subjectLocked(p, from)}
+		s.out.Number, s.out.Explicit = s.delivered+1, s.group.set.Records.Explicit
+		sent := m.to.Send(&s.out)
+		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
+			sent = Full
+		}
+		switch sent {
+		case Full:
+			s.members.Block(id, true)
+		case Ended:
+			s.leaveLocked(m)
+		default:
+			s.delivered++
+			p.records.Deliver(now, from.off, id)
+			if !s.group.set.Records.Explicit {
+				m.noteSent(p, from.off)
+			}
+			switch sent {
+			case SentComplete:
+				m.accepted.Add(1)
+			case SentLast:
+				m.asked = true
+				s.leaveLocked(m)
+			}
+			from.loaded = false
+			return !s.blockSatedLocked(m)
+		}
+	}
+}

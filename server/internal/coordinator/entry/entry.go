@@ -1,0 +1,133 @@
+// Package entry is the format in which the state of consumer groups is stored. It has no I/O.
+package entry
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
+)
+
+// Version is the version of the entries that are written. FORMAT.md of package groups describes them.
+const Version = 1
+
+// Entry is the value of a record in __groups. Its key is the group's id. Entries of one group apply in their order.
+type Entry struct {
+	Version    int             `json:"v"`
+	Snapshot   bool            `json:"snapshot,omitempty"` // earlier entries of the group do not count
+	Part       int             `json:"part,omitempty"`     // of a snapshot with several entries: 1 to Parts. It counts when it is complete
+	Parts      int             `json:"parts,omitempty"`
+	Topics     []string        `json:"topics,omitempty"` // topics and patterns that the members read; set with Members
+	Generation int64           `json:"generation,omitempty"`
+	Members    *[]Member       `json:"members,omitempty"` // nil: as before
+	Positions  []Position      `json:"positions,omitempty"`
+	Lost       int64           `json:"lost,omitempty"`        // 0: as before
+	GivenUp    int64           `json:"given_up,omitempty"`    // 0: as before
+	GivenUpAt  int64           `json:"given_up_at,omitempty"` // milliseconds since the epoch; 0: as before
+	Redriven   deadletter.Ends `json:"redriven,omitempty"`    // empty: as before
+	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
+	// position do not count.
+	Undecided []Place `json:"undecided,omitempty"`
+}
+
+// Member is a member that has chosen its id.
+type Member struct {
+	ID         string   `json:"id"`
+	Topics     []string `json:"topics"`
+	SessionMS  int64    `json:"session_ms"`
+	Partitions []Place  `json:"partitions"`
+}
+
+// Place is a partition.
+type Place struct {
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition"`
+}
+
+// Position is the progress in a partition.
+type Position struct {
+	Place
+	TopicID string        `json:"id"`
+	Epoch   record.Epoch  `json:"epoch"` // leader epoch of the partition
+	Next    record.Offset `json:"next"`
+	Skipped int64         `json:"skipped,omitempty"`
+	End     record.Offset `json:"end,omitempty"`           // of a log in memory
+	Delay   int64         `json:"delayed_until,omitempty"` // with share=partitions; milliseconds since the epoch
+
+	// With share=records.
+	Done     [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)
+	Reset    bool               `json:"reset,omitempty"` // earlier entries about finished records do not count
+	Moves    int64              `json:"moves,omitempty"` // how often the position was moved
+	Tried    []Retry            `json:"tried,omitempty"`
+	Copies   []Copies           `json:"copies,omitempty"`   // only with Reset
+	Uncopied []record.Offset    `json:"uncopied,omitempty"` // records with copies that are done
+}
+
+// Copies has the records that GROUP REDRIVE has made available from one partition with dead letters.
+type Copies struct {
+	Place
+	TopicID string             `json:"id"`
+	Offsets [][2]record.Offset `json:"offsets"` // of a record and of its dead letter
+}
+
+// Retry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay in
+// milliseconds since the epoch or 0, and its suspicion. Missing numbers are 0, and further ones are ignored.
+type Retry [4]int64
+
+func (e Retry) retry() group.Retry {
+	r := group.Retry{Attempts: int(e[1]), Suspicion: group.Suspicion(e[3])}
+	if e[2] != 0 {
+		r.Until = time.UnixMilli(e[2])
+	}
+	return r
+}
+
+// AppendRanges appends the parts of ranges that are above a position.
+func AppendRanges(dst [][2]record.Offset, ranges group.Ranges, position record.Offset) [][2]record.Offset {
+	for _, r := range ranges {
+		if r.To > position {
+			dst = append(dst, [2]record.Offset{max(r.From, position), r.To})
+		}
+	}
+	return dst
+}
+
+// RetriesOf encodes the result of Records.Retried.
+func RetriesOf(retries map[record.Offset]group.Retry) []Retry {
+	var all []Retry
+	for _, off := range slices.Sorted(maps.Keys(retries)) {
+		r := retries[off]
+		one := Retry{int64(off), int64(r.Attempts), 0, int64(r.Suspicion)}
+		if !r.Until.IsZero() {
+			one[2] = r.Until.UnixMilli()
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// CopiesOf encodes the result of Records.Copies.
+func CopiesOf(copies map[record.Offset]group.Copy) (all []Copies) {
+	for off, c := range copies {
+		i := slices.IndexFunc(all, func(e Copies) bool { return e.TopicID == c.TopicID && e.Partition == c.ID })
+		if i < 0 {
+			i, all = len(all), append(all, Copies{Place: Place{c.Topic, c.ID}, TopicID: c.TopicID})
+		}
+		all[i].Offsets = append(all[i].Offsets, [2]record.Offset{off, c.Offset})
+	}
+	return all
+}
+
+func copiesIn(all []Copies) map[record.Offset]group.Copy {
+	copies := make(map[record.Offset]group.Copy)
+	for _, e := range all {
+		for _, pair := range e.Offsets {
+			copies[pair[0]] = group.Copy{Partition: group.Partition{Topic: e.Topic, ID: e.Partition}, TopicID: e.TopicID, Offset: pair[1]}
+		}
+	}
+	return copies
+}

@@ -1,0 +1,116 @@
+package entry
+
+import (
+	"maps"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
+)
+
+// LogID identifies a partition, also among topics that had the same name.
+type LogID struct {
+	TopicID string
+	ID      partition.ID
+}
+
+// State is the stored state of a group.
+type State struct {
+	Generation    group.Generation
+	Members       []group.StoredMember
+	Positions     map[group.Partition]group.StoredPosition
+	Done          map[group.Partition]group.Ranges // with share=records
+	Moves         map[group.Partition]int64
+	Retries       map[group.Partition]map[record.Offset]group.Retry
+	Copies        map[group.Partition]map[record.Offset]group.Copy
+	Ends          map[group.Partition]record.Offset // of logs in memory
+	Delays        map[LogID]time.Time
+	Epochs        map[LogID]record.Epoch
+	Redriven      deadletter.Ends
+	Undecided     []Place
+	Topics        []string
+	Lost, GivenUp int64
+	GivenUpAt     int64
+
+	snapshot *State // incomplete
+	parts    int    // of snapshot
+}
+
+// Apply applies the next entry of the group.
+func (s *State) Apply(e Entry) {
+	if e.Parts == 0 {
+		s.change(e)
+		return
+	}
+	if e.Part == 1 {
+		s.snapshot, s.parts = &State{}, 0
+	}
+	if s.snapshot == nil || e.Part != s.parts+1 {
+		s.snapshot = nil // a part is missing, because the disk was full or the server was killed. The earlier entries still exist
+		return
+	}
+	s.parts++
+	s.snapshot.change(e)
+	if e.Part == e.Parts {
+		*s = *s.snapshot
+	}
+}
+
+func (s *State) change(e Entry) {
+	if e.Snapshot || s.Positions == nil {
+		*s = State{Positions: make(map[group.Partition]group.StoredPosition), Done: make(map[group.Partition]group.Ranges), Moves: make(map[group.Partition]int64),
+			Copies: make(map[group.Partition]map[record.Offset]group.Copy), Retries: make(map[group.Partition]map[record.Offset]group.Retry), Ends: make(map[group.Partition]record.Offset), Delays: make(map[LogID]time.Time), Epochs: make(map[LogID]record.Epoch)}
+	}
+	s.Lost, s.GivenUp, s.GivenUpAt = max(s.Lost, e.Lost), max(s.GivenUp, e.GivenUp), max(s.GivenUpAt, e.GivenUpAt)
+	if len(e.Redriven) > 0 {
+		s.Redriven = e.Redriven
+	}
+	if len(e.Undecided) > 0 {
+		s.Undecided = e.Undecided
+	}
+	s.Generation = max(s.Generation, group.Generation(e.Generation))
+	if e.Members != nil {
+		s.Members, s.Topics = nil, e.Topics
+		for _, m := range *e.Members {
+			one := group.StoredMember{ID: m.ID, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond}
+			for _, p := range m.Partitions {
+				one.Partitions = append(one.Partitions, group.Partition{Topic: p.Topic, ID: p.Partition})
+			}
+			s.Members = append(s.Members, one)
+		}
+	}
+	for _, p := range e.Positions {
+		at := group.Partition{Topic: p.Topic, ID: p.Partition}
+		if p.Reset || s.Positions[at].TopicID != p.TopicID {
+			delete(s.Done, at)
+			delete(s.Retries, at)
+			s.Copies[at] = copiesIn(p.Copies)
+		}
+		for _, off := range p.Uncopied {
+			delete(s.Copies[at], off)
+		}
+		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped}
+		s.Moves[at], s.Epochs[LogID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
+		if s.Ends[at] = p.End; p.End == 0 {
+			delete(s.Ends, at)
+		}
+		if s.Delays[LogID{p.TopicID, p.Partition}] = time.UnixMilli(p.Delay); p.Delay == 0 {
+			delete(s.Delays, LogID{p.TopicID, p.Partition})
+		}
+		for _, tried := range p.Tried {
+			if s.Retries[at] == nil {
+				s.Retries[at] = make(map[record.Offset]group.Retry)
+			}
+			s.Retries[at][record.Offset(tried[0])] = tried.retry()
+		}
+		maps.DeleteFunc(s.Retries[at], func(off record.Offset, _ group.Retry) bool { return off < p.Next && s.Copies[at][off] == group.Copy{} })
+		for _, r := range p.Done {
+			s.Done[at] = s.Done[at].Add(group.Range{From: r[0], To: r[1]})
+		}
+		if len(s.Done[at]) > 0 {
+			s.Done[at] = s.Done[at].From(p.Next)
+		}
+	}
+}

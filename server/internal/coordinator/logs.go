@@ -1,0 +1,239 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// This file compares positions with the logs that groups read.
+
+// refreshLog opens a partition and brings its high watermark up to date. Requests for the partition report failures.
+func (c *Coordinator) refreshLog(ctx context.Context, t *broker.Topic, id partition.ID) {
+	if log, _ := t.Partition(id); log != nil && log.NeedsRefresh() && log.Refresh(ctx) == nil {
+		c.refreshed.Store(log.Name, true)
+	}
+}
+
+// needsRefresh reports whether refreshLog has something to do.
+func needsRefresh(t *broker.Topic, id partition.ID) bool {
+	log, err := t.Open(id)
+	return err == nil && (log == nil || log.NeedsRefresh()) && !hasNoLeader(t, id)
+}
+
+// hasNoLeader reports whether no in-sync replica of a partition runs. That may last long, so groups do not wait for it.
+func hasNoLeader(t *broker.Topic, id partition.ID) bool {
+	leader, ok := t.Leader(int(id))
+	return ok && leader == catalog.NoBroker
+}
+
+// refreshTopic calls refreshLog for all partitions. It waits through a change of their leaders.
+func (c *Coordinator) refreshTopic(t *broker.Topic) {
+	var tasks errgroup.Group
+	tasks.SetLimit(refreshAtOnce)
+	ctx, cancel := context.WithTimeout(c.ctx, c.journal.timeout)
+	defer cancel()
+	for id := range partition.ID(t.Meta.Partitions) {
+		if needsRefresh(t, id) {
+			tasks.Go(func() error { c.refreshLog(ctx, t, id); return nil })
+		}
+	}
+	_ = tasks.Wait()
+}
+
+// endBefore returns the limit for positions of earlier terms. Positions beyond it are of records that were lost. If
+// certain is false, the limit may be higher, and refreshLog finds it.
+func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, certain bool) {
+	switch {
+	case log.NeedsRefresh():
+		_, certain = c.refreshed.Load(log.Name)
+		return log.HighWatermark(), certain
+	case c.isReplicated(): // the groups may have run at another broker since the log was opened
+		return log.HighWatermark(), true
+	}
+	return log.Opened(), true
+}
+
+// checkRestoredLocked moves a position of an earlier term back that is behind the end of its log. That happens when a
+// machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
+// refreshed first.
+func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
+	g.followElectionLocked(at)
+	end, certain := g.coordinator.endBefore(log)
+	if next, _ := g.state.Next(at); next > end && !certain {
+		return false
+	}
+	delete(g.restored, at)
+	g.moveBackLocked(at, end)
+	stored, start := g.state.Stored(at), log.Log().Stats().LogStart
+	if unused := g.unusedOffsets(at, log, stored.Next); unused > 0 {
+		g.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
+		g.saveLocked(group.Save{Positions: []group.Position{{Partition: at, Next: start}}}, nil)
+	}
+	return true
+}
+
+// moveBackLocked lowers a position to end, because the records from there on were lost.
+func (g *Group) moveBackLocked(at group.Partition, end record.Offset) {
+	if next, _ := g.state.Next(at); next > end {
+		g.coordinator.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", g.meta.Name,
+			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
+		effects, _ := g.state.Step(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}}) // cannot fail
+		g.runLocked(effects)
+	}
+}
+
+// takeElectionLocked reports whether a partition has had an unclean election that its position does not account for,
+// and where the log ended then. The caller corrects the position. Comparing it with the present end is not enough,
+// because new records get the offsets of the lost ones.
+func (g *Group) takeElectionLocked(at group.Partition) (end record.Offset, cut bool) {
+	if g.epochs == nil {
+		return 0, false
+	}
+	t := g.coordinator.broker.Lookup([]byte(at.Topic))
+	if t == nil {
+		return 0, false
+	}
+	a, _ := t.Assignment(int(at.ID))
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
+	if seen, known := g.epochs[key]; !known || seen >= a.Unclean {
+		return 0, false
+	}
+	g.epochs[key] = a.Epoch
+	return a.UncleanEnd, true
+}
+
+// epochLocked returns the leader epoch to store with a position. It stays below that of an unclean election until the
+// position is corrected.
+func (g *Group) epochLocked(t *broker.Topic, at group.Partition) record.Epoch {
+	a, ok := t.Assignment(int(at.ID))
+	if !ok {
+		return t.Meta.Epochs[at.ID]
+	}
+	if g.epochs == nil {
+		g.epochs = make(map[entry.LogID]record.Epoch)
+	}
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
+	if seen, known := g.epochs[key]; !known || seen >= a.Unclean || g.share != nil && g.share.followsLocked(at) {
+		g.epochs[key] = max(seen, a.Epoch)
+	}
+	return g.epochs[key]
+}
+
+// followsLocked reports whether truncateLocked has handled all truncations of a partition.
+func (s *sharing) followsLocked(at group.Partition) bool {
+	p := s.parts[at]
+	return p != nil && p.log != nil && !s.group.restored[at] && p.truncations == p.log.Truncations()
+}
+
+// followElectionLocked moves a position back after an unclean election. Call it before the position is used or changed.
+// With share=records, the method of sharing does this.
+func (g *Group) followElectionLocked(at group.Partition) {
+	if g.sharesRecords() {
+		return
+	}
+	if end, cut := g.takeElectionLocked(at); cut {
+		g.moveBackLocked(at, end)
+	}
+}
+
+// followElectionLocked handles an unclean election that truncateLocked cannot see, because this broker did not know the
+// lost records.
+func (s *sharing) followElectionLocked(p *sharedPartition) {
+	if end, cut := s.group.takeElectionLocked(p.at); cut {
+		s.cutLocked(p, end)
+	}
+}
+
+// checkRestoredLocked works like the method of Group, for the records of a partition whose log is open.
+func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
+	s.followElectionLocked(p)
+	end, certain := s.group.coordinator.endBefore(p.log)
+	if !certain && p.exceeds(end) {
+		return false
+	}
+	delete(s.group.restored, p.at)
+	s.cutLocked(p, end)
+	if unused := s.group.unusedOffsets(p.at, p.log, p.records.Position()); unused > 0 {
+		p.records.Trim(p.log.Log().Stats().LogStart)
+		p.skipped -= unused
+		s.changedLocked(p, time.Now())
+	}
+	return true
+}
+
+// retryRestoredLocked checks the partitions whose end was not certain when their logs were opened.
+func (s *sharing) retryRestoredLocked() {
+	for at := range s.group.restored {
+		if p := s.parts[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
+			if t := s.group.coordinator.broker.Lookup([]byte(at.Topic)); t != nil {
+				s.group.openTopicLocked(t)
+			}
+		}
+	}
+}
+
+// exceeds reports whether records from end on were read or are done.
+func (p *sharedPartition) exceeds(end record.Offset) bool {
+	above := p.records.DoneAbove()
+	return end < p.records.Next() || len(above) > 0 && end < above[len(above)-1].To
+}
+
+// offsetJump is fewer offsets than a topic in memory usually leaves out after its server was killed. After a regular
+// stop it leaves out none.
+const offsetJump = 1 << 20
+
+// unusedOffsets returns how many offsets between a position and the start of its log were never used, because the log
+// is in memory and the server was killed.
+func (g *Group) unusedOffsets(at group.Partition, log *commitlog.Partition, next record.Offset) int64 {
+	if unused := int64(log.Log().Stats().LogStart - max(next, g.ends[at])); log.InMemory() && unused >= offsetJump {
+		return unused
+	}
+	return 0
+}
+
+// resumeLocked corrects a position whose records were lost, when its log is open.
+func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
+	if g.followElectionLocked(at); !g.restored[at] {
+		return
+	}
+	if !g.sharesRecords() {
+		g.checkRestoredLocked(at, log)
+	} else if p := g.share.parts[at]; p != nil && p.log == nil {
+		g.share.openLocked(p, log)
+	}
+}
+
+// aboveLogStartLocked moves positions up whose records were deleted before the group read them.
+func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
+	for i, p := range positions {
+		t := g.coordinator.broker.Lookup([]byte(p.Topic))
+		if t == nil || int32(p.ID) >= t.Meta.Partitions {
+			continue
+		}
+		part, _ := t.Open(p.ID)
+		if part == nil {
+			continue
+		}
+		g.resumeLocked(p.Partition, part)
+		if next, ok := g.state.Next(p.Partition); ok {
+			positions[i].Next = next
+		}
+		if start := part.Log().Stats().LogStart; positions[i].Next < start {
+			positions[i].Next = start
+			effects, _ := g.state.Step(time.Now(), group.Trim{Position: positions[i]}) // cannot fail
+			g.runLocked(effects)
+		}
+	}
+	return positions
+}

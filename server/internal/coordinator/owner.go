@@ -1,0 +1,173 @@
+package groups
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+)
+
+// With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them for it,
+// sends the records in order, and moves the position.
+
+// releaseTime is how long a partition stays with its owner because records are in flight. Then the next owner gets them
+// again.
+const releaseTime = 5 * time.Second
+
+// partitionOwner is the subscription that owns a partition, with share=partitions.
+type partitionOwner struct {
+	owner   *Consumer
+	revoked bool // the owner gets no more records from it
+}
+
+// tenure is what a subscription has as an owner of partitions.
+type tenure struct {
+	owns      bool             // it has joined, and has or gets partitions
+	revoked   group.Generation // of the newest Revoke that is not confirmed; 0: none
+	releaseBy time.Time        // when partitions are released although records are in flight
+}
+
+// joinLocked lets a subscription have partitions.
+func (s *sharing) joinLocked(m *Consumer) {
+	g := s.group
+	m.tenure = tenure{owns: true}
+	effects, _ := g.state.Step(time.Now(), group.Join{Member: m.memberID, Patterns: g.patterns[m.memberID], Session: sessionDefault}) // cannot fail
+	g.runLocked(effects)
+	g.scheduleLocked(0)
+}
+
+// Assign implements Member.
+func (m *Consumer) Assign(_ string, generation group.Generation, positions []group.Position) {
+	s := m.sharing
+	for _, at := range positions {
+		if old := s.parts[at.Partition]; old != nil {
+			s.removeLocked(old)
+		}
+		p := s.newPartition(s.group.state.Stored(at.Partition), nil)
+		p.owner, p.pausedUntil = m, s.delays[p.logID()]
+		s.stampLocked(p)
+		p.stamp += int64(generation)
+		s.parts[at.Partition], s.list = p, append(s.list, p)
+		s.openLogLocked(s.group.coordinator.broker.Lookup([]byte(at.Topic)), p)
+	}
+	s.signal()
+}
+
+// Revoke implements Member. The goroutine confirms it when no record is in flight.
+func (m *Consumer) Revoke(_ string, generation group.Generation, partitions []group.Partition) {
+	for _, at := range partitions {
+		if p := m.sharing.parts[at]; p != nil && p.owner == m {
+			p.revoked = true
+		}
+	}
+	m.revoked, m.releaseBy = generation, time.Now().Add(releaseTime)
+	m.sharing.signal()
+}
+
+// holdsLocked reports whether records are in flight in partitions that a subscription must release.
+func (s *sharing) holdsLocked(m *Consumer) bool {
+	for _, p := range s.list {
+		if p.owner == m && (p.revoked || m.left) {
+			if inFlight, _ := p.records.Count(); inFlight > 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// releaseOwnedLocked releases the partitions that subscriptions must give up. It returns when it must be called again.
+func (s *sharing) releaseOwnedLocked(now time.Time) (next time.Time) {
+	if s.group.sharesRecords() {
+		return next
+	}
+	for _, m := range s.consumers {
+		switch {
+		case !m.owns || m.revoked == 0 && !m.left:
+		case now.Before(m.releaseBy) && s.holdsLocked(m):
+			if next.IsZero() || m.releaseBy.Before(next) {
+				next = m.releaseBy
+			}
+		case m.left:
+			s.endTenureLocked(m)
+			s.group.removeLocked(m.memberID)
+			s.dropLocked(m)
+		default:
+			s.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m && p.revoked })
+			effects, _ := s.group.state.Step(now, group.Accept{Member: m.memberID, Generation: m.revoked})
+			m.revoked = 0
+			s.group.runLocked(effects)
+		}
+	}
+	return next
+}
+
+// checkTenureLocked takes all partitions from a subscription that shows no sign of life, until it does.
+func (s *sharing) checkTenureLocked(m *Consumer) {
+	switch {
+	case s.group.sharesRecords() || m.left:
+	case m.silent && m.owns:
+		s.endTenureLocked(m)
+	case !m.silent && !m.owns:
+		s.joinLocked(m)
+	}
+}
+
+// endTenureLocked takes all partitions from a subscription. The next owners continue where it is now.
+func (s *sharing) endTenureLocked(m *Consumer) {
+	s.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
+	m.tenure = tenure{}
+	effects, _ := s.group.state.Step(time.Now(), group.Leave{Member: m.memberID}) // it may have been fenced
+	s.group.runLocked(effects)
+	s.group.scheduleLocked(0)
+}
+
+// releasePartitionsLocked stores the progress and forgets partitions.
+func (s *sharing) releasePartitionsLocked(which func(*sharedPartition) bool) {
+	if !s.saveAt.IsZero() {
+		s.saveLocked(nil)
+	}
+	for _, p := range append([]*sharedPartition(nil), s.list...) {
+		if which(p) {
+			s.removeLocked(p)
+		}
+	}
+}
+
+// ownerHasRoomLocked reports whether the owner of a partition can get a record. Without an owner, any member may.
+func (s *sharing) ownerHasRoomLocked(p *sharedPartition) bool {
+	return p.owner == nil || !p.removed && !p.revoked && !p.owner.left && s.members.CanReceive(p.owner.id)
+}
+
+// chooseLocked returns the member that gets a record of a partition.
+func (s *sharing) chooseLocked(p *sharedPartition, off record.Offset) (group.Consumer, bool) {
+	switch {
+	case !s.group.sharesRecords():
+		return p.owner.id, s.ownerHasRoomLocked(p)
+	case p.records.IsSuspect(off):
+		return s.members.ChooseAlone()
+	}
+	return s.members.Choose()
+}
+
+// applyInOrderLocked applies an acknowledgement by the owner of the partition. It counts for all earlier records, too. It
+// returns false if it has no effect, for example because an earlier record was refused and all later ones are sent again.
+func (s *sharing) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) bool {
+	if !p.records.IsInFlight(a.Of.Offset, a.Of.Attempt) {
+		return false
+	}
+	switch a.Kind {
+	case jetstream.InProgress:
+	case jetstream.Refused:
+		p.records.Rewind(now, a.Of.Offset)
+		p.pausedUntil = now.Add(a.Delay)
+		s.delays[p.logID()] = p.pausedUntil
+	default:
+		p.records.AckRange(group.Range{From: p.records.Position(), To: a.Of.Offset + 1})
+	}
+	return true
+}
+
+func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.at.ID} }

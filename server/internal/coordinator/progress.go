@@ -1,0 +1,280 @@
+package groups
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// changedLocked has the progress of a partition stored soon.
+func (s *sharing) changedLocked(p *sharedPartition, now time.Time) {
+	p.changed = true
+	if s.saveAt.IsZero() {
+		s.saveAt = now.Add(saveDelay)
+	}
+}
+
+// saveLocked stores the progress of all partitions that have changed. done is called once, if it is not nil.
+func (s *sharing) saveLocked(done func(*errcode.Error)) {
+	s.saveAt = time.Time{}
+	if waiting := s.waiting; len(waiting) > 0 {
+		s.waiting = nil
+		first := done
+		done = func(err *errcode.Error) {
+			if first != nil {
+				first(err)
+			}
+			for _, f := range waiting {
+				f(err)
+			}
+		}
+	}
+	if s.group.deleted {
+		if done != nil {
+			done(nil)
+		}
+		return
+	}
+	s.group.changed = true
+	e := entry.Entry{Lost: s.lost, GivenUp: s.givenUp, GivenUpAt: s.givenUpAt}
+	for _, p := range s.list {
+		if !p.changed {
+			continue
+		}
+		p.changed = false
+		s.group.state.Advance(p.at, p.records.Position(), p.skipped+p.records.Skipped())
+		one := s.group.entryPosition(s.group.state.Stored(p.at))
+		one.Moves = p.moves
+		if unsaved, uncopied := p.records.TakeUnsaved(), p.records.TakeUncopied(); p.incomplete {
+			s.completeLocked(&one)
+		} else {
+			one.Done, one.Tried, one.Uncopied = entry.AppendRanges(nil, unsaved, one.Next), entry.RetriesOf(p.records.Retried(false)), uncopied
+		}
+		p.incomplete = false
+		if e.Positions = append(e.Positions, one); len(e.Positions) == positionsPerEntry {
+			s.storeLocked(e, nil)
+			e.Positions = nil
+		}
+	}
+	if s.unsaved {
+		s.unsaved, e.Redriven = false, s.redriven
+	}
+	s.storeLocked(e, done)
+}
+
+func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
+	if s.volatile {
+		if done != nil {
+			s.group.coordinator.tasks.Go(func() { done(nil) }) // without the group's lock, as below
+		}
+		return
+	}
+	s.group.coordinator.journal.append(s.group.meta.ID, e, func(err *errcode.Error) {
+		if err != nil && s.group.coordinator.ended() != ErrMoved {
+			s.failed.Store(true)
+			s.signal()
+			s.group.coordinator.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
+		}
+		if done != nil {
+			done(err)
+		}
+	})
+}
+
+// SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
+// them. Call it before this broker stops or hands the groups over. It waits for at most lastSaveTime.
+func (c *Coordinator) SaveDeliveries() {
+	if !c.Runs() {
+		return
+	}
+	all := c.all()
+	stored, pending := make(chan *errcode.Error, len(all)), 0
+	for _, g := range all {
+		g.mu.Lock()
+		if g.sharesRecords() && g.share.countInFlightLocked() {
+			pending++
+			g.share.saveLocked(func(err *errcode.Error) { stored <- err })
+		}
+		g.mu.Unlock()
+	}
+	for late := time.After(lastSaveTime); pending > 0; pending-- {
+		select {
+		case <-stored: // storeLocked logs a failure
+		case <-late:
+			return
+		}
+	}
+}
+
+// countInFlightLocked makes the deliveries in flight part of the progress, and reports whether there is any to store.
+func (s *sharing) countInFlightLocked() (changed bool) {
+	for _, p := range s.list {
+		p.records.CountInFlight()
+		p.changed = p.changed || p.records.Changed()
+		changed = changed || p.changed
+	}
+	return changed
+}
+
+// completeLocked makes an entry replace everything that was stored about the partition.
+func (s *sharing) completeLocked(e *entry.Position) {
+	e.Reset = true
+	if p := s.parts[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
+		e.Done, e.Moves, e.Tried = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, entry.RetriesOf(p.records.Retried(true))
+		e.Copies = entry.CopiesOf(p.records.Copies())
+	}
+}
+
+// restore sets the progress to a stored one.
+func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
+	s.lost, s.givenUp, s.givenUpAt, s.redriven = from.Lost, from.GivenUp, from.GivenUpAt, from.Redriven
+	for _, stored := range positions {
+		p := s.newPartition(stored, from.Done[stored.Partition])
+		p.records.SetRetries(from.Retries[p.at])
+		p.records.SetCopies(from.Copies[p.at])
+		p.moves = from.Moves[p.at]
+		s.stampLocked(p)
+		s.parts[p.at] = p
+	}
+	s.list = slices.Collect(maps.Values(s.parts))
+}
+
+func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
+	return &sharedPartition{
+		at: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
+		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
+	}
+}
+
+// moveLocked makes the group continue at the position that its state has for a partition.
+func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
+	p := s.newPartition(s.group.state.Stored(at), nil)
+	if old := s.parts[at]; old != nil {
+		s.removeLocked(old)
+		p.moves = old.moves + 1
+		if old.log != nil && old.topicID == p.topicID {
+			s.openLocked(p, old.log)
+		}
+	}
+	s.stampLocked(p)
+	s.parts[at] = p
+	s.list = append(s.list, p)
+	s.signal()
+	return p
+}
+
+// removeLocked ends the use of a partition.
+func (s *sharing) removeLocked(p *sharedPartition) {
+	p.records.Abandon()
+	p.removed = true
+	delete(s.parts, p.at)
+	s.list = slices.DeleteFunc(s.list, func(other *sharedPartition) bool { return other == p })
+	if s.running {
+		s.replaced = append(s.replaced, p)
+		if p.log != nil {
+			p.log.Unwatch(s.wake)
+		}
+	}
+}
+
+func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
+	p.log, p.truncations = log, log.Truncations()
+	s.followElectionLocked(p)
+	if s.group.restored[p.at] {
+		s.checkRestoredLocked(p)
+	}
+	if s.running {
+		log.Watch(s.wake)
+	}
+}
+
+func (s *sharing) setMembers() {
+	set := &s.group.set.Records
+	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
+	s.filter = filter{set.Filter, set.Patterns(), s.group.coordinator.subjects}
+}
+
+// alterLocked applies changed settings. ack and order change only without members.
+func (s *sharing) alterLocked(before group.Rules) {
+	s.setMembers()
+	set := s.group.set.Records
+	for _, p := range s.list {
+		if set.Explicit == before.Explicit && set.KeyOrder == before.KeyOrder {
+			p.records.SetRules(s.group.set.Rules())
+			continue
+		}
+		retries := p.records.Retried(true)
+		s.renewLocked(p, p.records.Position(), p.records.DoneAbove())
+		if set.Explicit {
+			p.records.SetRetries(retries)
+		}
+	}
+	s.signal()
+}
+
+// renewLocked replaces the state of a partition. What is in flight is delivered again.
+func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
+	p.skipped += p.records.Skipped()
+	p.records.Abandon()
+	copies := p.records.Copies()
+	p.records = group.NewRecords(s.group.set.Rules(), &s.members, position, done)
+	p.records.SetCopies(copies)
+	p.incomplete = true
+	s.changedLocked(p, time.Now())
+}
+
+// removeDeletedLocked drops the partitions of deleted topics, as far as which selects them by name.
+func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
+	for _, p := range slices.Clone(s.list) {
+		if !which(p.at.Topic) {
+			continue
+		}
+		if t := s.group.coordinator.broker.Lookup([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
+			s.removeLocked(p)
+		}
+	}
+}
+
+// openTopicsLocked takes up new partitions of topics.
+func (s *sharing) openTopicsLocked(topics []*broker.Topic) {
+	g := s.group
+	for _, t := range topics {
+		s.streams[string(jetstream.AppendStream(nil, t.Meta.Name))] = t.Meta.Name
+		for id := range partition.ID(t.Meta.Partitions) {
+			at := group.Partition{Topic: t.Meta.Name, ID: id}
+			if !g.state.HasPosition(at, t.Meta.ID) { // it is not known yet where the group begins
+				continue
+			}
+			p := s.parts[at]
+			if p == nil && g.sharesRecords() {
+				p = s.moveLocked(at)
+			}
+			if p != nil {
+				s.openLogLocked(t, p)
+			}
+		}
+	}
+	s.signal()
+}
+
+// openLogLocked opens the log of a partition, now or later.
+func (s *sharing) openLogLocked(t *broker.Topic, p *sharedPartition) {
+	if t == nil || p.log != nil {
+		return
+	}
+	if log, _ := t.Open(p.at.ID); log != nil {
+		s.openLocked(p, log)
+		return
+	}
+	s.group.coordinator.openLater(t, p.at.ID)
+	s.group.noteTopicLocked(t.Meta.Name, startRetry)
+}

@@ -1,0 +1,41 @@
+package groups
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
+	c := &Coordinator{ctx: t.Context(), broker: &broker.Broker{}}
+	c.journal = newJournal(c, time.Hour) // it does not run, so no entry gets an outcome
+	g, err := c.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.groups = map[string]*Group{g.meta.Name: g}
+	at := group.Partition{Topic: "jobs"}
+	if _, err := g.state.Step(time.Now(), group.Seek{Positions: []group.Position{{Partition: at}}, TopicIDs: map[string]string{"jobs": "1"}}); err != nil {
+		t.Fatal(err)
+	}
+	p := g.share.moveLocked(at)
+	p.records.AckRange(group.Range{To: 3})
+	g.share.changedLocked(p, time.Now())
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	topic := &broker.Topic{}
+	topic.Meta.Name, topic.Meta.ID = "jobs", "1"
+	if c.PrepareTrim(ctx, topic, &commitlog.Partition{}, 3) == nil {
+		t.Error("the trim is allowed before the acknowledgements are stored")
+	}
+	if len(c.journal.queue) == 0 || !strings.Contains(string(c.journal.queue[0].record.Value), `"next":3`) {
+		t.Error("the position is not on its way to the log")
+	}
+}

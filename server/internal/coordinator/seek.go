@@ -1,0 +1,203 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+// SeekRequest says where a group continues.
+type SeekRequest struct {
+	To     []address.Address // each with a position, and a partition or all of the topic
+	From   string            // a group whose positions are taken; empty: none
+	DryRun bool              // change nothing
+	Force  bool              // although the group has members
+	NowMS  int64             // the time to which relative positions refer
+}
+
+// Moves lists the positions that a seek changes.
+type Moves struct {
+	Group  string `json:"group"`
+	DryRun bool   `json:"dry_run"`
+	Moves  []Move `json:"moves"`
+}
+
+// Move is the change of one position.
+type Move struct {
+	Topic     string        `json:"topic"`
+	Partition partition.ID  `json:"partition"`
+	From      record.Offset `json:"from"` // -1: the group had no position
+	To        record.Offset `json:"to"`
+}
+
+// Seek moves positions of a group and returns the old and new ones. It is stored when Seek returns.
+func (c *Coordinator) Seek(ctx context.Context, name string, r SeekRequest) (Moves, *errcode.Error) {
+	moves := Moves{Group: name, DryRun: r.DryRun, Moves: []Move{}}
+	g, fault := c.find(ctx, name)
+	if fault != nil {
+		return moves, fault
+	}
+	ids := make(map[string]string)
+	to, fault := c.resolve(ctx, r, ids)
+	if fault != nil {
+		return moves, fault
+	}
+	if to, fault = g.checkSeek(to, r.From != ""); fault != nil {
+		return moves, fault
+	}
+	g.mu.Lock()
+	for _, p := range to {
+		g.followElectionLocked(p.Partition)
+		from, ok := g.state.Next(p.Partition)
+		if !ok {
+			from = -1
+		}
+		moves.Moves = append(moves.Moves, Move{p.Topic, p.ID, from, p.Next})
+	}
+	if r.DryRun {
+		g.mu.Unlock()
+		return moves, nil
+	}
+	if len(g.members) > 0 && !r.Force {
+		defer g.mu.Unlock()
+		return moves, g.errActive()
+	}
+	effects, err := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: r.Force})
+	if err != nil {
+		defer g.mu.Unlock()
+		return moves, g.errActive()
+	}
+	if g.share != nil {
+		g.share.seekLocked(to)
+	}
+	stored := make(chan *errcode.Error, 1)
+	for _, e := range effects {
+		if s, ok := e.(group.Save); ok {
+			g.saveLocked(s, func(err *errcode.Error) { stored <- err })
+			continue
+		}
+		g.runLocked([]group.Effect{e})
+	}
+	g.mu.Unlock()
+	if fault := <-stored; fault != nil {
+		return moves, fault
+	}
+	c.log.Info("positions of a consumer group were moved", "group", name, "partitions", len(to))
+	return moves, nil
+}
+
+// seekLocked makes the deliveries continue at new positions.
+func (s *sharing) seekLocked(to []group.Position) {
+	for _, at := range to {
+		p := s.parts[at.Partition]
+		delete(s.delays, entry.LogID{TopicID: s.group.state.Stored(at.Partition).TopicID, ID: at.ID})
+		switch {
+		case s.group.sharesRecords():
+			s.group.takeElectionLocked(at.Partition) // the new position refers to the present log
+			s.moveLocked(at.Partition)
+		case p != nil: // its owner gets an Assign, unless it must release the partition anyway
+			s.removeLocked(p)
+		}
+	}
+}
+
+// checkSeek returns an error if a partition has two positions, or if a queue group does not read its topic. With copied
+// positions it leaves out the topics that the group does not read.
+func (g *Group) checkSeek(to []group.Position, copied bool) ([]group.Position, *errcode.Error) {
+	pattern, _, _ := strings.Cut(g.meta.Name, ":")
+	seen := make(map[group.Partition]bool, len(to))
+	var all []group.Position
+	for _, p := range to {
+		reads := !g.sharesRecords() || address.Match(pattern, p.Topic)
+		switch {
+		case seen[p.Partition]:
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s/%d has two positions", p.Topic, p.ID), "name one position for each partition")
+		case !reads && !copied:
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("group %s does not read topic %s", g.meta.Name, p.Topic), "its members read "+pattern)
+		case reads:
+			all = append(all, p)
+		}
+		seen[p.Partition] = true
+	}
+	return all, nil
+}
+
+// resolve returns the new positions, and the ids of their topics.
+func (c *Coordinator) resolve(ctx context.Context, r SeekRequest, ids map[string]string) ([]group.Position, *errcode.Error) {
+	var to []group.Position
+	if r.From != "" {
+		other, err := c.find(ctx, r.From)
+		if err != nil {
+			return nil, err
+		}
+		other.mu.Lock()
+		defer other.mu.Unlock()
+		for _, p := range other.state.Positions() {
+			to, ids[p.Topic] = append(to, p.Position), p.TopicID
+		}
+		return to, nil
+	}
+	for i := range r.To {
+		addr := &r.To[i]
+		t := c.broker.Lookup(addr.Topic)
+		if t == nil {
+			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows what there is")
+		}
+		ids[t.Meta.Name] = t.Meta.ID
+		first, last := addr.Partition, addr.Partition
+		if addr.Partition == partition.None {
+			first, last = 0, partition.ID(t.Meta.Partitions-1)
+		}
+		for id := first; id <= last; id++ {
+			p, err := t.Partition(id)
+			if err != nil {
+				return nil, err
+			}
+			next, err := cursor.Seek(ctx, p, addr.Position, address.Earliest, r.NowMS)
+			if err != nil {
+				return nil, err
+			}
+			to = append(to, group.Position{Partition: group.Partition{Topic: t.Meta.Name, ID: id}, Next: next})
+		}
+	}
+	return to, nil
+}
+
+// Positions returns the positions of a group in a topic, or in all topics if topic is empty.
+func (c *Coordinator) Positions(ctx context.Context, name, topic string) (Positions, *errcode.Error) {
+	all := Positions{Group: name, Partitions: []PartitionPosition{}}
+	g, err := c.find(ctx, name)
+	if err != nil {
+		return all, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.state.Positions() {
+		if topic == "" || p.Topic == topic {
+			all.Partitions = append(all.Partitions, PartitionPosition{p.Topic, p.ID, p.Next})
+		}
+	}
+	return all, nil
+}
+
+// Positions are the committed positions of a group.
+type Positions struct {
+	Group      string              `json:"group"`
+	Partitions []PartitionPosition `json:"partitions"`
+}
+
+// PartitionPosition is the next offset that a group reads in a partition.
+type PartitionPosition struct {
+	Topic     string        `json:"topic"`
+	Partition partition.ID  `json:"partition"`
+	Offset    record.Offset `json:"offset"`
+}

@@ -1,0 +1,187 @@
+package groups
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// StreamConsumer is a group as JetStream's API sees it: a consumer of one topic.
+type StreamConsumer struct {
+	Topic     string
+	Name      string // without the topic
+	Settings  group.Settings
+	Config    json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
+	Members   int
+	Inherited bool // it was created in an earlier term
+
+	Delivered   StreamPosition // the newest delivery
+	AckFloor    StreamPosition // everything up to it is done
+	Redelivered int            // records that were delivered again and are in flight
+	Pending     int64          // records that were not delivered
+
+	Unacknowledged int // records that were delivered, in flight or to be delivered again
+}
+
+// StreamPosition is a record in JetStream's numbers.
+type StreamPosition struct{ Consumer, Stream uint64 }
+
+// CreateConsumer creates the group for a consumer, which begins at these addresses. It returns GROUP_EXISTS if there is
+// one of that name.
+func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, start []address.Address) *errcode.Error {
+	name := group.QueueName(s.Topic, s.Name)
+	if err := group.CheckName(name); err != nil {
+		return err
+	}
+	c.keepFailed(name, &s.Settings)
+	if err := s.Settings.Check(); err != nil {
+		return err
+	}
+	_, created, err := c.ensureGroup(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config})
+	if err != nil {
+		return err
+	}
+	if !created {
+		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
+	}
+	if _, err = c.Seek(ctx, name, SeekRequest{To: start, NowMS: time.Now().UnixMilli()}); err != nil {
+		_ = c.Delete(context.WithoutCancel(ctx), name, true) // else it would begin elsewhere
+	}
+	return err
+}
+
+// AlterConsumer changes the settings of a consumer, except for those that JetStream does not have.
+func (c *Coordinator) AlterConsumer(ctx context.Context, s StreamConsumer) *errcode.Error {
+	return c.alter(ctx, group.QueueName(s.Topic, s.Name), s.Config, func(set *group.Settings) *errcode.Error {
+		letters, order := set.Records.DeadLetter, set.Records.KeyOrder
+		*set = s.Settings
+		set.Records.DeadLetter, set.Records.KeyOrder = letters, order
+		return nil
+	})
+}
+
+// Consumer returns one consumer of a topic.
+func (c *Coordinator) Consumer(ctx context.Context, topic, name string) (StreamConsumer, *errcode.Error) {
+	g, err := c.find(ctx, group.QueueName(topic, name))
+	if err == nil && !g.sharesRecords() {
+		err = errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s has share=partitions", g.meta.Name), "use JOIN")
+	}
+	if err != nil {
+		return StreamConsumer{}, err
+	}
+	return g.consumer(ctx), nil
+}
+
+// StreamConsumers returns the consumers of all topics.
+func (c *Coordinator) StreamConsumers(ctx context.Context) ([]StreamConsumer, *errcode.Error) {
+	return c.Consumers(ctx, "")
+}
+
+// Consumers returns the consumers of a topic by name.
+func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamConsumer, *errcode.Error) {
+	if err := c.wait(ctx); err != nil {
+		return nil, err
+	}
+	var all []StreamConsumer
+	for _, g := range c.all() {
+		if of, _, scoped := strings.Cut(g.meta.Name, ":"); scoped && (of == topic || topic == "") && g.sharesRecords() {
+			all = append(all, g.consumer(ctx))
+		}
+	}
+	return all, nil
+}
+
+func (g *Group) consumer(ctx context.Context) StreamConsumer {
+	g.coordinator.refreshLogs(ctx, g)
+	c, unread := g.consumerNow()
+	for _, at := range unread {
+		if c.Settings.Records.Filter == "" {
+			c.Pending += int64(max(at.log.HighWatermark()-at.next, 0))
+			continue
+		}
+		n, err := g.coordinator.subjects.Of(at.log).Count(ctx, c.Settings.Records.Patterns(), at.next)
+		if err != nil {
+			g.coordinator.log.Warn("the records that wait for a consumer cannot be counted", "group", g.meta.Name, "err", err)
+		}
+		c.Pending += n
+	}
+	return c
+}
+
+// unread is where a consumer continues in a log.
+type unread struct {
+	log  *commitlog.Partition
+	next record.Offset
+}
+
+// consumerNow returns the consumer without the records that were not read, and where these begin.
+func (g *Group) consumerNow() (StreamConsumer, []unread) {
+	var rest []unread
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	topic, name, _ := strings.Cut(g.meta.Name, ":")
+	c := StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Members: len(g.members), Inherited: g.inherited}
+	s := g.share
+	c.Delivered.Consumer = s.delivered
+	above := uint64(0) // deliveries of records above the floor
+	for _, p := range s.list {
+		log, start := g.logOf(p), record.Offset(0)
+		if log != nil { // trimLocked has no effect before the group has opened the log
+			s.trimLocked(p)
+			start = log.Log().Stats().LogStart
+		}
+		open, position, next := p.records.Deliveries(), max(p.records.Position(), start), max(p.records.Next(), start)
+		if next >= s.skip.From && next < s.skip.To {
+			position, next, open.Next = s.skip.To, s.skip.To, s.skip.To
+		}
+		c.Unacknowledged += open.Delivered
+		c.Redelivered += p.records.Redelivered()
+		c.AckFloor.Stream = max(c.AckFloor.Stream, sequenceBefore(p, position))
+		if c.Settings.Records.Filter == "" {
+			above += uint64(max(open.Next-position, 0))
+		} else {
+			above += uint64(open.Delivered)
+		}
+		c.Delivered.Stream = max(c.Delivered.Stream, sequenceBefore(p, max(open.Next, start)))
+		c.Pending += int64(open.Undelivered)
+		if log != nil {
+			rest = append(rest, unread{log, next})
+		}
+	}
+	c.AckFloor.Consumer = s.delivered - min(above, s.delivered)
+	return c, rest
+}
+
+// logOf returns the log of a partition, or nil if it is offline.
+func (g *Group) logOf(p *sharedPartition) *commitlog.Partition {
+	if p.log != nil {
+		return p.log
+	}
+	t := g.coordinator.broker.Lookup([]byte(p.at.Topic))
+	if t == nil || t.Meta.ID != p.topicID || int32(p.at.ID) >= t.Meta.Partitions {
+		return nil
+	}
+	log, _ := t.Open(p.at.ID)
+	return log
+}
+
+// sequenceBefore returns the sequence of the record before an offset, or 0 if there is none.
+func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
+	if next == 0 {
+		return 0
+	}
+	return jetstream.Sequence(p.at.ID, next-1)
+}
+
+// Changes counts changes of groups and their positions. While it is the same, so is every Reading.
+func (c *Coordinator) Changes() uint64 { return c.changes.Load() }

@@ -1,0 +1,57 @@
+package conn
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// hungLog is a log whose appends do not return before gate is closed.
+type hungLog struct {
+	memoryLog
+	gate, begun chan struct{}
+}
+
+func (h *hungLog) Append(ctx context.Context, g logdir.Group) error {
+	select {
+	case h.begun <- struct{}{}:
+	default:
+	}
+	<-h.gate
+	return h.memoryLog.Append(ctx, g)
+}
+
+// The client waits for each answer before it sends the next record. That record may join a group that was already answered
+// with TIMEOUT.
+func TestPublishOnAHungDiskAnswersEachSend(t *testing.T) {
+	c, _ := listener(t, 1<<20)
+	c.srv.opt.Publish = time.Second
+	peer := talk(t, c)
+	c.pub.now = 1000
+	log := &hungLog{gate: make(chan struct{}), begun: make(chan struct{}, 1)}
+	p := commitlog.Open(storage.Partition{Topic: "t", TopicID: "one"}, log, commitlog.Options{
+		PublishTimeout: time.Minute, Durable: "disk", Set: commitlog.Settings{MessageBytes: 1 << 20}})
+	t.Cleanup(func() {
+		close(log.gate)
+		p.Close(errcode.New(errcode.ShuttingDown, "", ""))
+	})
+	for i := range 5 {
+		c.pub.rec = record.Record{Value: []byte("v")}
+		c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, p)
+		if i == 0 {
+			<-log.begun
+		}
+		c.box.Expire(1_000_000)
+		if got, err := peer.ReadString('\n'); err != nil || !strings.HasPrefix(got, "-ERR TIMEOUT ") {
+			t.Fatalf("SEND %d is answered %q, %v", i+1, got, err)
+		}
+	}
+}

@@ -1,0 +1,317 @@
+package outbox
+
+import (
+	"fmt"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Answer is the place of one request, or of a run of publishes, in the order of answers. It is the commitlog.Completion
+// of the run.
+type Answer struct {
+	next *Answer
+	box  *Outbox
+	req  Request // does not change while the answer is queued
+
+	// Guarded by box.mu.
+	cost    int // bytes that this answer adds to held
+	settled bool
+	literal []byte  // the answer to a request other than a publish
+	pieces  []Piece // batches that a FETCH returns, sent before literal
+	outcome commitlog.Outcome
+
+	// records counts the records of a run. It is closed if they have no outcome in time.
+	records atomic.Int64
+}
+
+var _ commitlog.EarlyObserver = (*Answer)(nil)
+
+// Request describes a request whose answer is not known yet.
+type Request struct {
+	Partition *commitlog.Partition // gets the records of a publish; nil: not a publish
+	Report    Report               // what the client learns of the outcome
+	Verb      line.Verb
+	Once      bool           // one answer for the whole run, as for PRODUCE
+	Own       bool           // Options.Own gets the offsets
+	Reply     []byte         // reply subject for a JetStream acknowledgement; empty: none
+	Link      commitlog.Link // place in a chain of PRODUCEs
+	Due       int64          // milliseconds since the epoch at which waiting for the outcome ends; 0: never
+	Memory    int            // bytes that the waiting request uses in addition to this
+}
+
+const (
+	// answerBytes is roughly the memory of one answer or acknowledgement, without the data it points to.
+	answerBytes = 256
+	// Up to spareMax answers are kept for reuse, each with buffers of at most spareBytes.
+	spareMax, spareBytes = 4 << 10, 128
+	// recordsClosed is added to a run's count when it was answered without an outcome: no record joins it any more.
+	recordsClosed = 1 << 40
+)
+
+// spares holds a few small answers for reuse.
+type spares struct {
+	first *Answer
+	n     int
+}
+
+// Reserve queues a request that is answered later, with Resolved or Complete. It copies Reply.
+func (b *Outbox) Reserve(r Request) *Answer {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	a := b.pushLocked()
+	r.Reply = append(a.req.Reply, r.Reply...)
+	a.req = r
+	a.records.Store(1)
+	b.holdLocked(a)
+	return a
+}
+
+func (b *Outbox) pushLocked() *Answer {
+	a := b.spare.first
+	if a == nil {
+		a = &Answer{box: b}
+	} else {
+		b.spare = spares{a.next, b.spare.n - 1}
+		*a = Answer{box: b, literal: a.literal[:0], req: Request{Reply: a.req.Reply[:0]}}
+	}
+	if b.tail == nil {
+		b.head = a
+	} else {
+		b.tail.next = a
+	}
+	b.tail = a
+	b.queue++
+	return a
+}
+
+// holdLocked adds the memory of a queued answer to held.
+func (b *Outbox) holdLocked(a *Answer) {
+	a.cost = answerBytes + len(a.req.Reply) + len(a.literal) + a.req.Memory
+	b.held += a.cost
+	b.countLocked()
+}
+
+// Answer queues a complete answer after those of earlier requests.
+func (b *Outbox) Answer(encode func(dst []byte) []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sealed {
+		return
+	}
+	if b.head == nil {
+		b.buf = encode(b.buf)
+		b.countLocked()
+	} else {
+		a := b.pushLocked()
+		a.literal, a.settled = encode(a.literal), true
+		b.holdLocked(a)
+	}
+	b.ready.Signal()
+}
+
+// Join adds a record to the run. It returns false if the run was already answered; the record then needs its own
+// answer.
+func (a *Answer) Join() bool {
+	for {
+		n := a.records.Load()
+		if n >= recordsClosed {
+			return false
+		}
+		if a.records.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+}
+
+// OffsetsAssigned passes the offsets of the connection's own records on, see Options.Own.
+func (a *Answer) OffsetsAssigned(base record.Offset, n int32) {
+	if a.req.Own {
+		a.box.opt.Own(a.req.Partition, base, n)
+	}
+}
+
+// WantsOffsets implements commitlog.EarlyObserver.
+func (a *Answer) WantsOffsets() bool { return a.req.Own }
+
+// Resolved sets the outcome of a run of publishes.
+func (a *Answer) Resolved(o commitlog.Outcome) {
+	b := a.box
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if a.records.Load() >= recordsClosed {
+		return // it was answered as timed out
+	}
+	a.outcome, a.settled = o, true
+	if o.Err == nil && !a.req.Link.Holds() {
+		a.timeOutLocked() // an earlier request of the chain has timed out, although both were written
+	}
+	if b.head == a {
+		b.ready.Signal()
+	}
+}
+
+// TimeOut answers a publish that has no outcome yet. Its records may still be written.
+func (a *Answer) TimeOut() {
+	a.box.mu.Lock()
+	defer a.box.mu.Unlock()
+	a.timeOutLocked()
+	a.box.ready.Signal()
+}
+
+func (a *Answer) timeOutLocked() {
+	a.req.Link.Break() // break the chain before the client gets the error, so that no later publish of the chain is acknowledged
+	n := a.records.Add(recordsClosed) - recordsClosed
+	a.outcome = commitlog.Outcome{N: int(n), Err: errcode.New(errcode.Timeout,
+		fmt.Sprintf("%s has no outcome for the record yet", a.req.Partition.Address()), "it may or may not appear; read the log before sending it again")}
+	if !a.settled && a.req.Link.IsRefused() {
+		a.outcome.Err = commitlog.Broken(a.req.Partition.Address())
+	}
+	a.settled = true
+}
+
+// Expire answers the publishes that are due at nowMS and have no outcome.
+func (b *Outbox) Expire(nowMS int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.expireUnansweredLocked(nowMS)
+	for a := b.head; a != nil; a = a.next {
+		if a.settled || a.req.Partition == nil || a.req.Due == 0 || nowMS < a.req.Due {
+			continue
+		}
+		a.timeOutLocked()
+		b.ready.Signal()
+	}
+}
+
+// collectLocked moves the answers that are due into buf.
+func (b *Outbox) collectLocked() {
+	moved := false
+	for !b.sealed && b.head != nil && b.head.settled && len(b.buf) <= b.opt.Limit && b.head.pieces == nil {
+		a := b.head
+		b.held -= a.cost
+		b.buf = a.append(b.buf)
+		if len(a.req.Reply) > 0 {
+			b.queueAckLocked(a)
+		}
+		b.head = a.next
+		if b.head == nil {
+			b.tail = nil
+		}
+		b.queue--
+		b.reuseLocked(a)
+		moved = true
+	}
+	if moved {
+		b.countLocked()
+		b.freeLocked()
+	}
+}
+
+// reuseLocked keeps an answer for the next request, unless its outcome may still arrive.
+func (b *Outbox) reuseLocked(a *Answer) {
+	if a.records.Load() >= recordsClosed || b.spare.n == spareMax {
+		return
+	}
+	a.req.Partition, a.outcome.Err = nil, nil
+	if cap(a.literal) > spareBytes {
+		a.literal = nil
+	}
+	if cap(a.req.Reply) > spareBytes {
+		a.req.Reply = nil
+	}
+	a.next = b.spare.first
+	b.spare = spares{a, b.spare.n + 1}
+}
+
+// Ack is the outcome of a publish, due on a reply subject.
+type Ack struct {
+	Reply     []byte
+	Topic     string
+	Partition partition.ID
+	Outcome   commitlog.Outcome
+}
+
+// queueAckLocked queues the acknowledgement of a settled publish for the writer and reuses earlier buffers.
+func (b *Outbox) queueAckLocked(a *Answer) {
+	if len(b.acks) < cap(b.acks) {
+		b.acks = b.acks[:len(b.acks)+1]
+	} else {
+		b.acks = append(b.acks, Ack{})
+	}
+	k := &b.acks[len(b.acks)-1]
+	k.Reply, a.req.Reply = a.req.Reply, k.Reply[:0]
+	k.Topic, k.Partition, k.Outcome = a.req.Partition.Name.Topic, a.req.Partition.Name.ID, a.outcome
+	b.held += k.bytes()
+}
+
+// bytes is the memory of a queued acknowledgement.
+func (a *Ack) bytes() int { return answerBytes + len(a.Reply) }
+
+// acknowledge publishes acks and returns the slice for reuse, unless it has grown large.
+func (b *Outbox) acknowledge(acks []Ack) []Ack {
+	b.opt.Acknowledge(acks)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range acks {
+		b.held -= acks[i].bytes()
+		acks[i].Outcome.Err = nil
+		if cap(acks[i].Reply) > spareBytes {
+			acks[i].Reply = nil
+		}
+	}
+	b.countLocked()
+	b.freeLocked()
+	if cap(acks) > spareMax {
+		return nil
+	}
+	return acks
+}
+
+// Unanswered is a publish that gets no answer, as PRODUCE with acks=0. Requests that read wait for its outcome.
+type Unanswered struct {
+	box   *Outbox
+	round uint64
+}
+
+// unanswered counts the Unanswered publishes without an outcome.
+type unanswered struct {
+	open  int
+	due   int64  // when waiting for the last of them ends, in milliseconds since the epoch; 0: never
+	round uint64 // counts how often that has happened
+}
+
+// StartUnanswered counts a publish without an answer until Done or, if due is not 0, until that time in milliseconds
+// since the epoch.
+func (b *Outbox) StartUnanswered(due int64) Unanswered {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.unanswered.open++
+	b.unanswered.due = max(b.unanswered.due, due)
+	return Unanswered{b, b.unanswered.round}
+}
+
+// Done reports that the publish has its outcome.
+func (u Unanswered) Done() {
+	b := u.box
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.unanswered.round != u.round {
+		return
+	}
+	if b.unanswered.open--; b.unanswered.open == 0 {
+		b.freeLocked()
+	}
+}
+
+// expireUnansweredLocked stops waiting for outcomes that are late.
+func (b *Outbox) expireUnansweredLocked(nowMS int64) {
+	if u := &b.unanswered; u.open > 0 && u.due > 0 && nowMS >= u.due {
+		*u = unanswered{round: u.round + 1}
+		b.freeLocked()
+	}
+}

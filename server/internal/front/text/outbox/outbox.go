@@ -1,0 +1,275 @@
+// Package outbox holds the output of one connection: answers in the order of the requests, and frames that may be sent
+// between them. It limits the pending bytes, and one goroutine writes them to the socket.
+//
+// The encode functions that its methods take append to the buffer that is sent next. They run with the outbox locked, one
+// at a time, so they must not block or call the outbox.
+package outbox
+
+import (
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Options configure an Outbox.
+type Options struct {
+	Limit         int            // bytes that may wait for the peer
+	WriteDeadline time.Duration  // longest time for which the peer may accept no bytes
+	Budget        *budget.Budget // counts the pending bytes of all connections; nil: none
+
+	// Acknowledge publishes acknowledgements to their reply subjects. The writer's goroutine calls it.
+	Acknowledge func(acks []Ack)
+	// Own gets the offsets of the records of every Request with Own set, before readers can see them.
+	Own func(p *commitlog.Partition, base record.Offset, n int32)
+}
+
+// Outbox is safe for concurrent use.
+type Outbox struct {
+	opt Options
+
+	mu    sync.Mutex
+	ready *sync.Cond    // the writer waits here
+	freed chan struct{} // closed and replaced when there is room or the queue is empty
+	buf   []byte        // to be written next
+	head  *Answer       // oldest request without an answer in buf
+	tail  *Answer
+	queue int // answers between head and tail
+	held  int // bytes of the answers in queue and acks
+	spare spares
+	acks  []Ack // due on reply subjects: the writer publishes them
+
+	finished bool // no more answers follow: the writer ends after the last byte
+	dead     bool // the socket is of no use any more
+	sealed   bool // the last message is queued: nothing more is accepted, and buf is still sent
+	paused   int  // calls of Pause without Resume
+
+	live       liveBytes
+	receipts   receipts
+	unanswered unanswered
+	pending    pending
+	sent       sent
+}
+
+// sent counts what the peer got.
+type sent struct {
+	messages int64
+	content  int64 // bytes of the headers and payloads of messages
+	bytes    int64 // all bytes
+}
+
+// Sent counts what was sent, and what is pending.
+type Sent struct {
+	Messages int64
+	Content  int64 // bytes of the headers and payloads of messages
+	Bytes    int64 // all bytes
+	Pending  int   // bytes that wait to be sent
+}
+
+// Sent counts what was sent.
+func (b *Outbox) Sent() Sent {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return Sent{Messages: b.sent.messages, Content: b.sent.content, Bytes: b.sent.bytes, Pending: len(b.buf) + b.pending.sending}
+}
+
+// pending counts the memory in use for this connection in addition to buf and held.
+type pending struct {
+	share   budget.Share
+	sending int // bytes that the writer took out of buf and has not sent
+	input   int // bytes of an incomplete command
+}
+
+const (
+	// answersMax is the number of unanswered requests per connection; Options.Limit limits their bytes.
+	answersMax = 1 << 14
+	// Data from the log may fill Options.Limit/logPart, and always logBytes, which is enough to keep the socket busy.
+	// The rest waits in the log. The same amount again can be on its way to the socket.
+	logPart, logBytes = 128, 64 << 10
+	// releaseAfter is how long a feed keeps data from the log in memory while the peer accepts no bytes.
+	releaseAfter = 50 * time.Millisecond
+)
+
+// New returns an empty outbox. Write must be called to send anything.
+func New(o Options) *Outbox {
+	b := &Outbox{opt: o, freed: make(chan struct{})}
+	b.ready = sync.NewCond(&b.mu)
+	b.pending.share.Of = o.Budget
+	return b
+}
+
+// countLocked reports this connection's pending bytes to the budget that all connections share.
+func (b *Outbox) countLocked() {
+	if b.dead {
+		b.pending.share.Set(0)
+		return
+	}
+	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input)
+}
+
+// SetInput sets how many bytes of an incomplete command have arrived, which the budget counts too.
+func (b *Outbox) SetInput(bytes int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pending.input = bytes
+	b.countLocked()
+}
+
+// Counted returns how many bytes of the budget the connection uses.
+func (b *Outbox) Counted() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.pending.share.Counted()
+}
+
+// Send queues a frame that may be sent between two answers.
+func (b *Outbox) Send(encode func(dst []byte) []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sealed {
+		return
+	}
+	b.buf = encode(b.buf)
+	b.countLocked()
+	b.ready.Signal()
+}
+
+// SendLast drops everything that waits and queues the last message to the peer. A frame that is partly sent is completed
+// first. Later messages are ignored.
+func (b *Outbox) SendLast(encode func(dst []byte) []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.sendLastLocked(encode)
+}
+
+func (b *Outbox) sendLastLocked(encode func(dst []byte) []byte) {
+	if b.sealed || b.dead {
+		return
+	}
+	b.sealed = true
+	b.buf, b.live.queued = encode(b.buf[:0]), 0
+	b.receipts.queued = b.receipts.queued[:0]
+	b.freeLocked()
+	b.ready.Signal()
+}
+
+// Finish marks the end of the answers. Write returns after it has sent everything.
+func (b *Outbox) Finish() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.finished = true
+	b.ready.Signal()
+}
+
+// Kill makes Write return at once and releases all callers that wait.
+func (b *Outbox) Kill() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dead, b.buf, b.receipts.queued = true, nil, nil
+	b.countLocked()
+	b.freeLocked()
+	b.ready.Signal()
+}
+
+// Pause makes WaitRoom block until as many calls of Resume. Feeds continue.
+func (b *Outbox) Pause() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.paused++
+}
+
+// Resume ends a Pause.
+func (b *Outbox) Resume() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.paused--
+	b.freeLocked()
+}
+
+// WaitRoom blocks while the peer has too much to take, or while too many requests wait, or too many bytes of them. One
+// request alone is never too much: it may be a long poll, which the next command ends. It reports false when the
+// connection is dead or stop is closed.
+func (b *Outbox) WaitRoom(stop <-chan struct{}) bool {
+	return b.wait(stop, nil, func() bool { return b.paused == 0 && b.hasRoomLocked(b.opt.Limit) })
+}
+
+func (b *Outbox) hasRoomLocked(limit int) bool {
+	waiting := b.queue + len(b.acks)
+	return len(b.buf) <= limit && waiting < answersMax && (b.held <= b.opt.Limit || waiting <= 1)
+}
+
+// HasFeedRoom reports whether a feed may send data from the log now or within a short time. A peer that reads empties
+// the outbox in less time than that.
+func (b *Outbox) HasFeedRoom() bool {
+	b.mu.Lock()
+	b.collectLocked()
+	room := b.hasFeedRoomLocked()
+	b.mu.Unlock()
+	if room {
+		return true
+	}
+	late := time.NewTimer(releaseAfter)
+	defer late.Stop()
+	return b.wait(nil, late.C, b.hasFeedRoomLocked)
+}
+
+// WaitFeedRoom is WaitRoom for data from the log. Its limit is lower, because this data can wait in the log. It ignores
+// Pause: a feed that lags blocks the connection's reader, so the feed itself must not wait for the reader.
+func (b *Outbox) WaitFeedRoom(stop <-chan struct{}) bool {
+	return b.wait(stop, nil, b.hasFeedRoomLocked)
+}
+
+func (b *Outbox) hasFeedRoomLocked() bool {
+	return b.belowFeedLimitLocked() && b.hasRoomLocked(b.feedLimit())
+}
+
+func (b *Outbox) feedLimit() int { return max(b.opt.Limit/logPart, min(b.opt.Limit, logBytes)) }
+
+func (b *Outbox) belowFeedLimitLocked() bool { return len(b.buf)+b.pending.sending <= 2*b.feedLimit() }
+
+// WaitAnswered blocks until every earlier request has its answer, and every earlier publish its outcome. It reports false
+// as WaitRoom does.
+//
+// GET, TOPIC and a SUB for a topic call this first, so that a client that publishes and then reads on one connection
+// sees its own records. PING does not wait: its PONG keeps its place in the order of answers.
+func (b *Outbox) WaitAnswered(stop <-chan struct{}) bool {
+	return b.wait(stop, nil, func() bool { return b.head == nil && b.unanswered.open == 0 })
+}
+
+// WaitUnanswered blocks until every earlier Unanswered publish has its outcome. It reports false as WaitRoom does.
+func (b *Outbox) WaitUnanswered(stop <-chan struct{}) bool {
+	return b.wait(stop, nil, func() bool { return b.unanswered.open == 0 })
+}
+
+// wait blocks until enough returns true. It returns false if the connection cannot continue, or if stop or late comes
+// first.
+func (b *Outbox) wait(stop <-chan struct{}, late <-chan time.Time, enough func() bool) bool {
+	for {
+		b.mu.Lock()
+		if b.dead || b.sealed {
+			b.mu.Unlock()
+			return false
+		}
+		b.collectLocked()
+		if enough() {
+			b.mu.Unlock()
+			return true
+		}
+		freed := b.freed
+		b.mu.Unlock()
+		select {
+		case <-freed:
+		case <-stop:
+			return false
+		case <-late:
+			return false
+		}
+	}
+}
+
+func (b *Outbox) freeLocked() {
+	close(b.freed)
+	b.freed = make(chan struct{})
+}

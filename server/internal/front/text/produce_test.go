@@ -1,0 +1,70 @@
+package conn
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Otherwise a client could fill the connection's memory with control lines.
+func TestNextInChainIgnoresInvalidAddresses(t *testing.T) {
+	var c conn
+	for _, address := range []string{"t/0", strings.Repeat("t", chainBytesMax) + "/0"} {
+		if _, err := c.nextInChain([]byte(address), 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := len(c.pub.chains); n != 1 {
+		t.Errorf("%d chains are remembered", n)
+	}
+}
+
+// An unbroken chain without requests in flight is equivalent to a new one. Broken chains must stay.
+func TestNextInChainDropsUnbrokenChainsAtTheLimit(t *testing.T) {
+	c := conn{box: outbox.New(outbox.Options{Limit: 1 << 20}), lifetime: lifetime{stop: make(chan struct{})}}
+	begin := func(i int) (commitlog.Link, *errcode.Error) { return c.nextInChain(fmt.Appendf(nil, "t/%d", i), 1) }
+	for i := range chainsMax + 1 {
+		l, err := begin(i)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i < 10 {
+			l.Break()
+		}
+	}
+	if n := len(c.pub.chains); n != 11 {
+		t.Errorf("%d are remembered, want those that are broken and the newest", n)
+	}
+	if l, err := begin(3); err != nil || l.Holds() {
+		t.Errorf("a broken chain goes on (%v)", err)
+	}
+	for i := range chainsMax {
+		if l, err := begin(i); err == nil {
+			l.Break()
+		}
+	}
+	if _, err := begin(2 * chainsMax); err == nil || err.Code != errcode.LimitExceeded {
+		t.Errorf("beside %d broken ones: %v", len(c.pub.chains), err)
+	}
+}
+
+func TestCheckBatchSetsAMissingMaxTimestamp(t *testing.T) {
+	var builder record.Builder
+	builder.Reset(nil)
+	for _, at := range []int64{1000, 3000, 2000} {
+		builder.Append(&record.Record{Timestamp: at, Value: []byte("x")})
+	}
+	b := builder.Finish(0, 0)
+	b.SetMaxTimestamp(-1)
+	if err := checkBatch(b); err != nil || b.MaxTimestamp() != 3000 {
+		t.Errorf("largest timestamp %d: %v", b.MaxTimestamp(), err)
+	}
+	if n := testing.AllocsPerRun(10, func() { _ = checkBatch(b) }); n > 0 {
+		t.Errorf("%v allocations for a batch that has it", n)
+	}
+}

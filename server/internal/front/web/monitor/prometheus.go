@@ -1,0 +1,301 @@
+// Package monitor shows the state of the server over HTTP: /metrics for Prometheus, and the pages of NATS servers that
+// monitoring tools read.
+//
+// Values are read when a page is requested. Only the duration of writes is recorded while the server works.
+package monitor
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/admin"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+)
+
+// Source is what the pages show.
+type Source struct {
+	Broker   *broker.Broker
+	Clients  *conn.Server
+	Groups   *groups.Role
+	Identity conn.Identity
+	Address  string // HOST:PORT for clients
+	Start    time.Time
+	Writes   *Writes
+	Bridges  func(context.Context) []bridge.Status // nil: there are none
+	Logger   *slog.Logger
+}
+
+// Writes records the groups of records that are written. It is safe for concurrent use.
+type Writes struct {
+	seconds prometheus.Histogram
+	syncs   prometheus.Histogram
+	bytes   prometheus.Counter
+	records prometheus.Counter
+	failed  prometheus.Counter
+}
+
+// NewWrites returns an empty record.
+func NewWrites() *Writes {
+	return &Writes{
+		seconds: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "trunkline_write_seconds", Help: "Time to write and sync a group of records of one partition.",
+			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16), // 0.1 ms to 3 s
+		}),
+		syncs: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "trunkline_sync_seconds", Help: "Time of one sync of a log to the disk.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
+		}),
+		bytes:   prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_written_bytes_total", Help: "Bytes of record batches written to logs."}),
+		records: prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_written_records_total", Help: "Records written to logs."}),
+		failed:  prometheus.NewCounter(prometheus.CounterOpts{Name: "trunkline_write_errors_total", Help: "Groups of records that were not written, or whose outcome is unknown."}),
+	}
+}
+
+// Observe records one write.
+func (w *Writes) Observe(records, bytes int, took time.Duration, err error) {
+	if err != nil {
+		w.failed.Inc()
+		return
+	}
+	w.seconds.Observe(took.Seconds())
+	w.bytes.Add(float64(bytes))
+	w.records.Add(float64(records))
+}
+
+// ObserveSync records one sync of a log.
+func (w *Writes) ObserveSync(took time.Duration) { w.syncs.Observe(took.Seconds()) }
+
+// desc describes a metric that is read when the page is requested.
+func desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("trunkline_"+name, help, labels, nil)
+}
+
+// bridgeLabels identify an import or export in the configuration.
+var bridgeLabels = []string{"bridge", "direction", "from", "to"}
+
+// The metrics. The number of groups is the only one that users can make large, so no metric has a label for topics or
+// clients.
+var (
+	buildInfo       = desc("build_info", "1, with the version of the server.", "version")
+	up              = desc("ready", "1 if the broker serves, as in /readyz.")
+	connections     = desc("connections", "Open client connections.")
+	connectionsAll  = desc("connections_total", "Client connections since the start.")
+	subscriptions   = desc("subscriptions", "Subscriptions of all clients.")
+	pendingBytes    = desc("pending_bytes", "Bytes that wait to be sent to clients.")
+	slowConsumers   = desc("slow_consumers_total", "Clients that were disconnected because they did not read live messages.")
+	messagesIn      = desc("received_messages_total", "Records and messages that clients have published one by one.")
+	bytesIn         = desc("received_bytes_total", "Bytes received from clients.")
+	messagesOut     = desc("sent_messages_total", "Records and messages delivered to subscriptions.")
+	bytesOut        = desc("sent_bytes_total", "Bytes sent to clients.")
+	topics          = desc("topics", "Topics.")
+	partitions      = desc("partitions", "Partitions that this broker leads by state: online, offline, or opening after a start.", "state")
+	storedBytes     = desc("stored_bytes", "Size of all logs that are open.")
+	brokerUp        = desc("broker_up", "1 if this broker can reach the other one. Only in a cluster.", "broker")
+	metadataUp      = desc("metadata_up", "1 if topics can be created and changed. Only in a cluster.")
+	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
+	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
+	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
+	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
+	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
+	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
+	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
+	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
+	groupGivenUp    = desc("group_given_up_records_total", "Records that the consumer group has given up, because they have failed.", "group")
+	groupSkipped    = desc("group_skipped_records_total", "Records that were deleted before the consumer group read them.", "group")
+	groupLag        = desc("group_lag_records", "Records that the consumer group has not processed.", "group")
+	bridgeUp        = desc("bridge_up", "1 if the import or export copies messages. Absent while it is on standby.", bridgeLabels...)
+	bridgeStandby   = desc("bridge_standby", "1 if another process runs the import or export.", bridgeLabels...)
+	bridgeGivenUp   = desc("bridge_given_up_total", "Messages that can never be copied, and were stored as dead letters.", bridgeLabels...)
+	bridgeMessages  = desc("bridge_messages_total", "Messages that were copied and acknowledged.", bridgeLabels...)
+	bridgeBytes     = desc("bridge_bytes_total", "Size of the payloads of these messages.", bridgeLabels...)
+	bridgeLag       = desc("bridge_lag_messages", "Messages that wait to be copied.", bridgeLabels...)
+	bridgeLooped    = desc("bridge_looped_total", "Messages that were not copied, because they had passed the bridge before.", bridgeLabels...)
+	bridgeDropped   = desc("bridge_dropped_total", "Messages of core subjects that were lost.", bridgeLabels...)
+	groupLagSeconds = desc("group_lag_seconds", "Age of the oldest record that the consumer group has not processed.", "group")
+)
+
+// collector reads all values that are not recorded.
+type collector struct{ Source }
+
+// Describe implements prometheus.Collector. It describes nothing, because the groups and plugins change.
+func (collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(out chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, validLabels(labels)...)
+	}
+	counter := func(d *prometheus.Desc, v int64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), validLabels(labels)...)
+	}
+	gauge(buildInfo, 1, c.Identity.Version)
+	gauge(up, number(c.Broker.Ready() == nil))
+
+	s := c.Clients.Stats()
+	subs, pending := 0, 0
+	for _, one := range s.Open {
+		subs += one.Subscriptions
+		pending += one.Pending
+	}
+	gauge(connections, float64(len(s.Open)))
+	counter(connectionsAll, s.Total)
+	gauge(subscriptions, float64(subs))
+	gauge(pendingBytes, float64(pending))
+	counter(slowConsumers, s.SlowConsumers)
+	counter(messagesIn, s.Sum.MessagesIn)
+	counter(bytesIn, s.Sum.BytesIn)
+	counter(messagesOut, s.Sum.MessagesOut)
+	counter(bytesOut, s.Sum.BytesOut)
+
+	all := c.Broker.Topics()
+	gauge(topics, float64(len(all)))
+	states, stored := c.countPartitions(all)
+	for state, n := range states {
+		gauge(partitions, float64(n), state)
+	}
+	gauge(storedBytes, float64(stored))
+	c.collectProblems(gauge)
+	if c.Broker.InCluster() {
+		now := c.Clients.ClusterInfo(context.Background()) // it has a time limit of its own
+		gauge(metadataUp, number(now.MetadataError == ""))
+		gauge(underReplicated, float64(now.Counts.UnderReplicated))
+		gauge(belowMinInSync, float64(now.Counts.BelowMinInSync))
+		gauge(damaged, float64(now.Counts.Damaged))
+		gauge(leaderless, float64(now.Counts.Leaderless))
+		for _, b := range now.Brokers {
+			gauge(brokerUp, number(b.State == admin.StateRunning), strconv.Itoa(b.ID))
+		}
+	}
+	for _, p := range c.Broker.Plugins() {
+		if p.State == host.StateStopped && p.LastError == "" {
+			continue // it was never needed
+		}
+		gauge(pluginUp, number(p.State == host.StateReady), p.Kind, p.Name)
+		counter(pluginRestarts, int64(p.Restarts), p.Kind, p.Name)
+	}
+	c.collectGroups(gauge, counter)
+	if c.Bridges == nil {
+		return
+	}
+	for _, b := range c.Bridges(context.Background()) { // it has a time limit of its own
+		for _, f := range b.Flows {
+			labels := []string{b.Name, f.Direction, f.From, f.To}
+			if f.State != bridge.StateStandby {
+				gauge(bridgeUp, number(f.State == bridge.StateRunning), labels...)
+			}
+			gauge(bridgeStandby, number(f.State == bridge.StateStandby), labels...)
+			counter(bridgeGivenUp, f.GivenUp, labels...)
+			counter(bridgeMessages, f.Messages, labels...)
+			counter(bridgeBytes, f.Bytes, labels...)
+			counter(bridgeLooped, f.Looped, labels...)
+			counter(bridgeDropped, f.Dropped, labels...)
+			if f.Lag >= 0 {
+				gauge(bridgeLag, float64(f.Lag), labels...)
+			}
+		}
+	}
+}
+
+// validLabels replaces the values that are no UTF-8 by their quoted form, because Prometheus refuses them.
+func validLabels(labels []string) []string {
+	for i, value := range labels {
+		if !utf8.ValidString(value) {
+			labels[i] = strconv.Quote(value)
+		}
+	}
+	return labels
+}
+
+func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
+	ctx, cancel := context.WithTimeout(context.Background(), groupsTime)
+	defer cancel()
+	all := c.Groups.Current()
+	if c.Broker.InCluster() && !all.Runs() {
+		return // another broker has them
+	}
+	list, err := all.List(ctx)
+	if err != nil {
+		c.Logger.Warn("metrics of consumer groups are missing", "err", err)
+		return
+	}
+	for _, g := range list.Groups {
+		gauge(groupMembers, float64(g.Members), g.Name)
+		gauge(groupLag, float64(g.Lag), g.Name)
+		counter(groupGivenUp, g.GivenUp, g.Name)
+		counter(groupSkipped, g.Skipped, g.Name)
+		seconds := 0.0
+		if g.Lag > 0 {
+			lag, err := all.Lag(ctx, g.Name)
+			if err != nil || ctx.Err() != nil {
+				continue // unknown, which is not 0
+			}
+			seconds = lag.LagSeconds
+		}
+		gauge(groupLagSeconds, seconds, g.Name)
+	}
+}
+
+func (c collector) collectProblems(gauge func(d *prometheus.Desc, v float64, labels ...string)) {
+	counts := make(map[string]int)
+	for _, p := range c.Broker.Health().Problems {
+		counts[p.Kind] += p.Count
+	}
+	for _, kind := range broker.ProblemKinds() {
+		gauge(problems, float64(counts[kind]), kind)
+	}
+}
+
+// groupsTime limits how long a page waits for the consumer groups, less than the time limit of a request.
+const groupsTime = 3 * time.Second
+
+// countPartitions counts the partitions that this broker leads.
+func (c collector) countPartitions(all []*broker.Topic) (states map[string]int, bytes int64) {
+	states = map[string]int{"online": 0, "offline": 0, "opening": 0}
+	self := c.Broker.ID()
+	for _, t := range all {
+		for id := range partition.ID(t.Meta.Partitions) {
+			if leader, ok := t.Leader(int(id)); ok && leader != self {
+				continue
+			}
+			p, err := t.Open(id)
+			switch {
+			case err != nil, p != nil && p.Down() != nil:
+				states["offline"]++
+			case p == nil:
+				states["opening"]++
+			default:
+				states["online"]++
+				bytes += p.Log().Stats().Bytes
+			}
+		}
+	}
+	return states, bytes
+}
+
+func number(yes bool) float64 {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+// Metrics returns the page for Prometheus.
+func (s Source) Metrics() http.Handler {
+	r := prometheus.NewRegistry()
+	r.MustRegister(collector{s}, s.Writes.seconds, s.Writes.syncs, s.Writes.bytes, s.Writes.records, s.Writes.failed,
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{PidFn: func() (int, error) { return os.Getpid(), nil }}))
+	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn)})
+}

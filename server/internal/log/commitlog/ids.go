@@ -1,0 +1,205 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+)
+
+// newTracker returns the tracker of the partition's producers and message ids.
+func (p *Partition) newTracker() *dedup.Tracker {
+	o := dedup.Options{
+		Name: p.Name, Timeout: p.opt.PublishTimeout, Logger: p.opt.Logger,
+		Window: func() time.Duration { return p.set.Load().DuplicateWindow },
+	}
+	if p.opt.Durable == durableDisk { // other logs end with the process
+		o.Dir = p.opt.Snapshots
+	}
+	return dedup.New(o)
+}
+
+// NeedsTick reports whether Tick has something to do.
+func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.ids.IsDue() }
+
+// expireIDs frees the memory of old ids and producers.
+func (p *Partition) expireIDs() {
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	p.ids.Expire()
+}
+
+// track passes the result of an append to the tracker. The caller holds turn.
+func (p *Partition) track(l Log, g logdir.Group, from dedup.Origin, err error) {
+	switch {
+	case err == nil:
+		rolled := false
+		if segmented, ok := l.(Copy); ok && g.Base > 0 {
+			base, _ := segmented.SegmentOf(g.Base)
+			rolled = base == g.Base
+		}
+		p.ids.Appended(scanner{l}, g.Bytes, from, rolled)
+	case errors.Is(err, logdir.ErrUnknown):
+		p.ids.Drop()
+	}
+}
+
+// idsUnknown returns the error for a request that cannot be compared with the last records of l.
+func (p *Partition) idsUnknown(l Log, cause error) *errcode.Error {
+	if closed := p.closedBy(); closed != nil {
+		return closed
+	}
+	what := fmt.Sprintf("the ids of the last records in %s are not known yet: %v", p.Address(), cause)
+	if down := l.Stats().Down; down != nil {
+		what = fmt.Sprintf("%s takes no records now: %v", p.Address(), down)
+	}
+	return errcode.Wrap(errcode.StorageUnavailable, cause, what, "nothing was written; try again")
+}
+
+// repetition is a numbered batch that was removed from its group, because the group also has its original.
+type repetition struct {
+	duplicate
+	link Link
+}
+
+// checkSequences removes the numbered batches from g that must not be written. g begins at base. The caller passes the
+// result to resolveRepetitions after the write.
+func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (repeated []repetition) {
+	state, err := p.ids.Current(scanner{l})
+	if err == nil {
+		state.Producers.BeginGroup()
+	}
+	next := base
+	g.removeRequests(func(w *waiter, batch []byte) bool {
+		var v sequence.Verdict
+		switch {
+		case !w.link.Holds():
+			v.Err = Broken(p.Address())
+		case err != nil:
+			v.Err = p.idsUnknown(l, err)
+		default:
+			if v = state.Producers.Admit(batch, next); v.Err != nil {
+				v.Err = p.confirmRefusal(v.Err)
+			}
+		}
+		d := duplicate{w.completion, Outcome{Base: v.Original, N: int(w.n), Duplicate: true}}
+		switch {
+		case v.Err != nil:
+			w.link.Break()
+			w.completion.Resolved(Outcome{N: int(w.n), Err: v.Err})
+		case !v.Duplicate:
+			next += record.Offset(w.n)
+			return false
+		case v.Original >= base:
+			repeated = append(repeated, repetition{d, w.link})
+		default:
+			p.awaitOriginal(g, l, d)
+		}
+		return true
+	})
+	return repeated
+}
+
+// confirmRefusal returns the refusal of a sequence number if this broker is certainly the leader, and otherwise an
+// error that asks for a retry. A replaced leader lacks the newest batches. After its refusal the producer would give
+// new numbers to a batch that the next leader has stored.
+func (p *Partition) confirmRefusal(refusal *errcode.Error) *errcode.Error {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !p.IsReplicated() || f.replica != nil && f.replica.machine.CanPublish(time.Now(), replica.AcksLeader) == nil {
+		return refusal
+	}
+	return errcode.New(errcode.StorageUnknown, refusal.What+", but this leader of "+p.Address()+" may have been replaced", "send the same batch again")
+}
+
+// resolveRepetitions makes the repetitions wait for their originals in g, or fail with the error of its write. They
+// wait for the high watermark even if g does not.
+func (p *Partition) resolveRepetitions(g *writeGroup, l Log, repeated []repetition, err error) {
+	for _, r := range repeated {
+		if err == nil {
+			p.awaitOriginal(g, l, r.duplicate)
+			continue
+		}
+		r.link.Break()
+		r.completion.Resolved(Outcome{N: r.N, Err: p.failure(err)})
+	}
+}
+
+// scanner makes a Log a dedup.Log.
+type scanner struct{ Log }
+
+func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error {
+	for from < end {
+		r, err := l.Reader(ctx, from)
+		for err == nil {
+			var b record.Batch
+			if b, err = r.Next(ctx, end); err == nil {
+				visit(b)
+				err = ctx.Err()
+			}
+			from = max(from, r.Offset())
+		}
+		if r != nil {
+			if _, damaged := errors.AsType[*logdir.CorruptError](err); damaged {
+				from, err = r.Skip(ctx), nil
+			}
+			r.Idle()
+		}
+		switch {
+		case errors.Is(err, logdir.ErrEnd):
+			return nil
+		case errors.Is(err, storage.ErrOffsetOutOfRange) && l.Stats().LogStart > from:
+			from = l.Stats().LogStart // retention has deleted these records
+		case err != nil && !errors.Is(err, logdir.ErrMoved):
+			return err
+		}
+	}
+	return nil
+}
+
+// lastID reads the id of the record before end from the log. It returns the zero ID if there is none.
+func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, error) {
+	if end <= p.Log().Stats().LogStart {
+		return msgid.ID{}, nil
+	}
+	r, err := p.Log().Reader(ctx, end-1)
+	if err != nil {
+		return msgid.ID{}, err
+	}
+	defer r.Idle()
+	b, err := r.Next(ctx, end)
+	if err != nil {
+		return msgid.ID{}, err
+	}
+	var rec record.Record
+	var id msgid.ID
+	for it := record.NewIterator(b); ; id = dedup.IDOf(&rec) {
+		if _, ok := it.Next(&rec); !ok {
+			return id, nil // also for a compressed batch, whose ids are ignored
+		}
+	}
+}
+
+// KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
+func (p *Partition) KeepIDs(ctx context.Context, l Log, to record.Offset) {
+	p.ids.KeepIDs(ctx, scanner{l}, to)
+}
+
+// TrimmedIDs returns the saved ids of deleted records.
+func (p *Partition) TrimmedIDs() TrimmedIDs { return p.ids }
+
+// TrimmedIDs passes the ids of deleted records between replicas. Package dedup describes the methods.
+type TrimmedIDs interface {
+	Export(ctx context.Context, from, end record.Offset) (ids []byte, _ error)
+	Import(ctx context.Context, ids []byte) (next record.Offset, _ error)
+}

@@ -1,0 +1,252 @@
+// Package commitlog runs one partition of a topic. It collects the records of many connections into batches, writes one
+// group at a time to the log, reports the outcomes in order, and wakes readers when the high watermark moves.
+//
+// Each partition has one writer goroutine, from Open to Close. There is no delay to collect more records: a group
+// contains what has arrived while the previous one was synced.
+//
+// Writing and completing are two steps. Written groups are in flight until package replica reports that they are
+// committed. With a single replica that is the case as soon as they are synced.
+//
+// A Partition stays the same object when its leader changes. Its route says whether groups are written here or
+// forwarded.
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+)
+
+// Options configure a partition.
+type Options struct {
+	PublishTimeout time.Duration // how long a publish waits for room or for a plugin
+	Durable        string        // word in acknowledgements of synced records: "disk", or one that the store defines
+	Set            Settings
+	Snapshots      dedup.Dir // of producers and message ids
+	Logger         *slog.Logger
+	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
+}
+
+// Settings can change while a partition runs.
+type Settings struct {
+	MessageBytes int  // bound on key + value + headers of one record
+	AppendTime   bool // records get the time at which their batch is committed
+	Synced       bool // a record is synced before it is acknowledged
+	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
+	DuplicateWindow time.Duration
+	// SegmentBytes is the size of a segment; 0: larger than any group. A group must fit into one segment, unless it is
+	// a single batch.
+	SegmentBytes int64
+}
+
+// groupBytes returns the largest size of a group.
+func (s *Settings) groupBytes() int {
+	if s.SegmentBytes == 0 {
+		return groupBytesMax
+	}
+	return int(min(s.SegmentBytes, groupBytesMax))
+}
+
+// Partition accepts publishes and serves readers. Its methods are safe for concurrent use.
+type Partition struct {
+	Name   storage.Partition
+	opt    Options
+	route  atomic.Pointer[route]
+	outage atomic.Pointer[time.Time] // since when there is no usable leader; nil: there is one
+
+	hw  atomic.Int64 // end of the visible records; changed with truncations.mu held
+	set atomic.Pointer[Settings]
+
+	mu sync.Mutex
+	queue
+	writer sync.WaitGroup
+
+	inFlight    inFlight
+	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
+	truncations truncations
+	watch       watchers
+	ids         *dedup.Tracker // owned by the holder of turn
+	last        lastRecord     // guarded by turn
+}
+
+// queue is the writer's work. Guarded by Partition.mu.
+type queue struct {
+	pending  *writeGroup    // collects new records; nil if there are none
+	full     []*writeGroup  // closed to further records, in order; at most queueGroupsMax
+	spare    []*writeGroup  // groups to use again; at most spareGroupsMax
+	ticked   bool           // Tick was called
+	longer   bool           // the log was opened again and has records above the high watermark
+	returned bool           // a forwarded group is to be sent again
+	closed   *errcode.Error // why publishes are refused, or nil
+	room     chan struct{}  // closed and replaced whenever the writer takes a group
+	work     *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
+}
+
+// Open returns a running partition on l, which this broker leads.
+func Open(name storage.Partition, l Log, o Options) *Partition {
+	p := newPartition(name, route{role: roleLeading, log: l, began: time.Now(), opened: l.Stats().Confirmed}, o)
+	p.writer.Go(p.commitAll)
+	return p
+}
+
+func newPartition(name storage.Partition, r route, o Options) *Partition {
+	p := &Partition{Name: name, opt: o}
+	r.changed = make(chan struct{})
+	p.route.Store(&r)
+	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
+	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
+	p.hw.Store(int64(r.opened))
+	p.set.Store(&o.Set)
+	p.ids = p.newTracker()
+	return p
+}
+
+// HighWatermark returns the end of the visible records. It falls only when Truncations increases.
+func (p *Partition) HighWatermark() record.Offset { return record.Offset(p.hw.Load()) }
+
+// Opened returns the end of the log when its leader began to serve it.
+func (p *Partition) Opened() record.Offset {
+	r := p.route.Load()
+	if r.role != roleLeading {
+		end, _ := r.remote.Opened()
+		return end
+	}
+	return r.opened
+}
+
+// EndAt returns where the log ended at a time when the partition could not be read yet.
+func (p *Partition) EndAt(t time.Time) record.Offset {
+	r := p.route.Load()
+	if r.role != roleLeading {
+		return r.remote.EndAt(t)
+	}
+	return r.opened
+}
+
+// durability returns the word for all records below end: the store's word if they are synced, and otherwise "page". It
+// asks the log and not the setting, which may have changed.
+func (p *Partition) durability(l Log, end record.Offset) string {
+	if l.Durable() >= end || p.opt.Durable != durableDisk {
+		return p.opt.Durable
+	}
+	return durablePage
+}
+
+// Durability returns the word for records that are synced.
+func (p *Partition) Durability() string { return p.opt.Durable }
+
+// Durabilities in acknowledgements, in addition to those that stores define.
+const (
+	durableDisk = "disk"
+	durablePage = "page" // written, not synced
+)
+
+// InMemory reports whether all records are lost when the server ends.
+func (p *Partition) InMemory() bool {
+	if r := p.route.Load(); r.role != roleLeading && !r.isReplicated() {
+		return r.remote.Durability() != durableDisk
+	}
+	return p.opt.Durable != durableDisk
+}
+
+// Alter changes the settings for new records.
+func (p *Partition) Alter(s Settings) { p.set.Store(&s) }
+
+// Tick lets the writer roll an aged segment and free the memory of old ids when no records arrive.
+func (p *Partition) Tick() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ticked = true
+	p.work.Signal()
+}
+
+// Address returns the partition's name for clients: "orders/2".
+func (p *Partition) Address() string { return fmt.Sprintf("%s/%d", p.Name.Topic, p.Name.ID) }
+
+// MessageBytes returns the largest total size of key, value and headers of one record.
+func (p *Partition) MessageBytes() int { return p.set.Load().MessageBytes }
+
+// Log returns the leader's log, which readers may read up to the high watermark. Callers do not keep it.
+func (p *Partition) Log() Log { return p.route.Load().log }
+
+// MissingFiles describes the lost files of a partition without other replicas, or returns nil.
+func (p *Partition) MissingFiles() error {
+	files, ok := p.Log().(Copy)
+	if !ok || p.IsReplicated() {
+		return nil
+	}
+	switch stats, segment := files.Stats(), files.MissingFile(); {
+	case errors.Is(stats.Down, storage.ErrDataMissing):
+		return stats.Down
+	case segment != nil:
+		return segment
+	case files.LostStart():
+		return fmt.Errorf("%s has lost its segments before offset %d without a trim", p.Address(), stats.LogStart)
+	}
+	return nil
+}
+
+// Drain refuses new publishes, writes the pending ones, and returns when the writer has ended.
+func (p *Partition) Drain(reason *errcode.Error) { p.stop(reason, false) }
+
+// Close refuses new publishes and completes the pending ones with reason, without writing them. A group that is being
+// written is finished first. Close returns when the writer has ended. It is safe to call it twice.
+// A Replica must have got the event Closed before.
+func (p *Partition) Close(reason *errcode.Error) { p.stop(reason, true) }
+
+func (p *Partition) stop(reason *errcode.Error, discard bool) {
+	p.mu.Lock()
+	if p.closed == nil {
+		p.closed = reason
+	}
+	var dropped []*writeGroup
+	if discard {
+		dropped = p.full
+		if p.pending != nil {
+			dropped = append(dropped, p.pending)
+		}
+		p.full, p.pending = nil, nil
+	}
+	p.wakePublishersLocked()
+	p.work.Broadcast()
+	p.mu.Unlock()
+	p.inFlight.mu.Lock()
+	p.inFlight.closed = reason
+	p.inFlight.changed.Broadcast()
+	p.inFlight.mu.Unlock()
+	if remote := p.route.Load().remote; remote != nil {
+		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
+		defer late.Stop()
+	}
+	p.ids.Stop()
+	for _, g := range dropped {
+		g.complete(Outcome{Err: reason})
+		g.free()
+	}
+	p.writer.Wait()
+	p.turn.Lock()
+	p.ids.Save()
+	p.turn.Unlock()
+	p.watch.wake()
+}
+
+func (p *Partition) wakePublishersLocked() {
+	close(p.room)
+	p.room = make(chan struct{})
+}
+
+// closedBy returns why the partition was closed, or nil.
+func (p *Partition) closedBy() *errcode.Error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.closed
+}

@@ -1,0 +1,302 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+)
+
+// Replica connects the log of this broker with the state machine of package replica. It carries out the effects on the
+// log and on publishers, and passes the others to its Driver. It is safe for concurrent use.
+type Replica struct {
+	part    *Partition
+	log     Log
+	copy    Copy             // the same log; nil: there are no other replicas
+	driver  Driver           // nil like copy
+	machine *replica.Replica // guarded by inFlight.mu
+	written func()           // for logdir.Group
+}
+
+// Driver does the work of a Replica that needs other brokers or the metadata store. Only Confirm may block.
+type Driver interface {
+	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
+	Queue(e replica.Effect)
+	// Written reports that the leader has new records for its followers.
+	Written()
+	// Failed reports that the log has refused an append of the leader.
+	Failed(err error)
+	// Damaged reports damage in the leader's log. It returns whether the leader will resign.
+	Damaged(damage *logdir.CorruptError) bool
+	// Confirm returns nil if no other leader has committed records before the call. It may wait for other brokers.
+	Confirm(ctx context.Context) error
+}
+
+// soleReplica returns a leader without followers. The store has stored the log's epoch.
+func (p *Partition) soleReplica(l Log) *Replica {
+	self, next, epoch := replica.Incarnation{Broker: 1, Number: 1}, l.End(), l.Epoch()
+	m := replica.New(self, replica.Settings{MinInSync: 1}, replica.Log{Next: next, HighWatermark: next, Epoch: epoch - 1})
+	alone := replica.Assignment{Version: 1, Epoch: epoch, Leader: self, Replicas: []int32{self.Broker}, InSync: []replica.Incarnation{self}}
+	for _, e := range []replica.Event{replica.Assigned{Assignment: alone, Latest: true}, replica.EpochStored{Epoch: epoch}} {
+		if _, err := m.Step(time.Now(), e); err != nil {
+			panic(fmt.Sprintf("a leader without followers refuses %T: %v", e, err))
+		}
+	}
+	return &Replica{part: p, log: l, machine: m}
+}
+
+// Attachment describes an open and checked log.
+type Attachment struct {
+	Log           Copy
+	Driver        Driver
+	Self          replica.Incarnation
+	Settings      replica.Settings
+	Assignment    replica.Assignment // the latest
+	Lease         time.Time
+	HighWatermark record.Offset // a lower bound
+	Epoch         record.Epoch  // the highest that an earlier Replica of this process has seen, or -1
+}
+
+// Attach makes a log the replica of this broker. An earlier Replica must have got the event Closed.
+func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) {
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	p.ids.Drop() // recovery may have changed the log
+	starts, err := a.Log.Epochs(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the leader epochs: %w", err)
+	}
+	state := replica.Log{Next: a.Log.End(), HighWatermark: max(a.HighWatermark, a.Log.LogStart()), Epoch: a.Epoch}
+	for _, s := range starts {
+		state.Epochs = append(state.Epochs, replica.EpochStart{Epoch: s.Epoch, Start: s.Start})
+		state.Epoch = max(state.Epoch, s.Epoch)
+	}
+	r := &Replica{part: p, log: a.Log, copy: a.Log, driver: a.Driver, machine: replica.New(a.Self, a.Settings, state)}
+	r.written = r.reportWritten
+	a.Log.LimitRetention(func() record.Offset {
+		if p.IsRemote() {
+			return 0 // a follower deletes only what its leader has deleted
+		}
+		return p.HighWatermark()
+	})
+	_, _ = r.machine.Step(time.Now(), replica.Lease{Until: a.Lease}) // cannot fail
+	p.inFlight.mu.Lock()
+	p.inFlight.replica = r
+	_, err = r.stepUnlock(replica.Assigned{Assignment: a.Assignment, Latest: true})
+	return r, err
+}
+
+// Step passes an event to the state machine, and carries out its effects. For replica.Requested it returns the answer.
+func (r *Replica) Step(e replica.Event) (answer replica.Effect, _ error) {
+	r.part.inFlight.mu.Lock()
+	return r.stepUnlock(e)
+}
+
+// stepUnlock is Step for a caller that holds inFlight.mu. It releases the lock.
+func (r *Replica) stepUnlock(e replica.Event) (replica.Effect, error) {
+	p := r.part
+	hw, before := p.HighWatermark(), p.route.Load()
+	answer, err := r.stepLocked(e)
+	if r.driver != nil && p.inFlight.replica == r {
+		r.applyRoleLocked()
+	}
+	moved, rerouted := hw != p.HighWatermark(), before != p.route.Load()
+	p.completeLocked()
+	p.inFlight.mu.Unlock()
+	if rerouted {
+		p.refuseFenced()
+	}
+	if moved || rerouted {
+		p.watch.wake()
+	}
+	return answer, err
+}
+
+func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ error) {
+	effects, err := r.machine.Step(time.Now(), event)
+	var next replica.Event
+	for _, effect := range effects {
+		switch e := effect.(type) {
+		case replica.Append: // the caller has the records
+		case replica.StoreEpoch: // the metadata store has the epoch, and append stores it in the log before its first record
+			next = replica.EpochStored{Epoch: e.Epoch}
+		case replica.MoveHighWatermark:
+			if r.machine.IsLeader() {
+				r.part.raiseHighWatermark(r.log, e.Next)
+			}
+		case replica.Answer:
+			r.part.answerLocked(r.log, e)
+		case replica.Abandon:
+			r.part.abandonLocked()
+		case replica.SendRecords, replica.SendDivergence, replica.SendStart:
+			answer = e
+		default:
+			r.driver.Queue(e)
+		}
+	}
+	if next != nil {
+		return r.stepLocked(next)
+	}
+	return answer, err
+}
+
+// applyRoleLocked makes the route follow the state machine.
+func (r *Replica) applyRoleLocked() {
+	p, m := r.part, r.machine
+	next := *p.route.Load()
+	switch {
+	case next.role == roleLeading && !m.IsLeader():
+		next.role = roleElected
+		p.rerouteLocked(next)
+	case next.role == roleLeading && next.driver == nil: // it was the only replica
+		next.driver, next.handing = r.driver, false
+		p.rerouteLocked(next)
+	case next.role == roleElected && m.IsLeader() && m.Epoch() == next.epoch:
+		next.role, next.log, next.since, next.driver = roleLeading, r.log, next.epoch, r.driver
+		p.outage.Store(nil)
+		p.rerouteLocked(next)
+	}
+	if next.role == roleLeading && next.began.IsZero() && m.ServesReaders() {
+		p.raiseHighWatermark(r.log, m.HighWatermark())
+		next.began, next.opened = time.Now(), m.HighWatermark()
+		p.rerouteLocked(next)
+	}
+}
+
+// Inspect calls look with the state machine, which look must not change or keep.
+func (r *Replica) Inspect(look func(m *replica.Replica)) {
+	r.part.inFlight.mu.Lock()
+	defer r.part.inFlight.mu.Unlock()
+	look(r.machine)
+}
+
+// SetHanding makes publishes and reads wait, because the leader is handing over, or ends that.
+func (r *Replica) SetHanding(on bool) {
+	p := r.part
+	p.inFlight.mu.Lock()
+	defer p.inFlight.mu.Unlock()
+	if next := *p.route.Load(); next.role == roleLeading && next.handing != on {
+		next.handing = on
+		p.rerouteLocked(next)
+	}
+}
+
+// IsDrained reports whether the leader writes nothing, and all its records are committed.
+func (r *Replica) IsDrained() bool {
+	f := &r.part.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.firstLocked(groupWriting) == nil && r.machine.HighWatermark() == r.machine.End()
+}
+
+// reportWritten lets followers fetch the leader's newest group while the leader syncs it.
+func (r *Replica) reportWritten() {
+	r.part.inFlight.mu.Lock()
+	_, _ = r.stepUnlock(replica.Appended{Next: r.machine.End()}) // a closed replica has abandoned the group
+	r.driver.Written()
+}
+
+// Recent calls send with the batches from an offset on if they are still in memory, and reports whether they are. They
+// end at or below next, which must be written, and are together no larger than one group.
+func (r *Replica) Recent(from, next record.Offset, send func(batches [][]byte)) bool {
+	var room [inFlightMax]*writeGroup
+	held, size := room[:0], 0
+	f := &r.part.inFlight
+	f.mu.Lock()
+	for _, g := range f.groups {
+		if g.state != groupWriting && g.state != groupWritten || g.base != from || g.next <= from || g.next > next {
+			continue
+		}
+		if size += len(g.buf); size > groupBytesMax && len(held) > 0 {
+			break
+		}
+		g.readers.Add(1)
+		held, from = append(held, g), g.next
+	}
+	f.mu.Unlock()
+	if len(held) == 0 {
+		return false
+	}
+	batches := make([][]byte, len(held))
+	for i, g := range held {
+		batches[i] = g.buf
+	}
+	send(batches)
+	for _, g := range held {
+		r.part.reuse(g)
+	}
+	return true
+}
+
+// append writes a group for a leader or a follower. The caller holds Partition.turn.
+func (r *Replica) append(ctx context.Context, g logdir.Group, from dedup.Origin) error {
+	if r.copy != nil {
+		if err := r.copy.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {
+			return err
+		}
+	}
+	err := r.log.Append(ctx, g)
+	r.part.track(r.log, g, from, err)
+	return err
+}
+
+// appendFailed reports the error of an append to the state machine.
+func (r *Replica) appendFailed(err error) {
+	if errors.Is(err, logdir.ErrUnknown) {
+		_, _ = r.Step(replica.Closed{})
+	} else {
+		_, _ = r.Step(replica.NotAppended{})
+	}
+}
+
+// Receive appends the leader's answer to the log of a follower. g is empty, or has the batches of the only run. If roll
+// is true, they begin a new segment.
+func (r *Replica) Receive(ctx context.Context, e replica.Received, g logdir.Group, roll bool) error {
+	r.part.turn.Lock()
+	defer r.part.turn.Unlock()
+	_, err := r.Step(e)
+	if err != nil {
+		return err
+	}
+	if roll {
+		err = r.copy.Roll(ctx)
+	}
+	if err == nil && len(g.Bytes) > 0 {
+		from := dedup.Replicated
+		if g.Next <= e.HighWatermark { // this follower is catching up
+			from = dedup.Old
+		}
+		err = r.append(ctx, g, from)
+	}
+	if err != nil {
+		r.appendFailed(err)
+		return err
+	}
+	if _, err = r.Step(replica.Appended{Next: g.Next}); err == nil {
+		_, err = r.Step(replica.Synced{Next: g.Next})
+	}
+	return err
+}
+
+// Cut makes the log of a follower end at an offset, for the effects Truncate and Restart. After an error, the caller
+// closes the Replica.
+func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
+	r.part.turn.Lock()
+	defer r.part.turn.Unlock()
+	if next <= r.log.LogStart() || next > r.log.End() {
+		err = r.copy.Restart(ctx, next)
+	} else {
+		err = r.copy.CutBack(ctx, next)
+	}
+	r.part.last.next = -1
+	r.part.ids.Drop()
+	if end := r.log.End(); err == nil && end != next {
+		err = fmt.Errorf("the log was cut at %d, because %d is inside a batch", end, next)
+	}
+	return err
+}

@@ -1,0 +1,318 @@
+// Package cursor reads one partition record by record, from any position up to the high watermark. GET and
+// subscriptions use it.
+//
+// It decompresses batches in a stream, within limits. The partition's log has already checked them. Damage is returned
+// as a logdir.CorruptError, which the caller reports and then passes with Skip. Only one goroutine may use a Cursor;
+// the package starts none.
+package cursor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Filter selects the records that a cursor returns.
+type Filter interface {
+	// Next returns the first selected record at or after from and below the high watermark, and false if there is none.
+	Next(ctx context.Context, from record.Offset) (record.Offset, bool, error)
+	// Missing reports that the log does not have the record off, which Next has returned.
+	Missing(ctx context.Context, off record.Offset)
+	// Newest returns the nth last selected record, or the oldest one if there are fewer. It returns the high watermark
+	// if there is none.
+	Newest(ctx context.Context, n int64) (record.Offset, error)
+}
+
+// Cursor walks one partition.
+type Cursor struct {
+	part        *commitlog.Partition
+	reader      commitlog.Reader // nil before the first read, and after the log was re-opened
+	next        record.Offset
+	truncations uint64 // of the partition, when the cursor last looked
+	batch       codec.Reader
+	in          bool   // batch has unread records
+	filter      Filter // nil: all records are selected
+}
+
+// New returns a cursor whose first record is the one at offset next, or the first one after it.
+func New(p *commitlog.Partition, next record.Offset) Cursor {
+	return Cursor{part: p, next: next, truncations: p.Truncations()}
+}
+
+// Select makes the cursor skip all records that f does not select; nil selects all. Call it before the first read.
+func (c *Cursor) Select(f Filter) { c.filter = f }
+
+// SeekNewest moves a cursor with a filter to the nth last selected record. It does not move other cursors.
+func (c *Cursor) SeekNewest(ctx context.Context, n int64) *errcode.Error {
+	if c.filter == nil {
+		return nil
+	}
+	off, err := c.filter.Newest(ctx, n)
+	if err != nil {
+		return ReadFailed(c.part, err)
+	}
+	c.next = off
+	return nil
+}
+
+// Partition returns the cursor's partition.
+func (c *Cursor) Partition() *commitlog.Partition { return c.part }
+
+// Offset returns the offset at which the next read starts.
+func (c *Cursor) Offset() record.Offset { return c.next }
+
+// Record returns the next selected record below the offset end, and false if there is none yet. end must not be above
+// the high watermark. The record aliases the cursor's buffer until the next call. If the log was truncated below the
+// cursor's position, Record returns a *commitlog.TruncatedError once and continues at the end of the log.
+func (c *Cursor) Record(ctx context.Context, end record.Offset, r *record.Record) (record.Offset, bool, error) {
+	if n := c.part.Truncations(); n != c.truncations {
+		if err := c.handleTruncation(n); err != nil {
+			return 0, false, err
+		}
+		end = min(end, c.part.HighWatermark())
+	}
+	if c.filter != nil {
+		return c.selected(ctx, end, r)
+	}
+	return c.read(ctx, end, r)
+}
+
+// Buffered returns the next record like Record, but only if that needs neither I/O nor a decompression.
+func (c *Cursor) Buffered(end record.Offset, r *record.Record) (record.Offset, bool) {
+	if !c.in || c.batch.Packed() || c.filter != nil || c.next >= end || c.part.Truncations() != c.truncations {
+		return 0, false
+	}
+	return c.inBatch(end, r)
+}
+
+// inBatch returns the next record of the current batch, and false if it has no more below end.
+func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bool) {
+	for {
+		off, ok := c.batch.Next(r)
+		switch {
+		case !ok || off >= end:
+			return off, false
+		case off >= c.next:
+			c.next = off + 1
+			return off, true
+		}
+	}
+}
+
+// seekRecords is the number of records that are read and skipped rather than searching the next one in the log.
+const seekRecords = 100
+
+// selected returns the next selected record below end.
+func (c *Cursor) selected(ctx context.Context, end record.Offset, r *record.Record) (record.Offset, bool, error) {
+	for {
+		next, ok, err := c.filter.Next(ctx, c.next)
+		if err != nil {
+			return 0, false, err
+		}
+		if !ok || next >= end {
+			c.idle()
+			c.next = max(c.next, end)
+			return 0, false, nil
+		}
+		if c.reader != nil && next > c.reader.Offset() && (next > c.reader.Offset()+seekRecords || c.reader.Offset() < c.part.Log().LogStart()) {
+			c.Release() // the records in between are many, or were deleted
+		}
+		c.next = next
+		off, ok, err := c.read(ctx, end, r)
+		if err != nil || ok && off == next {
+			return off, ok, err
+		}
+		c.filter.Missing(ctx, next)
+		c.Release()
+		c.next = next + 1
+	}
+}
+
+// idle releases the cursor's buffers, but not its place in the log.
+func (c *Cursor) idle() {
+	if c.reader != nil {
+		c.reader.Idle()
+	}
+	c.batch.Close()
+	c.in = false
+}
+
+// read returns the next record below end.
+func (c *Cursor) read(ctx context.Context, end record.Offset, r *record.Record) (record.Offset, bool, error) {
+	for {
+		if c.in {
+			off, ok := c.inBatch(end, r)
+			if ok {
+				return off, true, nil
+			}
+			if off >= end {
+				return 0, false, nil
+			}
+			c.in = false
+			if err := c.batch.Err(); err != nil {
+				return 0, false, &logdir.CorruptError{Partition: c.part.Name, Offset: c.next, Err: err}
+			}
+			c.next = max(c.next, c.reader.Offset())
+		}
+		if c.next >= end {
+			c.idle()
+			return 0, false, c.moveBack(c.part.HighWatermark()) // the log may have been truncated just before New
+		}
+		if err := c.fetch(ctx, end); err != nil {
+			return 0, false, err
+		}
+	}
+}
+
+// handleTruncation handles truncations of the log since the last call. Earlier buffers become invalid.
+func (c *Cursor) handleTruncation(n uint64) error {
+	end, _ := c.part.TruncatedSince(c.truncations)
+	c.truncations = n
+	c.Release()
+	return c.moveBack(end)
+}
+
+// moveBack moves a cursor from beyond the end of the log to its end and returns a TruncatedError.
+func (c *Cursor) moveBack(end record.Offset) error {
+	if c.next <= end {
+		return nil
+	}
+	err := &commitlog.TruncatedError{Partition: c.part.Name, End: end, Stood: c.next}
+	c.next = end
+	return err
+}
+
+func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
+	if c.reader == nil {
+		r, err := c.part.Records(ctx, c.next)
+		if errors.Is(err, logdir.ErrMoved) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		c.reader = r
+	}
+	b, err := c.reader.Next(ctx, end)
+	switch {
+	case errors.Is(err, logdir.ErrMoved):
+		c.reader = nil
+		return nil
+	case err != nil:
+		return err
+	}
+	if b.Control() { // Kafka's markers are no records
+		c.next = max(c.next, b.NextOffset())
+		return nil
+	}
+	c.batch.Reset(b, int(codec.BatchLimit(len(b)))) // message.bytes bounds a batch as it is sent, and may have changed since
+	c.in = true
+	return nil
+}
+
+// Release releases the cursor's buffers until the next read. Data that Record has returned becomes invalid.
+func (c *Cursor) Release() {
+	c.idle()
+	c.reader = nil
+}
+
+// Advance moves forward to off, because the records before it are gone.
+func (c *Cursor) Advance(off record.Offset) {
+	if off > c.next {
+		c.Release()
+		c.next = off
+	}
+}
+
+// Skip continues behind damaged data.
+func (c *Cursor) Skip(ctx context.Context) {
+	c.in = false
+	if c.reader != nil {
+		c.next = max(c.next, c.reader.Skip(ctx))
+	}
+}
+
+// Seek resolves a position in a partition; none is the default position.
+func Seek(ctx context.Context, p *commitlog.Partition, pos address.Position, none address.PositionKind, nowMS int64) (record.Offset, *errcode.Error) {
+	if pos.Kind == address.None {
+		pos.Kind = none
+	}
+	if err := p.Refresh(ctx); err != nil {
+		return 0, err
+	}
+	return SeekBelow(ctx, p, pos, p.HighWatermark(), nowMS)
+}
+
+// SeekBelow resolves a position as it was when the partition ended at end.
+func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position, end record.Offset, nowMS int64) (record.Offset, *errcode.Error) {
+	stats := p.Log().Stats()
+	if stats.Down != nil {
+		return 0, errcode.Wrap(errcode.StorageUnavailable, stats.Down, fmt.Sprintf("%s cannot be read now", p.Address()), "try again")
+	}
+	switch pos.Kind {
+	case address.Earliest:
+		return stats.LogStart, nil
+	case address.Latest:
+		return end, nil
+	case address.LastN:
+		return max(stats.LogStart, end-record.Offset(pos.N)), nil
+	case address.Offset:
+		if off := record.Offset(pos.N); off >= stats.LogStart && off <= end {
+			return off, nil
+		}
+		return 0, pos.OutOfRange(p.Address(), stats.LogStart, end)
+	case address.Ago:
+		return seekTime(ctx, p, nowMS-pos.Ago.Milliseconds(), end)
+	default:
+		return seekTime(ctx, p, pos.N, end)
+	}
+}
+
+// seekTime finds the first record not older than ms. An index returns an offset near it, and the records from there are
+// read.
+func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, *errcode.Error) {
+	cur := New(p, p.Log().FirstSince(ctx, ms))
+	var r record.Record
+	for {
+		off, ok, err := cur.Record(ctx, end, &r)
+		var damage *logdir.CorruptError
+		switch {
+		case errors.As(err, &damage):
+			cur.Skip(ctx)
+		case err != nil:
+			return 0, ReadFailed(p, err)
+		case !ok:
+			return end, nil
+		case r.Timestamp >= ms:
+			return off, nil
+		}
+	}
+}
+
+// ReadFailed returns the protocol error for a failed read.
+func ReadFailed(p *commitlog.Partition, err error) *errcode.Error {
+	var damage *logdir.CorruptError
+	var truncated *commitlog.TruncatedError
+	switch {
+	case errors.As(err, &truncated):
+		end := address.AppendAddress(nil, p.Name.Topic, p.Name.ID, truncated.End)
+		return errcode.Wrap(errcode.OffsetOutOfRange, err,
+			fmt.Sprintf("%s ends there since its disk failed; offsets %d to %d were not synced and are gone", end, truncated.End, truncated.Stood-1),
+			fmt.Sprintf("go on at %s", end))
+	case errors.As(err, &damage):
+		return errcode.Wrap(errcode.Corrupt, err,
+			fmt.Sprintf("%s is damaged", address.AppendAddress(nil, p.Name.Topic, p.Name.ID, damage.Offset)),
+			"read from a later offset")
+	case errors.Is(err, storage.ErrOffsetOutOfRange):
+		return errcode.Wrap(errcode.OffsetOutOfRange, err, fmt.Sprintf("%s does not hold that offset", p.Address()), "read from @earliest or @latest")
+	}
+	return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s cannot be read now", p.Address()), "try again")
+}

@@ -1,0 +1,177 @@
+// Package subjectindex finds records by subject. It serves topics that record many subjects, each in the header
+// Nats-Subject of its records.
+//
+// Publishing is not involved: an Index reads the log behind the writer. It divides the offsets into ranges. A complete
+// range is one immutable file, and the newest range, the tail, is in memory. All files can be built again from the log,
+// so they are not synced, and a damaged one is replaced. Offsets that have no record, for example after compaction, do
+// no harm.
+//
+// One goroutine of the Set indexes the partitions that were given to Follow. The others are indexed by the first request
+// that needs them.
+package subjectindex
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+const (
+	// followTick is how often the Set looks for new records.
+	followTick = time.Second
+	// idleTicks is the number of ticks after which an unused index releases its memory.
+	idleTicks = 300
+)
+
+// Set holds the indexes of all partitions that were asked for.
+type Set struct {
+	dir     string
+	log     *slog.Logger
+	records record.Offset // offsets in a range
+	stop    func()        // ends the task of Follow
+	tasks   sync.WaitGroup
+
+	mu      sync.Mutex
+	indexes map[storage.Partition]*Index
+}
+
+// NewSet returns a set that has its files in dir, a directory of its own.
+func NewSet(dir string, log *slog.Logger) *Set {
+	return &Set{dir: dir, log: log, records: rangeRecords, stop: func() {}, indexes: make(map[storage.Partition]*Index)}
+}
+
+// Of returns the index of a partition. It is the same one in each call.
+func (s *Set) Of(p *commitlog.Partition) *Index {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.indexes[p.Name]
+	if x == nil || x.part != p {
+		x = &Index{
+			part: p, dir: filepath.Join(s.dir, p.Name.TopicID, strconv.Itoa(int(p.Name.ID))), records: s.records, logger: s.log, turn: make(chan struct{}, 1),
+		}
+		s.indexes[p.Name] = x
+	}
+	return x
+}
+
+// all returns all indexes.
+func (s *Set) all() []*Index {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.indexes))
+}
+
+// Topic is a topic that records subjects.
+type Topic struct {
+	ID         string
+	Partitions []*commitlog.Partition // those that are open
+}
+
+// Follow starts to index topics soon after their records are written. list returns these topics; it is called every
+// second until Close. Follow removes the files of all other topics. Call it at most once.
+func (s *Set) Follow(list func() []Topic) {
+	ctx, stop := context.WithCancel(context.Background())
+	s.stop = stop
+	s.tasks.Go(func() {
+		tick := time.NewTicker(followTick)
+		defer tick.Stop()
+		for s.removeOthers(list()); ; {
+			s.look(ctx, list())
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+// removeOthers removes the files of topics that do not exist any more, or do not record subjects.
+func (s *Set) removeOthers(topics []Topic) {
+	entries, _ := os.ReadDir(s.dir) // an error will be reported when an index writes its files
+	for _, e := range entries {
+		if !slices.ContainsFunc(topics, func(t Topic) bool { return t.ID == e.Name() }) {
+			_ = os.RemoveAll(filepath.Join(s.dir, e.Name()))
+		}
+	}
+}
+
+// look indexes new records of topics, and releases what is no longer used.
+func (s *Set) look(ctx context.Context, topics []Topic) {
+	for _, x := range s.all() {
+		x.followed = false // another broker may lead the partition now
+	}
+	for _, t := range topics {
+		for _, p := range t.Partitions {
+			s.Of(p).followed = true
+		}
+	}
+	for _, x := range s.all() {
+		if errors.Is(x.part.Log().Stats().Down, logdir.ErrClosed) {
+			s.drop(ctx, x)
+			continue
+		}
+		err := x.look(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		text := ""
+		if err != nil {
+			text = err.Error()
+		}
+		if text != "" && text != x.fault {
+			s.log.Warn("records are not indexed by subject; will retry", "partition", x.part.Name.Address(), "err", err)
+		}
+		x.fault = text
+	}
+}
+
+// drop removes the index of a deleted topic.
+func (s *Set) drop(ctx context.Context, x *Index) {
+	if x.lock(ctx) != nil {
+		return
+	}
+	x.closed = true
+	x.unlock()
+	s.mu.Lock()
+	if s.indexes[x.part.Name] == x {
+		delete(s.indexes, x.part.Name)
+	}
+	s.mu.Unlock()
+	_ = os.RemoveAll(x.dir)
+	_ = os.Remove(filepath.Dir(x.dir)) // fails while other partitions have files
+}
+
+// closeTimeout limits how long Close writes files. Records that are in none are read from the log again.
+const closeTimeout = 2 * time.Second
+
+// Close writes the newest ranges, so that the next start need not read their records again. The partitions must still
+// be open. Requests that are still running return an error.
+func (s *Set) Close() {
+	s.stop()
+	s.tasks.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	for _, x := range s.all() {
+		if x.lock(ctx) != nil {
+			continue
+		}
+		if err := x.release(ctx); err != nil {
+			s.log.Warn("subject index was not saved; the next start builds it again", "partition", x.part.Name.Address(), "err", err)
+		}
+		x.closed = true
+		x.unlock()
+	}
+}
