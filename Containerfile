@@ -8,6 +8,7 @@ FROM scratch
 ARG TARGETARCH
 COPY bin/dist/${TARGETARCH}/usr/bin/ /usr/bin/
 COPY bin/dist/${TARGETARCH}/etc/trunkline/ /etc/trunkline/
+COPY bin/dist/${TARGETARCH}/usr/share/doc/ /usr/share/doc/
 COPY --chown=65532:65532 bin/dist/${TARGETARCH}/var/lib/ /var/lib/
 # These go before the configuration file: inside a container, the loopback address cannot be reached from outside.
 ENV TRUNKLINE_LISTEN=0.0.0.0:8765 TRUNKLINE_HTTP=0.0.0.0:8766

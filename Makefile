@@ -1,4 +1,4 @@
-# Trunkline. A bare Debian 12 with Go, make, git and gcc is enough: what tests need beside them, make test installs.
+# Trunkline. make help lists the targets. Go, make and git are enough for make build and make test.
 
 GO      ?= go
 MODULE  := github.com/trunkline-mq/trunkline
@@ -9,8 +9,9 @@ STATICCHECK            := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PROTOC_GEN_GO          := v1.36.12
 PROTOC_GEN_GO_GRPC     := v1.6.2
 
-# Programs that tests run, and the Debian packages that have them.
+# Programs that make test-all needs, and the Debian packages that have them.
 TEST_PACKAGES = $(strip \
+	$(if $(shell command -v gcc 2>/dev/null),,gcc libc6-dev) \
 	$(if $(shell nc -h 2>&1 | grep OpenBSD),,netcat-openbsd) \
 	$(if $(shell command -v curl 2>/dev/null),,curl) \
 	$(if $(shell command -v protoc 2>/dev/null),,protobuf-compiler) \
@@ -20,7 +21,36 @@ TEST_PACKAGES = $(strip \
 	$(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java) \
 	$(if $(shell command -v mvn 2>/dev/null),,maven) \
 	$(if $(shell command -v node 2>/dev/null),,nodejs) \
+	$(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv) \
 	$(if $(shell command -v npm 2>/dev/null),,npm))
+
+# Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
+# and the build tag short leaves out files that import large libraries.
+LONG := bench bridge chaos client cluster dist fault kafka natsdiff npm replication stores zookeeper
+
+# The packages that take longest start first, so that both cores are busy until the end.
+SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
+
+# The jobs of make test-all, the longest first. raced/NAME and plain/NAME test server/test/NAME with and without the race
+# detector, which makes tests several times slower. The plain ones check another test's checker, measure, copy large
+# records, or mostly start and kill processes.
+JOBS := raced/others plain/replication plain/cluster raced/integration raced/chaos/cluster plain/chaos/cluster raced/cluster \
+	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/stores plain/cli plain/chaos/step \
+	plain/integration
+# The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
+PLAIN_OTHERS := $(addprefix server/test/,kafka chaos bench fault natsdiff chaos/groups readme) server/internal/lint \
+	plugins/storage/crashtest plugins/metadata/metadatatest plugins/sdk/plugintest
+
+# Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
+RACED_OF_cluster := TestBrokerJoins TestSingleReplicaMoves TestFailoverKeeps TestNextCoordinatorKeepsPos TestDeathOfA \
+	TestMembersOfAGroup TestJetStreamWorks TestRequestsReach TestCutLinks TestRetriesAreRecognizedAfter TestDamageOfAll
+RACED_OF_chaos/cluster := TestRandomFaults
+PLAIN_OF_integration := TestWhatQueuesBehind TestGroupStateIsCompacted TestThePartitionerIsSwapped TestSixPartitions \
+	TestInterruptedAdoption TestFullDiskIsLeft TestManyStalledReaders TestMalformedInput TestAGrowthThatIsCutOff
+
+# Many tests mostly wait, so more of them run at once than there are cores. TESTFLAGS='-run Name -v' adds flags.
+TESTJOBS  ?= 4
+TESTFLAGS ?=
 
 FUZZTIME  ?= 10m
 BENCH     ?= .
@@ -44,45 +74,93 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build dist dist-test run test test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster lint bench fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth lint bench fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
-build:
+build: ## build bin/trunkline-server and bin/trunkline
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/trunkline-server ./server
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/trunkline ./clients/cli
 
-# A static tar.gz and a Debian package. GOARCH=arm64 or amd64 chooses the machine.
-dist:
+help: ## list these targets
+	@sed -n 's/^\([a-z-]*\):.* ## /\1 /p' Makefile | while read -r target text; do printf '%-15s %s\n' "$$target" "$$text"; done
+
+# GOARCH=arm64 or amd64 chooses the machine.
+dist: ## build a static tar.gz and a Debian package in bin/dist
 	@GO='$(GO)' VERSION='$(VERSION)' GOARCH="$$($(GO) env GOARCH)" DIST='$(DIST)' packaging/build
 
 # Installs the package in a new Debian 12, runs the server there and removes the package. As root; takes two minutes.
-dist-test: dist
+dist-test: dist ## install and run the package in a new Debian 12; as root
 	@command -v debootstrap >/dev/null || { echo 'make dist-test: debootstrap is missing; apt-get install debootstrap' >&2; exit 1; }
 	@set -e; system=$$(mktemp -d); trap 'rm -rf "$$system"' EXIT; \
 		debootstrap --variant=minbase bookworm "$$system" >"$$system.log" || { cat "$$system.log" >&2; exit 1; }; rm "$$system.log"; \
 		packaging/install-test "$$(ls -t '$(DIST)'/*_"$$(dpkg --print-architecture)".deb | head -n 1)" "$$system"
 
 # ARGS="--data DIR" hands flags to the server.
-run: build
+run: build ## build and start a server
 	exec bin/trunkline-server $(ARGS)
 
-# Every test, with nothing skipped for a missing program, and none answered from the cache, which does not know of the
-# programs that whole-system tests build and run. Processes with the race detector wait a second before they end, unless told.
-test: build test-tools
-	TRUNKLINE_TEST_REQUIRE=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -count=1 -timeout 30m ./...
+# programs builds the programs for all tests into the directory $(1), with the build flags $(2). go-test uses them and runs go
+# test with the arguments $(3). GOFLAGS reaches the builds that tests start, so that all share one cache. -count=1: Go's test
+# cache does not track those programs. make lint runs go vet.
+programs = $(GO) build $(2) -ldflags '-X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
+go-test  = TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' $(GO) test $(2) -vet=off -count=1 -p $(TESTJOBS) $(3) $(TESTFLAGS)
+TEST_GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
 
-test-tools:
+test: export CGO_ENABLED := 0
+test: build ## the quick tests, with real servers and plugins; needs only Go, make and git
+	$(call programs,bin/test)
+	$(call go-test,bin/test,,-short -tags short -parallel 4 -timeout 10m $(SHORT_FIRST) $$($(GO) list ./... | grep -v $(LONG:%=-e /server/test/%)))
+	@echo 'Left out, see make test-all: the race detector, clusters, ZooKeeper, Kafka, bridges, clients in other languages, packaging, runs with faults and with each store, tests that need root, nc or curl.'
+
+test-cluster: export CGO_ENABLED := 0
+test-cluster: export TRUNKLINE_TEST_REQUIRE := 1
+test-cluster: ## the tests of clusters and replication; needs Java and ZooKeeper
+	$(call programs,bin/test)
+	$(call go-test,bin/test,,-timeout 20m $(addprefix ./server/test/,cluster replication zookeeper) ./plugins/metadata/zookeeper)
+
+# Three jobs run at a time. With five, brokers on two cores miss their own time limits.
+test-all: export TRUNKLINE_TEST_REQUIRE := 1
+test-all: test-tools ## every test, partly with the race detector; as root on Debian it installs what it needs
+	$(MAKE) -s -j3 -k --output-sync --no-print-directory SHARED=1 $(JOBS)
+
+test-programs:
+	CGO_ENABLED=0 $(call programs,bin/test)
+	$(call programs,bin/test-race,-race)
+
+raced/%: TESTJOBS := 1
+plain/%: TESTJOBS := 1
+
+# share returns the flag $(1) with the tests $(2), in test-all and if there are any.
+share = $(and $(SHARED),$(2),$(1) '$(subst $() ,|,$(2))')
+# A process with the race detector waits a second before it ends, unless GORACE says otherwise.
+raced = GOFLAGS='$(TEST_GOFLAGS)' GORACE=atexit_sleep_ms=0 $(call go-test,bin/test-race,-race,-parallel 2 -timeout 30m $(1))
+plain = GOFLAGS='$(TEST_GOFLAGS)' CGO_ENABLED=0 $(THREADS) $(call go-test,bin/test,,-parallel 3 -timeout 30m $(1))
+# Dozens of processes share the cores, and their idle threads would take a quarter of the time.
+$(addprefix plain/,cluster replication chaos/cluster transcript zookeeper): THREADS := GOMAXPROCS=1
+
+raced/%: test-programs
+	$(call raced,$(call share,-run,$(RACED_OF_$*)) $(call share,-skip,$(PLAIN_OF_$*)) ./server/test/$*)
+plain/%: test-programs
+	$(call plain,$(call share,-skip,$(RACED_OF_$*)) $(call share,-run,$(PLAIN_OF_$*)) ./server/test/$*)
+raced/others: test-programs
+	$(call raced,$$($(GO) list ./... | grep -vx $(addprefix -e $(MODULE)/,$(PLAIN_OTHERS) $(patsubst raced/%,server/test/%,$(JOBS:plain/%=raced/%)))))
+plain/others: TESTJOBS := 2
+plain/others: test-programs
+	$(call plain,$(PLAIN_OTHERS:%=./%))
+
+test-tools: ## install the Debian packages that test-all needs; as root
 ifneq ($(TEST_PACKAGES),)
 	@command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] || \
-		{ echo 'make test: these packages are missing; install them, or run as root on Debian: $(TEST_PACKAGES)' >&2; exit 1; }
+		{ echo 'make test-tools: these packages are missing; install them, or run as root on Debian: $(TEST_PACKAGES)' >&2; exit 1; }
 	apt-get update -qq
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES)
 endif
 
 # Faults for long: power losses, full disks and kills on real file systems, kills at every named step of the lease, crashes
 # of a simulated disk, kills under the Go client, and a ZooKeeper ensemble that is away. As root.
-chaos: test-tools chaos-groups chaos-bridge chaos-brokers
+chaos: test-tools chaos-groups chaos-bridge chaos-brokers ## long fault runs: power losses, full disks, kills; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h ./server/test/chaos -rounds $(ROUNDS) -time $(KILLTIME)
 	$(GO) test -count=1 -v -timeout 2h ./server/test/chaos/step -rounds $(STEPS)
 	$(GO) test -count=1 -v -timeout 2h ./plugins/storage/crashtest -seeds $(SEEDS)
@@ -90,37 +168,40 @@ chaos: test-tools chaos-groups chaos-bridge chaos-brokers
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h -run EnsembleAway ./server/test/zookeeper -outage $(OUTAGE)
 
 # Members of a consumer group, and its server, that are stopped and killed under load.
-chaos-groups:
+chaos-groups: ## kill members of a group and their server under load
 	$(GO) test -count=1 -v -timeout 2h ./server/test/chaos/groups -records $(GROUPRECORDS) -rate 1500 -kills 5
 
 # A bridge, its server and its NATS server that are killed while messages are copied in both directions.
-chaos-bridge:
+chaos-bridge: ## kill a bridge and the servers at both of its ends
 	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/bridge -messages $(MESSAGES) -kills $(BRIDGEKILLS)
 
 # Random faults in a cluster with three replicas, and the controls that show that the checker finds loss. As root.
-chaos-cluster: test-tools
+chaos-cluster: test-tools ## random faults in a replicated cluster for CHAOSTIME; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) -sound
+
+# Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
+chaos-growth: test-tools ## grow, shrink and heal a cluster under load
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 30m -run Grows ./server/test/chaos/cluster
 
 # Brokers of a cluster that are killed one after the other under load. Then all recorded sessions at each of three brokers,
 # and the tests with NATS libraries at the last of three.
-chaos-brokers:
+chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -v -timeout 2h -run Killed ./server/test/cluster -kills $(BROKERKILLS) -interval 10s
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
 	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/natsdiff -brokers 3
 
-lint:
+lint: ## check formatting, go vet, staticcheck and the house rules
 	@unformatted="$$(gofmt -l clients internal plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
 	$(GO) vet ./...
-	$(GO) vet -C plugins/sdk/examples ./...
 	$(GO) run $(STATICCHECK) ./...
-	$(GO) test -count=1 ./server/internal/lint
+	$(GO) test -short -count=1 ./server/internal/lint
 
-bench:
+bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...
 
 # Each fuzz target for FUZZTIME; go test takes one at a time. FUZZTIME=10s is a quick look.
-fuzz:
+fuzz: ## run each fuzz target for FUZZTIME
 	@set -e; for pkg in $$($(GO) list ./...); do \
 		for target in $$($(GO) test -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
 			echo "$$pkg $$target"; \
@@ -129,7 +210,7 @@ fuzz:
 	done
 
 # Makes the generated code anew, below PROTO_OUT.
-proto: proto-tools
+proto: proto-tools ## generate the code of the plugin contracts; needs protoc
 	@command -v protoc >/dev/null || { echo 'make proto: protoc is missing; apt-get install protobuf-compiler' >&2; exit 1; }
 	PATH="$(TOOLS):$$PATH" protoc -I . \
 		--go_out=$(PROTO_OUT) --go_opt=module=$(MODULE) \
@@ -144,5 +225,5 @@ $(TOOLS)/protoc-gen-go:
 $(TOOLS)/protoc-gen-go-grpc:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GEN_GO_GRPC)
 
-clean:
+clean: ## remove bin
 	rm -rf bin

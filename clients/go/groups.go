@@ -21,6 +21,8 @@ type Group struct {
 	Lag        int64  `json:"lag"`                // records that the group has not processed yet
 	GivenUp    int64  `json:"given_up,omitempty"` // records that have failed too often
 	Skipped    int64  `json:"skipped,omitempty"`  // records that were deleted before the group read them
+	Broker     *int   `json:"broker,omitempty"`   // id of the broker that runs the group; nil without a cluster
+	Home       string `json:"home,omitempty"`     // in a cluster: the internal partition with its positions, such as __groups/0
 }
 
 // GroupInfo describes a consumer group with its settings and members, in the protocol's JSON.

@@ -238,7 +238,7 @@ func TestProducerGetsPlacementFromTheLastBroker(t *testing.T) {
 }
 
 func TestIdleLinksToLeadersEnd(t *testing.T) {
-	s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)}, WithPingInterval(10*time.Millisecond))
+	s, c := fake(t, []tlfake.Option{tlfake.WithBrokers(2)}, WithPingInterval(200*time.Millisecond))
 	ctx := longContext(t)
 	if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 2}); err != nil {
 		t.Fatal(err)
@@ -250,7 +250,11 @@ func TestIdleLinksToLeadersEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "only the client's own connection is left", func() bool { return s.Connections() == 1 })
+		// On a busy machine the client's own connection can miss its PONGs. The next request opens it again.
+		eventually(t, "only the client's own connection is left", func() bool {
+			_, err := c.Topics(ctx)
+			return err == nil && s.Connections() == 1
+		})
 	}
 	if err := p.Close(ctx); err != nil {
 		t.Fatal(err)

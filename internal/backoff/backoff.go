@@ -26,12 +26,16 @@ func (b Backoff) Pause(failures int) time.Duration {
 
 // Wait waits for the pause after this many failures in a row, or returns why ctx has ended.
 func (b Backoff) Wait(ctx context.Context, failures int) error {
-	t := time.NewTimer(b.Pause(failures))
+	return Sleep(ctx, b.Pause(failures))
+}
+
+// Sleep waits for d, or until ctx ends. It returns why ctx has ended, or nil.
+func Sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
-		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
+	return context.Cause(ctx)
 }

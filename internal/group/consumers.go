@@ -66,9 +66,6 @@ func (l *consumerLoad) adapt() {
 	}
 }
 
-// Len returns the number of members.
-func (c *Consumers) Len() int { return len(c.all) }
-
 // Window returns how many records one member may have in flight.
 func (c *Consumers) Window() int { return max(c.InFlightMax/max(len(c.all), 1), 1) }
 

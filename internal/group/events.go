@@ -1,11 +1,15 @@
 package group
 
 import (
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -452,4 +456,24 @@ func comparePartitions(a, b Partition) int {
 
 func sortPositions(all []Position) {
 	slices.SortFunc(all, func(a, b Position) int { return comparePartitions(a.Partition, b.Partition) })
+}
+
+// ErrGone returns the error for a client whose membership in a group has ended.
+func ErrGone(name string) *errcode.Error {
+	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s any more", name), "join again")
+}
+
+// Refusal returns the client's error for a member's event that Step has refused. name is that of the group.
+func (g *Group) Refusal(name string, err error) *errcode.Error {
+	var at *PositionError
+	if !errors.As(err, &at) {
+		return ErrGone(name)
+	}
+	addr := address.AppendAddress(nil, at.Position.Topic, at.Position.ID, at.Position.Next)
+	if errors.Is(err, ErrBackwards) {
+		next, _ := g.Next(at.Position.Partition)
+		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is before the position %d of group %s", addr, next, name), "commit higher offsets; GROUP SEEK moves back")
+	}
+	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("%s is not owned by this member of group %s in that generation", addr, name),
+		"commit only partitions that were assigned and not revoked, with the generation of the newest event")
 }

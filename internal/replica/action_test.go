@@ -48,6 +48,14 @@ var actionWeights = func() (sum int) {
 
 // act does a random action, if it is possible.
 func (c *cluster) act() (name string, broker int, ok bool) {
+	if c.faults.moves && c.random.IntN(8) == 0 {
+		a, i := moveActions[c.random.IntN(len(moveActions))], c.random.IntN(brokers)
+		return a.name, i, a.do(c, i)
+	}
+	if c.faults.alarms && c.random.IntN(8) == 0 {
+		a, i := alarmActions[c.random.IntN(len(alarmActions))], c.random.IntN(brokers)
+		return a.name, i, a.do(c, i)
+	}
 	n := c.random.IntN(actionWeights)
 	for _, a := range actions {
 		if n -= a.weight; n < 0 {

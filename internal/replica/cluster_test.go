@@ -22,6 +22,14 @@ type faults struct {
 	anyLive         bool // the metadata store ignores ChangeInSync.Live
 	uncleanElection bool // the controller elects replicas that are not in sync
 	forgetEpoch     bool // a restart loses the stored epoch
+
+	moves        bool // replicas move; this breaks no rule
+	sameEpoch    bool // a removal begins no epoch
+	earlyRemoval bool // a move ends when the new replicas are added
+
+	alarms             bool // brokers suspect each other at random; this breaks no rule
+	alarmsBelowMinimum bool // a suspicion shrinks the in-sync set further
+	trustLease         bool // a registered leader answers reads at once
 }
 
 // stored is a record in a simulated log.
@@ -48,6 +56,7 @@ type machine struct {
 	read      int64         // the version of the metadata when the replica was opened
 	resigned  bool
 	published []publish // unanswered
+	reading   read
 }
 
 // operation is an effect on a log that is still to be done.
@@ -88,6 +97,7 @@ type cluster struct {
 	newest    int // id of the newest acknowledged record
 	steps     int
 	wiped     int // disks
+	deleted   int // copies
 	violation string
 }
 
@@ -97,7 +107,7 @@ type limits struct {
 	records          int
 	ids              int
 	crashes, expired int
-	wipes            int
+	wipes, moves     int
 }
 
 func newCluster(seed uint64, broken rule, f faults) *cluster {
@@ -122,6 +132,9 @@ func newCluster(seed uint64, broken rule, f faults) *cluster {
 	first.Leader = first.InSync[0]
 	if c.random.IntN(4) == 0 { // a topic that gets more replicas
 		first.InSync = first.InSync[:1]
+	}
+	if f.moves {
+		c.limits.epochs, c.limits.moves = 12, 4
 	}
 	c.metadata = append(c.metadata, first)
 	for i := range c.machines { // a walk begins after all brokers have read the metadata

@@ -10,10 +10,11 @@ type Lives func(Incarnation) bool
 // Review is the controller's rule. It replaces a dead leader, and removes dead replicas from the in-sync set.
 //
 // The set keeps minInSync entries, and all entries while none lives. Otherwise it could end with one replica whose disk
-// is lost, while others have all committed records.
+// is lost, while others have all committed records. An only replica stays the leader, because it may still
+// run without its session.
 func (a Assignment) Review(minInSync int, lives Lives) (next Assignment, changed bool) {
 	if !lives(a.Leader) {
-		if leader := a.Successor(lives); leader != a.Leader {
+		if leader := a.Successor(lives); leader != a.Leader && (len(a.Replicas) > 1 || leader != Incarnation{}) {
 			a, changed = a.WithLeader(leader), true
 		}
 	}
@@ -72,15 +73,6 @@ func (a Assignment) WithInSync(set []Incarnation) Assignment {
 		_, ok := a.Entry(broker)
 		return ok
 	})
-	return a
-}
-
-// WithReplicas adds replicas. If there was only one, it begins an epoch as the leader.
-func (a Assignment) WithReplicas(leader Incarnation, more []int32) Assignment {
-	if len(a.Replicas) == 1 {
-		a = a.WithLeader(leader).WithInSync([]Incarnation{leader})
-	}
-	a.Replicas, a.Adding = slices.Concat(a.Replicas, more), slices.Concat(a.Adding, more)
 	return a
 }
 

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -22,6 +23,9 @@ func (r *Replica) fetchNext() {
 	}
 	if r.log.synced < r.log.next && r.follows(ruleSyncedFollower) {
 		return
+	}
+	if !slices.Contains(r.assignment.Replicas, r.me.Broker) && r.follows(ruleRemoved) {
+		return // a late request would count for the empty log with which this broker may be added again
 	}
 	f.request = Fetch{Leader: r.assignment.Leader, Epoch: r.epoch, Offset: r.log.next, LastEpoch: r.log.epochs.last()}
 	f.fetching = true

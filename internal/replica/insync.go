@@ -99,7 +99,7 @@ func (r *Replica) isJoining(p *progress, now time.Time) bool {
 }
 
 func (r *Replica) lags(p *progress, now time.Time) bool {
-	return now.Sub(p.caughtUp) > r.settings.LagMax
+	return !p.resting && now.Sub(p.caughtUp) > r.settings.LagMax
 }
 
 // slowest returns the index of the replica that lags most, or -1 if none lags.
@@ -133,6 +133,13 @@ func (r *Replica) Lagging(now time.Time) (brokers []int32) {
 		}
 	}
 	return brokers
+}
+
+// IsCaughtUp reports whether a follower has recently had all records of this leader. Only then can the high watermark wait
+// for a follower that is not in sync.
+func (r *Replica) IsCaughtUp(broker int32, now time.Time) bool {
+	p := r.leading.followers[broker]
+	return p != nil && !r.lags(p, now)
 }
 
 func (r *Replica) minInSync() int { return r.assignment.MinInSync(r.settings.MinInSync) }

@@ -29,6 +29,7 @@ type progress struct {
 	caughtUp    time.Time     // the last time at which the follower had all records
 	fetched     time.Time     // when it fetched last
 	endThen     record.Offset // the end of the leader's log at that time
+	resting     bool          // see Rest
 }
 
 // updateInSync gives replicas that are new in the in-sync set the time to fetch, before they count as lagging. Removed

@@ -3,7 +3,7 @@ package replica
 import "time"
 
 // Lease reports until when the controller certainly does not elect another leader. It ends before the broker's session in the
-// metadata store can. The caller renews it in time, as long as it reaches the store.
+// metadata store can. The caller renews it in time, as long as it reaches the store. It does not bind the Rivals.
 type Lease struct{ Until time.Time }
 
 func (e Lease) apply(r *Replica, now time.Time) error {

@@ -6,6 +6,9 @@ import "slices"
 // brokers must become in sync.
 func (c *cluster) checkProgress() {
 	down := c.random.IntN(brokers + 1) // brokers: none
+	if c.faults.moves {
+		down = brokers // a move waits for its brokers
+	}
 	hasRecords := func(one Incarnation) bool { return int(one.Broker) != down && c.counts(one) }
 	if !slices.ContainsFunc(c.current().InSync, hasRecords) {
 		return // the partition stays offline until that broker returns, or an operator decides
@@ -16,7 +19,7 @@ func (c *cluster) checkProgress() {
 	}
 	c.limits = limits{epochs: 1000, records: 1000, ids: 1000}
 	before := c.ids
-	for range 60 {
+	for range 100 {
 		if c.round(down); c.newest > before && c.isWhole(down) {
 			return
 		}
@@ -40,6 +43,8 @@ func (c *cluster) round(down int) {
 		}
 		_ = c.step(i, Lease{c.machines[i].now.Add(lagMax)})
 		c.resolveChange(i)
+		c.advanceMove(i)
+		c.deleteCopy(i)
 		c.changeInSync(i, false)
 		for c.write(i) || c.sync(i) || c.request(i) || c.answer(i) {
 		}
@@ -48,12 +53,13 @@ func (c *cluster) round(down int) {
 	}
 }
 
-// isWhole reports whether all running brokers are in sync.
+// isWhole reports whether all running replicas are in sync, and moves are complete.
 func (c *cluster) isWhole(down int) bool {
-	for i := range c.machines {
-		if i != down && !slices.Contains(c.current().InSync, c.machines[i].incarnation) {
+	a := c.current()
+	for _, i := range a.Replicas {
+		if int(i) != down && !slices.Contains(a.InSync, c.machines[i].incarnation) {
 			return false
 		}
 	}
-	return true
+	return a.Target == nil && len(a.Removed) == 0
 }

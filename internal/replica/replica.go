@@ -82,9 +82,11 @@ type Replica struct {
 	epochStored bool
 	assignment  Assignment // the newest known one
 	change      change
-	lease       time.Time // until when no other broker can become leader
+	lease       time.Time // see Lease
 	leading     leading   // only for a leader
 	following   following // only for a follower
+
+	resting bool // see Rest
 
 	effects []Effect
 	broken  rule // set only by tests
@@ -107,6 +109,9 @@ func (r *Replica) Step(now time.Time, e Event) ([]Effect, error) {
 	r.effects = r.effects[:0]
 	if r.role == closed {
 		return nil, ErrClosed
+	}
+	if r.resting {
+		r.endRest(now)
 	}
 	if err := e.apply(r, now); err != nil {
 		return nil, err

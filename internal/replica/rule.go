@@ -18,6 +18,8 @@ const (
 	ruleKeepMinimum                      // the in-sync set does not shrink below the minimum
 	ruleLatestRead                       // the first assignment after a start is the latest
 	ruleWait                             // the high watermark waits for a follower that can join with its next fetch
+	ruleRemoved                          // a replica that was removed does not fetch
+	ruleJoiningRival                     // a replica that may be in the in-sync set already must confirm reads
 )
 
 // follows reports whether the replica follows a rule. Only tests break one.

@@ -74,6 +74,12 @@ func TestWalkNoticesBrokenRules(t *testing.T) {
 		{"dead broker joins", 0, faults{anyLive: true}, 2},
 		{"unclean election", 0, faults{uncleanElection: true}, 26},
 		{"stale metadata and a lost epoch after a restart", ruleLatestRead, faults{forgetEpoch: true}, 344},
+		{"removal in the same epoch", 0, faults{moves: true, sameEpoch: true}, 2827},
+		{"removal before the new replicas are in sync", 0, faults{moves: true, earlyRemoval: true}, 4},
+		{"removed replica fetches", ruleRemoved, faults{moves: true}, 13088},
+		{"false alarm shrinks the set below the minimum", 0, faults{alarms: true, alarmsBelowMinimum: true}, 11},
+		{"leader trusts its lease", 0, faults{alarms: true, trustLease: true}, 606},
+		{"joining replica does not confirm reads", ruleJoiningRival, faults{alarms: true}, 11},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			// If the random choices have changed, the search finds the seed to record.

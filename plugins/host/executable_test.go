@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // script writes an executable that becomes the test's child. It is a script because what it is to run is this binary, which
@@ -127,9 +129,10 @@ func TestAnExecutableIsLookedAt(t *testing.T) {
 }
 
 func TestOpenExecutableNamesANoexecMount(t *testing.T) {
+	testenv.Root(t)
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOEXEC, "size=1m,mode=0755"); err != nil {
-		t.Skipf("mounting needs root: %v", err)
+		testenv.Missing(t, "mount: %v", err)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	if _, err := OpenExecutable(place(t, filepath.Join(dir, "plugin"), "#!/bin/sh\n")); !errors.Is(err, ErrNoExecutable) || !strings.Contains(err.Error(), "mounted noexec") {

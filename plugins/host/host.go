@@ -47,7 +47,8 @@ type Spec struct {
 	Overlap bool
 }
 
-// Options configure the supervision. A zero field means its default.
+// Options configure the supervision. A zero field means its default. StartTimeout and HeartbeatTimeout do not include
+// the time in which the plugin or the host waits for a processor.
 type Options struct {
 	// StartTimeout is the time limit from the start to the first successful health check, without OnUp. Default 5 s.
 	StartTimeout time.Duration

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 )
@@ -181,7 +182,7 @@ func TestStoppedPluginIsKilledAndRestarted(t *testing.T) {
 	opt := Options{HeartbeatEvery: 100 * time.Millisecond, HeartbeatTimeout: 500 * time.Millisecond}
 	r := start(t, specOf("probe", shortDir(t)), opt)
 	first := r.latest()
-	if err := syscall.Kill(first.PID(), syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(first.PID(), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	r.ready(t, 2)
@@ -193,11 +194,23 @@ func TestStoppedPluginIsKilledAndRestarted(t *testing.T) {
 	}
 }
 
+func TestStarvedPluginIsNotKilled(t *testing.T) {
+	opt := Options{HeartbeatEvery: time.Millisecond, HeartbeatTimeout: 200 * time.Millisecond, HeartbeatMisses: 1}
+	r := start(t, specOf("probe", shortDir(t)), opt)
+	first := r.latest()
+	defer testenv.Starve(t, first.PID())()
+	select {
+	case <-first.doomed:
+		t.Fatal(first.cause())
+	case <-time.After(3 * time.Second):
+	}
+}
+
 func TestStoppedPluginDoesNotHoldTheEndUp(t *testing.T) {
 	opt := Options{ShutdownTimeout: 300 * time.Millisecond, HeartbeatEvery: time.Hour}
 	r := start(t, specOf("probe", shortDir(t)), opt)
 	pid := r.latest().PID()
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	begin := time.Now()
@@ -272,7 +285,7 @@ func TestAdoptionThatFailsLaterIsTriedAgain(t *testing.T) {
 func TestAdoptionEndsWhenThePluginHangs(t *testing.T) {
 	spec := specOf("probe", shortDir(t))
 	spec.OnUp = func(ctx context.Context, inst *Instance) error {
-		if err := syscall.Kill(inst.PID(), syscall.SIGSTOP); err != nil {
+		if err := testenv.Signal(inst.PID(), syscall.SIGSTOP); err != nil {
 			return err
 		}
 		<-ctx.Done()
@@ -304,7 +317,7 @@ func TestPluginDiesWithItsHost(t *testing.T) {
 				t.Fatalf("plugin's pid %q, %v", line, err)
 			}
 			// Stopped, it can do nothing about it by itself.
-			if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+			if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
 			if err := host.Process.Signal(sig); err != nil {

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
 
@@ -113,10 +115,12 @@ func (i *Instance) beat(ctx context.Context, opt Options) {
 }
 
 func (i *Instance) ping(ctx context.Context, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := patience.WithTimeout(ctx, i.PID, timeout, context.DeadlineExceeded)
 	defer cancel()
-	_, err := i.health(ctx)
-	return err
+	if _, err := i.health(ctx); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
 }
 
 var errNotServing = errors.New("plugin says that it is not serving")

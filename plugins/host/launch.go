@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"net"
 	"os"
 	"os/exec"
@@ -23,6 +24,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 )
 
@@ -64,7 +66,7 @@ func (s *Supervisor) launch(ctx context.Context, number uint64) (*Instance, erro
 	inst := &Instance{number: number, proc: proc, exe: exe, doomed: make(chan struct{})}
 	inst.client = plugin.NewClient(s.clientConfig(proc, sockDir))
 
-	ctx, cancel := context.WithTimeoutCause(ctx, s.opt.StartTimeout, ErrStartTimeout)
+	ctx, cancel := patience.WithTimeout(ctx, proc.pid, s.opt.StartTimeout, ErrStartTimeout)
 	defer cancel()
 	err = connect(ctx, inst, s.spec)
 	if cerr := closeAll(files); err == nil && cerr != nil {
@@ -198,11 +200,10 @@ func (s *Supervisor) clientConfig(proc *process, sockDir string) *plugin.ClientC
 		VersionedPlugins: s.offered(),
 		AllowedProtocols: []plugin.Protocol{plugin.ProtocolGRPC},
 		SkipHostEnv:      true,
-		// Longer than the host's own timeout, after which the host kills the process.
-		StartTimeout: s.opt.StartTimeout + time.Second,
-		Logger:       hclog.NewNullLogger(),
-		SyncStdout:   proc.lines,
-		SyncStderr:   proc.lines,
+		StartTimeout:     math.MaxInt64, // the host has its own limit, after which it kills the process
+		Logger:           hclog.NewNullLogger(),
+		SyncStdout:       proc.lines,
+		SyncStderr:       proc.lines,
 		GRPCDialOptions: []grpc.DialOption{
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(handshake.MessageBytesMax), grpc.MaxCallSendMsgSize(handshake.MessageBytesMax)),
 			grpc.WithStaticStreamWindowSize(handshake.WindowBytes), grpc.WithStaticConnWindowSize(handshake.WindowBytes),

@@ -212,14 +212,14 @@ func shortDir(t *testing.T) string {
 	return dir
 }
 
-// patience is for conditions that come soon on an idle machine.
-const patience = time.Minute
+// waitMax is for conditions that come soon on an idle machine.
+const waitMax = time.Minute
 
 func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	deadline := time.After(patience)
+	deadline := time.After(waitMax)
 	for !cond() {
 		select {
 		case <-tick.C:

@@ -153,6 +153,14 @@ func (p *process) isStarted() bool {
 	return p.started
 }
 
+// pid returns 0 before the start.
+func (p *process) pid() int {
+	if !p.isStarted() {
+		return 0
+	}
+	return p.cmd.Process.Pid
+}
+
 func (p *process) exitStatus() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

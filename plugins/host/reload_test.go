@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 func TestReloadReplacesTheProcess(t *testing.T) {
@@ -96,7 +98,7 @@ func TestReloadStartsWhatWaitsAtOnce(t *testing.T) {
 
 func TestReloadEndsWithItsContextAndWithTheSupervisor(t *testing.T) {
 	r := start(t, specOf("probe", shortDir(t)), Options{})
-	if err := syscall.Kill(r.latest().PID(), syscall.SIGSTOP); err != nil { // its end takes longer than the caller waits
+	if err := testenv.Signal(r.latest().PID(), syscall.SIGSTOP); err != nil { // its end takes longer than the caller waits
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)

@@ -164,7 +164,15 @@ type Opened struct {
 	// Epochs is the epoch checkpoint, if the store has Description.Replicated. Epochs and offsets ascend strictly. The
 	// last entry is the epoch of new records.
 	Epochs []EpochStart
+	// Ages is optional. It says for each of Sealed, and then for the active segment, how long ago its last record was
+	// written, by the retention clock. The core passes this on to replicas that copy the segment.
+	Ages []time.Duration
 }
+
+// Age says how long ago the first and the last record of a segment were written. The core reports it for a segment with
+// records that it has copied from another replica. A store may ignore it; then retention counts from the copy. The zero
+// value means that the records are new.
+type Age struct{ First, Last time.Duration }
 
 // Segment describes a sealed segment: offsets [Base, Next), bytes [0, Size).
 type Segment struct {
@@ -207,6 +215,7 @@ type RollRequest struct {
 	MaxTimestamp int64
 	// Entries are index entries of the sealed segment that no note has contained. The store may ignore them.
 	Entries []Entry
+	Age     Age // of the sealed segment
 }
 
 // LocateRequest asks for the position of an offset.
@@ -235,6 +244,7 @@ type Note struct {
 	Position  int64 // everything below is written and synced
 	Next      record.Offset
 	Entries   []Entry
+	Age       Age // of the active segment
 }
 
 // Entry is a sparse index entry: a batch that starts at Position and ends with offset Last.
@@ -252,6 +262,7 @@ type CloseRequest struct {
 	Lease     LeaseEpoch
 	Position  int64
 	Next      record.Offset
+	Age       Age // of the active segment
 }
 
 // Errors of a Store, in addition to I/O errors. They keep their identity across the process boundary.

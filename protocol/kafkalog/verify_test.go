@@ -288,7 +288,7 @@ func TestVerifyOfACompactedLog(t *testing.T) {
 	if _, found := d.verify(t, VerifyOptions{GapsBelow: 60}); len(found) == 0 {
 		t.Error("gaps above the offset that they are allowed below are not found")
 	}
-	if _, found := d.verify(t, VerifyOptions{}); len(found) != 4 { // an offset, a count, a missing segment, a name
+	if _, found := d.verify(t, VerifyOptions{}); len(found) != 3 { // an offset, a missing segment, a name
 		t.Errorf("as a log that was not compacted: %v", found)
 	}
 	d.segments[0].batch(1).SetBase(90)

@@ -51,8 +51,8 @@ type Walker struct {
 	err       error
 }
 
-// NewWalker returns a walker over a segment's bytes, of which there are size. A log that Kafka compacted has batches from
-// which records, or all of them, were taken out; they are sound below gapsBelow.
+// NewWalker returns a walker over a segment's bytes, of which there are size. A log that Kafka compacted can have compressed
+// batches from which all records were taken out; they are sound below gapsBelow.
 func NewWalker(segment io.Reader, size int64, gapsBelow record.Offset) *Walker {
 	return &Walker{
 		in: bufio.NewReaderSize(segment, walkBytes), size: size, gapsBelow: gapsBelow,
@@ -147,10 +147,7 @@ func (w *Walker) check(b *Walked) error {
 		return fmt.Errorf("%w: %d", record.ErrCodec, h.Codec())
 	}
 	count, last := int64(h.Count()), int64(h.LastDelta())
-	least, most := last+1, last+1
-	if h.Codec() != record.CodecNone {
-		least = 1
-	}
+	least, most := int64(1), last+1                                   // compaction leaves fewer records than offsets, also in the copies of a log
 	if h.BaseOffset() < w.gapsBelow || b.Size == record.HeaderBytes { // as record.Emptied makes them
 		least = 0
 	}

@@ -93,7 +93,7 @@ var verbs = [verbCount]struct {
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
-	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|ELECT|CONFIRM …", true},
+	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
 	Peer:       {name: "PEER", shape: rest},
 }
 

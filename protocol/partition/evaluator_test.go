@@ -3,32 +3,9 @@ package partition
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 )
-
-func TestForKeyIsKafkasDefault(t *testing.T) {
-	rng := rand.New(rand.NewPCG(3, 4))
-	theirs := kgo.StickyKeyPartitioner(nil).ForTopic("t")
-	for _, n := range []int{1, 2, 3, 6, 7, 12, 100, CountMax} {
-		e, err := NewEvaluator(Plan{Kind: KindMurmur2, Partitions: int32(n)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i := range 5000 {
-			key := make([]byte, i%300) // every remainder of four, and the empty key
-			for j := range key {
-				key[j] = byte(rng.Uint32())
-			}
-			if got, want := e.ForKey(key), theirs.Partition(&kgo.Record{Key: key}, n); int(got) != want {
-				t.Fatalf("key % x of %d partitions: %d, Kafka says %d", key, n, got, want)
-			}
-		}
-	}
-}
 
 // The values are those of Kafka's own UtilsTest.
 func TestMurmur2IsKafkas(t *testing.T) {

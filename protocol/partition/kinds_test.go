@@ -1,15 +1,9 @@
 package partition
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
-
-	"github.com/nats-io/nats-server/v2/server"
-	"github.com/segmentio/kafka-go"
 )
 
 func evaluator(t testing.TB, kind string, partitions int32) *Evaluator {
@@ -19,27 +13,6 @@ func evaluator(t testing.TB, kind string, partitions int32) *Evaluator {
 		t.Fatal(err)
 	}
 	return e
-}
-
-func TestCRC32IsLibrdkafkas(t *testing.T) {
-	rng := rand.New(rand.NewPCG(5, 6))
-	theirs := kafka.CRC32Balancer{Consistent: true}
-	for _, n := range []int{1, 2, 3, 7, 12, 100, CountMax} {
-		e := evaluator(t, KindCRC32, int32(n))
-		all := make([]int, n)
-		for i := range all {
-			all[i] = i
-		}
-		for i := range 2000 {
-			key := make([]byte, 1+i%200)
-			for j := range key {
-				key[j] = byte(rng.Uint32())
-			}
-			if got, want := e.ForKey(key), theirs.Balance(kafka.Message{Key: key}, all...); int(got) != want {
-				t.Fatalf("key % x of %d partitions: %d, librdkafka says %d", key, n, got, want)
-			}
-		}
-	}
 }
 
 // The check value is the one of the catalogue of CRCs for CRC-32/ISO-HDLC.
@@ -55,26 +28,6 @@ func TestCRC32TakesAnEmptyKeyForNone(t *testing.T) {
 	for i := range 6 {
 		if got := e.ForKey([]byte{}); got != ID(i%3) {
 			t.Errorf("step %d goes to %d", i, got)
-		}
-	}
-}
-
-func TestFNV1aIsNATSs(t *testing.T) {
-	for _, n := range []int32{1, 2, 3, 10, 64, 1000} {
-		e := evaluator(t, KindFNV1a, n)
-		theirs, err := server.NewSubjectTransform("k.*", fmt.Sprintf("p.{{partition(%d,1)}}", n))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i := range 1000 {
-			key := strings.Repeat("x", i%40) + strconv.Itoa(i)
-			to, err := theirs.Match("k." + key)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := e.ForKey([]byte(key)); fmt.Sprintf("p.%d", got) != to {
-				t.Fatalf("key %q of %d partitions: %d, NATS says %s", key, n, got, to)
-			}
 		}
 	}
 }

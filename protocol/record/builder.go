@@ -122,6 +122,20 @@ func Emptied(base, next Offset, epoch Epoch) Batch {
 	return h
 }
 
+// Gap returns a batch without records that stands for the offsets [base, next), which another copy of the log leaves
+// out. Its base timestamp of 0 distinguishes it from the empty batches that both copies have.
+func Gap(base, next Offset, epoch Epoch) Batch {
+	h := Emptied(base, next, epoch)
+	binary.BigEndian.PutUint64(h[baseTimestampAt:], 0)
+	binary.BigEndian.PutUint32(h[crcAt:], checksum(h))
+	return h
+}
+
+// IsGap reports whether b is a result of Gap.
+func (b Batch) IsGap() bool {
+	return len(b) == HeaderBytes && b.BaseTimestamp() == 0 && b.MaxTimestamp() == -1
+}
+
 // EncodedBound returns an upper bound for the bytes that Append adds for r.
 func EncodedBound(r *Record) int {
 	n := recordOverheadMax + len(r.Key) + len(r.Value)

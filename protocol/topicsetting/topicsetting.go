@@ -22,7 +22,7 @@ func All() []Setting {
 		{Key: "partitions", Range: "1 to 2048",
 			Effect: "Number of partitions. TOPIC ALTER can only add some. The default is the server's topics.defaults.partitions."},
 		{Key: "replicas", Range: "1 to 7, and at most the number of brokers",
-			Effect: "Copies of each partition; more than one need storage=filelog. TOPIC ALTER can only add some. The default is 3 from three brokers on, else 1."},
+			Effect: "Copies of each partition; more than one need storage=filelog. TOPIC ALTER adds or removes some. The default is 3 from three brokers on, else 1."},
 		{Key: "min.insync", Range: "1 to the topic's replicas",
 			Effect: "Fewest copies with which a record is acknowledged (acks=all) and can be read. The default is 2 from three replicas on, else 1."},
 		{Key: "partitioner", Default: "murmur2", Range: "murmur2, crc32, fnv1a, jump, roundrobin, sticky, or a plugin's name",
@@ -102,7 +102,7 @@ func Markdown() string {
 		if s.Default == "" {
 			value = ""
 		}
-		effect := s.Effect
+		effect := strings.TrimSuffix(s.Effect, " Off for topics of earlier versions.") // the manual has that among the upgrade steps
 		if s.Fixed {
 			effect += " Only for `TOPIC CREATE`."
 		}

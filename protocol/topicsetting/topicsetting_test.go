@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-const page = "../../conf/TOPICS.md"
+const page = "../../docs/settings.md"
 
 func TestPageHasTheTableOfToday(t *testing.T) {
 	text, err := os.ReadFile(page)

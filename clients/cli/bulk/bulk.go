@@ -16,6 +16,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -202,10 +203,7 @@ func (p *Publisher) single(ctx context.Context, to string, m *trunkline.Message,
 		if errors.Is(err, trunkline.ErrOutcomeUnknown) {
 			p.repeated.Add(1)
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		_ = backoff.Sleep(ctx, pause) // the loop checks ctx
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 )
 
 const (
@@ -42,9 +43,10 @@ func (p *program) String() string {
 type eventKind int
 
 const (
-	said  eventKind = iota // text is a warning, an error or an unexpected line
-	ready                  // a broker serves clients
-	ended                  // text is the reason
+	said    eventKind = iota // text is a warning, an error or an unexpected line
+	ready                    // a broker serves clients
+	ended                    // text is the reason
+	removed                  // a broker has ended for good
 )
 
 // event is something that a program has done.
@@ -67,13 +69,13 @@ func (p *program) keep(ctx context.Context, pause time.Duration, events chan<- e
 		}
 	}
 	for ctx.Err() == nil {
-		send(p.run(ctx, send))
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		end := p.run(ctx, send)
+		if strings.Contains(end.last, "was removed from the cluster") {
+			send(event{kind: removed})
+			return
 		}
+		send(end)
+		_ = backoff.Sleep(ctx, pause) // the loop checks ctx
 	}
 }
 

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -121,6 +123,8 @@ func (c *cluster) await(ctx context.Context, patience time.Duration, done func()
 			switch e.kind {
 			case ready:
 				c.pids[e.of.broker] = e.pid
+			case removed: // its refusal advises what does not apply here
+				c.pids[e.of.broker], c.held = 0, append(slices.DeleteFunc(c.held, func(said event) bool { return said.of == e.of }), e)
 			case said:
 				c.held = append(c.held, e)
 			case ended:
@@ -143,17 +147,17 @@ func (c *cluster) stop() {
 // be used all the same.
 func (c *cluster) meet(ctx context.Context) error {
 	err := c.await(ctx, meetPatience, func() bool {
-		for i := 1; i <= c.Brokers; i++ {
-			if !sees(ctx, c.clients(i), c.Brokers) {
-				return false
-			}
-		}
-		return true
+		return !slices.ContainsFunc(c.running(), func(i int) bool { return !sees(ctx, c.clients(i), len(c.running())) })
 	})
 	if errors.Is(err, errSlow) {
 		return nil
 	}
 	return err
+}
+
+// running returns the brokers that have started, which removed ones have not.
+func (c *cluster) running() []int {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.pids)), func(i int) bool { return c.pids[i] == 0 })
 }
 
 // sees reports whether the broker at an address is connected to all n brokers and knows the controller.
@@ -168,7 +172,7 @@ func sees(ctx context.Context, at string, n int) (all bool) {
 				n--
 			}
 		}
-		all = n == 0 && info.Controller != nil
+		all = n <= 0 && info.Controller != nil
 	})
 	return all
 }

@@ -1,4 +1,5 @@
-// Package clustercmd contains the commands that show a cluster, elect a leader, and run a cluster on this machine.
+// Package clustercmd contains the commands that show a cluster, move replicas, elect a leader, and run a cluster on
+// this machine.
 //
 // up.go has the command cluster up and its messages, plan.go decides on ports and directories, and children.go runs the
 // processes.
@@ -21,12 +22,17 @@ type Shell struct {
 	Args func(least, most int) cobra.PositionalArgs
 	// Connected wraps a command that needs a connection.
 	Connected func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error
+	Dial      func(context.Context) (*trunkline.Client, error) // returns another connection
 	PrintJSON func(any) error
 	Usage     func(format string, args ...any) error // returns an error of the command line
 	Begin     func()                                 // later errors are not those of the command line
 	Note      func(format string, args ...any)       // prints to standard error
 	// Complete completes one of the names that list gets from the server.
 	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+	// Confirm asks a question on a terminal unless yes is true, and returns an error if the answer is no.
+	Confirm func(ctx context.Context, yes bool, question string) error
+	// Terminal returns standard error if it is a terminal, or nil. It first flushes Out.
+	Terminal func() io.Writer
 	// FindServer returns the path of trunkline-server.
 	FindServer func() (string, error)
 	Env        func(string) string
@@ -34,7 +40,7 @@ type Shell struct {
 
 // Commands returns the commands.
 func (s *Shell) Commands() []*cobra.Command {
-	return []*cobra.Command{{
+	return append(s.moveCommands(), []*cobra.Command{{
 		Use: "info", Short: "Show the brokers, and what is offline or lacks replicas", Args: s.Args(0, 0), RunE: s.Connected(s.info),
 		Long: "Show the brokers of the cluster and the partitions that are offline or lack replicas, as the connected broker sees\n" +
 			"them. The exit code is 0 even if something is offline; trunkline doctor has 10 for that.",
@@ -46,7 +52,7 @@ func (s *Shell) Commands() []*cobra.Command {
 			"knew, such as a shorter retention. So no limit of age or size deletes records. Check the settings with trunkline\n" +
 			"topic info, correct them, and then run this command.",
 		Example: "  trunkline cluster confirm", ValidArgsFunction: cobra.NoFileCompletions,
-	}, s.upCommand()}
+	}, s.restartCommand(), s.upCommand()}...)
 }
 
 func (s *Shell) confirm(ctx context.Context, c *trunkline.Client, _ []string) error {

@@ -16,7 +16,7 @@ becomes the leader. The records that it lacks are lost permanently, also if they
 their offsets. If one of the in-sync brokers can be started, do that instead: then nothing is lost.
 
 The command does not ask for confirmation; --dry-run shows the effect. A partition with a working leader is refused.
-trunkline cluster info lists those without one. ` + GroupsTopic + `/0 holds the positions of all consumer groups.`
+trunkline cluster info lists those without one. The partitions of ` + GroupsTopic + ` hold the positions of consumer groups.`
 
 // GroupsTopic is the server's internal topic for consumer groups.
 const GroupsTopic = "__groups"

@@ -51,11 +51,18 @@ func describe(c *trunkline.Cluster) string {
 	if counted {
 		head += "\tREPLICAS"
 	}
+	racks := slices.ContainsFunc(c.Brokers, func(m trunkline.ClusterBroker) bool { return m.Rack != "" })
+	if racks {
+		head += "\tRACK"
+	}
 	fmt.Fprintln(t, head)
 	for _, m := range c.Brokers {
 		fmt.Fprintf(t, "%d\t%s\t%s\t%d\t%s", m.ID, cmp.Or(addressOf(m), "unknown"), m.State, m.Partitions, cmp.Or(m.Version, "unknown"))
 		if counted {
 			fmt.Fprintf(t, "\t%d", m.Replicas)
+		}
+		if racks {
+			fmt.Fprintf(t, "\t%s", cmp.Or(m.Rack, "-"))
 		}
 		fmt.Fprintln(t)
 	}
@@ -64,6 +71,15 @@ func describe(c *trunkline.Cluster) string {
 		if m.Reason != "" {
 			fmt.Fprintf(&b, "broker %d is %s: %s\n", m.ID, m.State, m.Reason)
 		}
+		if m.Draining {
+			fmt.Fprintf(&b, "broker %d is being drained, or is drained; replicas left: %d\n", m.ID, m.Replicas)
+		}
+		if m.Full {
+			fmt.Fprintf(&b, "broker %d gets no replicas, because its disk is nearly full\n", m.ID)
+		}
+	}
+	if c.Moving > 0 {
+		fmt.Fprintf(&b, "partitions that move: %d; trunkline cluster moves shows them\n", c.Moving)
 	}
 	if c.MetadataError != "" {
 		fmt.Fprintf(&b, "topics cannot be created or changed now: %s\n", c.MetadataError)
@@ -162,7 +178,12 @@ func Examine(c *trunkline.Cluster) []Finding {
 			if b.Registered && c.MetadataError == "" && !strings.Contains(b.Reason, "secret") {
 				fix += "; it is still registered, so if it runs, check that " + addressOf(b) + " in its advertise is its address"
 			}
+			if !b.Registered {
+				fix += fmt.Sprintf("; if it is gone for good, run trunkline cluster rm %d", b.ID)
+			}
 			fail(fix, "%s", what)
+		} else if b.Draining && b.Replicas == 0 {
+			all = append(all, Finding{What: fmt.Sprintf("broker %d is drained, and does no work", b.ID), Fix: fmt.Sprintf("trunkline cluster rm %d, or trunkline cluster undrain %[1]d", b.ID)})
 		}
 		if b.Version != "" {
 			versions[b.Version] = append(versions[b.Version], strconv.Itoa(int(b.ID)))

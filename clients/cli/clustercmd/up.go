@@ -254,8 +254,9 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 		return err
 	}
 	out := startedJSON{URL: c.url(), Data: c.dir}
-	for i := 1; i <= c.Brokers; i++ {
-		out.Brokers = append(out.Brokers, brokerJSON{i, c.clients(i), c.http(i), c.pids[i]})
+	last := 0
+	for _, last = range c.running() {
+		out.Brokers = append(out.Brokers, brokerJSON{last, c.clients(last), c.http(last), c.pids[last]})
 	}
 	var err error
 	if *s.JSON {
@@ -271,7 +272,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if c.Brokers >= replicasAdvised {
 		effect = "failover"
 	}
-	s.Note("To see a %s, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", effect, c.pids[c.Brokers], c.Brokers, o.restart, end)
+	s.Note("To see a %s, run kill -9 %d: it ends broker %d, which starts again after %s.\n%s", effect, c.pids[last], last, o.restart, end)
 	for _, e := range c.held {
 		s.tell(e, o.restart, c.shown)
 	}
@@ -312,6 +313,8 @@ func (s *Shell) tell(e event, restart string, shown repeats) {
 		}
 	case ready:
 		s.Note("%v runs again, with pid %d", e.of, e.pid)
+	case removed:
+		s.Note("%v was removed from the cluster, and is not started again", e.of)
 	case ended:
 		if e.of.broker == 0 {
 			restart = zookeeperPause.String()

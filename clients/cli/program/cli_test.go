@@ -6,17 +6,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -392,16 +393,14 @@ func TestVersion(t *testing.T) {
 
 func TestNoConnectionIsGivenUpAfterFiveSeconds(t *testing.T) {
 	t.Parallel()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ln.Close()
-	start := time.Now()
-	got := runWith(t, t.Context(), nil, "topic", "ls", "-s", ln.Addr().String())
-	if took := time.Since(start); got.code != 3 || took < 4*time.Second || took > 8*time.Second || !strings.Contains(got.err, "connection refused") {
-		t.Errorf("after %v: %+v", took, got)
-	}
+	address := testenv.ReserveAddress(t)
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		got := runWith(t, t.Context(), nil, "topic", "ls", "-s", address)
+		if took := time.Since(start); got.code != 3 || took < 4*time.Second || took > 8*time.Second || !strings.Contains(got.err, "connection refused") {
+			t.Errorf("after %v: %+v", took, got)
+		}
+	})
 }
 
 func TestAPeerThatIsNoServerIsNotConnected(t *testing.T) {

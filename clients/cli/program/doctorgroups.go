@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -72,10 +73,7 @@ func (d *doctor) groups(ctx context.Context, c *trunkline.Client) {
 		}
 	}
 	if len(behind) > 0 {
-		select {
-		case <-time.After(lagPause):
-		case <-ctx.Done():
-		}
+		_ = backoff.Sleep(ctx, lagPause) // the next requests fail if ctx has ended
 	}
 	for _, before := range behind {
 		if lag := lagOf(before.Name); lag != nil {

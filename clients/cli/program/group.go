@@ -162,7 +162,11 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 	if a.json {
 		return a.printJSON(g)
 	}
-	fmt.Fprintf(a.out, "group %s, id %s\n", g.Name, g.ID)
+	at := ""
+	if g.Broker != nil {
+		at = fmt.Sprintf(", run by broker %d, the leader of %s", *g.Broker, g.Home)
+	}
+	fmt.Fprintf(a.out, "group %s, id %s%s\n", g.Name, g.ID, at)
 	settings := a.table()
 	for _, key := range slices.Sorted(maps.Keys(g.Settings)) {
 		settings.row("  "+key, showSetting(key, g.Settings[key]))
@@ -374,10 +378,11 @@ func (a *app) restoreGroupsCommand() *cobra.Command {
 		Example: "  trunkline group restore",
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
-	cmd.Long = "Give up the internal topic __groups if the server cannot read it. All groups continue at positions of up to half a\n" +
-		"minute before the damage, so their members process the last records again. If the groups are in service, this is refused."
+	cmd.Long = "Give up the partitions of the internal topic __groups that the server cannot read. Their groups continue at positions\n" +
+		"of up to half a minute before the damage, so members process the last records again. If all groups are in service, this\n" +
+		"is refused."
 	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
-		if err := a.confirm(ctx, yes, "Give up the log of all groups and continue at older positions?"); err != nil {
+		if err := a.confirm(ctx, yes, "Give up the unreadable logs of groups and continue at older positions?"); err != nil {
 			return err
 		}
 		groups, err := c.RestoreGroups(ctx)

@@ -7,14 +7,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"text/template"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -25,7 +22,6 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // lineSource makes records of the lines of its input.
@@ -84,75 +80,6 @@ func (s *lineSource) next() (*trunkline.Message, int, error) {
 		s.m.Key, s.m.Value = key, value
 	}
 	return &s.m, number, nil
-}
-
-// repeated holds the values for templates.
-type repeated struct{ Count int }
-
-// Time is the time of day, RFC 3339 with milliseconds.
-func (repeated) Time() string { return time.Now().UTC().Format(line.TimeLayout) }
-
-// Unix is the time in seconds.
-func (repeated) Unix() int64 { return time.Now().Unix() }
-
-// randomMax is the longest random text in a template.
-const randomMax = 1 << 20
-
-func randomText(n int) (string, error) {
-	if n < 0 || n > randomMax {
-		return "", fmt.Errorf("random %d is not from 0 to %d", n, randomMax)
-	}
-	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
-	b := make([]byte, n)
-	for i := range b {
-		b[i] = letters[rand.IntN(len(letters))]
-	}
-	return string(b), nil
-}
-
-// newRepeater returns a function that creates the records in turn. Texts without {{ are not changed.
-func newRepeater(m trunkline.Message, templates bool) (func() (*trunkline.Message, error), error) {
-	fixed := func() (*trunkline.Message, error) { return &m, nil }
-	if !templates {
-		return fixed, nil
-	}
-	var fields []func(data repeated) error
-	executing := regexp.MustCompile(`^template: .* at | in type \w+\.\w+$`) // where in this program it happened
-	add := func(what string, field *[]byte) error {
-		if !bytes.Contains(*field, []byte("{{")) {
-			return nil
-		}
-		t, err := template.New(what).Option("missingkey=error").Funcs(template.FuncMap{"random": randomText}).Parse(string(*field))
-		if err != nil {
-			return fmt.Errorf("%s is no template: %w; --template=false leaves it as it is", what, err)
-		}
-		fields = append(fields, func(data repeated) error {
-			var b bytes.Buffer
-			if err := t.Execute(&b, data); err != nil {
-				return fmt.Errorf("%s: %s; there are .Count, .Time, .Unix and random N", what, executing.ReplaceAllString(err.Error(), ""))
-			}
-			*field = b.Bytes()
-			return nil
-		})
-		return nil
-	}
-	err := errors.Join(add("BODY", &m.Value), add("key", &m.Key))
-	for i := range m.Headers {
-		err = errors.Join(err, add("header "+m.Headers[i].Name, &m.Headers[i].Value))
-	}
-	if err != nil || len(fields) == 0 {
-		return fixed, err
-	}
-	number := 0
-	return func() (*trunkline.Message, error) {
-		number++
-		for _, field := range fields {
-			if err := field(repeated{number}); err != nil {
-				return nil, &usageError{err}
-			}
-		}
-		return &m, nil
-	}, nil
 }
 
 // waiting makes reads of a file end with ctx. Other readers are left as they are.

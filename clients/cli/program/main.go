@@ -4,6 +4,7 @@ package program
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -85,7 +86,17 @@ func (a *app) clusterCommand() *cobra.Command {
 	cmd := a.group("cluster", "Show a cluster, elect a leader, or run a cluster on this machine")
 	shell := &clustercmd.Shell{
 		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
-		Note: a.note, FindServer: findServer, Env: a.env, Complete: a.completeNames,
+		Note: a.note, FindServer: findServer, Env: a.env, Complete: a.completeNames, Confirm: a.confirm,
+		Dial: func(ctx context.Context) (*trunkline.Client, error) {
+			url, _ := a.server.url(a.env) // the first connection has checked it
+			return dial(ctx, url, trunkline.WithoutRetry())
+		},
+		Terminal: func() io.Writer {
+			if a.out.Flush(); a.terminal(a.streams.err) {
+				return a.streams.err
+			}
+			return nil
+		},
 	}
 	cmd.AddCommand(shell.Commands()...)
 	return cmd

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -129,7 +130,7 @@ func (a *app) publishBody(ctx context.Context, c *trunkline.Client, args []strin
 			return err
 		}
 	}
-	next, err := newRepeater(m, f.template)
+	next, err := bulk.NewRepeater(m, f.template, func(err error) error { return &usageError{err} })
 	if err != nil {
 		return &usageError{err}
 	}

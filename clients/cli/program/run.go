@@ -3,20 +3,12 @@ package program
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/typo"
@@ -24,9 +16,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/clients/cli/profile"
-	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -55,55 +44,6 @@ const (
 	greetingPatience = time.Second // how long a server may take to greet before the client looks for a reason
 	outputBytes      = 64 << 10
 )
-
-// usageError is a command line that cannot be carried out.
-type usageError struct{ err error }
-
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
-
-func usage(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
-
-// connectError is a connection that was not made, whatever the reason.
-type connectError struct{ err error }
-
-func (e *connectError) Error() string { return e.err.Error() }
-func (e *connectError) Unwrap() error { return e.err }
-
-// outputError means that standard output cannot be written.
-type outputError struct{ err error }
-
-func (e *outputError) Error() string { return "write standard output: " + e.err.Error() }
-func (e *outputError) Unwrap() error { return e.err }
-
-// output marks errors of standard output, because a socket can return the same ones.
-type output struct{ io.Writer }
-
-func (o output) Write(b []byte) (int, error) {
-	n, err := o.Writer.Write(b)
-	if path, ok := errors.AsType[*fs.PathError](err); ok {
-		err = path.Err
-	}
-	if err != nil {
-		err = &outputError{err}
-	}
-	return n, err
-}
-
-// lockedWriter may be written to from several goroutines.
-type lockedWriter struct {
-	mu sync.Mutex
-	io.Writer
-}
-
-func (w *lockedWriter) Write(b []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.Writer.Write(b)
-}
-
-// errUnhealthy means that a check failed; the details were printed.
-var errUnhealthy = errors.New("something is wrong")
 
 // run executes a command line, flushes the output and returns the exit code.
 func run(ctx context.Context, args []string, s streams) int {
@@ -153,131 +93,6 @@ func asksJSON(args []string) (asked bool) {
 		}
 	}
 	return asked
-}
-
-// failure is an error as --json prints it, under the key error.
-type failure struct {
-	Code      errcode.Code `json:"code,omitempty"` // the protocol's code; empty if the error did not come from the server
-	Text      string       `json:"text"`
-	Cause     string       `json:"cause,omitempty"`
-	Fix       string       `json:"fix,omitempty"`
-	Retriable bool         `json:"retriable,omitempty"`
-	Outcome   string       `json:"outcome,omitempty"` // "unknown": a record may be in the log all the same
-	Exit      int          `json:"exit,omitempty"`    // the program's exit code; 0 if it continues
-}
-
-// explain splits an error into what happened, its cause, and what to do.
-func explain(err error) failure {
-	f := failure{Text: err.Error()}
-	if errors.Is(err, trunkline.ErrOutcomeUnknown) {
-		f.Outcome = "unknown"
-	}
-	if local, ok := errors.AsType[*errcode.Error](err); ok {
-		f.Code, f.Text, f.Fix = local.Code, strings.Replace(f.Text, local.Error(), local.What, 1), local.Hint
-	}
-	server, ok := errors.AsType[*trunkline.ServerError](err)
-	if !ok {
-		return f
-	}
-	f.Code, f.Text, f.Fix, f.Retriable = server.Code, strings.Replace(f.Text, server.Error(), server.What(), 1), fix(server), server.Retriable()
-	if !errors.Is(err, trunkline.ErrInvalid) && !errors.Is(err, trunkline.ErrExists) { // for these, the text already names the cause
-		f.Cause = server.Cause()
-	}
-	return f
-}
-
-// report prints the error with which the program ends. For a server's error it adds the cause and what to do.
-func (a *app) report(err error, exit int) {
-	server, ok := errors.AsType[*trunkline.ServerError](err)
-	if !ok || a.json {
-		a.complain(err, exit)
-		return
-	}
-	said := strings.Replace(err.Error(), server.Text, server.What(), 1) // what to do is on a line of its own
-	fmt.Fprintf(a.streams.err, "%s %s\n", a.paint(a.streams.err, red, "trunkline:"), said)
-	f := explain(err)
-	for _, row := range [][2]string{{"cause", f.Cause}, {"fix", f.Fix}} {
-		if row[1] != "" {
-			fmt.Fprintf(a.streams.err, "%s: %s\n", row[0], row[1])
-		}
-	}
-}
-
-// complain prints an error in one line. exit is 0 if the program continues.
-func (a *app) complain(err error, exit int) {
-	if !a.json {
-		prefix := "trunkline:"
-		if exit != 0 && exit != exitInterrupted {
-			prefix = a.paint(a.streams.err, red, prefix)
-		}
-		fmt.Fprintf(a.streams.err, "%s %v\n", prefix, err)
-		return
-	}
-	f := explain(err)
-	f.Exit = exit
-	_ = encodeTo(a.streams.err, map[string]failure{"error": f}) // standard error is closed
-}
-
-// fix returns what to do about a server's error: the server's own advice, or else the advice for the code.
-func fix(e *trunkline.ServerError) string {
-	if e.Code == errcode.GroupActive {
-		return fixActive
-	}
-	hint := e.Hint()
-	if hint == "" || inVerbs(e.Code) && e.Fix() != "" {
-		return e.Fix()
-	}
-	return hint
-}
-
-// fixActive is the advice for a group that has members, in the words of this program.
-const fixActive = "stop the members, or add --force"
-
-// inVerbs reports whether the server's advice on a code names verbs of the protocol, where this program has commands.
-func inVerbs(c errcode.Code) bool {
-	switch c {
-	case errcode.UnknownTopic, errcode.UnknownPartition, errcode.UnknownGroup, errcode.UnknownPlugin, errcode.UnknownBridge, errcode.PluginNotReplaced, errcode.MetadataUnavailable:
-		return true
-	}
-	return false
-}
-
-// The exit codes of failures.
-const (
-	exitFailed      = 1
-	exitUsage       = 2
-	exitUnconnected = 3
-	exitNotAllowed  = 4
-	exitNotFound    = 5
-	exitUnhealthy   = 10
-	exitInterrupted = 130
-	exitClosed      = 128 + int(syscall.SIGPIPE)
-)
-
-// exitCode is the same for the same mistake, whether it was found out here or by the server.
-func exitCode(err error) int {
-	_, wrong := errors.AsType[*usageError](err)
-	_, unconnected := errors.AsType[*connectError](err)
-	_, noCode := errors.AsType[*noCodeError](err)
-	_, closed := errors.AsType[*outputError](err)
-	server, answered := errors.AsType[*trunkline.ServerError](err)
-	switch {
-	case closed && platform.IsClosedPipe(err):
-		return exitClosed
-	case wrong:
-		return exitUsage
-	case errors.Is(err, errUnhealthy):
-		return exitUnhealthy
-	case errors.Is(err, trunkline.ErrNotAllowed):
-		return exitNotAllowed
-	case unconnected:
-		return exitUnconnected
-	case answered && strings.HasPrefix(string(server.Code), "UNKNOWN_"), errors.Is(err, profile.ErrUnknown), noCode:
-		return exitNotFound
-	case errors.Is(err, trunkline.ErrInvalid):
-		return exitUsage
-	}
-	return exitFailed
 }
 
 // command builds the tree of commands.
@@ -359,70 +174,6 @@ func kindOf(f *pflag.Flag) string {
 	return f.Value.Type()
 }
 
-// connected wraps a command that needs a client. It connects before the command and closes the client after it. The
-// client does not retry, because the user decides whether to run a command again.
-func (a *app) connected(do func(ctx context.Context, c *trunkline.Client, args []string) error) func(*cobra.Command, []string) error {
-	return a.dialled(do, trunkline.WithoutRetry())
-}
-
-// dialled is connected with options of the client's.
-func (a *app) dialled(do func(ctx context.Context, c *trunkline.Client, args []string) error, opts ...trunkline.Option) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		url, err := a.server.url(a.env)
-		if err != nil {
-			return err
-		}
-		a.started = true
-		c, err := dial(cmd.Context(), url, opts...)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		return meantTopic(cmd.Context(), c, args, do(cmd.Context(), c, args))
-	}
-}
-
-// dial tries for connectPatience: the server may be starting.
-func dial(ctx context.Context, url string, opts ...trunkline.Option) (*trunkline.Client, error) {
-	limit, cancel := context.WithTimeout(ctx, connectPatience)
-	defer cancel()
-	var first error
-	for patience := greetingPatience; ; patience = connectPatience {
-		try, end := context.WithTimeout(limit, patience)
-		c, err := trunkline.Dial(try, url, append(opts, trunkline.WithName("trunkline-cli"))...)
-		silent := try.Err() != nil && limit.Err() == nil
-		end()
-		switch {
-		case err == nil:
-			return c, nil
-		case silent:
-			if at := httpPort(limit, url); at != "" {
-				return nil, &connectError{fmt.Errorf("%s is a server's HTTP port; %s", at, clientPort(at))}
-			}
-			continue
-		case errors.Is(err, trunkline.ErrInvalid):
-			return nil, &usageError{err}
-		case ctx.Err() != nil:
-			return nil, context.Cause(ctx)
-		case !errors.Is(err, trunkline.ErrConnect) && limit.Err() == nil:
-			return nil, &connectError{err}
-		case !errors.Is(err, trunkline.ErrConnect): // our own deadline
-			err = fmt.Errorf("%w within %v", trunkline.ErrConnect, connectPatience)
-		}
-		if timeout, ok := errors.AsType[net.Error](err); first == nil || limit.Err() == nil && !(ok && timeout.Timeout()) {
-			first = err // the last error is only the effect of our own deadline
-		}
-		select {
-		case <-time.After(connectPause):
-		case <-limit.Done():
-			if ctx.Err() != nil {
-				return nil, context.Cause(ctx)
-			}
-			return nil, &connectError{fmt.Errorf("%w; start a server, or name another with -s", first)}
-		}
-	}
-}
-
 // checkAddress refuses invalid addresses before anything is connected or read.
 func checkAddress(text string, forUse func(*address.Address) error) (address.Address, error) {
 	addr, err := address.Parse([]byte(text))
@@ -486,104 +237,5 @@ func argCount(low, high int) cobra.PositionalArgs {
 			return fmt.Errorf("%d arguments are too many; use %s", len(args), cmd.UseLine())
 		}
 		return nil
-	}
-}
-
-func (a *app) printJSON(v any) error { return encodeTo(a.out, v) }
-
-func encodeTo(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
-	e.SetEscapeHTML(false)
-	return e.Encode(v)
-}
-
-// note prints to standard error after flushing standard output.
-func (a *app) note(format string, args ...any) {
-	a.out.Flush() // its error stays in the writer and is reported at the end
-	fmt.Fprintf(a.streams.err, format+"\n", args...)
-}
-
-// warn prints an error after which the command continues, after flushing standard output.
-func (a *app) warn(err error) {
-	a.out.Flush() // as in note
-	a.complain(err, 0)
-}
-
-// table prints columns for people.
-type table struct{ w *tabwriter.Writer }
-
-func (a *app) table() table { return table{tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)} }
-
-func (t table) row(cells ...string) { fmt.Fprintln(t.w, strings.Join(cells, "\t")) }
-
-func (t table) flush() error { return t.w.Flush() }
-
-// terminal reports whether a stream is one.
-func (a *app) terminal(stream any) bool {
-	f, ok := fileOf(stream)
-	return ok && platform.IsTerminal(f)
-}
-
-// fileOf returns the file that a stream is, if it is one.
-func fileOf(stream any) (*os.File, bool) {
-	if w, ok := stream.(*lockedWriter); ok {
-		stream = w.Writer
-	}
-	f, ok := stream.(*os.File)
-	return f, ok
-}
-
-// The colours that are used, as terminals take them.
-const (
-	red    = "\x1b[31m"
-	green  = "\x1b[32m"
-	yellow = "\x1b[33m"
-	plain  = "\x1b[0m"
-)
-
-// paint colours text for a stream that is a terminal, unless NO_COLOR or a dumb terminal says otherwise.
-func (a *app) paint(stream any, colour, text string) string {
-	f, ok := fileOf(stream)
-	if !ok || a.env("NO_COLOR") != "" || a.env("TERM") == "dumb" || !platform.TakesColour(f) {
-		return text
-	}
-	return colour + text + plain
-}
-
-// confirm asks on a terminal before a destructive action. Without a terminal, the command itself is the confirmation.
-func (a *app) confirm(ctx context.Context, yes bool, question string) error {
-	if yes || !a.terminal(a.in) || !a.terminal(a.streams.err) {
-		return nil
-	}
-	a.out.Flush()
-	fmt.Fprintf(a.streams.err, "%s [y/N] ", question)
-	answer, err := bufio.NewReader(waiting(ctx, a.in)).ReadString('\n')
-	if err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("read the answer: %w", err)
-	}
-	if s := strings.ToLower(strings.TrimSpace(answer)); s != "y" && s != "yes" {
-		return errors.New("not confirmed; nothing was changed")
-	}
-	return nil
-}
-
-// behindLast is where commands continue that know their last record.
-const behindLast = "behind the last record"
-
-// connectionHooks reports the end and the return of connections whose purpose begins with a word, and where the command
-// continues then. The client's own connection counts only if the word is empty.
-func (a *app) connectionHooks(word, where string) trunkline.Hooks {
-	var lost atomic.Bool
-	return trunkline.Hooks{
-		Disconnected: func(d trunkline.Disconnected) {
-			if strings.HasPrefix(d.Purpose, word) && (!lost.Swap(true) || word != "") {
-				a.complain(fmt.Errorf("connection to %s ended: %w; connecting again", d.Address, d.Err), 0)
-			}
-		},
-		Connected: func(c trunkline.Connected) {
-			if strings.HasPrefix(c.Purpose, word) && lost.CompareAndSwap(true, false) {
-				fmt.Fprintf(a.streams.err, "trunkline: connected to %s again, going on %s\n", c.Address, where)
-			}
-		},
 	}
 }

@@ -1,28 +1,39 @@
 // Package skeleton creates a new plugin: a Go module that compiles and passes the conformance tests of its kind. Its
-// texts are the examples in plugins/sdk/examples with another name, which a test verifies.
+// code is an example from plugins/sdk/examples with another name.
 //
 // The package writes files and runs nothing. A store is of the kind that receives batches.
 package skeleton
 
 import (
 	"cmp"
-	"embed"
+	_ "embed"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/plugins/sdk/examples"
 )
 
-//go:embed metadata partitioner storage go.mod.txt README.md.txt
-var texts embed.FS
+var (
+	//go:embed go.mod.txt
+	goMod string
+	//go:embed README.md.txt
+	readme string
+)
+
+// exampleOf names the example that a new plugin of each kind starts from.
+var exampleOf = map[string]string{"metadata": "journal", "partitioner": "prefix", "storage": "onefile"}
 
 // Kinds are the kinds of plugins there is a skeleton for.
-func Kinds() []string { return []string{"metadata", "partitioner", "storage"} }
+func Kinds() []string { return slices.Sorted(maps.Keys(exampleOf)) }
 
 // Errors for an invalid request.
 var (
@@ -70,23 +81,40 @@ func (p *Plugin) Write(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	code, err := fs.Glob(texts, p.Kind+"/*.txt")
+	files, err := p.files()
 	if err != nil {
 		return nil, err
 	}
 	var written []string
-	for _, from := range append([]string{"go.mod.txt", "README.md.txt"}, code...) {
-		text, err := fs.ReadFile(texts, from)
+	for _, f := range files {
+		if err := os.WriteFile(filepath.Join(dir, f.name), []byte(f.text), 0o644); err != nil {
+			return nil, err
+		}
+		written = append(written, f.name)
+	}
+	return written, nil
+}
+
+type file struct{ name, text string }
+
+// files returns the files of the module. An example has its name in two places: the name of the command, and a constant.
+func (p *Plugin) files() ([]file, error) {
+	example := exampleOf[p.Kind]
+	command := "trunkline-plugin-" + p.Kind + "-"
+	rename := strings.NewReplacer(command+example, command+p.Name, "= "+strconv.Quote(example), "= "+strconv.Quote(p.Name))
+	code, err := fs.Glob(examples.Source, example+"/*.go")
+	if err != nil {
+		return nil, err
+	}
+	files := []file{{"go.mod", p.fill(goMod)}, {"README.md", p.fill(readme)}}
+	for _, name := range code {
+		text, err := fs.ReadFile(examples.Source, name)
 		if err != nil {
 			return nil, err
 		}
-		to := strings.TrimSuffix(path.Base(from), ".txt")
-		if err := os.WriteFile(filepath.Join(dir, to), []byte(p.fill(string(text))), 0o644); err != nil {
-			return nil, err
-		}
-		written = append(written, to)
+		files = append(files, file{path.Base(name), rename.Replace(string(text))})
 	}
-	return written, nil
+	return files, nil
 }
 
 // fill puts the plugin's own words into a text.

@@ -1,16 +1,14 @@
 package tlfake
 
 import (
+	"cmp"
 	"fmt"
-	"maps"
 	"net"
-	"slices"
 	"strconv"
-	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -114,16 +112,9 @@ func (c *conn) countForwarded(id partition.ID) {
 	}
 }
 
-// brokerJSON is a broker in METADATA and CLUSTER INFO.
-type brokerJSON struct {
-	ID   int    `json:"id"`
-	Host string `json:"host"`
-	Port int    `json:"port"`
-}
-
 // brokersLocked describes the running brokers. The client has reached this connection's broker at host.
-func (c *conn) brokersLocked() []brokerJSON {
-	list := []brokerJSON{}
+func (c *conn) brokersLocked() []answer.Broker {
+	list := []answer.Broker{}
 	for _, b := range c.server.brokers {
 		if !b.stopped {
 			list = append(list, c.describe(b))
@@ -132,9 +123,9 @@ func (c *conn) brokersLocked() []brokerJSON {
 	return list
 }
 
-func (c *conn) describe(b *broker) brokerJSON {
+func (c *conn) describe(b *broker) answer.Broker {
 	host, _, _ := net.SplitHostPort(c.nc.LocalAddr().String())
-	return brokerJSON{b.id, host, b.listener.Addr().(*net.TCPAddr).Port}
+	return answer.Broker{ID: b.id, Host: host, Port: b.listener.Addr().(*net.TCPAddr).Port}
 }
 
 // urlsLocked returns the addresses of the running brokers for INFO, or nil if there is only one broker.
@@ -154,74 +145,30 @@ func (s *Server) Connections() int {
 	return len(s.conns)
 }
 
-// refuseElection handles CLUSTER ELECT. As on a single server, each partition has only one replica.
-func (c *conn) refuseElection(fields [][]byte) *errcode.Error {
-	var args []string
-	for _, f := range fields {
-		args = append(args, string(f))
-	}
-	e, err := address.ParseElection(args)
-	if err != nil {
-		return err
-	}
-	t := c.server.topics[e.Topic]
-	if t == nil {
-		return errUnknownTopic([]byte(e.Topic))
-	}
-	if _, err := t.log(e.Partition); err != nil {
-		return err
-	}
-	return e.SingleReplica()
+// refuseElection handles CLUSTER ELECT as a single server does.
+func (c *conn) refuseElection(e address.Election) *errcode.Error {
+	_, err := c.server.logLocked(e.Topic, e.Partition)
+	return cmp.Or(err, e.SingleReplica())
 }
 
-// cluster handles CLUSTER.
-func (c *conn) cluster(cmd *line.Command) (any, *errcode.Error) {
-	what := ""
-	if len(cmd.Args) > 0 {
-		what = strings.ToUpper(string(clip(cmd.Args[0])))
-	}
-	if what == "ELECT" {
-		return nil, c.refuseElection(cmd.Args[1:])
-	}
-	if what != "INFO" || len(cmd.Args) > 1 {
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("CLUSTER %q is not known", what), "use "+line.Cluster.Usage())
-	}
-	type member struct {
-		brokerJSON
-		State      string `json:"state"`
-		Partitions int    `json:"partitions"`
-	}
-	type offline struct {
-		Topic     string       `json:"topic"`
-		Partition partition.ID `json:"partition"`
-		Leader    int          `json:"leader"`
-		Reason    string       `json:"reason"`
-	}
-	var members []member
-	list := []offline{}
+func (c *conn) clusterInfo() answer.Cluster {
+	info := answer.Cluster{Cluster: "tlfake", MetadataError: c.server.metadataError, Offline: []answer.OfflinePartition{}}
 	for _, b := range c.server.brokers {
-		m := member{brokerJSON: c.describe(b), State: "running"}
+		m := answer.ClusterBroker{Broker: c.describe(b), State: answer.StateRunning}
 		if b.stopped || b.offline {
-			m.State = "down"
+			m.State = answer.StateDown
 		}
-		for _, name := range slices.Sorted(maps.Keys(c.server.topics)) {
-			for _, l := range c.server.topics[name].parts {
-				if c.server.leaderLocked(l.id) != b.id {
+		for _, t := range c.listTopics().Topics {
+			for _, p := range t.Partitions {
+				if p.Leader != b.id {
 					continue
 				}
 				if m.Partitions++; b.offline {
-					list = append(list, offline{name, l.id, b.id, fmt.Sprintf("partition %s is offline: %s", l, offlineReason(b.id))})
+					info.Offline = append(info.Offline, answer.OfflinePartition{Topic: t.Name, Partition: p.Partition, Leader: b.id, Reason: p.Reason})
 				}
 			}
 		}
-		members = append(members, m)
+		info.Brokers = append(info.Brokers, m)
 	}
-	return struct {
-		Cluster       string    `json:"cluster"`
-		Controller    *int      `json:"controller"`
-		Level         int       `json:"level"`
-		MetadataError string    `json:"metadata_error,omitempty"`
-		Brokers       []member  `json:"brokers"`
-		Offline       []offline `json:"offline"`
-	}{"tlfake", nil, 0, c.server.metadataError, members, list}, nil
+	return info
 }

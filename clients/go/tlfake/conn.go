@@ -1,27 +1,21 @@
 package tlfake
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net"
-	"runtime"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
-
-// natsLevel is the NATS server version that INFO reports.
-const natsLevel = "2.12.0"
 
 // lingerTime limits how long a connection is read after its last answer. Closing it with unread input would send a
 // reset, and a reset can discard that answer.
@@ -45,19 +39,13 @@ type conn struct {
 	heard  atomic.Int64      // time of the last input, in milliseconds
 
 	// Guarded by the server's lock.
-	opt    connOptions
-	subs   map[string]*sub
-	groups map[string]string // member ids in the groups that the connection has joined
-	pinged time.Time         // time of the last PING to a silent member
+	opt       request.Options
+	connected bool // a CONNECT was received
+	subs      map[string]*sub
+	groups    map[string]string // member ids in the groups that the connection has joined
+	pinged    time.Time         // time of the last PING to a silent member
 
 	output
-}
-
-// connOptions holds the options from CONNECT.
-type connOptions struct {
-	verbose, headers, timestamps, nats, literal, echo bool
-
-	connected bool // a CONNECT was received
 }
 
 // spread is the partition for the records without a key that arrive in one read.
@@ -71,7 +59,7 @@ type spread struct {
 func newConn(b *broker, s *Server, nc net.Conn) *conn {
 	return &conn{
 		server: s, broker: b, nc: nc, id: s.nextID, parser: line.NewParser(line.Limits{ControlLine: controlLine, Payload: s.opt.maxPayload}),
-		stop: make(chan struct{}), opt: connOptions{verbose: true, headers: true, echo: true}, subs: make(map[string]*sub), chains: make(map[string]*chain),
+		stop: make(chan struct{}), opt: request.DefaultOptions(), subs: make(map[string]*sub), chains: make(map[string]*chain),
 		output: output{wake: make(chan struct{}, 1)},
 	}
 }
@@ -111,31 +99,11 @@ func (c *conn) greet() {
 	c.server.mu.Lock()
 	urls := c.urlsLocked()
 	c.server.mu.Unlock()
-	text, _ := json.Marshal(struct { // cannot fail for fields of these types
-		ServerID   string `json:"server_id"`
-		ServerName string `json:"server_name"`
-		Version    string `json:"version"`
-		Proto      int    `json:"proto"`
-		Go         string `json:"go"`
-		Host       string `json:"host"`
-		Port       int    `json:"port"`
-		Headers    bool   `json:"headers"`
-		MaxPayload int    `json:"max_payload"`
-		ClientID   uint64 `json:"client_id"`
-		ClientIP   string `json:"client_ip"`
-
-		URLs      []string `json:"connect_urls,omitempty"`
-		Trunkline any      `json:"trunkline"`
-	}{
-		"tlfake", "tlfake", natsLevel, 1, runtime.Version(), host, number, true, c.server.opt.maxPayload, c.id, peer, urls,
-		struct {
-			Version  string `json:"version"`
-			Protocol int    `json:"protocol"`
-			Broker   int    `json:"broker"`
-			Cluster  string `json:"cluster"`
-		}{"tlfake", 1, c.broker.id, "tlfake"},
-	})
-	c.say(func(dst []byte) []byte { return append(append(append(dst, "INFO "...), text...), '\r', '\n') })
+	info := answer.Info{
+		ServerID: "tlfake", ServerName: "tlfake", Host: host, Port: number, MaxPayload: c.server.opt.maxPayload, ClientID: c.id, ClientIP: peer, URLs: urls,
+		Trunkline: answer.Extension{Version: "tlfake", Broker: c.broker.id, Cluster: "tlfake"},
+	}
+	c.say(func(dst []byte) []byte { return answer.AppendInfo(dst, info) })
 }
 
 // read handles commands until the connection ends. It returns the error that has ended it, or nil.
@@ -168,7 +136,7 @@ func (c *conn) sayFatal(e *errcode.Error) {
 		c.say(func(dst []byte) []byte { return line.AppendHTTPErr(dst, e) })
 		return
 	}
-	if !c.opt.nats {
+	if !c.opt.Library {
 		c.say(func(dst []byte) []byte { return line.AppendErr(dst, e) })
 		return
 	}
@@ -224,18 +192,14 @@ func (c *conn) do(cmd *line.Command) {
 		c.unsubscribe(cmd)
 	case line.Get:
 		c.answer(cmd, c.get)
-	case line.Topic:
-		c.topic(cmd)
+	case line.Topic, line.Offsets, line.Metadata, line.Committed, line.Group, line.Bridge, line.Cluster:
+		c.admin(cmd)
 	case line.Produce:
 		c.produce(cmd)
 	case line.ProducerID:
 		c.answer(cmd, producerID)
 	case line.Fetch:
 		c.fetch(cmd)
-	case line.Offsets:
-		c.data(cmd, c.offsets)
-	case line.Metadata:
-		c.data(cmd, c.metadata)
 	case line.Join:
 		c.answer(cmd, c.join)
 	case line.Accept:
@@ -244,21 +208,13 @@ func (c *conn) do(cmd *line.Command) {
 		c.answer(cmd, c.commit)
 	case line.Leave:
 		c.answer(cmd, c.leave)
-	case line.Committed:
-		c.data(cmd, c.committed)
-	case line.Group:
-		c.group(cmd)
-	case line.Bridge:
-		c.data(cmd, c.bridge)
-	case line.Cluster:
-		c.data(cmd, c.cluster)
 	case line.Help:
 		c.help(cmd)
 	case line.Quit:
 		c.quit = true
 	case line.Pong, line.OK, line.Err, line.Info:
 	default:
-		c.fail(cmd, errcode.New(errcode.NotSupported, "this server does not offer "+cmd.Verb.String(), "it is a fake one, for tests"))
+		c.fail(cmd, notOffered(cmd.Verb.String()))
 	}
 }
 
@@ -272,146 +228,39 @@ func (c *conn) answer(cmd *line.Command, f func(*line.Command) (string, *errcode
 	c.say(func(dst []byte) []byte { return line.AppendOK(dst, detail) })
 }
 
-// data sends DATA with the result of f as JSON, or its error.
-func (c *conn) data(cmd *line.Command, f func(*line.Command) (any, *errcode.Error)) {
-	v, err := f(cmd)
-	if err != nil {
-		c.fail(cmd, err)
-		return
-	}
-	text, _ := json.Marshal(v) // cannot fail: strings, numbers and maps of them
-	c.say(func(dst []byte) []byte { return line.AppendData(dst, text) })
-}
-
-func isNATS(v line.Verb) bool {
-	switch v {
-	case line.Pub, line.HPub, line.Sub, line.Unsub, line.Connect, line.Ping, line.Pong:
-		return true
-	}
-	return false
-}
-
 // fail answers a command that was refused.
 func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
-	subject := ""
-	if len(cmd.Args) > 0 {
-		subject = string(cmd.Args[0])
-	}
 	if of := c.chainOf(cmd); of != nil {
 		of.broken = true
 	}
-	switch {
-	case c.opt.nats && isNATS(cmd.Verb):
-		c.say(func(dst []byte) []byte { return line.AppendNATSErr(dst, natslib.Refused(cmd, e)) })
-	case isNATS(cmd.Verb) && !c.opt.verbose:
-		about := strings.TrimRight(cmd.Verb.String()+" "+subject, " ")
-		c.say(func(dst []byte) []byte { return line.AppendAsyncErr(dst, e, about) })
-	default:
-		c.say(func(dst []byte) []byte { return line.AppendErr(dst, e) })
-	}
+	c.say(func(dst []byte) []byte { return answer.AppendRefusal(dst, &c.opt, cmd, e) })
 }
 
 // ok answers a NATS verb that has worked, if the connection is verbose.
 func (c *conn) ok() {
-	if c.opt.verbose {
+	if c.opt.Verbose {
 		c.say(func(dst []byte) []byte { return line.AppendOK(dst, "") })
 	}
 }
 
 func (c *conn) connect(cmd *line.Command) {
-	var ask struct {
-		Verbose    *bool  `json:"verbose"`
-		Headers    *bool  `json:"headers"`
-		Echo       *bool  `json:"echo"`
-		Protocol   int    `json:"protocol"`
-		Lang       string `json:"lang"`
-		Addresses  bool   `json:"addresses"`
-		Timestamps bool   `json:"timestamps"`
-	}
-	if len(cmd.Args) > 0 {
-		if err := json.Unmarshal(cmd.Args[0], &ask); err != nil {
-			c.fail(cmd, errcode.New(errcode.BadJSON, "CONNECT's JSON cannot be read: "+jsonFault(err), `send CONNECT {} or CONNECT {"verbose":false}`))
-			return
-		}
-	}
-	if ask.Protocol < 0 || ask.Protocol > 1 {
-		c.fail(cmd, errcode.New(errcode.BadArgs, "protocol "+strconv.Itoa(ask.Protocol)+" is not spoken here", "send 0 or 1"))
+	ask, err := request.ParseConnect(cmd.Args)
+	if err != nil {
+		c.fail(cmd, err)
 		return
 	}
 	for sid := range c.subs {
 		c.endSub(sid)
 	}
-	library := natslib.Is(ask.Lang)
-	c.opt = connOptions{
-		verbose: ask.Verbose == nil || *ask.Verbose, headers: !library, timestamps: ask.Timestamps, nats: library,
-		literal: library && !ask.Addresses, echo: ask.Echo == nil || *ask.Echo, connected: true,
-	}
-	if ask.Headers != nil {
-		c.opt.headers = *ask.Headers
-	}
+	c.opt, c.connected = ask.Options(), true
 	c.ok()
 }
 
 func (c *conn) help(cmd *line.Command) {
-	text := ""
-	switch {
-	case len(cmd.Args) > 1:
-		c.fail(cmd, errcode.New(errcode.BadArgs, "HELP takes one verb", "use "+line.Help.Usage()))
+	text, err := request.Help(cmd)
+	if err != nil {
+		c.fail(cmd, err)
 		return
-	case len(cmd.Args) == 1:
-		v := line.Lookup(cmd.Args[0])
-		if !v.Offered() {
-			hint := "HELP lists the verbs"
-			if near := line.Nearest(cmd.Args[0]); near != line.Unknown {
-				hint = "did you mean " + near.String() + "? " + hint
-			}
-			c.fail(cmd, errcode.New(errcode.BadVerb, "there is no verb "+string(clip(cmd.Args[0])), hint))
-			return
-		}
-		text = v.Usage() + "\n"
-	default:
-		for v := line.Connect; v.String() != "?"; v++ {
-			if v.Offered() {
-				text += v.Usage() + "\n"
-			}
-		}
 	}
 	c.say(func(dst []byte) []byte { return line.AppendData(dst, []byte(text)) })
-}
-
-// readAddress parses an address to read from.
-func (c *conn) readAddress(field []byte) (address.Address, *errcode.Error) {
-	if c.opt.literal {
-		return address.ParseLiteral(field), nil
-	}
-	a, err := address.Parse(field)
-	if err == nil {
-		err = a.ForRead()
-	}
-	if err != nil {
-		return a, errcode.From(err, errcode.BadAddress)
-	}
-	return a, nil
-}
-
-func errUnknownTopic(name []byte) *errcode.Error {
-	return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", clip(name)),
-		"create it with TOPIC CREATE, or look with TOPIC LIST")
-}
-
-// clip limits how much of a peer's input is repeated in an error.
-func clip(b []byte) []byte { return b[:min(len(b), 64)] }
-
-// jsonFault describes an error in JSON.
-func jsonFault(err error) string {
-	if kind, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		if kind.Field != "" {
-			return fmt.Sprintf("the value of %q is of the wrong kind: %s", clip([]byte(kind.Field)), clip([]byte(kind.Value)))
-		}
-		return "an object is wanted, not this: " + kind.Value
-	}
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Sprintf("%v, at byte %d", syntax, syntax.Offset)
-	}
-	return err.Error()
 }

@@ -1,19 +1,20 @@
 package tlfake
 
 import (
-	"encoding/hex"
+	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -63,7 +64,7 @@ func (g *consumers) checkSessions(s *Server) {
 		c, session := g.members[id], g.sessions[id]
 		switch idle := now.Sub(time.UnixMilli(c.heard.Load())); {
 		case g.queue.subs[id] != nil:
-		case !c.opt.connected: // without CONNECT, the client may be a person and does not answer PING
+		case !c.connected: // without CONNECT, the client may be a person and does not answer PING
 		case idle >= session:
 			g.fence(id, "the client was silent for longer than its session of "+address.FormatDuration(session))
 		case idle >= session/checksPerSession && now.Sub(c.pinged) >= session/checksPerSession:
@@ -122,9 +123,8 @@ func (g *consumers) reads(topic string) bool {
 func (g *consumers) updateTopics(s *Server) {
 	var all []group.Topic
 	later := g.sharesRecords() && len(g.state.Positions()) > 0 // topics without a position were created after the group had started
-	for _, name := range slices.Sorted(maps.Keys(s.topics)) {
-		t := s.topics[name]
-		if !g.reads(name) {
+	for _, t := range byName(s.topics) {
+		if !g.reads(t.name) {
 			continue
 		}
 		known := g.created[t.id] || later
@@ -138,7 +138,7 @@ func (g *consumers) updateTopics(s *Server) {
 				start[i] = l.next
 			}
 		}
-		all = append(all, group.Topic{Name: name, ID: t.id, Start: start})
+		all = append(all, group.Topic{Name: t.name, ID: t.id, Start: start})
 	}
 	g.step(group.Topics{Topics: all})
 }
@@ -159,9 +159,7 @@ func (g *consumers) step(e group.Event) error {
 			}
 		case group.Revoke:
 			if c := g.members[e.Member]; c != nil {
-				c.event(fmt.Sprintf("REVOKE %s %d", g.name, e.Generation), len(e.Partitions), func(dst []byte, i int) []byte {
-					return fmt.Appendf(dst, "%s/%d", e.Partitions[i].Topic, e.Partitions[i].ID)
-				})
+				c.send(func(dst []byte) []byte { return answer.AppendRevoke(dst, g.name, e.Generation, e.Partitions) })
 			}
 		case group.Fence:
 			g.drop(e.Member, e.Reason)
@@ -183,9 +181,7 @@ func (g *consumers) drop(id, reason string) {
 		s.leaveQueue(false) // its records go to other members
 		s.conn.endSub(string(s.sid))
 	} else if c := g.members[id]; c != nil {
-		c.send(func(dst []byte) []byte {
-			return line.AppendAsyncErr(dst, errcode.New(errcode.StaleGeneration, "this connection is no member any more: "+reason, "send LEAVE, then JOIN again"), "JOIN "+g.name)
-		})
+		c.send(func(dst []byte) []byte { return answer.AppendFence(dst, g.name, reason) })
 		g.remove(id)
 	}
 }
@@ -207,31 +203,7 @@ func (c *conn) assign(g *consumers, e group.Assign) {
 			_, _ = g.state.Step(time.Now(), group.Trim{Position: e.Positions[i]})
 		}
 	}
-	c.event(fmt.Sprintf("ASSIGN %s %d", g.name, e.Generation), len(e.Positions), func(dst []byte, i int) []byte {
-		p := e.Positions[i]
-		return address.AppendAddress(dst, p.Topic, p.ID, p.Next)
-	})
-}
-
-// eventBytes limits the length of an event's line. More partitions are sent in another line.
-const eventBytes = 3500
-
-// event sends n items in as few lines as possible. Each line begins with head.
-func (c *conn) event(head string, n int, item func(dst []byte, i int) []byte) {
-	c.send(func(dst []byte) []byte {
-		begin := 0
-		for i := range n {
-			if i == 0 || len(dst)-begin > eventBytes {
-				if i > 0 {
-					dst = append(dst, "\r\n"...)
-				}
-				begin = len(dst)
-				dst = append(dst, head...)
-			}
-			dst = item(append(dst, ' '), i)
-		}
-		return append(dst, "\r\n"...)
-	})
+	c.send(func(dst []byte) []byte { return answer.AppendAssign(dst, g.name, e.Generation, e.Positions) })
 }
 
 // leaveGroups ends the memberships of a connection that has ended.
@@ -265,46 +237,21 @@ func (s *Server) ensureGroupLocked(name string, set group.Settings) (g *consumer
 		s.groups = make(map[string]*consumers)
 		s.wg.Go(s.watchGroups)
 	}
-	s.ids++
 	g = &consumers{
-		name: name, id: hex.EncodeToString(fmt.Appendf(nil, "fake%012d", s.ids)), set: set, state: group.New(), members: make(map[string]*conn),
+		name: name, id: s.newIDLocked(), set: set, state: group.New(), members: make(map[string]*conn),
 		sessions: make(map[string]time.Duration), patterns: make(map[string][]string), created: make(map[string]bool), unused: time.Now(),
 	}
 	s.groups[name] = g
 	return g, true, nil
 }
 
-const sessionDefault = 10 * time.Second
-
 // join handles JOIN.
 func (c *conn) join(cmd *line.Command) (string, *errcode.Error) {
-	var patterns []string
-	id, session := "", sessionDefault
-	for i, arg := range cmd.Args {
-		key, value, option := strings.Cut(string(arg), "=")
-		switch {
-		case i == 0:
-		case !option:
-			if !address.ValidSubject(key) || !address.HasWildcard(key) && address.ValidTopic(key) != nil {
-				return "", errcode.New(errcode.BadName, fmt.Sprintf("topic or pattern %q is not allowed", clip(arg)), "use a topic's name, * for one token, and > at the end for more")
-			}
-			patterns = append(patterns, key)
-		case key == "member" && group.CheckName(value) == nil:
-			id = value
-		case key == "session":
-			d, err := address.ParseDuration(value)
-			if err != nil || d < time.Second || d > time.Hour {
-				return "", errcode.New(errcode.BadArgs, fmt.Sprintf("session=%s is out of range", clip([]byte(value))), "choose 1s to 1h")
-			}
-			session = d
-		default:
-			return "", errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no option of JOIN", clip(arg)), "use "+line.Join.Usage())
-		}
+	r, err := request.ParseJoin(cmd)
+	if err = cmp.Or(err, r.Check()); err != nil {
+		return "", err
 	}
-	if len(patterns) == 0 {
-		return "", errcode.New(errcode.BadArgs, "JOIN names no topic", "use "+line.Join.Usage())
-	}
-	name := string(cmd.Args[0])
+	name, id, patterns, session := r.Group, r.Member, r.Patterns, r.Session
 	if c.groups[name] != "" {
 		return "", errcode.New(errcode.BadArgs, "this connection has joined group "+name, "send LEAVE first, or join on another connection")
 	}
@@ -341,13 +288,13 @@ func (c *conn) membership(name []byte) (*consumers, string, *errcode.Error) {
 	if g := c.server.groups[string(name)]; g != nil && id != "" && g.members[id] == c {
 		return g, id, nil
 	}
-	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s", clip(name)), "send JOIN first")
+	return nil, "", errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s", request.Clip(name)), "send JOIN first")
 }
 
 // leave handles LEAVE.
 func (c *conn) leave(cmd *line.Command) (string, *errcode.Error) {
-	if len(cmd.Args) != 1 {
-		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("LEAVE has %d arguments", len(cmd.Args)), "use "+line.Leave.Usage())
+	if err := request.Count(cmd, 1, 1); err != nil {
+		return "", err
 	}
 	g, id, err := c.membership(cmd.Args[0])
 	delete(c.groups, string(cmd.Args[0]))
@@ -358,24 +305,16 @@ func (c *conn) leave(cmd *line.Command) (string, *errcode.Error) {
 	return "", err
 }
 
-func parseGeneration(arg []byte) (group.Generation, *errcode.Error) {
-	n, err := strconv.ParseUint(string(arg), 10, 63)
-	if err != nil {
-		return 0, errcode.New(errcode.BadArgs, fmt.Sprintf("generation %q is not a number", clip(arg)), "send the number of the newest ASSIGN or REVOKE")
-	}
-	return group.Generation(n), nil
-}
-
 // accept handles ACCEPT.
 func (c *conn) accept(cmd *line.Command) (string, *errcode.Error) {
-	if len(cmd.Args) != 2 {
-		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("ACCEPT has %d arguments", len(cmd.Args)), "use "+line.Accept.Usage())
+	if err := request.Count(cmd, 2, 2); err != nil {
+		return "", err
 	}
 	g, id, err := c.membership(cmd.Args[0])
 	if err != nil {
 		return "", err
 	}
-	generation, err := parseGeneration(cmd.Args[1])
+	generation, err := request.ParseGeneration(cmd.Args[1])
 	if err == nil {
 		_ = g.step(group.Accept{Member: id, Generation: generation}) // cannot fail for a member
 	}
@@ -384,35 +323,29 @@ func (c *conn) accept(cmd *line.Command) (string, *errcode.Error) {
 
 // commit handles COMMIT.
 func (c *conn) commit(cmd *line.Command) (string, *errcode.Error) {
-	if len(cmd.Args) < 3 {
-		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("COMMIT has %d arguments", len(cmd.Args)), "use "+line.Commit.Usage())
+	if err := request.Count(cmd, 3, math.MaxInt); err != nil {
+		return "", err
 	}
 	g, id, err := c.membership(cmd.Args[0])
 	if err != nil {
 		return "", err
 	}
-	generation, err := parseGeneration(cmd.Args[1])
+	generation, err := request.ParseGeneration(cmd.Args[1])
 	if err != nil {
 		return "", err
 	}
-	var all []group.Position
-	for _, arg := range cmd.Args[2:] {
-		a, err := c.readAddress(arg)
-		if err != nil {
-			return "", err
-		}
-		if a.Partition == partition.None || a.Position.Kind != address.Offset {
-			return "", errcode.New(errcode.BadAddress, fmt.Sprintf("%q names no partition or no offset", clip(arg)), "use "+line.Commit.Usage())
-		}
-		p := group.Position{Partition: group.Partition{Topic: string(a.Topic), ID: a.Partition}, Next: record.Offset(a.Position.N)}
+	all, err := request.ParsePositions(cmd.Args[2:])
+	if err != nil {
+		return "", err
+	}
+	for _, p := range all {
 		if t := c.server.topics[p.Topic]; t != nil && int(p.ID) < len(t.parts) && p.Next > t.parts[p.ID].next {
 			l := t.parts[p.ID]
 			return "", errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", l, l.next, p.Next), "commit the offset behind the last record that was read")
 		}
-		all = append(all, p)
 	}
 	if err := g.step(group.Commit{Member: id, Generation: generation, Positions: all}); err != nil {
-		return "", refusedCommit(g, err)
+		return "", g.state.Refusal(g.name, err)
 	}
 	return "", nil
 }

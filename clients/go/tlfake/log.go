@@ -1,15 +1,14 @@
 package tlfake
 
 import (
-	"encoding/hex"
 	"fmt"
 	"hash/fnv"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -22,7 +21,8 @@ type topic struct {
 	server *Server
 	name   string
 	id     string
-	set    settings
+	set    setting.Topic
+	store  string // all stores are alike, except for the durability that they report
 	plan   *partition.Evaluator
 	parts  []*log
 	gone   bool
@@ -45,6 +45,10 @@ type log struct {
 
 func (l *log) String() string { return fmt.Sprintf("%s/%d", l.topic.name, l.id) }
 
+func (l *log) address(o record.Offset) string {
+	return string(address.AppendAddress(nil, l.topic.name, l.id, o))
+}
+
 // appendBatches sets the offsets of whole batches and appends them. It returns the first offset. The log keeps this
 // memory, so the caller must not change it.
 func (l *log) appendBatches(all []byte) record.Offset {
@@ -54,7 +58,7 @@ func (l *log) appendBatches(all []byte) record.Offset {
 		b := record.Batch(all[:size:size])
 		b.SetBase(l.next)
 		b.SetEpoch(0)
-		if l.topic.set.appendTime {
+		if l.topic.set.AppendTime {
 			b.SetAppendTime(time.Now().UnixMilli())
 		}
 		l.batches = append(l.batches, b)
@@ -159,73 +163,20 @@ func (t *topic) forKey(key []byte) partition.ID {
 	return partition.ID(h.Sum32() / 7 % uint32(len(t.parts)))
 }
 
-func (t *topic) grow(n int32) {
-	for id := int32(len(t.parts)); id < n; id++ {
+// setPlan changes the plan, and adds the partitions that it needs.
+func (t *topic) setPlan(plan *partition.Evaluator) {
+	t.plan = plan
+	for id := len(t.parts); id < int(plan.Plan().Partitions); id++ {
 		t.parts = append(t.parts, &log{topic: t, id: partition.ID(id)})
 	}
 }
 
-// newPlan returns a plan for a partitioner. It returns false if there is no such partitioner.
-func newPlan(by string, version int64, partitions int32) (*partition.Evaluator, bool) {
-	p := partition.Plan{Version: version, Kind: by, Partitions: partitions}
-	if by == "jump" {
-		p.Kind, p.Partitioner = partition.KindCalled, by
-	} else if by == partition.KindCalled {
-		return nil, false
+func (t *topic) durability() string {
+	switch {
+	case t.store == "memory":
+		return "memory"
+	case t.set.Sync == setting.SyncBatch:
+		return "disk"
 	}
-	e, err := partition.NewEvaluator(p)
-	return e, err == nil
-}
-
-// createLocked creates a topic.
-func (s *Server) createLocked(name string, set settings, partitions int32, by string) (*topic, *errcode.Error) {
-	if err := address.ValidTopic(name); err != nil {
-		return nil, errcode.From(err, errcode.BadName)
-	}
-	if s.topics[name] != nil {
-		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists", name), "use it, or choose another name")
-	}
-	if err := s.checkSubjectsLocked(name, set.subjects); err != nil {
-		return nil, err
-	}
-	for other := range s.topics {
-		if address.Fold(other) == address.Fold(name) {
-			return nil, errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s: topic name collides with %s", name, other), "names may not differ only in . against _")
-		}
-	}
-	if partitions == 0 {
-		partitions = s.opt.partitions
-	}
-	plan, ok := newPlan(by, s.floor+1, partitions)
-	if !ok {
-		return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("there is no partitioner %s", by), "choose one of "+strings.Join(partitioners, ", "))
-	}
-	s.ids++
-	t := &topic{server: s, name: name, id: hex.EncodeToString(fmt.Appendf(nil, "fake%012d", s.ids)), set: set, plan: plan}
-	t.grow(partitions)
-	s.topics[name] = t
-	s.joinQueuesLocked(t)
-	s.updateGroupsLocked(t)
-	s.noteLocked()
-	return t, nil
-}
-
-var partitioners = []string{"murmur2", "crc32", "fnv1a", "jump", "roundrobin", "sticky"}
-
-// ensureLocked returns the topic for a publish, and creates it if necessary.
-func (s *Server) ensureLocked(name string, id partition.ID) (*topic, *errcode.Error) {
-	if t := s.topics[name]; t != nil {
-		return t, nil
-	}
-	if err := address.ValidTopic(name); err != nil {
-		return nil, errcode.From(err, errcode.BadName)
-	}
-	if !s.opt.autoCreate {
-		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "create it with TOPIC CREATE "+name)
-	}
-	if id >= partition.ID(s.opt.partitions) {
-		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would make it with %d partitions", name, s.opt.partitions),
-			"create it with TOPIC CREATE "+name+" partitions=N")
-	}
-	return s.createLocked(name, defaultSettings(), 0, partition.KindMurmur2)
+	return "page"
 }

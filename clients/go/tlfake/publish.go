@@ -1,16 +1,17 @@
 package tlfake
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -31,45 +32,20 @@ func (c *conn) publish(cmd *line.Command) {
 	case live: // publishLive has already sent the answer
 	case c.server.cutLocked():
 		c.cut()
-	case cmd.Verb == line.Send || c.opt.verbose:
+	case cmd.Verb == line.Send || c.opt.Verbose:
 		c.acknowledge(l, o)
 	}
 }
 
 func (c *conn) acknowledge(l *log, o record.Offset) {
-	where := string(address.AppendAddress(nil, l.topic.name, l.id, o))
-	c.say(func(dst []byte) []byte { return line.AppendOK(dst, where+" "+l.topic.set.durability()) })
-}
-
-func (c *conn) publishAddress(cmd *line.Command) (address.Address, *errcode.Error) {
-	if c.opt.literal && cmd.Verb != line.Send {
-		return address.ParseLiteral(cmd.Args[0]), nil
-	}
-	a, err := address.Parse(cmd.Args[0])
-	if err == nil {
-		err = a.ForPublish()
-	}
-	if err != nil {
-		return a, errcode.From(err, errcode.BadAddress)
-	}
-	if address.HasWildcard(a.Topic) {
-		return a, errcode.New(errcode.BadAddress, "a record goes to one topic, not to a pattern", "name the topic")
-	}
-	return a, nil
+	c.say(func(dst []byte) []byte { return line.AppendOK(dst, l.address(o)+" "+l.topic.durability()) })
 }
 
 func (c *conn) publishRecord(cmd *line.Command) (_ *log, _ record.Offset, live bool, _ *errcode.Error) {
-	a, err := c.publishAddress(cmd)
-	if err != nil {
+	a, err := request.PublishAddress(cmd, c.opt.Literal)
+	reply := request.ReplyTo(cmd)
+	if err = cmp.Or(err, request.CheckReplyTo(reply, &c.opt)); err != nil {
 		return nil, 0, false, err
-	}
-	var reply []byte
-	if len(cmd.Args) > 1 {
-		reply = cmd.Args[1]
-		if !c.opt.nats && (!address.ValidSubject(reply) || address.HasWildcard(reply)) {
-			return nil, 0, false, errcode.New(errcode.BadAddress, fmt.Sprintf("the reply-to %q is no subject without wildcards", clip(reply)),
-				"name the one subject that answers are to go to")
-		}
 	}
 	if live, err = c.isLive(cmd, &a, reply); live || err != nil {
 		if err == nil {
@@ -82,15 +58,8 @@ func (c *conn) publishRecord(cmd *line.Command) (_ *log, _ record.Offset, live b
 		r.Value = []byte{}
 	}
 	if cmd.Verb == line.HPub {
-		fields, err := line.ParseHeaders(cmd.Header, &r)
-		if err != nil {
-			return nil, 0, false, errcode.From(err, errcode.BadHeaders)
-		}
-		if a.HasKey && fields.Key {
-			return nil, 0, false, errcode.New(errcode.BadHeaders, "the key is given twice, in the address and as a header", "leave one of them out")
-		}
-		if a.HasKey {
-			r.Key = a.Key
+		if err := request.ParseHeaders(cmd.Header, &a, &r, c.opt.Library); err != nil {
+			return nil, 0, false, err
 		}
 	}
 	t, recorded := c.destination(a.Topic)
@@ -110,7 +79,7 @@ func (c *conn) publishRecord(cmd *line.Command) (_ *log, _ record.Offset, live b
 	for _, h := range r.Headers {
 		size += len(h.Key) + len(h.Value)
 	}
-	if limit := l.topic.set.messageBytes; size > limit {
+	if limit := l.topic.set.MessageBytes; size > limit {
 		return nil, 0, false, errcode.New(errcode.TooLarge, fmt.Sprintf("record exceeds the topic's message.bytes of %d", limit),
 			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", l.topic.name))
 	}
@@ -133,7 +102,7 @@ func readConditions(a *address.Address, t *topic, r *record.Record) (conditions,
 	next, err := headers.Next()
 	if err == nil && headers.Expects() {
 		if t == nil {
-			err = errUnknownTopic(a.Topic)
+			err = request.UnknownTopic(a.Topic)
 		} else {
 			err = headers.CheckStream(t.name, len(t.parts))
 		}
@@ -144,7 +113,7 @@ func readConditions(a *address.Address, t *topic, r *record.Record) (conditions,
 // publish appends a record if its conditions are met. It returns the offset of the record, or of the earlier one with
 // the same id.
 func (l *log) publish(r *record.Record, want conditions) (record.Offset, *errcode.Error) {
-	now, window := time.Now(), l.topic.set.duplicates
+	now, window := time.Now(), l.topic.set.DuplicateWindow
 	l.ids.Window = window
 	if want.next >= 0 && want.next != l.next {
 		return 0, jetstream.WrongLastSequence(l.next)
@@ -176,12 +145,12 @@ func (c *conn) isLive(cmd *line.Command, a *address.Address, reply []byte) (bool
 	never := address.IsLive(a.Topic, nil) || c.server.topics[string(a.Topic)] != nil
 	switch {
 	case never && !bare:
-		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", clip(a.Topic)),
+		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", request.Clip(a.Topic)),
 			"publish to the bare subject, or to a topic")
 	case never, bare && (len(reply) > 0 || !c.server.opt.autoCreate):
 		return true, nil
 	case len(reply) > 0:
-		return false, errUnknownTopic(a.Topic)
+		return false, request.UnknownTopic(a.Topic)
 	}
 	return false, nil
 }
@@ -197,7 +166,7 @@ func (c *conn) choose(t *topic, a *address.Address, r *record.Record, id msgid.I
 	switch {
 	case a.Partition != partition.None:
 		return t.log(a.Partition)
-	case id != (msgid.ID{}) && t.set.duplicates > 0 && (r.Key == nil || !t.plan.Plan().Keyed()):
+	case id != (msgid.ID{}) && t.set.DuplicateWindow > 0 && (r.Key == nil || !t.plan.Plan().Keyed()):
 		return t.log(id.Partition(int32(len(t.parts))))
 	case r.Key != nil:
 		return t.log(t.forKey(r.Key))
@@ -210,8 +179,8 @@ func (c *conn) choose(t *topic, a *address.Address, r *record.Record, id msgid.I
 
 // publishLive answers a publish to a live subject and delivers the message.
 func (c *conn) publishLive(cmd *line.Command, subject, reply []byte) *errcode.Error {
-	if !address.ValidSubject(subject) || address.HasWildcard(subject) {
-		return errcode.New(errcode.BadAddress, "a message goes to one subject: tokens joined by single dots, none of them * or >", "name the subject")
+	if !request.IsSubject(subject) {
+		return request.ErrNoSubject
 	}
 	c.ok() // the answer must be sent before messages that this publish delivers to the same connection
 	c.deliverLive(cmd, subject, reply)
@@ -222,7 +191,7 @@ func (c *conn) publishLive(cmd *line.Command, subject, reply []byte) *errcode.Er
 func (c *conn) deliverLive(cmd *line.Command, subject, reply []byte) {
 	served := map[string]bool{}
 	for other := range c.server.conns {
-		if other == c && !c.opt.echo {
+		if other == c && !c.opt.Echo {
 			continue
 		}
 		for _, s := range other.subs {
@@ -235,14 +204,8 @@ func (c *conn) deliverLive(cmd *line.Command, subject, reply []byte) {
 				other.endSub(string(s.sid))
 			}
 			other.send(func(dst []byte) []byte {
-				head := line.Head{Subject: subject, SID: s.sid, Reply: reply}
-				if cmd.Verb == line.HPub && other.opt.headers {
-					dst = line.AppendHMsgReply(dst, head, line.Sizes{Header: len(cmd.Header), Total: len(cmd.Header) + len(cmd.Payload)})
-					dst = append(dst, cmd.Header...)
-				} else {
-					dst = line.AppendMsgReply(dst, head, len(cmd.Payload))
-				}
-				return line.AppendEnd(append(dst, cmd.Payload...))
+				f := answer.Framer{Opt: other.opt, SID: s.sid}
+				return f.AppendLive(dst, line.Head{Subject: subject, Reply: reply}, cmd.Header, cmd.Payload)
 			})
 		}
 	}
@@ -257,8 +220,7 @@ func (c *conn) produce(cmd *line.Command) {
 	case c.server.cutLocked():
 		c.cut()
 	case !acked:
-		where := string(address.AppendAddress(nil, l.topic.name, l.id, -1))
-		c.say(func(dst []byte) []byte { return line.AppendOK(dst, where+" none") })
+		c.say(func(dst []byte) []byte { return line.AppendOK(dst, l.address(-1)+" none") })
 	default:
 		c.acknowledge(l, o)
 	}
@@ -266,7 +228,7 @@ func (c *conn) produce(cmd *line.Command) {
 
 // chain is a sequence of PRODUCE requests. After a failed request, the later ones are not written.
 type chain struct {
-	number string
+	number int64
 	broken bool
 }
 
@@ -275,84 +237,53 @@ func (c *conn) chainOf(cmd *line.Command) *chain {
 	if cmd.Verb != line.Produce || len(cmd.Args) == 0 {
 		return nil
 	}
-	for _, arg := range cmd.Args[1:] {
-		number, ok := strings.CutPrefix(string(arg), "chain=")
-		if _, err := strconv.ParseUint(number, 10, 63); !ok || err != nil {
-			continue
-		}
-		of := c.chains[string(cmd.Args[0])]
-		if of == nil || of.number != number {
-			of = &chain{number: number}
-			c.chains[string(cmd.Args[0])] = of
-		}
-		return of
+	r, _ := request.ParseProduce(cmd) // a refused request belongs to its chain, too
+	if r.Chain < 0 {
+		return nil
 	}
-	return nil
+	of := c.chains[string(cmd.Args[0])]
+	if of == nil || of.number != r.Chain {
+		of = &chain{number: r.Chain}
+		c.chains[string(cmd.Args[0])] = of
+	}
+	return of
 }
 
 func (c *conn) produceBatches(cmd *line.Command) (_ *log, _ record.Offset, acked bool, _ *errcode.Error) {
-	a, fault := address.Parse(cmd.Args[0])
-	if fault == nil {
-		fault = a.ForPublish()
-	}
-	if fault == nil && a.Partition == partition.None {
-		fault = errcode.New(errcode.BadAddress, "PRODUCE names no partition", "use "+line.Produce.Usage())
-	}
-	if fault != nil {
-		return nil, 0, false, errcode.From(fault, errcode.BadAddress)
-	}
-	acked, plan := true, int64(-1)
-	for _, arg := range cmd.Args[1:] {
-		key, value, _ := strings.Cut(string(arg), "=")
-		ok := false
-		switch key {
-		case "acks":
-			acked, ok = value != "0", value == "0" || value == "1" || value == "all"
-		case "timeout":
-			d, err := address.ParseDuration(value)
-			ok = err == nil && d >= time.Millisecond
-		case "plan":
-			n, err := strconv.ParseInt(value, 10, 64)
-			plan, ok = n, err == nil && n >= 0
-		case "chain":
-			_, err := strconv.ParseUint(value, 10, 63)
-			ok = err == nil
-		}
-		if !ok {
-			return nil, 0, false, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no option of PRODUCE", clip(arg)), "use "+line.Produce.Usage())
-		}
-	}
-	if t, recorded := c.destination(a.Topic); recorded {
-		return nil, 0, false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", clip(a.Topic), t.name),
-			"publish to it with PUB, or send batches to "+t.name)
-	}
-	if c.server.topics[string(a.Topic)] == nil { // a refused request must not create a topic
-		if err := checkBatches(cmd.Payload, defaultSettings().messageBytes); err != nil {
-			return nil, 0, false, err
-		}
-	}
-	t, err := c.server.ensureLocked(string(a.Topic), a.Partition)
+	r, err := request.ParseProduce(cmd)
 	if err != nil {
 		return nil, 0, false, err
 	}
-	l, err := t.log(a.Partition)
+	if t, recorded := c.destination(r.Topic); recorded {
+		return nil, 0, false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", request.Clip(r.Topic), t.name),
+			"publish to it with PUB, or send batches to "+t.name)
+	}
+	if c.server.topics[string(r.Topic)] == nil { // a refused request must not create a topic
+		if _, err := request.CheckBatches(r.Batches, setting.Defaults().MessageBytes); err != nil {
+			return nil, 0, false, err
+		}
+	}
+	t, err := c.server.ensureLocked(string(r.Topic), r.Partition)
+	if err != nil {
+		return nil, 0, false, err
+	}
+	l, err := t.log(r.Partition)
 	if err != nil {
 		return nil, 0, false, err
 	}
 	c.countForwarded(l.id)
-	if version := t.plan.Plan().Version; plan >= 0 && plan != version {
-		return nil, 0, false, errcode.New(errcode.PlanStale, fmt.Sprintf("topic %s has plan version %d, not %d", t.name, version, plan),
-			"read METADATA and choose the partition again")
-	}
-	if err := checkBatches(cmd.Payload, t.set.messageBytes); err != nil {
+	if err := r.CheckPlan(t.plan.Plan().Version); err != nil {
 		return nil, 0, false, err
 	}
-	o, err := l.produce(slices.Clone(cmd.Payload))
-	if err != nil && acked {
+	if _, err := request.CheckBatches(r.Batches, t.set.MessageBytes); err != nil {
+		return nil, 0, false, err
+	}
+	o, err := l.produce(slices.Clone(r.Batches))
+	if err != nil && !r.Unacked {
 		return nil, 0, false, err
 	}
 	c.server.noteLocked()
-	return l, o, acked, nil
+	return l, o, !r.Unacked, nil
 }
 
 // produce appends the batches of one request, unless their sequence numbers forbid it. It returns the offset of the
@@ -375,34 +306,4 @@ func (l *log) produce(batches []byte) (record.Offset, *errcode.Error) {
 // producerID handles PRODUCERID.
 func producerID(cmd *line.Command) (string, *errcode.Error) {
 	return sequence.Grant(cmd.Args, rand.Uint64())
-}
-
-// checkBatches returns an error unless b consists of complete and valid batches.
-func checkBatches(b []byte, limit int) *errcode.Error {
-	if len(b) == 0 {
-		return errcode.New(errcode.BadBatch, "PRODUCE carries no batch", "send at least one record batch")
-	}
-	for at := 0; at < len(b); {
-		size, err := record.SizeOf(b[at:])
-		if err == nil && size > len(b)-at {
-			err = errors.New("it is cut off")
-		}
-		if err == nil && size > limit {
-			return errcode.New(errcode.TooLarge, fmt.Sprintf("batch of %d bytes exceeds the topic's message.bytes of %d", size, limit), "send smaller batches")
-		}
-		if err == nil {
-			batch := record.Batch(b[at : at+size])
-			if err = batch.Check(); err == nil && batch.Count() != batch.LastDelta()+1 {
-				err = fmt.Errorf("%d records with a last offset delta of %d", batch.Count(), batch.LastDelta())
-			}
-			if refusal := sequence.Validate(batch, size == len(b)); err == nil && refusal != nil {
-				return refusal
-			}
-		}
-		if err != nil {
-			return errcode.Wrap(errcode.BadBatch, err, fmt.Sprintf("the batch at byte %d of the payload: %v", at, err), "send Kafka record batches of magic 2")
-		}
-		at += size
-	}
-	return nil
 }

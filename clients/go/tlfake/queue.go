@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -24,7 +26,7 @@ type queue struct {
 	parts   map[*log]*queuePart
 	stamps  int64  // generation of the newest part in reply subjects
 	count   uint64 // deliveries
-	recordCounts
+	answer.RecordsInfo
 }
 
 // queuePart is the progress in one partition.
@@ -33,15 +35,6 @@ type queuePart struct {
 	stamp   int64
 	owner   string    // with share=partitions: member id of the subscription that gets the records
 	pause   time.Time // nothing is sent before
-}
-
-// recordCounts is what GROUP INFO says about records.
-type recordCounts struct {
-	InFlight  int `json:"in_flight"`
-	Delayed   int `json:"delayed"`
-	Lost      int `json:"lost"`
-	GivenUp   int `json:"given_up"`
-	StaleAcks int `json:"stale_acks"`
 }
 
 // stepQueue carries out an effect on a queue subscription. It returns false if the effect is another one.
@@ -93,7 +86,7 @@ func (s *sub) joinQueue() *errcode.Error {
 	}
 	g.members[id], g.patterns[id], g.queue.subs[id] = s.conn, []string{s.name}, s
 	if !g.sharesRecords() {
-		_ = g.step(group.Join{Member: id, Patterns: g.patterns[id], Session: sessionDefault}) // cannot fail
+		_ = g.step(group.Join{Member: id, Patterns: g.patterns[id], Session: request.SessionDefault}) // cannot fail
 	}
 	g.queue.members.Add(s.number)
 	g.updateTopics(server)
@@ -254,8 +247,7 @@ func (g *consumers) giveUp(s *Server, l *log, p *queuePart) {
 		if name := g.set.Records.DeadLetter; name != "" {
 			if to, err := s.ensureLocked(name, partition.None); err == nil {
 				l.each(f.Offset, func(_ record.Offset, r *record.Record) bool {
-					source := string(address.AppendAddress(nil, l.topic.name, l.id, f.Offset))
-					r.Headers = append(r.Headers, f.Headers(source, g.name)...)
+					r.Headers = append(r.Headers, f.Headers(l.address(f.Offset), g.name)...)
 					var b record.Builder
 					b.Reset(nil)
 					b.Append(r)
@@ -274,7 +266,7 @@ func (g *consumers) giveUp(s *Server, l *log, p *queuePart) {
 func (c *conn) acknowledgeRecord(cmd *line.Command) bool {
 	d, ok := jetstream.ParseDelivery(cmd.Args[0])
 	if !ok && jetstream.IsCutOff(cmd.Args[0]) {
-		c.fail(cmd, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", clip(cmd.Args[0])), "send the acknowledgement to the reply subject as it was received"))
+		c.fail(cmd, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not the whole reply subject of a record", request.Clip(cmd.Args[0])), "send the acknowledgement to the reply subject as it was received"))
 		return true
 	}
 	if !ok || !strings.Contains(d.Group, ":") {
@@ -282,7 +274,7 @@ func (c *conn) acknowledgeRecord(cmd *line.Command) bool {
 	}
 	kind, delay, _, ok := jetstream.ParseAck(cmd.Payload)
 	if !ok {
-		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no acknowledgement", clip(cmd.Payload)), `send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`))
+		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no acknowledgement", request.Clip(cmd.Payload)), `send +ACK, -NAK {"delay":<ns>}, +WPI or +TERM`))
 		return true
 	}
 	g, err := c.findGroup(d.Group)
@@ -344,11 +336,11 @@ func (q *queue) seek(to []group.Position) {
 }
 
 // counts returns what GROUP INFO says about records, or nil if the group has had no queue subscription.
-func (q *queue) counts() *recordCounts {
+func (q *queue) counts() *answer.RecordsInfo {
 	if q.subs == nil {
 		return nil
 	}
-	all := q.recordCounts
+	all := q.RecordsInfo
 	for _, p := range q.parts {
 		inFlight, delayed := p.records.Count()
 		all.InFlight += inFlight

@@ -1,15 +1,13 @@
 package tlfake
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -28,40 +26,19 @@ type spot struct {
 
 // frame appends one record as MSG or HMSG.
 func (c *conn) frame(dst, sid []byte, at spot, r *record.Record) []byte {
-	l, o := at.log, at.offset
-	subject := []byte(l.topic.name)
-	if !c.opt.literal {
-		subject = address.AppendAddress(nil, l.topic.name, l.id, o)
-	}
-	if !c.opt.headers || !c.opt.timestamps && !line.NeedsHeaders(r) {
-		dst = line.AppendMsgReply(dst, line.Head{Subject: subject, SID: sid, Reply: at.reply}, len(r.Value))
-	} else {
-		header, _ := line.AppendHeaders(nil, r, line.HeaderOptions{Timestamp: c.opt.timestamps})
-		dst = line.AppendHMsgReply(dst, line.Head{Subject: subject, SID: sid, Reply: at.reply}, line.Sizes{Header: len(header), Total: len(header) + len(r.Value)})
-		dst = append(dst, header...)
-	}
-	return line.AppendEnd(append(dst, r.Value...))
+	f := answer.Framer{Opt: c.opt, SID: sid, Reply: at.reply}
+	return f.Append(dst, answer.Place{Topic: at.log.topic.name, Partition: at.log.id, Offset: at.offset}, r)
 }
 
 func (c *conn) get(cmd *line.Command) (string, *errcode.Error) {
-	if len(cmd.Args) < 1 || len(cmd.Args) > 2 {
-		return "", errcode.New(errcode.BadArgs, fmt.Sprintf("GET has %d arguments", len(cmd.Args)), "use "+line.Get.Usage())
-	}
-	a, err := c.readAddress(cmd.Args[0])
+	ask, err := request.ParseGet(cmd, c.opt.Literal)
 	if err != nil {
 		return "", err
 	}
+	a, count := ask.From, ask.Count
 	if recorder, _ := c.server.recorderLocked(string(a.Topic)); recorder == nil && !address.HasWildcard(a.Topic) && address.IsLive(a.Topic, nil) {
-		return "", errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", clip(a.Topic)),
+		return "", errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(a.Topic)),
 			"SUB it before it is published to, or name a topic")
-	}
-	count := 10
-	if len(cmd.Args) == 2 {
-		n, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
-		if err != nil || n == 0 {
-			return "", errcode.New(errcode.BadArgs, fmt.Sprintf("count %q is not a number from 1", clip(cmd.Args[1])), "use "+line.Get.Usage())
-		}
-		count = int(n)
 	}
 	from, err := c.server.sourceLocked(a.Topic)
 	if err != nil {
@@ -98,45 +75,22 @@ func (c *conn) get(cmd *line.Command) (string, *errcode.Error) {
 	return strings.Join(next, " "), nil
 }
 
-// offsetJSON is one partition in the answer of OFFSETS.
-type offsetJSON struct {
-	Partition     partition.ID  `json:"partition"`
-	Offset        record.Offset `json:"offset"`
-	Timestamp     *string       `json:"timestamp"`
-	LogStart      record.Offset `json:"log_start"`
-	HighWatermark record.Offset `json:"high_watermark"`
-	Error         errcode.Code  `json:"error,omitempty"`
-}
-
-func (c *conn) offsets(cmd *line.Command) (any, *errcode.Error) {
-	if len(cmd.Args) != 1 {
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("OFFSETS has %d arguments", len(cmd.Args)), "use "+line.Offsets.Usage())
-	}
-	a, fault := address.Parse(cmd.Args[0])
-	if fault == nil {
-		fault = a.ForRead()
-	}
-	if fault != nil {
-		return nil, errcode.From(fault, errcode.BadAddress)
-	}
+func (c *conn) offsets(a address.Address) (any, *errcode.Error) {
 	from, err := c.server.sourceLocked(a.Topic)
 	if err != nil {
 		return nil, err
 	}
 	if from.pattern != "" && a.Partition == partition.None && a.Position.Kind == address.None {
-		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a live subject, which topic %s records", clip(a.Topic), from.topic.name),
-			fmt.Sprintf("add a position, such as %s@latest", clip(a.Topic)))
+		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a live subject, which topic %s records", request.Clip(a.Topic), from.topic.name),
+			fmt.Sprintf("add a position, such as %s@latest", request.Clip(a.Topic)))
 	}
 	logs, err := from.topic.logs(a.Partition)
 	if err != nil {
 		return nil, err
 	}
-	answer := struct {
-		Topic      string       `json:"topic"`
-		Partitions []offsetJSON `json:"partitions"`
-	}{Topic: from.topic.name}
+	all := answer.Offsets{Topic: from.topic.name}
 	for _, l := range logs {
-		j := offsetJSON{Partition: l.id, Offset: -1, LogStart: l.start, HighWatermark: l.next}
+		j := answer.Offset{Partition: l.id, Offset: -1, LogStart: l.start, HighWatermark: l.next}
 		if err := l.fault(); err != nil {
 			j.Error = err.Code
 		} else if o, err := from.seek(l, a.Position, address.Latest, c.now); err != nil {
@@ -145,15 +99,14 @@ func (c *conn) offsets(cmd *line.Command) (any, *errcode.Error) {
 			j.Offset = o
 			from.each(l, o, func(_ record.Offset, r *record.Record) bool {
 				if r.Timestamp != timestamp.None {
-					text := timestamp.Milli(r.Timestamp).String()
-					j.Timestamp = &text
+					j.Timestamp = new(timestamp.Milli(r.Timestamp))
 				}
 				return false
 			})
 		}
-		answer.Partitions = append(answer.Partitions, j)
+		all.Partitions = append(all.Partitions, j)
 	}
-	return answer, nil
+	return all, nil
 }
 
 // sub is a subscription. It is guarded by the server's lock.
@@ -187,7 +140,7 @@ type feed struct {
 func (c *conn) subscribe(cmd *line.Command) {
 	s, err := c.newSub(cmd)
 	if err != nil {
-		if c.opt.nats && len(cmd.Args) > 0 && !address.ValidSubject(cmd.Args[0]) {
+		if c.opt.Library && len(cmd.Args) > 0 && !address.ValidSubject(cmd.Args[0]) {
 			c.say(func(dst []byte) []byte { return line.AppendNATSErr(dst, "Invalid Subject") })
 			return
 		}
@@ -229,31 +182,17 @@ func (c *conn) subscribe(cmd *line.Command) {
 }
 
 func (c *conn) newSub(cmd *line.Command) (*sub, *errcode.Error) {
-	n := len(cmd.Args)
-	if n != 2 && n != 3 {
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("SUB has %d arguments", n), "use "+line.Sub.Usage())
-	}
-	a, err := c.readAddress(slices.Clone(cmd.Args[0]))
+	r, err := request.ParseSub(cmd, c.opt.Literal)
 	if err != nil {
 		return nil, err
 	}
-	s := &sub{conn: c, sid: slices.Clone(cmd.Args[n-1]), addr: a, name: string(a.Topic), asked: string(cmd.Args[0]), feeds: map[string]*feed{}, stop: make(chan struct{})}
-	s.bare = a.Partition == partition.None && a.Position.Kind == address.None
-	if n == 3 {
-		s.group = string(cmd.Args[1])
+	a := r.From
+	s := &sub{
+		conn: c, sid: r.SID, addr: a, name: string(a.Topic), asked: r.Text, group: r.Queue, bare: r.IsBare(),
+		feeds: map[string]*feed{}, stop: make(chan struct{}),
 	}
 	never := !address.HasWildcard(s.name) && address.IsLive(a.Topic, nil)
-	switch {
-	case !address.ValidSubject(s.name):
-		return nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is no subject", clip(a.Topic)), "join tokens with single dots; > stands last")
-	case never && !s.bare && len(c.server.recordersLocked(s.name)) == 0:
-		return nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither partitions nor positions", clip(a.Topic)),
-			"subscribe to the bare subject, or to a topic")
-	case !s.bare && s.group != "":
-		return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("group %s cannot begin at %s: a group reads whole topics, from its own position", s.group, s.asked),
-			"name the bare topic; GROUP SEEK moves the position")
-	}
-	return s, nil
+	return s, r.CheckPosition(!never || len(c.server.recordersLocked(s.name)) > 0)
 }
 
 // matching returns what the subscription reads of each topic.
@@ -308,7 +247,7 @@ func (s *sub) deliver() {
 	for id, f := range s.feeds {
 		if f.topic.gone {
 			delete(s.feeds, id)
-			if !f.bad && !s.conn.opt.nats {
+			if !f.bad && !s.conn.opt.Library {
 				s.async(errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", f.topic.name), "the subscription waits for it to come back"))
 			}
 		}
@@ -353,7 +292,7 @@ func (s *sub) claim() bool {
 
 func (s *sub) async(e *errcode.Error) {
 	s.conn.say(func(dst []byte) []byte {
-		if s.conn.opt.nats {
+		if s.conn.opt.Library {
 			return line.AppendNATSErr(dst, natslib.SubscriptionEnded(s.name, "", e))
 		}
 		return line.AppendAsyncErr(dst, e, "SUB "+s.asked)
@@ -370,24 +309,19 @@ func (c *conn) endSub(sid string) {
 }
 
 func (c *conn) unsubscribe(cmd *line.Command) {
-	if n := len(cmd.Args); n < 1 || n > 2 {
-		c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("UNSUB has %d arguments", n), "use "+line.Unsub.Usage()))
+	r, err := request.ParseUnsub(cmd)
+	if err == nil && r.Seen != nil { // after this error, clients end the connection, which releases their records
+		err = errcode.New(errcode.BadArgs, "this server does not offer seen=", "it is a fake one, for tests")
+	}
+	if err != nil {
+		c.fail(cmd, err)
 		return
 	}
-	limit := 0
-	if len(cmd.Args) == 2 {
-		n, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
-		if err != nil {
-			c.fail(cmd, errcode.New(errcode.BadArgs, fmt.Sprintf("max %q is not a number", clip(cmd.Args[1])), "use "+line.Unsub.Usage()))
-			return
-		}
-		limit = int(n)
-	}
-	if s := c.subs[string(cmd.Args[0])]; s != nil {
-		if limit == 0 && s.group == "" && s.addr.Position.Kind == address.None {
+	if s := c.subs[string(r.SID)]; s != nil {
+		if r.Max == 0 && s.group == "" && s.addr.Position.Kind == address.None {
 			s.deliver() // deliver earlier records first
 		}
-		if s.limit = limit; limit == 0 || s.count >= limit {
+		if s.limit = r.Max; s.count >= r.Max {
 			c.endSub(string(s.sid))
 		}
 	}
@@ -396,50 +330,19 @@ func (c *conn) unsubscribe(cmd *line.Command) {
 
 // poll is a FETCH that waits for its answer.
 type poll struct {
-	items []item
-	max   int64
-	min   int64
-	wait  time.Duration
-	end   chan struct{} // closed when the next command arrives
-	done  chan struct{}
+	request.Fetch
+	end  chan struct{} // closed when the next command arrives
+	done chan struct{}
 }
-
-// item is one partition of a FETCH.
-type item struct {
-	topic string
-	id    partition.ID
-	pos   address.Position
-}
-
-const (
-	fetchBytesDefault = 1 << 20
-	fetchBytesMax     = 64 << 20
-	fetchWaitMax      = 5 * time.Minute
-	fetchItemsMax     = 1 << 14
-)
 
 // fetch handles FETCH. It waits on a separate goroutine, so that the reader can receive the command that ends the wait.
 func (c *conn) fetch(cmd *line.Command) {
-	p := &poll{max: fetchBytesDefault, min: 1, end: make(chan struct{}), done: make(chan struct{})}
-	var err *errcode.Error
-	if cmd.Payload != nil {
-		err = p.readJSON(cmd.Payload)
-	} else {
-		err = p.readArgs(cmd.Args)
-	}
-	switch {
-	case err != nil:
-	case len(p.items) == 0:
-		err = errcode.New(errcode.BadArgs, "FETCH names no partition", "use "+line.Fetch.Usage())
-	case len(p.items) > fetchItemsMax:
-		err = errcode.New(errcode.LimitExceeded, fmt.Sprintf("FETCH names %d partitions", len(p.items)), fmt.Sprintf("name at most %d", fetchItemsMax))
-	case p.max < 1 || p.max > fetchBytesMax || p.min < 0 || p.min > p.max || p.wait < 0 || p.wait > fetchWaitMax:
-		err = errcode.New(errcode.BadArgs, "max, min or wait of FETCH is out of range", "max goes to 64MiB, min to max, wait to 5m")
-	}
+	r, err := request.ParseFetch(cmd)
 	if err != nil {
 		c.fail(cmd, err)
 		return
 	}
+	p := &poll{Fetch: r, end: make(chan struct{}), done: make(chan struct{})}
 	p.locate(c)
 	c.poll = p
 	c.tasks.Go(func() { c.runPoll(p) })
@@ -447,16 +350,16 @@ func (c *conn) fetch(cmd *line.Command) {
 
 // locate replaces all positions by the offsets that they have now.
 func (p *poll) locate(c *conn) {
-	for i := range p.items {
-		it := &p.items[i]
-		t := c.server.topics[it.topic]
+	for i := range p.Items {
+		it := &p.Items[i]
+		t := c.server.topics[it.Topic]
 		if t == nil {
 			continue
 		}
-		c.countForwarded(it.id)
-		if l, err := t.log(it.id); err == nil && it.pos.Kind != address.Offset {
-			o, _ := l.seek(it.pos, address.Earliest, c.now) // only an offset can be out of range
-			it.pos = address.Position{Kind: address.Offset, N: int64(o)}
+		c.countForwarded(it.Partition)
+		if l, err := t.log(it.Partition); err == nil && it.Position.Kind != address.Offset {
+			o, _ := l.seek(it.Position, address.Earliest, c.now) // only an offset can be out of range
+			it.Position = address.Position{Kind: address.Offset, N: int64(o)}
 		}
 	}
 }
@@ -472,14 +375,14 @@ func (c *conn) endPoll() {
 
 func (c *conn) runPoll(p *poll) {
 	defer close(p.done)
-	timer := time.NewTimer(p.wait)
+	timer := time.NewTimer(p.Wait)
 	defer timer.Stop()
-	for over := p.wait == 0; ; {
+	for over := p.Wait == 0; ; {
 		c.server.mu.Lock()
 		out, size, trouble := c.gather(p)
 		changed := c.server.changed
 		c.server.mu.Unlock()
-		if over || trouble || size >= p.min {
+		if over || trouble || size >= p.Min {
 			c.say(func(dst []byte) []byte { return line.AppendOK(append(dst, out...), "") })
 			return
 		}
@@ -495,16 +398,16 @@ func (c *conn) runPoll(p *poll) {
 
 // gather collects the records that exist now. trouble means that a partition has an error.
 func (c *conn) gather(p *poll) (out []byte, size int64, trouble bool) {
-	for _, it := range p.items {
+	for _, it := range p.Items {
 		code, low, high := errcode.UnknownTopic, record.Offset(-1), record.Offset(-1)
-		if t := c.server.topics[it.topic]; t != nil {
-			l, err := t.log(it.id)
+		if t := c.server.topics[it.Topic]; t != nil {
+			l, err := t.log(it.Partition)
 			if err != nil {
 				if code = err.Code; l != nil {
 					low, high = l.start, l.next
 				}
-			} else if from := record.Offset(it.pos.N); from >= l.start && from <= l.next {
-				batch, n := l.read(from, p.max-size, size == 0)
+			} else if from := record.Offset(it.Position.N); from >= l.start && from <= l.next {
+				batch, n := l.read(from, p.Max-size, size == 0)
 				if n > 0 {
 					out = address.AppendAddress(append(out, "BATCH "...), t.name, l.id, record.Batch(batch).BaseOffset())
 					out = fmt.Appendf(out, " %d %d %d\r\n", l.next, l.start, n)
@@ -516,11 +419,7 @@ func (c *conn) gather(p *poll) (out []byte, size int64, trouble bool) {
 				code, low, high = errcode.OffsetOutOfRange, l.start, l.next
 			}
 		}
-		name := it.topic
-		if !address.ValidSubject(name) {
-			name = "-"
-		}
-		out = fmt.Appendf(out, "PART %s/%d %d %d %s\r\n", name, it.id, high, low, code)
+		out = fmt.Appendf(out, "PART %s %d %d %s\r\n", it.AppendName(nil), high, low, code)
 		trouble = true
 	}
 	return out, size, trouble
@@ -537,85 +436,4 @@ func (l *log) read(from record.Offset, limit int64, first bool) ([]byte, int) {
 		out = append(out, b...)
 	}
 	return out, len(out)
-}
-
-func (p *poll) readArgs(args [][]byte) *errcode.Error {
-	for _, arg := range args {
-		key, value, isOption := strings.Cut(string(arg), "=")
-		if isOption {
-			var err error
-			switch key {
-			case "max":
-				p.max, err = size(value)
-			case "min":
-				p.min, err = size(value)
-			case "wait":
-				p.wait, err = address.ParseDuration(value)
-			default:
-				err = errors.New("unknown")
-			}
-			if err != nil {
-				return errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no option of FETCH", clip(arg)), "use "+line.Fetch.Usage())
-			}
-			continue
-		}
-		a, err := address.Parse(slices.Clone(arg))
-		if err == nil {
-			err = a.ForRead()
-		}
-		if err == nil && (a.Partition == partition.None || a.Position.Kind == address.None) {
-			err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q names no partition or no offset", clip(arg)), "use "+line.Fetch.Usage())
-		}
-		if err != nil {
-			return errcode.From(err, errcode.BadAddress)
-		}
-		p.items = append(p.items, item{string(a.Topic), a.Partition, a.Position})
-	}
-	return nil
-}
-
-func size(value string) (int64, error) {
-	if n, err := strconv.ParseInt(value, 10, 64); err == nil {
-		return n, nil
-	}
-	return address.ParseBytes(value)
-}
-
-func (p *poll) readJSON(text []byte) *errcode.Error {
-	var ask struct {
-		Max        *int64          `json:"max"`
-		Min        *int64          `json:"min"`
-		Wait       json.RawMessage `json:"wait"`
-		Partitions []struct {
-			Topic     string       `json:"topic"`
-			Partition partition.ID `json:"partition"`
-			Offset    int64        `json:"offset"`
-		} `json:"partitions"`
-	}
-	if err := json.Unmarshal(text, &ask); err != nil {
-		return errcode.New(errcode.BadJSON, "FETCH's JSON cannot be read: "+jsonFault(err), `send {"partitions":[{"topic":"orders","partition":0,"offset":0}]}`)
-	}
-	if ask.Max != nil {
-		p.max = *ask.Max
-	}
-	if ask.Min != nil {
-		p.min = *ask.Min
-	}
-	if len(ask.Wait) > 0 {
-		var ms int64
-		var span string
-		err := json.Unmarshal(ask.Wait, &ms)
-		if p.wait = time.Duration(min(ms, int64(2*fetchWaitMax/time.Millisecond))) * time.Millisecond; err != nil {
-			if err = json.Unmarshal(ask.Wait, &span); err == nil {
-				p.wait, err = address.ParseDuration(span)
-			}
-		}
-		if err != nil {
-			return errcode.New(errcode.BadJSON, "wait of FETCH is no time", `send "500ms", or a number of milliseconds`)
-		}
-	}
-	for _, it := range ask.Partitions {
-		p.items = append(p.items, item{it.Topic, it.Partition, address.Position{Kind: address.Offset, N: it.Offset}})
-	}
-	return nil
 }

@@ -2,9 +2,8 @@ package tlfake
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -41,12 +40,12 @@ func (s source) seek(l *log, pos address.Position, fallback address.PositionKind
 }
 
 // isRecording reports whether the topic records subjects.
-func (t *topic) isRecording() bool { return len(t.set.subjects) > 0 }
+func (t *topic) isRecording() bool { return t.set.Subjects != "" }
 
 // recorderLocked returns the topic that records a subject, and which of its patterns matches. It returns nil if there is none.
 func (s *Server) recorderLocked(subject string) (*topic, string) {
 	for _, t := range s.topics {
-		for _, p := range t.set.subjects {
+		for _, p := range t.set.Patterns() {
 			if address.Records(p, subject) {
 				return t, p
 			}
@@ -58,8 +57,8 @@ func (s *Server) recorderLocked(subject string) (*topic, string) {
 // recordersLocked returns the topics that record subjects which match a subject or pattern, by name.
 func (s *Server) recordersLocked(pattern string) []*topic {
 	var found []*topic
-	for _, name := range slices.Sorted(maps.Keys(s.topics)) {
-		if t := s.topics[name]; address.RecordsSome(t.set.subjects, pattern) {
+	for _, t := range byName(s.topics) {
+		if address.RecordsSome(t.set.Patterns(), pattern) {
 			found = append(found, t)
 		}
 	}
@@ -76,12 +75,12 @@ func (s *Server) sourceLocked(name []byte) (source, *errcode.Error) {
 	case len(found) == 1:
 		return source{found[0], string(name)}, nil
 	case len(found) > 1:
-		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", clip(name), found[0].name, found[1].name),
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), found[0].name, found[1].name),
 			"name subjects of one topic")
 	case address.HasWildcard(name):
-		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", clip(name)), "name one topic")
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
 	}
-	return source{}, errUnknownTopic(name)
+	return source{}, request.UnknownTopic(name)
 }
 
 // destination returns the topic to which a publish is written, or nil. recorded reports whether the name is a subject that the
@@ -91,7 +90,7 @@ func (c *conn) destination(name []byte) (t *topic, recorded bool) {
 		return t, true
 	}
 	t = c.server.topics[string(name)]
-	if t != nil && t.isRecording() && c.opt.literal {
+	if t != nil && t.isRecording() && c.opt.Literal {
 		return nil, false
 	}
 	return t, false
@@ -105,50 +104,10 @@ func (s *sub) reads(t *topic) (source, bool) {
 	case !t.isRecording():
 		return all, address.Match(s.name, t.name)
 	case !s.bare && s.name != t.name:
-		return source{t, s.name}, address.RecordsSome(t.set.subjects, s.name)
+		return source{t, s.name}, address.RecordsSome(t.set.Patterns(), s.name)
 	case s.name != t.name:
 		return all, false
 	}
 	recorder, _ := s.conn.server.recorderLocked(s.name)
-	return all, !s.bare || recorder == nil && !s.conn.opt.literal
-}
-
-// checkSubjectsLocked returns an error if a topic cannot record its subjects, or if another topic records its name.
-func (s *Server) checkSubjectsLocked(name string, subjects []string) *errcode.Error {
-	if len(subjects) == 0 {
-		if t, p := s.recorderLocked(name); t != nil {
-			return errcode.New(errcode.NameCollision, fmt.Sprintf("the subject %s is recorded by topic %s (%s)", name, t.name, p),
-				"publish to the subject, or choose another name")
-		}
-		return nil
-	}
-	for _, other := range slices.Sorted(maps.Keys(s.topics)) {
-		if other == name {
-			continue
-		}
-		for _, p := range subjects {
-			if !s.topics[other].isRecording() && address.Records(p, other) {
-				return errcode.New(errcode.NameCollision, fmt.Sprintf("%s is a topic of its own, which %s would match", other, p), "choose other subjects, or delete that topic")
-			}
-			for _, theirs := range s.topics[other].set.subjects {
-				if address.Overlap(p, theirs) {
-					return errcode.New(errcode.NameCollision, fmt.Sprintf("topic %s records %s, which overlaps with %s", other, theirs, p), "choose other subjects")
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// checkSubjectChangeLocked returns an error if the subjects of a topic cannot be changed in this way.
-func (s *Server) checkSubjectChangeLocked(t *topic, subjects []string) *errcode.Error {
-	switch {
-	case slices.Equal(subjects, t.set.subjects):
-		return nil
-	case len(subjects) == 0:
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s records subjects and must keep at least one", t.name), "name the subjects that it is to record")
-	case !t.isRecording():
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s was created without subjects", t.name), "create another topic with subjects=")
-	}
-	return s.checkSubjectsLocked(t.name, subjects)
+	return all, !s.bare || recorder == nil && !s.conn.opt.Literal
 }

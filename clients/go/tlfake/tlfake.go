@@ -8,10 +8,13 @@
 //
 // It listens on a real socket. The same recorded sessions test this package and the real server. It supports topics,
 // partitions, offsets, keys, headers, timestamps, partition plans, long polls, recorded subjects and consumer groups.
-// Records are kept only in memory, whatever durability an answer states. Settings about segments, retention and syncs
-// are stored and returned but have no effect. Messages on live subjects are delivered, but reply subjects get no
-// acknowledgements and no "no responders" notice. GROUP REDRIVE finds no failed records. HELP shows only the grammar.
-// JetStream's API is not supported.
+// Records are kept only in memory, whatever durability an answer states. Settings about segments, retention, syncs and
+// replicas are stored and returned but have no effect. Messages on live subjects are delivered, but reply subjects get
+// no acknowledgements and no "no responders" notice. GROUP REDRIVE finds no failed records. JetStream's API is not
+// supported.
+//
+// The scope of this package is fixed: it does not get the server's new features. Fail can return any error code, and
+// tests that need more should start a real server.
 //
 // With WithBrokers, the server acts as a cluster, whose brokers StopBroker and StartBroker stop and start. SetOffline
 // takes the partitions of a broker offline.
@@ -20,6 +23,9 @@
 package tlfake
 
 import (
+	"encoding/hex"
+	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -210,6 +216,21 @@ func (s *Server) cutLocked() bool {
 	}
 	s.cuts--
 	return s.cuts == 0
+}
+
+// newIDLocked returns the id of a new topic or group.
+func (s *Server) newIDLocked() string {
+	s.ids++
+	return hex.EncodeToString(fmt.Appendf(nil, "fake%012d", s.ids))
+}
+
+// byName returns the values of a map in the order of their keys.
+func byName[T any](all map[string]T) []T {
+	var list []T
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		list = append(list, all[name])
+	}
+	return list
 }
 
 func (s *Server) noteLocked() {

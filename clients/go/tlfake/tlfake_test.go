@@ -3,8 +3,10 @@ package tlfake_test
 import (
 	"bufio"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"iter"
 	"log"
@@ -20,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -209,6 +212,54 @@ func TestSubscribeToRecordedSubjectContinuesAfterDisconnect(t *testing.T) {
 			s.Disconnect()
 			raw = dialRaw(t, s)
 		}
+	}
+}
+
+func TestProduceRefusesABatchWithBrokenRecords(t *testing.T) {
+	_, s, _ := start(t)
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(&record.Record{Timestamp: 1, Value: []byte("one")})
+	batch := b.Finish(0, 0)
+	const checksumAt, attributesAt, recordsAt = 17, 21, 61
+	batch[recordsAt] += 2 // the record claims one byte more than it has
+	binary.BigEndian.PutUint32(batch[checksumAt:], crc32.Checksum(batch[attributesAt:], crc32.MakeTable(crc32.Castagnoli)))
+	if err := record.Batch(batch).Check(); err != nil {
+		t.Fatalf("the header must be valid: %v", err)
+	}
+	c := dialRaw(t, s)
+	fmt.Fprintf(c, "PRODUCE t/0 %d\r\n%s\r\nTOPIC INFO t\r\n", len(batch), []byte(batch))
+	c.until("INFO ")
+	for _, want := range []errcode.Code{errcode.BadBatch, errcode.UnknownTopic} {
+		if got := c.until(""); !strings.HasPrefix(got, "-ERR") || !strings.Contains(got, string(want)) {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestATopicHasAtMostOneReplicaPerBroker(t *testing.T) {
+	ctx, s, client := start(t, tlfake.WithBrokers(3))
+	c := dialRaw(t, s)
+	c.until("INFO ")
+	for _, step := range [][2]string{
+		{"TOPIC CREATE t replicas=4", "the cluster has 3"},
+		{"TOPIC CREATE t replicas=2 min.insync=3", "is more than replicas=2"},
+		{"TOPIC CREATE t replicas=2 partitions=2", "+OK t"},
+		{"TOPIC ALTER t replicas=1", "+OK t"},
+		{"TOPIC ALTER t replicas=3", "+OK t"},
+	} {
+		fmt.Fprintf(c, "%s\r\n", step[0])
+		if got := c.until(""); !strings.Contains(got, step[1]) {
+			t.Fatalf("%s: got %s, want %s", step[0], got, step[1])
+		}
+	}
+	topic, err := client.TopicInfo(ctx, "t")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := topic.Partitions[1]
+	if got := fmt.Sprintf("%d %v %v %s", p.Leader, p.Replicas, p.ISR, topic.Settings["min.insync"]); got != "2 [2 3 1] [2 3 1] 2" {
+		t.Errorf("leader, replicas, ISR and min.insync are %s", got)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
@@ -125,7 +126,7 @@ func (s *exportSession) end() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	for until := time.Now().Add(closeTimeout / 3); s.unanswered.Load() > 0 && !s.nc.IsClosed() && time.Now().Before(until); {
-		_ = wait(ctx, ackPause) // ctx ends later than the loop
+		_ = backoff.Sleep(ctx, ackPause) // ctx ends later than the loop
 	}
 	s.remove()
 	s.remember()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 )
 
 const (
@@ -120,7 +121,7 @@ func (p *past) awaitCommit(ctx context.Context, topic string) error {
 		if !pending {
 			return nil
 		}
-		if err := wait(ctx, commitPause); err != nil {
+		if err := backoff.Sleep(ctx, commitPause); err != nil {
 			return fmt.Errorf("wait for its replicas: %w", err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -35,7 +36,7 @@ func (s *streamSession) resume(ctx context.Context) error {
 	if delivered <= floor {
 		return nil
 	}
-	if err := wait(ctx, settleTime); err != nil {
+	if err := backoff.Sleep(ctx, settleTime); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -221,15 +222,4 @@ func (s *streamSession) get(ctx context.Context, sequence uint64) (*source, erro
 		return &source{subject: m.Subject, header: header, data: m.Data, time: m.Time, stream: s.in.Stream, sequence: m.Sequence}, nil
 	}
 	return nil, fmt.Errorf("read message %d of stream %s: %w", sequence, s.in.Stream, err)
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

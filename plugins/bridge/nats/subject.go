@@ -11,6 +11,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -241,7 +242,7 @@ func (s *subjectSession) drop(err error) {
 
 // watch updates the numbers of the subscription until ctx ends.
 func (s *subjectSession) watch(ctx context.Context, sub *natsgo.Subscription) {
-	for wait(ctx, time.Second) == nil {
+	for backoff.Sleep(ctx, time.Second) == nil {
 		s.count(sub)
 		s.flow.lag.Store(int64(s.waiting) + s.inFlight.Load())
 	}

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 )
 
@@ -76,13 +77,7 @@ func shutDown(t *testing.T, at string) {
 // mount makes a file system in a file and mounts it.
 func mount(t *testing.T, kind string) string {
 	t.Helper()
-	missing := t.Skipf
-	if os.Getenv("TRUNKLINE_TEST_REQUIRE") != "" {
-		missing = t.Fatalf
-	}
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	image, at := filepath.Join(dir, "image"), filepath.Join(dir, "mount")
 	if err := errors.Join(os.WriteFile(image, nil, 0o600), os.Truncate(image, 320<<20), os.Mkdir(at, 0o700)); err != nil {
@@ -90,7 +85,7 @@ func mount(t *testing.T, kind string) string {
 	}
 	for _, command := range [][]string{{"mkfs." + kind, "-q", image}, {"mount", "-o", "loop", image, at}} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-			missing("%q: %v\n%s", command, err, out)
+			testenv.Missing(t, "%q: %v\n%s", command, err, out)
 		}
 	}
 	t.Cleanup(func() {

@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -227,15 +228,10 @@ func TestCommitThatWaitsForItsTurnCanBeGivenUp(t *testing.T) {
 }
 
 func TestFullDiskBreaksTheStoreAndLosesNothing(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=256k"); err != nil {
-		if os.Getenv("TRUNKLINE_TEST_REQUIRE") != "" {
-			t.Fatalf("mount: %v", err)
-		}
-		t.Skipf("mount: %v", err)
+		testenv.Missing(t, "mount: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {

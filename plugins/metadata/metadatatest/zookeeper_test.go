@@ -25,7 +25,7 @@ func startChroots(t *testing.T) *chroots { return &chroots{server: zookeepertest
 
 func (c *chroots) options() zookeeper.Options {
 	return zookeeper.Options{
-		Servers: []string{c.server.Address}, Chroot: fmt.Sprintf("/suite/%d", c.next.Add(1)), Session: 3 * time.Second,
+		Servers: []string{c.server.Address}, Chroot: fmt.Sprintf("/suite/%d", c.next.Add(1)), Session: 10 * time.Second,
 		Digest: "broker:secret", Logger: slog.New(slog.DiscardHandler),
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -198,7 +199,7 @@ func (s *Store) turnLog(ctx context.Context, p place) error {
 	if err == nil {
 		return s.reach(ctx, place{next, 0})
 	}
-	if !pause(ctx, againAfter) {
+	if backoff.Sleep(ctx, againAfter) != nil {
 		return s.link.unavailable(ctx)
 	}
 	return s.refresh(ctx)

@@ -11,6 +11,7 @@ import (
 	"github.com/go-zookeeper/zk"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -43,10 +44,10 @@ func (s *Store) follow() {
 		case errors.Is(err, metadata.ErrUnavailable): // the link says so itself
 		case errors.Is(err, ErrFormat), errors.Is(err, ErrDenied):
 			s.mirror.fail(err)
-			pause(s.life, retryAfter)
+			_ = backoff.Sleep(s.life, retryAfter) // the loop checks s.life
 		default:
 			s.log.Warn("changes of metadata in ZooKeeper cannot be read; will retry", "err", err)
-			pause(s.life, retryAfter)
+			_ = backoff.Sleep(s.life, retryAfter) // the loop checks s.life
 		}
 	}
 }

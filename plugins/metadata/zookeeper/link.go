@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -304,7 +305,7 @@ func read[T any](ctx context.Context, l *link, call func(*zk.Conn) (T, error)) (
 		if !isLost(err) {
 			return v, err
 		}
-		if !pause(ctx, againAfter) {
+		if backoff.Sleep(ctx, againAfter) != nil {
 			var none T
 			return none, l.unavailable(ctx)
 		}
@@ -321,18 +322,6 @@ func isLost(err error) bool {
 		}
 	}
 	return false
-}
-
-// pause waits; false when ctx ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // changedAt returns when the link was last connected or disconnected.

@@ -8,6 +8,7 @@ import (
 	"github.com/go-zookeeper/zk"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -25,7 +26,7 @@ func (s *Store) protect() {
 			s.log.Warn("nodes that were created without zookeeper.digest stay open to all clients of ZooKeeper", "err", err)
 			return
 		}
-		pause(s.life, retryAfter)
+		_ = backoff.Sleep(s.life, retryAfter) // the loop checks s.life
 	}
 }
 

@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -26,9 +30,8 @@ type session struct {
 	once  sync.Once
 	task  sync.WaitGroup
 
-	mu       sync.Mutex
-	renewing int       // calls of Renew in progress
-	renewed  time.Time // when the last one ended, or the session began
+	renewing atomic.Int32  // calls of Renew in progress
+	activity chan struct{} // one slot; such a call or the session has ended
 }
 
 var _ metadata.Session = (*session)(nil)
@@ -52,7 +55,7 @@ func (s *Store) Session(ctx context.Context) (metadata.Session, error) {
 		s.discard(l)
 		return nil, err
 	}
-	n := &session{store: s, link: l, id: id, lost: make(chan struct{}), end: make(chan struct{}), renewed: time.Now()}
+	n := &session{store: s, link: l, id: id, lost: make(chan struct{}), end: make(chan struct{}), activity: make(chan struct{}, 1)}
 	s.mu.Lock()
 	closed := s.closed
 	if !closed {
@@ -107,13 +110,14 @@ func (s *Store) enter(ctx context.Context, l *link) (metadata.SessionID, error) 
 		case ctx.Err() != nil:
 			return 0, l.unavailable(ctx)
 		}
-		pause(ctx, againAfter)
+		_ = backoff.Sleep(ctx, againAfter) // the loop checks ctx
 	}
 }
 
 // hold lives as long as the session, or as the store. If the store is closed first, the session is left to expire, so
 // that a session of the next process can take over its keys.
 func (n *session) hold() {
+	defer n.noteActivity()
 	select {
 	case <-n.link.expired:
 	case <-n.end:
@@ -132,31 +136,26 @@ func (n *session) hold() {
 	n.link.close()
 }
 
-// awaitNeglect ends the session when Renew was not called for its timeout.
+// awaitNeglect ends the session when the parent process has not called Renew for its timeout. A broker that only lacks
+// processor time keeps the session: the others would get its work, and are likely to be as busy.
 func (n *session) awaitNeglect() {
 	_, timeout := n.link.session()
-	for left := timeout; left > 0; {
+	for !patience.Wait(n.activity, os.Getppid, timeout) || n.renewing.Load() > 0 || len(n.activity) > 0 {
 		select {
 		case <-n.lost:
 			return
-		case <-time.After(left):
+		default:
 		}
-		n.mu.Lock()
-		if left = timeout; n.renewing == 0 {
-			left -= time.Since(n.renewed)
-		}
-		if left <= 0 {
-			n.once.Do(func() { close(n.end) })
-		}
-		n.mu.Unlock()
 	}
+	n.once.Do(func() { close(n.end) })
 	n.store.log.Warn("session is ended, because the broker has not renewed it", "timeout", timeout.String())
 }
 
-func (n *session) countRenewing(by int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.renewing, n.renewed = n.renewing+by, time.Now()
+func (n *session) noteActivity() {
+	select {
+	case n.activity <- struct{}{}:
+	default:
+	}
 }
 
 func (n *session) isClosed() bool {
@@ -183,8 +182,9 @@ func (n *session) Renew(ctx context.Context) (time.Time, error) {
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	n.countRenewing(1)
-	defer n.countRenewing(-1)
+	n.renewing.Add(1)
+	defer n.renewing.Add(-1)
+	defer n.noteActivity()
 	if n.isClosed() {
 		return time.Time{}, fmt.Errorf("%w: %016x", metadata.ErrSessionLost, uint64(n.id))
 	}
@@ -206,7 +206,7 @@ func (n *session) Renew(ctx context.Context) (time.Time, error) {
 			return asked.Add(timeout * 6 / 10), nil
 		case !isLost(err):
 			return time.Time{}, n.store.clarify(err)
-		case !pause(ctx, againAfter):
+		case backoff.Sleep(ctx, againAfter) != nil:
 			return time.Time{}, n.link.unavailable(ctx)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/go-zookeeper/zk"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -21,7 +22,7 @@ func (s *Store) reap() {
 			if s.life.Err() == nil && !errors.As(err, &changed) && !errors.Is(err, metadata.ErrUnavailable) && !errors.Is(err, metadata.ErrUnknown) {
 				s.log.Warn("keys of sessions that are over are not deleted yet", "err", err)
 			}
-			pause(s.life, retryAfter)
+			_ = backoff.Sleep(s.life, retryAfter) // the loop checks s.life
 			continue
 		}
 		select {

@@ -30,6 +30,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/history"
 )
@@ -276,7 +277,7 @@ func (s *Store) refresh(ctx context.Context) error {
 		switch {
 		case errors.Is(err, zk.ErrNoNode): // trimmed away meanwhile; the mirror will find out
 			s.wake()
-			if !pause(ctx, againAfter) {
+			if backoff.Sleep(ctx, againAfter) != nil {
 				return s.link.unavailable(ctx)
 			}
 			continue

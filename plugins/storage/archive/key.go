@@ -60,7 +60,6 @@ func parseOffset(name, prefix string) (record.Offset, bool) {
 // An object's name contains its offsets, leader epoch, checksum, latest timestamp and creation time, so a list defines
 // the log and there is no index to trust. A gap in the list sets the partition aside and changes nothing.
 type contents struct {
-	marked  bool
 	start   record.Offset   // the highest start
 	starts  []record.Offset // all of them
 	ends    []record.Offset
@@ -73,8 +72,7 @@ func (c *contents) read(list []Object) error {
 		ok := true
 		var at record.Offset
 		switch {
-		case o.Name == markName:
-			c.marked = true
+		case o.Name == markName: // says nothing about the log
 		case strings.HasPrefix(o.Name, startPrefix):
 			at, ok = parseOffset(o.Name, startPrefix)
 			c.starts, c.start = append(c.starts, at), max(c.start, at)

@@ -25,6 +25,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -45,6 +46,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestEveryCallMayBeTheLast(t *testing.T) {
+	testenv.Long(t, "simulates thousands of crashes")
 	var points []point
 	var core, plugin int
 	synctest.Test(t, func(t *testing.T) {
@@ -75,6 +77,7 @@ func TestEveryCallMayBeTheLast(t *testing.T) {
 
 // TestALostSyncIsNoticed lets the disk lie, one kind of sync at a time: each has to be one that something depends on.
 func TestALostSyncIsNoticed(t *testing.T) {
+	testenv.Long(t, "simulates thousands of crashes")
 	in := func(dir string) func(string) bool {
 		return func(name string) bool { return filepath.Dir(name) == filepath.Join(data, dir) }
 	}

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -241,11 +242,7 @@ func (c *checkpoint) run(ctx context.Context, failed func(error)) {
 			return
 		}
 		// Further changes within the second are written together.
-		wait := time.NewTimer(checkpointEvery)
-		select {
-		case <-wait.C:
-		case <-ctx.Done():
-			wait.Stop()
+		if backoff.Sleep(ctx, checkpointEvery) != nil {
 			return
 		}
 		if err := c.flush(ctx); err != nil && ctx.Err() == nil {

@@ -72,9 +72,9 @@ type Store struct {
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 
+	stopped  atomic.Bool
 	stopOnce sync.Once
-	stopMu   sync.Mutex
-	failure  error // the first error of a worker; guarded by stopMu
+	failure  atomic.Pointer[error] // the first error of a worker
 }
 
 var _ storage.Store = (*Store)(nil)
@@ -190,17 +190,17 @@ func (s *Store) label(ctx context.Context, what string, do func(context.Context)
 // once.
 func (s *Store) Stop() error {
 	s.stopOnce.Do(func() {
+		s.stopped.Store(true)
 		s.cancel()
 		s.workers.Wait()
 		ctx, cancel := context.WithTimeout(context.Background(), finishWorkMax)
 		defer cancel()
 		s.finishWork(ctx)
 	})
-	s.stopMu.Lock()
-	defer s.stopMu.Unlock()
-	err := s.failure
-	s.failure = nil
-	return err
+	if err := s.failure.Swap(nil); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // finishWorkMax limits the wait for calls in progress when the store stops.
@@ -215,7 +215,7 @@ func (s *Store) finishWork(ctx context.Context) {
 	}
 	s.mu.Unlock()
 	for _, name := range names {
-		p, err := s.enter(ctx, name)
+		p, err := s.awaitTurn(ctx, name)
 		if err != nil {
 			continue // a call is still in progress: the next start does the rest
 		}
@@ -238,11 +238,7 @@ func (s *Store) workerFailed(what string, err error) {
 	if !errors.Is(withFull(err), storage.ErrFull) || !s.reserve.wanting.Swap(true) {
 		s.log.Error("background work failed", "what", what, "err", err)
 	}
-	s.stopMu.Lock()
-	defer s.stopMu.Unlock()
-	if s.failure == nil {
-		s.failure = fmt.Errorf("%s: %w", what, err)
-	}
+	s.failure.CompareAndSwap(nil, new(fmt.Errorf("%s: %w", what, err)))
 }
 
 // Describe implements storage.Store.
@@ -293,62 +289,3 @@ func withFull(err error) error {
 
 // ErrInvalid means that a request is invalid, independent of the files on disk.
 var ErrInvalid = storage.ErrInvalid
-
-// backlog is a queue of names for one goroutine. A name that is already queued is not added again, so the queue never
-// has more entries than there are partitions.
-type backlog struct {
-	state *backlogState
-}
-
-type backlogState struct {
-	mu      sync.Mutex
-	names   []string
-	waiting map[string]struct{}
-	wake    chan struct{} // one slot, because several wake-ups can be handled together
-}
-
-func newBacklog() backlog {
-	return backlog{&backlogState{waiting: make(map[string]struct{}), wake: make(chan struct{}, 1)}}
-}
-
-func (b backlog) push(name string) {
-	s := b.state
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if _, ok := s.waiting[name]; ok {
-		return
-	}
-	s.waiting[name] = struct{}{}
-	s.names = append(s.names, name)
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (b backlog) pop() (string, bool) {
-	s := b.state
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.names) == 0 {
-		return "", false
-	}
-	name := s.names[0]
-	s.names = s.names[1:]
-	delete(s.waiting, name)
-	return name, true
-}
-
-// run processes entries until ctx ends, and completes the current one.
-func (b backlog) run(ctx context.Context, work func(context.Context, string)) {
-	for ctx.Err() == nil {
-		if name, ok := b.pop(); ok {
-			work(ctx, name)
-			continue
-		}
-		select {
-		case <-b.state.wake:
-		case <-ctx.Done():
-		}
-	}
-}

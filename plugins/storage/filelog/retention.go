@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
+	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -174,9 +175,12 @@ func (s *Store) Delete(ctx context.Context, which storage.Partition) error {
 }
 
 // emptyTrash unlinks one deleted partition.
-func (s *Store) emptyTrash(_ context.Context, name string) {
+func (s *Store) emptyTrash(ctx context.Context, name string) {
 	path := filepath.Join(s.disk.trash(), name)
 	failpoint.Hit("plugin.delete.unlinking")
+	if files, ok := s.disk.fs.(vfs.Shrinker); ok {
+		files.Shrink(ctx, path)
+	}
 	err := s.disk.fs.RemoveAll(path)
 	failpoint.Hit("plugin.delete.unlinked")
 	if err == nil {

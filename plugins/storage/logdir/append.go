@@ -18,6 +18,7 @@ type Group struct {
 	Bytes        []byte
 	Base, Next   record.Offset // offsets [Base, Next)
 	MaxTimestamp int64
+	Age          Age // of the segment from which the batches were copied; zero for new records
 	// Written, if not nil, is called without locks after the bytes are written and before they are synced. From then on
 	// Append either succeeds or fails with ErrUnknown.
 	Written func()
@@ -253,9 +254,8 @@ func isFull(err error) bool {
 func (l *Log) confirmLocked(g Group, w appendSlot) span {
 	active := l.activeLocked()
 	active.written = time.Now()
-	if active.size == 0 {
-		active.since = active.written
-	}
+	active.note(active.written, g.Age, active.size == 0)
+	l.use.appended += int64(len(g.Bytes))
 	l.noteBatchesLocked(active, g.Bytes, w.pos)
 	active.next = g.Next
 	active.size = w.pos + int64(len(g.Bytes))

@@ -187,7 +187,7 @@ func (l *Log) runExclusive(ctx context.Context, f func() error) error {
 // not know the parked logs. If this log is one of them, callPlugin opens it and runs f again.
 func (l *Log) callPlugin(ctx context.Context, f func(p *Plugin) error) error {
 	err := l.callOnce(ctx, f)
-	if errors.Is(err, storage.ErrNotOpen) && l.parked() {
+	if errors.Is(err, storage.ErrNotOpen) { // another caller may have opened it since
 		if err = l.unpark(ctx, ctx); err == nil {
 			err = l.callOnce(ctx, f)
 		}

@@ -106,7 +106,27 @@ type syncs struct {
 // openLogs are the logs of a Dir.
 type openLogs struct {
 	Logs[*Log]
-	changes atomic.Uint64 // number of added logs and changed settings
+	changed chan struct{} // one slot; a log was added, or its settings have changed
+	offline atomic.Bool   // one of them may be offline
+	listed  []*Log        // all of them; nil: they have changed
+}
+
+func (o *openLogs) add(l *Log) {
+	o.Add(l.part, l)
+	o.listed = nil
+	o.noteChange()
+}
+
+func (o *openLogs) noteChange() {
+	select {
+	case o.changed <- struct{}{}:
+	default:
+	}
+}
+
+func (o *openLogs) remove(l *Log) {
+	o.Remove(l.part, l)
+	o.listed = nil
 }
 
 // Logs are open logs by partition. While a partition is opened a second time, it may have two logs.
@@ -155,7 +175,7 @@ func NewDir(o Options) *Dir {
 		syncs: syncs{running: make(chan struct{}, o.SyncParallel), observe: o.ObserveSync}, calls: pluginCalls{transits: make(chan struct{}, transits), failed: make(map[storage.Partition]failedOpen)},
 		files:   o.Budget,
 		changed: make(chan struct{}), fenced: make(chan struct{}), recovered: make(chan struct{}),
-		logs: openLogs{Logs: make(Logs[*Log])}, inodes: make(map[inode]*Log),
+		logs: openLogs{Logs: make(Logs[*Log]), changed: make(chan struct{}, 1)}, inodes: make(map[inode]*Log),
 	}
 }
 
@@ -208,7 +228,7 @@ func (d *Dir) Attach(ctx context.Context, p *Plugin) error {
 	d.setInfo(desc)
 	d.info.inPlace.Store(!desc.Pinned && vfs.InPlace(canary))
 	_ = d.replaceCanary(canary) // an error does not matter, because the old canary holds no data
-	logs := d.all()
+	logs := slices.Clone(d.all())
 	if err := d.reopenAll(ctx, p, logs); err != nil {
 		return err
 	}

@@ -205,12 +205,11 @@ func (l *Log) openAt(ctx context.Context, req storage.OpenRequest) (*storage.Cut
 		return nil, p, err
 	}
 	d.mu.Lock()
-	d.logs.Add(l.part, l) // before install, so that the next Attach includes this log
-	d.logs.changes.Add(1)
+	d.logs.add(l) // before install, so that the next Attach includes this log
 	d.mu.Unlock()
 	if err := l.install(answer, p); err != nil {
 		d.mu.Lock()
-		d.logs.Remove(l.part, l)
+		d.logs.remove(l)
 		d.mu.Unlock()
 		d.recordFailedOpen(l.part, p, err)
 		return nil, p, err
@@ -282,9 +281,14 @@ func (l *Log) replaceLocked(a storage.Opened) (old []*segment) {
 	now := time.Now()
 	active := &segment{
 		base: a.Lease.Base, next: a.Lease.Next, size: a.Lease.Position, maxTimestamp: a.Lease.MaxTimestamp,
-		inode: inode{a.Lease.Dev, a.Lease.Ino}, since: now.Add(-a.Lease.Age), written: now,
+		inode: inode{a.Lease.Dev, a.Lease.Ino}, times: times{first: now.Add(-a.Lease.Age)}, written: now,
 	}
 	old, l.segments = l.segments, append(segments, active)
+	for i, s := range l.segments {
+		if s.last = now; i < len(a.Ages) {
+			s.last = now.Add(-a.Ages[i])
+		}
+	}
 	l.logStart, l.gaps, l.lostStart = a.LogStart, a.GapsBelow, a.LostStart
 	return old
 }
@@ -339,6 +343,7 @@ func (l *Log) closeFiles(to state, cause error) {
 	l.file = nil
 	if to == stateClosed || l.state < stateRejected {
 		l.state, l.outage.reason = to, cause
+		l.dir.logs.offline.Store(true)
 	}
 	l.use.idle.Broadcast()
 	l.segments = nil // readers of these segments get ErrMoved; recovery creates new ones
@@ -353,7 +358,7 @@ func (l *Log) closeFiles(to state, cause error) {
 func (l *Log) closeLocal() {
 	l.closeFiles(stateClosed, ErrClosed)
 	l.dir.mu.Lock()
-	l.dir.logs.Remove(l.part, l)
+	l.dir.logs.remove(l)
 	if errors.Is(l.dir.calls.failed[l.part].err, ErrLostRecords) {
 		delete(l.dir.calls.failed, l.part) // a replica opens the shorter log and fetches the records again
 	}
@@ -367,7 +372,7 @@ func (l *Log) closeRequest() storage.CloseRequest {
 	defer l.mu.Unlock()
 	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: -1, Next: l.confirmed}
 	if l.file != nil && l.synced.next == l.confirmed {
-		req.Position = l.activeLocked().size
+		req.Position, req.Age = l.activeLocked().size, l.activeLocked().ageForStore()
 	}
 	return req
 }

@@ -15,8 +15,9 @@ import (
 )
 
 // Mend repairs the segment in which a read has found damage, while appends and reads continue. fetch returns whole
-// batches of another replica, beginning with the one that contains from. When Mend returns nil, the repair is durable
-// and new readers see it. It returns ErrMoved if the segment was deleted or the log was opened again.
+// batches of another replica, beginning with the one that contains from. They have a record.Gap for each gap.
+// When Mend returns nil, the repair is durable and new readers see it.
+// It returns ErrMoved if the segment was deleted or the log was opened again.
 //
 // Mend checks the segment from its start, because damaged headers can lead a reader to a wrong position. It overwrites
 // only damaged batches, so a crash cannot add damage.
@@ -44,7 +45,8 @@ type mender struct {
 	in      *bufio.Reader // reads file from inAt on
 	inAt    int64         // negative: in must be positioned first
 	buf     []byte
-	fetched []byte // unused batches of the last fetch
+	fetched []byte        // unused batches of the last fetch
+	skipped record.Offset // the end of the last gap among the fetched batches
 }
 
 func (m *mender) run(ctx context.Context) error {
@@ -195,12 +197,17 @@ func (m *mender) belongsAt(b record.Batch, at place) bool {
 
 // restore overwrites the batch at a place with the other replica's copy, and returns the copy.
 func (m *mender) restore(ctx context.Context, at place) (b record.Batch, err error) {
-	if b = m.nextFetched(at.offset); !m.belongsAt(b, at) {
+	if b = m.nextFetched(at); !m.belongsAt(b, at) {
 		// The log start may be inside the batch.
-		if m.fetched, err = m.fetch(ctx, max(at.offset, m.log.LogStart())); err != nil {
-			return nil, fmt.Errorf("fetch offset %d: %w", at.offset, err)
+		for from := max(at.offset, m.log.LogStart()); ; from = m.skipped {
+			if m.fetched, err = m.fetch(ctx, from); err != nil {
+				return nil, fmt.Errorf("fetch offset %d: %w", at.offset, err)
+			}
+			if b = m.nextFetched(at); b != nil || m.skipped <= from {
+				break
+			}
 		}
-		if b = m.nextFetched(at.offset); !m.belongsAt(b, at) {
+		if !m.belongsAt(b, at) {
 			return nil, fmt.Errorf("the fetched batch does not fit offset %d at position %d", at.offset, at.position)
 		}
 	}
@@ -214,17 +221,26 @@ func (m *mender) restore(ctx context.Context, at place) (b record.Batch, err err
 	return b, nil
 }
 
-// nextFetched consumes the fetched batches up to the first one that ends above off. It returns that batch, or nil.
-func (m *mender) nextFetched(off record.Offset) record.Batch {
+// nextFetched consumes the fetched batches up to the first one that ends above a place. It returns that batch, or
+// nil. It passes over the batches that stand for this log's gaps.
+func (m *mender) nextFetched(at place) record.Batch {
 	for {
 		size, err := record.SizeOf(m.fetched)
 		if err != nil || size > len(m.fetched) {
 			return nil
 		}
 		b := record.Batch(m.fetched[:size])
-		if m.fetched = m.fetched[size:]; b.NextOffset() > off {
+		if m.fetched = m.fetched[size:]; b.NextOffset() <= at.offset {
+			continue
+		}
+		if !b.IsGap() || b.BaseOffset() >= m.gaps {
 			return b
 		}
+		// A log that was adopted from another replica has such batches itself.
+		if next := at.after(b); next.position == m.bounds.Size || m.belongsAt(m.read(next.position), next) {
+			return b
+		}
+		m.skipped = b.NextOffset()
 	}
 }
 
@@ -247,7 +263,7 @@ func (m *mender) refreshSegment() error {
 	clear(s.ends)
 	s.missing = false
 	if stale = stale && s != l.activeLocked(); stale {
-		l.segments[i] = &segment{base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, written: s.written, index: s.index}
+		l.segments[i] = &segment{base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, times: s.times, written: s.written, index: s.index}
 	}
 	l.mu.Unlock()
 	if stale {

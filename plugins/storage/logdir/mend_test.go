@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -58,8 +60,10 @@ func (f *follower) damage(from record.Offset) (damage *logdir.CorruptError) {
 func (f *follower) flip(segment record.Offset, at int) {
 	content, err := os.ReadFile(f.segmentPath(segment))
 	noError(f.t, err)
-	content[at] ^= 0x11
-	noError(f.t, os.WriteFile(f.segmentPath(segment), content, 0o600))
+	file, err := os.OpenFile(f.segmentPath(segment), os.O_WRONLY, 0) // the log would notice a file that is shorter for a moment
+	noError(f.t, err)
+	_, err = file.WriteAt([]byte{content[at] ^ 0x11}, int64(at))
+	noError(f.t, errors.Join(err, file.Close()))
 }
 
 func (f *follower) wantIntact(segment record.Offset) {
@@ -172,5 +176,27 @@ func TestMendReportsFailures(t *testing.T) {
 	f.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*06.log"), Err: syscall.EIO})
 	if err := f.log.Mend(t.Context(), damage, f.fetch); !errors.Is(err, logdir.ErrUnknown) || f.dir.Healthy() == nil {
 		t.Errorf("failed sync: %v", err)
+	}
+}
+
+func TestMendOfAdoptedLogStoresOnlyTheGapBatchesThatItHad(t *testing.T) {
+	f := &follower{bench: newBench(t)}
+	copied := []record.Batch{record.Gap(0, 2, 0), sparse(2, 3, 2), record.Gap(3, 5, 0), sparse(5, 6, 5), record.Gap(6, 8, 0)}
+	own := slices.Concat(copied[1], copied[2], copied[3])
+	dir := filepath.Join(f.data, "adopt", "t-0")
+	noError(t, os.MkdirAll(dir, 0o700))
+	noError(t, os.WriteFile(filepath.Join(dir, kafkalog.SegmentName(0)), own, 0o600))
+	noError(t, os.WriteFile(filepath.Join(dir, kafkalog.SegmentName(8)), nil, 0o600))
+	var err error
+	f.log, _, err = f.dir.Open(t.Context(), part, logdir.OpenOptions{Create: true, Adopt: true, Settings: logdir.Settings{SegmentBytes: 1 << 20}})
+	noError(t, err)
+	for at := 30; at < len(own); at += record.HeaderBytes {
+		f.flip(0, at)
+		noError(t, f.log.Mend(t.Context(), f.damage(0), func(_ context.Context, from record.Offset) ([]byte, error) {
+			return copied[slices.IndexFunc(copied, func(b record.Batch) bool { return b.NextOffset() > from })], nil
+		}))
+		if content, err := os.ReadFile(f.segmentPath(0)); !bytes.Equal(content, own) || f.damage(0) != nil {
+			t.Fatalf("after damage at %d: %v, %v", at, f.damage(0), err)
+		}
 	}
 }

@@ -69,18 +69,15 @@ func (d *Dir) Run(ctx context.Context) error {
 	tasks.Go(func() { d.retryAll(ctx) })
 	tasks.Go(func() { every(ctx, watchEvery, d.probe) })
 	tasks.Go(func() { d.watchDisk(ctx) })
-	tasks.Go(func() {
-		every(ctx, watchEvery, func(time.Time) {
-			for _, l := range d.all() {
-				l.CheckFiles(ctx)
-			}
-		})
-	})
+	tasks.Go(func() { d.watchFiles(ctx) })
 	var timed []*Log // logs with a sync interval; the loop skips all others
-	var seen uint64
 	every(ctx, tick, func(now time.Time) {
-		if n := d.logs.changes.Load(); n != seen {
-			timed, seen = slices.DeleteFunc(d.all(), func(l *Log) bool { return !l.isTimed() }), n
+		if len(timed) == 0 || len(d.logs.changed) > 0 {
+			select {
+			case <-d.logs.changed:
+			case <-ctx.Done():
+			}
+			timed, now = slices.DeleteFunc(slices.Clone(d.all()), func(l *Log) bool { return !l.isTimed() }), time.Now()
 		}
 		for _, l := range timed {
 			l.syncIfDue(now, tasks.Go)
@@ -103,14 +100,14 @@ func every(ctx context.Context, pause time.Duration, do func(now time.Time)) {
 	}
 }
 
+// all returns a slice that must not be changed.
 func (d *Dir) all() []*Log {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	logs := make([]*Log, 0, len(d.logs.Logs))
-	for l := range d.logs.All() {
-		logs = append(logs, l)
+	if d.logs.listed == nil {
+		d.logs.listed = slices.Collect(d.logs.All())
 	}
-	return logs
+	return d.logs.listed
 }
 
 func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
@@ -138,6 +135,7 @@ func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 	}
 	n := storage.Note{
 		Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.synced.position, Next: l.synced.next,
+		Age: l.activeLocked().ageForStore(),
 	}
 	for _, e := range l.notes.entries {
 		if e.Last < n.Next {

@@ -14,6 +14,7 @@ type activeUse struct {
 	count      int        // number of appends and syncs in progress
 	idle       *sync.Cond // signalled when count falls, when appends resume, and when the log goes offline
 	paused     bool       // no append may begin, because the log is being parked, sealed or truncated
+	appended   int64      // bytes of all appends so far
 	pluginEnds int        // number of plugin processes in a row that ended while they opened this log
 }
 
@@ -73,7 +74,7 @@ func (l *Log) detach(p *Plugin) (storage.CloseRequest, bool) {
 		l.mu.Unlock()
 		return storage.CloseRequest{}, false
 	}
-	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: active.size, Next: l.confirmed}
+	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: active.size, Next: l.confirmed, Age: active.ageForStore()}
 	l.file, l.state, l.notes = nil, stateParked, notes{}
 	l.mu.Unlock()
 	_ = file.Close() // all data in it is synced
@@ -179,7 +180,7 @@ func (l *Log) resetParked() bool {
 	for i, s := range old {
 		l.segments[i] = &segment{
 			base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, maxOffset: s.maxOffset,
-			since: s.since, written: s.written, index: s.index, inode: s.inode, path: s.path, parked: i == len(old)-1,
+			times: s.times, written: s.written, index: s.index, inode: s.inode, path: s.path, parked: i == len(old)-1,
 		}
 	}
 	l.mu.Unlock()

@@ -92,3 +92,48 @@ func TestALogThatIsParkedWhileItIsLookedUpCostsNoDescriptor(t *testing.T) {
 	}
 	eventually(t, "two segments are open at most", func() bool { return b.descriptors() <= 2 })
 }
+
+// delayed is a store that calls a function between its work and its answer.
+type delayed struct {
+	storage.Plugin
+	rolled, opened func()
+}
+
+func (s delayed) Roll(ctx context.Context, r storage.RollRequest) (storage.Lease, error) {
+	defer s.rolled()
+	return s.Plugin.Roll(ctx, r)
+}
+
+func (s delayed) Open(ctx context.Context, r storage.OpenRequest) (storage.Opened, error) {
+	defer s.opened()
+	return s.Plugin.Open(ctx, r)
+}
+
+func TestRollOfADeadPluginIsIgnoredWhileItsSuccessorTakesOver(t *testing.T) {
+	b := newBench(t)
+	l := b.open(true, 1<<20)
+	mustAdd(t, l, "a")
+	attach := func(rolled, opened func()) error {
+		return b.dir.Attach(context.Background(), &logdir.Plugin{Store: delayed{b.freshStore(), rolled, opened}, Kill: func(error) {}})
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	rollEnded, attached := make(chan struct{}), make(chan error, 1)
+	err := attach(func() {
+		go func() { attached <- attach(func() {}, func() { cancel(); <-rollEnded }) }()
+		<-ctx.Done()
+	}, func() {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = l.Roll(ctx) // it may end without a plugin
+	close(rollEnded)
+	if err := <-attached; err != nil {
+		t.Fatal(err)
+	}
+	mustAdd(t, l, "b")
+	if err := l.Close(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	want(t, read(t, b.open(false, 1<<20), 0), "a", "b")
+}

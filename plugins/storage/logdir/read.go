@@ -108,6 +108,10 @@ func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, err
 		if err := r.advanceSegment(ctx); err != nil {
 			return nil, err
 		}
+		if r.pos == 0 && r.at >= end { // the rest of the previous segment was a gap
+			r.next = end
+			continue
+		}
 		b, err := r.batch(ctx)
 		if r.bad != nil && r.at < r.next {
 			if pos, base, ok := r.following(ctx); ok && r.at < base && base <= r.next {

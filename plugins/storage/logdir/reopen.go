@@ -42,6 +42,7 @@ func (l *Log) retryLater(p *Plugin, keep bool, err error) {
 		return
 	}
 	l.state, l.outage.reason = stateOffline, err
+	l.dir.logs.offline.Store(true)
 	l.outage.unanswered = errors.Is(err, storage.ErrNoAnswer)
 	l.outage.schedule.Fail(time.Now())
 	if errors.Is(err, storage.ErrHeldMismatch) {
@@ -75,6 +76,9 @@ func (l *Log) logOffline(err error) {
 func (d *Dir) retryAll(ctx context.Context) {
 	var attempts reopen.Runner
 	attempts.Run(ctx, func(now time.Time) {
+		if !d.logs.offline.Swap(false) {
+			return
+		}
 		for _, l := range d.all() {
 			if l.isRetryDue(now) && !attempts.TryGo(func() { l.retry(ctx) }) {
 				return // no free attempt: the other logs follow at the next check
@@ -86,7 +90,11 @@ func (d *Dir) retryAll(ctx context.Context) {
 func (l *Log) isRetryDue(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.state == stateOffline && !l.outage.attempting && l.outage.schedule.IsDue(now)
+	if l.state != stateOffline {
+		return false
+	}
+	l.dir.logs.offline.Store(true) // for the next check
+	return !l.outage.attempting && l.outage.schedule.IsDue(now)
 }
 
 // retry tries to open the log at the current plugin. While Attach runs or the directory is fenced, it postpones the

@@ -18,6 +18,9 @@ var ErrNotReplicated = errors.New("store cannot hold replicas")
 // EpochStart is the first offset of a leader epoch.
 type EpochStart = storage.EpochStart
 
+// Age says how long ago the first and the last record of a segment were written.
+type Age = storage.Age
+
 // epochState holds the leader epochs of a log. Guarded by Log.mu.
 type epochState struct {
 	current    record.Epoch    // epoch of new batches
@@ -60,7 +63,7 @@ func (l *Log) Epochs(context.Context) ([]EpochStart, error) {
 	}
 	var starts []EpochStart
 	for _, e := range l.epochs.checkpoint.ClipEnd(l.confirmed) {
-		if e.Start <= l.logStart {
+		if e.Start <= l.logStart || len(starts) == 0 { // an adopted log can begin with a gap
 			starts, e.Start = starts[:0], l.logStart
 		}
 		starts = append(starts, EpochStart(e))
@@ -73,6 +76,30 @@ func (l *Log) LostStart() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lostStart
+}
+
+// GapsBelow returns the offset below which batches may be missing, see storage.Opened.
+func (l *Log) GapsBelow() record.Offset {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.gaps
+}
+
+// AgeOf returns the age of the segment that contains off. It is never higher than the true one.
+func (l *Log) AgeOf(off record.Offset) Age {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.segments) == 0 || l.segmentAtLocked(off).size == 0 {
+		return Age{}
+	}
+	return l.segmentAtLocked(off).age()
+}
+
+// Appended returns how many bytes were appended since Dir.Open.
+func (l *Log) Appended() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.use.appended
 }
 
 // BeginEpoch durably makes epoch the leader epoch of the records from End on. It may be lower than an epoch without

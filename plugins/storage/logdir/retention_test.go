@@ -13,6 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 func TestTrimToTheEndFreesTheActiveSegment(t *testing.T) {
@@ -227,4 +228,45 @@ func TestTrimWhileRecordsAreAppended(t *testing.T) {
 	}
 	mustAdd(t, l, "more")
 	want(t, read(t, l, l.End()-1), "more")
+}
+
+func TestCopiedRecordsKeepTheirAge(t *testing.T) {
+	b := newBench(t)
+	l := b.open(true, 1<<20)
+	copyIn := func(hours time.Duration) {
+		g := group(l, "old")
+		g.Age = logdir.Age{First: (hours + 1) * time.Hour, Last: hours * time.Hour}
+		noError(t, l.Append(t.Context(), g))
+	}
+	want := func(hours ...time.Duration) {
+		t.Helper()
+		for off, h := range hours {
+			if got := l.AgeOf(record.Offset(off)).Last.Round(time.Hour); got != h*time.Hour {
+				t.Fatalf("offset %d has the age %v, want %d hours", off, got, h)
+			}
+		}
+	}
+	reopen := func() {
+		noError(t, l.Close(t.Context()))
+		b.restartStore()
+		l = b.open(false, 1<<20)
+	}
+	copyIn(9)
+	noError(t, l.Roll(t.Context()))
+	copyIn(5)
+	reopen()
+	want(9, 5)
+	if first := l.AgeOf(1).First.Round(time.Hour); first != 6*time.Hour {
+		t.Errorf("the first record of the active segment has the age %v", first)
+	}
+	if start, err := l.Expire(t.Context(), 10*time.Hour, -1, l.End()); start != 0 || err != nil {
+		t.Errorf("after 10 hours the log starts at %d: %v", start, err)
+	}
+	mustAdd(t, l, "new")
+	noError(t, l.Roll(t.Context()))
+	reopen()
+	want(9, 0, 0)
+	if start, err := l.Expire(t.Context(), time.Hour, -1, l.End()); start != 1 || err != nil {
+		t.Errorf("after an hour the log starts at %d: %v", start, err)
+	}
 }

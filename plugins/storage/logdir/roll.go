@@ -45,7 +45,7 @@ func (l *Log) roll(ctx, wait context.Context) error {
 		}
 		req := storage.RollRequest{
 			Partition: l.part, Instance: l.dir.instance, Lease: l.lease,
-			Position: active.size, Next: active.next, MaxTimestamp: active.maxTimestamp,
+			Position: active.size, Next: active.next, MaxTimestamp: active.maxTimestamp, Age: active.ageForStore(),
 			// With the entries, the plugin can complete the index without reading the end of the segment.
 			Entries: slices.Clone(l.notes.entries),
 		}
@@ -61,12 +61,12 @@ func (l *Log) roll(ctx, wait context.Context) error {
 		if err != nil {
 			return l.callFailed(ctx, p, fmt.Errorf("roll %s: %w", l.part, err))
 		}
-		return l.applyRoll(active, lease, req)
+		return l.applyRoll(p, active, lease, req)
 	})
 }
 
 // applyRoll makes the next segment the active one.
-func (l *Log) applyRoll(active *segment, lease storage.Lease, req storage.RollRequest) error {
+func (l *Log) applyRoll(p *Plugin, active *segment, lease storage.Lease, req storage.RollRequest) error {
 	file, err := l.acceptLease(lease)
 	if err == nil && (lease.Base != req.Next || lease.Epoch <= req.Lease) {
 		_ = file.Close()
@@ -80,9 +80,9 @@ func (l *Log) applyRoll(active *segment, lease storage.Lease, req storage.RollRe
 	next := &segment{base: lease.Base, next: lease.Base, maxTimestamp: -1, inode: inode{lease.Dev, lease.Ino}, path: pathOf(file)}
 	l.mu.Lock()
 	down := l.refusalLocked()
-	if l.lease != req.Lease && down == nil {
-		// The plugin died after its answer. Its successor has taken over the old segment, so the answer is no longer
-		// valid.
+	if down == nil && (l.lease != req.Lease || !l.dir.isPlugin(p)) {
+		// The plugin died after its answer. Its successor takes over the old segment and may remove the new one, so the
+		// answer is no longer valid.
 		l.mu.Unlock()
 		_ = file.Close()
 		l.dir.releaseInode(next.inode)

@@ -1,6 +1,7 @@
 package logdir
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -25,14 +26,14 @@ type segment struct {
 	next         record.Offset
 	size         int64
 	maxTimestamp int64
-	maxOffset    record.Offset           // last offset of the first batch with maxTimestamp; only for an active segment
-	since        time.Time               // when its first record was written, as far as this core knows
-	written      time.Time               // time of the last write, or of opening by this core; zero if sealed before
-	index        []place                 // ascending; batches that this core has written
-	ends         map[record.Offset]int64 // file positions where sequential readers continue, by offset; at most endsMax
-	inode        inode                   // zero if the segment was sealed before this core opened the log
-	path         string                  // of the active segment's file when it was lent; empty: it has none
-	missing      bool                    // see Log.MissingFile
+	maxOffset    record.Offset // last offset of the first batch with maxTimestamp; only for an active segment
+	times
+	written time.Time               // time of the last write, or of opening by this core; zero if sealed before
+	index   []place                 // ascending; batches that this core has written
+	ends    map[record.Offset]int64 // file positions where sequential readers continue, by offset; at most endsMax
+	inode   inode                   // zero if the segment was sealed before this core opened the log
+	path    string                  // of the active segment's file when it was lent; empty: it has none
+	missing bool                    // see Log.MissingFile
 
 	// Guarded by Budget.mu.
 	file   vfs.File      // nil: not open
@@ -42,6 +43,32 @@ type segment struct {
 	gone   bool          // removed from the log; file is closed when refs reaches 0
 	parked bool          // the log is parked: readers must not store a new file
 	elem   *list.Element // element of Budget.lru; nil without a file or if it is pinned
+}
+
+// times says when the records of a segment were written, here or at the replica from which they were copied.
+type times struct {
+	first, last time.Time // or later; zero for the first of a segment that was sealed before this core opened the log
+	copied      bool      // they are earlier than the store would assume
+}
+
+// note notes an append of records with an age.
+func (t *times) note(now time.Time, age Age, isFirst bool) {
+	if first := now.Add(-age.First); isFirst || first.Before(t.first) {
+		t.first = first
+	}
+	t.last, t.copied = now.Add(-age.Last), t.copied || age != Age{}
+}
+
+func (t *times) age() Age {
+	return Age{First: time.Since(cmp.Or(t.first, t.last)), Last: time.Since(t.last)}
+}
+
+// ageForStore returns the age if the store cannot know it.
+func (t *times) ageForStore() Age {
+	if !t.copied {
+		return Age{}
+	}
+	return t.age()
 }
 
 // endsMax limits how many ends of extents a segment remembers. A reader that continues where an extent ended needs no

@@ -158,7 +158,7 @@ func (l *Log) Alter(s Settings) error {
 	was := l.set.Sync.Mode
 	l.set = s
 	l.mu.Unlock()
-	l.dir.logs.changes.Add(1)
+	l.dir.logs.noteChange()
 	if s.Sync.Mode != SyncBatch {
 		if was == SyncBatch {
 			// If groups are not synced one by one, recovery would take the filler for lost records.

@@ -22,6 +22,8 @@ import (
 const (
 	// watchEvery is the time between two checks of the files, and between two probes of the disk.
 	watchEvery = 3 * time.Second
+	// watchIdleMax is about how many logs without new records one check looks at. They take turns.
+	watchIdleMax = 500
 	// frozenAfter is how long the disk may complete no request before it counts as frozen.
 	frozenAfter = 10 * time.Second
 	// watchTime limits the calls of the plugin about one suspected file.
@@ -70,6 +72,27 @@ func (d *Dir) watchDisk(ctx context.Context) {
 			d.log.Info("the disk continues")
 		}
 	})
+}
+
+// watchFiles calls CheckFiles until ctx ends.
+func (d *Dir) watchFiles(ctx context.Context) {
+	round, last := 0, time.Now()
+	every(ctx, watchEvery, func(time.Time) {
+		logs, since := d.all(), last
+		round, last = round+1, time.Now()
+		turns := len(logs)/watchIdleMax + 1
+		for i, l := range logs {
+			if i%turns == round%turns || l.wasWritten(since) {
+				l.CheckFiles(ctx)
+			}
+		}
+	})
+}
+
+func (l *Log) wasWritten(since time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.segments) > 0 && l.activeLocked().written.After(since)
 }
 
 // pathOf returns the name of an open file, or "" if it has none.

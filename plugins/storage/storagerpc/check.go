@@ -3,6 +3,7 @@ package storagerpc
 import (
 	"encoding/hex"
 	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -93,6 +94,9 @@ func checkSealed(o storage.Opened) error {
 	}
 	if next != o.Lease.Base {
 		return bad("sealed segments end at %d, the active one begins at %d", next, o.Lease.Base)
+	}
+	if n := len(o.Ages); n > 0 && (n != len(o.Sealed)+1 || slices.Min(o.Ages) < 0) {
+		return bad("%d ages from %v on for %d segments", n, slices.Min(o.Ages), len(o.Sealed)+1)
 	}
 	if o.GapsBelow < 0 || o.GapsBelow > o.Lease.Next {
 		return bad("gaps below %d in a log that ends at %d", o.GapsBelow, o.Lease.Next)

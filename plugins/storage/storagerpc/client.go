@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	storagepb "github.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -51,7 +52,22 @@ func NewClient(cc grpc.ClientConnInterface, sock *Socket) storage.Plugin {
 	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf}
 }
 
+// NewProcessClient is NewClient for a plugin in a process of this machine. Its deadlines do not include the time in which
+// either side waits for a processor, because a call that exceeds one ends the plugin.
+func NewProcessClient(cc grpc.ClientConnInterface, sock *Socket, pid func() int) storage.Plugin {
+	return &client{rpc: storagepb.NewStorageClient(cc), sock: sock, deadlineOf: deadlineOf, pid: pid}
+}
+
+// withDeadline limits a call.
+func (c *client) withDeadline(ctx context.Context, method string) (context.Context, func()) {
+	if c.pid == nil {
+		return context.WithTimeout(ctx, c.deadlineOf(method))
+	}
+	return patience.WithTimeout(ctx, c.pid, c.deadlineOf(method), context.DeadlineExceeded)
+}
+
 type client struct {
+	pid        func() int // nil: the process is not known
 	rpc        storagepb.StorageClient
 	sock       *Socket
 	deadlineOf func(method string) time.Duration
@@ -72,7 +88,7 @@ type call[Q, A any] struct {
 
 // do makes the call under its deadline and hands the answer to use, still under it: use waits for descriptors.
 func (c call[Q, A]) do(ctx context.Context, use func(context.Context, A) error) error {
-	ctx, cancel := context.WithTimeout(ctx, c.client.deadlineOf(c.method))
+	ctx, cancel := c.client.withDeadline(ctx, c.method)
 	defer cancel()
 	number := c.client.sock.beginCall()
 	defer c.client.sock.endCall(number)

@@ -64,6 +64,9 @@ func openedToWire(o storage.Opened, lend uint64) *storagepb.Opened {
 	for _, s := range o.Sealed {
 		a.Sealed = append(a.Sealed, segmentToWire(s))
 	}
+	for _, age := range o.Ages {
+		a.AgesNs = append(a.AgesNs, int64(age))
+	}
 	if c := o.Cut; c != nil {
 		a.Cut = &storagepb.Cut{
 			Offset: int64(c.Offset), Bytes: c.Bytes, Reason: c.Reason, SavedAs: c.SavedAs, Dirty: c.Dirty,
@@ -80,6 +83,9 @@ func openedFromWire(a *storagepb.Opened) storage.Opened {
 	}
 	for _, s := range a.GetSealed() {
 		o.Sealed = append(o.Sealed, segmentFromWire(s))
+	}
+	for _, age := range a.GetAgesNs() {
+		o.Ages = append(o.Ages, time.Duration(age))
 	}
 	if c := a.GetCut(); c != nil {
 		o.Cut = &storage.Cut{
@@ -117,7 +123,7 @@ func segmentFromWire(s *storagepb.Segment) storage.Segment {
 func rollToWire(r storage.RollRequest) *storagepb.RollRequest {
 	return &storagepb.RollRequest{
 		Partition: partitionToWire(r.Partition), Instance: r.Instance, Lease: uint64(r.Lease),
-		Position: r.Position, Next: int64(r.Next), MaxTimestamp: r.MaxTimestamp, Entries: entriesToWire(r.Entries),
+		Position: r.Position, Next: int64(r.Next), MaxTimestamp: r.MaxTimestamp, Entries: entriesToWire(r.Entries), Age: ageToWire(r.Age),
 	}
 }
 
@@ -125,22 +131,33 @@ func rollFromWire(q *storagepb.RollRequest) storage.RollRequest {
 	return storage.RollRequest{
 		Partition: partitionFromWire(q.GetPartition()), Instance: q.GetInstance(), Lease: storage.LeaseEpoch(q.GetLease()),
 		Position: q.GetPosition(), Next: record.Offset(q.GetNext()), MaxTimestamp: q.GetMaxTimestamp(),
-		Entries: entriesFromWire(q.GetEntries()),
+		Entries: entriesFromWire(q.GetEntries()), Age: ageFromWire(q.GetAge()),
 	}
 }
 
 func noteToWire(n storage.Note) *storagepb.NoteRequest {
 	return &storagepb.NoteRequest{
 		Partition: partitionToWire(n.Partition), Instance: n.Instance, Lease: uint64(n.Lease),
-		Position: n.Position, Next: int64(n.Next), Entries: entriesToWire(n.Entries),
+		Position: n.Position, Next: int64(n.Next), Entries: entriesToWire(n.Entries), Age: ageToWire(n.Age),
 	}
 }
 
 func noteFromWire(q *storagepb.NoteRequest) storage.Note {
 	return storage.Note{
 		Partition: partitionFromWire(q.GetPartition()), Instance: q.GetInstance(), Lease: storage.LeaseEpoch(q.GetLease()),
-		Position: q.GetPosition(), Next: record.Offset(q.GetNext()), Entries: entriesFromWire(q.GetEntries()),
+		Position: q.GetPosition(), Next: record.Offset(q.GetNext()), Entries: entriesFromWire(q.GetEntries()), Age: ageFromWire(q.GetAge()),
 	}
+}
+
+func ageToWire(a storage.Age) *storagepb.Age {
+	if a == (storage.Age{}) {
+		return nil
+	}
+	return &storagepb.Age{FirstNs: int64(a.First), LastNs: int64(a.Last)}
+}
+
+func ageFromWire(a *storagepb.Age) storage.Age {
+	return storage.Age{First: time.Duration(a.GetFirstNs()), Last: time.Duration(a.GetLastNs())}
 }
 
 func entriesToWire(entries []storage.Entry) []*storagepb.Entry {
@@ -173,14 +190,14 @@ func entriesFromWire(w []*storagepb.Entry) []storage.Entry {
 func closeToWire(r storage.CloseRequest) *storagepb.CloseRequest {
 	return &storagepb.CloseRequest{
 		Partition: partitionToWire(r.Partition), Instance: r.Instance, Lease: uint64(r.Lease),
-		Position: r.Position, Next: int64(r.Next),
+		Position: r.Position, Next: int64(r.Next), Age: ageToWire(r.Age),
 	}
 }
 
 func closeFromWire(q *storagepb.CloseRequest) storage.CloseRequest {
 	return storage.CloseRequest{
 		Partition: partitionFromWire(q.GetPartition()), Instance: q.GetInstance(), Lease: storage.LeaseEpoch(q.GetLease()),
-		Position: q.GetPosition(), Next: record.Offset(q.GetNext()),
+		Position: q.GetPosition(), Next: record.Offset(q.GetNext()), Age: ageFromWire(q.GetAge()),
 	}
 }
 

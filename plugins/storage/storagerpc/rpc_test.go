@@ -232,6 +232,7 @@ func TestEveryFieldTravels(t *testing.T) {
 		opened: storage.Opened{
 			Lease:    storage.Lease{Epoch: 1 << 40, Base: 3, Next: 5, Position: 77, MaxTimestamp: 99, Dev: 1 << 33, Ino: 1 << 50},
 			LogStart: 1,
+			Ages:     []time.Duration{3, 2, 1},
 			Sealed:   []storage.Segment{{Base: 0, Next: 2, Size: 8, MaxTimestamp: -1}, {Base: 2, Next: 3, Size: 9, MaxTimestamp: 6}},
 			Cut:      &storage.Cut{Offset: 5, Bytes: 12, Reason: "torn", SavedAs: "x.cut-1", Dirty: true},
 		},
@@ -263,7 +264,7 @@ func TestEveryFieldTravels(t *testing.T) {
 		t.Errorf("second close: %v", err)
 	}
 	n := storage.Note{
-		Partition: part(), Instance: "nonce", Lease: 7, Position: 9, Next: 11,
+		Partition: part(), Instance: "nonce", Lease: 7, Position: 9, Next: 11, Age: storage.Age{First: 2, Last: 1},
 		Entries: []storage.Entry{{Last: 1, Position: 2, MaxTimestamp: 3, MaxOffset: 1}, {Last: 4, Position: 5, MaxTimestamp: -6, MaxOffset: 3}},
 	}
 	if err := c.Note(context.Background(), n); err != nil {
@@ -338,6 +339,8 @@ func TestAnswersThatCannotBeRight(t *testing.T) {
 		"next below base":        func(_ *storage.OpenRequest, o *storage.Opened) { o.Lease.Next = 2 },
 		"records without bytes":  func(_ *storage.OpenRequest, o *storage.Opened) { o.Lease.Position = 0 },
 		"bytes without records":  func(_ *storage.OpenRequest, o *storage.Opened) { o.Lease.Next = 3 },
+		"too few ages":           func(_ *storage.OpenRequest, o *storage.Opened) { o.Ages = []time.Duration{1} },
+		"a negative age":         func(_ *storage.OpenRequest, o *storage.Opened) { o.Ages = []time.Duration{1, -1, 0} },
 		"a gap":                  func(_ *storage.OpenRequest, o *storage.Opened) { o.Sealed[0].Next = 1 },
 		"an overlap":             func(_ *storage.OpenRequest, o *storage.Opened) { o.Sealed[1].Base = 1 },
 		"descending segments":    func(_ *storage.OpenRequest, o *storage.Opened) { o.Sealed[0], o.Sealed[1] = o.Sealed[1], o.Sealed[0] },

@@ -325,17 +325,7 @@ func ReadFrom(t TB, store storage.Store, p storage.Partition, s Span) []string {
 		if batch.BaseOffset() != off {
 			t.Fatalf("batch for %s@%d begins at %d", p, off, batch.BaseOffset())
 		}
-		it := record.NewIterator(batch)
-		var r record.Record
-		for {
-			if _, ok := it.Next(&r); !ok {
-				break
-			}
-			values = append(values, string(r.Value))
-		}
-		if err := it.Err(); err != nil {
-			t.Fatalf("records of %s@%d: %v", p, off, err)
-		}
+		values = append(values, valuesOf(t, batch)...)
 		off = batch.NextOffset()
 	}
 	return values

@@ -144,26 +144,11 @@ func wrongTruncations(t TB, open Opener) {
 	_, err := store.Truncate(ctx, good)
 	wantErr(t, "truncate what is held", err, storage.ErrLeaseHeld)
 	w.Surrender()
-	for name, c := range map[string]struct {
-		spoil func(r *storage.TruncateRequest)
-		want  error
-	}{
-		"another core":     {func(r *storage.TruncateRequest) { r.Instance = "b" }, storage.ErrLeaseStale},
-		"an old lease":     {func(r *storage.TruncateRequest) { r.Lease-- }, storage.ErrLeaseStale},
-		"beyond the end":   {func(r *storage.TruncateRequest) { r.Next = 4 }, storage.ErrOffsetOutOfRange},
-		"below the start":  {func(r *storage.TruncateRequest) { r.Next = -1 }, storage.ErrOffsetOutOfRange},
-		"another topic id": {func(r *storage.TruncateRequest) { r.Partition.TopicID = "f" + r.Partition.TopicID[1:] }, storage.ErrNotOpen},
-	} {
-		r := good
-		c.spoil(&r)
-		_, err := store.Truncate(ctx, r)
-		wantErr(t, name, err, c.want)
-	}
-	inside := good
-	inside.Next = 1
-	if o, err := store.Truncate(ctx, inside); err == nil {
-		t.Errorf("truncated inside a batch: %+v", o)
-	}
+	refusesTruncations(t, store, good)
+	below := good
+	below.Next = -1
+	_, err = store.Truncate(ctx, below)
+	wantErr(t, "below the start", err, storage.ErrOffsetOutOfRange)
 	w.Reopen()
 	w.Append("3")
 	w.Note()
@@ -253,9 +238,5 @@ func adoptsNothing(t TB, open Opener) {
 
 func room(t TB, open Opener) {
 	store, _ := start(t, open, t.TempDir())
-	for range 2 {
-		if err := store.Room(context.Background()); err != nil {
-			t.Errorf("room on a disk that is not full: %v", err)
-		}
-	}
+	hasRoom(t, store)
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/archive"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
@@ -170,6 +171,7 @@ func (c *child) close(t testing.TB) {
 }
 
 func TestConformanceInAProcessOfItsOwn(t *testing.T) {
+	testenv.Long(t, "starts a process for each case")
 	for _, kind := range kinds() {
 		open := func(dir string) (storage.Plugin, func()) {
 			child := startChildOf(t, kind, dir)
@@ -216,7 +218,7 @@ func TestAStoppedProcessMeetsTheDeadline(t *testing.T) {
 	if _, err := c.store.Locate(context.Background(), storage.LocateRequest{Partition: storagetest.Part()}); !errors.Is(err, storage.ErrNotOpen) {
 		t.Fatalf("locate: %v", err)
 	}
-	if err := c.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(c.cmd.Process.Pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	var status syscall.WaitStatus // the signal takes a moment to stop every thread

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
@@ -142,17 +141,7 @@ func ReadStream(t TB, store storage.StreamPlugin, span Span, limit int64) []stri
 			if b.BaseOffset() != off {
 				t.Fatalf("batch for %d begins at %d", off, b.BaseOffset())
 			}
-			it := record.NewIterator(b)
-			var r record.Record
-			for {
-				if _, ok := it.Next(&r); !ok {
-					break
-				}
-				values = append(values, string(r.Value))
-			}
-			if err := it.Err(); err != nil {
-				t.Fatalf("records at %d: %v", off, err)
-			}
+			values = append(values, valuesOf(t, b)...)
 			off = b.NextOffset()
 		}
 	}
@@ -190,16 +179,8 @@ func readAt(t TB, store storage.StreamPlugin, off record.Offset, limit int64) []
 	return batches
 }
 
-func startStream(t TB, open StreamOpener, dir string) (storage.StreamPlugin, func()) {
-	store, end := open(dir)
-	var once sync.Once
-	stop := func() { once.Do(end) }
-	t.Cleanup(stop)
-	return store, stop
-}
-
 func streamDescribes(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	d, err := store.Describe(context.Background())
 	if err != nil || d.Name == "" || d.Version == "" || d.Durability != "disk" && d.Durability != "memory" || d.Canary != nil || d.Pinned {
 		t.Errorf("description %+v, %v", d, err)
@@ -208,7 +189,7 @@ func streamDescribes(t TB, open StreamOpener) {
 
 func streamMissing(t TB, open StreamOpener) {
 	dir := t.TempDir()
-	store, end := startStream(t, open, dir)
+	store, end := start(t, open, dir)
 	ctx := context.Background()
 	_, err := store.Open(ctx, Recover(Part(), "a"))
 	wantErr(t, "open what is not there", err, storage.ErrDataMissing)
@@ -225,38 +206,27 @@ func streamMissing(t TB, open StreamOpener) {
 	wantErr(t, "read at the end", err, storage.ErrOffsetOutOfRange)
 	s.Append("one")
 	end()
-	store, _ = startStream(t, open, dir)
+	store, _ = start(t, open, dir)
 	if _, o = NewSender(t, store, Recover(Part(), "b")); o.Lease.Next != 1 {
 		t.Errorf("log ends at %d after one record", o.Lease.Next)
 	}
 }
 
 func streamBadNames(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
-	for _, bad := range []storage.Partition{
-		{Topic: "", TopicID: Part().TopicID}, {Topic: "..", TopicID: Part().TopicID}, {Topic: "a/b", TopicID: Part().TopicID},
-		{Topic: "a\x00b", TopicID: Part().TopicID}, {Topic: "orders", TopicID: "../../../../../../../../etc/pass"},
-		{Topic: "orders", TopicID: ""}, {Topic: "orders", TopicID: Part().TopicID, ID: -1},
-	} {
-		if o, err := store.Open(context.Background(), Creating(bad, "a")); err == nil {
-			t.Errorf("opened %+v as %+v", bad, o)
-		}
-		if err := store.Delete(context.Background(), bad); err == nil {
-			t.Errorf("deleted %+v", bad)
-		}
-	}
+	store, _ := start(t, open, t.TempDir())
+	refusesBadNames(t, store)
 }
 
 func streamKeeps(t TB, open StreamOpener) {
 	dir := t.TempDir()
-	store, end := startStream(t, open, dir)
+	store, end := start(t, open, dir)
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	s.Append("one", "two")
 	s.Send(s.Group([]string{"", "four"}, []string{"five"}))
 	want := []string{"one", "two", "", "four", "five"}
 	wantValues(t, ReadStream(t, store, Span{End: 5}, 1<<20), want...)
 	end()
-	store, _ = startStream(t, open, dir)
+	store, _ = start(t, open, dir)
 	s, o := NewSender(t, store, Recover(Part(), "b"))
 	if o.Lease.Next != 5 || o.LogStart != 0 || o.Cut != nil {
 		t.Errorf("recovered to %+v", o)
@@ -274,7 +244,7 @@ func streamKeeps(t TB, open StreamOpener) {
 
 // streamSizes: small groups travel otherwise than large ones, and than those that are larger still.
 func streamSizes(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	var want []string
 	for i, size := range []int{10, 20_000, 100, 200_000, 1 << 20, 1<<20 - 100, 3 << 20, 30_000, 0, 50_000} {
@@ -296,7 +266,7 @@ func streamSizes(t TB, open StreamOpener) {
 }
 
 func streamHeldOnce(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	s, first := NewSender(t, store, Creating(Part(), "a"))
 	_, err := store.Open(context.Background(), Recover(Part(), "a"))
 	wantErr(t, "open what is held", err, storage.ErrLeaseHeld)
@@ -311,7 +281,7 @@ func streamHeldOnce(t TB, open StreamOpener) {
 }
 
 func streamVoids(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	old, _ := NewSender(t, store, Creating(Part(), "a"))
 	old.Append("one")
 	late := old.Group([]string{"late"})
@@ -332,7 +302,7 @@ func again(t TB, store storage.StreamPlugin, s *Sender) (*Sender, storage.Opened
 }
 
 func streamTwice(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	one := s.Group([]string{"one"}, []string{"two", "three"})
 	s.Send(one)
@@ -345,13 +315,13 @@ func streamTwice(t TB, open StreamOpener) {
 
 func streamTwiceInAnotherLife(t TB, open StreamOpener) {
 	dir := t.TempDir()
-	store, end := startStream(t, open, dir)
+	store, end := start(t, open, dir)
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	s.Append("one")
 	group := s.Group([]string{"two"})
 	s.Send(group)
 	end()
-	store, _ = startStream(t, open, dir)
+	store, _ = start(t, open, dir)
 	s, o := NewSender(t, store, Recover(Part(), "a"))
 	if o.Lease.Next != 2 {
 		t.Fatalf("recovered to %d", o.Lease.Next)
@@ -363,7 +333,7 @@ func streamTwiceInAnotherLife(t TB, open StreamOpener) {
 }
 
 func streamMisplaced(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	ctx := context.Background()
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	s.Append("one")
@@ -383,7 +353,7 @@ func streamMisplaced(t TB, open StreamOpener) {
 }
 
 func streamDamage(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	for name, spoil := range map[string]func(r *storage.AppendRequest){
 		"a flipped bit": func(r *storage.AppendRequest) { r.Bytes[len(r.Bytes)-1] ^= 1 },
@@ -402,7 +372,7 @@ func streamDamage(t TB, open StreamOpener) {
 }
 
 func streamReads(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	long := strings.Repeat("x", 3000)
 	for range 30 {
@@ -430,12 +400,12 @@ func streamReads(t TB, open StreamOpener) {
 
 func streamCeiling(t TB, open StreamOpener) {
 	dir := t.TempDir()
-	store, end := startStream(t, open, dir)
+	store, end := start(t, open, dir)
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	s.Send(s.Group([]string{"one", "two"}, []string{"three"}))
 	s.Append("four")
 	end()
-	store, end = startStream(t, open, dir)
+	store, end = start(t, open, dir)
 	r := Recover(Part(), "b")
 	r.Ceiling = 2
 	s, o := NewSender(t, store, r)
@@ -444,7 +414,7 @@ func streamCeiling(t TB, open StreamOpener) {
 	}
 	s.Append("five")
 	end()
-	store, _ = startStream(t, open, dir)
+	store, _ = start(t, open, dir)
 	r.Instance, r.Ceiling = "c", 9
 	if _, o = NewSender(t, store, r); o.Lease.Next != 3 || o.Cut == nil || !o.Cut.Dirty {
 		t.Errorf("ceiling above the end: opened %+v, cut %+v", o.Lease, o.Cut)
@@ -454,7 +424,7 @@ func streamCeiling(t TB, open StreamOpener) {
 
 func streamTrims(t TB, open StreamOpener) {
 	dir := t.TempDir()
-	store, end := startStream(t, open, dir)
+	store, end := start(t, open, dir)
 	ctx := context.Background()
 	_, err := store.Trim(ctx, storage.TrimRequest{Partition: Part(), Instance: "a", LogStart: 1})
 	wantErr(t, "trim what is not open", err, storage.ErrNotOpen)
@@ -479,7 +449,7 @@ func streamTrims(t TB, open StreamOpener) {
 		wantErr(t, "read below the log start", err, storage.ErrOffsetOutOfRange)
 	}
 	end() // right after the answer
-	store, end = startStream(t, open, dir)
+	store, end = start(t, open, dir)
 	_, o := NewSender(t, store, Recover(Part(), "b"))
 	if o.LogStart != 4 || o.Lease.Next != 6 || o.Cut != nil {
 		t.Errorf("after the trim: %+v", o)
@@ -489,7 +459,7 @@ func streamTrims(t TB, open StreamOpener) {
 		t.Errorf("trim to the end: %+v, %v", got, err)
 	}
 	end()
-	store, _ = startStream(t, open, dir)
+	store, _ = start(t, open, dir)
 	s, o = NewSender(t, store, Recover(Part(), "c"))
 	if o.LogStart != 6 || o.Lease.Next != 6 {
 		t.Errorf("an empty log is [%d, %d)", o.LogStart, o.Lease.Next)
@@ -501,7 +471,7 @@ func streamTrims(t TB, open StreamOpener) {
 func streamTruncates(t TB, open StreamOpener) {
 	for _, to := range []record.Offset{7, 6, 4, 3, 1, 0} {
 		dir := t.TempDir()
-		store, end := startStream(t, open, dir)
+		store, end := start(t, open, dir)
 		s, _ := NewSender(t, store, Creating(Part(), "a"))
 		s.Send(s.Group([]string{"0"}, []string{"1"}, []string{"2"}))
 		s.Send(s.Group([]string{"3"}, []string{"4"}, []string{"5"}))
@@ -526,7 +496,7 @@ func streamTruncates(t TB, open StreamOpener) {
 		want = append(want, "new")
 		wantValues(t, ReadStream(t, store, Span{End: to + 1}, 1<<20), want...)
 		end()
-		store, _ = startStream(t, open, dir)
+		store, _ = start(t, open, dir)
 		if _, o = NewSender(t, store, Recover(Part(), "b")); o.Lease.Next != to+1 || o.Cut != nil {
 			t.Errorf("truncated to %d, recovered to %+v", to, o)
 		}
@@ -535,7 +505,7 @@ func streamTruncates(t TB, open StreamOpener) {
 }
 
 func streamWrongTruncations(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	ctx := context.Background()
 	s, _ := NewSender(t, store, Creating(Part(), "a"))
 	s.Append("0", "1")
@@ -543,32 +513,14 @@ func streamWrongTruncations(t TB, open StreamOpener) {
 	_, err := store.Truncate(ctx, good)
 	wantErr(t, "truncate what is held", err, storage.ErrLeaseHeld)
 	s.Surrender()
-	for name, c := range map[string]struct {
-		spoil func(r *storage.TruncateRequest)
-		want  error
-	}{
-		"another core":     {func(r *storage.TruncateRequest) { r.Instance = "b" }, storage.ErrLeaseStale},
-		"an old lease":     {func(r *storage.TruncateRequest) { r.Lease-- }, storage.ErrLeaseStale},
-		"beyond the end":   {func(r *storage.TruncateRequest) { r.Next = 4 }, storage.ErrOffsetOutOfRange},
-		"another topic id": {func(r *storage.TruncateRequest) { r.Partition.TopicID = "f" + r.Partition.TopicID[1:] }, storage.ErrNotOpen},
-	} {
-		r := good
-		c.spoil(&r)
-		_, err := store.Truncate(ctx, r)
-		wantErr(t, name, err, c.want)
-	}
-	inside := good
-	inside.Next = 1
-	if o, err := store.Truncate(ctx, inside); err == nil {
-		t.Errorf("truncated inside a batch: %+v", o)
-	}
+	refusesTruncations(t, store, good)
 	s, _ = again(t, store, s)
 	s.Append("2")
 	wantValues(t, ReadStream(t, store, Span{End: 3}, 1<<20), "0", "1", "2") // nothing was touched
 }
 
 func streamExpires(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
+	store, _ := start(t, open, t.TempDir())
 	ctx := context.Background()
 	ask := storage.ExpireRequest{Partition: Part(), Instance: "a", RetentionBytes: -1, Limit: 99}
 	_, err := store.Expire(ctx, ask)
@@ -604,7 +556,7 @@ func streamExpires(t TB, open StreamOpener) {
 
 func streamDeletes(t TB, open StreamOpener) {
 	dir := t.TempDir()
-	store, end := startStream(t, open, dir)
+	store, end := start(t, open, dir)
 	ctx := context.Background()
 	if err := store.Delete(ctx, Part()); err != nil {
 		t.Errorf("delete what is not there: %v", err)
@@ -631,7 +583,7 @@ func streamDeletes(t TB, open StreamOpener) {
 	}
 	s.Append("new")
 	end()
-	store, _ = startStream(t, open, dir)
+	store, _ = start(t, open, dir)
 	if err := store.Delete(ctx, Part()); err != nil { // the old one, once more
 		t.Errorf("second delete: %v", err)
 	}
@@ -644,19 +596,8 @@ func streamDeletes(t TB, open StreamOpener) {
 const streamPartitions = 150
 
 func streamIndependent(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, 32)
-	for id := range streamPartitions {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			if err := streamOne(store, partition.ID(id)); err != nil {
-				t.Errorf("partition %d: %v", id, err)
-			}
-		})
-	}
-	wg.Wait()
+	store, _ := start(t, open, t.TempDir())
+	eachPartition(t, streamPartitions, func(id partition.ID) error { return streamOne(store, id) })
 }
 
 // streamOne opens a partition, appends, reads and gives it back; it may run in any goroutine.
@@ -691,10 +632,6 @@ func streamOne(store storage.StreamPlugin, id partition.ID) error {
 }
 
 func streamRoom(t TB, open StreamOpener) {
-	store, _ := startStream(t, open, t.TempDir())
-	for range 2 {
-		if err := store.Room(context.Background()); err != nil {
-			t.Errorf("room on a disk that is not full: %v", err)
-		}
-	}
+	store, _ := start(t, open, t.TempDir())
+	hasRoom(t, store)
 }

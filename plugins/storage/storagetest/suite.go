@@ -116,10 +116,9 @@ func Cases() []Case {
 }
 
 // start opens a store for a case; it ends with the case at the latest.
-func start(t TB, open Opener, dir string) (storage.Plugin, func()) {
+func start[S any](t TB, open func(dir string) (S, func()), dir string) (S, func()) {
 	store, end := open(dir)
-	var once sync.Once
-	stop := func() { once.Do(end) }
+	stop := sync.OnceFunc(end)
 	t.Cleanup(stop)
 	return store, stop
 }
@@ -188,23 +187,7 @@ func missing(t TB, open Opener) {
 
 func badNames(t TB, open Opener) {
 	store, _ := start(t, open, t.TempDir())
-	for _, bad := range []storage.Partition{
-		{Topic: "", TopicID: Part().TopicID},
-		{Topic: "..", TopicID: Part().TopicID},
-		{Topic: "../../etc", TopicID: Part().TopicID},
-		{Topic: "a/b", TopicID: Part().TopicID},
-		{Topic: "a\x00b", TopicID: Part().TopicID},
-		{Topic: "orders", TopicID: "../../../../../../../../etc/pass"},
-		{Topic: "orders", TopicID: ""},
-		{Topic: "orders", TopicID: Part().TopicID, ID: -1},
-	} {
-		if o, err := store.Open(context.Background(), Creating(bad, "a")); err == nil {
-			t.Errorf("opened %+v as %+v", bad, o)
-		}
-		if err := store.Delete(context.Background(), bad); err == nil {
-			t.Errorf("deleted %+v", bad)
-		}
-	}
+	refusesBadNames(t, store)
 }
 
 func recovers(t TB, open Opener) {
@@ -601,18 +584,7 @@ const independentPartitions = 300
 
 func independent(t TB, open Opener) {
 	store, _ := start(t, open, t.TempDir())
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, 32) // as many as a core opens at once
-	for id := range independentPartitions {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			if err := useOne(store, partition.ID(id)); err != nil {
-				t.Errorf("partition %d: %v", id, err)
-			}
-		})
-	}
-	wg.Wait()
+	eachPartition(t, independentPartitions, func(id partition.ID) error { return useOne(store, id) })
 }
 
 // useOne opens a partition, writes a batch and gives it back; it may run in any goroutine.

@@ -1,16 +1,21 @@
 package broker
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 // fits returns an error for settings that the topic's store does not support.
@@ -46,7 +51,7 @@ func logSettings(t *Topic) logdir.Settings {
 func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
-		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, Synced: s.Sync == setting.SyncBatch,
+		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 	}
 }
@@ -90,4 +95,184 @@ func (b *Broker) Trim(ctx context.Context, p *commitlog.Partition, off record.Of
 		return 0, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s could not be trimmed", p.Address()), "see the server's log, then try again")
 	}
 	return start, nil
+}
+
+// Alteration describes a change of a topic.
+type Alteration struct {
+	// Settings changes the settings in place, or returns why it cannot. nil: no change.
+	Settings    func(s *setting.Topic) *errcode.Error
+	Partitioner string // empty: no change
+	Partitions  int32  // 0: no change
+	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
+	AcceptReorder bool
+	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
+}
+
+// AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
+// not fail. A new plan is valid as soon as the metadata has it.
+func (b *Broker) AlterTopic(ctx context.Context, name string, a Alteration) error {
+	return b.alter(ctx, b.Lookup, name, a)
+}
+
+// AlterGroupsTopic is AlterTopic for GroupsTopic, which AlterTopic does not find.
+func (b *Broker) AlterGroupsTopic(ctx context.Context, a Alteration) error {
+	return b.alter(ctx, b.lookup, GroupsTopic, a)
+}
+
+func (b *Broker) alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error {
+	err := b.change(ctx, func(ctx context.Context) error {
+		for try := 1; ; try++ {
+			err := b.alterLocked(ctx, lookup([]byte(name)), name, a)
+			if !errors.Is(err, errOvertaken) || try == advanceTries {
+				return err
+			}
+		}
+	})
+	if err == nil {
+		b.settle(ctx, name)
+	}
+	return err
+}
+
+func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alteration) error {
+	if t == nil {
+		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
+	}
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return err
+	}
+	meta, err := b.fresh(ctx, store, t)
+	if err != nil {
+		return err
+	}
+	// First finish an earlier change that was interrupted.
+	if t, err = b.catchUpLocked(ctx, store, t, meta); err != nil {
+		return err
+	}
+	set, err := b.nextSettings(ctx, store, t, a)
+	if err != nil {
+		return err
+	}
+	next, err := b.nextPlan(ctx, t, a)
+	if err != nil {
+		return err
+	}
+	if t.Meta.Grow != nil && next != t.Meta.Plan {
+		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Maker.Broker, name), "try again")
+	}
+	if next.Partitions > t.Meta.Partitions {
+		return b.growLocked(ctx, store, t, set, next)
+	}
+	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
+		m.Settings, m.Plan = set.Text(), next
+		if a.Stream != nil {
+			m.Stream = a.Stream
+		}
+	})
+	if err != nil {
+		return err
+	}
+	_, err = b.replaceLocked(t, meta, set)
+	return err
+}
+
+// nextSettings returns the topic's settings after the alteration a.
+func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topic, a Alteration) (setting.Topic, error) {
+	set := t.Set
+	if a.Settings == nil {
+		return set, nil
+	}
+	if err := a.Settings(&set); err != nil {
+		return set, err
+	}
+	keep, err := b.plugins.Engine(ctx, t.Meta.Store())
+	if err != nil {
+		return set, err
+	}
+	if err := fits(keep.Description(), set); err != nil {
+		return set, err
+	}
+	set.Replicas = cmp.Or(set.Replicas, t.Set.Replicas)
+	if err := set.CheckChange(t.Meta.Name, &t.Set); err != nil {
+		return set, err
+	}
+	if err := b.checkReplicaChange(ctx, store, keep.Description(), t, &set); err != nil || set.Subjects == t.Set.Subjects {
+		return set, err
+	}
+	return set, b.checkSubjects(t.Meta.Name, set)
+}
+
+// errOvertaken means that another broker has changed a topic since this one has read it.
+var errOvertaken = errcode.New(errcode.MetadataUnavailable, "another broker changes the topic at the same time", "try again")
+
+// rewrite changes a topic in the metadata. Leader epochs that were advanced concurrently are kept. It returns
+// errOvertaken if the topic is not the one that t was made from.
+func (b *Broker) rewrite(ctx context.Context, store metadata.Store, t *Topic, change func(m *catalog.Topic)) (catalog.Topic, error) {
+	for try := 1; ; try++ {
+		meta, err := b.fresh(ctx, store, t)
+		if err != nil {
+			return meta, err
+		}
+		if b.opt.Cluster != nil && meta.Version != t.Meta.Version {
+			return meta, errOvertaken
+		}
+		change(&meta)
+		err = catalog.Update(ctx, store, &meta)
+		if err == nil {
+			return meta, nil
+		}
+		if !errors.Is(err, catalog.ErrUnknown) || try == advanceTries {
+			return meta, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", t.Meta.Name, because(err)),
+				"look with TOPIC INFO, then try again")
+		}
+	}
+}
+
+// replaceLocked serves a topic with new metadata and settings. The caller has opened any new partitions.
+func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) (*Topic, error) {
+	next := *t
+	next.Meta, next.Set, next.altered = meta, set, make(chan struct{})
+	if meta.Plan != t.Meta.Plan || t.Plan.Plan() != meta.Plan {
+		evaluator, err := partition.NewEvaluator(meta.Plan)
+		if err != nil {
+			return t, errcode.Wrap(errcode.PartitionerUnavailable, err, fmt.Sprintf("topic %s has a plan this version cannot run", meta.Name),
+				"start a newer version")
+		}
+		next.Plan, next.remote = evaluator, nil
+		if meta.Plan.Kind == partition.KindCalled {
+			next.remote = b.newRemotePartitioner(meta.Name, meta.Plan)
+		}
+	}
+	replicaErr := b.replicate(&next)
+	b.mu.Lock()
+	b.topics[meta.Name] = &next
+	b.recordings.setLocked(meta.Name, set)
+	b.changeLog.addLocked("")
+	b.mu.Unlock()
+	before := t.state.newest.Swap(&next)
+	close(before.altered)
+	return &next, b.apply(&next, replicaErr)
+}
+
+// catchUpLocked applies changes in meta that t does not have yet, for example after a change with an unknown outcome.
+// It also completes an interrupted addition of partitions. It returns the new version of the topic.
+func (b *Broker) catchUpLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic) (*Topic, error) {
+	if meta.Version != t.Meta.Version {
+		set, fault := setting.Parse(meta.Settings)
+		if fault != nil {
+			return t, fault
+		}
+		wide, err := b.widen(ctx, t, meta, meta.Partitions)
+		if err != nil {
+			return t, err
+		}
+		if t, err = b.replaceLocked(wide, meta, set); err != nil {
+			return t, err
+		}
+	}
+	if meta.Grow == nil || !b.mayFinish(&meta) {
+		return t, nil
+	}
+	return b.finishGrowthLocked(ctx, store, t, meta)
 }

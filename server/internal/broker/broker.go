@@ -62,8 +62,9 @@ type Broker struct {
 	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
 	// compared with the metadata store.
 	reconcileDue chan struct{}
-	incomplete   atomic.Bool // some changes of topics are not applied yet; reconcileLoop retries
-	idempotent   atomic.Bool // all brokers check sequence numbers
+	incomplete   atomic.Bool                   // some changes of topics are not applied yet; reconcileLoop retries
+	idempotent   atomic.Bool                   // all brokers check sequence numbers
+	groups       atomic.Pointer[GroupsHandler] // nil: ServeGroups was not called
 	reported     atomic.Pointer[Reported]
 	mu           sync.RWMutex
 	topics       map[string]*Topic
@@ -110,7 +111,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	}
 	b.run()
 	if err == nil {
-		err = b.reconcile(ctx)
+		err = b.plugins.RetryStart(ctx, b.reconcile)
 	}
 	if err != nil {
 		return errors.Join(err, b.Close())

@@ -2,10 +2,12 @@ package broker
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/placement"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -28,6 +30,8 @@ type Members interface {
 	AddressOf(broker int32) string
 	// View returns what is known of all brokers.
 	View() View
+	// Brokers returns the brokers for the planner. Those that are down are away, however long that has lasted.
+	Brokers() []placement.Broker
 }
 
 // Cluster is what a broker needs of the others. It is safe for concurrent use.
@@ -45,19 +49,37 @@ type Cluster interface {
 
 // View is a cluster as one of its brokers sees it.
 type View struct {
-	Controller  int32 // catalog.NoBroker: none is known
-	Level       int   // of the cluster
-	Away        error // why the metadata store cannot be changed, or nil
-	Unreachable error // why no other broker connects to this one, or nil
-	Lost        bool  // Away is because the store is empty, older or of another cluster
-	Members     []Member
+	Controller  int32    // catalog.NoBroker: none is known
+	Level       int      // of the cluster
+	Away        error    // why the metadata store cannot be changed, or nil
+	Unreachable error    // why no other broker connects to this one, or nil
+	Lost        bool     // Away is because the store is empty, older or of another cluster
+	Members     []Member // without the removed ones
+	Stalled     []string // describes the moves that need an operator; only at the controller
 }
 
 // Member is a broker of a cluster.
 type Member struct {
 	catalog.LiveBroker
-	Registered bool  // it is in the list of running brokers
-	Down       error // why this broker cannot reach it, or nil
+	Registered bool      // it is in the list of running brokers
+	Down       error     // why this broker cannot reach it, or nil
+	Absent     time.Time // since when this broker has not seen it registered; zero: it is
+	Rack       string
+	Draining   bool
+}
+
+// Runs reports whether the broker is registered and can be reached.
+func (m Member) Runs() bool { return m.Registered && m.Down == nil }
+
+// Placement returns the broker for the planner.
+func (m Member) Placement() placement.Broker {
+	b := placement.Broker{ID: m.ID, Rack: m.Rack, Full: m.Full}
+	if m.Draining {
+		b.State = placement.Leaving
+	} else if !m.Runs() {
+		b.State = placement.Away
+	}
+	return b
 }
 
 // View returns the cluster, or false if the broker is alone.
@@ -89,10 +111,11 @@ func (b *Broker) AddressOf(broker int32) string { return b.opt.Cluster.AddressOf
 
 // Command is a request of one broker to another about a topic.
 type Command struct {
-	Name      string       `json:"name"`
-	Topic     string       `json:"topic"`
-	Partition partition.ID `json:"partition,omitempty"`
-	DryRun    bool         `json:"dry_run,omitempty"`
+	Name      string          `json:"name"`
+	Topic     string          `json:"topic"`
+	Partition partition.ID    `json:"partition,omitempty"`
+	DryRun    bool            `json:"dry_run,omitempty"`
+	Groups    json.RawMessage `json:"groups,omitempty"`
 }
 
 // The commands.
@@ -105,6 +128,8 @@ const (
 	commandElect = "elect"
 	// commandHealth asks for the broker's Health.
 	commandHealth = "health"
+	// commandUsage asks for the broker's Usage.
+	commandUsage = "usage"
 )
 
 // Carry carries out a command of another broker, and returns its result if it has one.
@@ -113,12 +138,16 @@ func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 	case commandMake:
 		return nil, b.makeOwn(ctx, c.Topic)
 	case commandApply:
-		defer b.opt.Cluster.Copies().Save(ctx)
+		defer func() { _ = b.opt.Cluster.Copies().Save(ctx) }() // it is retried
 		return nil, b.apply1(ctx, c.Topic)
 	case commandElect:
 		return b.ElectUnclean(ctx, c.Topic, c.Partition, c.DryRun)
+	case commandGroups:
+		return b.carryGroups(ctx, c.Groups)
 	case commandHealth:
 		return b.Health(), nil
+	case commandUsage:
+		return b.usage(), nil
 	}
 	return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the command %.40q", c.Name), "update all brokers to the same version")
 }
@@ -137,22 +166,6 @@ func (b *Broker) ID() int32 {
 		return catalog.NoBroker
 	}
 	return b.opt.Cluster.Self().Broker
-}
-
-// GroupsTopic is the internal topic with the state of the consumer groups. Its leader runs them.
-const GroupsTopic = "__groups"
-
-// GroupsLeader returns the broker that runs the consumer groups, if there is one yet.
-func (b *Broker) GroupsLeader() (leader int32, exists bool) {
-	t := b.lookup([]byte(GroupsTopic))
-	if t == nil {
-		return catalog.NoBroker, false
-	}
-	leader, ok := t.Leader(0)
-	if !ok {
-		leader = catalog.NoBroker
-	}
-	return leader, true
 }
 
 func (b *Broker) byID(topicID string) *Topic {
@@ -297,6 +310,6 @@ func (b *Broker) settle(ctx context.Context, topic string) {
 			}
 		})
 	}
-	b.opt.Cluster.Copies().Save(ctx)
+	_ = b.opt.Cluster.Copies().Save(ctx) // it is retried
 	waits.Wait()
 }

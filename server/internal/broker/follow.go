@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -22,12 +23,7 @@ func (b *Broker) follow(ctx context.Context) error {
 		if err := b.followOnce(ctx); err != nil && ctx.Err() == nil {
 			b.log.Debug("changes of topics are read again", "err", err)
 		}
-		pause := time.NewTimer(reconcilePause)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			pause.Stop()
-		}
+		_ = backoff.Sleep(ctx, reconcilePause) // the loop checks ctx
 	}
 	return nil
 }

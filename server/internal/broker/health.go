@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -18,14 +17,7 @@ import (
 )
 
 // Problem is something on one broker that needs an operator.
-type Problem struct {
-	Kind   string `json:"kind"` // one of ProblemKinds
-	Broker int32  `json:"broker"`
-	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
-	Failed bool   `json:"failed"` // clients are affected now
-	What   string `json:"what"`
-	Fix    string `json:"fix"`
-}
+type Problem = answer.Problem
 
 // The kinds of problems.
 const (
@@ -44,12 +36,14 @@ const (
 	problemBridge       = "stalled_bridges"
 	problemGivenUp      = "given_up_records"
 	problemUnconfirmed  = "unconfirmed_settings"
+	problemMoves        = "stalled_moves"
+	problemMovedAway    = "moved_logs"
 )
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
-		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBridge, problemGivenUp, problemUnconfirmed}
+		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway}
 }
 
 // Health is what only a broker itself can see.
@@ -74,7 +68,7 @@ func (b *Broker) Health() (h Health) {
 		if len(all) > 1 {
 			what += fmt.Sprintf(" (and %d more)", len(all)-1)
 		}
-		h.Problems = append(h.Problems, Problem{kind, int32(b.opt.Plugins.Data.BrokerID), len(all), failed, errcode.Clean(what), fix})
+		h.Problems = append(h.Problems, Problem{Kind: kind, Broker: int32(b.opt.Plugins.Data.BrokerID), Count: len(all), Failed: failed, What: errcode.Clean(what), Fix: fix})
 	}
 	addError := func(kind string, failed bool, err error, fix string) {
 		if err != nil {
@@ -91,10 +85,13 @@ func (b *Broker) Health() (h Health) {
 		addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
 	}
 	if !errors.Is(disk, logdir.ErrFrozen) { // otherwise reading may block
-		add(problemMissingFiles, true, b.missingFiles(), "stop the server and put the files back; for the ways without them, see Damage in conf/README.md")
+		add(problemMissingFiles, true, b.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
 		add(problemQuarantine, false, describe(b.opt.Plugins.Data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
-		add(problemNoTopic, false, describe(b.logsWithoutTopic(), "%s in the data directory has records, but no topic"),
+		withoutTopic, movedAway := b.strayLogs()
+		add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old copy of a partition that is on other brokers"),
+			"delete it if the partition works and has its records")
+		add(problemNoTopic, false, describe(withoutTopic, "%s in the data directory has records, but no topic"),
 			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true, "+
 				"after renaming them if that topic exists; otherwise delete them")
 	}
@@ -111,6 +108,7 @@ func (b *Broker) Health() (h Health) {
 	add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
 	add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
 	add(problemInDoubt, true, b.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
+	add(problemMoves, false, view.Stalled, "trunkline cluster moves lists them")
 	addError(problemUnreachable, true, view.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
 	if view.Lost {
 		addError(problemMetadataLost, true, view.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
@@ -166,45 +164,35 @@ func (b *Broker) inDoubt() (all []string) {
 	return all
 }
 
-// logsWithoutTopic returns the paths of logs with records that belong to no partition of a topic.
-func (b *Broker) logsWithoutTopic() (paths []string) {
+// strayLogs returns the paths of logs with records that belong to no partition of a topic, and of those that have moved
+// to other brokers. These are left after a restore.
+func (b *Broker) strayLogs() (withoutTopic, movedAway []string) {
 	data := b.opt.Plugins.Data
 	logs, _ := data.Logs() // the store reports why it cannot use the directory
-	partitions := make(map[string]int32)
+	topics := make(map[string]*Topic)
 	b.mu.RLock()
 	for _, state := range b.ids {
-		meta := &state.newest.Load().Meta
-		partitions[meta.Name] = max(partitions[meta.Name], meta.Partitions)
+		if t := state.newest.Load(); topics[t.Meta.Name] == nil || t.Meta.Partitions > topics[t.Meta.Name].Meta.Partitions {
+			topics[t.Meta.Name] = t
+		}
 	}
 	b.mu.RUnlock()
 	for _, l := range logs {
-		if int32(l.Partition) >= partitions[l.Topic] && !data.IsEmpty(l) {
-			paths = append(paths, l.Path)
+		if t := topics[l.Topic]; t == nil || int32(l.Partition) >= t.Meta.Partitions {
+			if !data.IsEmpty(l) {
+				withoutTopic = append(withoutTopic, l.Path)
+			}
+		} else if a, ok := t.Assignment(int(l.Partition)); ok && !slices.Contains(a.Replicas, b.ID()) && !slices.Contains(a.Removed, b.ID()) && !data.IsEmpty(l) {
+			movedAway = append(movedAway, l.Path)
 		}
 	}
-	return append(paths, data.Adoptable()...)
+	return append(withoutTopic, data.Adoptable()...), movedAway
 }
-
-// healthTime limits the wait for the Health of other brokers.
-const healthTime = time.Second
 
 // ClusterHealth returns the Health of all brokers that answer in time, ordered by broker.
 func (b *Broker) ClusterHealth(ctx context.Context) (all Health) {
-	view, joined := b.View()
-	if all = b.Health(); !joined {
-		return all
-	}
-	ctx, cancel := context.WithTimeout(ctx, healthTime)
-	defer cancel()
-	others := make([]Health, len(view.Members))
-	var asks sync.WaitGroup
-	for i, m := range view.Members {
-		if m.ID != b.ID() && m.Down == nil {
-			asks.Go(func() { _ = b.opt.Cluster.Ask(ctx, m.ID, Command{Name: commandHealth}, &others[i]) }) // earlier versions refuse it
-		}
-	}
-	asks.Wait()
-	for _, h := range others {
+	all = b.Health()
+	for _, h := range askOthers[Health](ctx, b, commandHealth) {
 		all.Problems, all.Lagging = append(all.Problems, h.Problems...), append(all.Lagging, h.Lagging...)
 	}
 	slices.SortStableFunc(all.Problems, func(a, b Problem) int { return int(a.Broker - b.Broker) })
@@ -230,6 +218,6 @@ func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
 	if err := catalog.Confirm(ctx, store); err != nil {
 		return true, errcode.Wrap(errcode.MetadataUnavailable, err, "the confirmation could not be written to metadata"+because(err), "try again")
 	}
-	b.opt.Cluster.Copies().Save(ctx)
+	_ = b.opt.Cluster.Copies().Save(ctx) // it is retried
 	return true, nil
 }

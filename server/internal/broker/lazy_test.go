@@ -2,6 +2,7 @@ package broker
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -31,16 +32,18 @@ func openingTopic(b *Broker, partitions int) *Topic {
 }
 
 func TestRequestsForOpeningPartitionsShareOneTimeLimit(t *testing.T) {
-	b := openingBroker(500 * time.Millisecond)
-	topic, start := openingTopic(b, 20), time.Now()
-	for id := range partition.ID(20) {
-		if p, fault := topic.Partition(id); p != nil || fault == nil || fault.Code != errcode.StorageUnavailable {
-			t.Fatalf("partition %d: %v, %v", id, p, fault)
+	synctest.Test(t, func(t *testing.T) {
+		b := openingBroker(500 * time.Millisecond)
+		topic, start := openingTopic(b, 20), time.Now()
+		for id := range partition.ID(20) {
+			if p, fault := topic.Partition(id); p != nil || fault == nil || fault.Code != errcode.StorageUnavailable {
+				t.Fatalf("partition %d: %v, %v", id, p, fault)
+			}
 		}
-	}
-	if took := time.Since(start); took > 5*time.Second {
-		t.Errorf("20 partitions took %v", took)
-	}
+		if took := time.Since(start); took != 500*time.Millisecond {
+			t.Errorf("20 partitions took %v", took)
+		}
+	})
 }
 
 func TestShutdownEndsTheWaitForAnOpeningPartition(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 // newPartitions returns the interval of the partitions that a topic is getting.
@@ -44,19 +44,12 @@ func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog
 	if err != nil {
 		return err
 	}
-	for id := first; id < end; id++ {
-		if id == len(parts) {
-			parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
-		}
-		p := &parts[id]
-		if placer.accepts(*p) {
-			continue
-		}
-		version := p.Version
-		*p = placer.place()
-		p.Version = version
-		if id < len(meta.Epochs) {
-			p.Epoch = meta.Epochs[id]
+	for len(parts) < end {
+		parts = append(parts, catalog.Assignment{Leader: catalog.NoBroker})
+	}
+	for _, i := range placer.place(meta.ID, parts[first:]) {
+		if id := first + i; id < len(meta.Epochs) {
+			parts[id].Epoch = meta.Epochs[id]
 		}
 	}
 	if err := catalog.PutParts(ctx, store, meta, first, parts[first:]); err != nil {

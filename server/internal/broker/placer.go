@@ -3,13 +3,13 @@ package broker
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/placement"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 // placer chooses the brokers of new partitions.
@@ -17,8 +17,9 @@ type placer struct {
 	replicas int
 	leader   int32           // of all partitions; catalog.NoBroker: they are spread
 	running  map[int32]int64 // the incarnations of the brokers that can be reached
-	loads    catalog.Loads   // of these
-	down     catalog.Loads   // of the others
+	active   []int32         // those of them that are not being drained
+	brokers  []placement.Broker
+	existing []placement.Partition
 }
 
 func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed []int32) (*placer, error) {
@@ -38,42 +39,75 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	if len(p.running) == 0 {
 		return nil, errors.New("no broker can create directories")
 	}
-	if meta.Adopt || isInternal(meta.Name) && !slices.Contains(failed, self.Broker) { // the directories are here; the first broker that needs an internal topic leads it
+	if meta.Adopt || isInternal(meta.Name) && meta.Partitions == 1 && meta.Grow == nil && !slices.Contains(failed, self.Broker) { // the directories are here; the broker that needs a single internal partition leads it
 		p.leader = self.Broker
 	}
 	if meta.Adopt { // further replicas are added later, because they are not in sync from the start
 		p.replicas = 1
 	}
-	p.loads = b.opt.Cluster.Replicas().Loads(slices.Collect(maps.Keys(p.running)))
-	if p.replicas <= len(p.running) {
-		return p, nil
+	roster, err := catalog.ReadRoster(ctx, store) // the view lacks it during the start, and lags after a join or a drain
+	if err != nil {
+		return nil, err
 	}
-	all, err := catalog.Brokers(ctx, store)
-	var down []int32
-	for _, one := range all {
-		if _, runs := p.running[one.ID]; !runs {
-			down = append(down, one.ID)
+	seen := b.opt.Cluster.Brokers()
+	for _, one := range roster {
+		next := placement.Broker{ID: one.ID, Rack: one.Rack}
+		next.Full = slices.ContainsFunc(seen, func(s placement.Broker) bool { return s.ID == one.ID && s.Full })
+		switch {
+		case one.IsLeaving():
+			next.State = placement.Leaving
+		case p.running[one.ID] == 0:
+			next.State = placement.Away
+		default:
+			p.active = append(p.active, one.ID)
 		}
+		p.brokers = append(p.brokers, next)
 	}
-	p.down = b.opt.Cluster.Replicas().Loads(down)
-	return p, err
+	p.existing = b.opt.Cluster.Replicas().Partitions()
+	if meta.Adopt { // also on a broker that is being drained
+		p.brokers, p.active = []placement.Broker{{ID: self.Broker}}, []int32{self.Broker}
+	}
+	if len(p.active) == 0 {
+		return nil, errcode.New(errcode.StorageUnavailable, "all brokers that run are being drained", "start another broker, or use trunkline cluster undrain")
+	}
+	return p, nil
 }
 
 // accepts reports whether an assignment from an earlier attempt can stay.
 func (p *placer) accepts(a catalog.Assignment) bool {
-	return len(a.Replicas) == p.replicas && !slices.ContainsFunc(a.ISR, func(one catalog.InSync) bool { return p.running[one.Broker] == 0 })
+	return len(a.Replicas) == p.replicas && !slices.ContainsFunc(a.ISR, func(one catalog.InSync) bool { return !slices.Contains(p.active, one.Broker) })
 }
 
-// place returns the assignment of one more partition. Brokers that are down get a replica only if too few run.
-func (p *placer) place() catalog.Assignment {
-	leader := p.leader
-	if leader == catalog.NoBroker {
-		leader = p.loads.Leader()
+// place replaces the assignments of a topic's new partitions that it does not accept, and returns their indexes. Brokers
+// that are down get a replica only if too few run.
+func (p *placer) place(topicID string, parts []catalog.Assignment) (placed []int) {
+	all := p.existing
+	for i, a := range parts {
+		next := placement.Partition{Topic: topicID, Wanted: p.replicas}
+		if p.accepts(a) {
+			next.Replicas, next.Fixed = a.Replicas, true
+		} else if placed = append(placed, i); slices.Contains(p.active, p.leader) && len(p.active) > p.replicas {
+			next.Replicas = []int32{p.leader} // with fewer brokers, it gets a replica anyway
+		}
+		all = append(all, next)
 	}
-	a := catalog.Alone(leader, 0, p.running[leader])
-	for _, id := range p.loads.Followers(a.Replicas, p.replicas-1) {
-		a.Replicas, a.ISR = append(a.Replicas, id), append(a.ISR, catalog.InSync{Broker: id, Incarnation: p.running[id]})
+	moves, _ := placement.Plan(p.brokers, all, placement.Repair) // missing replicas are added when there are brokers for them
+	for _, m := range moves {
+		all[m.Partition].Replicas = m.To
 	}
-	a.Replicas = append(a.Replicas, p.down.Followers(a.Replicas, p.replicas-len(a.Replicas))...)
-	return a
+	for _, i := range placed {
+		replicas := all[len(p.existing)+i].Replicas
+		if at := slices.Index(replicas, p.leader); at > 0 {
+			replicas[0], replicas[at] = replicas[at], replicas[0]
+		}
+		a := catalog.Alone(replicas[0], 0, p.running[replicas[0]])
+		for _, id := range replicas[1:] {
+			if slices.Contains(p.active, id) {
+				a.ISR = append(a.ISR, catalog.InSync{Broker: id, Incarnation: p.running[id]})
+			}
+		}
+		a.Replicas, a.Version = replicas, parts[i].Version
+		parts[i] = a
+	}
+	return placed
 }

@@ -1,18 +1,13 @@
 package broker
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
-
-// ErrOverlap is the cause of an error for a topic that would record subjects of another topic.
-var ErrOverlap = fmt.Errorf("two topics would record the same subject")
 
 // recordings finds the topics that record subjects. Guarded by Broker.mu.
 type recordings struct {
@@ -89,8 +84,7 @@ func (t *Topic) IsRecording() bool { return t.Set.Subjects != "" }
 func (b *Broker) checkSubjects(name string, set setting.Topic) error {
 	if set.Subjects == "" {
 		if t, pattern := b.Recorder([]byte(name)); t != nil && !isInternal(name) {
-			return errcode.New(errcode.NameCollision, fmt.Sprintf("the subject %s is recorded by topic %s (%s)", name, t.Meta.Name, pattern),
-				"publish to the subject, or choose another name")
+			return setting.NameRecorded(name, t.Meta.Name, pattern)
 		}
 		return nil
 	}
@@ -100,31 +94,9 @@ func (b *Broker) checkSubjects(name string, set setting.Topic) error {
 		if t.Meta.Name == name {
 			continue
 		}
-		for _, p := range set.Patterns() {
-			if !t.IsRecording() && address.Records(p, t.Meta.Name) {
-				return errcode.New(errcode.NameCollision, fmt.Sprintf("%s is a topic of its own, which %s would match", t.Meta.Name, p), "choose other subjects, or delete that topic")
-			}
-			for _, other := range t.Set.Patterns() {
-				if address.Overlap(p, other) {
-					return errcode.Wrap(errcode.NameCollision, ErrOverlap, fmt.Sprintf("topic %s records %s, which overlaps with %s", t.Meta.Name, other, p),
-						"choose other subjects")
-				}
-			}
+		if err := set.CheckSubjects(t.Meta.Name, &t.Set); err != nil {
+			return err
 		}
 	}
 	return nil
-}
-
-// checkSubjectChange returns an error if the subjects of a topic cannot be changed in this way. Subscriptions to the name of a
-// topic without subjects read its log, and those to recorded subjects are live, so a topic cannot change from one to the other.
-func (b *Broker) checkSubjectChange(t *Topic, set setting.Topic) error {
-	switch {
-	case set.Subjects == t.Set.Subjects:
-		return nil
-	case set.Subjects == "":
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s records subjects and must keep at least one", t.Meta.Name), "name the subjects that it is to record")
-	case !t.IsRecording():
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s was created without subjects", t.Meta.Name), "create another topic with subjects=")
-	}
-	return b.checkSubjects(t.Meta.Name, set)
 }

@@ -10,13 +10,13 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/reopen"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 const (
@@ -362,7 +362,7 @@ func notServed(name storage.Partition, err error) *errcode.Error {
 	if errors.Is(err, storage.ErrQuarantined) {
 		fix = "on the server's machine, do what the message says"
 	} else if errors.Is(err, storage.ErrDataMissing) {
-		fix = "put its files back; for the ways without them, see Damage in conf/README.md"
+		fix = "put its files back; for the ways without them, see docs/troubleshoot.md"
 	}
 	return errcode.Wrap(code, err, fmt.Sprintf("partition %s/%d is offline: %v", name.Topic, name.ID, err), fix)
 }

@@ -1,10 +1,11 @@
 package broker
 
 import (
-	"cmp"
 	"context"
-	"fmt"
+	"errors"
+	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -14,11 +15,14 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 // ReplicasLevel is the level of a cluster from which all its brokers support replicas and producer ids.
 const ReplicasLevel = 2
+
+// GrowthLevel is the level of a cluster from which replicas move, brokers are removed, leaders are elected early, and
+// consumer groups are spread over the brokers.
+const GrowthLevel = 3
 
 // replicasDefault is the number of replicas in a cluster with that many brokers.
 const replicasDefault = 3
@@ -27,18 +31,18 @@ const replicasDefault = 3
 func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
 	switch view, joined := b.View(); {
 	case !joined:
-		return 1, errcode.New(errcode.BadSetting, "this server is not part of a cluster, so a topic can have only one replica", "leave replicas out, or try trunkline cluster up"), nil
+		return 1, setting.NoCluster(), nil
 	case !d.Replicated:
 		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "leave replicas out, or choose storage=filelog"), nil
 	case view.Level < ReplicasLevel:
 		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "update and start all brokers"), nil
 	}
-	brokers, err := catalog.Brokers(ctx, store)
+	brokers, err := catalog.ReadRoster(ctx, store)
+	brokers = slices.DeleteFunc(brokers, catalog.Broker.IsLeaving)
 	if err != nil {
 		return 0, nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the brokers could not be read from metadata"+because(err), "nothing was changed; try again")
 	}
-	n := len(brokers)
-	return n, errcode.New(errcode.BadSetting, fmt.Sprintf("each replica needs a broker of its own, and the cluster has %d", n), fmt.Sprintf("choose at most replicas=%d, or add brokers", n)), nil
+	return len(brokers), setting.TooFewBrokers(len(brokers)), nil
 }
 
 // chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has.
@@ -51,7 +55,7 @@ func (b *Broker) chooseReplicas(ctx context.Context, store metadata.Store, d sto
 		set.Replicas = min(most, replicasDefault)
 	case set.Replicas > most:
 		return tooMany
-	case set.Replicas == 0 && most >= replicasDefault && !n.Adopt: // an adopted log may have gaps
+	case set.Replicas == 0 && most >= replicasDefault:
 		set.Replicas = replicasDefault
 	case set.Replicas == 0:
 		set.Replicas = 1
@@ -61,11 +65,7 @@ func (b *Broker) chooseReplicas(ctx context.Context, store metadata.Store, d sto
 
 // checkReplicaChange returns an error if a topic cannot get the replicas in set.
 func (b *Broker) checkReplicaChange(ctx context.Context, store metadata.Store, d storage.Description, t *Topic, set *setting.Topic) error {
-	switch set.Replicas = cmp.Or(set.Replicas, t.Set.Replicas); {
-	case set.Replicas < t.Set.Replicas:
-		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s has %d replicas, and their number only grows", t.Meta.Name, t.Set.Replicas),
-			"copy it to a new topic with trunkline topic copy")
-	case set.Replicas > t.Set.Replicas:
+	if set.Replicas > t.Set.Replicas {
 		most, tooMany, err := b.replicasMax(ctx, store, d)
 		if err != nil {
 			return err
@@ -74,18 +74,21 @@ func (b *Broker) checkReplicaChange(ctx context.Context, store metadata.Store, d
 			return tooMany
 		}
 	}
+	if view, _ := b.View(); set.Replicas < t.Set.Replicas && view.Level < GrowthLevel {
+		return errcode.New(errcode.BadSetting, "a broker of the cluster does not support lowering replicas", "update and start all brokers")
+	}
 	return set.CheckReplicas()
 }
 
-// ReplicateGroups gives the topic of the consumer groups more replicas when the cluster has grown to some brokers.
-func (b *Broker) ReplicateGroups(ctx context.Context, brokers int) error {
-	want := min(brokers, replicasDefault)
-	if t := b.lookup([]byte(GroupsTopic)); t == nil || t.Set.Replicas >= want {
+// ReplicateGroups adapts the replicas of the consumer groups to the number of brokers that are not drained.
+func (b *Broker) ReplicateGroups(ctx context.Context, view View) error {
+	want := min(len(slices.DeleteFunc(view.Members, func(m Member) bool { return m.Draining })), replicasDefault)
+	if t := b.LookupGroups(); t == nil || want == 0 || t.Set.Replicas == want {
 		return nil
 	}
 	return b.change(ctx, func(ctx context.Context) error {
 		return b.alterLocked(ctx, b.lookup([]byte(GroupsTopic)), GroupsTopic, Alteration{Settings: func(s *setting.Topic) *errcode.Error {
-			s.Replicas = want
+			s.Replicas, s.MinInSync = want, min(s.MinInSync, want)
 			return nil
 		}})
 	})
@@ -97,8 +100,8 @@ func (b *Broker) replicate(t *Topic) error {
 		return nil
 	}
 	return t.state.replicas.SetTopic(&replication.Topic{
-		Name: t.Meta.Name, ID: t.Meta.ID, Replicas: t.Set.Replicas, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
-		Sticky: isInternal(t.Meta.Name), Assignments: t.Meta.Parts[:len(t.partitions)],
+		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
+		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
 		Partition: func(id int) *commitlog.Partition {
 			if newest := t.Current(); id < len(newest.partitions) {
 				return newest.at(id)
@@ -114,6 +117,13 @@ func (b *Broker) replicate(t *Topic) error {
 			l, cut, err := e.OpenLog(ctx, name, o)
 			b.logCut(name, cut)
 			return l, cut, err
+		},
+		DeleteLog: func(ctx context.Context, name storage.Partition) error {
+			e, err := b.plugins.Engine(ctx, t.Meta.Store())
+			if err != nil {
+				return err
+			}
+			return errors.Join(e.Delete(ctx, name), b.opt.Snapshots.RemovePartition(name))
 		},
 	})
 }

@@ -109,7 +109,7 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 }
 
 // retentionBytes returns the size to which a store limits the partitions of a topic. A store would also count the
-// acknowledged records of a queue, so package jsapi applies that limit.
+// acknowledged records of a queue, so package streams applies that limit.
 func retentionBytes(t *Topic) int64 {
 	if t.Set.RetentionBytes >= 0 && t.Meta.IsQueue() {
 		return -1

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -19,7 +20,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 var errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later")
@@ -177,9 +177,6 @@ func (b *Broker) Lookup(name []byte) *Topic {
 	return b.lookup(name)
 }
 
-// LookupGroups returns GroupsTopic, or nil if it does not exist.
-func (b *Broker) LookupGroups() *Topic { return b.lookup([]byte(GroupsTopic)) }
-
 func (b *Broker) lookup(name []byte) *Topic {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -236,71 +233,6 @@ func (b *Broker) plan(ctx context.Context, topic, by string, partitions int32) (
 	return b.plugins.Plan(ctx, topic, by, partitions)
 }
 
-// DeleteTopic deletes a topic and its records. On return the name is free. It returns UNKNOWN_TOPIC if the topic does
-// not exist.
-//
-// The deletion's transaction also raises /plans/floor above the plan's version. Without it, a producer with the plan of
-// a deleted topic would use the old number of partitions for a new topic of the same name. A time as the version was
-// rejected, because it repeats when a clock is set back.
-func (b *Broker) DeleteTopic(ctx context.Context, name string) error {
-	err := b.change(ctx, func(ctx context.Context) error {
-		if t := b.Lookup([]byte(name)); t != nil {
-			return b.deleteLocked(ctx, t)
-		} else if b.giveUpAdoptionLocked(ctx, name) {
-			return nil
-		}
-		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
-	})
-	if err == nil {
-		b.settle(ctx, name)
-	}
-	return err
-}
-
-// RenewInternalTopic deletes one of the broker's own topics, which may be offline, and creates it again.
-func (b *Broker) RenewInternalTopic(ctx context.Context, name string, set setting.Topic) (*Topic, error) {
-	err := b.change(ctx, func(ctx context.Context) error {
-		if t := b.lookup([]byte(name)); t != nil {
-			return b.deleteLocked(ctx, t)
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	return b.InternalTopic(ctx, name, set)
-}
-
-func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
-	store, err := b.Metadata(ctx)
-	if err != nil {
-		return err
-	}
-	name := t.Meta.Name
-	var grave catalog.Tombstone
-	for try := 1; ; try++ {
-		fresh, err := b.fresh(ctx, store, t)
-		if err != nil {
-			return err
-		}
-		if grave, err = catalog.Delete(ctx, store, fresh); err == nil {
-			break
-		}
-		if errors.Is(err, catalog.ErrUnknown) && try < advanceTries { // the topic has changed at the same time
-			continue
-		}
-		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be deleted from metadata%s", name, because(err)),
-			"look with TOPIC LIST, then try again")
-	}
-	b.dropLocked(t)
-	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
-		b.incomplete.Store(true) // the topic is deleted for all clients
-		b.log.Warn("files of a deleted topic remain; will retry", "topic", name, "id", grave.ID, "err", err)
-	}
-	b.forget(t)
-	return nil
-}
-
 // fresh reads the current metadata of a served topic. A leader epoch may have changed since the last read.
 func (b *Broker) fresh(ctx context.Context, store metadata.Store, t *Topic) (catalog.Topic, error) {
 	meta, err := b.topicMeta(ctx, store, t.Meta.Name)
@@ -315,63 +247,4 @@ func (b *Broker) fresh(ctx context.Context, store metadata.Store, t *Topic) (cat
 			"nothing was changed; look with TOPIC LIST, then try again")
 	}
 	return meta, nil
-}
-
-// dropLocked removes t from the served topics. Pending publishes and readers get TOPIC_DELETED. The caller deletes the
-// files and then calls forget.
-func (b *Broker) dropLocked(t *Topic) {
-	b.mu.Lock()
-	if b.topics[t.Meta.Name] == t {
-		delete(b.topics, t.Meta.Name)
-		b.recordings.setLocked(t.Meta.Name, setting.Topic{})
-		b.changeLog.addLocked(t.Meta.Name)
-	}
-	b.mu.Unlock()
-	close(t.state.gone)
-	deleted := errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", t.Meta.Name), "create it again, or use another")
-	b.opener.stop(t.lazyPartitions, deleted)
-	b.reopener.removeTopic(t.Meta.ID)
-	if t.state.replicas != nil {
-		t.state.replicas.RemoveTopic(t.Meta.ID)
-	}
-	for p := range t.open() {
-		p.Close(deleted)
-		if p.IsRemote() { // the deletion of the files closes other logs
-			_ = p.Log().Close(context.Background()) // it does not fail or block
-		}
-	}
-	if err := b.opt.Snapshots.Remove(t.Meta.ID); err != nil {
-		b.log.Warn("snapshots of a deleted topic remain until the next start", "topic", t.Meta.Name, "err", err)
-	}
-}
-
-// forget ends the deletion of a topic that dropLocked has removed.
-func (b *Broker) forget(t *Topic) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ids[t.Meta.ID] == t.state {
-		delete(b.ids, t.Meta.ID)
-		b.changeLog.addLocked("")
-	}
-}
-
-// finishDeletionLocked removes the files of a deleted topic, and then its tombstone.
-func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store, grave catalog.Tombstone) error {
-	self := catalog.NoBroker
-	if len(grave.Brokers) > 0 && b.opt.Cluster != nil {
-		if self = b.opt.Cluster.Self().Broker; !slices.Contains(grave.Brokers, self) {
-			return nil
-		}
-	}
-	keep, err := b.plugins.Engine(ctx, grave.Store())
-	if err != nil {
-		return err
-	}
-	for i := range grave.Partitions {
-		part := storage.Partition{Topic: grave.Name, TopicID: grave.ID, ID: partition.ID(i)}
-		if err := keep.Delete(ctx, part); err != nil {
-			return err
-		}
-	}
-	return catalog.Bury(ctx, store, grave, self)
 }

@@ -7,6 +7,7 @@
 //
 // Only clusters have the others. /cluster/ has the cluster's id, level, secret and generation. /brokers/<id> is a
 // broker that has joined, and /live/<id> exists while it runs. /controller names the controller.
+// /homes/<slot> is the partition of __groups for some consumer groups.
 // /parts/<topic id>/<partition> says which brokers have a partition; epoch and leader there count, and not the epochs of
 // the topic. /marks/<generation>-<directory id> counts the changes that a broker has seen, and
 // /objections/<directory id> says that it has seen newer ones. /recovery/<session> exists while it waits for a recovery.
@@ -297,21 +298,28 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 	return grave, err
 }
 
-// holders returns the brokers that may have directories of a topic. While replicas are being added, that is any broker.
-func (t Topic) holders(ctx context.Context, s metadata.Store) (ids []int32, err error) {
-	wanted, _ := strconv.Atoi(t.Settings["replicas"]) // missing for a single replica
-	for _, a := range t.Parts {
-		ids = append(ids, a.Replicas...)
+// holders returns the brokers that may have directories of a topic. A move may begin at this moment, so that includes
+// all running ones. While replicas are being added, it is any broker.
+func (t Topic) holders(ctx context.Context, s metadata.Store) (ids []int32, _ error) {
+	if len(t.Parts) == 0 {
+		return nil, nil
 	}
-	if len(ids) < wanted*len(t.Parts) {
-		var all []Broker
-		all, err = Brokers(ctx, s)
-		for _, b := range all {
+	wanted, _ := strconv.Atoi(t.Settings["replicas"]) // missing for a single replica
+	members, err := Members(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	live, _, err := LiveBrokers(ctx, s)
+	for _, b := range members {
+		mayHave := func(a Assignment) bool {
+			return len(a.Replicas) < wanted || slices.Contains(a.Replicas, b.ID) || slices.Contains(a.Target, b.ID) || slices.Contains(a.Removed, b.ID)
+		}
+		mayGet := (t.Store() == "filelog" || wanted > 1) && slices.ContainsFunc(live, func(l LiveBroker) bool { return l.ID == b.ID })
+		if mayGet || slices.ContainsFunc(t.Parts, mayHave) {
 			ids = append(ids, b.ID)
 		}
 	}
-	slices.Sort(ids)
-	return slices.Compact(ids), err
+	return ids, err
 }
 
 // Bury deletes a tombstone after the topic's data is gone from disk. In a cluster, that is the case when every broker

@@ -110,10 +110,12 @@ type Broker struct {
 	Since       int64            `json:"since,omitempty"`   // the incarnation with which the directory has replaced another
 	Address     string           `json:"address,omitempty"` // for other brokers, at the last registration
 	Process     string           `json:"process,omitempty"` // random id of the process that has registered last
+	Rack        string           `json:"rack,omitempty"`
 	Version     metadata.Version `json:"-"`
+	Standing    `json:"-"`       // only from ReadRoster and BrokersIn
 }
 
-// Brokers reads all brokers.
+// Brokers reads all brokers, also the removed ones.
 func Brokers(ctx context.Context, s metadata.Store) ([]Broker, error) {
 	snap, err := s.List(ctx, brokersPrefix)
 	if err != nil {
@@ -169,6 +171,7 @@ type LiveBroker struct {
 	HTTP        string             `json:"http,omitempty"` // HOST:PORT for monitoring
 	Level       int                `json:"level"`          // highest level that it supports
 	Software    string             `json:"version"`
+	Full        bool               `json:"full,omitempty"` // its disk is nearly full
 	Session     metadata.SessionID `json:"-"`
 }
 

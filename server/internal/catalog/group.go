@@ -146,31 +146,39 @@ func DeleteGroup(ctx context.Context, s metadata.Store, g Group) error {
 	}
 }
 
-// restoringKey exists while the state of the groups is being replaced by their checkpoints.
-const restoringKey = "/restoring/groups"
+// restoringKey returns the key that exists while the state of a home's groups is being replaced by their checkpoints.
+func restoringKey(home partition.ID) string {
+	if home == 0 {
+		return "/restoring/groups"
+	}
+	return "/restoring/groups-" + strconv.Itoa(int(home))
+}
 
 // BeginRestore notes that the state of the groups is incomplete until EndRestore.
-func BeginRestore(ctx context.Context, s metadata.Store) error {
-	_, err := s.Commit(ctx, metadata.Txn{Puts: []metadata.Put{{Key: restoringKey, Value: []byte("{}")}}})
+func BeginRestore(ctx context.Context, s metadata.Store, home partition.ID) error {
+	_, err := s.Commit(ctx, metadata.Txn{Puts: []metadata.Put{{Key: restoringKey(home), Value: []byte("{}")}}})
 	return err
 }
 
 // EndRestore notes that the state of the groups is complete.
-func EndRestore(ctx context.Context, s metadata.Store) error {
-	_, err := s.Commit(ctx, metadata.Txn{Deletes: []string{restoringKey}})
+func EndRestore(ctx context.Context, s metadata.Store, home partition.ID) error {
+	_, err := s.Commit(ctx, metadata.Txn{Deletes: []string{restoringKey(home)}})
 	return err
 }
 
-// CheckRestored returns an error between BeginRestore and EndRestore.
-func CheckRestored(ctx context.Context, s metadata.Store) error {
-	_, err := s.Get(ctx, restoringKey)
+// ErrRestoring means that the state of a home's groups is incomplete.
+var ErrRestoring = errors.New("GROUP RESTORE was interrupted; repeat it")
+
+// CheckRestored returns ErrRestoring between BeginRestore and EndRestore.
+func CheckRestored(ctx context.Context, s metadata.Store, home partition.ID) error {
+	_, err := s.Get(ctx, restoringKey(home))
 	switch {
 	case errors.Is(err, metadata.ErrNotFound):
 		return nil
 	case err != nil:
-		return fmt.Errorf("read %s: %w", restoringKey, err)
+		return fmt.Errorf("read %s: %w", restoringKey(home), err)
 	}
-	return errors.New("GROUP RESTORE was interrupted; repeat it")
+	return ErrRestoring
 }
 
 // checkpointsPrefix precedes the id of a group and the number of a part.
@@ -179,8 +187,8 @@ const checkpointsPrefix = "/checkpoints/"
 const (
 	// checkpointBytes limits one value. ZooKeeper stores reread everything after a value above 4 KiB.
 	checkpointBytes = 3 << 10
-	// checkpointPuts limits one transaction to 75 KiB, for the same reason.
-	checkpointPuts = 25
+	// CheckpointPuts limits one transaction to 75 KiB, for the same reason.
+	CheckpointPuts = 25
 )
 
 // Position is the next offset of a group in a partition.
@@ -202,40 +210,44 @@ func (c Checkpoint) key(part int) string {
 	return checkpointsPrefix + c.GroupID + "/" + strconv.Itoa(part)
 }
 
-// SaveCheckpoint replaces the checkpoint of a group. c.Parts is that of the earlier one. It returns the new number of parts.
-// After an error the checkpoint may mix old and new positions.
-func SaveCheckpoint(ctx context.Context, s metadata.Store, c Checkpoint) (parts int, _ error) {
+// SaveCheckpoints replaces the checkpoints of groups, several in one transaction. Parts is that of the earlier checkpoint;
+// SaveCheckpoints sets it to the new number. After an error it is unchanged, and a checkpoint may mix old and new positions.
+func SaveCheckpoints(ctx context.Context, s metadata.Store, all ...*Checkpoint) error {
 	var txn metadata.Txn
-	part := 0
-	for len(c.Positions) > 0 {
-		n, size := 0, 0
-		for n < len(c.Positions) && size < checkpointBytes {
-			size += len(c.Positions[n].Topic) + 100
-			n++
-		}
-		value, err := json.Marshal(c.Positions[:n])
-		if err != nil {
-			return c.Parts, fmt.Errorf("encode positions: %w", err)
-		}
-		txn.Puts = append(txn.Puts, metadata.Put{Key: c.key(part), Value: value})
-		c.Positions = c.Positions[n:]
-		part++
-		if len(txn.Puts) == checkpointPuts {
-			if _, err := s.Commit(ctx, txn); err != nil {
-				return c.Parts, err
+	parts := make([]int, len(all))
+	for i, c := range all {
+		for rest := c.Positions; len(rest) > 0; parts[i]++ {
+			n, size := 0, 0
+			for n < len(rest) && size < checkpointBytes {
+				size += len(rest[n].Topic) + 100
+				n++
 			}
-			txn = metadata.Txn{}
+			value, err := json.Marshal(rest[:n])
+			if err != nil {
+				return fmt.Errorf("encode positions: %w", err)
+			}
+			txn.Puts = append(txn.Puts, metadata.Put{Key: c.key(parts[i]), Value: value})
+			rest = rest[n:]
+			if len(txn.Puts) == CheckpointPuts {
+				if _, err := s.Commit(ctx, txn); err != nil {
+					return err
+				}
+				txn = metadata.Txn{}
+			}
 		}
-	}
-	for old := part; old < c.Parts; old++ {
-		txn.Deletes = append(txn.Deletes, c.key(old))
+		for old := parts[i]; old < c.Parts; old++ {
+			txn.Deletes = append(txn.Deletes, c.key(old))
+		}
 	}
 	if len(txn.Puts)+len(txn.Deletes) > 0 {
 		if _, err := s.Commit(ctx, txn); err != nil {
-			return c.Parts, err
+			return err
 		}
 	}
-	return part, nil
+	for i, c := range all {
+		c.Parts = parts[i]
+	}
+	return nil
 }
 
 // Checkpoints reads all checkpoints, by group id.

@@ -44,7 +44,7 @@ func IsOutvoted(ctx context.Context, s metadata.Store) (bool, error) {
 	if err != nil || len(objections.Entries) == 0 {
 		return false, err
 	}
-	brokers, err := Brokers(ctx, s)
+	brokers, err := Members(ctx, s)
 	brokers = slices.DeleteFunc(brokers, Broker.IsLost)
 	votes := 0
 	for _, e := range objections.Entries {

@@ -32,8 +32,14 @@ type Assignment struct {
 	Adding      []int32       `json:"adding,omitempty"`      // replicas that have never been in sync
 	Unclean     record.Epoch  `json:"unclean,omitempty"`     // the last epoch that began with an unclean election
 	UncleanEnd  record.Offset `json:"unclean_end,omitempty"` // where the log ended then
+	Early       int64         `json:"early,omitempty"`       // see replica.Assignment; Unix time in milliseconds
 	// Recovering means that the metadata were rebuilt. The brokers in ISR compare their logs, and the best one leads.
 	Recovering bool `json:"recovering,omitempty"`
+
+	Target  []int32 `json:"target,omitempty"`  // the replicas after the pending move
+	Origin  []int32 `json:"origin,omitempty"`  // the replicas before it
+	Removed []int32 `json:"removed,omitempty"` // former replicas, which are to delete their copy
+	Shrunk  bool    `json:"shrunk,omitempty"`  // there is one replica, and there were more
 
 	Version  metadata.Version  `json:"-"`
 	Revision metadata.Revision `json:"-"`
@@ -77,7 +83,8 @@ func decodeAssignment(e metadata.Entry) (Assignment, error) {
 	if err != nil {
 		return a, fmt.Errorf("read %s: %w", e.Key, err)
 	}
-	for _, known := range []string{"v", "leader", "epoch", "isr", "replicas", "incarnation", "adding", "unclean", "unclean_end", "recovering"} {
+	for _, known := range []string{"v", "leader", "epoch", "isr", "replicas", "incarnation", "adding", "unclean", "unclean_end", "recovering",
+		"target", "origin", "removed", "shrunk", "early"} {
 		delete(a.others, known)
 	}
 	return a, nil

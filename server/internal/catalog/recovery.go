@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -54,7 +55,8 @@ func HasTopics(keys map[string]string) bool { return len(entriesIn(keys, TopicsP
 
 // BrokersIn returns the brokers in a copy.
 func BrokersIn(keys map[string]string) ([]Broker, error) {
-	return decodeBrokers(entriesIn(keys, brokersPrefix))
+	all, err := decodeBrokers(entriesIn(keys, brokersPrefix))
+	return all, errors.Join(err, addStates(all, entriesIn(keys, StatesPrefix)))
 }
 
 // Recovery rebuilds a store from a copy of its keys.
@@ -75,14 +77,14 @@ func (r Recovery) Write(ctx context.Context, s metadata.Store, c Cluster) error 
 	if err == nil {
 		err = r.dropIncomplete()
 	}
+	if r.Diverged || slices.ContainsFunc(brokers, func(b Broker) bool { return !b.IsLost() && slices.Contains(r.Lost, b.ID) }) {
+		r.Keys[UnconfirmedKey] = "{}"
+	}
 	if err == nil {
 		err = r.resetParts(brokers)
 	}
 	if err != nil {
 		return err
-	}
-	if r.Diverged || slices.ContainsFunc(brokers, func(b Broker) bool { return !b.IsLost() && slices.Contains(r.Lost, b.ID) }) {
-		r.Keys[UnconfirmedKey] = "{}"
 	}
 	id := r.Keys[clusterIDKey]
 	r.Keys[generationKey] = strconv.FormatInt(r.Generation, 10)
@@ -125,14 +127,20 @@ func (r Recovery) dropIncomplete() error {
 // resetParts replaces the leaders and in-sync replicas of the copy, which may be out of date. A partition that may
 // have had acknowledged records only on lost or restored directories waits for an unclean election.
 func (r Recovery) resetParts(brokers []Broker) error {
-	isLost := func(id int32) bool { return slices.Contains(r.Lost, id) }
-	isCurrent := 2*len(r.Lost) < len(brokers) // otherwise the lost brokers may have gone on without the others
+	members := slices.DeleteFunc(slices.Clone(brokers), func(b Broker) bool { return b.Removed })
+	isLost := func(id int32) bool {
+		return slices.Contains(r.Lost, id) || slices.ContainsFunc(brokers, func(b Broker) bool { return b.ID == id && b.Removed })
+	}
+	isCurrent := 2*len(r.Lost) < len(members) // otherwise the lost brokers may have gone on without the others
 	for _, e := range entriesIn(r.Keys, PartsPrefix) {
 		a, err := decodeAssignment(e)
 		if err != nil {
 			return err
 		}
 		a.Epoch += epochGap
+		if _, unconfirmed := r.Keys[UnconfirmedKey]; unconfirmed { // later moves may have made these copies the valid ones
+			a.Target, a.Origin, a.Removed = nil, nil, nil
+		}
 		switch {
 		case a.IsReplicated():
 			a.Recovering = (isCurrent || !slices.ContainsFunc(a.Replicas, isLost)) &&

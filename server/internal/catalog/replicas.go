@@ -5,14 +5,36 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
-// IsReplicated reports whether the partition has several replicas. Otherwise its leader never changes, and an
+// IsReplicated reports whether the partition has or had several replicas. Otherwise its leader has never changed, and an
 // incarnation matters only if it is withdrawn.
-func (a Assignment) IsReplicated() bool { return len(a.Replicas) > 1 }
+func (a Assignment) IsReplicated() bool { return len(a.Replicas) > 1 || a.Shrunk }
+
+// Goal returns the replicas after the pending move, or the present ones.
+func (a Assignment) Goal() []int32 {
+	if a.Target != nil {
+		return a.Target
+	}
+	return a.Replicas
+}
+
+// WithTarget begins a move, or changes the target of the pending one.
+func (a Assignment) WithTarget(to []int32) Assignment {
+	switch {
+	case slices.Equal(to, a.Replicas) && len(a.Adding) == 0:
+		a.Target, a.Origin = nil, nil
+	case a.Target == nil:
+		a.Target, a.Origin = to, a.Replicas
+	default:
+		a.Target = to
+	}
+	return a
+}
 
 // InSyncBrokers returns the brokers that have all committed records, in the order of the replicas. They need not run.
 func (a Assignment) InSyncBrokers() []int32 {
@@ -22,7 +44,9 @@ func (a Assignment) InSyncBrokers() []int32 {
 }
 
 // IsInDoubt reports whether the only replica is from an older copy of its directory, and so must not be served.
-func (a Assignment) IsInDoubt() bool { return len(a.Replicas) == 1 && len(a.InSyncBrokers()) == 0 }
+func (a Assignment) IsInDoubt() bool {
+	return len(a.Replicas) == 1 && !a.Shrunk && len(a.InSyncBrokers()) == 0
+}
 
 // Withdrawn returns the assignment after a broker's log may have lost records. An only replica stays the leader, so
 // that requests reach it and get the reason.
@@ -37,6 +61,10 @@ func (a Assignment) Withdrawn(broker int32) Assignment {
 // State returns the assignment for the state machine.
 func (a Assignment) State() replica.Assignment {
 	s := replica.Assignment{Version: int64(a.Version), Epoch: a.Epoch, Replicas: a.Replicas, Adding: a.Adding, Unclean: a.Unclean}
+	s.Target, s.Removed = a.Target, a.Removed
+	if a.Early != 0 {
+		s.Early = time.UnixMilli(a.Early)
+	}
 	if a.Leader != NoBroker {
 		s.Leader = replica.Incarnation{Broker: a.Leader, Number: a.Incarnation}
 	}
@@ -48,11 +76,18 @@ func (a Assignment) State() replica.Assignment {
 
 // WithState returns the assignment with another state and the same version.
 func (a Assignment) WithState(s replica.Assignment) Assignment {
+	a.Shrunk = a.IsReplicated() && len(s.Replicas) == 1
+	if a.Target, a.Removed = s.Target, s.Removed; a.Target == nil {
+		a.Origin = nil
+	}
 	a.Epoch, a.Replicas, a.Adding, a.Unclean = s.Epoch, s.Replicas, s.Adding, s.Unclean
 	if a.Leader, a.Incarnation = s.Leader.Broker, s.Leader.Number; !s.HasLeader() {
 		a.Leader = NoBroker
 	} else {
 		a.Recovering = false
+	}
+	if !s.Early.IsZero() {
+		a.Early = s.Early.UnixMilli()
 	}
 	a.ISR = make([]InSync, len(s.InSync))
 	for i, one := range s.InSync {
@@ -129,6 +164,13 @@ func ChangeParts(ctx context.Context, s metadata.Store, changes []PartChange) er
 		changes[i].Next.written(revision)
 	}
 	return nil
+}
+
+// CheckPart returns nil if an assignment still has a version. A read would not show that, because a server of the store
+// that is cut off can answer it.
+func CheckPart(ctx context.Context, s metadata.Store, id PartID, version metadata.Version) error {
+	_, err := s.Commit(ctx, metadata.Txn{Guards: []metadata.Guard{{Key: partKey(id.TopicID, id.Partition), Version: version}}})
+	return err
 }
 
 func (a *Assignment) written(revision metadata.Revision) {

@@ -5,15 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 // ErrRefused means that the data directory cannot become part of the cluster that owns the metadata.
 var ErrRefused = errors.New("the data directory does not fit the cluster")
+
+// admission is the state of Admit, which does not change afterwards.
+type admission struct {
+	secret   []byte
+	recovery *metacopy.Recovery // nil: it is not permitted
+	waiting  time.Time          // since when Admit waits for the end of a predecessor
+}
 
 // Admit makes the data directory that of a broker in the cluster that owns a metadata store, before the broker serves
 // anything. It can be repeated after an error.
@@ -145,13 +154,17 @@ func (n *Node) assignAll(ctx context.Context, s metadata.Store) (topics int, _ e
 func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, restored bool) (me catalog.Broker, _ error) {
 	dir := n.opt.Data
 	for {
-		brokers, err := catalog.Brokers(ctx, s)
+		brokers, err := catalog.ReadRoster(ctx, s)
 		if err != nil {
 			return me, err
 		}
 		id := int32(dir.BrokerID)
 		at := slices.IndexFunc(brokers, func(b catalog.Broker) bool { return b.ID == id })
 		taken := at >= 0 && (dir.ID == "" || brokers[at].Directory != dir.ID)
+		if at >= 0 && brokers[at].Removed && (!taken || !dir.TakesAnyNumber()) {
+			return me, fmt.Errorf("%w: broker %d was removed from the cluster, and its number is not used again; to add this machine, start with an empty directory and without --broker-id",
+				ErrRefused, id)
+		}
 		if at >= 0 && brokers[at].HasLost(dir.ID) {
 			return me, fmt.Errorf("%w: a recovery of the metadata has given up %s as lost; to replace broker %d, start with its --broker-id and an empty directory; "+
 				"if that was a mistake, recover again from this directory, in a new chroot and with the brokers of that recovery as --lost-brokers", ErrRefused, dir.Path, id)
@@ -177,7 +190,7 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 		if err := dir.Join(clusterID, int(id)); err != nil {
 			return me, err
 		}
-		me = catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1, Address: n.opt.Addresses.Peers, Process: datadir.RandomID()}
+		me = catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1, Address: n.opt.Addresses.Peers, Process: datadir.RandomID(), Rack: n.opt.Rack}
 		if at >= 0 {
 			me.Incarnation, me.Version, me.Since = brokers[at].Incarnation+1, brokers[at].Version, brokers[at].Since
 		}

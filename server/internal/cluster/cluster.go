@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -26,6 +27,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/interest"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/remote"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -37,7 +39,7 @@ import (
 
 // Level is the highest level that this version supports. A new kind of metadata, or a request that earlier versions do
 // not know, needs a higher one. Brokers use it when the cluster has reached it.
-const Level = broker.ReplicasLevel
+const Level = broker.GrowthLevel
 
 // Options configure a Node.
 type Options struct {
@@ -48,11 +50,12 @@ type Options struct {
 	Addresses Addresses
 	Listener  net.Addr // at which this process accepts clients
 	Timing    replication.Timing
+	Rack      string
 	Store     string // names the metadata store in messages, with its address
 	// Recover and LostBrokers are the flags of a recovery of the metadata.
 	Recover     bool
 	LostBrokers []int32
-	Fail        func(why error) // ends the server; it must not block
+	Fail        func(why error) // ends the server, without an error if why is nil; it must not block
 	Logger      *slog.Logger
 }
 
@@ -68,12 +71,11 @@ type Node struct {
 	own      *remote.Server     // serves the partitions of this broker
 	subjects *interest.Exchange // nil before Start
 
-	secret   []byte
-	broker   *broker.Broker
-	clients  Clients
-	copies   *metacopy.Keeper
-	recovery *metacopy.Recovery // nil: it is not permitted
-	waiting  time.Time          // since when Admit waits for the end of a predecessor
+	balancer *balance.Balancer
+	admission
+	broker  *broker.Broker
+	clients Clients
+	copies  *metacopy.Keeper
 
 	mu sync.Mutex
 	members
@@ -86,12 +88,15 @@ type Node struct {
 // members are the brokers of the cluster. Guarded by Node.mu.
 type members struct {
 	live       map[int32]catalog.LiveBroker // as the metadata store has reported them last
+	roster     []catalog.Broker             // all, with their states
+	absent     map[int32]time.Time          // since when those that are not live have been so, or since the start
 	known      map[int32]string             // addresses of all brokers that were live since the start
 	listed     chan struct{}                // closed when the running brokers are known for the first time
 	once       sync.Once                    // for listed
 	granted    time.Duration                // the timeout of sessions, if the store has named it
 	controller int32                        // NoBroker: none is known
 	session    metadata.SessionID           // in which this broker is registered; NoSession: it is not yet
+	checked    time.Time                    // when controller was read; zero: it may have changed
 	level      int                          // of the cluster
 	away       error                        // why the metadata store cannot be changed, or nil
 	callers    int                          // open connections from other brokers
@@ -110,7 +115,9 @@ func New(o Options) (n *Node, err error) {
 	if err == nil {
 		err = n.permitRecovery()
 	}
-	n.members = members{live: make(map[int32]catalog.LiveBroker), known: make(map[int32]string), listed: make(chan struct{}), controller: catalog.NoBroker}
+	n.members = members{live: make(map[int32]catalog.LiveBroker), known: make(map[int32]string), absent: make(map[int32]time.Time),
+		listed: make(chan struct{}), controller: catalog.NoBroker}
+	n.balancer = balance.New(n, o.Logger)
 	n.logs = remote.NewLogs(n.link)
 	n.own = remote.NewServer(
 		func(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
@@ -151,6 +158,13 @@ func (n *Node) Register() {
 	n.tasks.Go(func() { n.stayRegistered(n.ctx) })
 	n.tasks.Go(func() { n.control(n.ctx) })
 	n.tasks.Go(func() { n.maintain(n.ctx) })
+	n.tasks.Go(func() { n.balancer.Run(n.ctx) })
+}
+
+// Balancer returns the part that chooses the brokers of existing partitions. Call it once, before Start.
+func (n *Node) Balancer(b *broker.Broker) *balance.Balancer {
+	n.balancer.Attach(b)
+	return n.balancer
 }
 
 // othersTime is how long a start waits for connections to other brokers.
@@ -177,9 +191,11 @@ func (n *Node) awaitOthers(ctx context.Context) {
 func (n *Node) connect(me catalog.Broker) (err error) {
 	n.replicas, err = replication.New(replication.Options{
 		Broker: me.ID, Incarnation: me.Incarnation, Data: n.opt.Data, Timing: n.opt.Timing, Store: n.store, Logger: n.log,
-		Lost:   func() bool { return n.copies.Away() != nil },
-		Link:   func(id int32) *peer.Link { return n.fetches.Link(id) },
-		Remote: func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
+		SaveCopy:    n.saveCopy,
+		Lost:        func() bool { return n.copies.Away() != nil },
+		Link:        func(id int32) *peer.Link { return n.fetches.Link(id) },
+		Remote:      func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
+		ElectsEarly: func() bool { return n.View().Level >= broker.GrowthLevel },
 	})
 	if err != nil {
 		return err
@@ -187,6 +203,8 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 	n.fetches = peer.New(peer.Options{
 		Self:   func() peer.Identity { return n.identity(true) },
 		Secret: n.secret, Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
+		Gone:   func(*peer.Peer) { n.replicas.Disconnected() },
+		Vacant: func(l *peer.Link) { n.replicas.Suspect(l.Broker()) },
 	})
 	n.mesh = peer.New(peer.Options{
 		Self:   func() peer.Identity { return n.identity(false) },
@@ -195,7 +213,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 			n.logs.Connected(l.Broker())
 			n.clients.BrokerConnected(l.Broker())
 		},
-		Down:   func(l *peer.Link) { n.subjects.Lost(l) },
+		Down:   func(l *peer.Link) { n.subjects.Lost(l); n.replicas.Disconnected() },
 		Joined: func(p *peer.Peer) { n.subjects.Joined(p); n.countCallers(1) },
 		Gone:   func(p *peer.Peer) { n.subjects.Gone(p); n.own.Gone(p); n.countCallers(-1) },
 	})
@@ -213,6 +231,7 @@ const leaveTime = 2 * time.Second
 
 // Close ends the registration and all connections.
 func (n *Node) Close() {
+	reachable := n.cancel != nil && n.View().Away == nil // before the stop cancels calls of the store
 	if n.cancel != nil {
 		n.cancel()
 	}
@@ -223,13 +242,35 @@ func (n *Node) Close() {
 		n.own.Wait()
 	}
 	n.tasks.Wait()
-	if n.cancel != nil && n.View().Away == nil {
-		ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
-		defer cancel()
-		if err := n.copies.Seal(ctx); err != nil {
-			n.log.Debug("the last copy of the metadata was not made", "err", err)
-		}
+	if reachable {
+		n.seal()
 	}
+}
+
+// sealRetry is the pause after a failed seal.
+const sealRetry = 50 * time.Millisecond
+
+// seal makes the last copy of the metadata. It retries, because a transaction that the stop has cancelled may still
+// arrive at the store.
+func (n *Node) seal() {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
+	defer cancel()
+	err := n.copies.Seal(ctx)
+	for err != nil && ctx.Err() == nil {
+		time.Sleep(sealRetry)
+		err = n.copies.Seal(ctx)
+	}
+	if err != nil {
+		n.log.Warn("the last copy of the metadata was not made, so a backup from this run may not be recognised as one", "err", err)
+	}
+}
+
+// saveCopy saves the copy of the metadata. A full disk is no error, because deleting a replica is how it gets room.
+func (n *Node) saveCopy(ctx context.Context) error {
+	if err := n.copies.Save(ctx); !errors.Is(err, n.copies.Unsaved()) {
+		return err
+	}
+	return nil
 }
 
 // Guard returns the metadata store as one that is away while it is not the cluster's, or is older than it was.
@@ -389,18 +430,9 @@ func (n *Node) store(ctx context.Context) (metadata.Store, error) {
 		if err == nil || ctx.Err() != nil {
 			return s, errors.Join(err, ctx.Err())
 		}
-		sleep(ctx, retryPause)
+		_ = backoff.Sleep(ctx, retryPause) // the loop checks ctx
 	}
 }
 
 // retryPause is the pause between attempts to reach the metadata store.
 const retryPause = 200 * time.Millisecond
-
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
-}

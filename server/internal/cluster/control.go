@@ -1,16 +1,24 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// controlEvery is how often each broker checks that there is a controller, and the controller that nothing is left to
-// do.
-const controlEvery = time.Second
+const (
+	// controlEvery is how often a broker tries to become the controller while there is none, and how often the
+	// controller repeats work that has failed.
+	controlEvery = time.Second
+	// recheckEvery is how often the controller is read while the list of running brokers stays the same. Its entry ends
+	// with the same session as the one in that list.
+	recheckEvery = 10 * time.Second
+)
 
 // control makes this broker the controller whenever there is none. The controller elects leaders.
 func (n *Node) control(ctx context.Context) {
@@ -32,6 +40,29 @@ func (n *Node) controlOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.mu.Lock()
+	stale := n.controller == catalog.NoBroker || time.Since(n.checked) > recheckEvery
+	if stale {
+		n.checked = time.Now()
+	}
+	n.mu.Unlock()
+	if stale {
+		err = n.findController(ctx, s)
+	}
+	n.mu.Lock()
+	if err != nil {
+		n.checked = time.Time{}
+	}
+	controls := n.controller == n.Self().Broker
+	n.mu.Unlock()
+	if err != nil || !controls {
+		return err
+	}
+	return n.replicas.Review(ctx, s)
+}
+
+// findController reads the controller. If there is none, this broker tries to become it.
+func (n *Node) findController(ctx context.Context, s metadata.Store) error {
 	is, err := n.becomeController(ctx, s)
 	if err != nil {
 		return err
@@ -43,28 +74,27 @@ func (n *Node) controlOnce(ctx context.Context) error {
 		}
 	}
 	n.mu.Lock()
-	before := n.controller
-	n.controller = now.Broker
-	n.mu.Unlock()
-	if !is {
-		return nil
-	}
-	if before != now.Broker {
+	defer n.mu.Unlock()
+	if is && n.controller != now.Broker {
 		n.log.Info("this broker is the controller")
 	}
-	return n.replicas.Review(ctx, s)
+	if n.controller = now.Broker; !is && now.Broker == n.Self().Broker { // the entry is that of an earlier session
+		n.checked = time.Time{}
+	}
+	return nil
 }
 
 // maintain follows the level of the cluster, and does the controller's work that must not delay elections.
 func (n *Node) maintain(ctx context.Context) {
-	for sleep(ctx, controlEvery); ctx.Err() == nil; sleep(ctx, controlEvery) {
+	for backoff.Sleep(ctx, controlEvery) == nil {
 		view := n.View()
 		controls := view.Controller == n.Self().Broker
 		var err error
 		if view.Level < Level {
 			err = n.followLevel(ctx, controls)
-		} else if controls {
-			err = n.broker.ReplicateGroups(ctx, len(view.Members))
+		}
+		if controls && view.Level >= broker.ReplicasLevel {
+			err = cmp.Or(n.broker.ReplicateGroups(ctx, view), n.broker.SpreadGroups(ctx))
 		}
 		if err != nil {
 			n.log.Debug("the cluster is not adapted to its brokers yet", "err", err)
@@ -96,7 +126,7 @@ func (n *Node) setLevel(level int) {
 func (n *Node) setSession(id metadata.SessionID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.session = id
+	n.session, n.checked = id, time.Time{}
 }
 
 func (n *Node) becomeController(ctx context.Context, s metadata.Store) (bool, error) {
@@ -116,7 +146,7 @@ func (n *Node) raiseLevel(ctx context.Context, s metadata.Store) error {
 	if err != nil || c.Level >= Level {
 		return err
 	}
-	brokers, err := catalog.Brokers(ctx, s)
+	brokers, err := catalog.Members(ctx, s)
 	if err != nil {
 		return err
 	}

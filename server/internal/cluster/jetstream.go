@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/binary"
 	"math"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
@@ -24,21 +26,19 @@ type Clients interface {
 // jetStreamQueueMax is the number of bytes that may wait on a connection before requests are refused.
 const jetStreamQueueMax = 8 << 20
 
-// PassToGroups sends a message to the broker that runs the consumer groups.
-func (n *Node) PassToGroups(m *jetstream.Message) bool {
-	leader, ok := n.broker.GroupsLeader()
-	if !ok || len(m.Subject) > math.MaxUint16 || len(m.Reply) > math.MaxUint16 {
+// PassToGroups sends a message to the broker that runs its stream.
+func (n *Node) PassToGroups(broker int32, m *jetstream.Message) bool {
+	if len(m.Subject) > math.MaxUint16 || len(m.Reply) > math.MaxUint16 {
 		return false
 	}
-	to := n.link(leader)
+	to := n.link(broker)
 	head := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, uint16(len(m.Subject))), uint16(len(m.Reply)))
 	return to != nil && to.Post(peer.KindJetStream, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
 }
 
-// FlushToGroups implements conn.Peers. Messages are handled in their order, and every version refuses an empty command.
-func (n *Node) FlushToGroups(ctx context.Context) {
-	leader, _ := n.broker.GroupsLeader()
-	if to := n.link(leader); to != nil {
+// FlushToGroups implements text.Peers. Messages are handled in their order, and every version refuses an empty command.
+func (n *Node) FlushToGroups(ctx context.Context, broker int32) {
+	if to := n.link(broker); to != nil {
 		if m, err := to.Call(ctx, peer.KindCall); err == nil {
 			m.Free()
 		}
@@ -62,7 +62,23 @@ func (n *Node) serveJetStream(r *peer.Request) {
 		serve()
 		return
 	}
-	n.tasks.Go(serve)
+	n.tasks.Go(func() {
+		n.awaitInterest(r.From.Broker)
+		serve()
+	})
+}
+
+// interestCheck is how often awaitInterest looks for the subscriptions.
+const interestCheck = 10 * time.Millisecond
+
+// awaitInterest waits a moment until answers reach the clients of a broker. After its start, its requests can arrive
+// before this broker has connected to it.
+func (n *Node) awaitInterest(broker int32) {
+	for begin := time.Now(); !n.subjects.Knows(broker) && time.Since(begin) < connectTime; {
+		if backoff.Sleep(n.ctx, interestCheck) != nil {
+			return
+		}
+	}
 }
 
 func parseMessage(b []byte) (*jetstream.Message, bool) {

@@ -1,19 +1,18 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
-	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
 // stayRegistered keeps the broker in the list of those that run. When the metadata plugin has ended, the session of the
@@ -21,12 +20,12 @@ import (
 func (n *Node) stayRegistered(ctx context.Context) {
 	before := metadata.NoSession
 	for reported := ""; ctx.Err() == nil; {
-		session, err := n.register(ctx, before)
+		session, entry, err := n.register(ctx, before)
 		if err == nil {
 			reported = ""
 			n.setSession(session.ID())
 			before = session.ID()
-			n.watchSession(ctx, session)
+			n.watchSession(ctx, session, entry)
 			if ctx.Err() != nil {
 				_ = session.Close()
 				return
@@ -38,7 +37,7 @@ func (n *Node) stayRegistered(ctx context.Context) {
 			n.log.Warn("this broker is not registered; will retry", "err", err)
 			reported = text
 		}
-		sleep(ctx, retryPause)
+		_ = backoff.Sleep(ctx, retryPause) // the loop checks ctx
 	}
 }
 
@@ -50,8 +49,8 @@ const (
 )
 
 // watchSession returns when the session is lost or ctx has ended. Meanwhile it notes whether the metadata store
-// answers, and renews the lease of the leaders.
-func (n *Node) watchSession(ctx context.Context, s metadata.Session) {
+// answers, renews the lease of the leaders, and keeps the broker's entry up to date.
+func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catalog.LiveBroker) {
 	incarnation := n.Self().Incarnation
 	for {
 		short, cancel := context.WithTimeout(ctx, renewTime)
@@ -61,6 +60,7 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session) {
 		if n.setAway(err); err == nil {
 			n.replicas.Registered(incarnation, lease)
 			pause = min(renewEvery, time.Until(lease)/4)
+			n.reportFull(ctx, &entry)
 		}
 		select {
 		case <-time.After(pause):
@@ -72,6 +72,21 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session) {
 	}
 }
 
+// reportFull stores in the broker's entry when its disk becomes nearly full, or has room again.
+func (n *Node) reportFull(ctx context.Context, entry *catalog.LiveBroker) {
+	next := *entry
+	if next.Full = n.opt.Data.Room() < 0; next.Full == entry.Full {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if s, err := n.store(ctx); err == nil {
+		if done, _ := catalog.Register(ctx, s, next, *n.self.Load(), entry.Session); done { // otherwise the next call repeats it
+			*entry = next
+		}
+	}
+}
+
 func (n *Node) setAway(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -79,14 +94,14 @@ func (n *Node) setAway(err error) {
 }
 
 // register begins a session and makes it that of the broker's entry.
-func (n *Node) register(ctx context.Context, before metadata.SessionID) (metadata.Session, error) {
+func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metadata.Session, entry catalog.LiveBroker, _ error) {
 	s, err := n.store(ctx)
 	if err != nil {
-		return nil, err
+		return nil, entry, err
 	}
 	live, _, err := catalog.LiveBrokers(ctx, s)
 	if err != nil {
-		return nil, err
+		return nil, entry, err
 	}
 	me := *n.self.Load()
 	at := slices.IndexFunc(live, func(b catalog.LiveBroker) bool { return b.ID == me.ID })
@@ -94,19 +109,19 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (metadat
 	// have taken the broker for dead.
 	if at < 0 && before != metadata.NoSession {
 		if me, err = n.renew(ctx, s, me); err != nil {
-			return nil, err
+			return nil, entry, err
 		}
 	}
 	session, err := s.Session(ctx)
 	if err != nil {
-		return nil, err
+		return nil, entry, err
 	}
 	if d, err := s.Describe(ctx); err == nil { // otherwise the configured time counts
 		n.mu.Lock()
 		n.granted = d.SessionTimeout
 		n.mu.Unlock()
 	}
-	entry := catalog.LiveBroker{
+	entry = catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Level: Level, Software: n.opt.Software,
 		Session: session.ID(),
 	}
@@ -119,9 +134,9 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (metadat
 		err = n.whyNot(ctx, s, me)
 	}
 	if err != nil {
-		return nil, errors.Join(err, session.Close())
+		return nil, entry, errors.Join(err, session.Close())
 	}
-	return session, nil
+	return session, entry, nil
 }
 
 // renew gives the broker a new incarnation.
@@ -141,13 +156,16 @@ func (n *Node) renew(ctx context.Context, s metadata.Store, me catalog.Broker) (
 
 // whyNot returns why the metadata store has refused a change of the broker's entries.
 func (n *Node) whyNot(ctx context.Context, s metadata.Store, me catalog.Broker) error {
-	brokers, err := catalog.Brokers(ctx, s)
+	brokers, err := catalog.ReadRoster(ctx, s)
 	if err != nil {
 		return err
 	}
 	for _, b := range brokers {
 		if b.ID != me.ID || b.Version == me.Version {
 			continue
+		}
+		if b.Removed {
+			return errors.New("it was removed from the cluster")
 		}
 		if b.Process != me.Process {
 			n.opt.Fail(metacopy.ErrReplaced)
@@ -164,7 +182,7 @@ func (n *Node) follow(ctx context.Context) {
 		if err := n.followOnce(ctx); ctx.Err() == nil {
 			n.log.Debug("the list of brokers is read again", "err", err)
 		}
-		sleep(ctx, retryPause)
+		_ = backoff.Sleep(ctx, retryPause) // the loop checks ctx
 	}
 }
 
@@ -179,22 +197,62 @@ func (n *Node) followOnce(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		n.setLive(live)
+		roster, err := catalog.ReadRoster(ctx, s)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(roster, func(b catalog.Broker) bool { return b.ID == n.Self().Broker && b.Removed }) {
+			n.log.Warn("this broker was removed from the cluster, and stops; its data directory can be deleted")
+			_ = backoff.Sleep(ctx, leaveTime) // the command may have come to this broker, and wait for its answer
+			n.opt.Fail(nil)
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		n.setLive(n.setRoster(roster, live))
 		if err := n.await(ctx, s, revision); err != nil {
 			return err
 		}
 	}
 }
 
-// await returns when the list of running brokers has changed.
+// await returns when the list of running brokers or the state of one has changed.
 func (n *Node) await(ctx context.Context, s metadata.Store, after metadata.Revision) error {
-	w, err := s.Watch(ctx, catalog.LivePrefix, after)
-	if err != nil {
-		return err
+	ctx, cancel := context.WithCancel(ctx)
+	var watches sync.WaitGroup
+	defer watches.Wait()
+	defer cancel()
+	ended := make(chan error, 2)
+	for _, prefix := range []string{catalog.LivePrefix, catalog.StatesPrefix} {
+		watches.Go(func() {
+			w, err := s.Watch(ctx, prefix, after)
+			if err == nil {
+				_, err = w.Next(ctx)
+				_ = w.Close()
+			}
+			ended <- err
+		})
 	}
-	defer func() { _ = w.Close() }()
-	_, err = w.Next(ctx)
-	return err
+	return <-ended
+}
+
+// setRoster replaces the list of all brokers, and returns the live ones that were not removed.
+func (n *Node) setRoster(roster []catalog.Broker, live []catalog.LiveBroker) []catalog.LiveBroker {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.roster = roster
+	for _, b := range roster {
+		isSame := func(l catalog.LiveBroker) bool { return l.ID == b.ID }
+		switch {
+		case b.Removed:
+			live = slices.DeleteFunc(live, isSame)
+			delete(n.known, b.ID)
+		case slices.ContainsFunc(live, isSame):
+			delete(n.absent, b.ID)
+		case n.absent[b.ID].IsZero():
+			n.absent[b.ID] = time.Now()
+		}
+	}
+	return live
 }
 
 // setLive replaces the list of running brokers. The connection to a broker that is missing stays: it may only have lost
@@ -203,7 +261,7 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 	n.mu.Lock()
 	before := n.live
 	moved := len(live) != len(before)
-	n.live = make(map[int32]catalog.LiveBroker, len(live))
+	n.live, n.checked = make(map[int32]catalog.LiveBroker, len(live)), time.Time{}
 	for _, b := range live {
 		n.live[b.ID] = b
 		if b.ID != n.Self().Broker {
@@ -240,63 +298,4 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 		n.clients.BrokersChanged()
 	}
 	n.once.Do(func() { close(n.listed) })
-}
-
-// View implements broker.Cluster. It includes the brokers that were running since the start of this one.
-func (n *Node) View() broker.View {
-	lost := n.copies.Away()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	v := broker.View{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Lost: lost != nil}
-	for _, b := range n.live {
-		v.Members = append(v.Members, broker.Member{LiveBroker: b, Registered: true})
-	}
-	for id, address := range n.known {
-		if _, runs := n.live[id]; !runs {
-			v.Members = append(v.Members, broker.Member{LiveBroker: catalog.LiveBroker{ID: id, Peers: address}})
-		}
-	}
-	for i := range v.Members {
-		m := &v.Members[i]
-		if m.ID == n.Self().Broker {
-			continue
-		}
-		if l := n.mesh.Link(m.ID); l != nil {
-			m.Down = l.Down()
-		} else {
-			m.Down = errors.New("it is not running")
-		}
-	}
-	slices.SortFunc(v.Members, func(a, b broker.Member) int { return cmp.Compare(a.ID, b.ID) })
-	v.Unreachable = n.unreachableLocked(v)
-	return v
-}
-
-func (n *Node) countCallers(by int) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.callers += by
-	n.uncalled = time.Time{}
-}
-
-// unreachableLocked returns an error if other brokers run, and none of them connects to this one. A dead broker seems
-// to run until its session ends, so this takes as long, unless they refuse this broker.
-func (n *Node) unreachableLocked(v broker.View) error {
-	self := n.Self().Broker
-	others := slices.DeleteFunc(slices.Clone(v.Members), func(m broker.Member) bool { return m.ID == self || !m.Registered })
-	// If two brokers do not reach each other, only one of them reports it, so that clients keep the other.
-	if n.callers > 0 || v.Away != nil || len(others) == 0 || len(others) == 1 && others[0].Down != nil && self < others[0].ID {
-		n.uncalled = time.Time{}
-		return nil
-	}
-	if n.uncalled.IsZero() {
-		n.uncalled = time.Now()
-	}
-	if !slices.ContainsFunc(others, func(m broker.Member) bool { return !errors.Is(m.Down, peer.ErrRefused) }) {
-		return fmt.Errorf("no other broker accepts broker %d: %w", self, others[0].Down)
-	}
-	if time.Since(n.uncalled) > max(n.opt.Timing.Session, n.granted)+controlEvery {
-		return fmt.Errorf("no other broker reaches broker %d at its address %s", self, n.opt.Addresses.Peers)
-	}
-	return nil
 }

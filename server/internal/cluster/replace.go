@@ -21,7 +21,7 @@ func (n *Node) predecessor(ctx context.Context, s metadata.Store, brokers []cata
 	}
 	at := slices.IndexFunc(brokers, func(b catalog.Broker) bool {
 		if dir.TakesAnyNumber() {
-			return b.Address != "" && b.Address == n.opt.Addresses.Peers
+			return !b.Removed && b.Address != "" && b.Address == n.opt.Addresses.Peers
 		}
 		return int(b.ID) == dir.BrokerID
 	})

@@ -33,7 +33,7 @@ func TestCheckDeadWaitsForTheGrantedSession(t *testing.T) {
 		t.Fatal(err)
 	}
 	for granted, want := range map[time.Duration]error{time.Second: ErrRefused, time.Hour: catalog.WaitError("this data directory can replace that of broker 3 when its session has ended")} {
-		n := &Node{waiting: time.Now().Add(-time.Minute)}
+		n := &Node{admission: admission{waiting: time.Now().Add(-time.Minute)}}
 		if err := n.checkDead(t.Context(), granting{s, granted}, 3); !errors.Is(err, want) {
 			t.Errorf("sessions of %s: %v", granted, err)
 		}

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"bytes"
@@ -33,7 +33,7 @@ type Ack struct {
 // GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its
 // reply subjects have only the consumer's name. It returns "" if there is none.
 func (c *Coordinator) GroupOf(ctx context.Context, d *jetstream.Delivery) string {
-	_ = c.wait(ctx) // after a start; then there is no group yet
+	_ = c.Wait(ctx) // after a start; then there is no group yet
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if topic, _, full := strings.Cut(d.Group, ":"); full && address.Fold(topic) == d.Stream && c.groups[d.Group] != nil {

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
@@ -31,11 +32,8 @@ func (c *Coordinator) checkpoints() {
 		if !slices.ContainsFunc(c.all(), (*Group).hasChanged) || c.Confirm(c.ctx) != nil {
 			continue
 		}
-		for _, g := range c.all() {
-			if err := g.checkpoint(c.ctx); err != nil && c.ctx.Err() == nil {
-				c.log.Warn("positions of consumer groups were not copied to the metadata store; will retry", "group", g.meta.Name, "err", err)
-				break
-			}
+		if err := c.checkpoint(c.ctx); err != nil && c.ctx.Err() == nil {
+			c.log.Warn("positions of consumer groups were not copied to the metadata store; will retry", "err", err)
 		}
 	}
 }
@@ -47,15 +45,13 @@ func (c *Coordinator) lastCheckpoint() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lastCheckpointTime)
 	defer cancel()
-	for _, g := range c.all() {
-		if g.checkpoint(ctx) != nil {
-			return // the log has the positions, too
-		}
+	if err := c.checkpoint(ctx); err != nil {
+		c.log.Warn("positions of some consumer groups were not copied to the metadata store; they remain in "+topicName, "err", err)
 	}
 }
 
 // lastCheckpointTime limits how long a stop takes because of lastCheckpoint.
-const lastCheckpointTime = time.Second
+const lastCheckpointTime = 3 * time.Second
 
 func (g *Group) hasChanged() bool {
 	g.mu.Lock()
@@ -80,55 +76,53 @@ func (g *Group) copyPositionsLocked() (all []catalog.Position) {
 	return all
 }
 
-// checkpoint copies the positions if they have changed since the last copy.
-func (g *Group) checkpoint(ctx context.Context) error {
-	g.mu.Lock()
-	changed, all := g.changed, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.checkpointParts}
-	g.changed = false
-	if changed {
-		all.Positions = g.copyPositionsLocked()
+// checkpoint copies the positions of the groups that have changed since their last copy. Groups share transactions,
+// because each transaction waits for a disk.
+func (c *Coordinator) checkpoint(ctx context.Context) error {
+	changed := slices.DeleteFunc(c.all(), func(g *Group) bool { return !g.hasChanged() })
+	for groups := range slices.Chunk(changed, catalog.CheckpointPuts) {
+		store, err := c.broker.Metadata(ctx)
+		if err != nil {
+			return err
+		}
+		copies := make([]*catalog.Checkpoint, len(groups))
+		for i, g := range groups {
+			g.mu.Lock()
+			g.changed = false
+			copies[i] = &catalog.Checkpoint{GroupID: g.meta.ID, Positions: g.copyPositionsLocked(), Parts: g.checkpointParts}
+			g.mu.Unlock()
+		}
+		err = catalog.SaveCheckpoints(ctx, store, copies...)
+		for i, g := range groups {
+			g.mu.Lock()
+			g.checkpointParts, g.changed = copies[i].Parts, g.changed || err != nil
+			g.mu.Unlock()
+		}
+		if err != nil {
+			return err
+		}
 	}
-	g.mu.Unlock()
-	if !changed {
-		return nil
-	}
-	store, err := g.coordinator.broker.Metadata(ctx)
-	if err == nil {
-		all.Parts, err = catalog.SaveCheckpoint(ctx, store, all)
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.checkpointParts = all.Parts
-	g.changed = g.changed || err != nil
-	return err
+	return nil
 }
 
-// Restored lists the groups that continue at the positions of their checkpoints.
-type Restored struct {
-	Groups []RestoredGroup `json:"groups"`
-}
+// ErrInService is the error of Restore if the groups are loaded.
+var ErrInService = errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to move positions")
 
-// RestoredGroup is a group after Restore.
-type RestoredGroup struct {
-	Name       string `json:"name"`
-	Partitions int    `json:"partitions"` // with a position
-	Lag        int64  `json:"lag"`        // records that the group reads again or for the first time
-}
-
-// Restore replaces the log with the state of all groups, which cannot be read, by an empty one. The groups continue at the
+// Restore replaces the log with the state of the groups, which cannot be read, by an empty one. The groups continue at the
 // positions that were copied to the metadata store, up to half a minute before the log was lost.
-func (c *Coordinator) Restore(ctx context.Context) (Restored, *errcode.Error) {
-	done := Restored{Groups: []RestoredGroup{}}
+func (c *Coordinator) Restore(ctx context.Context) (done []answer.RestoredGroup, _ *errcode.Error) {
 	c.loading.Lock()
 	defer c.loading.Unlock()
 	if c.broker.InCluster() { // a log that only waits for its leader or for replicas must not be given up
-		if err := c.loadLocked(); errors.Is(err, errNoTerm) {
+		err := c.loadLocked()
+		lost := errors.Is(err, errUnreadable) || errors.Is(err, catalog.ErrRestoring)
+		if errors.Is(err, errNoTerm) || err != nil && !lost && c.journal.hasSiblings() { // the operator may mean another home
 			return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
 		}
 	}
 	select {
 	case <-c.loaded:
-		return done, errcode.New(errcode.BadArgs, "the consumer groups are in service; there is nothing to restore", "use GROUP SEEK to move positions")
+		return done, ErrInService
 	default:
 	}
 	store, err := c.broker.Metadata(ctx)
@@ -137,7 +131,7 @@ func (c *Coordinator) Restore(ctx context.Context) (Restored, *errcode.Error) {
 	}
 	copies, err := catalog.Checkpoints(ctx, store)
 	if err == nil {
-		err = catalog.BeginRestore(ctx, store)
+		err = catalog.BeginRestore(ctx, store, c.home.ID())
 	}
 	if err == nil {
 		err = c.journal.renew(ctx)
@@ -171,12 +165,12 @@ func (c *Coordinator) Restore(ctx context.Context) (Restored, *errcode.Error) {
 		case <-time.After(c.journal.timeout):
 			return done, errUnconfirmed
 		}
-		done.Groups = append(done.Groups, RestoredGroup{Name: s.Name, Partitions: s.Partitions, Lag: s.Lag})
+		done = append(done, answer.RestoredGroup{Name: s.Name, Partitions: s.Partitions, Lag: s.Lag})
 	}
-	if err := catalog.EndRestore(ctx, store); err != nil {
+	if err := catalog.EndRestore(ctx, store, c.home.ID()); err != nil {
 		return done, errcode.From(err, errcode.MetadataUnavailable)
 	}
-	c.log.Warn("consumer groups continue at the positions in the metadata store", "groups", len(done.Groups))
+	c.log.Warn("consumer groups continue at the positions in the metadata store", "groups", len(done))
 	close(c.loaded)
 	return done, nil
 }

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -56,7 +56,7 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 			DeliverSubject string `json:"deliver_subject"`
 		} `json:"config"`
 	}
-	_ = json.Unmarshal(meta.Consumer, &stored) // written by package jsapi
+	_ = json.Unmarshal(meta.Consumer, &stored) // written by package streams
 	return apiConsumer{consumer: group.UnescapeQueue(name), pushes: stored.Config.DeliverSubject != "", skip: stored.Skip}
 }
 

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -166,21 +167,13 @@ func (s *source) readCopy(ctx context.Context, b *broker.Broker, at record.Offse
 	return err
 }
 
-// Redriven is the result of Redrive.
-type Redriven struct {
-	Group   string `json:"group"`
-	DryRun  bool   `json:"dry_run"`
-	Records int    `json:"records"` // that the group receives again
-	Deleted int    `json:"deleted"` // dead letters whose topic was deleted
-}
-
 // Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter
 // counts once. The change is stored when Redrive returns.
-func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (Redriven, *errcode.Error) {
-	answer := Redriven{Group: name, DryRun: dryRun}
+func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (answer.Redriven, *errcode.Error) {
+	result := answer.Redriven{Group: name, DryRun: dryRun}
 	g, fault := c.find(ctx, name)
 	if fault != nil {
-		return answer, fault
+		return result, fault
 	}
 	var scan deadletter.Scan
 	g.mu.Lock()
@@ -192,29 +185,29 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (Re
 	}
 	g.mu.Unlock()
 	if had {
-		return answer, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has no topic for dead letters now, but has given up records", name),
-			"if it had a topic then, set dead_letter=<that topic> with GROUP ALTER, and try again")
+		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has no topic for dead letters now, but has given up records", name),
+			"if it had a topic then, set dead_letter=<that topic> with GROUP ALTER, and try again; otherwise move back to them with GROUP SEEK")
 	}
 	if topic == "" {
-		return answer, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name), "set dead_letter=<topic> with GROUP ALTER before records fail")
+		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name), "set dead_letter=<topic> with GROUP ALTER before records fail")
 	}
 	if fault := scan.Read(ctx); fault != nil {
-		return answer, fault
+		return result, fault
 	}
 	stored := make(chan *errcode.Error, 1)
-	g.share.redrive(ctx, &scan, &answer, func(err *errcode.Error) { stored <- err })
+	g.share.redrive(ctx, &scan, &result, func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
-		return answer, fault
+		return result, fault
 	}
-	c.log.Info("a consumer group receives failed records again", "group", name, "records", answer.Records, "deleted", answer.Deleted)
-	return answer, nil
+	c.log.Info("a consumer group receives failed records again", "group", name, "records", result.Records, "deleted", result.Deleted)
+	return result, nil
 }
 
 // leaveTime is how long redrive waits for records to leave the group, because their dead letters were just stored.
 const leaveTime = time.Second
 
 // redrive makes the records of dead letters available again. done is called once, when this is stored.
-func (s *sharing) redrive(ctx context.Context, scan *deadletter.Scan, answer *Redriven, done func(*errcode.Error)) {
+func (s *sharing) redrive(ctx context.Context, scan *deadletter.Scan, result *answer.Redriven, done func(*errcode.Error)) {
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	inFlight := func(l deadletter.Letter) bool {
@@ -236,17 +229,17 @@ func (s *sharing) redrive(ctx context.Context, scan *deadletter.Scan, answer *Re
 		case s.redriven.Next(l.At.TopicID, l.At.ID) > l.At.Offset, counted[at]: // another request was faster
 		case p != nil && p.records.State(l.Offset) == group.Done:
 			counted[at] = true
-			answer.Records++
-			if !answer.DryRun {
+			result.Records++
+			if !result.DryRun {
 				p.records.Redrive(l.Offset, l.Key, l.At, l.Deleted)
 				p.incomplete = true
 				s.changedLocked(p, time.Now())
 			}
 		case p == nil || l.Deleted && p.records.Copies()[l.Offset] == group.Copy{}:
-			answer.Deleted++
+			result.Deleted++
 		}
 	}
-	if answer.DryRun {
+	if result.DryRun {
 		done(nil)
 		return
 	}

@@ -1,8 +1,7 @@
-package groups
+package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -10,7 +9,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -57,15 +57,9 @@ type Group struct {
 	checkpointed
 }
 
-// Client identifies the program of a member.
-type Client struct {
-	Address string `json:"address,omitempty"`     // of its connection, also if that is to another broker
-	Name    string `json:"client_name,omitempty"` // from CONNECT
-}
-
 // session is the connection of a member.
 type session struct {
-	client            Client
+	client            answer.Client
 	timeout           time.Duration
 	joined, committed time.Time // committed is zero before the first commit
 }
@@ -130,51 +124,8 @@ func (g *Group) begin() {
 }
 
 // Limits of a session.
-const (
-	sessionDefault = 10 * time.Second
-	sessionMin     = time.Second
-	sessionMax     = time.Hour
-	// patternsMax limits the topics and patterns of one member.
-	patternsMax = 1000
-	// membersMax limits the members of one group.
-	membersMax = 10_000
-)
-
-// JoinRequest describes a new member.
-type JoinRequest struct {
-	Patterns []string      // topics, which may have wildcards
-	ID       string        // of a member that may return; empty: a new one
-	Session  time.Duration // 0: the default
-	Client   Client
-}
-
-func (r *JoinRequest) check() *errcode.Error {
-	if r.Session == 0 {
-		r.Session = sessionDefault
-	}
-	switch {
-	case len(r.Patterns) == 0:
-		return errcode.New(errcode.BadArgs, "JOIN names no topic", "use JOIN <group> <topic|pattern>…")
-	case len(r.Patterns) > patternsMax:
-		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("JOIN names %d topics", len(r.Patterns)), fmt.Sprintf("name at most %d, or use a pattern", patternsMax))
-	case r.Session < sessionMin || r.Session > sessionMax:
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("session=%s is out of range", address.FormatDuration(r.Session)), "choose 1s to 1h")
-	case r.ID != "" && group.CheckMemberID(r.ID) != nil:
-		return group.CheckMemberID(r.ID)
-	}
-	for _, p := range r.Patterns {
-		if address.HasWildcard(p) {
-			if !address.ValidSubject(p) {
-				return errcode.New(errcode.BadName, fmt.Sprintf("pattern %.64q is not allowed", p), "use * for one token, and > at the end for one or more")
-			}
-			continue
-		}
-		if err := address.ValidTopic(p); err != nil {
-			return errcode.From(err, errcode.BadName)
-		}
-	}
-	return nil
-}
+// membersMax limits the members of one group.
+const membersMax = 10_000
 
 // Membership is one client's part in a group.
 type Membership struct {
@@ -184,8 +135,9 @@ type Membership struct {
 }
 
 // Join adds a client to a group, which is created if necessary. The client gets its first partitions after Start.
-func (c *Coordinator) Join(ctx context.Context, name string, r JoinRequest, m Member) (*Membership, group.Generation, *errcode.Error) {
-	if err := r.check(); err != nil {
+func (c *Coordinator) Join(ctx context.Context, r request.Join, from answer.Client, m Member) (*Membership, group.Generation, *errcode.Error) {
+	name := r.Group
+	if err := r.Check(); err != nil {
 		return nil, 0, err
 	}
 	if err := group.CheckName(name); err != nil {
@@ -208,22 +160,22 @@ func (c *Coordinator) Join(ctx context.Context, name string, r JoinRequest, m Me
 	case len(g.members) >= membersMax:
 		return nil, 0, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", name, len(g.members)), "use another group")
 	}
-	static := r.ID != ""
+	static := r.Member != ""
 	if !static {
-		r.ID = "m-" + datadir.RandomID()[:12]
+		r.Member = "m-" + datadir.RandomID()[:12]
 	}
 	if g.members == nil {
 		g.members, g.sessions, g.patterns = make(map[string]Member), make(map[string]*session), make(map[string][]string)
 	}
 	g.forgetPatternsLocked()
-	if old := g.members[r.ID]; old != nil {
-		old.Fence(name, "another client has joined with the member id "+r.ID)
+	if old := g.members[r.Member]; old != nil {
+		old.Fence(name, "another client has joined with the member id "+r.Member)
 	}
-	effects, _ := g.state.Step(time.Now(), group.Join{Member: r.ID, Static: static, Patterns: r.Patterns, Session: r.Session}) // cannot fail
-	g.members[r.ID], g.sessions[r.ID], g.patterns[r.ID], g.stale = nil, &session{r.Client, r.Session, time.Now(), time.Time{}}, r.Patterns, true
+	effects, _ := g.state.Step(time.Now(), group.Join{Member: r.Member, Static: static, Patterns: r.Patterns, Session: r.Session}) // cannot fail
+	g.members[r.Member], g.sessions[r.Member], g.patterns[r.Member], g.stale = nil, &session{from, r.Session, time.Now(), time.Time{}}, r.Patterns, true
 	g.runLocked(effects)
-	g.members[r.ID] = m
-	return &Membership{group: g, member: m, ID: r.ID}, g.state.Generation(), nil
+	g.members[r.Member] = m
+	return &Membership{group: g, member: m, ID: r.Member}, g.state.Generation(), nil
 }
 
 // forgetPatternsLocked forgets the topics of members that have left. They were kept until the next member joins.
@@ -249,33 +201,14 @@ func (m *Membership) step(e group.Event) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.members[m.ID] != m.member {
-		return m.errGone()
+		return group.ErrGone(m.group.meta.Name)
 	}
 	effects, err := g.state.Step(time.Now(), e)
 	if err != nil {
-		return m.refused(err)
+		return g.state.Refusal(g.meta.Name, err)
 	}
 	g.runLocked(effects)
 	return nil
-}
-
-func (m *Membership) errGone() *errcode.Error {
-	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("this connection is no member of group %s any more", m.group.meta.Name), "join again")
-}
-
-func (m *Membership) refused(err error) *errcode.Error {
-	name := m.group.meta.Name
-	var at *group.PositionError
-	if !errors.As(err, &at) {
-		return m.errGone()
-	}
-	addr := address.AppendAddress(nil, at.Position.Topic, at.Position.ID, at.Position.Next)
-	if errors.Is(err, group.ErrBackwards) {
-		next, _ := m.group.state.Next(at.Position.Partition)
-		return errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s is before the position %d of group %s", addr, next, name), "commit higher offsets; GROUP SEEK moves back")
-	}
-	return errcode.New(errcode.StaleGeneration, fmt.Sprintf("%s is not owned by this member of group %s in that generation", addr, name),
-		"commit only partitions that were assigned and not revoked, with the generation of the newest event")
 }
 
 // Accept confirms that the member no longer reads the partitions that were revoked up to a generation.
@@ -295,7 +228,7 @@ func (m *Membership) end(e group.Event) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.members[m.ID] != m.member {
-		return m.errGone()
+		return group.ErrGone(m.group.meta.Name)
 	}
 	effects, err := g.state.Step(time.Now(), e)
 	g.removeLocked(m.ID)
@@ -328,7 +261,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.members[m.ID] != m.member {
-		done(m.errGone())
+		done(group.ErrGone(m.group.meta.Name))
 		return
 	}
 	for _, p := range positions {
@@ -341,7 +274,7 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 		}
 	}
 	if _, err := g.state.Step(time.Now(), group.Commit{Member: m.ID, Generation: generation, Positions: positions}); err != nil {
-		done(m.refused(err))
+		done(g.state.Refusal(g.meta.Name, err))
 		return
 	}
 	g.sessions[m.ID].committed = time.Now()

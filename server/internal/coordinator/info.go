@@ -1,95 +1,20 @@
-package groups
+package coordinator
 
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
-
-// List lists groups by name.
-type List struct {
-	Groups []Summary `json:"groups"`
-}
-
-// Summary describes a group in a list.
-type Summary struct {
-	Name       string `json:"name"`
-	ID         string `json:"id"`
-	Generation int64  `json:"generation"`
-	Members    int    `json:"members"`
-	Partitions int    `json:"partitions"`         // with a position
-	Lag        int64  `json:"lag"`                // records
-	GivenUp    int64  `json:"given_up,omitempty"` // as in RecordsInfo
-	Skipped    int64  `json:"skipped,omitempty"`  // as in PartitionLag, in all partitions
-}
-
-// Info describes a group.
-type Info struct {
-	Summary
-	Settings map[string]string `json:"settings"`
-	Settled  bool              `json:"settled"`           // every partition has the owner that it should have
-	Records  *RecordsInfo      `json:"records,omitempty"` // with queue subscriptions
-	Details  []MemberInfo      `json:"member_list"`
-}
-
-// RecordsInfo describes what queue subscriptions have received.
-type RecordsInfo struct {
-	InFlight        int    `json:"in_flight"`
-	Delayed         int    `json:"delayed"`                     // will be delivered again later
-	Lost            int64  `json:"lost"`                        // at most so many records were sent to members that died, and not received
-	GivenUp         int64  `json:"given_up"`                    // records that have failed too often
-	StaleAcks       int64  `json:"stale_acks"`                  // acknowledgements that came too late, since the start of the server
-	DeadLetterError string `json:"dead_letter_error,omitempty"` // why dead letters wait to be stored
-
-	LastGivenUp time.Time `json:"last_given_up,omitzero"`
-}
-
-// MemberInfo describes a member.
-type MemberInfo struct {
-	ID         string   `json:"id"`
-	Connected  bool     `json:"connected"`
-	Topics     []string `json:"topics"`
-	Partitions int      `json:"partitions"`
-	InFlight   int      `json:"in_flight,omitempty"` // records
-	Client
-	LastCommit  time.Time `json:"last_commit,omitzero"`   // or acknowledgement
-	IdleSeconds float64   `json:"idle_seconds,omitempty"` // since then, or since it has joined
-}
-
-// Lag describes how far a group is behind.
-type Lag struct {
-	Name       string         `json:"name"`
-	Lag        int64          `json:"lag"`                   // records
-	LagSeconds float64        `json:"lag_seconds"`           // age of the oldest record that was not committed
-	Members    []MemberInfo   `json:"member_list,omitempty"` // with share=records, where partitions have no owners
-	Partitions []PartitionLag `json:"partitions"`
-}
-
-// PartitionLag describes one partition of a group. Unknown offsets are -1.
-type PartitionLag struct {
-	Topic         string        `json:"topic"`
-	Partition     partition.ID  `json:"partition"`
-	Member        string        `json:"member"` // empty: none
-	Offset        record.Offset `json:"offset"` // the next one that the group reads
-	LogStart      record.Offset `json:"log_start"`
-	HighWatermark record.Offset `json:"high_watermark"`
-	Lag           int64         `json:"lag"`
-	LagSeconds    float64       `json:"lag_seconds"`
-	Skipped       int64         `json:"skipped"`        // records that were deleted before the group read them
-	Done          int64         `json:"done,omitempty"` // records behind the offset that are done, with share=records
-	Error         errcode.Code  `json:"error,omitempty"`
-}
 
 // GivenUp returns how many records each group has given up, if any. It reads no log.
 func (c *Coordinator) GivenUp() map[string]int64 {
@@ -104,21 +29,20 @@ func (c *Coordinator) GivenUp() map[string]int64 {
 	return counts
 }
 
-// List returns all groups.
-func (c *Coordinator) List(ctx context.Context) (List, *errcode.Error) {
-	list := List{Groups: []Summary{}}
-	if err := c.wait(ctx); err != nil {
-		return list, err
+// List returns the groups by name.
+func (c *Coordinator) List(ctx context.Context) (list []answer.Summary, _ *errcode.Error) {
+	if err := c.Wait(ctx); err != nil {
+		return nil, err
 	}
 	all := c.all()
 	c.refreshLogs(ctx, all...)
 	for _, g := range all {
-		list.Groups = append(list.Groups, g.summary(ctx))
+		list = append(list, g.summary(ctx))
 	}
 	return list, nil
 }
 
-func (g *Group) summary(ctx context.Context) Summary {
+func (g *Group) summary(ctx context.Context) answer.Summary {
 	g.mu.Lock()
 	s := g.summaryLocked()
 	g.mu.Unlock()
@@ -127,7 +51,7 @@ func (g *Group) summary(ctx context.Context) Summary {
 }
 
 // filterLag corrects the lag in the summary of a group that gets only some subjects.
-func (g *Group) filterLag(ctx context.Context, s *Summary) {
+func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 	g.mu.Lock()
 	filtered := g.set.Records.Filter != ""
 	g.mu.Unlock()
@@ -138,8 +62,12 @@ func (g *Group) filterLag(ctx context.Context, s *Summary) {
 	}
 }
 
-func (g *Group) summaryLocked() Summary {
-	s := Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: int64(g.state.Generation()), Members: len(g.members)}
+func (g *Group) summaryLocked() answer.Summary {
+	s := answer.Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: int64(g.state.Generation()), Members: len(g.members)}
+	if b := g.coordinator.broker; b.InCluster() {
+		id := b.ID()
+		s.Broker, s.Home = &id, g.coordinator.address()
+	}
 	for _, p := range g.state.Positions() {
 		lag, _ := g.partitionLag(p)
 		s.Partitions++
@@ -152,14 +80,14 @@ func (g *Group) summaryLocked() Summary {
 }
 
 // Info returns one group with its members.
-func (c *Coordinator) Info(ctx context.Context, name string) (Info, *errcode.Error) {
+func (c *Coordinator) Info(ctx context.Context, name string) (answer.Group, *errcode.Error) {
 	g, err := c.find(ctx, name)
 	if err != nil {
-		return Info{}, err
+		return answer.Group{}, err
 	}
 	c.refreshLogs(ctx, g)
 	g.mu.Lock()
-	info := Info{Summary: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, Details: g.membersLocked()}
+	info := answer.Group{Summary: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, Details: g.membersLocked()}
 	if g.share != nil {
 		info.Records = g.share.infoLocked()
 	}
@@ -168,21 +96,10 @@ func (c *Coordinator) Info(ctx context.Context, name string) (Info, *errcode.Err
 	return info, nil
 }
 
-func (g *Group) membersLocked() []MemberInfo {
-	all := []MemberInfo{}
-	owned := make(map[string]int)
-	for _, p := range g.state.Positions() {
-		owned[g.state.Owner(p.Partition)]++
-	}
-	ids := slices.Collect(maps.Keys(g.members))
-	for _, m := range g.state.StaticMembers() {
-		if g.members[m.ID] == nil {
-			ids = append(ids, m.ID)
-		}
-	}
-	slices.Sort(ids)
-	for _, id := range ids {
-		one := MemberInfo{ID: id, Connected: g.members[id] != nil, Topics: g.patterns[id], Partitions: owned[id]}
+func (g *Group) membersLocked() []answer.MemberInfo {
+	all := answer.Members(g.state, g.members, g.patterns)
+	for i := range all {
+		one, id := &all[i], all[i].ID
 		if m, ok := g.members[id].(*Consumer); ok {
 			one.InFlight, one.LastCommit = g.share.members.InFlight(m.id), g.share.members.FinishedAt(m.id)
 		}
@@ -191,21 +108,20 @@ func (g *Group) membersLocked() []MemberInfo {
 			one.IdleSeconds = time.Since(cmp.Or(one.LastCommit, s.joined)).Round(time.Millisecond).Seconds()
 			one.LastCommit = one.LastCommit.UTC().Truncate(time.Millisecond)
 		}
-		all = append(all, one)
 	}
 	return all
 }
 
 // Lag returns how far a group is behind in each partition.
-func (c *Coordinator) Lag(ctx context.Context, name string) (Lag, *errcode.Error) {
+func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcode.Error) {
 	g, err := c.find(ctx, name)
 	if err != nil {
-		return Lag{}, err
+		return answer.Lag{}, err
 	}
 	c.refreshLogs(ctx, g)
 	g.mu.Lock()
 	positions := g.state.Positions()
-	all := Lag{Name: name, Partitions: make([]PartitionLag, 0, len(positions))}
+	all := answer.Lag{Name: name, Partitions: make([]answer.PartitionLag, 0, len(positions))}
 	parts := make([]*commitlog.Partition, 0, len(positions))
 	for _, p := range positions {
 		lag, part := g.partitionLag(p)
@@ -233,7 +149,7 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (Lag, *errcode.Error
 
 // countFiltered corrects the lag of a group that gets only some subjects. For all groups, it returns the offset of the
 // oldest record that is not done.
-func (g *Group) countFiltered(ctx context.Context, lag *PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
+func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
 	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
 	patterns := g.set.Records.Patterns()
@@ -298,7 +214,7 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 }
 
 // partitionLag compares a position with the extent of the partition, which it returns if it is open.
-func (g *Group) partitionLag(p group.StoredPosition) (PartitionLag, *commitlog.Partition) {
+func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
 	t := g.coordinator.broker.Lookup([]byte(p.Topic))
 	exists := t != nil && t.Meta.ID == p.TopicID && int32(p.ID) < t.Meta.Partitions
 	if exists {
@@ -307,7 +223,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (PartitionLag, *commitlog.P
 			p = g.state.Stored(p.Partition)
 		}
 	}
-	lag := PartitionLag{
+	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: g.state.Owner(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
 	if g.share != nil {

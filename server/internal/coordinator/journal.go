@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -20,7 +21,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/setting"
 )
 
 // topicName is the internal topic with the state of all groups.
@@ -35,7 +35,7 @@ const (
 	entryBytesMax = 32 << 20
 )
 
-// journal stores the state of all groups in the topic __groups.
+// journal stores the state of a coordinator's groups in their partition of __groups.
 type journal struct {
 	coordinator *Coordinator
 	timeout     time.Duration // how long an entry may wait for replicas
@@ -88,11 +88,11 @@ func (j *journal) partition(ctx context.Context) (*commitlog.Partition, error) {
 	if j.part != nil && j.coordinator.Runs() { // before, another broker may have replaced the topic
 		return j.part, nil
 	}
-	t, err := j.coordinator.broker.InternalTopic(ctx, topicName, settings())
+	t, err := j.coordinator.broker.EnsureGroups(ctx, j.coordinator.home.ID(), TopicSettings())
 	if err != nil {
 		return nil, fmt.Errorf("open topic %s: %w", topicName, err)
 	}
-	p, fault := t.Partition(0)
+	p, fault := t.Partition(j.coordinator.home.ID())
 	switch {
 	case fault == nil:
 	case t.Set.Replicas > 1, fault.Code == errcode.MetadataUnavailable: // the log may be intact, here or elsewhere
@@ -104,18 +104,32 @@ func (j *journal) partition(ctx context.Context) (*commitlog.Partition, error) {
 	return p, nil
 }
 
-func settings() setting.Topic {
+// TopicSettings returns the settings with which __groups is created.
+func TopicSettings() setting.Topic {
 	set := setting.Defaults()
 	set.RetentionTime, set.RetentionBytes, set.SegmentBytes, set.MessageBytes = 0, -1, snapshotBytes, entryBytesMax
 	return set
 }
 
-// renew replaces the log by an empty one.
+// hasSiblings reports whether __groups has several partitions.
+func (j *journal) hasSiblings() bool {
+	t := j.coordinator.broker.LookupGroups()
+	return t != nil && t.Meta.Partitions > 1
+}
+
+// renew replaces the log by an empty one. The partitions of other homes stay, so with several the log must be open.
 func (j *journal) renew(ctx context.Context) error {
+	if j.hasSiblings() {
+		p, err := j.partition(ctx)
+		if err == nil {
+			_, err = j.coordinator.broker.Trim(ctx, p, p.HighWatermark())
+		}
+		return err
+	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.part = nil
-	_, err := j.coordinator.broker.RenewInternalTopic(ctx, topicName, settings())
+	_, err := j.coordinator.broker.RenewInternalTopic(ctx, topicName, TopicSettings())
 	return err
 }
 

@@ -1,9 +1,10 @@
-package groups
+package coordinator
 
 import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
@@ -33,7 +34,7 @@ type tenure struct {
 func (s *sharing) joinLocked(m *Consumer) {
 	g := s.group
 	m.tenure = tenure{owns: true}
-	effects, _ := g.state.Step(time.Now(), group.Join{Member: m.memberID, Patterns: g.patterns[m.memberID], Session: sessionDefault}) // cannot fail
+	effects, _ := g.state.Step(time.Now(), group.Join{Member: m.memberID, Patterns: g.patterns[m.memberID], Session: request.SessionDefault}) // cannot fail
 	g.runLocked(effects)
 	g.scheduleLocked(0)
 }

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -17,9 +18,24 @@ import (
 
 // Reading is how far a group has read a partition. It has acknowledged the records in Done that Patterns select.
 type Reading struct {
+	Group    string          // its id
 	Done     group.Ranges    // empty if the group has no position yet
 	Patterns []string        // nil: all subjects
 	Open     []record.Offset // with Patterns: records that were read and are not done, also under an earlier filter
+}
+
+// Reads reports whether a group may read a topic. It is cheaper than Readings, and needs no open log.
+func (c *Coordinator) Reads(t *broker.Topic) bool {
+	return c.unserved.Load() || slices.ContainsFunc(c.all(), func(g *Group) bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		for id := range partition.ID(t.Meta.Partitions) {
+			if g.state.HasPosition(group.Partition{Topic: t.Meta.Name, ID: id}, t.Meta.ID) {
+				return true
+			}
+		}
+		return g.readsLocked(t.Meta.Name)
+	})
 }
 
 // Readings returns one Reading for each group that reads a partition. It returns false unless all groups and their
@@ -49,7 +65,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	if !begun && !g.readsLocked(at.Topic) {
 		return nil, true
 	}
-	r := &Reading{Patterns: g.set.Records.Patterns()}
+	r := &Reading{Group: g.meta.ID, Patterns: g.set.Records.Patterns()}
 	if !begun {
 		return r, true
 	}
@@ -92,10 +108,10 @@ func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartiti
 // report finished records as skipped when these are deleted.
 //
 // A full disk is no error, because the trim may be needed to make room.
-func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, log *commitlog.Partition, finished record.Offset) *errcode.Error {
+func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id partition.ID, finished record.Offset) *errcode.Error {
 	for _, g := range c.all() {
 		g.mu.Lock()
-		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}); p != nil {
+		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: id}); p != nil {
 			if g.set.Records.Filter != "" && p.records.Next() < finished {
 				p.records.Pass(finished, false)
 				p.changed = true
@@ -119,16 +135,24 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, log *com
 	return nil
 }
 
-// readersChange calls Streams.ReadersChange for each topic.
+// readersChange calls Streams.ReadersChange for each topic, at the broker that runs its stream.
 func (c *Coordinator) readersChange(ctx context.Context, topics ...string) *errcode.Error {
-	if to := c.streams.Load(); to != nil {
-		for _, topic := range topics {
-			if err := (*to).ReadersChange(ctx, topic); err != nil {
-				return err
-			}
+	for _, topic := range topics {
+		if err := c.home.ReadersChange(ctx, topic); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// ReadersChange calls the method of Streams for a stream of this home.
+func (c *Coordinator) ReadersChange(ctx context.Context, topic string) *errcode.Error {
+	err := c.Wait(ctx)
+	to := c.streams.Load()
+	if err != nil || to == nil {
+		return err
+	}
+	return (*to).ReadersChange(ctx, topic)
 }
 
 // topicsRead returns the topics in which the group has positions.

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
@@ -32,7 +31,7 @@ func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	cancel()
 	topic := &broker.Topic{}
 	topic.Meta.Name, topic.Meta.ID = "jobs", "1"
-	if c.PrepareTrim(ctx, topic, &commitlog.Partition{}, 3) == nil {
+	if c.PrepareTrim(ctx, topic, 0, 3) == nil {
 		t.Error("the trim is allowed before the acknowledgements are stored")
 	}
 	if len(c.journal.queue) == 0 || !strings.Contains(string(c.journal.queue[0].record.Value), `"next":3`) {

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -7,47 +7,26 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// SeekRequest says where a group continues.
-type SeekRequest struct {
-	To     []address.Address // each with a position, and a partition or all of the topic
-	From   string            // a group whose positions are taken; empty: none
-	DryRun bool              // change nothing
-	Force  bool              // although the group has members
-	NowMS  int64             // the time to which relative positions refer
-}
-
-// Moves lists the positions that a seek changes.
-type Moves struct {
-	Group  string `json:"group"`
-	DryRun bool   `json:"dry_run"`
-	Moves  []Move `json:"moves"`
-}
-
-// Move is the change of one position.
-type Move struct {
-	Topic     string        `json:"topic"`
-	Partition partition.ID  `json:"partition"`
-	From      record.Offset `json:"from"` // -1: the group had no position
-	To        record.Offset `json:"to"`
-}
-
-// Seek moves positions of a group and returns the old and new ones. It is stored when Seek returns.
-func (c *Coordinator) Seek(ctx context.Context, name string, r SeekRequest) (Moves, *errcode.Error) {
-	moves := Moves{Group: name, DryRun: r.DryRun, Moves: []Move{}}
+// Seek moves positions of a group and returns the old and new ones. It is stored when Seek returns. Relative
+// positions refer to nowMS.
+func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (answer.Moves, *errcode.Error) {
+	name := r.Name
+	moves := answer.Moves{Group: name, DryRun: r.DryRun, Moves: []answer.Move{}}
 	g, fault := c.find(ctx, name)
 	if fault != nil {
 		return moves, fault
 	}
 	ids := make(map[string]string)
-	to, fault := c.resolve(ctx, r, ids)
+	to, fault := c.resolve(ctx, r, nowMS, ids)
 	if fault != nil {
 		return moves, fault
 	}
@@ -61,7 +40,7 @@ func (c *Coordinator) Seek(ctx context.Context, name string, r SeekRequest) (Mov
 		if !ok {
 			from = -1
 		}
-		moves.Moves = append(moves.Moves, Move{p.Topic, p.ID, from, p.Next})
+		moves.Moves = append(moves.Moves, answer.Move{Topic: p.Topic, Partition: p.ID, From: from, To: p.Next})
 	}
 	if r.DryRun {
 		g.mu.Unlock()
@@ -132,16 +111,14 @@ func (g *Group) checkSeek(to []group.Position, copied bool) ([]group.Position, *
 }
 
 // resolve returns the new positions, and the ids of their topics.
-func (c *Coordinator) resolve(ctx context.Context, r SeekRequest, ids map[string]string) ([]group.Position, *errcode.Error) {
+func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, ids map[string]string) ([]group.Position, *errcode.Error) {
 	var to []group.Position
 	if r.From != "" {
-		other, err := c.find(ctx, r.From)
+		other, err := c.home.PositionsOf(ctx, r.From)
 		if err != nil {
 			return nil, err
 		}
-		other.mu.Lock()
-		defer other.mu.Unlock()
-		for _, p := range other.state.Positions() {
+		for _, p := range other {
 			to, ids[p.Topic] = append(to, p.Position), p.TopicID
 		}
 		return to, nil
@@ -162,7 +139,7 @@ func (c *Coordinator) resolve(ctx context.Context, r SeekRequest, ids map[string
 			if err != nil {
 				return nil, err
 			}
-			next, err := cursor.Seek(ctx, p, addr.Position, address.Earliest, r.NowMS)
+			next, err := cursor.Seek(ctx, p, addr.Position, address.Earliest, nowMS)
 			if err != nil {
 				return nil, err
 			}
@@ -173,31 +150,24 @@ func (c *Coordinator) resolve(ctx context.Context, r SeekRequest, ids map[string
 }
 
 // Positions returns the positions of a group in a topic, or in all topics if topic is empty.
-func (c *Coordinator) Positions(ctx context.Context, name, topic string) (Positions, *errcode.Error) {
-	all := Positions{Group: name, Partitions: []PartitionPosition{}}
+func (c *Coordinator) Positions(ctx context.Context, name, topic string) (answer.Positions, *errcode.Error) {
+	all := answer.Positions{Group: name, Partitions: []answer.PartitionPosition{}}
+	stored, err := c.StoredPositions(ctx, name)
+	for _, p := range stored {
+		if topic == "" || p.Topic == topic {
+			all.Partitions = append(all.Partitions, answer.PartitionPosition{Topic: p.Topic, Partition: p.ID, Offset: p.Next})
+		}
+	}
+	return all, err
+}
+
+// StoredPositions returns all positions of a group.
+func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
 	g, err := c.find(ctx, name)
 	if err != nil {
-		return all, err
+		return nil, err
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, p := range g.state.Positions() {
-		if topic == "" || p.Topic == topic {
-			all.Partitions = append(all.Partitions, PartitionPosition{p.Topic, p.ID, p.Next})
-		}
-	}
-	return all, nil
-}
-
-// Positions are the committed positions of a group.
-type Positions struct {
-	Group      string              `json:"group"`
-	Partitions []PartitionPosition `json:"partitions"`
-}
-
-// PartitionPosition is the next offset that a group reads in a partition.
-type PartitionPosition struct {
-	Topic     string        `json:"topic"`
-	Partition partition.ID  `json:"partition"`
-	Offset    record.Offset `json:"offset"`
+	return g.state.Positions(), nil
 }

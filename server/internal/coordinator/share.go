@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"cmp"
@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -195,7 +197,7 @@ type QueueRequest struct {
 	// Existing has the ids of the topics that existed when the client subscribed. Others that match are read from their
 	// first record.
 	Existing []string
-	Client   Client
+	Client   answer.Client
 }
 
 // Subscribe makes a queue subscription a member of its group, which is created if necessary. It gets records after
@@ -274,7 +276,7 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 		g.patterns = make(map[string][]string)
 	}
 	g.forgetPatternsLocked()
-	m.session = session{client: r.Client, timeout: sessionDefault, joined: time.Now()}
+	m.session = session{client: r.Client, timeout: request.SessionDefault, joined: time.Now()}
 	g.members[m.memberID], g.sessions[m.memberID], g.patterns[m.memberID] = m, &m.session, []string{r.Pattern}
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
@@ -530,8 +532,8 @@ func (m *Consumer) Idle(time.Time) time.Duration { return 0 }
 // Ping implements Member.
 func (m *Consumer) Ping() {}
 
-func (s *sharing) infoLocked() *RecordsInfo {
-	info := &RecordsInfo{Lost: s.lost, GivenUp: s.givenUp, StaleAcks: s.staleAcks}
+func (s *sharing) infoLocked() *answer.RecordsInfo {
+	info := &answer.RecordsInfo{Lost: s.lost, GivenUp: s.givenUp, StaleAcks: s.staleAcks}
 	if s.givenUpAt != 0 {
 		info.LastGivenUp = time.UnixMilli(s.givenUpAt).UTC()
 	}
@@ -547,7 +549,7 @@ func (s *sharing) infoLocked() *RecordsInfo {
 }
 
 // lagLocked sets the progress in one partition as it is now, which may not be stored yet.
-func (s *sharing) lagLocked(lag *PartitionLag) {
+func (s *sharing) lagLocked(lag *answer.PartitionLag) {
 	if p := s.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		lag.Offset, lag.Skipped, lag.Done = p.records.Position(), p.skipped+p.records.Skipped(), p.records.DoneAbove().Count()
 		lag.Lag = p.records.Revived()

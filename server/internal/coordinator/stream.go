@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -54,7 +55,7 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if !created {
 		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
 	}
-	if _, err = c.Seek(ctx, name, SeekRequest{To: start, NowMS: time.Now().UnixMilli()}); err != nil {
+	if _, err = c.Seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli()); err != nil {
 		_ = c.Delete(context.WithoutCancel(ctx), name, true) // else it would begin elsewhere
 	}
 	return err
@@ -89,7 +90,7 @@ func (c *Coordinator) StreamConsumers(ctx context.Context) ([]StreamConsumer, *e
 
 // Consumers returns the consumers of a topic by name.
 func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamConsumer, *errcode.Error) {
-	if err := c.wait(ctx); err != nil {
+	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
 	var all []StreamConsumer

@@ -1,4 +1,4 @@
-package groups
+package coordinator
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// term is the time in which one Coordinator runs the groups of a cluster. It lies within one leadership of __groups.
+// term is the time in which one Coordinator runs the groups of a home. It lies within one leadership of that partition.
 //
 // It also ends when the replicas do not confirm an entry. The broker may then have been replaced without notice, and
 // its state in memory may differ from the log. Retrying the entry was rejected, because such a broker would go on
@@ -35,20 +35,26 @@ var (
 	errShuttingDown = errcode.New(errcode.ShuttingDown, "the server is going down", "try again when it is back")
 	errUnconfirmed  = errcode.New(errcode.StorageUnknown, "the replicas of "+topicName+" have not confirmed the change", "it may or may not be stored; try again")
 	// errNoTerm means that the log of the groups is open, but this broker cannot write it now.
-	errNoTerm = errors.New(topicName + "/0 cannot be written")
+	errNoTerm = errors.New(topicName + " cannot be written")
 )
 
-// awaitRole returns when this broker has to run the groups: when it leads the topic with their state, or has no
-// cluster. It returns false if the coordinator is closed.
+// LeaderCheck is how often the leaders of __groups are looked up. It is a lookup in memory. A notification would need
+// the partition, which may not exist or be offline.
+const LeaderCheck = 100 * time.Millisecond
+
+// address names the partition with the state of the groups.
+func (c *Coordinator) address() string { return fmt.Sprintf("%s/%d", topicName, c.home.ID()) }
+
+// awaitRole returns when this broker has to run the groups: when it leads their home, or has no cluster. It returns
+// false if the coordinator is closed.
 func (c *Coordinator) awaitRole() bool {
 	for {
-		_, _, changed, _ := c.broker.ChangedTopics(0)
-		if leader, exists := c.broker.GroupsLeader(); exists && leader == c.broker.ID() || !c.broker.InCluster() {
+		leader, moved := c.home.Leader()
+		if leader == c.broker.ID() || !c.broker.InCluster() {
 			return true
 		}
 		select {
-		case <-changed:
-		case <-time.After(leaderCheck):
+		case <-moved:
 		case <-c.ctx.Done():
 			return false
 		}
@@ -99,11 +105,18 @@ func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error {
 	return errcode.Wrap(errcode.StorageUnavailable, err, "the consumer groups are not available: "+err.What, "try again")
 }
 
-// checkRole works like Confirm for a request that reads positions. It costs nothing while the broker is certainly
-// registered, because no other one is elected then.
+// checkRole works like Confirm for a request that reads positions. While the broker is certainly registered, it
+// asks the followers instead of writing an entry.
 func (c *Coordinator) checkRole(ctx context.Context) *errcode.Error {
-	if t := c.term.Load(); t != nil && c.Runs() && t.log.MayBeBehind() {
+	switch t := c.term.Load(); {
+	case t == nil || !c.Runs() || !t.log.IsReplicated():
+	case t.log.MayBeBehind():
 		return c.Confirm(ctx)
+	default:
+		fault := t.log.RefreshLeader(ctx)
+		if holds, _ := t.holds(); fault != nil || !holds {
+			return ErrMoved
+		}
 	}
 	return nil
 }
@@ -146,11 +159,11 @@ func (c *Coordinator) noteFailure(err *errcode.Error) {
 	}
 }
 
-// endTerm stops all work of a coordinator that runs the groups. It does not block; Role replaces the coordinator.
+// endTerm stops all work of a coordinator that runs the groups. It does not block; package roster replaces it.
 func (c *Coordinator) endTerm(reason error) {
 	if c.Runs() {
 		c.cancel(ErrMoved)
-		c.log.Info("this broker stops running the consumer groups", "reason", reason)
+		c.log.Info("this broker stops running the consumer groups", "partition", c.address(), "reason", reason)
 	}
 }
 
@@ -162,11 +175,15 @@ func (c *Coordinator) ended() *errcode.Error {
 	return errcode.From(context.Cause(c.ctx), errcode.ShuttingDown)
 }
 
-// Replaced returns a channel that is closed when the term has ended and Role.Current returns another coordinator.
+// Replaced returns a channel that is closed when the term has ended and the home has another coordinator.
 func (c *Coordinator) Replaced() <-chan struct{} { return c.replaced }
 
-// releaseMembers ends all memberships after the term, so that the clients join at the next coordinator.
-func (c *Coordinator) releaseMembers() {
+// Stopped returns a channel that is closed when the term has ended, and all its entries precede those of a later one.
+func (c *Coordinator) Stopped() <-chan struct{} { return c.journal.stopped }
+
+// Retire ends all memberships after the term, so that the clients join at the next coordinator, which must exist.
+func (c *Coordinator) Retire() {
+	close(c.replaced)
 	for _, g := range c.all() {
 		g.mu.Lock()
 		for _, m := range g.members {

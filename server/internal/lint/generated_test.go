@@ -13,37 +13,20 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
-
-// requireEnv, when set, turns "a tool is missing" from a skip into a failure.
-const requireEnv = "TRUNKLINE_TEST_REQUIRE"
-
-// needs gives a tool's path, and ends the test where it is not installed.
-func needs(t *testing.T, tool string) string {
-	t.Helper()
-	name, err := exec.LookPath(tool)
-	if err == nil {
-		return name
-	}
-	if os.Getenv(requireEnv) != "" {
-		t.Fatalf("%s is needed and not installed; make test installs it", tool)
-	}
-	t.Skipf("%s is not installed; make test installs it", tool)
-	return ""
-}
 
 // TestGeneratedCodeIsFresh makes all generated code anew, as make proto does, and compares.
 func TestGeneratedCodeIsFresh(t *testing.T) {
-	needs(t, "protoc")
-	needs(t, "make")
+	testenv.Long(t, "installs the generators of protoc")
+	testenv.Program(t, "protoc")
+	testenv.Program(t, "make")
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	out := t.TempDir()
 	if text, err := run(ctx, "proto-tools"); err != nil {
-		if os.Getenv(requireEnv) == "" {
-			t.Skipf("the generators of protoc cannot be installed: %v", err)
-		}
-		t.Fatalf("make proto-tools: %v\n%s", err, text)
+		testenv.Missing(t, "make proto-tools: %v\n%s", err, text)
 	}
 	if text, err := run(ctx, "proto", "PROTO_OUT="+out); err != nil {
 		t.Fatalf("make proto: %v\n%s", err, text)

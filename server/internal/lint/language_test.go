@@ -7,6 +7,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -27,6 +28,18 @@ var cited = regexp.MustCompile(`[A-Za-z][A-Za-z0-9_./-]*\.md\b`)
 func TestLanguage(t *testing.T) {
 	pages := markdown(t)
 	judge(t, []string{ruleLanguage, ruleWidth, ruleCited}, append(language(tree(t), pages), prose(pages)...))
+}
+
+// The pages for contributors name a source file by the end of its path.
+func TestSourceFilesOnThePagesExist(t *testing.T) {
+	pages, files := markdown(t), tree(t)
+	for _, page := range []string{"server/ARCHITECTURE.md", "CONTRIBUTING.md"} {
+		for _, m := range regexp.MustCompile("`([a-z_/]+\\.go)`").FindAllStringSubmatch(pages[page], -1) {
+			if !slices.ContainsFunc(files, func(s *source) bool { return strings.HasSuffix("/"+s.path, "/"+m[1]) }) {
+				t.Errorf("%s names %s, which does not exist", page, m[1])
+			}
+		}
+	}
 }
 
 // language finds habits in comments, one finding for each package with their number, and citations of missing pages. The

@@ -9,13 +9,15 @@ import (
 )
 
 const (
-	ruleLayer  = "a package imports what its row allows"
-	ruleRow    = "a package has a row in the table of layers"
-	ruleModule = "a module stays in the packages that are meant to know it"
-	rulePure   = "protocol is pure"
+	ruleLayer   = "a package imports what its row allows"
+	ruleRow     = "a package has a row in the table of layers"
+	ruleModule  = "a module stays in the packages that are meant to know it"
+	ruleService = "front ends reach topics and groups only through the service, which knows no text protocol"
+	rulePure    = "protocol is pure"
 )
 
-// layers says for each package which of ours it may import. An entry stands for itself and everything below it.
+// layers says for each package outside server/internal which of ours it may import. An entry stands for itself and
+// everything below it.
 var layers = map[string][]string{
 	"protocol/errcode":                 {},
 	"protocol/record":                  {},
@@ -28,7 +30,7 @@ var layers = map[string][]string{
 	"protocol/line":                    {"protocol/errcode", "protocol/record", "protocol/timestamp"},
 	"protocol/storeframe":              {"protocol/record"},
 	"protocol/natslib":                 {"protocol/errcode", "protocol/line"},
-	"protocol/jetstream":               {"protocol/errcode", "protocol/partition", "protocol/record"},
+	"protocol/jetstream":               {"protocol/errcode", "protocol/line", "protocol/partition", "protocol/record"},
 	"protocol/pluginpb/storage/v1":     {},
 	"protocol/pluginpb/partitioner/v1": {},
 	"protocol/pluginpb/metadata/v1":    {},
@@ -73,20 +75,27 @@ var layers = map[string][]string{
 	"plugins/storage/stream":       {"plugins/storage", "plugins/storage/logdir", "protocol"},
 	"plugins/host":                 {"plugins/internal/handshake"},
 	"plugins/sdk":                  {"plugins", "protocol"},
-	"plugins/sdk/examples/prefix":  {"plugins", "protocol"}, // a module of its own
+	"plugins/sdk/examples":         {},
+	"plugins/sdk/examples/prefix":  {"plugins", "protocol"},
 	"plugins/sdk/examples/onefile": {"plugins", "protocol"},
 	"plugins/sdk/examples/journal": {"plugins", "protocol"},
 	"plugins/sdk/plugintest":       {"plugins", "protocol"},
 
 	// Every package may import these.
-	"internal/backoff":   {},
-	"internal/buildinfo": {},
-	"internal/group":     {"protocol"},
-	"internal/sequence":  {"protocol"},
-	"internal/msgid":     {"protocol"},
-	"internal/reopen":    {},
-	"internal/replica":   {"protocol"},
-	"internal/typo":      {},
+	"internal/backoff":        {},
+	"internal/buildinfo":      {},
+	"internal/group":          {"protocol"},
+	"internal/sequence":       {"protocol"},
+	"internal/msgid":          {"protocol"},
+	"internal/placement":      {},
+	"internal/patience":       {},
+	"internal/reopen":         {},
+	"internal/request":        {"protocol"},
+	"internal/request/answer": {"protocol"},
+	"internal/replica":        {"protocol"},
+	"internal/testenv":        {},
+	"internal/setting":        {"protocol"},
+	"internal/typo":           {},
 
 	"clients/internal/scripted":    {},
 	"clients/go":                   {"protocol", "clients/internal", "clients/go/internal"},
@@ -111,62 +120,51 @@ var layers = map[string][]string{
 	"clients/cli/measure":          {"clients/go"},
 	"clients/cli/platform":         {},
 	"clients/cli/profile":          {},
-	"clients/cli/skeleton":         {},
+	"clients/cli/skeleton":         {"plugins/sdk/examples"},
 	"clients/cli/together":         {"clients/go"},
 	"clients/cli/failover":         {"clients/go"},
 	"clients/cli/topiccopy":        {"protocol", "clients/go", "clients/cli/failover"},
 
-	"server/internal/lint":              {},
-	"server/internal/program/config":    {"plugins/bridge", "protocol"},
-	"server/internal/datadir":           {"protocol"},
-	"server/internal/catalog/metacopy":  {"plugins/metadata", "server/internal/catalog", "server/internal/datadir"},
-	"server/internal/front/web":         {},
-	"server/internal/program/termlog":   {},
-	"server/internal/program/hangup":    {},
-	"server/internal/catalog":           {"plugins/metadata", "protocol"},
-	"server/internal/setting":           {"protocol"},
-	"server/internal/live":              {},
-	"server/internal/peer":              {"protocol", "server/internal/peer/peertest"},
-	"server/internal/peer/peertest":     {},
-	"server/internal/cluster/interest":  {"server/internal/live", "server/internal/peer"},
-	"server/internal/front/budget":      {},
-	"server/internal/service/waitlist":  {"server/internal/log/commitlog"},
-	"server/internal/log/dedup":         {"plugins/storage", "plugins/storage/logdir", "protocol"},
-	"server/internal/log/commitlog":     {"plugins/storage", "plugins/storage/logdir", "plugins/storage/stream", "protocol", "server/internal/log/dedup"},
-	"server/internal/front/text/outbox": {"protocol", "server/internal/front/budget", "server/internal/log/commitlog", "server/internal/live"},
-	"server/internal/front/text/echo":   {"protocol", "server/internal/log/commitlog"},
-	"server/internal/log/cursor":        {"plugins/storage", "plugins/storage/logdir", "protocol", "server/internal/log/commitlog"},
-	"server/internal/broker/pluginpool": {"plugins/host", "plugins/metadata", "plugins/metadata/metadatarpc", "plugins/partitioner", "plugins/partitioner/partitionerrpc",
-		"plugins/storage", "plugins/storage/logdir", "plugins/storage/storagerpc", "plugins/storage/stream", "protocol", "server/internal/catalog", "server/internal/datadir", "server/internal/log/commitlog"},
-	"server/internal/broker": {"plugins/metadata", "plugins/partitioner", "plugins/partitioner/partitionerrpc", "plugins/storage", "plugins/storage/logdir", "protocol",
-		"server/internal/catalog", "server/internal/log/commitlog", "server/internal/datadir", "server/internal/live", "server/internal/catalog/metacopy", "server/internal/broker/pluginpool", "server/internal/replication", "server/internal/setting", "server/internal/log/dedup"},
-	"server/internal/log/subjectindex": {"plugins/storage", "plugins/storage/logdir", "protocol", "server/internal/log/commitlog", "server/internal/log/cursor"},
-	"server/internal/taskset":          {},
-	"server/internal/coordinator": {"server/internal/taskset", "plugins/metadata", "plugins/storage/logdir", "protocol", "server/internal/broker", "server/internal/catalog", "server/internal/log/commitlog",
-		"server/internal/log/cursor", "server/internal/datadir", "server/internal/coordinator/deadletter", "server/internal/coordinator/entry", "server/internal/setting", "server/internal/log/subjectindex"},
-	"server/internal/coordinator/entry":      {"protocol", "server/internal/coordinator/deadletter"},
-	"server/internal/coordinator/deadletter": {"plugins/storage/logdir", "protocol", "server/internal/broker", "server/internal/log/commitlog", "server/internal/log/cursor", "server/internal/setting"},
-	"server/internal/cluster/remote":         {"plugins/storage", "plugins/storage/logdir", "plugins/storage/stream", "protocol", "server/internal/log/commitlog", "server/internal/peer"},
-	"server/internal/cluster": {"plugins/metadata", "plugins/storage", "protocol", "server/internal/broker", "server/internal/catalog", "server/internal/log/commitlog",
-		"server/internal/datadir", "server/internal/cluster/interest", "server/internal/live", "server/internal/catalog/metacopy", "server/internal/peer", "server/internal/cluster/remote", "server/internal/replication"},
-	"server/internal/replication": {"plugins/metadata", "plugins/storage", "plugins/storage/logdir", "protocol", "server/internal/catalog", "server/internal/log/commitlog",
-		"server/internal/datadir", "server/internal/peer"},
-	"server/internal/front/text/relay":  {"protocol", "server/internal/front/text/outbox"},
-	"server/internal/front/web/monitor": {"plugins/bridge", "plugins/host", "protocol", "server/internal/admin", "server/internal/broker", "server/internal/front/text", "server/internal/coordinator", "server/internal/front/jsapi"},
-	"server/internal/front/jsapi": {"protocol", "server/internal/admin", "server/internal/broker", "server/internal/catalog", "server/internal/log/commitlog", "server/internal/log/cursor", "server/internal/datadir",
-		"server/internal/coordinator/deadletter", "server/internal/coordinator", "server/internal/live", "server/internal/log/subjectindex", "server/internal/taskset"},
-	"server/internal/service/topiccursor": {"protocol", "server/internal/broker", "server/internal/log/cursor", "server/internal/log/commitlog"},
-	"server/internal/admin":               {"internal/group", "plugins/bridge", "plugins/storage/logdir", "protocol", "server/internal/broker", "server/internal/catalog", "server/internal/log/commitlog", "server/internal/log/cursor", "server/internal/coordinator", "server/internal/setting", "server/internal/log/subjectindex"},
-	"server/internal/front/text": {"plugins/bridge", "plugins/storage", "plugins/storage/logdir", "protocol", "server/internal/admin", "server/internal/broker", "server/internal/front/budget", "server/internal/log/cursor", "server/internal/front/text/echo", "server/internal/coordinator", "server/internal/front/jsapi", "server/internal/live", "server/internal/service/waitlist", "server/internal/log/commitlog", "server/internal/front/text/outbox", "server/internal/front/text/relay", "server/internal/log/subjectindex",
-		"server/internal/service/topiccursor", "server/internal/setting"},
-	"server":                  {"server/internal/program"},
-	"server/trunkline-server": {"server/internal/program"},
-	// It composes the server, and is the only one that names implementations.
-	"server/internal/program":     {"plugins", "protocol", "server/internal"},
+	"server":                      {"server/internal/program"},
+	"server/trunkline-server":     {"server/internal/program"},
 	"server/test/harness":         {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
 	"server/test/harness/kafkad":  {"server/test/harness"},
 	"server/test/harness/proxied": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/manual":  {},
 	"server/test/harness/natsd":   {"server/test/harness"},
+}
+
+// serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
+// those after it, the contracts of plugins and the protocol.
+var serverFolders = []string{
+	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "peer", "live", "datadir", "taskset", "lint",
+}
+
+// frontMay is what front ends may import of the server. The packages after the service only have the types of its handles:
+// with them, nothing can be found by its name.
+var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor"}
+
+// rowOf returns what a package may import.
+func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
+	const server = "server/internal/"
+	at := slices.IndexFunc(serverFolders, func(folder string) bool { return below(pkg, server+folder) })
+	if at < 0 {
+		row, ok = layers[pkg]
+		return row, ok
+	}
+	for _, folder := range serverFolders[at:] {
+		row = append(row, server+folder)
+	}
+	return append(row, "plugins", "protocol"), true
+}
+
+// bypassesService reports whether an import breaks the division between the front ends and the service.
+func bypassesService(pkg, imported string) bool {
+	if inServer, ok := strings.CutPrefix(imported, "server/internal/"); ok && below(pkg, "server/internal/front") {
+		return !slices.ContainsFunc(frontMay, func(may string) bool { return below(inServer, may) })
+	}
+	return below(pkg, "server/internal/front") && (below(imported, "plugins/storage") || below(imported, "plugins/metadata")) ||
+		below(pkg, "server/internal/service") && (imported == "protocol/line" || imported == "protocol/natslib")
 }
 
 // implementations are reached through their contract by everyone but who composes.
@@ -179,7 +177,7 @@ var implementations = []string{"plugins/storage/filelog", "plugins/storage/memor
 var knows = map[string][]string{
 	"github.com/spf13/viper":                {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":        {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
-	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper"},
+	"github.com/go-zookeeper":               {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},
 	"github.com/nats-io/nats.go":            {"plugins/bridge/nats", "server/test/harness/natsd"},
 	"github.com/nats-io/nats-server":        {"server/test/harness/natsd"},
 	"github.com/twmb/franz-go":              {},
@@ -197,7 +195,7 @@ var knows = map[string][]string{
 var impure = []string{"os", "os/exec", "net", "net/http", "log", "log/slog", "syscall", "path/filepath"}
 
 func TestLayers(t *testing.T) {
-	judge(t, []string{ruleLayer, ruleRow, ruleModule, rulePure}, imports(tree(t), layers))
+	judge(t, []string{ruleLayer, ruleRow, ruleModule, ruleService, rulePure}, imports(tree(t), layers))
 }
 
 func TestEveryRowHasAPackage(t *testing.T) {
@@ -219,7 +217,7 @@ func imports(files []*source, layers map[string][]string) []finding {
 	}
 	missing := map[string]bool{}
 	for _, s := range files {
-		row, ok := layers[s.pkg]
+		row, ok := rowOf(s.pkg, layers)
 		if !ok && !s.test && !missing[s.pkg] {
 			missing[s.pkg] = true
 			report(ruleRow, s.pkg, "it has none")
@@ -236,6 +234,8 @@ func imports(files []*source, layers map[string][]string) []finding {
 				if !testMay(s.pkg, ours) {
 					report(ruleLayer, s.path, "its test imports %s", ours)
 				}
+			case isOurs && bypassesService(s.pkg, ours):
+				report(ruleService, s.path, "it imports %s", ours)
 			case isOurs && ok && ours != s.pkg && !below(ours, "internal") && !slices.ContainsFunc(row, func(r string) bool { return below(ours, r) }):
 				report(ruleLayer, s.path, "it imports %s", ours)
 			case isOurs && s.pkg != "server/internal/program" && s.pkg != "plugins/sdk" && !s.test && slices.Contains(implementations, ours):

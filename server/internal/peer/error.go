@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"syscall"
 )
 
 // The kinds of RequestError.
@@ -32,6 +33,22 @@ func (e *RequestError) Error() string {
 }
 
 func (e *RequestError) Unwrap() []error { return []error{e.Kind, e.Reason} }
+
+// vacantError is the error of a connection to an address at which no server listens.
+type vacantError struct{ error }
+
+func (e vacantError) Unwrap() error { return e.error }
+
+// markVacant marks an error that has occurred before the first byte of the other side. A server always sends a line. A
+// proxy in front of a dead one accepts the connection and closes it, as does a process that is ending.
+func markVacant(err error) error {
+	for _, cause := range []error{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, io.EOF} {
+		if errors.Is(err, cause) {
+			return vacantError{err}
+		}
+	}
+	return err
+}
 
 // Reasons for the end of a connection.
 var (

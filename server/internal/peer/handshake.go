@@ -106,7 +106,7 @@ type handshake struct {
 func dial(address string, own Identity, broker int32, secret []byte) (*wire, error) {
 	nc, err := net.DialTimeout("tcp", address, dialTime)
 	if err != nil {
-		return nil, err
+		return nil, markVacant(err)
 	}
 	in := bufio.NewReaderSize(nc, lineMax)
 	if err := (&handshake{nc, in, own, secret}).greet(broker); err != nil {
@@ -120,8 +120,12 @@ func dial(address string, own Identity, broker int32, secret []byte) (*wire, err
 func (h *handshake) greet(broker int32) error {
 	_ = h.nc.SetDeadline(time.Now().Add(dialTime))
 	me := hello{Identity: h.own, Nonce: newNonce()}
-	if err := writeHello(h.nc, &me); err != nil {
-		return err
+	err := writeHello(h.nc, &me)
+	if err == nil {
+		_, err = h.in.Peek(1)
+	}
+	if err != nil {
+		return markVacant(err)
 	}
 	other, err := readHello(h.in)
 	switch {

@@ -65,19 +65,23 @@ var redialPauses = backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second,
 func (l *Link) run() {
 	tried := sync.OnceFunc(func() { close(l.tried) })
 	defer tried()
-	failures := 0
+	failures, broken := 0, false
 	for reported := ""; l.ctx.Err() == nil; {
 		w, err := dial(l.address, l.opt.Self(), l.broker, l.opt.Secret)
 		if err == nil {
 			l.log.Info("connected to broker")
 			err = l.serve(w, tried)
-			failures, reported = 0, ""
+			failures, reported, broken = 0, "", true
 		}
 		if l.ctx.Err() != nil {
 			return
 		}
 		l.setReason(err)
 		tried()
+		if _, vacant := errors.AsType[vacantError](err); vacant && broken {
+			broken = false
+			l.opt.Vacant(l)
+		}
 		if text := err.Error(); text != reported {
 			l.log.Warn("no connection to a broker; will retry", "err", err)
 			reported = text

@@ -23,6 +23,9 @@ type Options struct {
 	Event func(broker int32, m Message)
 	// Up is called when the connection of a link has begun, and Down when it has ended.
 	Up, Down func(l *Link)
+	// Vacant is called if nothing listens at the address of a link whose connection has ended. The process of the other
+	// broker has probably died. It is called once until the next connection.
+	Vacant func(l *Link)
 	// Joined is called before the first request of another broker, and Gone when its connection has ended.
 	Joined, Gone func(from *Peer)
 }
@@ -43,7 +46,7 @@ type Mesh struct {
 
 // New returns a mesh without connections.
 func New(o Options) *Mesh {
-	for _, f := range []*func(*Link){&o.Up, &o.Down} {
+	for _, f := range []*func(*Link){&o.Up, &o.Down, &o.Vacant} {
 		if *f == nil {
 			*f = func(*Link) {}
 		}

@@ -213,11 +213,11 @@ func (w *wire) writeAll() error {
 	}
 }
 
-// write fails when the other side accepts no byte for silenceMax.
+// write fails when the other side accepts no byte for SilenceMax.
 func (w *wire) write(out []byte) error {
 	defer func() { _ = w.nc.SetWriteDeadline(time.Time{}) }() // an expired one would stop tryWrite
 	for len(out) > 0 {
-		if err := w.nc.SetWriteDeadline(time.Now().Add(silenceMax)); err != nil {
+		if err := w.nc.SetWriteDeadline(time.Now().Add(SilenceMax)); err != nil {
 			return err
 		}
 		n, err := w.nc.Write(out[:min(len(out), 256<<10)])
@@ -289,10 +289,10 @@ func (w *wire) read() (Message, error) {
 	}
 }
 
-// readFull fills b. It fails when no byte arrives for silenceMax, so a large message may take longer.
+// readFull fills b. It fails when no byte arrives for SilenceMax, so a large message may take longer.
 func (w *wire) readFull(b []byte) error {
 	for len(b) > 0 {
-		if err := w.nc.SetReadDeadline(time.Now().Add(silenceMax)); err != nil {
+		if err := w.nc.SetReadDeadline(time.Now().Add(SilenceMax)); err != nil {
 			return err
 		}
 		n, err := w.in.Read(b)

@@ -27,9 +27,9 @@ var ErrRefused = errors.New("it refuses the connection")
 const (
 	// beatEvery is the time after which a side without other messages sends an empty one.
 	beatEvery = time.Second
-	// silenceMax is the time without any message after which a connection is given up. It is shorter than the default
+	// SilenceMax is the time without any message after which a connection is given up. It is shorter than the default
 	// time limit of a publish, so that publishers learn the outcome from the broker that they are connected to.
-	silenceMax = 5 * time.Second
+	SilenceMax = 5 * time.Second
 	// dialTime limits connecting and the handshake.
 	dialTime = 3 * time.Second
 )

@@ -191,7 +191,7 @@ func TestCloseEndsConnectionThatBegins(t *testing.T) {
 	close(closing)
 	select {
 	case <-closed:
-	case <-time.After(3 * silenceMax):
+	case <-time.After(3 * SilenceMax):
 		t.Error("Close does not return")
 		b.Cut()
 	}
@@ -355,7 +355,7 @@ func TestSilentBrokerIsGivenUp(t *testing.T) {
 	if _, err := link.Call(t.Context(), kindMute); !errors.Is(err, ErrBroken) {
 		t.Errorf("got %v", err)
 	}
-	if took := time.Since(begin); took > 2*silenceMax {
+	if took := time.Since(begin); took > 2*SilenceMax {
 		t.Errorf("it took %s", took)
 	}
 }
@@ -376,10 +376,31 @@ func TestSlowConnectionCarriesLargeMessage(t *testing.T) {
 	})
 }
 
-// slowReader reads one byte in less than silenceMax, and so 23 in more.
+// slowReader reads one byte in less than SilenceMax, and so 23 in more.
 type slowReader struct{ io.Reader }
 
 func (r *slowReader) Read(b []byte) (int, error) {
-	<-time.After(silenceMax / 2)
+	<-time.After(SilenceMax / 2)
 	return r.Reader.Read(b[:1])
+}
+
+func TestVacantFollowsOnlyABrokenConnectionToAClosedPort(t *testing.T) {
+	vacant, up := make(chan int32, 10), make(chan int32, 10)
+	a := start(t, 1, "secret", func(o *Options) {
+		o.Vacant, o.Up = func(l *Link) { vacant <- l.Broker() }, func(l *Link) { up <- l.Broker() }
+	})
+	b, never := start(t, 2, "secret", nil), start(t, 3, "secret", nil)
+	never.Shut()
+	a.Follow(map[int32]string{b.id: b.Address, never.id: never.Address})
+	<-a.Link(never.id).Tried()
+	<-up
+	b.Cut()
+	<-up
+	if len(vacant) > 0 {
+		t.Fatalf("broker %d is reported", <-vacant)
+	}
+	b.Shut()
+	if id := <-vacant; id != b.id {
+		t.Errorf("broker %d is reported", id)
+	}
 }

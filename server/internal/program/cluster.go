@@ -42,6 +42,7 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 		return nil, err
 	}
 	o.Data, o.Local, o.Secret, o.Software = data, local(data, o.Logger), secret, version
+	o.Rack = cfg.Cluster.Rack
 	o.Timing = replication.Timing{LagMax: cfg.ReplicaLagMax, Session: cfg.Zookeeper.Session, Publish: cfg.Limits.PublishTimeout}
 	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, "the store of the metadata plugin "+cfg.Metadata
 	if cfg.Metadata == config.MetadataZookeeper {

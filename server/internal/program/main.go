@@ -23,7 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/program/termlog"
 )
 
-// Exit codes of the server (user documentation: README).
+// Exit codes of the server. docs/configure.md lists them.
 const (
 	exitOK     = 0
 	exitFailed = 1 // port, lock, permissions, disk format
@@ -89,7 +89,7 @@ func run(args, env []string, stderr io.Writer) int {
 	}
 	// Without this, the server would end with its first log line after the reader of its log has closed the pipe.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	out := console.NewLines(stderr)
+	out := termlog.NewLines(stderr)
 	defer out.Close(logPatience)
 	p := program{cfg: cfg, source: source, level: new(slog.LevelVar), stderr: out, hups: hangup.Signals}
 	p.level.Set(cfg.Log.Level)
@@ -150,7 +150,7 @@ func newLogger(format string, level slog.Leveler, person bool, w io.Writer) *slo
 	}
 	switch format {
 	case "console":
-		return slog.New(console.New(w, level, person && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"))
+		return slog.New(termlog.New(w, level, person && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"))
 	case "text":
 		return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: utc}))
 	}

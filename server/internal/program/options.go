@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broker.Options {
@@ -27,16 +28,9 @@ func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broke
 	}
 }
 
-// creation and tuning return the settings that a reload may change.
+// creation returns the broker's settings that a reload may change.
 func creation(cfg config.Config) broker.Creation {
 	return broker.Creation{Auto: cfg.Topics.AutoCreate, Max: cfg.Topics.AutoCreateMax, Partitions: cfg.Topics.Partitions}
-}
-
-func tuning(cfg config.Config, log *slog.Logger) conn.Tuning {
-	return conn.Tuning{
-		Connections: connections(cfg, log), Pending: cfg.Limits.Pending, PendingTotal: cfg.Limits.PendingTotal, WriteDeadline: cfg.Limits.WriteDeadline,
-		AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Subscriptions: cfg.Limits.Subscriptions,
-	}
 }
 
 // metadataOptions say which metadata plugin is started, and how.
@@ -87,12 +81,18 @@ func connections(cfg config.Config, log *slog.Logger) int {
 	return room
 }
 
-func connOptions(cfg config.Config, data *datadir.Dir, b *broker.Broker, log *slog.Logger) conn.Options {
-	return conn.Options{
-		Broker: b, Tuning: tuning(cfg, log),
+func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *datadir.Dir) service.Options {
+	return service.Options{
+		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.LiveSubjects, PayloadMax: cfg.Limits.Payload,
+		Bridges: links.status, Logger: links.log,
+	}
+}
+
+func connOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) text.Options {
+	return text.Options{
 		Limits:  line.Limits{ControlLine: cfg.Limits.ControlLine, Payload: cfg.Limits.Payload},
-		Publish: cfg.Limits.PublishTimeout, Live: cfg.LiveSubjects, PingInterval: cfg.Limits.PingInterval,
-		Identity: conn.Identity{
+		Publish: cfg.Limits.PublishTimeout, PingInterval: cfg.Limits.PingInterval,
+		Identity: text.Identity{
 			ServerID: datadir.RandomID(), Name: fmt.Sprintf("trunkline-%d", data.BrokerID), Version: version,
 			Cluster: data.ClusterID, Broker: data.BrokerID, Advertise: cfg.Advertise,
 		},

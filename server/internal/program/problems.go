@@ -11,7 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 
 // reportProblems passes stalled bridges and given-up records to the broker until ctx ends. So a request for its health
 // waits neither for a bridge's process nor for a group.
-func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consumers *groups.Role) {
+func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consumers *roster.Roster) {
 	recent := rises{}
 	for tick := time.Tick(problemsPause); ; {
 		select {
@@ -32,7 +32,7 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consu
 		}
 		var stalled []string
 		counts := make(map[string]int64)
-		for name, n := range consumers.Current().GivenUp() {
+		for name, n := range consumers.GivenUp() {
 			counts["group "+name] = n
 		}
 		for _, link := range links.status(ctx) {

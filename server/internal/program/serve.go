@@ -18,15 +18,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
-	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -89,8 +85,8 @@ func (p *program) serve() (err error) {
 	}
 	if node != nil {
 		settings.Cluster, settings.Plugins.Admit, settings.Plugins.Guard = node, node.Admit, node.Guard
-		settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	}
+	settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	settings.ObserveWrite, settings.Plugins.ObserveSync = writes.Observe, writes.ObserveSync
 	settings.Snapshots = dedup.Dir(filepath.Join(data.Path, "dedup"))
 	b, err := broker.New(settings)
@@ -104,28 +100,28 @@ func (p *program) serve() (err error) {
 	if node != nil && !node.Joined() {
 		node = nil
 	}
-	subjects := subjectindex.NewSet(filepath.Join(data.Path, "index"), log)
-	defer subjects.Close()
-	subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
-	consumers := groups.NewRole(groups.Options{Broker: b, Subjects: subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
-	defer consumers.Close()
-	options := connOptions(cfg, data, b, log)
-	options.Groups, options.Subjects = consumers, subjects
+	links := &bridges{log: log, runDir: b.RunDir(), server: reachable(listener)}
+	options := connOptions(cfg, data, log)
+	options.Identity.HTTP = strings.TrimPrefix(httpAddr, "-")
 	if node != nil {
 		options.Peers = node
 	}
-	links := &bridges{log: log, runDir: b.RunDir(), server: reachable(listener)}
-	options.Bridges, options.Identity.HTTP = links.status, strings.TrimPrefix(httpAddr, "-")
-	s.clients = conn.NewServer(options)
+	services := serviceOptions(cfg, b, links, data)
+	if node != nil {
+		services.Balancer = node.Balancer(b)
+	}
+	s.layers = newLayers(cfg, data, services, options)
+	defer s.layers.close()
 	s.addPages(monitor.Source{
-		Broker: b, Clients: s.clients, Groups: consumers, Identity: options.Identity, Address: listener.Addr().String(), Start: begin, Writes: writes, Bridges: links.status, Logger: log,
+		Service: s.service, JetStream: s.jetStream, Clients: s.clients, Identity: options.Identity, Address: listener.Addr().String(), Start: begin, Writes: writes, Logger: log,
 	})
 	s.reload, s.settle = func() { p.reload(&s, b); links.apply(p.cfg.Bridges) }, b.EndChanges
 	if node != nil {
-		node.Start(b, s.clients, s.clients.LiveSubjects())
-		s.handOver = func(ctx context.Context) { consumers.Current().SaveDeliveries(); node.Replicas().Leave(ctx) }
+		node.Start(b, clusterClients{s.clients, s.jetStream}, s.router)
+		s.handOver = func(ctx context.Context) { s.groups.SaveDeliveries(); node.Replicas().Leave(ctx) }
 		defer node.Close()
 	}
+	defer s.streams.Close() // while the other brokers can be reached
 	s.serveClients()
 	if node != nil {
 		node.Register()
@@ -136,7 +132,7 @@ func (p *program) serve() (err error) {
 	var tasks sync.WaitGroup
 	calm, stop := context.WithCancel(ctx)
 	tasks.Go(func() { trimHeap(calm) })
-	tasks.Go(func() { reportProblems(calm, b, links, consumers) })
+	tasks.Go(func() { reportProblems(calm, b, links, s.groups) })
 	defer tasks.Wait()
 	defer stop()
 	s.health.is(func() error { return readiness(b) })
@@ -171,24 +167,6 @@ func (p *program) openData(ctx context.Context, signals <-chan os.Signal, s *ser
 	return data, err
 }
 
-// recordingTopics returns the topics that record subjects, with their open partitions that this broker leads.
-func recordingTopics(b *broker.Broker) []subjectindex.Topic {
-	var all []subjectindex.Topic
-	for _, t := range b.Topics() {
-		if !t.IsRecording() {
-			continue
-		}
-		found := subjectindex.Topic{ID: t.Meta.ID}
-		for id := range t.Meta.Partitions {
-			if p, _ := t.Open(partition.ID(id)); p != nil && !p.IsRemote() {
-				found.Partitions = append(found.Partitions, p)
-			}
-		}
-		all = append(all, found)
-	}
-	return all
-}
-
 // reload applies a changed configuration, either all of it or nothing. In the second case it logs the reason.
 func (p *program) reload(s *servers, b *broker.Broker) {
 	next, err := p.source.Read()
@@ -217,7 +195,7 @@ func (p *program) reload(s *servers, b *broker.Broker) {
 	p.level.Set(p.cfg.Log.Level)
 	s.lameDuck = p.cfg.Limits.LameDuck
 	b.Tune(creation(p.cfg))
-	s.clients.Tune(tuning(p.cfg, p.log))
+	s.tune(p.cfg, p.log)
 	for _, c := range next.Changes {
 		p.log.Info("configuration changed", "key", c.Key, "old", c.Old, "new", c.New)
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
@@ -87,7 +85,7 @@ func readiness(b *broker.Broker) error {
 	if err := b.Ready(); err != nil {
 		return err
 	}
-	var warnings httpd.Warnings
+	var warnings web.Warnings
 	for _, p := range b.Health().Problems {
 		warnings = append(warnings, p.What)
 	}
@@ -99,10 +97,10 @@ func readiness(b *broker.Broker) error {
 
 // servers holds everything that accepts connections.
 type servers struct {
-	clients  *conn.Server
+	*layers
 	listener net.Listener
 	web      net.Listener // nil: no HTTP
-	http     *httpd.Server
+	http     *web.Server
 	health   health
 	lameDuck config.LameDuck
 	reload   func()                    // reads the configuration again
@@ -126,7 +124,7 @@ func (s *servers) serveHTTP() {
 	if s.web == nil {
 		return
 	}
-	s.http = httpd.New(s.health.now)
+	s.http = web.New(s.health.now)
 	s.tasks.Go(func() error { s.fail(s.http.Serve(s.web)); return nil })
 }
 
@@ -135,9 +133,7 @@ func (s *servers) addPages(from monitor.Source) {
 	if s.http == nil {
 		return
 	}
-	for path, page := range map[string]http.HandlerFunc{
-		"/metrics": from.Metrics().ServeHTTP, "/varz": from.Varz, "/connz": from.Connz, "/subsz": from.Subsz, "/jsz": from.Jsz, "/healthz": from.Healthz,
-	} {
+	for path, page := range from.Pages() {
 		s.http.Handle(path, page)
 	}
 }

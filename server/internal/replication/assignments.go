@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,10 @@ const (
 	storeTime = 5 * time.Second
 	// storePause is the pause after such a call has failed.
 	storePause = 100 * time.Millisecond
+	// calmTime is how long the brokers keep the store busy after a change, with their copies of the metadata.
+	calmTime = 200 * time.Millisecond
+	// calmWaitMax limits the wait for that, because changes may never pause.
+	calmWaitMax = 2 * time.Second
 )
 
 // assignments is this broker's copy of the assignments in the metadata store, and writes changes of them.
@@ -30,6 +35,7 @@ type assignments struct {
 	mu      sync.Mutex
 	all     map[catalog.PartID]noted
 	changes uint64     // number of the newest change
+	noticed time.Time  // when that change has arrived
 	queue   []proposal // a few per partition at most, because each proposer waits for its last one
 }
 
@@ -79,12 +85,25 @@ func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 	s.mu.Lock()
 	isNew := a.Revision > s.all[id].Revision
 	if isNew {
-		s.changes++
+		s.changes, s.noticed = s.changes+1, time.Now()
 		s.all[id] = noted{a, s.changes}
 	}
 	s.mu.Unlock()
 	if isNew {
 		s.changed(id)
+	}
+}
+
+// awaitCalm waits until a change of a broker is likely to be stored quickly. It returns false if ctx ends before.
+func (s *assignments) awaitCalm(ctx context.Context, broker int32) bool {
+	calm := calmTime + calmTime/4*time.Duration(broker%4) // so that brokers take turns
+	for end := time.Now().Add(calmWaitMax); ; {
+		s.mu.Lock()
+		left := min(time.Until(s.noticed.Add(calm)), time.Until(end))
+		s.mu.Unlock()
+		if left <= 0 || !sleep(ctx, left) {
+			return ctx.Err() == nil
+		}
 	}
 }
 
@@ -115,6 +134,23 @@ func (s *assignments) load(ctx context.Context, store metadata.Store) (metadata.
 		return !exists && a.Revision <= revision
 	})
 	return revision, nil
+}
+
+// loadOne reads the assignment with a key, and reports whether there is one. After a conflict that is enough, because
+// the watch delivers the other changes meanwhile.
+func (s *assignments) loadOne(ctx context.Context, store metadata.Store, key string) bool {
+	if !strings.HasPrefix(key, catalog.PartsPrefix) {
+		return false
+	}
+	e, err := store.Get(ctx, key)
+	if err != nil {
+		return false
+	}
+	id, a, err := catalog.DecodePart(metadata.Event{Entry: e})
+	if err == nil {
+		s.note(id, a)
+	}
+	return err == nil
 }
 
 // watch follows the metadata store until ctx ends.
@@ -246,7 +282,11 @@ func (s *assignments) write(ctx context.Context, batch []proposal) (again []prop
 	}
 	isDone := func(p *proposal) bool { return !p.unknown }
 	unknown := errors.Is(err, metadata.ErrUnknown) || short.Err() != nil
-	if _, conflict := errors.AsType[*metadata.ConflictError](err); conflict {
+	conflict, isConflict := errors.AsType[*metadata.ConflictError](err)
+	switch {
+	case isConflict && s.loadOne(short, store, conflict.Key):
+		err, isDone = nil, func(*proposal) bool { return false }
+	case isConflict:
 		var brokers []catalog.Broker
 		if brokers, err = catalog.Brokers(short, store); err == nil { // first, so that the assignments are at least as new
 			_, err = s.load(ctx, store)

@@ -107,3 +107,16 @@ func TestCommitRefusesOnlyTheChangesOfAnOldIncarnation(t *testing.T) {
 		}
 	}
 }
+
+func TestConflictReadsOnlyItsAssignment(t *testing.T) {
+	s, store := startWriter(t, 3)
+	if err := catalog.ChangeParts(t.Context(), store, []catalog.PartChange{nextEpoch(s, 0, 2), nextEpoch(s, 2, 2)}); err != nil {
+		t.Fatal(err)
+	}
+	s.commit(t.Context(), nextEpoch(s, 0, 1), nextEpoch(s, 1, 1))
+	for partition, want := range []record.Epoch{1, 1, 0} { // no watch runs
+		if a, _ := s.get(catalog.PartID{TopicID: "a", Partition: partition}); a.Epoch != want {
+			t.Errorf("partition %d: %+v", partition, a)
+		}
+	}
+}

@@ -135,12 +135,15 @@ func (m *Manager) save() {
 	m.checkpoint.writing.Lock()
 	defer m.checkpoint.writing.Unlock()
 	if err := m.checkpoint.saveLocked(m.allParts()); err != nil {
+		m.due.save.Store(true)
 		m.log.Warn("high watermarks were not saved; will retry", "err", err)
 	}
 }
 
 func (m *Manager) saveRegularly(ctx context.Context) {
 	for sleep(ctx, saveEvery) {
-		m.save()
+		if m.due.save.Swap(false) { // each change of a high watermark leads to a tick
+			m.save()
+		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -24,6 +26,14 @@ import (
 //	| kind | epoch | offset | high watermark | log start | segment | data
 //	| 1    | 4     | 8      | 8              | 8         | 8       |
 //	+------+-------+--------+----------------+-----------+---------+-----------
+//
+// An answer with batches needs no epoch and offset, and has these fields in their place. The ages are those of the
+// segment, in seconds. Earlier versions send zeros and ignore the fields.
+//
+//	+-----------------+------------------------+-------------------------+
+//	| throttled bytes | age of the last record | age of the first record |
+//	| 4               | 4, below 2^31          | 4                       |
+//	+-----------------+------------------------+-------------------------+
 const (
 	topicIDBytes = 32
 	marksBytes   = 3 * 8
@@ -96,9 +106,17 @@ type reply struct {
 	epoch  record.Epoch
 	offset record.Offset
 	marks
+
+	// For replyRecords, in place of epoch and offset.
+	throttled int // bytes of the batches that count for the rate of moves
+	age       logdir.Age
 }
 
 func (r reply) encode() []byte {
+	if r.kind == replyRecords {
+		seconds := func(d time.Duration) record.Offset { return record.Offset(max(0, d/time.Second)) }
+		r.epoch, r.offset = record.Epoch(r.throttled), min(seconds(r.age.Last), math.MaxInt32)<<32|min(seconds(r.age.First), math.MaxUint32)
+	}
 	b := binary.BigEndian.AppendUint32(append(make([]byte, 0, replyBytes), byte(r.kind)), uint32(r.epoch))
 	return r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.offset)))
 }
@@ -107,7 +125,11 @@ func parseReply(b []byte) (r reply, data []byte, _ error) {
 	if len(b) < replyBytes || replyKind(b[0]) > replyRefused || offsetAt(b[5:]) < 0 {
 		return r, nil, fmt.Errorf("%w: an answer of %d bytes", errCodec, len(b))
 	}
-	return reply{replyKind(b[0]), epochAt(b[1:]), offsetAt(b[5:]), marksAt(b[13:])}, b[replyBytes:], nil
+	r = reply{kind: replyKind(b[0]), epoch: epochAt(b[1:]), offset: offsetAt(b[5:]), marks: marksAt(b[13:])}
+	if r.kind == replyRecords {
+		r.throttled, r.age = int(r.epoch), logdir.Age{First: time.Duration(uint32(r.offset)) * time.Second, Last: time.Duration(r.offset>>32) * time.Second}
+	}
+	return r, b[replyBytes:], nil
 }
 
 var errInsideBatch = errors.New("the log ends inside a batch of the leader")
@@ -135,7 +157,7 @@ func firstRun(batches []byte, from record.Offset) (logdir.Group, error) {
 			return g, errInsideBatch
 		}
 		if b.BaseOffset() != g.Next {
-			return g, fmt.Errorf("the leader's log continues at offset %d and not at %d; a log with gaps cannot be replicated until they are trimmed", b.BaseOffset(), g.Next)
+			return g, fmt.Errorf("the leader's log continues at offset %d and not at %d; a leader of an earlier version cannot replicate gaps", b.BaseOffset(), g.Next)
 		}
 		g.Bytes, g.Next, g.MaxTimestamp = batches[:len(g.Bytes)+size], b.NextOffset(), max(g.MaxTimestamp, b.MaxTimestamp())
 		rest = rest[size:]

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -46,7 +48,8 @@ func FuzzMessagesAreEncodedAsTheyWereParsed(f *testing.F) {
 	r := request{id: catalog.PartID{TopicID: strings.Repeat("a", topicIDBytes), Partition: 1}, incarnation: 2, marks: marks{3, 4, 5}}
 	r.Epoch, r.LastEpoch, r.Offset = 6, -1, 7
 	f.Add(r.encode())
-	f.Add(append(reply{replyDiverged, 1, 2, marks{3, 4, 5}}.encode(), batchAt(0, 1)...))
+	f.Add(append(reply{kind: replyDiverged, epoch: 1, offset: 2, marks: marks{3, 4, 5}}.encode(), batchAt(0, 1)...))
+	f.Add(reply{throttled: 1, age: logdir.Age{First: time.Hour, Last: time.Minute}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := parseRequest(b); err == nil && !bytes.Equal(r.encode(), b) {
 			t.Errorf("request %+v", r)

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"iter"
 	"slices"
 	"sync"
@@ -14,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -48,7 +45,9 @@ func longest(logs []description) description {
 // one has, even outside the ISR. A higher last epoch would not show that, because it can be that of a failed leader.
 func (l description) continues(other description) bool {
 	shared := l.LastEpoch // an epoch that l has up to the end of the other log, or further
-	if other.End <= l.LastEpochStart {
+	if other.End == l.Start {
+		shared = other.LastEpoch // the other log has only records that were trimmed
+	} else if other.End <= l.LastEpochStart {
 		shared = l.PriorEpoch
 	}
 	return shared == other.LastEpoch && l.LastEpoch >= 0 && l.End > other.End && l.IntactStart
@@ -70,6 +69,15 @@ func afterCrash(a replica.Assignment, own description, logs []description) descr
 		}
 	}
 	return longest(best)
+}
+
+// lacksCommitted reports whether another log has committed records beyond the end of own, which no unclean election has
+// given up. This shows also if trims have removed the epochs by which logs are compared. A log's start was committed,
+// whatever its saved high watermark is. An empty log has no epoch, so it counts in any case.
+func lacksCommitted(a replica.Assignment, own description, logs []description) bool {
+	return slices.ContainsFunc(logs, func(l description) bool {
+		return max(l.HighWatermark, l.Start) > own.End && (a.Unclean == 0 || a.Unclean <= l.LastEpoch || l.LastEpoch < 0)
+	})
 }
 
 // mostComplete returns the log for an unclean election. It is the longest, with two exceptions. A log is passed over if
@@ -167,67 +175,4 @@ func (p *part) describeAt(ctx context.Context, broker int32) (*description, erro
 		return nil, errCodec
 	}
 	return &l, nil
-}
-
-var errUnconfirmed = errors.New("its leader can reach neither the metadata store nor enough followers, and may have been replaced")
-
-// Confirm implements commitlog.Driver. Without a lease it asks the followers. A later leader would be one of those in
-// sync, and would need min.insync replicas in its epoch to commit anything.
-func (d *driver) Confirm(ctx context.Context) error {
-	p := d.part
-	s, a := p.m.session.Load(), p.assignment.Load()
-	if a.Leader != d.self {
-		return commitlog.ErrNotLeader
-	}
-	if s.self == d.self && time.Now().Before(s.lease) {
-		return nil
-	}
-	others, candidates := len(a.Replicas), len(a.InSync)
-	for l := range p.describe(ctx, a) {
-		if l.Epoch > a.Epoch {
-			break
-		}
-		if _, inSync := a.Entry(l.Broker); inSync {
-			candidates--
-		}
-		if others--; candidates == 0 || others < a.MinInSync(p.settings().MinInSync) {
-			return nil
-		}
-	}
-	return errUnconfirmed
-}
-
-// Lag names the followers of a partition that are behind, although they are in the ISR. It cannot shrink below min.insync.
-type Lag struct {
-	catalog.PartID
-	Brokers []int32 `json:"brokers"`
-}
-
-// Trouble lists the problems of the replicas of a broker.
-type Trouble struct {
-	Lagging  []Lag    // of the partitions that it leads
-	Refusing []string // describes those among them that refuse publishes
-	Offline  []string // describes its replicas that cannot be used
-}
-
-// Trouble examines the replicas of this broker.
-func (m *Manager) Trouble() (t Trouble) {
-	now := time.Now()
-	for _, p := range m.allParts() {
-		if err := p.failing.Load(); err != nil {
-			t.Offline = append(t.Offline, fmt.Sprintf("its replica of %s is offline: %v", p.served.Address(), *err))
-		} else if d := p.active.Load(); d != nil {
-			d.replica.Inspect(func(r *replica.Replica) {
-				if brokers := r.Lagging(now); len(brokers) > 0 {
-					t.Lagging = append(t.Lagging, Lag{p.id, brokers})
-				}
-				if err := r.CanPublish(now, replica.AcksAll); errors.Is(err, replica.ErrTooFewInSync) {
-					t.Refusing = append(t.Refusing, fmt.Sprintf("%s refuses publishes: %v", p.served.Address(), err))
-				}
-			})
-		}
-	}
-	slices.Sort(t.Offline)
-	slices.Sort(t.Refusing)
-	return t
 }

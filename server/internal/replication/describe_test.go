@@ -68,3 +68,29 @@ func TestMostCompletePassesOverAFailedLeader(t *testing.T) {
 		t.Errorf("after an unclean election that gave those records up, broker %d leads", got)
 	}
 }
+
+func TestLogBelowACommittedOffsetDoesNotLead(t *testing.T) {
+	own := description{Broker: 3, LastEpoch: 7, End: 100}
+	trimmed := description{Broker: 1, LastEpoch: 7, Start: 120, LastEpochStart: 120, PriorEpoch: -1, HighWatermark: 120, End: 130, IntactStart: true}
+	for unclean, want := range map[record.Epoch]bool{0: true, 7: true, 8: false} {
+		a := replica.Assignment{Unclean: unclean, InSync: []replica.Incarnation{{Broker: 2, Number: 1}, {Broker: 3, Number: 1}}}
+		if logs := []description{trimmed, own}; afterCrash(a, own, logs) != own || lacksCommitted(a, own, logs) != want {
+			t.Errorf("after an unclean election in epoch %d, it lacks records: %t", unclean, !want)
+		}
+	}
+}
+
+// A work queue is trimmed all the time, and the saved high watermarks are seconds old.
+func TestRestoredLogDoesNotLeadWhereverAnotherIsTrimmed(t *testing.T) {
+	own := description{Broker: 1, LastEpoch: 7, Start: 94, LastEpochStart: 94, PriorEpoch: -1, HighWatermark: 94, End: 96, IntactStart: true}
+	a := replica.Assignment{Unclean: 3, InSync: []replica.Incarnation{{Broker: 1, Number: 1}, {Broker: 3, Number: 1}}}
+	for start := own.Start; start <= 102; start++ {
+		other := description{Broker: 2, LastEpoch: 7, Start: start, LastEpochStart: start, PriorEpoch: -1, HighWatermark: 94, End: 102, IntactStart: true}
+		if start == other.End {
+			other.LastEpoch = -1
+		}
+		if logs := []description{own, other}; afterCrash(a, own, logs) == own && !lacksCommitted(a, own, logs) {
+			t.Errorf("it leads, although another log has the offsets %d to %d", start, other.End)
+		}
+	}
+}

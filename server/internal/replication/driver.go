@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -23,15 +24,18 @@ type driver struct {
 	assignment *assignment // that the state machine has
 	following  following
 
-	leading leading // used only by tick
+	leading   leading   // used only by tick
+	heirTried time.Time // of the last handover for a move; guarded by Manager.changing
 
 	altering sync.Mutex // held while settings are applied
 
-	mu      sync.Mutex
-	effects []replica.Effect // for run; the state machine waits for the result of each
-	parked  map[int32]*fetch // requests of followers that have all records, by broker
-	closed  bool
-	trouble trouble
+	mu        sync.Mutex
+	effects   []replica.Effect    // for run; the state machine waits for the result of each
+	parked    map[int32]*fetch    // requests of followers that have all records, by broker
+	newcomers map[int32]*newcomer // by broker
+	closed    bool
+	trouble   trouble
+	rounds    rounds
 
 	ctx    context.Context // ends with close
 	cancel context.CancelFunc
@@ -39,7 +43,7 @@ type driver struct {
 }
 
 func newDriver(p *part, self replica.Incarnation, a *assignment) *driver {
-	d := &driver{part: p, self: self, log: p.local.log, assignment: a, parked: make(map[int32]*fetch)}
+	d := &driver{part: p, self: self, log: p.local.log, assignment: a, parked: make(map[int32]*fetch), newcomers: make(map[int32]*newcomer)}
 	d.trouble.resigned = make(map[record.Offset]time.Time)
 	d.ctx, d.cancel = context.WithCancel(p.ctx)
 	return d
@@ -71,10 +75,10 @@ func (d *driver) step(e replica.Event) {
 }
 
 // run carries out effects and fetches records. It returns an error when the log cannot be used any more, and nil when
-// the part is stopped or the broker has registered again.
+// the part is stopped, the replica is removed or the broker has registered again.
 func (d *driver) run() error {
 	err := d.applySettings()
-	for err == nil && d.ctx.Err() == nil && d.part.m.self() == d.self {
+	for err == nil && d.ctx.Err() == nil && d.part.m.self() == d.self && d.part.hasReplica() {
 		// Effects come before the next assignment, which assumes that the log is as the state machine has it.
 		if err = d.doEffects(); err == nil {
 			err = d.checkLog()
@@ -82,7 +86,9 @@ func (d *driver) run() error {
 		if err != nil {
 			break
 		}
-		d.applyAssignment()
+		if d.applyAssignment(); d.part.local.lost {
+			return errors.New("the log lacks records that another replica has committed")
+		}
 		select {
 		case a := <-d.following.answer:
 			err = d.receive(a)
@@ -159,6 +165,9 @@ func (d *driver) applyAssignment() {
 		d.following.reset()
 	}
 	d.step(replica.Assigned{Assignment: a.Assignment})
+	if a.Target != nil { // the next step may have waited for this leader
+		d.part.m.moveDue.raise()
+	}
 	switch {
 	case a.Leader != d.self:
 	case before.Leader != d.self:
@@ -189,21 +198,6 @@ func (d *driver) changeInSync(e replica.ChangeInSync) {
 		return
 	}
 	p.m.assignments.propose(p.change(a, a.WithInSync(e.InSync), e.Live...), done)
-}
-
-// tick does the periodic work. It does not block.
-func (d *driver) tick(now time.Time) {
-	if d.checkLog() != nil {
-		d.part.wake.raise() // it checks again, because it may just be cutting the log
-		return
-	}
-	if s := d.part.m.session.Load(); s.self == d.self && !s.lease.Equal(d.leading.lease) {
-		d.leading.lease = s.lease
-		d.step(replica.Lease{Until: s.lease})
-	}
-	d.answerParked(true)
-	d.step(replica.Tick{})
-	d.reviewLeadership(now)
 }
 
 // close ends the replica. Records that wait for followers get an unknown outcome.

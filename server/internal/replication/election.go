@@ -18,11 +18,16 @@ import (
 // ReviewDue returns a channel that delivers when Review may have something to do.
 func (m *Manager) ReviewDue() <-chan struct{} { return m.reviewDue }
 
+func (m *Manager) requestReview() {
+	m.due.review.Store(true)
+	m.reviewDue.raise()
+}
+
 // Review does the controller's work: it replaces dead leaders, and removes dead brokers from in-sync sets. Each change
 // is a compare-and-set, and a dead incarnation never returns. So a former controller that still runs does no harm.
 func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
-	parts := m.allParts()
-	if len(parts) == 0 {
+	due, parts := m.due.review.Swap(false), m.allParts()
+	if !due || len(parts) == 0 {
 		return nil
 	}
 	known := make([]*assignment, len(parts))
@@ -33,6 +38,7 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 	defer cancel()
 	brokers, _, err := catalog.LiveBrokers(short, s) // after the assignments, see replica.Lives
 	if err != nil {
+		m.due.review.Store(true)
 		return err
 	}
 	live := newLiveSet(brokers)
@@ -49,6 +55,9 @@ func (m *Manager) Review(ctx context.Context, s metadata.Store) error {
 		case (t.isLazy() || a.stored.Recovering) && isAbandoned(a.Assignment):
 			abandoned = append(abandoned, p)
 		}
+	}
+	if len(changes)+len(abandoned) > 0 { // they may fail
+		m.due.review.Store(true)
 	}
 	m.assignments.commit(ctx, changes...)
 	var elections sync.WaitGroup

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -20,7 +21,8 @@ type following struct {
 	link      *peer.Link
 	id        uint64
 	answer    chan answer      // nil: no request is pending
-	retry     <-chan time.Time // after a failure
+	retry     <-chan time.Time // after a failure or a pause
+	pause     *pause           // nil: the throttle permits the next request
 
 	failures int    // in a row
 	reported string // the failure that was logged last
@@ -36,13 +38,16 @@ func (f *following) reset() {
 	if f.answer != nil {
 		f.link.Forget(f.id)
 	}
+	if f.pause != nil {
+		f.pause.cancel()
+	}
 	*f = following{}
 }
 
 // request sends a request to the leader. It needs no deadline of its own: the leader keeps it until there are records,
 // and the connection ends when the leader is silent. The only error is errRefetch.
 func (d *driver) request(e replica.Fetch) error {
-	if e.Epoch != d.assignment.Epoch {
+	if e.Epoch != d.assignment.Epoch || d.postpone(e) {
 		return nil
 	}
 	f := &d.following
@@ -110,14 +115,16 @@ const quietFailures = 20
 func (d *driver) fetchFailed(err error) {
 	f := &d.following
 	d.step(replica.FetchFailed{Fetch: f.fetch})
-	d.retryLater(err)
+	if !errors.Is(err, peer.ErrAway) { // otherwise the next tick is soon enough, and the link has logged the reason
+		d.retryLater(err)
+	}
 }
 
 func (d *driver) retryLater(err error) {
 	f := &d.following
 	f.failures++
 	f.retry = time.After(fetchPauses.Pause(f.failures))
-	if f.failures > quietFailures && !errors.Is(err, peer.ErrAway) && err.Error() != f.reported { // the link logs its own errors
+	if f.failures > quietFailures && err.Error() != f.reported {
 		f.reported = err.Error()
 		d.part.log.Warn("replica cannot follow its leader; will retry", "leader", f.fetch.Leader.Broker, "err", err)
 	}
@@ -143,6 +150,7 @@ func (d *driver) receive(a answer) error {
 	case replyOutOfRange:
 		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
 	default:
+		d.beginPause(r.throttled)
 		err = d.append(r.marks, g)
 		if err == nil && g.Next >= r.highWatermark && (len(g.Bytes) == 0 || record.Batch(g.Bytes).Epoch() == f.fetch.Epoch) {
 			d.part.local.unverified = false // it has all committed records
@@ -175,6 +183,7 @@ func (a *answer) parse(from record.Offset) (r reply, g logdir.Group, err error) 
 		err = fmt.Errorf("%.400s", data)
 	case r.kind == replyRecords:
 		g, err = firstRun(data, from)
+		g.Age = r.age
 	}
 	return r, g, err
 }
@@ -194,13 +203,21 @@ func (d *driver) append(leader marks, g logdir.Group) error {
 	if start := min(leader.start, g.Base); start > d.log.LogStart() { // first, because it makes room on a full disk
 		_, trimErr = d.log.Trim(ctx, start)
 	}
-	return errors.Join(trimErr, d.replica.Receive(ctx, e, g, leader.segment == g.Base))
+	err := d.replica.Receive(ctx, e, g, leader.segment == g.Base)
+	if err == nil && slices.Contains(d.assignment.Adding, d.self.Broker) {
+		err = d.log.Sync() // whatever the topic's setting: this may soon be the only copy of old records
+	}
+	return errors.Join(trimErr, err)
 }
 
 // cut makes the log end at an offset.
 func (d *driver) cut(next record.Offset) error {
 	if committed := d.following.committed; next < committed {
 		d.part.log.Warn("replica deletes committed records because of an unclean election", "from", int64(next), "below", int64(committed))
+	}
+	if d.log.LogStart() < next && next < d.log.GapsBelow() { // a log cannot end with a gap
+		d.part.local.refetch = true
+		return errRefetch
 	}
 	d.part.log.Info("replica is cut to match its leader", "from", int64(d.log.End()), "to", int64(next))
 	if err := d.part.lowerCommitted(next); err != nil {

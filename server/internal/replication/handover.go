@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
 // resign ends the leadership of this broker at once, because its replica does not lead. If again is true, the broker
@@ -25,8 +26,9 @@ func (p *part) resign(again bool) {
 
 // leading is the state from which a leader decides to hand over.
 type leading struct {
-	lease         time.Time     // that the state machine has
+	rested        bool          // since the last tick
 	highWatermark record.Offset // at the last tick
+	began         time.Time     // since when a handover is possible, and was not tried
 	healthy       time.Time     // when the partition last committed, or could not have done better elsewhere
 	balanced      time.Time     // when the preferred leader was last not ready to take over
 }
@@ -64,40 +66,59 @@ func (d *driver) Failed(err error) {
 	d.part.wake.raise()
 }
 
-// reviewLeadership hands the partition over if another replica is the better leader.
+// reviewLeadership hands the partition over if another replica is the better leader. It reports whether that can
+// happen without another event.
 //
-// A leader that commits nothing although its followers are registered is cut off from them, or its disk hangs. It waits
-// longer than a session, because the followers may be the ones that are dead.
-func (d *driver) reviewLeadership(now time.Time) {
+// A leader that commits nothing although its followers are registered is cut off from them, or its disk hangs.
+func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 	l, m, a := &d.leading, d.part.m, d.part.assignment.Load()
 	if l.healthy.IsZero() || a.Leader != d.self || !m.isLeased() || a.Successor(m.lives) == d.self {
-		l.healthy, l.balanced = now, now
-		return
+		pending = a.Leader == d.self && (l.healthy.IsZero() || !m.isLeased())
+		l.began, l.healthy, l.balanced = now, now, now
+		return pending
 	}
+	idle, healthy := false, false
 	d.replica.Inspect(func(r *replica.Replica) {
 		hw := r.HighWatermark()
-		if hw > l.highWatermark || hw == r.End() && r.CanPublish(now, replica.AcksAll) == nil || countLive(a, m.lives) < a.MinInSync(d.part.settings().MinInSync) {
-			l.healthy = now
-		}
+		idle = hw == r.End()
+		healthy = hw > l.highWatermark || idle && r.CanPublish(now, replica.AcksAll) == nil || countLive(a, m.lives) < a.MinInSync(d.part.settings().MinInSync)
 		l.highWatermark = hw
 	})
+	if healthy {
+		l.healthy = now
+	}
+	stalled := now.Sub(l.healthy)
+	if stalled > 0 && idle { // it has noticed a cut only when the connections had timed out, and the followers lagged
+		if m.suspectsAny(a.InSync) { // a closed connection is noticed at once
+			l.began = now
+		}
+		stalled = min(stalled+peer.SilenceMax+m.opt.LagMax, now.Sub(l.began))
+	}
 	preferred, inSync := a.Entry(a.Replicas[0])
-	if !inSync || preferred == d.self || !m.lives(preferred) || d.part.topic.Load().Sticky {
+	balanced := !inSync || preferred == d.self || !m.lives(preferred) || d.part.topic.Load().Sticky || a.Target != nil
+	if balanced {
 		l.balanced = now
 	}
 	h := handover{drain: drainTime}
 	switch {
-	case now.Sub(l.healthy) > max(m.opt.Session, m.opt.Publish)+m.opt.LagMax:
+	case stalled > m.opt.stallMax():
 		h = handover{reason: "it cannot commit records", force: true}
 	case d.givesUp(now):
 		h.reason = "its log refuses records"
 	case now.Sub(l.balanced) > balanceAfter:
 		h.reason, h.to = "the preferred leader is in sync", preferred
 	default:
-		return
+		return !healthy || !balanced
 	}
-	l.healthy, l.balanced = now, now
+	l.began, l.healthy, l.balanced = now, now, now
 	d.spawn(func() { d.handOver(d.ctx, h) })
+	return true
+}
+
+// stallMax is how long a leader may commit nothing. Before that, its followers may be the ones that are dead or lag, or
+// its disk may be only slow. The successor can need LagMax to continue without it.
+func (t Timing) stallMax() time.Duration {
+	return max(t.Session+time.Second, 2*t.LagMax, t.Publish-time.Second)
 }
 
 func countLive(a *assignment, lives replica.Lives) (n int) {

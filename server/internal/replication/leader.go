@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 
@@ -172,6 +173,9 @@ func (d *driver) answerParked(onlyMarks bool) {
 // answerBytesMax limits the batches of an answer, unless there is only one. The follower writes them as one group.
 const answerBytesMax = 1 << 20
 
+// groupOffsetsMax is the number of offsets that fit into a segment, and so into a group.
+const groupOffsetsMax = math.MaxInt32
+
 var readBuffers = sync.Pool{New: func() any { return new([answerBytesMax]byte) }}
 
 // send answers with the records below next. Followers that are in sync get them from memory.
@@ -180,26 +184,36 @@ func (d *driver) send(f *fetch, own marks, next record.Offset) {
 	if d.replica.Recent(f.Offset, next, func(batches [][]byte) { d.sendIfLeader(f, append([][]byte{head}, batches...)...) }) {
 		return
 	}
-	started := d.spawn(func() {
-		pooled := readBuffers.Get().(*[answerBytesMax]byte)
-		defer readBuffers.Put(pooled)
-		batches := pooled[:0]
-		err := d.read(max(f.Offset, d.log.LogStart()), min(next, d.log.End()), func(b record.Batch) bool {
-			fits := len(batches) == 0 || len(batches)+len(b) <= answerBytesMax
-			if fits {
-				batches = append(batches, b...)
-			}
-			return fits
-		})
-		if err != nil && len(batches) == 0 {
-			f.refuse(err)
-			return
-		}
-		d.sendIfLeader(f, head, batches)
-	})
-	if !started {
+	if !d.spawn(func() { d.sendStored(f, own, next) }) {
 		f.refuse(errNotOpen)
 	}
+}
+
+// sendStored answers with records from the log, when the throttle permits it.
+func (d *driver) sendStored(f *fetch, own marks, next record.Offset) {
+	throttle, credit := &d.part.m.throttle, d.credit(f)
+	bytesMax := min(min(credit, answerBytesMax)+throttle.current().portion(), answerBytesMax)
+	pooled := readBuffers.Get().(*[answerBytesMax]byte)
+	defer readBuffers.Put(pooled)
+	batches := pooled[:0]
+	err := d.read(max(f.Offset, d.log.LogStart()), min(next, d.log.End()), func(b record.Batch) bool {
+		fits := len(batches) == 0 || len(batches)+len(b) <= bytesMax && b.NextOffset()-f.Offset <= groupOffsetsMax
+		if fits {
+			batches = append(batches, b...)
+		}
+		return fits
+	})
+	if err != nil && len(batches) == 0 {
+		f.refuse(err)
+		return
+	}
+	head := reply{marks: own, throttled: d.spend(f, credit, len(batches))}
+	if !throttle.wait(d.ctx, f.from.From.Gone(), sending, head.throttled) {
+		f.refuse(errNotOpen)
+		return
+	}
+	head.age = d.log.AgeOf(f.Offset) // after the read, so that no record is younger
+	d.sendIfLeader(f, head.encode(), batches)
 }
 
 // sendIfLeader sends batches unless the epoch has ended. Then they could be from a log that was cut and written again.
@@ -211,7 +225,8 @@ func (d *driver) sendIfLeader(f *fetch, answer ...[]byte) {
 	f.from.Answer(answer...)
 }
 
-// read calls more with the batches of [from, end) in this broker's log until it returns false. It reports damage.
+// read calls more with the batches of [from, end) in this broker's log until it returns false. It fills the gaps, and
+// reports damage.
 func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) error {
 	if from >= end {
 		return nil
@@ -222,13 +237,22 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 	if err == nil {
 		defer r.Idle()
 	}
-	for err == nil {
+	for err == nil && from < end {
 		var b record.Batch
+		gapEnd := end
 		if b, err = r.Next(ctx, end); err == nil {
-			err = d.checkEpoch(b)
+			gapEnd, err = min(b.BaseOffset(), end), d.checkEpoch(b)
+		} else if errors.Is(err, logdir.ErrEnd) {
+			b, err = nil, nil
 		}
-		if err == nil && !more(b) || errors.Is(err, logdir.ErrEnd) {
-			return nil
+		if err == nil && from < gapEnd && gapEnd > d.log.GapsBelow() {
+			err = d.damageAt(from, fmt.Errorf("the offsets below %d are missing", gapEnd))
+		}
+		if err == nil {
+			if !d.fillGap(from, gapEnd, more) || gapEnd == end || !more(b) {
+				return nil
+			}
+			from = b.NextOffset()
 		}
 	}
 	if damage, ok := errors.AsType[*logdir.CorruptError](err); ok {
@@ -244,6 +268,36 @@ func (d *driver) checkEpoch(b record.Batch) error {
 	if want < 0 || b.Epoch() == want {
 		return nil
 	}
-	segment, _ := d.log.SegmentOf(b.BaseOffset())
-	return &logdir.CorruptError{Partition: d.part.served.Name, Segment: segment, Offset: b.BaseOffset(), Err: fmt.Errorf("leader epoch %d instead of %d", b.Epoch(), want)}
+	return d.damageAt(b.BaseOffset(), fmt.Errorf("leader epoch %d instead of %d", b.Epoch(), want))
+}
+
+func (d *driver) damageAt(off record.Offset, err error) error {
+	segment, _ := d.log.SegmentOf(off)
+	return &logdir.CorruptError{Partition: d.part.served.Name, Segment: segment, Offset: off, Err: err}
+}
+
+// fillGap calls more with empty batches for the offsets [from, end), and reports whether it has always returned true. So
+// only the adopted or repaired log has gaps, and in its copies a gap remains a sign of damage. No batch spans two segments
+// or epochs of this broker's log.
+func (d *driver) fillGap(from, end record.Offset, more func(record.Batch) bool) bool {
+	for from < end {
+		epochs, err := d.log.Epochs(d.ctx)
+		if err != nil || len(epochs) == 0 { // the log is offline or was emptied, and the caller's next read fails
+			return false
+		}
+		_, next := d.log.SegmentOf(from)
+		next, epoch := min(next, end, from+groupOffsetsMax), epochs[0].Epoch
+		for _, e := range epochs {
+			if e.Start > from {
+				next = min(next, e.Start)
+				break
+			}
+			epoch = e.Epoch
+		}
+		if !more(record.Gap(from, next, epoch)) {
+			return false
+		}
+		from = next
+	}
+	return true
 }

@@ -2,7 +2,7 @@
 // the log. This package does the rest: it follows the assignments in the metadata store, opens and checks the logs of
 // this broker, fetches records from leaders, answers followers, elects leaders, and repairs damage.
 //
-// It leaves partitions with a single replica alone until their topic asks for more.
+// It leaves partitions with a single replica alone until they move, or their topic asks for more.
 package replication
 
 import (
@@ -35,7 +35,10 @@ type Options struct {
 	Lost   func() bool                   // the store has gone back, so the revisions that others have read mean nothing
 	Link   func(broker int32) *peer.Link // for replication; nil result: the broker is not known
 	Remote func(p storage.Partition) commitlog.Remote
-	Logger *slog.Logger
+	// SaveCopy returns nil when the broker's copy of the metadata has all earlier changes.
+	SaveCopy    func(ctx context.Context) error
+	ElectsEarly func() bool // the level of the cluster permits it
+	Logger      *slog.Logger
 }
 
 // Timing has the configured times that replication depends on.
@@ -47,14 +50,15 @@ type Timing struct {
 
 // Topic is a topic that the broker serves.
 type Topic struct {
-	Name, ID            string
-	Replicas, MinInSync int
-	Log                 logdir.Settings
-	Sticky              bool                 // a change of its leader is expensive, so it is not made for balance
-	Assignments         []catalog.Assignment // one for each partition
+	ID          string
+	MinInSync   int
+	Log         logdir.Settings
+	Sticky      bool                 // a change of its leader is expensive, so it is not made for balance
+	Assignments []catalog.Assignment // one for each partition
 	// Partition returns a partition, or nil while its only replica is here and is not open.
 	Partition func(id int) *commitlog.Partition
 	OpenLog   func(ctx context.Context, p storage.Partition, o logdir.OpenOptions) (commitlog.Log, *storage.Cut, error)
+	DeleteLog func(ctx context.Context, p storage.Partition) error
 }
 
 // isLazy reports whether records are acknowledged before they are synced.
@@ -67,8 +71,11 @@ type Manager struct {
 	assignments *assignments
 	checkpoint  *checkpoint
 	opening     chan struct{} // has an element for each log that is being opened
-	growDue     signal
+	moveDue     signal
 	reviewDue   signal
+	throttle    throttle
+	due         due
+	suspects    suspects
 
 	session atomic.Pointer[session]
 	live    atomic.Pointer[liveSet]
@@ -77,10 +84,17 @@ type Manager struct {
 	mu       sync.Mutex
 	topics   map[string]*Topic // by id
 	parts    map[catalog.PartID]*part
+	listed   []*part // the values of parts; nil: they have changed
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
+}
+
+// due says which periodic work has something to do.
+type due struct {
+	tick, ticks  atomic.Bool // of the partitions that do not rest; of all
+	save, review atomic.Bool
 }
 
 // session is the registration of this broker.
@@ -136,10 +150,11 @@ func New(o Options) (*Manager, error) {
 		return nil, err
 	}
 	m := &Manager{
-		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel), growDue: make(signal, 1), reviewDue: make(signal, 1),
+		opt: o, log: o.Logger, checkpoint: saved, opening: make(chan struct{}, openParallel), moveDue: make(signal, 1), reviewDue: make(signal, 1),
 		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
+	m.suspects.due, m.suspects.since = make(signal, 1), make(map[replica.Incarnation]time.Time)
 	m.session.Store(&session{})
 	m.live.Store(&liveSet{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -149,7 +164,7 @@ func New(o Options) (*Manager, error) {
 // Start starts the background work. The topics that existed at the start of the broker must be set.
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
-	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.grow, m.scrub, m.restoreFiles, m.saveRegularly} {
+	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.electEarly, m.move, m.scrub, m.restoreFiles, m.saveRegularly} {
 		m.tasks.Go(func() { task(m.ctx) })
 	}
 }
@@ -178,8 +193,9 @@ func (m *Manager) Registered(incarnation int64, lease time.Time) {
 // SetLive reports the registered brokers.
 func (m *Manager) SetLive(live []catalog.LiveBroker) {
 	m.live.Store(new(newLiveSet(live)))
-	m.growDue.raise()
-	m.reviewDue.raise()
+	m.due.ticks.Store(true)
+	m.moveDue.raise()
+	m.requestReview()
 }
 
 func (m *Manager) self() replica.Incarnation          { return m.session.Load().self }
@@ -209,8 +225,8 @@ func (m *Manager) SetTopic(t *Topic) error {
 			m.addPartLocked(t, id)
 		}
 	}
-	m.growDue.raise()
-	m.reviewDue.raise()
+	m.moveDue.raise()
+	m.requestReview()
 	return errors.Join(errs...)
 }
 
@@ -223,10 +239,11 @@ func (m *Manager) addPartLocked(t *Topic, id catalog.PartID) {
 	}
 	p := newPart(m, t, served, a)
 	m.mu.Lock()
-	m.parts[id] = p
+	m.parts[id], m.listed = p, nil
 	m.mu.Unlock()
 	p.reassign()
-	p.tasks.Go(p.run)
+	p.endRest()
+	m.requestReview()
 }
 
 // RemoveTopic closes the replicas of a deleted topic.
@@ -240,6 +257,7 @@ func (m *Manager) RemoveTopic(topicID string) {
 		if id.TopicID == topicID {
 			removed = append(removed, p)
 			delete(m.parts, id)
+			m.listed = nil
 		}
 	}
 	m.mu.Unlock()
@@ -258,11 +276,13 @@ func (m *Manager) Note(id catalog.PartID, a catalog.Assignment) { m.assignments.
 
 // assigned is called when a partition has a new assignment.
 func (m *Manager) assigned(id catalog.PartID) {
-	if p := m.part(id); p != nil {
+	p := m.part(id)
+	if p != nil {
 		p.reassign()
-		m.reviewDue.raise()
-	} else {
-		m.growDue.raise()
+		m.requestReview()
+	}
+	if a, _ := m.assignments.get(id); p == nil || a.Target != nil {
+		m.moveDue.raise()
 	}
 }
 
@@ -272,20 +292,12 @@ func (m *Manager) part(id catalog.PartID) *part {
 	return m.parts[id]
 }
 
+// allParts returns a slice that must not be changed.
 func (m *Manager) allParts() []*part {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Collect(maps.Values(m.parts))
-}
-
-// tickMax is the longest time between two ticks. Idle followers get a new high watermark with the next one.
-const tickMax = 250 * time.Millisecond
-
-// tick reports the time to all partitions until ctx ends.
-func (m *Manager) tick(ctx context.Context) {
-	for sleep(ctx, min(tickMax, m.opt.LagMax/8)) {
-		for _, p := range m.allParts() {
-			p.tick(time.Now())
-		}
+	if m.listed == nil {
+		m.listed = slices.Collect(maps.Values(m.parts))
 	}
+	return m.listed
 }

@@ -113,6 +113,12 @@ func (p *part) ensureOpen() error {
 	if err := p.withdraw(0, false); err != nil {
 		return fmt.Errorf("%w; %w", cause, err)
 	}
+	if slices.Contains(p.assignment.Load().Adding, p.m.opt.Broker) {
+		if err := p.saveMove(); err != nil {
+			return err
+		}
+		cause = errors.New("it is new")
+	}
 	p.log.Info("replica begins with an empty log, and will be fetched from the leader", "reason", cause)
 	return p.openLog(true)
 }
@@ -201,7 +207,8 @@ const verifyPause = 100 * time.Millisecond
 
 // verify reports whether a replica that was elected after a crash may lead. Recovery cannot distinguish damage at the
 // end of a log from an interrupted write, and the followers would cut their logs to match. So it waits for min.insync
-// replicas, without which nothing is committed anyway. If one of them has more records, that one leads.
+// replicas, without which nothing is committed anyway. If one of them has more records, that one leads. If this
+// log is only known to lack some, it counts as lost.
 func (d *driver) verify(a *assignment) bool {
 	p := d.part
 	logs := p.candidates(d.ctx, a)
@@ -213,7 +220,8 @@ func (d *driver) verify(a *assignment) bool {
 	}
 	best := afterCrash(a.Assignment, d.describe(), logs)
 	if best.Broker == d.self.Broker {
-		return true
+		p.local.lost = lacksCommitted(a.Assignment, best, logs)
+		return !p.local.lost
 	}
 	if best.Epoch == a.Epoch { // otherwise a former leader can still make it truncate
 		next := replica.Incarnation{Broker: best.Broker, Number: best.Incarnation}

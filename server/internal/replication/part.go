@@ -30,6 +30,8 @@ type part struct {
 	failing    atomic.Pointer[error]  // why the log could not be used at the last attempt, or nil
 	resigning  atomic.Bool            // a resignation is being written
 	local      local
+	rest       rest
+	runs       bool // run was started; guarded by assigning
 
 	ctx    context.Context // ends when the part is stopped
 	cancel context.CancelFunc
@@ -66,12 +68,16 @@ func newPart(m *Manager, t *Topic, served *commitlog.Partition, a catalog.Assign
 	return p
 }
 
-// reassign applies the newest assignment.
+// reassign applies the newest assignment. A partition gets its goroutine when this broker first has a copy of it.
 func (p *part) reassign() {
 	p.assigning.Lock()
 	defer p.assigning.Unlock()
 	if a, _ := p.m.assignments.get(p.id); a.Version > p.assignment.Load().stored.Version {
 		p.assignLocked(a)
+	}
+	if !p.runs && p.ctx.Err() == nil && (p.hasReplica() || p.isRemoved()) {
+		p.runs = true
+		p.tasks.Go(p.run)
 	}
 }
 
@@ -93,6 +99,7 @@ func (p *part) assignLocked(a catalog.Assignment) {
 	}
 	p.assignment.Store(&assignment{a.State(), a})
 	p.wake.raise()
+	p.endRest()
 }
 
 // change returns the change from a to next. It is made only if this broker and the others have not registered again.
@@ -124,12 +131,17 @@ var reopenPauses = backoff.Backoff{Min: 100 * time.Millisecond, Max: 10 * time.S
 func (p *part) run() {
 	failures, reported := 0, ""
 	for p.ctx.Err() == nil {
-		if !p.hasReplica() || p.m.self() == (replica.Incarnation{}) {
+		var d *driver
+		var err error
+		switch registered := p.m.self() != (replica.Incarnation{}); {
+		case registered && p.isRemoved():
+			err = p.deleteCopy()
+		case registered && p.hasReplica():
+			d, err = p.attach()
+		default:
 			p.wake.wait(p.ctx, time.Hour)
-			continue
 		}
-		d, err := p.attach()
-		if err == nil {
+		if d != nil {
 			p.failing.Store(nil)
 			begin := time.Now()
 			if err = d.run(); time.Since(begin) > reopenPauses.Max {
@@ -150,15 +162,6 @@ func (p *part) run() {
 	}
 }
 
-func (p *part) tick(now time.Time) {
-	p.served.CheckLeader(now)
-	if d := p.active.Load(); d != nil {
-		d.tick(now)
-	} else if p.failing.Load() != nil {
-		p.resign(false)
-	}
-}
-
 // stopTime is how long a part that is stopped waits for the storage plugin.
 const stopTime = 2 * time.Second
 
@@ -169,7 +172,9 @@ func stopAll(parts []*part) (intact bool) {
 	var doubtful atomic.Bool
 	for _, p := range parts {
 		stops.Go(func() {
+			p.assigning.Lock()
 			p.cancel()
+			p.assigning.Unlock()
 			defer p.stopWork()
 			defer time.AfterFunc(stopTime, p.stopWork).Stop()
 			p.tasks.Wait()

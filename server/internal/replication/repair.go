@@ -26,7 +26,7 @@ const (
 // scrub reads the closed segments of all replicas again and again, until ctx ends. No client reads the log of a
 // follower, so its damage would otherwise show only after a failover.
 func (m *Manager) scrub(ctx context.Context) {
-	for read := int64(0); sleep(ctx, max(scrubEvery, time.Duration(read/scrubStep)*scrubRest)); {
+	for read := int64(0); sleep(ctx, max(scrubEvery*time.Duration(m.crowding()), time.Duration(read/scrubStep)*scrubRest)); {
 		read = 0
 		for _, p := range m.allParts() {
 			if d := p.active.Load(); d != nil {
@@ -72,7 +72,7 @@ const restoreEvery = 2 * time.Second
 
 // restoreFiles repairs such segments until ctx ends. It does not wait for the next check, which can be hours away.
 func (m *Manager) restoreFiles(ctx context.Context) {
-	for sleep(ctx, restoreEvery) {
+	for sleep(ctx, restoreEvery*time.Duration(m.crowding())) {
 		for _, p := range m.allParts() {
 			if d := p.active.Load(); d != nil {
 				if missing := d.log.MissingFile(); missing != nil {
@@ -180,25 +180,32 @@ func (d *driver) repair(damage *logdir.CorruptError) error {
 		if !served.IsRemote() {
 			return nil, errors.New("no other replica leads")
 		}
-		return readBatches(d.ctx, served.Log(), from, min(served.HighWatermark(), d.describe().HighWatermark))
+		return d.readBatches(d.ctx, served.Log(), from, min(served.HighWatermark(), d.describe().HighWatermark))
 	})
 }
 
-// readBatches returns the first batches of [from, end), at least one.
-func readBatches(ctx context.Context, l commitlog.Log, from, end record.Offset) (batches []byte, _ error) {
+// readBatches returns the first batches of [from, end), at least one. It fills the gaps of the leader's log.
+func (d *driver) readBatches(ctx context.Context, l commitlog.Log, from, end record.Offset) (batches []byte, _ error) {
 	r, err := l.Reader(ctx, from)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Idle()
-	for len(batches) < repairBytes {
+	for {
 		b, err := r.Next(ctx, end)
 		if err != nil && len(batches) == 0 {
 			return nil, err
 		} else if err != nil {
 			break
 		}
-		batches = append(batches, b...)
+		add := func(b record.Batch) bool {
+			batches = append(batches, b...)
+			return len(batches) < repairBytes
+		}
+		if !d.fillGap(from, b.BaseOffset(), add) || !add(b) {
+			break
+		}
+		from = b.NextOffset()
 	}
 	return batches, nil
 }

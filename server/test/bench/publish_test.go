@@ -13,12 +13,15 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -155,12 +158,17 @@ func startInside(t testing.TB) *inside {
 	if err != nil {
 		t.Fatal(errors.Join(err, b.Close(), data.Close()))
 	}
-	s := conn.NewServer(conn.Options{
-		Broker: b, Tuning: conn.Tuning{Connections: 10, AutoCreate: true, Pending: 8 << 20, WriteDeadline: 10 * time.Second},
+	svc, memory := service.New(service.Options{Broker: b, Router: live.NewRouter(), Logger: quiet}), budget.New()
+	svc.Tune(service.Tuning{AutoCreate: true})
+	memory.SetMax(16 << 20)
+	s := text.NewServer(text.Options{
+		Service: svc, Budget: memory, Tuning: text.Tuning{Connections: 10, Pending: 8 << 20, WriteDeadline: 10 * time.Second},
 		Limits: line.Limits{ControlLine: 4096, Payload: 1 << 20}, Publish: 10 * time.Second, Logger: quiet,
 	})
 	var serving errgroup.Group
-	serving.Go(func() error { return s.Serve(l) })
+	running, stop := context.WithCancel(context.Background())
+	serving.Go(func() error { defer stop(); return s.Serve(l) })
+	serving.Go(func() error { svc.Run(running); return nil })
 	in := &inside{addr: l.Addr().String()}
 	in.close = func() error {
 		err := l.Close()

@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -84,7 +85,7 @@ func (h *house) isRunning(c *trunkline.Client) bool {
 // signalBridge sends a signal to the process of the bridge, if it runs.
 func (h *house) signalBridge(signal syscall.Signal) {
 	if pid := h.trunkline.Plugin("bridge", "house"); pid != 0 {
-		_ = syscall.Kill(pid, signal) // it may have ended
+		_ = testenv.Signal(pid, signal) // it may have ended
 	}
 }
 

@@ -2,7 +2,7 @@
 // a disk that is full, processes that are killed, on real file systems and under load. What was acknowledged is kept by
 // the client, outside that disk, and compared record by record.
 //
-// It needs root, loop devices, and mkfs.ext4 and mkfs.xfs (Debian: e2fsprogs, xfsprogs). make test tries each fault a few
+// It needs root, loop devices, and mkfs.ext4 and mkfs.xfs (Debian: e2fsprogs, xfsprogs). make test-all tries each fault a few
 // times; make chaos does so for long. -run and the flags -rounds, -time and -seed choose what is tried.
 //
 // A power loss is the file system's shutdown call without a flush of its log, made while every thread of the server and

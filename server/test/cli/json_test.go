@@ -68,6 +68,8 @@ func jsonCases() []jsonCase {
 		{"bridge info", "bridge info away"},
 		{"cluster confirm", "cluster confirm"},
 		{"cluster info", "cluster info"},
+		{"cluster moves", "cluster moves"},
+		{"cluster restart-check", "cluster restart-check 1"},
 		{"doctor", `doctor --http - --data "$DATA" --json; trunkline doctor --http - --data nowhere`},
 		{"context add", "context add here 127.0.0.1:8765 --description mine"},
 		{"context ls", "context ls"},
@@ -82,7 +84,9 @@ func jsonCases() []jsonCase {
 
 // noJSON are the commands that print something else, and those that need a cluster. These have tests in
 // server/test/cluster.
-func noJSON() []string { return []string{"cluster elect", "cluster up", "completion"} }
+func noJSON() []string {
+	return []string{"cluster cancel", "cluster drain", "cluster elect", "cluster move", "cluster rebalance", "cluster rm", "cluster undrain", "cluster up", "completion"}
+}
 
 // failures are command lines that fail in different ways; what they say on standard error is one shape, "error".
 func failures() []string {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
@@ -20,14 +21,10 @@ import (
 )
 
 // startOn starts brokers 1 to n of a new cluster. It also returns the metadata store.
-func startOn(t *testing.T, n int) ([]*harness.Server, *zookeeper.Store) {
+func startOn(t *testing.T, n int, args ...string) ([]*harness.Server, *zookeeper.Store) {
 	t.Helper()
 	zk := zookeepertest.Start(t)
-	brokers := make([]*harness.Server, n)
-	for i := range brokers {
-		brokers[i] = harness.Start(t, "--zookeeper", zk.Address)
-	}
-	connected(t, brokers...)
+	brokers := startAt(t, zk, n, args...)
 	s, err := zookeeper.Open(zookeeper.Options{Servers: []string{zk.Address}, Chroot: "/trunkline", Session: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +48,7 @@ func TestTopicGrowsWhileAnotherBrokerStarts(t *testing.T) {
 	brokers, meta := startOn(t, 3)
 	ask(t, brokers[0], "TOPIC CREATE orders", "+OK orders")
 	slow := brokers[2].PID() // the growth waits for it
-	if err := syscall.Kill(slow, syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(slow, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = syscall.Kill(slow, syscall.SIGCONT) }()

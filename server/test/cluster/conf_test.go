@@ -17,12 +17,12 @@ const confDir = "../../../conf/cluster"
 // shell matches a block of commands on a page. It may be part of a list.
 var shell = regexp.MustCompile("(?ms)^ *```console\n(.*?)^ *```$")
 
-// TestShippedConfigurationRunsThreeBrokers follows conf/cluster/README.md. Only addresses, directories, the ensemble
+// TestShippedConfigurationRunsThreeBrokers follows docs/cluster.md. Only addresses, directories, the ensemble
 // and the owner of the secret are other ones.
 func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
-	page, err := os.ReadFile(filepath.Join(confDir, "README.md"))
+	page, err := os.ReadFile("../../../docs/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

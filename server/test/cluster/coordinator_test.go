@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -77,13 +78,13 @@ func (c *trio) except(s *harness.Server) []*harness.Server {
 	return slices.DeleteFunc(slices.Clone(c.brokers), func(b *harness.Server) bool { return b == s })
 }
 
-// coordinator waits until exactly one of the brokers runs the groups. A group must exist.
-func coordinator(t *testing.T, brokers []*harness.Server) *harness.Server {
+// coordinator waits until exactly one of the brokers runs a group.
+func coordinator(t *testing.T, brokers []*harness.Server, group string) *harness.Server {
 	t.Helper()
 	var found []*harness.Server
-	harness.Eventually(t, "one broker runs the groups", func() bool {
+	harness.Eventually(t, "one broker runs "+group, func() bool {
 		found = slices.DeleteFunc(slices.Clone(brokers), func(b *harness.Server) bool {
-			return !strings.Contains(metrics(t, b), "trunkline_group_members")
+			return !strings.Contains(metrics(t, b), `trunkline_group_members{group="`+group+`"}`)
 		})
 		return len(found) == 1
 	})
@@ -95,7 +96,7 @@ func suspend(t *testing.T, s *harness.Server) (resume func()) {
 	all := append(descendants(t, s.PID()), s.PID())
 	send := func(signal syscall.Signal) {
 		for _, pid := range all {
-			_ = syscall.Kill(pid, signal) // a plugin may have ended
+			_ = testenv.Signal(pid, signal) // a plugin may have ended
 		}
 	}
 	send(syscall.SIGSTOP)
@@ -284,7 +285,7 @@ func TestConsumersContinueAtTheNextCoordinator(t *testing.T) {
 			had := make(map[*harness.Server]bool)
 			for round := 0; ; round++ { // until a broker has the role again
 				c.awaitHealth()
-				now := coordinator(t, c.brokers)
+				now := coordinator(t, c.brokers, "orders:pull1")
 				awaitWorkers(t, workers, sendToEach(t, now, fmt.Sprint("calm", round)), nil)
 				if had[now] {
 					return
@@ -292,7 +293,7 @@ func TestConsumersContinueAtTheNextCoordinator(t *testing.T) {
 				had[now] = true
 				begin := time.Now()
 				repair := fail(t, now)
-				values := sendToEach(t, coordinator(t, c.except(now)), fmt.Sprint("failover", round))
+				values := sendToEach(t, coordinator(t, c.except(now), "orders:pull1"), fmt.Sprint("failover", round))
 				awaitWorkers(t, workers, values, now)
 				t.Logf("the consumers continue after %s", time.Since(begin).Round(time.Millisecond))
 				repair()
@@ -332,12 +333,14 @@ func TestPausedCoordinatorChangesNothing(t *testing.T) {
 	c := startTrio(t)
 	ask(t, c.brokers[0], "TOPIC CREATE orders", "+OK")
 	ask(t, c.brokers[0], "GROUP CREATE billing", "+OK")
-	ask(t, c.brokers[0], "GROUP CREATE audit", "+OK")
+	for _, name := range []string{"second", "third", "audit", "fifth", "sixth"} { // audit and orders:people get the home of billing
+		ask(t, c.brokers[0], "GROUP CREATE "+name, "+OK")
+	}
 	for range 3 {
 		ask(t, c.brokers[0], "SEND orders x", "+OK")
 	}
 	c.awaitHealth()
-	old := coordinator(t, c.brokers)
+	old := coordinator(t, c.brokers, "billing")
 	member, generation := joinBilling(t, old, "orders/0@0")
 	reader, remover, person := old.Dial(), old.Dial(), old.Dial()
 	if got := person.Ask("SUB orders people 1"); got != "+OK" {
@@ -345,7 +348,7 @@ func TestPausedCoordinatorChangesNothing(t *testing.T) {
 	}
 	awaitAnswer(t, old, "GROUP ALTER audit start=latest", "+OK") // the start of the queue group is stored, too
 	resume := suspend(t, old)
-	next := coordinator(t, c.except(old))
+	next := coordinator(t, c.except(old), "billing")
 	commitBilling(t, next, "orders/0@0", "orders/0@3")
 	if got := next.Dial().Ask("JOIN audit orders"); !strings.HasPrefix(got, "+OK") {
 		t.Fatal(got)
@@ -382,7 +385,7 @@ func TestCommitWithoutReplicasIsAnsweredAndGroupsReturn(t *testing.T) {
 	}
 	commitBilling(t, c.brokers[0], "orders/0@0", "orders/0@1")
 	c.awaitHealth()
-	last := coordinator(t, c.brokers)
+	last := coordinator(t, c.brokers, "billing")
 	member, generation := joinBilling(t, last, "orders/0@1")
 	for _, b := range c.except(last) {
 		b.Kill()
@@ -403,12 +406,14 @@ func TestNextCoordinatorKeepsPositionsAndLateAcknowledgements(t *testing.T) {
 	t.Parallel()
 	c := startTrio(t)
 	ask(t, c.brokers[0], "TOPIC CREATE orders partitions=3 replicas=1 sync=never", "+OK")
-	ask(t, c.brokers[0], "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
+	for _, name := range []string{"orders:workers share=records ack=explicit", "second", "third"} { // billing gets the home of the first
+		ask(t, c.brokers[0], "GROUP CREATE "+name, "+OK")
+	}
 	for _, b := range c.brokers {
 		query(b, "TOPIC INFO orders")
 	}
 	c.awaitHealth()
-	old := coordinator(t, c.brokers)
+	old := coordinator(t, c.brokers, "orders:workers")
 	sendToEach(t, old, "x")
 	const end = "orders/0@1 orders/1@1 orders/2@1"
 	commitBilling(t, old, "orders/0@0 orders/1@0 orders/2@0", end)
@@ -425,7 +430,7 @@ func TestNextCoordinatorKeepsPositionsAndLateAcknowledgements(t *testing.T) {
 		replies = append(replies, m.Reply)
 	}
 	old.Term()
-	next := coordinator(t, c.except(old))
+	next := coordinator(t, c.except(old), "orders:workers")
 	old.Restart()
 	c.awaitHealth()
 	for _, reply := range replies {
@@ -443,9 +448,9 @@ func TestOrderedConsumerContinuesAtTheNextCoordinator(t *testing.T) {
 	t.Parallel()
 	c := startTrio(t)
 	ask(t, c.brokers[0], "TOPIC CREATE orders", "+OK")
-	ask(t, c.brokers[0], "GROUP CREATE any", "+OK")
+	ask(t, c.brokers[0], "GROUP CREATE orders:any", "+OK")
 	c.awaitHealth()
-	old := coordinator(t, c.brokers)
+	old := coordinator(t, c.brokers, "orders:any")
 	at := c.except(old)[1]
 	js, err := jetstream.New(dial(t, at))
 	if err != nil {
@@ -466,7 +471,7 @@ func TestOrderedConsumerContinuesAtTheNextCoordinator(t *testing.T) {
 			t.Fatalf("got %v, %v, want %s", m, err, value)
 		}
 		old.Kill()
-		coordinator(t, c.except(old))
+		coordinator(t, c.except(old), "orders:any")
 	}
 }
 
@@ -482,17 +487,17 @@ func TestPausedCoordinatorDeletesNoMessages(t *testing.T) {
 		}
 		return string(m.Data)
 	}
-	ask(t, c.brokers[0], "GROUP CREATE any", "+OK")
+	ask(t, c.brokers[0], "GROUP CREATE JOBS:any", "+OK")
 	request(c.brokers[0], "STREAM.CREATE.JOBS", `{"name":"JOBS","subjects":["job"],"retention":"interest"}`)
 	c.awaitHealth()
-	old := coordinator(t, c.brokers)
+	old := coordinator(t, c.brokers, "JOBS:any")
 	resume := suspend(t, old)
-	next := coordinator(t, c.except(old))
+	next := coordinator(t, c.except(old), "JOBS:any")
 	request(next, "CONSUMER.DURABLE.CREATE.JOBS.w", `{"stream_name":"JOBS","config":{"durable_name":"w","ack_policy":"explicit"}}`)
 	awaitAnswer(t, next, "SEND job x", "+OK")
 	resume()
 	c.awaitHealth()
-	coordinator(t, c.brokers)
+	coordinator(t, c.brokers, "JOBS:any")
 	m, err := dial(t, old).Request("$JS.API.CONSUMER.MSG.NEXT.JOBS.w", nil, harness.Patience)
 	if err != nil || string(m.Data) != "x" || m.AckSync() != nil {
 		t.Fatalf("got %v, %v", m, err)
@@ -509,13 +514,13 @@ func TestNoAcknowledgedCommitGoesBack(t *testing.T) {
 	position := 0
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
 		c.awaitHealth()
-		old := coordinator(t, c.brokers)
+		old := coordinator(t, c.brokers, "billing")
 		at := c.except(old)[0]
 		member, generation := joinBilling(t, at, fmt.Sprint("orders/0@", position))
 		acknowledged := position
 		for i := 1; i <= commits && member.Ask(fmt.Sprintf("COMMIT billing %s orders/0@%d", generation, position+i)) == "+OK"; i++ {
 			if acknowledged++; i == 20 {
-				_ = syscall.Kill(old.PID(), signal) // Wait notices a failure
+				_ = testenv.Signal(old.PID(), signal) // Wait notices a failure
 			}
 		}
 		old.Wait()

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -54,7 +55,7 @@ func TestSubscriptionBeginsWhenItsLeaderReturns(t *testing.T) {
 		exact      bool // the first new record arrives
 	}{
 		{"restarted", func(s *harness.Server) { s.Kill() }, func(s *harness.Server) { s.Restart() }, true},
-		{"paused", func(s *harness.Server) { _ = syscall.Kill(s.PID(), syscall.SIGSTOP) }, func(s *harness.Server) { _ = syscall.Kill(s.PID(), syscall.SIGCONT) }, false},
+		{"paused", func(s *harness.Server) { _ = testenv.Signal(s.PID(), syscall.SIGSTOP) }, func(s *harness.Server) { _ = syscall.Kill(s.PID(), syscall.SIGCONT) }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

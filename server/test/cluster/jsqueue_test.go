@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,7 +24,7 @@ func succeed(t *testing.T, err error) {
 func TestEveryBrokerShowsConsumersAndPassesOnAdvisories(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
-	js, err := jetstream.New(dial(t, brokers[0]))
+	js, err := newJetStream(dial(t, brokers[0]))
 	succeed(t, err)
 	events, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "EVENTS", Subjects: []string{"$JS.EVENT.ADVISORY.>"}})
 	succeed(t, err)
@@ -75,7 +76,7 @@ func pass(t *testing.T, js jetstream.JetStream, c jetstream.Consumer, subject st
 
 func TestConsumerWithAFilterContinuesAfterAPurge(t *testing.T) {
 	t.Parallel()
-	js, err := jetstream.New(dial(t, start(t, 3)[0]))
+	js, err := newJetStream(dial(t, start(t, 3)[0]))
 	succeed(t, err)
 	for _, name := range []string{"A", "B", "C"} { // some have another leader than the groups
 		made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name, Subjects: []string{name + ".*"}})
@@ -96,7 +97,7 @@ func TestConsumerWithAFilterContinuesAfterAPurge(t *testing.T) {
 func TestNextCoordinatorKeepsTheOpenJobOfALimitedQueue(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
-	js, err := jetstream.New(dial(t, brokers[0], nats.NoReconnect())) // the first request makes it the coordinator
+	js, err := newJetStream(dial(t, brokers[0], nats.NoReconnect()))
 	succeed(t, err)
 	made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, MaxMsgs: 2})
 	succeed(t, err)
@@ -107,8 +108,9 @@ func TestNextCoordinatorKeepsTheOpenJobOfALimitedQueue(t *testing.T) {
 	for range 5 {
 		pass(t, js, c, "w.a")
 	}
-	brokers[0].Term()
-	js, err = jetstream.New(dial(t, brokers[1]))
+	old := coordinator(t, brokers, "W:c")
+	old.Term()
+	js, err = newJetStream(dial(t, brokers[(slices.Index(brokers, old)+1)%len(brokers)]))
 	succeed(t, err)
 	harness.Eventually(t, "another broker runs the consumer", func() bool {
 		_, err := js.Consumer(t.Context(), "W", "c")

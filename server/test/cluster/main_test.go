@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -16,7 +19,12 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 // start starts brokers 1 to n of a new cluster. It returns when all are connected.
 func start(t *testing.T, n int, args ...string) []*harness.Server {
 	t.Helper()
-	zk := zookeepertest.Start(t)
+	return startAt(t, zookeepertest.Start(t), n, args...)
+}
+
+// startAt is start with a ZooKeeper of the caller's.
+func startAt(t *testing.T, zk *zookeepertest.Server, n int, args ...string) []*harness.Server {
+	t.Helper()
 	brokers := make([]*harness.Server, n)
 	for i := range brokers {
 		brokers[i] = harness.Start(t, append([]string{"--zookeeper", zk.Address}, args...)...)
@@ -65,4 +73,9 @@ func read(t *testing.T, s *harness.Server, partition string, n int) (values []st
 		}
 		values = append(values, c.Read())
 	}
+}
+
+// newJetStream waits long for answers. The first request creates the log of the groups, which is slow on a busy machine.
+func newJetStream(nc *nats.Conn) (jetstream.JetStream, error) {
+	return jetstream.New(nc, jetstream.WithDefaultTimeout(harness.Patience/2))
 }

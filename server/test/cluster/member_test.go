@@ -3,6 +3,8 @@ package cluster
 import (
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -10,7 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -107,11 +111,25 @@ func TestDirectoryThatDoesNotFitIsRefused(t *testing.T) {
 	}
 }
 
+// Each successor of the plugin must take over the broker's entry before the session of its predecessor ends. The sessions
+// are as long as possible, and the next fault waits for the takeover: otherwise the delays of all starts would add up.
 func TestDeathOfTheMetadataPluginIsNotThatOfTheBroker(t *testing.T) {
 	t.Parallel()
-	brokers := start(t, 2)
+	file := filepath.Join(t.TempDir(), "trunkline.yaml")
+	if err := os.WriteFile(file, []byte("zookeeper: {session: 20s}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	brokers, store := startOn(t, 2, "--config", file)
+	owner := func() metadata.SessionID {
+		entry, err := store.Get(t.Context(), catalog.LivePrefix+"1")
+		if err != nil {
+			t.Fatalf("the entry of broker 1: %v", err)
+		}
+		return entry.Session
+	}
 	ask(t, brokers[0], "TOPIC CREATE orders partitions=2", "+OK orders")
 	for i := range 5 {
+		before := owner()
 		if i%2 == 0 {
 			brokers[0].KillPlugin("metadata", "zookeeper", syscall.SIGKILL)
 		} else {
@@ -122,6 +140,7 @@ func TestDeathOfTheMetadataPluginIsNotThatOfTheBroker(t *testing.T) {
 				ask(t, b, fmt.Sprintf("SEND orders/%d x", id), "+OK")
 			}
 		}
+		harness.Eventually(t, "a new session owns the broker's entry", func() bool { return owner() != before })
 	}
 	harness.Eventually(t, "topics can be created again", func() bool {
 		return strings.HasPrefix(brokers[0].Dial().Ask("TOPIC CREATE after"), "+OK")

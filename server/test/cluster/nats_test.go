@@ -53,7 +53,7 @@ func TestJetStreamWorksAtAnyBroker(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
 	const messages = 300
-	first, err := jetstream.New(dial(t, brokers[0]))
+	first, err := newJetStream(dial(t, brokers[0]))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestJetStreamWorksAtAnyBroker(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, b := range brokers {
-		js, err := jetstream.New(dial(t, b))
+		js, err := newJetStream(dial(t, b))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestJetStreamWorksAtAnyBroker(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for i, b := range brokers { // each takes a third
-		js, err := jetstream.New(dial(t, b))
+		js, err := newJetStream(dial(t, b))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -143,7 +143,7 @@ func TestEveryBrokerFindsTheNewestMessage(t *testing.T) {
 	brokers := start(t, 3)
 	js := make([]jetstream.Stream, len(brokers))
 	for i, b := range brokers {
-		at, err := jetstream.New(dial(t, b))
+		at, err := newJetStream(dial(t, b))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,21 +171,20 @@ func TestEveryBrokerFindsTheNewestMessage(t *testing.T) {
 
 func TestJetStreamSaysThatItsBrokerIsAway(t *testing.T) {
 	t.Parallel()
-	brokers := start(t, 2)
+	brokers := startQuick(t, 2)
 	ask(t, brokers[0], "GROUP CREATE any", "+OK any") // its broker runs the groups
-	var faults atomic.Int32
-	js, err := jetstream.New(dial(t, brokers[1], nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { faults.Add(1) })))
-	if err != nil {
-		t.Fatal(err)
-	}
-	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "JOBS"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	brokers[1].Term()                                 // otherwise it would take the groups over
+	awaitAnswer(t, brokers[0], "CLUSTER INFO", `{"topic":"__groups","partition":0,"leader":1,"replicas":[1,2],"isr":[1],`)
 	brokers[0].Kill()
-	harness.Eventually(t, "the broker has left", func() bool { return strings.Contains(brokers[1].Stderr(), "broker has left") })
-	var refused *jetstream.APIError
-	if _, err = stream.Info(t.Context()); !errors.As(err, &refused) || refused.Code != 503 || !strings.Contains(refused.Description, "broker 1") {
+	brokers[1].Restart()
+	var faults atomic.Int32
+	js, err := newJetStream(dial(t, brokers[1], nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { faults.Add(1) })))
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitAnswer(t, brokers[1], "CLUSTER INFO", `{"topic":"__groups","partition":0,"leader":-1,`)
+	_, err = js.Stream(t.Context(), "JOBS")
+	if refused, ok := errors.AsType[*jetstream.APIError](err); !ok || refused.Code != 503 || !strings.Contains(refused.Description, "broker") {
 		t.Errorf("got %v", err)
 	}
 	if n := faults.Load(); n > 0 {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -55,15 +56,15 @@ func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	first.Kill()
 	c.brokers[1].Kill()
 	behind.Restart()
-	harness.Eventually(t, "both partitions have no leader", func() bool {
-		return strings.Count(query(behind, "CLUSTER INFO"), `"leader":-1,"reason"`) == 2
+	harness.Eventually(t, "no partition has a leader", func() bool {
+		return strings.Count(query(behind, "CLUSTER INFO"), `"leader":-1,"reason"`) == 4
 	})
-	wantMetrics(t, behind, 2, 2, 2)
+	wantMetrics(t, behind, 4, 4, 4)
 	awaitAnswer(t, behind, "METADATA orders", `"leader":-1,`)
 	run("trunkline topic info orders", true, "…LEADER  EPOCH  REPLICAS  IN SYNC…none…STORAGE_UNAVAILABLE…")
-	run("trunkline cluster info", true, "…\n__groups/0  none …\norders/0    none …\nBELOW MIN.INSYNC …including those below min.insync: 2\n")
-	run("trunkline doctor", false, "…__groups/0 has no leader…(and 1 more)…cluster elect --unclean __groups/0 --dry-run…")
-	run("trunkline __complete cluster elect --unclean ''", true, "__groups/0\norders/0\n:…")
+	run("trunkline cluster info", true, "…\n__groups/0  none …\norders/0    none …\nBELOW MIN.INSYNC …including those below min.insync: 4\n")
+	run("trunkline doctor", false, "…__groups/0 has no leader…(and 3 more)…cluster elect --unclean __groups/0 --dry-run…")
+	run("trunkline __complete cluster elect --unclean ''", true, "__groups/0\n__groups/1\n__groups/2\norders/0\n:…")
 	run("trunkline cluster elect orders/0", false, "…add --unclean…")
 	run("trunkline cluster elect --unclean orders/0 --dry-run", true, "broker 3 would lead orders/0, in epoch …from offset 1 on would be lost…")
 	run("trunkline cluster elect --unclean orders/0 --dry-run --json", true, `{"topic":"orders","partition":0,"dry_run":true,"leader":3,…"log_end":1,…`)
@@ -87,14 +88,15 @@ func TestGroupsContinueAfterAnUncleanElectionOfTheirLog(t *testing.T) {
 		ask(t, first, "SEND orders x", "+OK")
 	}
 	commitBilling(t, first, "orders/0@0", "orders/0@1")
+	home := groupAt(t, first, "billing").Home
 	c.awaitHealth()
 	behind.Term()
 	commitBilling(t, first, "orders/0@1", "orders/0@2")
 	first.Kill()
 	c.brokers[1].Kill()
 	behind.Restart()
-	awaitAnswer(t, behind, "CLUSTER INFO", `{"topic":"__groups","partition":0,"leader":-1,`)
-	shellAt(t, behind)("trunkline cluster elect --unclean __groups/0", true, "broker 3 leads __groups/0…")
+	awaitAnswer(t, behind, "CLUSTER INFO", `{"topic":"__groups","partition":`+path.Base(home)+`,"leader":-1,`)
+	shellAt(t, behind)("trunkline cluster elect --unclean "+home, true, "broker 3 leads "+home+"…")
 	first.Restart() // for min.insync
 	awaitAnswer(t, first, "COMMITTED billing", `"offset":1`)
 }
@@ -105,7 +107,7 @@ func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
 	ask(t, c.brokers[0], "TOPIC CREATE orders partitions=3", "+OK")
 	ask(t, c.brokers[0], "GROUP CREATE billing", "+OK")
 	c.awaitHealth()
-	victim := coordinator(t, c.brokers)
+	victim := coordinator(t, c.brokers, "billing")
 	at := c.except(victim)[0]
 	run := shellAt(t, at)
 	sendToEach(t, victim, "x")
@@ -114,7 +116,7 @@ func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
 	victim.Kill()
 	run(`trunkline get orders >a 2>/dev/null & trunkline sub orders@earliest --exit >b & trunkline sub orders@earliest -c 3 >c 2>/dev/null &
 		trunkline sub orders --group billing --exit >d & wait; for f in a b c d; do sort $f | xargs; done`, true, strings.Repeat("x-0 x-1 x-2\n", 4))
-	wantMetrics(t, at, 4, 0, 0)
+	wantMetrics(t, at, 6, 0, 0)
 	run("trunkline cluster info", true, "…\nUNDER-REPLICATED  LEADER  REPLICAS  IN SYNC AND RUNNING  MIN.INSYNC\n__groups/0 …")
 	run("trunkline topic ls", true, "TOPIC …REPLICAS\norders … 3\n")
 	run("trunkline topic alter orders --set min.insync=3 && trunkline doctor", false,
@@ -139,7 +141,7 @@ func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
 
 func TestJetStreamReplicasAreThoseOfTheTopic(t *testing.T) {
 	t.Parallel()
-	js, err := jetstream.New(dial(t, startTrio(t).brokers[0]))
+	js, err := newJetStream(dial(t, startTrio(t).brokers[0]))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +151,7 @@ func TestJetStreamReplicasAreThoseOfTheTopic(t *testing.T) {
 		asked, want int // want 0: it is refused
 	}{
 		{"A", false, 0, 3}, {"A", false, 1, 3}, {"A", false, 3, 3}, {"A", true, 1, 3}, {"A", true, 3, 3}, {"A", false, 0, 3},
-		{"A", false, 2, 0}, {"A", true, 2, 0}, {"B", false, 2, 2}, {"B", false, 2, 2}, {"B", true, 3, 3}, {"C", false, 4, 0}, {"C", false, 2, 2},
+		{"A", false, 2, 0}, {"A", true, 2, 2}, {"A", true, 3, 3}, {"B", false, 2, 2}, {"B", false, 2, 2}, {"B", true, 3, 3}, {"C", false, 4, 0}, {"C", false, 2, 2},
 	} {
 		send, got := js.CreateStream, 0
 		if step.update {

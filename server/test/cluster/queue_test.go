@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -31,9 +32,12 @@ func subscribeJobs(t *testing.T, s *harness.Server, records ...[2]int) (l *harne
 func TestMembershipsEndWithAForwardedConnection(t *testing.T) {
 	t.Parallel()
 	brokers := start(t, 3)
-	home, away := brokers[0], brokers[1]
-	ask(t, home, "TOPIC CREATE jobs", "+OK")
-	ask(t, home, "GROUP CREATE jobs:workers share=records ack=explicit max_deliver=1 ack_wait=1h", "+OK") // its broker runs the groups
+	ask(t, brokers[0], "TOPIC CREATE jobs", "+OK")
+	for _, name := range []string{"jobs:workers share=records ack=explicit max_deliver=1 ack_wait=1h", "second", "third"} { // billing gets the home of the first
+		ask(t, brokers[0], "GROUP CREATE "+name, "+OK")
+	}
+	home := coordinator(t, brokers, "jobs:workers")
+	away := brokers[(slices.Index(brokers, home)+1)%len(brokers)]
 	for range 3 {
 		awaitAnswer(t, home, "SEND jobs x", "+OK")
 	}
@@ -67,13 +71,13 @@ func TestDelaysAndDeliveriesOutlastAHandover(t *testing.T) {
 	ask(t, c.brokers[0], "TOPIC CREATE jobs replicas=3", "+OK")
 	ask(t, c.brokers[0], "GROUP CREATE jobs:workers share=records ack=explicit ack_wait=1h", "+OK")
 	c.awaitHealth()
-	old := coordinator(t, c.brokers)
+	old := coordinator(t, c.brokers, "jobs:workers")
 	other := c.except(old)[0]
 	for range 2 {
 		awaitAnswer(t, other, "SEND jobs x", "+OK")
 	}
 	nc := dial(t, other, nats.IgnoreDiscoveredServers())
-	js, _ := jetstream.New(nc)
+	js, _ := newJetStream(nc)
 	pull, err := js.CreateConsumer(t.Context(), "jobs", jetstream.ConsumerConfig{Durable: "pull"})
 	if err != nil {
 		t.Fatal(err)
@@ -111,6 +115,9 @@ func TestOutageOfZooKeeperAdvisesNoRestore(t *testing.T) {
 	}
 	connected(t, brokers...)
 	ask(t, brokers[0], "GROUP CREATE billing", "+OK")
+	if coordinator(t, brokers, "billing") != brokers[0] {
+		slices.Reverse(brokers)
+	}
 	zk.Kill()
 	brokers[1].Kill()
 	harness.Eventually(t, "the log says why the groups wait", func() bool {

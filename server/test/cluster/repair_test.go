@@ -153,7 +153,8 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			b := startQuick(t, 3)
+			zk := zookeepertest.Start(t)
+			b := startAt(t, zk, 3, "--config", quickConfig(t))
 			ask(t, b[0], "TOPIC CREATE t segment.bytes=64KiB", "+OK")
 			h := fill(t, b[0], "t", 1000)
 			if row.handover {
@@ -168,7 +169,7 @@ func TestDamagedReplicaThatStartsFirstCutsNoOthers(t *testing.T) {
 			if err := row.damage(segmentsOf(b[0], "t")); err != nil {
 				t.Fatal(err)
 			}
-			<-time.After(6 * time.Second) // otherwise a dead broker that is still registered may be elected
+			zk.WaitNoEphemerals() // otherwise a dead broker that is still registered may be elected
 			b[0].Restart()
 			harness.Eventually(t, "the sessions of the others have ended", func() bool {
 				p := placements(t, b[0], "t")[0]

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -20,11 +21,17 @@ import (
 // startQuick starts a cluster that notices dead brokers soon.
 func startQuick(t *testing.T, n int, settings ...string) []*harness.Server {
 	t.Helper()
+	return start(t, n, "--config", quickConfig(t, settings...))
+}
+
+// quickConfig writes the configuration of startQuick and returns its path.
+func quickConfig(t *testing.T, settings ...string) string {
+	t.Helper()
 	file := filepath.Join(t.TempDir(), "trunkline.yaml")
 	if err := os.WriteFile(file, []byte("zookeeper: {session: 4s}\nstorage: {reserve: 1MiB}\n"+strings.Join(settings, "\n")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return start(t, n, "--config", file)
+	return file
 }
 
 // placement is a partition in METADATA.
@@ -211,7 +218,7 @@ func TestImpossibleReplicasAreRefused(t *testing.T) {
 		{"CREATE t replicas=2 min.insync=3", "-ERR BAD_SETTING 'min.insync=3 is more than replicas=2"},
 		{"CREATE t replicas=2 storage=memory retention.bytes=1MiB", "-ERR BAD_SETTING 'the store memory supports only one"},
 		{"CREATE t min.insync=3", "+OK"},
-		{"ALTER t replicas=2", "-ERR BAD_SETTING 'topic t has 3 replicas"},
+		{"ALTER t replicas=1 min.insync=2", "-ERR BAD_SETTING 'min.insync=2 is more than replicas=1"},
 		{"ALTER t replicas=4", "-ERR BAD_SETTING"},
 		{"ALTER t min.insync=4", "-ERR BAD_SETTING"},
 	} {
@@ -307,7 +314,7 @@ func TestLeaderWhoseCoreAloneIsPausedIsReplaced(t *testing.T) {
 	b := startQuick(t, 3)
 	ask(t, b[0], "TOPIC CREATE t", "+OK")
 	ask(t, b[1], "SEND t before", "+OK")
-	if err := syscall.Kill(b[0].PID(), syscall.SIGSTOP); err != nil { // its metadata plugin runs on
+	if err := testenv.Signal(b[0].PID(), syscall.SIGSTOP); err != nil { // its metadata plugin runs on
 		t.Fatal(err)
 	}
 	awaitInSync(t, b[1], "t", 2)

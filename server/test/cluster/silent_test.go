@@ -7,6 +7,7 @@ import (
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -42,7 +43,7 @@ func TestClientFindsNextLeaderWhileItsOwnBrokerIsSilent(t *testing.T) {
 		t.Fatalf("%s was not read", value)
 	}
 	roundTrip("a")
-	if err := syscall.Kill(silent.PID(), syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(silent.PID(), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	defer silent.Kill()

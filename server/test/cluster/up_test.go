@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -15,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -56,11 +56,14 @@ func up(t *testing.T, tmp string, args ...string) *local {
 	return l
 }
 
+// usedPorts counts the ports that freePorts has looked at, so that no two tests get the same.
+var usedPorts atomic.Int32
+
 // freePorts returns the first of some free ports next to each other, below those that the system hands out.
 func freePorts(t *testing.T) string {
 	t.Helper()
 	for range 100 {
-		first, free := 10000+rand.IntN(20000), true
+		first, free := 10000+os.Getpid()%20*1000+int(usedPorts.Add(10)), true
 		for port := first; port < first+10 && free; port++ {
 			nc, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 			if free = err == nil; free {

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
 // checkouts are two copies of the sources in which the packages were built.
@@ -88,11 +89,12 @@ func TestDistIsReproducible(t *testing.T) {
 func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
 	dir := t.TempDir()
 	output(t, "tar", "-C", dir, "--strip-components=1", "-xzf", built(t, checkouts[0], "*.tar.gz"))
-	for _, name := range []string{"LICENSE", "README.md", "conf/README.md", "conf/trunkline-full.yaml", "conf/cluster/trunkline.yaml", "service/trunkline.service", "service/trunkline.yaml"} {
+	for _, name := range []string{"LICENSE", "conf/trunkline-full.yaml", "conf/cluster/trunkline.yaml", "service/trunkline.service", "service/trunkline.yaml"} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 			t.Error(err)
 		}
 	}
+	checkPages(t, dir)
 	for command, want := range map[string]string{
 		"trunkline version": "trunkline " + version + " ", "trunkline-server --version": "trunkline-server " + version,
 	} {
@@ -101,6 +103,28 @@ func TestArchiveRunsWhereItIsUnpacked(t *testing.T) {
 			t.Errorf("%s prints %q, want %q", command, got, want)
 		}
 	}
+}
+
+// checkPages checks that a directory has the whole manual, and that its links work there.
+func checkPages(t *testing.T, dir string) {
+	t.Helper()
+	for _, page := range manual.Pages(os.DirFS(checkouts[0])) {
+		if _, err := os.Stat(filepath.Join(dir, page)); err != nil {
+			t.Error(err)
+		}
+	}
+	if broken, err := manual.BrokenLinks(os.DirFS(dir)); err != nil || len(broken) > 0 {
+		t.Errorf("broken links: %v\n%s", err, strings.Join(broken, "\n"))
+	}
+}
+
+// docDir is where the Debian package and the container image have the pages.
+const docDir = "usr/share/doc/trunkline"
+
+func TestPackageHasTheManual(t *testing.T) {
+	dir := t.TempDir()
+	output(t, "dpkg-deb", "--extract", built(t, checkouts[0], "*.deb"), dir)
+	checkPages(t, filepath.Join(dir, docDir))
 }
 
 func TestPackageInstallsServesAndIsRemoved(t *testing.T) {
@@ -143,6 +167,7 @@ func TestContainerServes(t *testing.T) {
 			entry = strings.Trim(rest, `[]"`)
 		}
 	}
+	checkPages(t, filepath.Join(root, docDir))
 	// What every container engine adds to an image.
 	surroundings := `cd "$0"; mkdir proc dev; mount -t proc proc proc; : >dev/null; mount --bind /dev/null dev/null
 		chroot --groups= --userspec="$@"; exit` // the shell stays the first process: all others end with it

@@ -6,13 +6,35 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
 
 const module = "github.com/trunkline-mq/trunkline"
 
-// TestGoInstallGivesProgramsThatKnowTheirVersion installs both programs as users do, from a module proxy of files.
+func TestGoInstallOfTheReadmeWorksInAClone(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(checkouts[0], "README.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	command := regexp.MustCompile("`go (install [^`]*)`").FindSubmatch(page)
+	if command == nil {
+		t.Fatal("the page has no such command")
+	}
+	bin := t.TempDir()
+	install := exec.CommandContext(t.Context(), "go", strings.Fields(string(command[1]))...)
+	install.Dir, install.Env = checkouts[0], append(os.Environ(), "GOBIN="+bin, "CGO_ENABLED=0")
+	if out, err := install.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for _, name := range []string{"trunkline", "trunkline-server"} {
+		output(t, filepath.Join(bin, name), "--version")
+	}
+}
+
+// TestGoInstallGivesProgramsThatKnowTheirVersion installs both programs from a module proxy of files, as if the
+// module were published.
 func TestGoInstallGivesProgramsThatKnowTheirVersion(t *testing.T) {
 	dir := t.TempDir()
 	proxy, bin := filepath.Join(dir, "proxy"), filepath.Join(dir, "bin")

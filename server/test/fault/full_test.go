@@ -6,14 +6,13 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 // TestStartOnAFullDiskServesAndDeletes fills the disk under a server that is down.
 func TestStartOnAFullDiskServesAndDeletes(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=48m"); err != nil {
 		harness.Missing(t, "a small file system: %v", err)

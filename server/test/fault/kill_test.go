@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -58,7 +59,7 @@ func TestStoppedPluginIsReplacedWhileProducersGoOn(t *testing.T) {
 	for _, kind := range []string{"storage", "metadata", "partitioner"} {
 		l.WaitMore(200)
 		pid := s.Plugins()[kind]
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
 		harness.Eventually(t, "hung "+kind+" is replaced", func() bool { p := s.Plugins()[kind]; return p != 0 && p != pid })

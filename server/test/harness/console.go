@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // Step is a command as a person types it and its expected output, standard output and standard error together.
@@ -107,10 +109,19 @@ func (c *Console) Run(t testing.TB, command string) (out string, code string) {
 	return string(b), fmt.Sprint(cmd.ProcessState.ExitCode())
 }
 
-// Play runs steps in order and reports every difference from the expected output.
+// curlCommand matches a command that runs curl.
+var curlCommand = regexp.MustCompile(`(^|[\s(|;])curl `)
+
+// Play runs steps in order and reports every difference from the expected output. If curl is neither installed nor
+// required, Play omits the steps that run it.
 func (c *Console) Play(t testing.TB, steps []Step, here *strings.Replacer) {
 	t.Helper()
+	_, noCurl := exec.LookPath("curl")
 	for _, step := range steps {
+		if noCurl != nil && !testenv.Required() && curlCommand.MatchString(step.Command) {
+			t.Logf("line %d is omitted: curl is not installed", step.Line)
+			continue
+		}
 		out, code := c.Run(t, here.Replace(step.Command))
 		if want := here.Replace(step.Want); !Matches(want, out) || step.Code != "" && code != step.Code {
 			t.Errorf("line %d: $ %s\n%s[%s]\nwant\n%s[%s]", step.Line, step.Command, out, code, want, step.Code)

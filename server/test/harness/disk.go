@@ -6,13 +6,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // Disk is a file system of its own, in an image that is mounted by way of a loop device.
@@ -31,13 +32,9 @@ func NewDisk(t testing.TB, kind string) *Disk {
 // NewDiskOfSize is NewDisk with a size. The image is a sparse file.
 func NewDiskOfSize(t testing.TB, kind string, imageBytes int64) *Disk {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.Root(t)
 	for _, program := range []string{"mkfs." + kind, "mount", "umount"} {
-		if _, err := exec.LookPath(program); err != nil {
-			Missing(t, "%s is not installed; make test installs it", program)
-		}
+		testenv.Program(t, program)
 	}
 	dir := t.TempDir()
 	d := &Disk{t: t, image: filepath.Join(dir, "image"), At: filepath.Join(dir, "mount")}
@@ -158,11 +155,10 @@ func (d *Disk) Snapshot() *Disk {
 // Freeze stops every thread of the server and of its plugins, the server first, so that it starts no other, and waits
 // until all of them stand still: a call into the kernel that is under way is finished before.
 func (s *Server) Freeze() (thaw func()) {
-	t := s.t
-	t.Helper()
 	stop := func(pid int) {
-		_ = syscall.Kill(pid, syscall.SIGSTOP) // it may have ended
-		Eventually(t, fmt.Sprintf("process %d stands still", pid), func() bool { return still(pid) })
+		if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil && !errors.Is(err, syscall.ESRCH) { // it may have ended
+			s.t.Fatal(err)
+		}
 	}
 	stop(s.PID())
 	pids := []int{s.PID()}
@@ -175,20 +171,4 @@ func (s *Server) Freeze() (thaw func()) {
 			_ = syscall.Kill(pid, syscall.SIGCONT)
 		}
 	}
-}
-
-// still reports whether every thread of a process is stopped, or gone.
-func still(pid int) bool {
-	threads, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/stat")
-	for _, name := range threads {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			continue
-		}
-		after := string(text[strings.LastIndexByte(string(text), ')')+1:])
-		if fields := strings.Fields(after); len(fields) > 0 && !strings.Contains("TtZX", fields[0]) {
-			return false
-		}
-	}
-	return true
 }

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // Patience is how long a test waits for an expected event.
@@ -67,8 +69,11 @@ type Server struct {
 	Client string // HOST:PORT
 	HTTP   string
 	Flags  []string // for the next starts, in addition to the arguments
-	env    []string // in addition to the test's own
-	args   []string
+	// SocketOptions, unless nil, prepares the sockets of later calls of Dial.
+	SocketOptions func(network, address string, c syscall.RawConn) error
+
+	env  []string // in addition to the test's own
+	args []string
 	// descriptors is the limit on open ones; 0: the test's own.
 	descriptors int
 	cmd         *exec.Cmd
@@ -146,7 +151,11 @@ func (s *Server) Launch() error {
 		limited := fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, s.descriptors) // the process stays the same
 		s.cmd = exec.Command("sh", append([]string{"-c", limited, Binary("trunkline-server")}, args...)...)
 	}
-	s.cmd.Env = append(os.Environ(), s.env...)
+	s.cmd.Env = os.Environ()
+	if raceDetector { // dozens of processes share the cores, and their idle threads would take a quarter of the time
+		s.cmd.Env = append(s.cmd.Env, "GOMAXPROCS=1")
+	}
+	s.cmd.Env = append(s.cmd.Env, s.env...)
 	pipe, err := s.cmd.StderrPipe()
 	if err != nil {
 		return err
@@ -155,6 +164,7 @@ func (s *Server) Launch() error {
 		return err
 	}
 	s.exited = make(chan struct{})
+	earlier := len(s.Stderr()) // the log of earlier runs would hide the reason of a failure
 	ready := make(chan []string, 1)
 	s.reader.Go(func() { s.watch(bufio.NewReader(pipe), ready) })
 	select {
@@ -162,10 +172,10 @@ func (s *Server) Launch() error {
 		s.Client, s.HTTP = m[1], m[2]
 		return nil
 	case <-s.exited:
-		return fmt.Errorf("server exited with %d:\n%s", s.code, s.Stderr())
+		return fmt.Errorf("server exited with %d:\n%s", s.code, s.Stderr()[earlier:])
 	case <-time.After(Patience):
 		s.Kill()
-		return fmt.Errorf("server is not ready after %s:\n%s", Patience, s.Stderr())
+		return fmt.Errorf("server is not ready after %s:\n%s", Patience, s.Stderr()[earlier:])
 	}
 }
 
@@ -273,7 +283,7 @@ func (s *Server) KillPlugin(kind, name string, signal syscall.Signal) {
 	s.t.Helper()
 	pid := 0
 	Eventually(s.t, name+" runs", func() bool { pid = s.Plugin(kind, name); return pid != 0 })
-	if err := syscall.Kill(pid, signal); err != nil {
+	if err := testenv.Signal(pid, signal); err != nil {
 		s.t.Fatal(err)
 	}
 	Eventually(s.t, name+" is replaced", func() bool { p := s.Plugin(kind, name); return p != 0 && p != pid })
@@ -296,12 +306,14 @@ func (s *Server) eachPlugin(f func(kind, name string, pid int)) {
 	}
 }
 
-// Eventually waits until ok, and fails the test after Patience.
+// Eventually waits until ok, and fails the test after Patience. The longer it waits, the less often it calls ok, so that
+// waiting tests leave the processors to the others.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(Patience); time.Now().Before(end); <-tick.C {
+	pause := time.NewTimer(0)
+	defer pause.Stop()
+	for begin := time.Now(); time.Since(begin) < Patience; <-pause.C {
+		pause.Reset(min(max(time.Since(begin)/20, 5*time.Millisecond), 50*time.Millisecond))
 		if ok() {
 			return
 		}
@@ -329,7 +341,7 @@ func (s *Server) Dial() *Line {
 // DialRaw connects without reading INFO.
 func (s *Server) DialRaw() *Line {
 	s.t.Helper()
-	nc, err := net.DialTimeout("tcp", s.Client, Patience)
+	nc, err := (&net.Dialer{Timeout: Patience, Control: s.SocketOptions}).Dial("tcp", s.Client)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 // TestDirectoriesAreAdopted carries a topic's directories from one server to another.
 func TestDirectoriesAreAdopted(t *testing.T) {
+	t.Parallel()
 	from, to := harness.Start(t), harness.Start(t)
 	l := from.Dial()
 	ask(t, l, "TOPIC CREATE t partitions=2", "+OK t")

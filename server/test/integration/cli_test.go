@@ -33,6 +33,7 @@ func killAll(t *testing.T, s *harness.Server) {
 }
 
 func TestAFileComesBackByteForByteAfterKill(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	file := append(bytes.Join(corpus(corpusLines), []byte("\n")), '\n')
 	if got := succeeds(t, s, nil, "topic", "create", "one"); got.out != "created one, partitions: 1\n" {
@@ -54,6 +55,7 @@ func TestAFileComesBackByteForByteAfterKill(t *testing.T) {
 }
 
 func TestALastLineWithoutLineFeedIsARecord(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	const file = "first\n\n\r\nlast"
 	if got := succeeds(t, s, strings.NewReader(file), "pub", "few", "--lines"); !strings.HasPrefix(got.err, "4 of 4 records acknowledged (disk), 10 B in ") {
@@ -118,6 +120,7 @@ func records(t *testing.T, out string) []jsonRecord {
 }
 
 func TestSixPartitionsHoldEveryLineOnceAndInOrder(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	lines := corpus(corpusLines)
 	succeeds(t, s, nil, "topic", "create", "six", "--partitions", "6")
@@ -169,6 +172,7 @@ func requireNC(t *testing.T) {
 }
 
 func TestLinesSentByNCComeBackByteForByte(t *testing.T) {
+	t.Parallel()
 	requireNC(t)
 	s := harness.Start(t)
 	succeeds(t, s, nil, "topic", "create", "one")
@@ -205,6 +209,7 @@ func TestLinesSentByNCComeBackByteForByte(t *testing.T) {
 }
 
 func TestExitCodesOfRealFailures(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	succeeds(t, s, nil, "topic", "create", "there", "--partitions", "2")
 	for args, want := range map[string]struct {
@@ -245,12 +250,7 @@ func TestExitCodesOfRealFailures(t *testing.T) {
 	}
 	t.Run("nobody listens", func(t *testing.T) {
 		t.Parallel()
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = l.Close()
-		got := trunkline(t, l.Addr().String(), nil, "topic", "ls")
+		got := trunkline(t, harness.FreeAddress(t), nil, "topic", "ls")
 		if got.code != 3 || got.out != "" || !strings.Contains(got.err, "refused") || strings.Count(got.err, "\n") != 1 {
 			t.Errorf("%+v", got)
 		}
@@ -258,6 +258,7 @@ func TestExitCodesOfRealFailures(t *testing.T) {
 }
 
 func TestKeysAndHeadersArriveAsTheyWere(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	succeeds(t, s, nil, "topic", "create", "keyed", "--partitions", "3")
 	first := succeeds(t, s, nil, "pub", "keyed", "one", "--key", "anna", "-H", "colour: light green ", "-H", "n:1", "-H", "n:2")

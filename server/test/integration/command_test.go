@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -112,7 +113,7 @@ func stopPlugins(t *testing.T, s *harness.Server) (resume func()) {
 	t.Helper()
 	plugins := s.Plugins()
 	for kind, pid := range plugins {
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(kind, err)
 		}
 	}

@@ -68,6 +68,7 @@ func (c *cutter) pass(to, from net.Conn, counted bool) {
 
 // TestALinkThatIsCutLosesNothingAcknowledged cuts pub --lines, which sends batches where the topic is there.
 func TestALinkThatIsCutLosesNothingAcknowledged(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	lines := corpus(corpusLines / 4)
 	file := append(bytes.Join(lines, []byte("\n")), '\n')
@@ -97,6 +98,7 @@ func TestALinkThatIsCutLosesNothingAcknowledged(t *testing.T) {
 }
 
 func TestAReaderSaysThatItsLinkWasCut(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	file := append(bytes.Join(corpus(corpusLines/4), []byte("\n")), '\n')
 	succeeds(t, s, bytes.NewReader(file), "pub", "cut", "--lines")
@@ -121,6 +123,7 @@ func TestAReaderSaysThatItsLinkWasCut(t *testing.T) {
 
 // TestPublishedLinesWaitForAServerThatWasKilled has a publisher that waits for its next line when the server is killed.
 func TestPublishedLinesWaitForAServerThatWasKilled(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	in, more, err := os.Pipe()
 	if err != nil {
@@ -153,6 +156,7 @@ func TestPublishedLinesWaitForAServerThatWasKilled(t *testing.T) {
 }
 
 func TestInterruptEndsASubscription(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	succeeds(t, s, nil, "pub", "one", "here it is")
 	cmd := exec.CommandContext(t.Context(), harness.Binary("trunkline"), "-s", s.Client, "sub", "one@earliest")

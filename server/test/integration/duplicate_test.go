@@ -50,6 +50,7 @@ func publishIDs(t *testing.T, s *harness.Server, topic string, first, n int) (at
 }
 
 func TestRetryAfterTheServerWasKilledIsADuplicate(t *testing.T) {
+	t.Parallel()
 	for _, store := range []string{"filelog", "archive"} {
 		t.Run(store, func(t *testing.T) {
 			s := harness.Start(t)
@@ -73,6 +74,7 @@ func TestRetryAfterTheServerWasKilledIsADuplicate(t *testing.T) {
 }
 
 func TestConcurrentPublishersOfOneIDStoreItOnce(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	hears(t, s.Dial(), "TOPIC CREATE orders", "+OK orders")
 	const n, publishers = 3000, 4
@@ -97,6 +99,7 @@ func TestConcurrentPublishersOfOneIDStoreItOnce(t *testing.T) {
 
 // TestTopicsOfEarlierVersionsStoreEveryRecord takes the setting out of the metadata, where earlier versions did not write it.
 func TestTopicsOfEarlierVersionsStoreEveryRecord(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	hears(t, s.Dial(), "TOPIC CREATE old", "+OK old")
 	s.Term()

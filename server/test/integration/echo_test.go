@@ -8,12 +8,14 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 // TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo: as with live subjects, also where the record that makes the topic is the
 // connection's own, where partitions are added, and whichever verb published.
 func TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	me, other := s.Dial(), s.Dial()
 	hears(t, other, "TOPIC CREATE there", "+OK there")
@@ -54,6 +56,7 @@ func TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo(t *testing.T) {
 }
 
 func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	me, other := connectNATS(t, s, nats.NoEcho()), connectNATS(t, s)
 	sub, err := me.SubscribeSync("orders")
@@ -81,6 +84,7 @@ func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
 
 // TestNewsFollowTheFirstPing: who speaks protocol 1 is told of the server once more, behind the PONG that a library waits for.
 func TestNewsFollowTheFirstPing(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	hears(t, l, "PING", "PONG") // no CONNECT yet
@@ -101,6 +105,7 @@ func TestNewsFollowTheFirstPing(t *testing.T) {
 }
 
 func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	hears(t, s.Dial(), "TOPIC CREATE t", "+OK t")
 	const hpub = " 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi"
@@ -133,6 +138,8 @@ func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 // TestWhatQueuesBehindABlockedRequestIsBounded: a connection whose oldest publish waits for a plugin that does not answer
 // sends fetch upon fetch. The server stops reading it, and answers everything when the plugin is back.
 func TestWhatQueuesBehindABlockedRequestIsBounded(t *testing.T) {
+	testenv.Long(t, "answers 20,000 large fetches")
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	l := s.Dial()
 	hears(t, l, "TOPIC CREATE t segment.bytes=64KiB", "+OK t")

@@ -10,14 +10,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 // TestFullDiskRefusesRecordsAndHealsByItself fills a real, small file system.
 func TestFullDiskRefusesRecordsAndHealsByItself(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	t.Parallel()
+	testenv.Root(t)
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=24m"); err != nil {
 		harness.Missing(t, "mount: %v", err)
@@ -73,9 +73,8 @@ func TestFullDiskRefusesRecordsAndHealsByItself(t *testing.T) {
 
 // TestFullDiskIsLeftByDeletingRecords: each way that the server's advice names frees the space of the only topic, within seconds.
 func TestFullDiskIsLeftByDeletingRecords(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	t.Parallel()
+	testenv.Root(t)
 	disk := t.TempDir()
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=24m"); err != nil {
 		harness.Missing(t, "mount: %v", err)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -21,6 +22,18 @@ func expect(t *testing.T, l *harness.Line, want string) string {
 	return got
 }
 
+// expectAfterPings works like expect, but first reads the PINGs that a slow JOIN causes. It returns their number.
+func expectAfterPings(t *testing.T, l *harness.Line, want string) (pings int) {
+	t.Helper()
+	for ; ; pings++ {
+		if got := l.Read(); harness.Matches(want, got) {
+			return pings
+		} else if got != "PING" {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func request(t *testing.T, l *harness.Line, request, want string) {
 	t.Helper()
 	l.Send(request + "\n")
@@ -28,6 +41,7 @@ func request(t *testing.T, l *harness.Line, request, want string) {
 }
 
 func TestGroupPositionsSurviveKill(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -45,6 +59,7 @@ func TestGroupPositionsSurviveKill(t *testing.T) {
 }
 
 func TestStaticMemberKeepsPartitionsOverRestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -63,14 +78,18 @@ func TestStaticMemberKeepsPartitionsOverRestart(t *testing.T) {
 }
 
 func TestSilentMemberLosesItsPartitions(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	silent, other := s.Dial(), s.Dial()
 	request(t, silent, "TOPIC CREATE t", "+OK t")
+	request(t, silent, "GROUP CREATE g", "+OK g") // takes long, and would count as silence in JOIN
 	request(t, silent, `CONNECT {"verbose":true}`, "+OK")
-	request(t, silent, "JOIN g t session=1s", "+OK m-… 0")
-	expect(t, silent, "ASSIGN g 1 t/0@0")
+	silent.Send("JOIN g t session=3s\n")
+	pings := expectAfterPings(t, silent, "+OK m-… 0") + expectAfterPings(t, silent, "ASSIGN g 1 t/0@0")
 	request(t, other, "JOIN g t", "+OK m-… 1")
-	expect(t, silent, "PING")
+	if pings == 0 {
+		expect(t, silent, "PING")
+	}
 	expect(t, other, "ASSIGN g … t/0@0")
 	for {
 		if got := silent.Read(); got != "PING" {
@@ -89,20 +108,24 @@ func TestSilentMemberLosesItsPartitions(t *testing.T) {
 }
 
 func TestMemberThatAnswersPingStays(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t", "+OK t")
+	request(t, l, "GROUP CREATE g", "+OK g") // takes long, and would count as silence in JOIN
 	request(t, l, `CONNECT {"verbose":true}`, "+OK")
-	request(t, l, "JOIN g t session=1s", "+OK m-… 0")
-	expect(t, l, "ASSIGN g 1 t/0@0")
-	for begin := time.Now(); time.Since(begin) < 2*time.Second; {
+	l.Send("JOIN g t session=4s\n")
+	expectAfterPings(t, l, "+OK m-… 0")
+	expectAfterPings(t, l, "ASSIGN g 1 t/0@0")
+	for begin := time.Now(); time.Since(begin) < 6*time.Second; l.Send("PONG\n") {
 		expect(t, l, "PING")
-		l.Send("PONG\n")
 	}
-	request(t, l, "COMMIT g 1 t/0@0", "+OK")
+	l.Send("COMMIT g 1 t/0@0\n")
+	expectAfterPings(t, l, "+OK")
 }
 
 func TestMemberThatDoesNotAcceptIsFenced(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	a, b := s.Dial(), s.Dial()
 	request(t, a, "TOPIC CREATE t partitions=2", "+OK t")
@@ -115,6 +138,7 @@ func TestMemberThatDoesNotAcceptIsFenced(t *testing.T) {
 }
 
 func TestGroupReadsNewTopicsAndPartitionsFromTheirStart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l, pub := s.Dial(), s.Dial()
 	request(t, pub, "SEND a.one x", "+OK a.one/0@0 disk")
@@ -131,6 +155,7 @@ func TestGroupReadsNewTopicsAndPartitionsFromTheirStart(t *testing.T) {
 }
 
 func TestGroupContinuesAboveDeletedRecords(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	for i := range 5 {
@@ -147,6 +172,7 @@ func TestGroupContinuesAboveDeletedRecords(t *testing.T) {
 }
 
 func TestInactiveGroupIsDeleted(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "GROUP CREATE g inactive_threshold=1s", "+OK g")
@@ -161,6 +187,8 @@ func TestInactiveGroupIsDeleted(t *testing.T) {
 
 // The state of groups is compacted after 16 MiB, and complete afterwards.
 func TestGroupStateIsCompacted(t *testing.T) {
+	testenv.Long(t, "makes 130,000 commits")
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	const commits = 130_000
@@ -211,6 +239,7 @@ func logBytes(t *testing.T, data string) int64 {
 }
 
 func TestGroupsAreRestoredFromTheMetadataStore(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND t x", "+OK t/0@0 disk")
@@ -236,6 +265,7 @@ func TestGroupsAreRestoredFromTheMetadataStore(t *testing.T) {
 
 // The topic with the state of groups cannot be read or changed by clients.
 func TestInternalTopicIsHidden(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND t x", "+OK t/0@0 disk")

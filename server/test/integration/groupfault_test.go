@@ -14,6 +14,7 @@ import (
 
 // Only one of several clients creates the group. The attempts of the others must not delete it later.
 func TestGroupCreatedTwiceExpiresOnce(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	var wg sync.WaitGroup
 	lines := make([]*harness.Line, 20)
@@ -30,17 +31,22 @@ func TestGroupCreatedTwiceExpiresOnce(t *testing.T) {
 	request(t, l, "JOIN g t member=a", "+OK a …")
 	expect(t, l, "ASSIGN g … t/0@0")
 	<-time.After(time.Until(created.Add(3 * time.Second)))
+	left := time.Now() // not after the server's time of the LEAVE, so that load can only lengthen the measured time
 	request(t, l, "LEAVE g", "+OK")
-	left := time.Now()
-	for time.Since(left) < 3*time.Second {
-		if got := l.Ask("COMMITTED g"); !strings.HasPrefix(got, "DATA") {
-			t.Fatalf("%v after the last member left, with inactive_threshold=4s: %s", time.Since(left), got)
+	harness.Eventually(t, "the group is deleted", func() bool {
+		if !strings.HasPrefix(l.Ask("COMMITTED g"), "DATA") {
+			return true
 		}
 		l.Read()
+		return false
+	})
+	if took := time.Since(left); took < 3*time.Second {
+		t.Errorf("the group was deleted %v after its last member left, with inactive_threshold=4s", took)
 	}
 }
 
 func TestInterruptedRestoreIsRepeated(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND t x", "+OK t/0@0 disk")
@@ -76,6 +82,7 @@ func TestInterruptedRestoreIsRepeated(t *testing.T) {
 }
 
 func TestMemberThatLeftStaysAwayAfterRestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -92,6 +99,7 @@ func TestMemberThatLeftStaysAwayAfterRestart(t *testing.T) {
 }
 
 func TestTopicCreatedAfterRestartIsReadFromItsStart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND a.one x", "+OK a.one/0@0 disk")
@@ -109,6 +117,7 @@ func TestTopicCreatedAfterRestartIsReadFromItsStart(t *testing.T) {
 }
 
 func TestOfflinePartitionDoesNotStopItsTopic(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t partitions=3", "+OK t")
@@ -135,6 +144,7 @@ func TestOfflinePartitionDoesNotStopItsTopic(t *testing.T) {
 }
 
 func TestCommitBeyondEndIsRefusedAfterRestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t partitions=200", "+OK t")
@@ -157,6 +167,7 @@ func TestCommitBeyondEndIsRefusedAfterRestart(t *testing.T) {
 
 // The records that retention has deleted are counted, also after the next commit.
 func TestSkippedRecordsStayCounted(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	for range 5 {
@@ -174,6 +185,7 @@ func TestSkippedRecordsStayCounted(t *testing.T) {
 
 // With sync=never, a failure of the machine can lose records that a group has processed. New records have their offsets.
 func TestPositionFollowsTruncatedLog(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t sync=never", "+OK t")
@@ -210,6 +222,7 @@ func TestPositionFollowsTruncatedLog(t *testing.T) {
 
 // A request that was late must not delete a newer group of the same name.
 func TestGroupIsDeletedOnce(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	lines := make([]*harness.Line, 10)
@@ -239,6 +252,7 @@ func TestGroupIsDeletedOnce(t *testing.T) {
 }
 
 func TestOfflinePartitionDoesNotHoldUpCommits(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -261,6 +275,7 @@ func TestOfflinePartitionDoesNotHoldUpCommits(t *testing.T) {
 }
 
 func TestPositionsOfDeletedTopicsAreRemoved(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	none := func(group string) {
@@ -301,6 +316,7 @@ func TestPositionsOfDeletedTopicsAreRemoved(t *testing.T) {
 
 // After the server was killed, a topic in memory continues some million offsets later. These are no lost records.
 func TestOffsetsThatWereNeverUsedAreNotSkippedRecords(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE t storage=memory retention.bytes=8MiB", "+OK t")
@@ -330,6 +346,7 @@ func TestOffsetsThatWereNeverUsedAreNotSkippedRecords(t *testing.T) {
 }
 
 func TestQueueGroupBeginsWhileATopicIsOffline(t *testing.T) {
+	t.Parallel()
 	for name, restart := range map[string]bool{"online later": false, "restart": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

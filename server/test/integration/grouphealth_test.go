@@ -22,6 +22,7 @@ func prints(t *testing.T, s *harness.Server, command string, want ...string) {
 }
 
 func TestMembersShowAddressNameAndLastCommit(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "")
 	request(t, l, "SEND jobs 0", "+OK jobs/0@0 disk")
@@ -40,6 +41,7 @@ func TestMembersShowAddressNameAndLastCommit(t *testing.T) {
 }
 
 func TestGivenUpAndSkippedRecordsAreReported(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "dead_letter=dead")
 	request(t, l, "GROUP CREATE jobs:late share=records", "+OK jobs:late")
@@ -66,6 +68,7 @@ func TestGivenUpAndSkippedRecordsAreReported(t *testing.T) {
 }
 
 func TestLagOfAFilterCountsItsOwnRecords(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE jobs subjects=w.>", "+OK jobs")
@@ -89,6 +92,7 @@ func TestLagOfAFilterCountsItsOwnRecords(t *testing.T) {
 }
 
 func TestPositionsInOneTopicCanBeDeleted(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND a x", "+OK a/0@0 disk")
@@ -106,12 +110,14 @@ func TestPositionsInOneTopicCanBeDeleted(t *testing.T) {
 }
 
 func TestDeletingTheGroupOfABridgeWarns(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	succeeds(t, s, nil, "group", "create", "bridge-house-orders")
 	prints(t, s, "group rm bridge-house-orders", "warning: a bridge may keep its position")
 }
 
 func TestFetchRefusesATopicWithAnotherID(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND t x", "+OK t/0@0 disk")
@@ -128,6 +134,7 @@ func TestFetchRefusesATopicWithAnotherID(t *testing.T) {
 }
 
 func TestTimeOfTheLastGivenUpRecordSurvivesARestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "")
 	nc := connectNATS(t, s)

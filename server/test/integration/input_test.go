@@ -13,6 +13,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
 func TestAnswersComeInOrderAndPingWaitsForPublishes(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	l.Send("SEND t/0 a\nFROB\nPUB t 1\nb\nPING\nGET t\nSUB t@earliest 7\nQUIT\n")
@@ -26,6 +27,7 @@ func TestAnswersComeInOrderAndPingWaitsForPublishes(t *testing.T) {
 }
 
 func TestQuietConnectionHearsOnlyOfFailures(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	l.Send("CONNECT {\"verbose\":false}\nPUB t 1\nx\nPUB t/9 1\nx\nSUB t 1\nSUB t 1 2 3\nPING\n")
@@ -37,6 +39,7 @@ func TestQuietConnectionHearsOnlyOfFailures(t *testing.T) {
 }
 
 func TestSubscriptionWaitsForItsTopicAndOutlivesIt(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	sub, pub := s.Dial(), s.Dial()
 	if got := sub.Ask("SUB later 5"); got != "+OK" {
@@ -66,38 +69,28 @@ func TestSubscriptionWaitsForItsTopicAndOutlivesIt(t *testing.T) {
 	}
 }
 
+// The records come after the UNSUB is answered: a feed may deliver existing records before the server reads the UNSUB.
+// They are sent together, so that the feed finds more of them than it may deliver.
 func TestUnsubAfterMaxDeliversExactlyThat(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
-	l := s.Dial()
-	for range 5 {
-		l.Ask("SEND t x")
+	l, pub := s.Dial(), s.Dial()
+	request(t, l, "TOPIC CREATE t", "+OK t")
+	request(t, l, "SUB t@earliest 1", "+OK")
+	request(t, l, "UNSUB 1 3", "+OK")
+	pub.Send(strings.Repeat("SEND t x\n", 5))
+	for i := range 5 {
+		expect(t, pub, "+OK t/0@"+itoa(i)+" disk")
 	}
-	l.Send("SUB t@earliest 1\nUNSUB 1 3\n")
-	var msgs int
-	for msgs < 3 {
-		switch got := l.Read(); {
-		case strings.HasPrefix(got, "MSG t/0@"):
-			msgs++
-			l.Read()
-		case got != "+OK":
-			t.Fatal(got)
-		}
+	for i := range 3 {
+		expect(t, l, "MSG t/0@"+itoa(i)+" 1 1")
+		expect(t, l, "x")
 	}
-	for {
-		got := l.Ask("PING")
-		if got == "PONG" {
-			break
-		}
-		if got != "+OK" {
-			t.Fatalf("after 3 records: %q", got)
-		}
-		if l.Read() == "PONG" {
-			break
-		}
-	}
+	request(t, l, "PING", "PONG")
 }
 
 func TestPositionsMeanWhatTheySay(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	for _, at := range []string{"2020-01-01T00:00:00Z", "2021-01-01T00:00:00Z", "2022-01-01T00:00:00Z"} {

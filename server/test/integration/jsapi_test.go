@@ -80,6 +80,7 @@ func fetch(t *testing.T, c jetstream.Consumer, n int) []string {
 }
 
 func TestJetStreamConsumerContinuesAfterARestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "ORDERS", Subjects: []string{"orders.>"}})
 	publish(t, js, "orders.new", "a", "b", "c")
@@ -115,6 +116,7 @@ func TestJetStreamConsumerContinuesAfterARestart(t *testing.T) {
 }
 
 func TestJetStreamWorkQueueKeepsWhatIsNotAcknowledged(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "WORK", Subjects: []string{"work.*"}, Retention: jetstream.WorkQueuePolicy})
 	publish(t, js, "work.a", "1", "2", "3")
@@ -186,6 +188,7 @@ func TestJetStreamConsumerHasAtMostItsLimitInFlight(t *testing.T) {
 }
 
 func TestJetStreamStreamWithPartitionsKeepsTheOrderOfSubjects(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Metadata: map[string]string{"trunkline.partitions": "4"}})
 	const subjects, each = 20, 10
@@ -217,6 +220,7 @@ func TestJetStreamStreamWithPartitionsKeepsTheOrderOfSubjects(t *testing.T) {
 
 // TestOlderJetStreamAPI uses push consumers, which the older API of nats.go has by default.
 func TestOlderJetStreamAPI(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	js, err := nc.JetStream()
@@ -261,6 +265,7 @@ func TestOlderJetStreamAPI(t *testing.T) {
 
 // TestJetStreamRefusesWhatTopicsCannotDo checks that no field of a configuration is ignored.
 func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
@@ -288,6 +293,7 @@ func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
 }
 
 func TestJetStreamConsumerInfoCountsARefusedMessage(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publish(t, js, "s", "a", "b", "c")
@@ -311,6 +317,7 @@ func TestJetStreamConsumerInfoCountsARefusedMessage(t *testing.T) {
 }
 
 func TestJetStreamAnswersRequestsAsNATSDoes(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	nc := connectNATS(t, s)
@@ -328,6 +335,7 @@ func TestJetStreamAnswersRequestsAsNATSDoes(t *testing.T) {
 }
 
 func TestJetStreamAcknowledgementCountsAfterARestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publish(t, js, "s", "first", "second")
@@ -358,6 +366,7 @@ func TestJetStreamAcknowledgementCountsAfterARestart(t *testing.T) {
 }
 
 func TestJetStreamInterestKeepsWhatAGroupReads(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "I", Subjects: []string{"i"}, Retention: jetstream.InterestPolicy})
 	publish(t, js, "i", "without a reader")
@@ -380,6 +389,7 @@ func TestJetStreamInterestKeepsWhatAGroupReads(t *testing.T) {
 
 // An ordered consumer would otherwise continue after messages that were sent and have not arrived.
 func TestJetStreamConsumerInMemoryEndsWithTheServer(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publish(t, js, "s", "a", "b")
@@ -403,6 +413,7 @@ func TestJetStreamConsumerInMemoryEndsWithTheServer(t *testing.T) {
 }
 
 func TestLimitOfAStreamIsAppliedAfterAFailedTrim(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	js, made := stream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 1})
 	checkpoint := filepath.Join(s.Data, "logs", kafkalog.LogStartCheckpointName)

@@ -81,9 +81,7 @@ func TestWorkQueueDeliversWaitingJobsOfAnAddedSubject(t *testing.T) {
 	request(t, s.Dial(), "GROUP ALTER W:c filter=w.*", "+OK…")
 	state(t, made)
 	wantFetch(t, c, "w.c=1")
-	if left := state(t, made).Msgs; left != 0 {
-		t.Errorf("%d messages are left", left)
-	}
+	harness.Eventually(t, "no messages are left", func() bool { return state(t, made).Msgs == 0 }) // in a cluster, all homes must have a coordinator again
 }
 
 func TestQueueSubscriptionGetsTheWaitingJobsOfAWorkQueue(t *testing.T) {

@@ -28,6 +28,7 @@ func publishAndCheck(t *testing.T, s *harness.Server, sub *nats.Subscription, su
 }
 
 func TestWorkQueueKeepsItsSubject(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	worker := connectNATS(t, s)
 	sub, err := worker.QueueSubscribeSync("work", "workers")
@@ -38,6 +39,7 @@ func TestWorkQueueKeepsItsSubject(t *testing.T) {
 }
 
 func TestServiceKeepsItsSubject(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	service, client := connectNATS(t, s), connectNATS(t, s)
 	sub, err := service.SubscribeSync("svc.add")
@@ -54,6 +56,7 @@ func TestServiceKeepsItsSubject(t *testing.T) {
 }
 
 func TestLibrariesCreateNoTopicsWithAutoCreateOwn(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=own"})
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("orders")
@@ -67,6 +70,7 @@ func TestLibrariesCreateNoTopicsWithAutoCreateOwn(t *testing.T) {
 }
 
 func TestSubjectsStayLiveBeyondTheLimitOfTopics(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE_MAX=0"})
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("orders")

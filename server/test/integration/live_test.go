@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -36,6 +37,7 @@ func hears(t *testing.T, l *harness.Line, text string, want ...string) {
 // TestWhichSubjectIsATopic states the one rule: a subject is a topic when one of that name exists, or when a publish
 // without reply-to may make it; all others are live.
 func TestWhichSubjectIsATopic(t *testing.T) {
+	t.Parallel()
 	const (
 		topic   = "topic"
 		isLive  = "live"
@@ -106,6 +108,7 @@ func TestWhichSubjectIsATopic(t *testing.T) {
 }
 
 func TestLiveSubjectsByHand(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	ear, mouth := s.Dial(), s.Dial()
 	hears(t, ear, "SUB _INBOX.> 1", "+OK")
@@ -131,11 +134,12 @@ func TestLiveSubjectsByHand(t *testing.T) {
 }
 
 func TestLiveMessagesNeedNoPlugin(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	ear, mouth := s.Dial(), s.Dial()
 	hears(t, ear, "SUB $live.> 1", "+OK")
 	for kind, pid := range s.Plugins() {
-		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+		if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(kind, err)
 		}
 		defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
@@ -148,6 +152,7 @@ func TestLiveMessagesNeedNoPlugin(t *testing.T) {
 }
 
 func TestWildcardsCoverTopicsAndLiveSubjects(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	mouth, ear := s.Dial(), s.Dial()
 	hears(t, mouth, "SEND shop.old before", "+OK shop.old/0@0 disk")
@@ -178,6 +183,7 @@ func TestWildcardsCoverTopicsAndLiveSubjects(t *testing.T) {
 }
 
 func TestSubjectBecomesATopic(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=false"})
 	mouth, ear := s.Dial(), s.Dial()
 	hears(t, ear, "SUB late 1", "+OK")
@@ -206,6 +212,7 @@ func ackOf(t *testing.T, l *harness.Line, publish string) string {
 }
 
 func TestAcknowledgementsAreJetStreams(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	hears(t, l, "TOPIC CREATE orders.eu partitions=3 message.bytes=1KiB", "+OK orders.eu")
@@ -231,6 +238,7 @@ func TestAcknowledgementsAreJetStreams(t *testing.T) {
 }
 
 func TestVerboseConnectionHearsAnswerAndAcknowledgement(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	hears(t, l, "TOPIC CREATE t", "+OK t")
@@ -245,6 +253,7 @@ func TestVerboseConnectionHearsAnswerAndAcknowledgement(t *testing.T) {
 }
 
 func TestSubscriptionsAreBounded(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_SUBSCRIPTIONS=2"})
 	l := s.Dial()
 	hears(t, l, "SUB a 1", "+OK")
@@ -290,6 +299,7 @@ func stalled(t *testing.T, s *harness.Server, connect, subject string) *net.TCPC
 }
 
 func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB"})
 	for connect, want := range map[string]string{
 		"": "ASYNC SLOW_CONSUMER 'SUB $flood: ",
@@ -347,6 +357,7 @@ func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
 
 // TestLogBackedSubscriberWaitsInsteadOfBeingCutOff: what it does not take now it reads from the log later.
 func TestLogBackedSubscriberWaitsInsteadOfBeingCutOff(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	mouth := s.Dial()
 	hears(t, mouth, "TOPIC CREATE t", "+OK t")
@@ -372,11 +383,22 @@ func TestLogBackedSubscriberWaitsInsteadOfBeingCutOff(t *testing.T) {
 }
 
 func TestManyStalledReadersTakeBoundedMemory(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=64KiB", "TRUNKLINE_LIMITS_PAYLOAD=16KiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	const readers = 1000
+	// With the large segments of the loopback interface, the kernel would buffer megabytes for each reader. That exhausts
+	// the TCP memory of the machine, and stalls the publisher and other tests.
+	s.SocketOptions = func(_, _ string, c syscall.RawConn) (err error) {
+		set := func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1400) }
+		if controlErr := c.Control(set); controlErr != nil {
+			return controlErr
+		}
+		return err
+	}
 	for range readers {
 		stalled(t, s, "", "$flood")
 	}
+	s.SocketOptions = nil
 	before := resident(t, s.PID())
 	mouth := s.Dial()
 	mouth.Send("CONNECT {\"verbose\":false}\n")
@@ -403,6 +425,7 @@ func TestManyStalledReadersTakeBoundedMemory(t *testing.T) {
 }
 
 func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_CONNECTIONS=2"})
 	s.Dial()
 	last := s.Dial()
@@ -417,6 +440,7 @@ func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
 }
 
 func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PING_INTERVAL=50ms"})
 	byHand := s.Dial() // said no CONNECT, and need not know of PING
 	for connect, want := range map[string]string{
@@ -440,6 +464,7 @@ func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
 }
 
 func TestLameDuckLetsItsClientsGo(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=300ms", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=300ms"}, "--advertise", "example.com:4222")
 	l := s.DialRaw()
 	if got := l.Read(); !strings.Contains(got, `"connect_urls":["example.com:4222"]`) || strings.Contains(got, `"ldm"`) {
@@ -475,6 +500,7 @@ func TestLameDuckLetsItsClientsGo(t *testing.T) {
 
 // TestPongComesAfterTheUnsubBehindIt: nats.py drains a subscription so, and drops what comes after the PONG.
 func TestPongComesAfterTheUnsubBehindIt(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	const records = 200
 	for i := range 20 {
@@ -498,6 +524,7 @@ func TestPongComesAfterTheUnsubBehindIt(t *testing.T) {
 
 // The sid of a subscription is free as soon as the client has its last record.
 func TestSidIsFreeAfterTheLastRecord(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND t one", "+OK t/0@0 disk")

@@ -85,6 +85,7 @@ func readMalformed(t *testing.T) (rows []*malformed, text string) {
 // time, and compares every line that comes for it. Where the stream is in step a PING behind it is answered; where it is
 // not, the connection ends after the answer.
 func TestMalformedInputIsAnsweredExactly(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_SUBJECTS_LIVE=never.>"})
 	setup := s.Dial()
 	for _, topic := range []string{"here partitions=2", "log", "co.lli.de", "small message.bytes=1KiB"} {

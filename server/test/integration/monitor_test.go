@@ -36,6 +36,7 @@ var metricNames = []string{
 }
 
 func TestMetricsKeepTheirNames(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "SEND t x", "+OK t/0@0 disk")
@@ -65,6 +66,7 @@ func TestMetricsKeepTheirNames(t *testing.T) {
 
 // These are the fields that nats-top, Telegraf and prometheus-nats-exporter read.
 func TestMonitoringPagesOfNATS(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("$live")

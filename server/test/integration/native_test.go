@@ -57,6 +57,7 @@ func fetched(t *testing.T, l *harness.Line) (batches map[string][]byte, parts []
 }
 
 func TestProducedBatchesAreFetchedAsStored(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t", "+OK t")
@@ -103,6 +104,7 @@ func TestProducedBatchesAreFetchedAsStored(t *testing.T) {
 }
 
 func TestBadBatchesAreRefusedAndNothingIsWritten(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -149,6 +151,7 @@ func TestBadBatchesAreRefusedAndNothingIsWritten(t *testing.T) {
 }
 
 func TestFetchTellsTroubleByPartition(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -178,6 +181,7 @@ func TestFetchTellsTroubleByPartition(t *testing.T) {
 }
 
 func TestLongPollEndsWithDataAVerbOrItsTopic(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l, other := s.Dial(), s.Dial()
 	ask(t, l, "TOPIC CREATE t", "+OK t")
@@ -224,6 +228,7 @@ func TestLongPollEndsWithDataAVerbOrItsTopic(t *testing.T) {
 }
 
 func TestFetchSendsWholeBatchesWithinItsBounds(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t segment.bytes=1MiB", "+OK t")
@@ -253,6 +258,7 @@ func TestFetchSendsWholeBatchesWithinItsBounds(t *testing.T) {
 }
 
 func TestOffsetsAndMetadataAreJSON(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t partitions=2", "+OK t")
@@ -332,6 +338,7 @@ func gzipped(t *testing.T, b record.Batch) []byte {
 }
 
 func TestCompressedBatchesAreStoredAsTheyCameAndReadUnpacked(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t", "+OK t")
@@ -365,6 +372,7 @@ func TestCompressedBatchesAreStoredAsTheyCameAndReadUnpacked(t *testing.T) {
 }
 
 func TestFetchBeforeTheEndIsStillAnswered(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	l.Send("SEND t x\nFETCH t/0@0 wait=20s\nQUIT\n")

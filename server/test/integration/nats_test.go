@@ -31,6 +31,7 @@ func connectNATS(t *testing.T, s *harness.Server, o ...nats.Option) *nats.Conn {
 }
 
 func TestUnmodifiedNATSClientPublishesAndFlushMeansDurable(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	const n = 1000
@@ -67,6 +68,7 @@ func TestUnmodifiedNATSClientPublishesAndFlushMeansDurable(t *testing.T) {
 
 // TestAHeaderBlockOfNoBytesIsNone: npm's client publishes so, where a record has no headers.
 func TestAHeaderBlockOfNoBytesIsNone(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	hears(t, l, "HPUB t 0 2\r\nhi", "+OK t/0@0 disk")
@@ -76,6 +78,7 @@ func TestAHeaderBlockOfNoBytesIsNone(t *testing.T) {
 }
 
 func TestUnmodifiedNATSClientSubscribesToATopic(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("orders")
@@ -97,6 +100,7 @@ func TestUnmodifiedNATSClientSubscribesToATopic(t *testing.T) {
 }
 
 func TestNATSClientSurvivesWhatIsNotOffered(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	hears(t, l, "TOPIC CREATE orders", "+OK orders")
@@ -127,6 +131,7 @@ func TestNATSClientSurvivesWhatIsNotOffered(t *testing.T) {
 }
 
 func TestRequestAndReply(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	service, client := connectNATS(t, s), connectNATS(t, s)
 	if _, err := client.Request("$svc.add", nil, harness.Patience); !errors.Is(err, nats.ErrNoResponders) {
@@ -174,6 +179,7 @@ func (m *movable) Dial(network, _ string) (net.Conn, error) {
 }
 
 func TestClientReconnectsAndGoesOn(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	back := make(chan struct{}, 1)
 	to := &movable{}
@@ -209,6 +215,7 @@ func TestClientReconnectsAndGoesOn(t *testing.T) {
 }
 
 func TestJetStreamPublishWorksUnmodified(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	hears(t, s.Dial(), "TOPIC CREATE orders.eu partitions=3", "+OK orders.eu")
 	js, err := jetstream.New(connectNATS(t, s))
@@ -244,6 +251,7 @@ func TestJetStreamPublishWorksUnmodified(t *testing.T) {
 }
 
 func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	hears(t, s.Dial(), "TOPIC CREATE orders partitions=3", "+OK orders")
 	js, err := jetstream.New(connectNATS(t, s), jetstream.WithPublishAsyncMaxPending(2000))
@@ -277,6 +285,7 @@ func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {
 }
 
 func TestLameDuckIsHeardByTheLibrary(t *testing.T) {
+	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_LAME_DUCK_GRACE=200ms", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=1ms"})
 	heard := make(chan struct{}, 1)
 	nc := connectNATS(t, s, nats.NoReconnect(), nats.LameDuckModeHandler(func(*nats.Conn) { heard <- struct{}{} }))

@@ -20,6 +20,7 @@ func ownerGroup(t *testing.T, s *harness.Server, partitions int, settings string
 }
 
 func TestQueueSubscriptionOwnsPartitions(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := ownerGroup(t, s, 2, "")
 	one, two := s.Dial(), s.Dial()
@@ -61,6 +62,7 @@ func TestQueueSubscriptionOwnsPartitions(t *testing.T) {
 }
 
 func TestPartitionMovesBetweenJoinAndSub(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := ownerGroup(t, s, 2, "")
 	for i := range 4 {
@@ -85,6 +87,7 @@ func TestPartitionMovesBetweenJoinAndSub(t *testing.T) {
 }
 
 func TestOwnerAcknowledgesAllEarlierRecords(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := ownerGroup(t, s, 1, "ack=explicit")
 	nc := connectNATS(t, s)
@@ -131,6 +134,7 @@ func TestOwnerAcknowledgesAllEarlierRecords(t *testing.T) {
 
 // The next owner of a partition waits for the acknowledgements of the last one.
 func TestPartitionMovesAfterItsRecordsAreAcknowledged(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := ownerGroup(t, s, 1, "ack=explicit")
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
@@ -146,6 +150,7 @@ func TestPartitionMovesAfterItsRecordsAreAcknowledged(t *testing.T) {
 }
 
 func TestSilentOwnerHasNoPartitionsUntilItAnswers(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := ownerGroup(t, s, 1, "")
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")

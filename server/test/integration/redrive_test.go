@@ -51,6 +51,7 @@ func groupHas(t *testing.T, s *harness.Server, want ...string) {
 }
 
 func TestRedriveDeliversFailedRecordsOnce(t *testing.T) {
+	t.Parallel()
 	for _, order := range []string{"none", "key"} {
 		t.Run(order, func(t *testing.T) {
 			s := harness.Start(t)
@@ -99,6 +100,7 @@ func TestRedriveDeliversFailedRecordsOnce(t *testing.T) {
 
 // A member that is connected receives the records at once.
 func TestRedriveReachesMembers(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "max_deliver=2 dead_letter=dead.jobs")
 	nc := connectNATS(t, s)
@@ -130,6 +132,7 @@ func TestRedriveReachesMembers(t *testing.T) {
 
 // The original is deleted before or after the redrive, and the server is killed in between.
 func TestRedriveOutlivesTheOriginal(t *testing.T) {
+	t.Parallel()
 	for _, steps := range [][]string{
 		{"TOPIC TRIM jobs/0@latest", "GROUP REDRIVE jobs:workers"},
 		{"GROUP REDRIVE jobs:workers", "TOPIC TRIM jobs/0@latest"},
@@ -167,6 +170,7 @@ func TestRedriveOutlivesTheOriginal(t *testing.T) {
 }
 
 func TestDeadLettersFitAndLastAsLongAsTheirSource(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "dead_letter=dead")
 	keeps := func(want string) {

@@ -35,6 +35,7 @@ func subscribeJobs(t *testing.T, s *harness.Server) *harness.Line {
 }
 
 func TestClosedQueueConsumerReturnsUnseenRecords(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "max_deliver=1")
 	publishNumbers(t, connectNATS(t, s), "jobs", 0, 30)
@@ -67,6 +68,7 @@ func TestClosedQueueConsumerReturnsUnseenRecords(t *testing.T) {
 }
 
 func TestRecordThatCrashesMembersTakesNoOthersAlong(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "max_deliver=1")
 	publishNumbers(t, connectNATS(t, s), "jobs", 0, 3)
@@ -93,6 +95,7 @@ func TestRecordThatCrashesMembersTakesNoOthersAlong(t *testing.T) {
 }
 
 func TestSecondWorkerGetsPartOfABacklog(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "")
 	publishNumbers(t, connectNATS(t, s), "jobs", 0, 999)
@@ -101,6 +104,7 @@ func TestSecondWorkerGetsPartOfABacklog(t *testing.T) {
 }
 
 func TestDelaysAndDeliveriesOutlastAStop(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "max_deliver=2")
 	publishNumbers(t, connectNATS(t, s), "jobs", 0, 2)
@@ -117,6 +121,7 @@ func TestDelaysAndDeliveriesOutlastAStop(t *testing.T) {
 }
 
 func TestAnswerToNakPrecedesTheNextDelivery(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	request(t, explicitGroup(t, s, ""), "SEND jobs x", "+OK jobs/0@0 disk")
 	l := subscribeJobs(t, s)
@@ -128,6 +133,7 @@ func TestAnswerToNakPrecedesTheNextDelivery(t *testing.T) {
 }
 
 func TestDelayOfAnOwnedPartitionOutlastsARestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE jobs partitions=2", "+OK jobs")

@@ -17,6 +17,7 @@ func ask(t *testing.T, l *harness.Line, text, want string) {
 }
 
 func TestAcksSayWhatWasReached(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t sync=never", "+OK t")
@@ -46,6 +47,7 @@ func TestAcksSayWhatWasReached(t *testing.T) {
 }
 
 func TestAppendTimeOverridesTheClients(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t timestamps=append", "+OK t")
@@ -58,6 +60,7 @@ func TestAppendTimeOverridesTheClients(t *testing.T) {
 }
 
 func TestSmallSegmentsRollUnderTheirPlugin(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t segment.bytes=64KiB", "+OK t")
@@ -81,6 +84,7 @@ func TestSmallSegmentsRollUnderTheirPlugin(t *testing.T) {
 }
 
 func TestTopicsAreAlteredAndTrimmedByTheCommandLine(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t segment.bytes=64KiB", "+OK t")
@@ -117,6 +121,7 @@ func TestTopicsAreAlteredAndTrimmedByTheCommandLine(t *testing.T) {
 }
 
 func TestRetentionDeletesEveryOldRecord(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	ask(t, l, "TOPIC CREATE t segment.bytes=64KiB retention.time=1s", "+OK t")

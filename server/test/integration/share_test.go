@@ -73,6 +73,7 @@ func publishNumbers(t *testing.T, nc *nats.Conn, subject string, from, to int) {
 }
 
 func TestQueueSubscribersShareRecordsOfATopic(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	request(t, s.Dial(), "TOPIC CREATE jobs partitions=3", "+OK jobs")
 	c, all := newTally(), newTally()
@@ -90,6 +91,7 @@ func TestQueueSubscribersShareRecordsOfATopic(t *testing.T) {
 }
 
 func TestQueueGroupContinuesAfterRestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE jobs", "+OK jobs")
@@ -119,6 +121,7 @@ func TestQueueGroupContinuesAfterRestart(t *testing.T) {
 }
 
 func TestQueueGroupReadsALaterTopicFromItsStart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	c := newTally()
 	for range 2 {
@@ -134,6 +137,7 @@ func TestQueueGroupReadsALaterTopicFromItsStart(t *testing.T) {
 }
 
 func TestRecordsOfAKilledMemberAreCounted(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE jobs", "+OK jobs")
@@ -158,6 +162,7 @@ func TestRecordsOfAKilledMemberAreCounted(t *testing.T) {
 
 // A member that does not read holds only what was sent to it, and others get the rest.
 func TestStoppedMemberDelaysNobody(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE jobs", "+OK jobs")
@@ -198,6 +203,7 @@ func explicitGroup(t *testing.T, s *harness.Server, settings string) *harness.Li
 }
 
 func TestAcknowledgedRecordsAreNotDeliveredAgain(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "")
 	nc := connectNATS(t, s)
@@ -234,8 +240,9 @@ func TestAcknowledgedRecordsAreNotDeliveredAgain(t *testing.T) {
 }
 
 func TestRecordsAreDeliveredAgain(t *testing.T) {
+	t.Parallel()
 	for _, row := range []struct{ name, settings, answer string }{
-		{"after ack_wait", "ack_wait=200ms", ""},
+		{"after ack_wait", "ack_wait=2s", ""},
 		{"after backoff", "backoff=200ms,24h", ""},
 		{"after refusal", "", "-NAK"},
 		{"after refusal with delay", "", `-NAK {"delay":200000000}`},
@@ -268,6 +275,7 @@ func TestRecordsAreDeliveredAgain(t *testing.T) {
 }
 
 func TestAcknowledgementsThatArriveTogetherCountInOrder(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "")
 	request(t, l, "SUB jobs workers 1", "+OK")
@@ -305,6 +313,7 @@ func TestAcknowledgementsThatArriveTogetherCountInOrder(t *testing.T) {
 }
 
 func TestRecordIsGivenUpAfterMaxDeliver(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "max_deliver=3")
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
@@ -323,6 +332,7 @@ func TestRecordIsGivenUpAfterMaxDeliver(t *testing.T) {
 }
 
 func TestRecordsOfAKilledMemberGoToOthers(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "")
 	victim := s.Dial()
@@ -345,6 +355,7 @@ func TestRecordsOfAKilledMemberGoToOthers(t *testing.T) {
 
 // Ten members work on one partition, and the records of each key are processed one after another.
 func TestOrderByKeyWithTenMembers(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "order=key")
 	const keys, each = 40, 50
@@ -403,6 +414,7 @@ func TestOrderByKeyWithTenMembers(t *testing.T) {
 }
 
 func TestDeadLetterIsStoredBeforeTheRecordLeaves(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "max_deliver=1 dead_letter=dead.jobs")
 	request(t, l, "GROUP CREATE dead.jobs:q share=records ack=explicit dead_letter=dead.jobs", "-ERR BAD_SETTING 'group dead.jobs:q reads the topic dead.jobs itself; …'")
@@ -440,6 +452,7 @@ func TestDeadLetterIsStoredBeforeTheRecordLeaves(t *testing.T) {
 
 // Members come and go, and the server is killed, while records are published. Each record is processed at least once.
 func TestExplicitGroupLosesNothing(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	explicitGroup(t, s, "ack_wait=2s")
 	const n = 6000
@@ -487,6 +500,7 @@ func TestExplicitGroupLosesNothing(t *testing.T) {
 }
 
 func TestSeekMovesAQueueGroup(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l, member := explicitGroup(t, s, ""), s.Dial()
 	for i := range 3 {
@@ -511,6 +525,7 @@ func TestSeekMovesAQueueGroup(t *testing.T) {
 }
 
 func TestDeletedGroupEndsItsSubscriptions(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l, member := explicitGroup(t, s, ""), s.Dial()
 	request(t, member, "SUB jobs workers 1", "+OK")
@@ -524,6 +539,7 @@ func TestDeletedGroupEndsItsSubscriptions(t *testing.T) {
 }
 
 func TestQueueGroupReadsARecreatedTopicFromItsStart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l, member := explicitGroup(t, s, ""), s.Dial()
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
@@ -541,6 +557,7 @@ func TestQueueGroupReadsARecreatedTopicFromItsStart(t *testing.T) {
 }
 
 func TestDeliveriesAreCountedOverARestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "max_deliver=3")
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
@@ -563,6 +580,7 @@ func TestDeliveriesAreCountedOverARestart(t *testing.T) {
 }
 
 func TestGroupSettingsThatContradictAreRefused(t *testing.T) {
+	t.Parallel()
 	l := harness.Start(t).Dial()
 	for _, row := range [][2]string{
 		{"CREATE workers share=records", "…cannot have share=records: …"},
@@ -584,6 +602,7 @@ func TestGroupSettingsThatContradictAreRefused(t *testing.T) {
 
 // A topic that is created while neither a member nor the server runs is read from its first record, too.
 func TestQueueGroupReadsTopicsThatCameWithoutIt(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	request(t, l, "TOPIC CREATE w.a", "+OK w.a")
@@ -600,6 +619,7 @@ func TestQueueGroupReadsTopicsThatCameWithoutIt(t *testing.T) {
 }
 
 func TestLateAcknowledgements(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "")
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")
@@ -626,6 +646,7 @@ func TestLateAcknowledgements(t *testing.T) {
 
 // The only record that may be in flight is delivered again as soon as its time is over.
 func TestFullGroupDeliversAgainInTime(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := explicitGroup(t, s, "ack_wait=20ms max_ack_pending=1")
 	request(t, l, "SEND jobs x", "+OK jobs/0@0 disk")

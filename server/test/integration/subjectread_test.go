@@ -43,6 +43,7 @@ func readAll(t *testing.T, l *harness.Line, addr string) (values []string) {
 }
 
 func TestSubjectsAreReadFromTheirTopicAlsoAfterAKill(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	if got := l.Ask("TOPIC CREATE sensors subjects=sensors.>,$lab.* sync=never"); got != "+OK sensors" {
@@ -96,6 +97,7 @@ func TestSubjectsAreReadFromTheirTopicAlsoAfterAKill(t *testing.T) {
 }
 
 func TestSubscriptionsToSubjectsContinueWithNewRecords(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l, other := s.Dial(), s.Dial()
 	for _, ask := range []string{"TOPIC CREATE a subjects=x.a.* partitions=2", "TOPIC CREATE b subjects=x.b.*"} {
@@ -135,6 +137,7 @@ func TestSubscriptionsToSubjectsContinueWithNewRecords(t *testing.T) {
 }
 
 func TestReadsOfSubjectsAreRefusedWithAdvice(t *testing.T) {
+	t.Parallel()
 	l := harness.Start(t).Dial()
 	for _, step := range [][2]string{
 		{"TOPIC CREATE a subjects=x.a.*", "+OK a"},

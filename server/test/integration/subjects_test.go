@@ -22,6 +22,7 @@ func next(t *testing.T, s *nats.Subscription) *nats.Msg {
 }
 
 func TestNATSClientsUseRecordedSubjectsAsWithoutTheTopic(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	if got := l.Ask("TOPIC CREATE sensors subjects=sensors.>,lights partitions=3"); got != "+OK sensors" {
@@ -75,6 +76,7 @@ func TestNATSClientsUseRecordedSubjectsAsWithoutTheTopic(t *testing.T) {
 }
 
 func TestSubjectsOfTwoTopicsDoNotOverlapAfterARestart(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	for _, step := range [][2]string{

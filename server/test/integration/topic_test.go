@@ -10,6 +10,7 @@ import (
 )
 
 func TestTopicCommandsTellWhatIsThere(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	if got := succeeds(t, s, nil, "topic", "ls"); got.out != "TOPIC  PARTITIONS  RECORDS  SIZE\n" {
 		t.Errorf("%q", got.out)

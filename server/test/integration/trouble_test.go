@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -38,18 +39,21 @@ func wants(t *testing.T, out string, parts ...string) {
 }
 
 func TestPortInUseIsSaidInOneLine(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	out := refused(t, 1, "--data", t.TempDir(), "--listen", s.Client, "--http", "-")
 	wants(t, out, s.Client, "in use", "--listen")
 }
 
 func TestLockedDirectoryNamesItsHolder(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	out := refused(t, 1, "--data", s.Data, "--listen", "127.0.0.1:0", "--http", "-")
 	wants(t, out, s.Data, fmt.Sprintf("pid %d", s.PID()), "--data")
 }
 
 func TestNewerFormatIsRefused(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	props := filepath.Join(dir, "meta.properties")
 	if err := os.WriteFile(props, []byte("format=3\ncluster.id=c\nbroker.id=1\n"), 0o600); err != nil {
@@ -60,6 +64,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 }
 
 func TestOtherBrokersDirectoryIsRefused(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	if code := s.Term(); code != 0 {
 		t.Fatal(code)
@@ -70,9 +75,8 @@ func TestOtherBrokersDirectoryIsRefused(t *testing.T) {
 
 // TestReadOnlyDirectoryIsRefused needs a real read-only mount: root is not stopped by modes.
 func TestReadOnlyDirectoryIsRefused(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	t.Parallel()
+	testenv.Root(t)
 	dir := t.TempDir()
 	if err := syscall.Mount(dir, dir, "", syscall.MS_BIND, ""); err != nil {
 		harness.Missing(t, "bind mount: %v", err)
@@ -86,6 +90,7 @@ func TestReadOnlyDirectoryIsRefused(t *testing.T) {
 }
 
 func TestBadConfigurationIsUsage(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "c.yaml")
 	if err := os.WriteFile(file, []byte("lisen: here\ntopics: {auto_create: maybe}\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -104,6 +109,7 @@ func TestBadConfigurationIsUsage(t *testing.T) {
 }
 
 func TestTermAnswersWhatIsQueuedAndExitsWithZero(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	busy, idle := s.Dial(), s.Dial()
 	var b strings.Builder
@@ -144,6 +150,7 @@ func TestTermAnswersWhatIsQueuedAndExitsWithZero(t *testing.T) {
 }
 
 func TestHealthIsToldOverHTTP(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	for path, want := range map[string]int{"/livez": 200, "/readyz": 200, "/": 404} {
 		resp, err := http.Get("http://" + s.HTTP + path)
@@ -159,6 +166,7 @@ func TestHealthIsToldOverHTTP(t *testing.T) {
 }
 
 func TestMissingDirectoryOfALiveTopicIsNotAnEmptyLog(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	s.Dial().Ask("SEND gone x")
 	s.Dial().Ask("SEND here x")
@@ -177,6 +185,7 @@ func TestMissingDirectoryOfALiveTopicIsNotAnEmptyLog(t *testing.T) {
 }
 
 func TestDeletedNameStartsAfresh(t *testing.T) {
+	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
 	for i := range 20 {

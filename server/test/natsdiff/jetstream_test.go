@@ -47,7 +47,7 @@ var untested = []string{"exact limits", "stored bytes", "restarts", "times", "ow
 // readDifferences returns the first column of the manual's table.
 func readDifferences(t *testing.T) map[string]bool {
 	t.Helper()
-	text, err := os.ReadFile("../../../clients/FROM-NATS.md")
+	text, err := os.ReadFile("../../../docs/from-nats.md")
 	if err != nil {
 		t.Fatal(err)
 	}

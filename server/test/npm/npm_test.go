@@ -33,7 +33,7 @@ const (
 func modules(t *testing.T) (string, error) {
 	npm, err := exec.LookPath("npm")
 	if err != nil {
-		return "", errors.New("npm is not installed; make test installs it")
+		return "", errors.New("npm is not installed; make test-tools installs it")
 	}
 	lock, err := os.ReadFile("package-lock.json")
 	if err != nil {
@@ -88,7 +88,7 @@ func steps() []string {
 func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
 	node, err := exec.LookPath("node")
 	if err != nil {
-		harness.Missing(t, "node is not installed; make test installs it")
+		harness.Missing(t, "node is not installed; make test-tools installs it")
 	}
 	dir, err := modules(t)
 	if err != nil {
@@ -124,7 +124,7 @@ func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
 func TestJetStreamClientOfNPMWorksUnmodified(t *testing.T) {
 	node, err := exec.LookPath("node")
 	if err != nil {
-		harness.Missing(t, "node is not installed; make test installs it")
+		harness.Missing(t, "node is not installed; make test-tools installs it")
 	}
 	dir, err := modules(t)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -28,6 +29,7 @@ func client(t *testing.T, dir string, args ...string) (out string, code int) {
 // TestANewPluginPassesItsSuite begins a plugin of each kind and does what its README says: it is built against this
 // checkout, runs the conformance suite, and is installed.
 func TestANewPluginPassesItsSuite(t *testing.T) {
+	testenv.Long(t, "builds three modules")
 	checkout, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +84,7 @@ func TestANewPluginIsTheExample(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, err := os.ReadFile(filepath.Join(dir, said.Dir, e.Name())); err != nil || !bytes.Equal(got, text) {
-				t.Errorf("clients/cli/skeleton/%s/%s.txt differs from %s: %v", kind, e.Name(), filepath.Join(example, e.Name()), err)
+				t.Errorf("the new %s plugin's %s differs from %s: %v", kind, e.Name(), filepath.Join(example, e.Name()), err)
 			}
 			want = append(want, e.Name())
 		}

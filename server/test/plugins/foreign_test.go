@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -60,7 +61,7 @@ func TestAThirdPartysPartitionerServes(t *testing.T) {
 	// It dies and hangs as any other, and is replaced.
 	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
 		before := info(t, l, "partitioner/prefix")
-		if err := syscall.Kill(before.PID, signal); err != nil {
+		if err := testenv.Signal(before.PID, signal); err != nil {
 			t.Fatal(err)
 		}
 		harness.Eventually(t, "another process serves", func() bool {
@@ -156,16 +157,19 @@ func TestAPluginOfAnotherProtocolIsNamedAtOnce(t *testing.T) {
 			s := shelf.serve()
 			l := s.Dial()
 			plugin := of.kind + "/" + of.name
-			begin := time.Now()
-			for range 2 {
+			create := func() time.Duration {
+				begin := time.Now()
 				got := l.Ask(of.create)
 				if !strings.Contains(got, "the plugin speaks version 2, this host speaks 1") || !strings.HasSuffix(got, "then PLUGIN RELOAD "+plugin+"'") {
-					t.Errorf("it says %s", got)
+					t.Fatalf("it says %s", got)
 				}
+				return time.Since(begin)
 			}
-			if took := time.Since(begin); took > 4*time.Second { // a plugin that may still come is waited for longer
+			if took := create(); took >= startWait {
 				t.Errorf("it took %v", took)
 			}
+			// A wait in the server delays every answer; a busy machine delays only some.
+			harness.Eventually(t, "an answer comes at once", func() bool { return create() < time.Second })
 			if p := info(t, l, plugin); p.State != "stopped" || p.PID != 0 || !strings.Contains(p.LastError, "the plugin speaks version 2") {
 				t.Errorf("%+v", p)
 			}

@@ -2,6 +2,8 @@ package plugins
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -68,7 +71,7 @@ func metadataServes(t *testing.T, name, version, file string) {
 		if p.Version != version || p.Shipped {
 			t.Errorf("%+v", p)
 		}
-		if err := syscall.Kill(p.PID, signal); err != nil {
+		if err := testenv.Signal(p.PID, signal); err != nil {
 			t.Fatal(err)
 		}
 		harness.Eventually(t, "another process serves", func() bool {
@@ -87,6 +90,30 @@ func metadataServes(t *testing.T, name, version, file string) {
 	}
 	if _, err := os.Stat(filepath.Join(s.Data, file)); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAStartOutlastsAFailureOfEachCallForMetadata(t *testing.T) {
+	testenv.Long(t, "waits after each failure")
+	t.Parallel()
+	shelf := newShelf(t)
+	shelf.put("metadata", "fickle", built("fickle"), "")
+	shelf.rest = "metadata: fickle\n"
+	s := shelf.serve()
+	if !strings.Contains(s.Stderr(), "this broker belongs to a cluster") {
+		t.Error(s.Stderr())
+	}
+	if err := syscall.Kill(info(t, s.Dial(), "metadata/fickle").PID, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, "a restart has failed", func() bool { return strings.Contains(s.Stderr(), "adoption: UNAVAILABLE") })
+	answer, err := http.Get("http://" + s.HTTP + "/readyz")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	if page, _ := io.ReadAll(answer.Body); strings.Contains(string(page), "starting:") {
+		t.Errorf("%s", page)
 	}
 }
 

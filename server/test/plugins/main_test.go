@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -20,6 +21,9 @@ const root = "../../.."
 
 // built is where the tests' plugins are.
 const builtEnv = "TRUNKLINE_TEST_PLUGINS"
+
+// startWait is how long the server waits, at least, for a plugin that may still start.
+const startWait = 10 * time.Second
 
 func TestMain(m *testing.M) { os.Exit(testMain(m)) }
 
@@ -31,10 +35,12 @@ func testMain(m *testing.M) int {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	for _, args := range [][]string{
-		{"build", "-C", root + "/plugins/sdk/examples", "-o", dir + "/", "./..."}, // a module of its own
-		{"build", "-o", dir + "/", "./testdata/liar", "./testdata/keeper", "./testdata/counter", "./testdata/moody"},
+		{"build", "-C", root + "/plugins/sdk/examples", "-o", dir + "/", "./..."},
+		{"build", "-o", dir + "/", "./testdata/liar", "./testdata/keeper", "./testdata/counter", "./testdata/moody", "./testdata/fickle"},
 	} {
-		if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
+		build := exec.Command("go", args...)
+		build.Env = append(os.Environ(), "CGO_ENABLED=0") // as make build, whose compiled packages are in the cache
+		if out, err := build.CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "go %s: %v\n%s", strings.Join(args, " "), err, out)
 			return 1
 		}

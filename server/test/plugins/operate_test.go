@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -187,7 +188,7 @@ func TestAStoppedPluginIsReplaced(t *testing.T) {
 	for _, plugin := range []string{"storage/filelog", "partitioner/murmur2", "metadata/embedded"} {
 		before := info(t, l, plugin)
 		began := time.Now()
-		if err := syscall.Kill(before.PID, syscall.SIGSTOP); err != nil {
+		if err := testenv.Signal(before.PID, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
 		harness.Eventually(t, plugin+" is replaced", func() bool {
@@ -210,6 +211,7 @@ func TestAStoppedPluginIsReplaced(t *testing.T) {
 }
 
 func TestShippedPluginsPassTheirSuites(t *testing.T) {
+	testenv.Long(t, "repeats the suites that the plugins pass in their own packages")
 	for _, kind := range []string{"partitioner", "metadata", "storage"} {
 		for _, name := range pluginpool.Shipped(kind) {
 			if name == "zookeeper" {
@@ -291,7 +293,7 @@ func TestReloadOfAnUnusedPluginWithAnotherHashAnswersAtOnce(t *testing.T) {
 		if !strings.HasPrefix(got, "-ERR PLUGIN_NOT_REPLACED ") || !strings.Contains(got, "its sha256 is not the one it is pinned to") {
 			t.Errorf("%v: %s", of, got)
 		}
-		if took := time.Since(begin); took > 5*time.Second { // it is ten and more where a start is waited for
+		if took := time.Since(begin); took >= startWait {
 			t.Errorf("%v: it took %v", of, took)
 		}
 	}

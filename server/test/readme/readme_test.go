@@ -1,13 +1,12 @@
-// Package readme runs the examples on the pages for users: commands in a shell and Go programs, with the real binaries. The
-// transcript package replays the sessions by hand.
+// Package readme runs the examples in README.md and docs with the real programs, and checks the pages against the code.
 //
-// In a console block a line of "$ " is a command, and the lines behind it are what it prints, standard output and
-// standard error together; "…" stands for anything. The server's default ports are replaced by those of the test's. A YAML
-// block is a file, trunkline.yaml, for the commands behind it.
+// In a console block a line of "$ " is a command, and the lines after it are what it prints, standard output and
+// standard error together; "…" stands for anything. The server's default ports are replaced by those of the test's. A block
+// with a name after its kind is a file for the commands after it, and a YAML block is trunkline.yaml.
 package readme
 
 import (
-	"context"
+	"cmp"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -19,7 +18,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 	"github.com/trunkline-mq/trunkline/server/test/harness/natsd"
 )
 
@@ -30,10 +31,10 @@ const root = "../../.."
 // quickExit is for programs built with the race detector, which otherwise wait a second before they end.
 const quickExit = "GORACE=atexit_sleep_ms=0"
 
-// block is a fenced piece of the page.
-type block struct{ kind, text string }
+// block is a fenced piece of a page.
+type block struct{ kind, file, text string }
 
-var fence = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+var fence = regexp.MustCompile("(?ms)^```(\\w*) ?(\\S*)\n(.*?)^```$")
 
 func read(t *testing.T, name string) string {
 	t.Helper()
@@ -44,42 +45,48 @@ func read(t *testing.T, name string) string {
 	return string(b)
 }
 
-// toolsPage shows all ways to use a server.
-const toolsPage = "clients/README.md"
-
 // pages are the pages whose examples are run.
-var pages = []string{"README.md", toolsPage, "conf/README.md", "conf/TOPICS.md", "clients/GROUPS.md", "clients/FROM-KAFKA.md", "clients/FROM-NATS.md"}
+var pages = manual.Pages(os.DirFS(root))
+
+// goPage has the Go programs.
+const goPage = "docs/go.md"
 
 // blocks returns the blocks of a page in order.
 func blocks(t *testing.T, page string) []block {
 	t.Helper()
 	var all []block
 	for _, m := range fence.FindAllStringSubmatch(read(t, page), -1) {
-		all = append(all, block{m[1], m[2]})
+		b := block{kind: m[1], file: m[2], text: m[3]}
+		if b.kind == "yaml" {
+			b.file = "trunkline.yaml"
+		}
+		all = append(all, b)
 	}
 	return all
 }
 
 func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
+	count := map[string]int{}
 	for _, page := range pages {
-		count := map[string]int{}
 		for _, b := range blocks(t, page) {
 			count[b.kind]++
-			if !slices.Contains([]string{"console", "nc", "go", "text", "yaml"}, b.kind) {
-				t.Errorf("%s: a block of kind %q:\n%s", page, b.kind, b.text)
+			switch {
+			case b.kind == "console", b.file != "":
+			case b.kind == "nc": // package transcript replays it
+			case b.kind == "go" && page == goPage:
+			case b.kind == "sh" && page == "docs/benchmarks.md": // these take hours
+			default:
+				t.Errorf("%s: no test runs this block of kind %q:\n%s", page, b.kind, b.text)
 			}
 		}
-		wanted := map[string]int{"console": 1}
-		switch page {
-		case "README.md":
-			wanted = map[string]int{"console": 2, "nc": 1}
-		case toolsPage:
-			wanted = map[string]int{"console": 1, "nc": 1, "go": 1}
+		// Package cluster runs the steps of docs/cluster.md.
+		if strings.Contains(read(t, page), " ```") && page != "docs/cluster.md" {
+			t.Errorf("%s: no test runs an indented block", page)
 		}
-		for kind, n := range wanted {
-			if count[kind] < n {
-				t.Errorf("%s has %d blocks of kind %q, not %d", page, count[kind], kind, n)
-			}
+	}
+	for _, kind := range []string{"console", "nc", "go", "python"} {
+		if count[kind] == 0 {
+			t.Errorf("no page has a block of kind %q", kind)
 		}
 	}
 }
@@ -90,20 +97,36 @@ var serviceLine = regexp.MustCompile(`^systemctl (stop|start) trunkline$`)
 // serverLine is a command that runs as long as the server does: what it starts is running.
 var serverLine = regexp.MustCompile(`^(make run|bin/trunkline-server)\b`)
 
-// clusterLine is in the blocks that need a cluster. TestReadmeKillsABrokerAndReadsEverything in package cluster runs them.
-var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster up|kill )`)
+// clusterLine is in the blocks that need a cluster. Package cluster runs them.
+var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|kill )`)
+
+// downloadLine is a command that needs a package registry.
+var downloadLine = regexp.MustCompile(`(?m)^\$ (go mod tidy|\S*pip install)`)
 
 func TestCommands(t *testing.T) {
+	t.Parallel()
 	for _, page := range pages {
-		t.Run(page, func(t *testing.T) { t.Parallel(); playPage(t, page) })
+		text := read(t, page)
+		if !strings.Contains(text, "\n```console\n") {
+			continue
+		}
+		t.Run(page, func(t *testing.T) {
+			t.Parallel()
+			if downloadLine.MatchString(text) {
+				testenv.Long(t, "the page downloads packages")
+			}
+			if strings.Contains(text, "$ python3 ") {
+				if err := exec.CommandContext(t.Context(), "python3", "-c", "import ensurepip").Run(); err != nil {
+					harness.Missing(t, "python3 with venv is not installed: %v", err)
+				}
+			}
+			playPage(t, page)
+		})
 	}
 }
 
-// bridgePage has an example of a bridge.
-const bridgePage = "clients/FROM-NATS.md"
-
-// besideNATS starts the NATS server of the example, and returns the example's configuration.
-func besideNATS(t *testing.T) string {
+// besideNATS starts the NATS server for the example of a bridge, and returns the path of the example's configuration.
+func besideNATS(t *testing.T, config string) string {
 	t.Helper()
 	nats := natsd.Start(t)
 	js, err := jetstream.New(nats.Connect())
@@ -119,48 +142,67 @@ func besideNATS(t *testing.T) string {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "trunkline.yaml")
-	for _, b := range blocks(t, bridgePage) {
-		if b.kind == "yaml" && strings.HasPrefix(b.text, "bridges:") {
-			if err := os.WriteFile(file, []byte(strings.ReplaceAll(b.text, "nats://127.0.0.1:4222", nats.URL)), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			return file
-		}
+	if err := os.WriteFile(file, []byte(strings.ReplaceAll(config, "nats://127.0.0.1:4222", nats.URL)), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	t.Fatalf("%s has no example of a bridge", bridgePage)
-	return ""
+	return file
 }
 
-// playPage runs what a page shows, on a server of its own.
-func playPage(t *testing.T, page string) {
-	home := t.TempDir() // in the place of /var/lib
+// prepare starts the server that a page assumes, with its data below home, and returns a console for it.
+func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console) {
+	t.Helper()
+	all := blocks(t, page)
 	var args []string
-	if page == bridgePage {
-		args = []string{"-c", besideNATS(t)}
+	bridge := slices.IndexFunc(all, func(b block) bool { return strings.HasPrefix(b.text, "bridges:") })
+	if bridge >= 0 {
+		args = []string{"-c", besideNATS(t, all[bridge].text)}
 	}
 	s := harness.StartOn(t, filepath.Join(home, "trunkline"), args...)
-	if page == "conf/README.md" { // which shows a server in use
+	console := newConsole(t, s.Client)
+	if bridge >= 0 {
+		harness.Eventually(t, "the bridge of the example runs", func() bool {
+			out, _ := console.Run(t, "trunkline bridge ls")
+			return strings.Count(out, "running") == 3 && strings.Contains(out, "running  1 ")
+		})
+	}
+	if strings.Contains(read(t, page), "$ systemctl stop") { // the page backs up a server that is in use
 		for range 3 {
 			if got := s.Dial().Ask("SEND orders hello"); !strings.HasPrefix(got, "+OK") {
 				t.Fatal(got)
 			}
 		}
 	}
-	console, here := harness.NewConsole(t, s.Client), s.Ports()
-	if page == bridgePage {
-		harness.Eventually(t, "the bridge of the example runs", func() bool {
-			out, _ := console.Run(t, "trunkline bridge ls")
-			return strings.Count(out, "running") == 3 && strings.Contains(out, "running  1 ")
-		})
+	return s, console
+}
+
+// newConsole returns a console in which $TRUNKLINE is the repository, and go and pip have the user's configuration.
+func newConsole(t *testing.T, url string) *harness.Console {
+	t.Helper()
+	console := harness.NewConsole(t, url)
+	repository, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
 	}
-	started := false
+	console.Set("TRUNKLINE", repository)
+	if config, err := os.UserConfigDir(); err == nil {
+		console.Set("GOENV", cmp.Or(os.Getenv("GOENV"), filepath.Join(config, "go", "env")))
+		console.Set("PIP_CONFIG_FILE", cmp.Or(os.Getenv("PIP_CONFIG_FILE"), filepath.Join(config, "pip", "pip.conf")))
+	}
+	return console
+}
+
+// playPage runs what a page shows, on a server of its own.
+func playPage(t *testing.T, page string) {
+	home := t.TempDir() // in the place of /var/lib
+	s, console := prepare(t, page, home)
+	here, started := s.Ports(), false
 	for _, b := range blocks(t, page) {
-		if b.kind == "yaml" { // as the file that the next commands name
-			if err := os.WriteFile(filepath.Join(console.Dir, "trunkline.yaml"), []byte(b.text), 0o600); err != nil {
+		if b.file != "" {
+			if err := os.WriteFile(filepath.Join(console.Dir, b.file), []byte(b.text), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if b.kind != "console" || page == "README.md" && clusterLine.MatchString(b.text) {
+		if b.kind != "console" || (page == "README.md" || page == "docs/moves.md") && clusterLine.MatchString(b.text) {
 			continue
 		}
 		for _, step := range harness.Steps(t, b.text) {
@@ -181,6 +223,9 @@ func playPage(t *testing.T, page string) {
 				}
 				continue
 			}
+			if downloadLine.MatchString("$ " + step.Command) { // its output depends on caches
+				step.Want, step.Code = "…", "0"
+			}
 			step.Command = strings.ReplaceAll(step.Command, "/var/lib", home)
 			console.Play(t, []harness.Step{step}, here)
 		}
@@ -197,12 +242,15 @@ func exampleAsProgram(t *testing.T) string {
 		Replace(read(t, "clients/go/example_test.go"))
 }
 
+// TestTheGoProgramRuns builds the program inside the repository, which needs no download.
 func TestTheGoProgramRuns(t *testing.T) {
-	all := blocks(t, toolsPage)
-	at := slices.IndexFunc(all, func(b block) bool { return b.kind == "go" })
-	if at < 0 || at+1 >= len(all) || all[at+1].kind != "text" {
-		t.Fatal("the page has no Go program with what it prints behind it")
+	t.Parallel()
+	all := blocks(t, goPage)
+	at := slices.IndexFunc(all, func(b block) bool { return b.file == "main.go" })
+	if at < 0 || at+1 >= len(all) || !strings.Contains(all[at+1].text, "$ go run .\n") {
+		t.Fatal("the page has no Go program with its output after it")
 	}
+	_, want, _ := strings.Cut(all[at+1].text, "$ go run .\n")
 	if all[at].text != exampleAsProgram(t) {
 		t.Error("it is not the example in clients/go/example_test.go")
 	}
@@ -210,8 +258,8 @@ func TestTheGoProgramRuns(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), build(t, all[at].text))
 	cmd.Env = append(os.Environ(), "TRUNKLINE_URL="+s.Client, quickExit)
 	out, err := cmd.CombinedOutput()
-	if err != nil || string(out) != all[at+1].text {
-		t.Errorf("%v\n%swant\n%s", err, out, all[at+1].text)
+	if err != nil || string(out) != want {
+		t.Errorf("%v\n%swant\n%s", err, out, want)
 	}
 }
 
@@ -219,7 +267,7 @@ func TestTheGoProgramRuns(t *testing.T) {
 // package.
 func TestOtherGoCodeIsFromAnExample(t *testing.T) {
 	examples := strings.ReplaceAll(read(t, "clients/go/examples_test.go"), "\n\t", "\n")
-	for _, b := range blocks(t, toolsPage) {
+	for _, b := range blocks(t, goPage) {
 		if b.kind == "go" && !strings.HasPrefix(b.text, "package ") && !strings.Contains(examples, b.text) {
 			t.Errorf("it is not in clients/go/examples_test.go:\n%s", b.text)
 		}
@@ -250,84 +298,4 @@ func build(t *testing.T, program string) string {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return binary
-}
-
-// TestMakeHasWhatThePageNames asks make what it would do, without doing it.
-func TestMakeHasWhatThePageNames(t *testing.T) {
-	named := map[string]bool{}
-	for _, m := range regexp.MustCompile("make ([a-z]+)`|\\$ make ([a-z]+)").FindAllStringSubmatch(read(t, "README.md"), -1) {
-		named[m[1]+m[2]] = true
-	}
-	for target, wants := range map[string][]string{
-		"build": {"go build", "-o bin/trunkline-server ./server", "-o bin/trunkline ./clients/cli"},
-		"run":   {"-o bin/trunkline-server ./server", "exec bin/trunkline-server"},
-		"test":  {"TRUNKLINE_TEST_REQUIRE=1", "go test -race -count=1 -timeout 30m ./..."},
-	} {
-		if !named[target] {
-			t.Errorf("make %s is not on the page", target)
-		}
-		delete(named, target)
-		recipe := dry(t, target)
-		for _, want := range wants {
-			if !strings.Contains(recipe, want) {
-				t.Errorf("make %s does not do %q:\n%s", target, want, recipe)
-			}
-		}
-	}
-	for target := range named {
-		dry(t, target)
-	}
-}
-
-// dry returns the recipe of a target.
-func dry(t *testing.T, target string) string {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "make", "-n", target)
-	cmd.Dir = root
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("make -n %s: %v\n%s", target, err, out)
-	}
-	return string(out)
-}
-
-// TestTheVerbsOnThePageAreOffered asks the server about each.
-func TestTheVerbsOnThePageAreOffered(t *testing.T) {
-	list := regexp.MustCompile("(?m)^The verbs are `([^`]+)`").FindStringSubmatch(read(t, toolsPage))
-	if list == nil {
-		t.Fatal("the page lists no verbs")
-	}
-	l := harness.Start(t).Dial()
-	for _, verb := range strings.Fields(list[1]) {
-		verb, subs, _ := strings.Cut(verb, "|")
-		if subs != "" { // of the verb before
-			continue
-		}
-		if got := l.Ask("HELP " + verb); !strings.HasPrefix(got, "DATA ") {
-			t.Errorf("%s: %s", verb, got)
-			continue
-		}
-		for l.Read() != "" {
-		}
-	}
-}
-
-func TestPathsOnThePagesExist(t *testing.T) {
-	found := 0
-	var text strings.Builder
-	for _, name := range pages {
-		text.WriteString(fence.ReplaceAllString(read(t, name), ""))
-	}
-	page := text.String()
-	for _, m := range regexp.MustCompile("`((?:conf|server|plugins|protocol|clients)/[A-Za-z0-9_./-]*|LICENSE)`").FindAllStringSubmatch(page, -1) {
-		found++
-		if _, err := os.Stat(filepath.Join(root, m[1])); err != nil {
-			t.Error(err)
-		}
-	}
-	if found == 0 {
-		t.Error("no paths found: the search is wrong")
-	}
 }

@@ -174,7 +174,7 @@ func TestEveryBrokerShowsAPartitionThatRefusesPublishes(t *testing.T) {
 }
 
 func TestTopicIsCreatedWithoutABrokerThatCannotWrite(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, proxied.Options{Env: []string{"TRUNKLINE_CLUSTER_BALANCE=off"}})
 	limitFiles(t, c.third.Server.Plugin("storage", "filelog"), 0)
 	for i, b := range c.Brokers {
 		for _, request := range []string{"CREATE three%d", "ALTER three%d partitions=3 accept_reorder=true", "CREATE single%d partitions=3 replicas=1"} {

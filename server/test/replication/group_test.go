@@ -2,6 +2,7 @@ package replication
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,27 +11,27 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
 )
 
-// createQueueGroup creates the group of "SUB t workers", and returns the broker that runs it.
-func (c *trouble) createQueueGroup() *proxied.Broker {
+// createQueueGroup creates the group of "SUB <pattern> workers", and returns the broker that runs it.
+func (c *trouble) createQueueGroup(pattern string) *proxied.Broker {
 	c.t.Helper()
-	c.await("+OK", func() proxied.Answer { return c.leader.Ask("GROUP CREATE t:workers share=records start=latest") })
+	c.await("+OK", func() proxied.Answer {
+		return c.leader.Ask("GROUP CREATE " + pattern + ":workers share=records start=latest")
+	})
 	c.WaitReplicated()
-	for _, b := range c.Brokers {
-		if strings.Contains(b.Server.Stderr(), "this broker runs the consumer groups") {
-			return b
-		}
-	}
-	c.t.Fatal("no broker runs the groups")
-	return nil
+	var info struct{ Broker int }
+	proxied.Await(c.t, "the group is described", func() error { return c.leader.Query("GROUP INFO "+pattern+":workers", &info) })
+	return c.Broker(info.Broker)
 }
 
 func TestSubscribersGoOnAtABrokerCutFromZooKeeper(t *testing.T) {
 	c := startTrouble(t, proxied.Options{})
-	if b := c.createQueueGroup(); b != c.leader {
-		t.Fatalf("broker %d runs the groups, and %d leads", b.ID, c.leader.ID)
+	patterns := []string{"t", "*", ">"} // each gets another home
+	at := slices.IndexFunc(patterns, func(pattern string) bool { return c.createQueueGroup(pattern) == c.leader })
+	if at < 0 {
+		t.Fatalf("broker %d leads the topic, and runs none of the groups", c.leader.ID)
 	}
 	var subscribers []*harness.Line
-	for _, request := range []string{"SUB t 1", "SUB t workers 1"} {
+	for _, request := range []string{"SUB t 1", "SUB " + patterns[at] + " workers 1"} {
 		s := c.leader.Server.Dial()
 		if answer := s.Ask(request); !strings.HasPrefix(answer, "+OK") {
 			t.Fatalf("%s: %s", request, answer)
@@ -48,8 +49,11 @@ func TestSubscribersGoOnAtABrokerCutFromZooKeeper(t *testing.T) {
 
 func TestQueueSubscriptionIsConfirmedWhenItsStartIsReplicated(t *testing.T) {
 	c := startTrouble(t, proxied.Options{Session: 20 * time.Second, LagMax: time.Minute, PublishTimeout: 2 * time.Second})
-	coordinator := c.createQueueGroup()
-	follower, s := c.Others(coordinator)[0], coordinator.Server.Dial()
+	coordinator := c.createQueueGroup("t")
+	follower, s := c.follower, coordinator.Server.Dial() // of both the topic and the group's home
+	if follower == coordinator {
+		follower = c.third
+	}
 	follower.Pause()
 	if answer := s.Ask("SUB t workers 1"); !strings.HasPrefix(answer, "-ERR STORAGE_UNAVAILABLE") {
 		t.Fatalf("without the replicas, the answer is %q", answer)

@@ -119,3 +119,13 @@ func TestUncleanElectionRefusesALeaderThatIsOnlySilent(t *testing.T) {
 	}
 	c.verify()
 }
+
+func TestIdlePartitionsReturnToTheirPreferredLeader(t *testing.T) {
+	c := startTrouble(t, proxied.Options{})
+	c.CreateTopic("idle", "partitions=30 replicas=3")
+	c.leader.Kill()
+	c.awaitFailover()
+	c.leader.Start()
+	c.WaitInSync("idle")
+	c.follower.WaitFor("idle", "the preferred replicas lead", func(p proxied.Partition) bool { return p.Leader == p.Replicas[0] })
+}

@@ -154,7 +154,7 @@ func TestTroubleWipedPreferredLeaderStartsFirst(t *testing.T) {
 	preferred := c.Broker(c.WaitInSync("t")[0].Replicas[0])
 	proxied.Kill(c.Brokers...)
 	preferred.Wipe()
-	<-time.After(c.Options.Session * 3 / 2) // otherwise a dead broker that is still registered may be elected
+	c.ZooKeepers[0].WaitNoEphemerals() // otherwise a dead broker that is still registered may be elected
 	preferred.Start()
 	preferred.WaitFor("t", "no broker leads", func(p proxied.Partition) bool { return p.Leader < 0 })
 	if a := c.send(preferred, "1"); a.Outcome == proxied.Acked {

@@ -19,6 +19,7 @@ var single = map[string]string{
 	"SPEC.md/The line protocol a": "its greeting names broker 1",
 	"topiclife.txt":               "it names the leader",
 	"refused.txt":                 "PEER is refused without a cluster only",
+	"SPEC.md/Moves a":             "it has no cluster",
 	"plugin.txt":                  "it has no ZooKeeper",
 }
 

@@ -2,48 +2,40 @@ package transcript
 
 import (
 	"net"
-	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/clients/go/tlfake"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-// exempt are the sessions that the fake server for tests does not pass, and why.
-var exempt = map[string]string{
-	"live.txt":           "it is about live subjects: replies that nobody hears, and acknowledgements on reply subjects",
-	"library.txt":        "it is about what NATS libraries are told",
-	"librarygroup.txt":   "it is about what NATS libraries are told",
-	"libraryheaders.txt": "it is about what NATS libraries are told",
-	"SPEC.md/Acknowledgements on a reply subject a": "it is about live subjects",
-	"SPEC.md/JetStream API a":                       "the fake server does not have it",
-	"SPEC.md/CLUSTER c":                             "the fake server has no recovery",
-	"SPEC.md/HELP a":                                "the words of HELP are the server's",
-}
+// fakeSessions are the sessions that tlfake must pass. Its scope is fixed, so the session of a new feature is not added.
+var fakeSessions = []string{
+	"addresses.txt", "badheaders.txt", "chain.txt", "duplicates.txt", "errors.txt", "framing.txt", "headers.txt",
+	"http.txt", "idempotent.txt", "keys.txt", "nullvalues.txt", "pipelining.txt", "positions.txt", "queue.txt",
+	"quiet.txt", "refused.txt", "resting.txt", "send.txt", "subjects.txt", "topiclife.txt", "unacked.txt",
+	"unsublast.txt", "unsubmax.txt", "waiting.txt", "years.txt",
 
-// isExempt says why a session is not for the fake server; empty where it is.
-func isExempt(name, text string) string {
-	switch {
-	case exempt[name] != "":
-		return exempt[name]
-	case strings.Contains(text, "> PLUGIN "):
-		return "it is about plugins"
-	}
-	return ""
+	"SPEC.md/Answers and their order a", "SPEC.md/BRIDGE a", "SPEC.md/CLUSTER a", "SPEC.md/CLUSTER b",
+	"SPEC.md/Consumer groups a", "SPEC.md/Duplicates a", "SPEC.md/Expectations a", "SPEC.md/FETCH a",
+	"SPEC.md/Framing a", "SPEC.md/GET a", "SPEC.md/GROUP a", "SPEC.md/HELP a", "SPEC.md/HPUB a",
+	"SPEC.md/Live subjects a", "SPEC.md/METADATA a", "SPEC.md/Names and addresses a", "SPEC.md/Not supported yet a",
+	"SPEC.md/OFFSETS a", "SPEC.md/PRODUCERID a", "SPEC.md/PUB a", "SPEC.md/QUIT a", "SPEC.md/Queue groups a",
+	"SPEC.md/Queue groups b", "SPEC.md/Queue subscriptions that own partitions a", "SPEC.md/Recorded subjects a",
+	"SPEC.md/Recorded subjects b", "SPEC.md/Records and headers a", "SPEC.md/SEND a", "SPEC.md/SUB a",
+	"SPEC.md/Start of a connection a", "SPEC.md/Start of a connection b", "SPEC.md/TOPIC a",
+	"SPEC.md/The line protocol a", "SPEC.md/Topic settings a", "SPEC.md/UNSUB a",
+
+	"README.md/Try it a", "concepts.md/The protocol by hand a", "from-nats.md/By hand a",
 }
 
 // TestTheFakeServerPassesTheSameSessions replays what the real one is held to.
 func TestTheFakeServerPassesTheSameSessions(t *testing.T) {
 	all := sessions(t)
-	for name := range exempt {
-		if all[name] == "" {
-			t.Errorf("there is no session %q", name)
-		}
-	}
-	for name, text := range all {
+	for _, name := range fakeSessions {
 		t.Run(name, func(t *testing.T) {
-			if why := isExempt(name, text); why != "" {
-				t.Skip(why)
+			text := all[name]
+			if text == "" {
+				t.Fatal("there is no such session; if its file or heading has a new name, change it in fakeSessions")
 			}
 			t.Parallel()
 			for how, p := range ways() {

@@ -20,16 +20,14 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// The pages whose sessions are replayed.
 const (
-	specPage   = "../../../protocol/SPEC.md"
-	readmePage = "../../../README.md"
-	toolsPage  = "../../../clients/README.md"
-	natsPage   = "../../../clients/FROM-NATS.md"
+	root     = "../../.."
+	specPage = root + "/protocol/SPEC.md"
 )
 
 var (
@@ -49,15 +47,14 @@ func sessions(t *testing.T) map[string]string {
 	for _, path := range files {
 		all[filepath.Base(path)] = read(t, path)
 	}
-	for _, page := range []string{specPage, readmePage, toolsPage, natsPage} {
-		text := read(t, page)
-		found := fence.FindAllStringSubmatchIndex(text, -1)
-		if len(found) == 0 {
-			t.Errorf("%s holds no session", page)
-		}
-		for _, m := range found {
+	for _, page := range append(manual.Pages(os.DirFS(root)), "protocol/SPEC.md") {
+		text := read(t, filepath.Join(root, page))
+		for _, m := range fence.FindAllStringSubmatchIndex(text, -1) {
 			all[filepath.Base(page)+"/"+under(text[:m[0]])] = text[m[2]:m[3]]
 		}
+	}
+	if len(all) == len(files) {
+		t.Error("the pages hold no session")
 	}
 	return all
 }

@@ -20,7 +20,7 @@ func suite(config string, args ...string) (string, error) {
 func TestShippedPluginPassesItsSuite(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
-	out, err := suite(fmt.Sprintf(`{"zookeeper":{"servers":[%q],"chroot":"/suite/${CASE}","session":3000000000,"digest":"broker:secret"}}`, zk.Address))
+	out, err := suite(fmt.Sprintf(`{"zookeeper":{"servers":[%q],"chroot":"/suite/${CASE}","session":10000000000,"digest":"broker:secret"}}`, zk.Address))
 	if err != nil || strings.Contains(out, "FAIL") || !strings.Contains(out, "killed in the middle of commits") {
 		t.Errorf("%v:\n%s", err, out)
 	}

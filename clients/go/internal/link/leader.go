@@ -274,11 +274,12 @@ func (l *Leader) keep(k *Link) error {
 	}
 }
 
-// endIdle ends the link if it has no request without an answer.
+// endIdle ends the link if it has no request without an answer. PINGs do not count, because they are due at the same
+// moments as the checks.
 func (l *Link) endIdle() {
 	l.out.Lock()
 	defer l.out.Unlock()
-	if l.out.pending.count == 0 {
+	if l.out.pending.count == l.out.pings {
 		l.failLocked(errIdle)
 	}
 }

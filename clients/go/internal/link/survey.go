@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 )
 
 // Term is a leader epoch of a replicated partition. The zero value stands for a partition with one replica.
@@ -65,9 +67,7 @@ func Watch(stop <-chan struct{}, check func(context.Context) bool) {
 		if surveys >= quickSurveysMax {
 			pause = slowWatchInterval
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if backoff.Sleep(ctx, pause) != nil {
 			return
 		}
 		if surveys++; !check(ctx) {

@@ -4,7 +4,6 @@ package publish
 import (
 	"bytes"
 	"strconv"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -68,7 +67,7 @@ func putSize(b []byte, n int) {
 func Check(r *record.Record) error {
 	for i := range r.Headers {
 		h := &r.Headers[i]
-		if !isToken(h.Key) {
+		if !line.IsHeaderName(h.Key) {
 			return fault.Invalid("header name %q; use letters, digits and -", string(h.Key))
 		}
 		switch string(h.Key) {
@@ -80,16 +79,4 @@ func Check(r *record.Record) error {
 		}
 	}
 	return nil
-}
-
-func isToken(s []byte) bool {
-	for _, c := range s {
-		switch {
-		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
-		case strings.IndexByte("!#$%&'*+-.^_`|~", c) >= 0:
-		default:
-			return false
-		}
-	}
-	return len(s) > 0
 }

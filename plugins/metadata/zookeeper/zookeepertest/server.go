@@ -1,8 +1,8 @@
 // Package zookeepertest runs real ZooKeeper servers for tests, one or three, and a proxy that can cut a connection.
-// Servers use free ports, keep their data in the test's directory, and end with the test or its process.
+// Servers use free ports and temporary directories, and end with the test or its process.
 //
 // It needs Java and Debian's libzookeeper-java. Without them a test is skipped, or fails if TRUNKLINE_TEST_REQUIRE is
-// set.
+// set. With -short a test is always skipped.
 package zookeepertest
 
 import (
@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,12 +20,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 const (
-	// requireEnv, when set, turns "a tool is missing" from a skip into a failure.
-	requireEnv = "TRUNKLINE_TEST_REQUIRE"
-	jars       = "/usr/share/java"
+	jars = "/usr/share/java"
 	// Patience bounds every wait for something that must come.
 	Patience = time.Minute
 )
@@ -32,16 +33,10 @@ const (
 // Require ends the test where ZooKeeper cannot be run.
 func Require(t testing.TB) {
 	t.Helper()
-	_, err := exec.LookPath("java")
-	if err == nil {
-		_, err = os.Stat(filepath.Join(jars, "zookeeper.jar"))
-	}
-	switch {
-	case err == nil:
-	case os.Getenv(requireEnv) != "":
-		t.Fatalf("ZooKeeper cannot be run (packages openjdk-17-jre-headless, libzookeeper-java; make test installs them): %v", err)
-	default:
-		t.Skipf("ZooKeeper cannot be run (packages openjdk-17-jre-headless, libzookeeper-java): %v", err)
+	testenv.Long(t, "needs ZooKeeper")
+	testenv.Program(t, "java")
+	if _, err := os.Stat(filepath.Join(jars, "zookeeper.jar")); err != nil {
+		testenv.Missing(t, "libzookeeper-java is not installed; make test-tools installs it: %v", err)
 	}
 }
 
@@ -51,8 +46,9 @@ type Server struct {
 	dir     string
 	Address string // HOST:PORT of its clients
 	pid     int
-	hold    io.Closer // its keeper ends it when this is closed
+	hold    io.WriteCloser // its keeper ends it when this is closed
 	keeper  *exec.Cmd
+	altered bool // it was killed or paused, or its files were used
 }
 
 // settings are those of every server: short ticks, so that sessions may be short, and small logs.
@@ -67,16 +63,6 @@ maxSessionTimeout=20000
 preAllocSize=1024
 `
 
-// Start starts a server alone and waits until it serves.
-func Start(t testing.TB) *Server {
-	t.Helper()
-	Require(t)
-	s := prepare(t, FreePort(t), "")
-	s.Restart()
-	s.WaitReady()
-	return s
-}
-
 // StartEnsemble starts three servers that elect a leader, and waits for it.
 func StartEnsemble(t testing.TB) []*Server {
 	t.Helper()
@@ -90,6 +76,7 @@ func StartEnsemble(t testing.TB) []*Server {
 	var all []*Server
 	for i, port := range ports {
 		s := prepare(t, port, members.String())
+		t.Cleanup(s.remove)
 		write(t, filepath.Join(s.dir, "data", "myid"), strconv.Itoa(i+1))
 		s.Restart()
 		all = append(all, s)
@@ -124,15 +111,10 @@ func Addresses(all []*Server) string {
 	return strings.Join(list, ",")
 }
 
-// FreePort returns an unused port.
+// FreePort returns a port that is reserved until the test ends.
 func FreePort(t testing.TB) int {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().(*net.TCPAddr).Port
+	return int(netip.MustParseAddrPort(testenv.ReserveAddress(t)).Port())
 }
 
 func write(t testing.TB, path, text string) {
@@ -144,29 +126,34 @@ func write(t testing.TB, path, text string) {
 
 func prepare(t testing.TB, port int, members string) *Server {
 	t.Helper()
-	s := &Server{t: t, dir: t.TempDir(), Address: fmt.Sprintf("127.0.0.1:%d", port)}
+	dir, err := os.MkdirTemp("", "zookeeper-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &Server{t: t, dir: dir, Address: fmt.Sprintf("127.0.0.1:%d", port)}
 	write(t, filepath.Join(s.dir, "zoo.cfg"), fmt.Sprintf("%sdataDir=%s\nclientPort=%d\nclientPortAddress=127.0.0.1\n%s",
 		settings, filepath.Join(s.dir, "data"), port, members))
 	write(t, filepath.Join(s.dir, "log4j.properties"), "log4j.rootLogger=WARN, out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n"+
 		"log4j.appender.out.layout=org.apache.log4j.PatternLayout\nlog4j.appender.out.layout.ConversionPattern=%d %p %m%n\n")
 	write(t, filepath.Join(s.dir, "data", ".keep"), "")
-	t.Cleanup(s.end)
 	return s
 }
 
-// keep is the keeper's script: it starts the server, prints its pid, and kills it when standard input ends.
-const keep = `"$@" </dev/null >"$LOG" 2>&1 & echo $!; read -r _; kill -9 $!; wait`
+// keep is the keeper's script: it starts the server, prints its pid, and kills it when standard input has a line or
+// ends. Without a line, it also removes the directory.
+const keep = `"$@" </dev/null >"$DIR/log" 2>&1 & echo $!; read -r stay; kill -9 $!; wait; [ "$stay" ] || rm -rf "$DIR"`
 
 // Restart starts the server on its data, without waiting for it.
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.end()
 	classpath := strings.Join([]string{s.dir, jars + "/zookeeper.jar", jars + "/slf4j-log4j12.jar", jars + "/log4j-1.2.jar"}, ":")
-	s.keeper = exec.Command("sh", "-c", keep, "sh", "java", "-Xms16m", "-Xmx96m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+	s.keeper = exec.Command("sh", "-c", keep, "sh", "java", "-Xms16m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+		"-XX:-UsePerfData", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", // a cheaper start
 		"-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.preAllocSize=1024", "-Dzookeeper.commitLogCount=20", "-Dzookeeper.forceSync=no",
 		"-cp", classpath,
 		"org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(s.dir, "zoo.cfg"))
-	s.keeper.Env = append(os.Environ(), "LOG="+filepath.Join(s.dir, "log"))
+	s.keeper.Env = append(os.Environ(), "DIR="+s.dir)
 	in, err := s.keeper.StdinPipe()
 	if err != nil {
 		s.t.Fatal(err)
@@ -189,7 +176,10 @@ func (s *Server) Restart() {
 }
 
 // Data returns the directory with the server's snapshots and transaction logs.
-func (s *Server) Data() string { return filepath.Join(s.dir, "data", "version-2") }
+func (s *Server) Data() string {
+	s.altered = true
+	return filepath.Join(s.dir, "data", "version-2")
+}
 
 // Kill ends the server with SIGKILL and returns when it is gone. It may have ended already.
 func (s *Server) Kill() { s.end() }
@@ -198,26 +188,24 @@ func (s *Server) end() {
 	if s.keeper == nil {
 		return
 	}
+	s.altered = true
+	_, _ = io.WriteString(s.hold, "stay\n") // a keeper that has ended has nothing to keep
 	_ = s.hold.Close()
 	_ = s.keeper.Wait() // the server was killed; there is no good end
 	s.keeper = nil
+}
+
+func (s *Server) remove() {
+	s.end()
+	_ = os.RemoveAll(s.dir) // a temporary directory
 }
 
 // Pause stops the server with SIGSTOP and returns when every thread has stopped. Its connections stay open without
 // answers.
 func (s *Server) Pause() {
 	s.t.Helper()
+	s.altered = true
 	s.signal(syscall.SIGSTOP)
-	Eventually(s.t, "the server is paused", func() bool {
-		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", s.pid))
-		for _, path := range threads {
-			stat, err := os.ReadFile(path)
-			if _, state, ok := strings.Cut(string(stat), ") "); err == nil && ok && !strings.HasPrefix(state, "T") {
-				return false
-			}
-		}
-		return len(threads) > 0
-	})
 }
 
 // Resume continues a paused server.
@@ -225,7 +213,7 @@ func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
 
 func (s *Server) signal(sig syscall.Signal) {
 	s.t.Helper()
-	if err := syscall.Kill(s.pid, sig); err != nil {
+	if err := testenv.Signal(s.pid, sig); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -233,7 +221,9 @@ func (s *Server) signal(sig syscall.Signal) {
 // WaitReady waits until the server serves clients.
 func (s *Server) WaitReady() {
 	s.t.Helper()
-	for end := time.Now().Add(Patience); s.mode() == ""; {
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for end := time.Now().Add(Patience); s.mode() == ""; <-tick.C {
 		if time.Now().After(end) {
 			said, _ := os.ReadFile(filepath.Join(s.dir, "log"))
 			s.t.Fatalf("ZooKeeper at %s does not serve:\n%s", s.Address, said)
@@ -241,21 +231,30 @@ func (s *Server) WaitReady() {
 	}
 }
 
+// WaitNoEphemerals waits until the sessions that own ephemeral nodes have ended, such as those of killed brokers.
+func (s *Server) WaitNoEphemerals() {
+	s.t.Helper()
+	Eventually(s.t, "no ephemeral node is left", func() bool { return s.query("mntr", "zk_ephemerals_count") == "0" })
+}
+
 // mode returns the server's mode, standalone, leader or follower, or "" if it does not answer.
-func (s *Server) mode() string {
+func (s *Server) mode() string { return s.query("srvr", "Mode:") }
+
+// query sends a four-letter command. It returns the rest of the answer's line that begins with a prefix, or "".
+func (s *Server) query(command, prefix string) string {
 	nc, err := net.DialTimeout("tcp", s.Address, time.Second)
 	if err != nil {
 		return ""
 	}
 	defer func() { _ = nc.Close() }()
 	_ = nc.SetDeadline(time.Now().Add(time.Second))
-	if _, err := nc.Write([]byte("srvr")); err != nil {
+	if _, err := nc.Write([]byte(command)); err != nil {
 		return ""
 	}
-	said, _ := io.ReadAll(nc)
-	for line := range strings.Lines(string(said)) {
-		if mode, ok := strings.CutPrefix(line, "Mode: "); ok {
-			return strings.TrimSpace(mode)
+	answer, _ := io.ReadAll(nc)
+	for line := range strings.Lines(string(answer)) {
+		if rest, ok := strings.CutPrefix(line, prefix); ok {
+			return strings.TrimSpace(rest)
 		}
 	}
 	return ""
@@ -264,7 +263,7 @@ func (s *Server) mode() string {
 // Eventually waits until ok, and fails the test after Patience.
 func Eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
+	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(Patience); time.Now().Before(end); <-tick.C {
 		if ok() {

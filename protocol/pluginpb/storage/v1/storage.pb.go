@@ -693,6 +693,7 @@ type Opened struct {
 	GapsBelow     int64                  `protobuf:"varint,5,opt,name=gaps_below,json=gapsBelow,proto3" json:"gaps_below,omitempty"` // below that offset batches may be missing: it was compacted elsewhere
 	Epochs        []*EpochStart          `protobuf:"bytes,6,rep,name=epochs,proto3" json:"epochs,omitempty"`                         // the epoch checkpoint; only from stores that can hold replicas
 	LostStart     bool                   `protobuf:"varint,7,opt,name=lost_start,json=lostStart,proto3" json:"lost_start,omitempty"` // the first segments are missing, although no call has deleted them
+	AgesNs        []int64                `protobuf:"varint,8,rep,packed,name=ages_ns,json=agesNs,proto3" json:"ages_ns,omitempty"`   // optional: for each sealed segment and the active one, the time since its last record was written
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -776,6 +777,67 @@ func (x *Opened) GetLostStart() bool {
 	return false
 }
 
+func (x *Opened) GetAgesNs() []int64 {
+	if x != nil {
+		return x.AgesNs
+	}
+	return nil
+}
+
+// Age is the time since the first and the last record of a segment were written at the replica from which the core has
+// copied them. A store may ignore it.
+type Age struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	FirstNs       int64                  `protobuf:"varint,1,opt,name=first_ns,json=firstNs,proto3" json:"first_ns,omitempty"`
+	LastNs        int64                  `protobuf:"varint,2,opt,name=last_ns,json=lastNs,proto3" json:"last_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Age) Reset() {
+	*x = Age{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Age) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Age) ProtoMessage() {}
+
+func (x *Age) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Age.ProtoReflect.Descriptor instead.
+func (*Age) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Age) GetFirstNs() int64 {
+	if x != nil {
+		return x.FirstNs
+	}
+	return 0
+}
+
+func (x *Age) GetLastNs() int64 {
+	if x != nil {
+		return x.LastNs
+	}
+	return 0
+}
+
 // Lease is the right to write one segment from position on.
 type Lease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -794,7 +856,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[9]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -806,7 +868,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[9]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -819,7 +881,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{9}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Lease) GetEpoch() uint64 {
@@ -898,7 +960,7 @@ type Segment struct {
 
 func (x *Segment) Reset() {
 	*x = Segment{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[10]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +972,7 @@ func (x *Segment) String() string {
 func (*Segment) ProtoMessage() {}
 
 func (x *Segment) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[10]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +985,7 @@ func (x *Segment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Segment.ProtoReflect.Descriptor instead.
 func (*Segment) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{10}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Segment) GetBase() int64 {
@@ -968,7 +1030,7 @@ type Cut struct {
 
 func (x *Cut) Reset() {
 	*x = Cut{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[11]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1042,7 @@ func (x *Cut) String() string {
 func (*Cut) ProtoMessage() {}
 
 func (x *Cut) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[11]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1055,7 @@ func (x *Cut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cut.ProtoReflect.Descriptor instead.
 func (*Cut) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{11}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Cut) GetOffset() int64 {
@@ -1040,13 +1102,14 @@ type RollRequest struct {
 	Next          int64                  `protobuf:"varint,5,opt,name=next,proto3" json:"next,omitempty"`
 	MaxTimestamp  int64                  `protobuf:"varint,6,opt,name=max_timestamp,json=maxTimestamp,proto3" json:"max_timestamp,omitempty"`
 	Entries       []*Entry               `protobuf:"bytes,7,rep,name=entries,proto3" json:"entries,omitempty"` // that no note has told yet
+	Age           *Age                   `protobuf:"bytes,8,opt,name=age,proto3" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RollRequest) Reset() {
 	*x = RollRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[12]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1121,7 @@ func (x *RollRequest) String() string {
 func (*RollRequest) ProtoMessage() {}
 
 func (x *RollRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[12]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1134,7 @@ func (x *RollRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollRequest.ProtoReflect.Descriptor instead.
 func (*RollRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{12}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RollRequest) GetPartition() *Partition {
@@ -1123,6 +1186,13 @@ func (x *RollRequest) GetEntries() []*Entry {
 	return nil
 }
 
+func (x *RollRequest) GetAge() *Age {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 type RollResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         *Lease                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -1132,7 +1202,7 @@ type RollResponse struct {
 
 func (x *RollResponse) Reset() {
 	*x = RollResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[13]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1214,7 @@ func (x *RollResponse) String() string {
 func (*RollResponse) ProtoMessage() {}
 
 func (x *RollResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[13]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1227,7 @@ func (x *RollResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollResponse.ProtoReflect.Descriptor instead.
 func (*RollResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{13}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RollResponse) GetLease() *Lease {
@@ -1179,7 +1249,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[14]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1261,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[14]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1274,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{14}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LocateRequest) GetPartition() *Partition {
@@ -1240,7 +1310,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[15]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1322,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[15]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1335,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{15}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LocateResponse) GetSegment() *Segment {
@@ -1304,13 +1374,14 @@ type NoteRequest struct {
 	Position      int64                  `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
 	Next          int64                  `protobuf:"varint,5,opt,name=next,proto3" json:"next,omitempty"`
 	Entries       []*Entry               `protobuf:"bytes,6,rep,name=entries,proto3" json:"entries,omitempty"`
+	Age           *Age                   `protobuf:"bytes,7,opt,name=age,proto3" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NoteRequest) Reset() {
 	*x = NoteRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[16]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1393,7 @@ func (x *NoteRequest) String() string {
 func (*NoteRequest) ProtoMessage() {}
 
 func (x *NoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[16]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1406,7 @@ func (x *NoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteRequest.ProtoReflect.Descriptor instead.
 func (*NoteRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{16}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NoteRequest) GetPartition() *Partition {
@@ -1380,6 +1451,13 @@ func (x *NoteRequest) GetEntries() []*Entry {
 	return nil
 }
 
+func (x *NoteRequest) GetAge() *Age {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 // Entry is a batch that starts at position and ends with offset last.
 type Entry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1393,7 +1471,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[17]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1483,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[17]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1496,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{17}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Entry) GetLast() int64 {
@@ -1457,7 +1535,7 @@ type NoteResponse struct {
 
 func (x *NoteResponse) Reset() {
 	*x = NoteResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[18]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1547,7 @@ func (x *NoteResponse) String() string {
 func (*NoteResponse) ProtoMessage() {}
 
 func (x *NoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[18]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1560,7 @@ func (x *NoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteResponse.ProtoReflect.Descriptor instead.
 func (*NoteResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{18}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{19}
 }
 
 type CloseRequest struct {
@@ -1492,13 +1570,14 @@ type CloseRequest struct {
 	Lease         uint64                 `protobuf:"varint,3,opt,name=lease,proto3" json:"lease,omitempty"`
 	Position      int64                  `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
 	Next          int64                  `protobuf:"varint,5,opt,name=next,proto3" json:"next,omitempty"`
+	Age           *Age                   `protobuf:"bytes,6,opt,name=age,proto3" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[19]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1589,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[19]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1602,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{19}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CloseRequest) GetPartition() *Partition {
@@ -1561,6 +1640,13 @@ func (x *CloseRequest) GetNext() int64 {
 	return 0
 }
 
+func (x *CloseRequest) GetAge() *Age {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 type CloseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1569,7 +1655,7 @@ type CloseResponse struct {
 
 func (x *CloseResponse) Reset() {
 	*x = CloseResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[20]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1581,7 +1667,7 @@ func (x *CloseResponse) String() string {
 func (*CloseResponse) ProtoMessage() {}
 
 func (x *CloseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[20]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1594,7 +1680,7 @@ func (x *CloseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseResponse.ProtoReflect.Descriptor instead.
 func (*CloseResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{20}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{21}
 }
 
 type DeleteRequest struct {
@@ -1606,7 +1692,7 @@ type DeleteRequest struct {
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[21]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1704,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[21]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1717,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{21}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeleteRequest) GetPartition() *Partition {
@@ -1649,7 +1735,7 @@ type DeleteResponse struct {
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[22]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1661,7 +1747,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[22]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1674,7 +1760,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{22}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{23}
 }
 
 type ExpireRequest struct {
@@ -1690,7 +1776,7 @@ type ExpireRequest struct {
 
 func (x *ExpireRequest) Reset() {
 	*x = ExpireRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[23]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1702,7 +1788,7 @@ func (x *ExpireRequest) String() string {
 func (*ExpireRequest) ProtoMessage() {}
 
 func (x *ExpireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[23]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1715,7 +1801,7 @@ func (x *ExpireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireRequest.ProtoReflect.Descriptor instead.
 func (*ExpireRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{23}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExpireRequest) GetPartition() *Partition {
@@ -1762,7 +1848,7 @@ type ExpireResponse struct {
 
 func (x *ExpireResponse) Reset() {
 	*x = ExpireResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[24]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1860,7 @@ func (x *ExpireResponse) String() string {
 func (*ExpireResponse) ProtoMessage() {}
 
 func (x *ExpireResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[24]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +1873,7 @@ func (x *ExpireResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireResponse.ProtoReflect.Descriptor instead.
 func (*ExpireResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{24}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExpireResponse) GetLogStart() int64 {
@@ -1808,7 +1894,7 @@ type TrimRequest struct {
 
 func (x *TrimRequest) Reset() {
 	*x = TrimRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[25]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1906,7 @@ func (x *TrimRequest) String() string {
 func (*TrimRequest) ProtoMessage() {}
 
 func (x *TrimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[25]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1919,7 @@ func (x *TrimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRequest.ProtoReflect.Descriptor instead.
 func (*TrimRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{25}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TrimRequest) GetPartition() *Partition {
@@ -1867,7 +1953,7 @@ type TrimResponse struct {
 
 func (x *TrimResponse) Reset() {
 	*x = TrimResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[26]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +1965,7 @@ func (x *TrimResponse) String() string {
 func (*TrimResponse) ProtoMessage() {}
 
 func (x *TrimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[26]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +1978,7 @@ func (x *TrimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimResponse.ProtoReflect.Descriptor instead.
 func (*TrimResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{26}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TrimResponse) GetLogStart() int64 {
@@ -1922,7 +2008,7 @@ type TruncateRequest struct {
 
 func (x *TruncateRequest) Reset() {
 	*x = TruncateRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[27]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2020,7 @@ func (x *TruncateRequest) String() string {
 func (*TruncateRequest) ProtoMessage() {}
 
 func (x *TruncateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[27]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2033,7 @@ func (x *TruncateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TruncateRequest.ProtoReflect.Descriptor instead.
 func (*TruncateRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{27}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TruncateRequest) GetPartition() *Partition {
@@ -1994,7 +2080,7 @@ type TruncateResponse struct {
 
 func (x *TruncateResponse) Reset() {
 	*x = TruncateResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[28]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2006,7 +2092,7 @@ func (x *TruncateResponse) String() string {
 func (*TruncateResponse) ProtoMessage() {}
 
 func (x *TruncateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[28]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2019,7 +2105,7 @@ func (x *TruncateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TruncateResponse.ProtoReflect.Descriptor instead.
 func (*TruncateResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{28}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TruncateResponse) GetOpened() *Opened {
@@ -2038,7 +2124,7 @@ type AdoptableRequest struct {
 
 func (x *AdoptableRequest) Reset() {
 	*x = AdoptableRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[29]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2136,7 @@ func (x *AdoptableRequest) String() string {
 func (*AdoptableRequest) ProtoMessage() {}
 
 func (x *AdoptableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[29]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2149,7 @@ func (x *AdoptableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptableRequest.ProtoReflect.Descriptor instead.
 func (*AdoptableRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{29}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AdoptableRequest) GetTopic() string {
@@ -2084,7 +2170,7 @@ type AdoptableResponse struct {
 
 func (x *AdoptableResponse) Reset() {
 	*x = AdoptableResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[30]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2182,7 @@ func (x *AdoptableResponse) String() string {
 func (*AdoptableResponse) ProtoMessage() {}
 
 func (x *AdoptableResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[30]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2195,7 @@ func (x *AdoptableResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptableResponse.ProtoReflect.Descriptor instead.
 func (*AdoptableResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{30}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AdoptableResponse) GetTopicId() string {
@@ -2141,7 +2227,7 @@ type RoomRequest struct {
 
 func (x *RoomRequest) Reset() {
 	*x = RoomRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[31]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2153,7 +2239,7 @@ func (x *RoomRequest) String() string {
 func (*RoomRequest) ProtoMessage() {}
 
 func (x *RoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[31]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2166,7 +2252,7 @@ func (x *RoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomRequest.ProtoReflect.Descriptor instead.
 func (*RoomRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{31}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{32}
 }
 
 type RoomResponse struct {
@@ -2177,7 +2263,7 @@ type RoomResponse struct {
 
 func (x *RoomResponse) Reset() {
 	*x = RoomResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[32]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2189,7 +2275,7 @@ func (x *RoomResponse) String() string {
 func (*RoomResponse) ProtoMessage() {}
 
 func (x *RoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[32]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2202,7 +2288,7 @@ func (x *RoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoomResponse.ProtoReflect.Descriptor instead.
 func (*RoomResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{32}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{33}
 }
 
 // EpochStart is the first offset of a leader epoch.
@@ -2216,7 +2302,7 @@ type EpochStart struct {
 
 func (x *EpochStart) Reset() {
 	*x = EpochStart{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[33]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2314,7 @@ func (x *EpochStart) String() string {
 func (*EpochStart) ProtoMessage() {}
 
 func (x *EpochStart) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[33]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2327,7 @@ func (x *EpochStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochStart.ProtoReflect.Descriptor instead.
 func (*EpochStart) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{33}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *EpochStart) GetEpoch() int32 {
@@ -2271,7 +2357,7 @@ type BeginRequest struct {
 
 func (x *BeginRequest) Reset() {
 	*x = BeginRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[34]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2369,7 @@ func (x *BeginRequest) String() string {
 func (*BeginRequest) ProtoMessage() {}
 
 func (x *BeginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[34]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2382,7 @@ func (x *BeginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRequest.ProtoReflect.Descriptor instead.
 func (*BeginRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{34}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BeginRequest) GetPartition() *Partition {
@@ -2343,7 +2429,7 @@ type BeginResponse struct {
 
 func (x *BeginResponse) Reset() {
 	*x = BeginResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[35]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2441,7 @@ func (x *BeginResponse) String() string {
 func (*BeginResponse) ProtoMessage() {}
 
 func (x *BeginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[35]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2454,7 @@ func (x *BeginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginResponse.ProtoReflect.Descriptor instead.
 func (*BeginResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{35}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BeginResponse) GetEpochs() []*EpochStart {
@@ -2389,7 +2475,7 @@ type MendRequest struct {
 
 func (x *MendRequest) Reset() {
 	*x = MendRequest{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[36]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2401,7 +2487,7 @@ func (x *MendRequest) String() string {
 func (*MendRequest) ProtoMessage() {}
 
 func (x *MendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[36]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2414,7 +2500,7 @@ func (x *MendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendRequest.ProtoReflect.Descriptor instead.
 func (*MendRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{36}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MendRequest) GetPartition() *Partition {
@@ -2447,7 +2533,7 @@ type MendResponse struct {
 
 func (x *MendResponse) Reset() {
 	*x = MendResponse{}
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[37]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2459,7 +2545,7 @@ func (x *MendResponse) String() string {
 func (*MendResponse) ProtoMessage() {}
 
 func (x *MendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[37]
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2472,7 +2558,7 @@ func (x *MendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendResponse.ProtoReflect.Descriptor instead.
 func (*MendResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{37}
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *MendResponse) GetLend() uint64 {
@@ -2544,7 +2630,7 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x04step\"4\n" +
 	"\bProgress\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\x03R\x04done\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x03R\x05total\"\xb4\x02\n" +
+	"\x05total\x18\x02 \x01(\x03R\x05total\"\xcd\x02\n" +
 	"\x06Opened\x121\n" +
 	"\x05lease\x18\x01 \x01(\v2\x1b.trunkline.storage.v1.LeaseR\x05lease\x12\x1b\n" +
 	"\tlog_start\x18\x02 \x01(\x03R\blogStart\x125\n" +
@@ -2554,7 +2640,11 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"gaps_below\x18\x05 \x01(\x03R\tgapsBelow\x128\n" +
 	"\x06epochs\x18\x06 \x03(\v2 .trunkline.storage.v1.EpochStartR\x06epochs\x12\x1d\n" +
 	"\n" +
-	"lost_start\x18\a \x01(\bR\tlostStart\"\xd5\x01\n" +
+	"lost_start\x18\a \x01(\bR\tlostStart\x12\x17\n" +
+	"\aages_ns\x18\b \x03(\x03R\x06agesNs\"9\n" +
+	"\x03Age\x12\x19\n" +
+	"\bfirst_ns\x18\x01 \x01(\x03R\afirstNs\x12\x17\n" +
+	"\alast_ns\x18\x02 \x01(\x03R\x06lastNs\"\xd5\x01\n" +
 	"\x05Lease\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\x03R\x04base\x12\x12\n" +
@@ -2575,7 +2665,7 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x19\n" +
 	"\bsaved_as\x18\x04 \x01(\tR\asavedAs\x12\x14\n" +
-	"\x05dirty\x18\x05 \x01(\bR\x05dirty\"\x8a\x02\n" +
+	"\x05dirty\x18\x05 \x01(\bR\x05dirty\"\xb7\x02\n" +
 	"\vRollRequest\x12=\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x14\n" +
@@ -2583,7 +2673,8 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\bposition\x18\x04 \x01(\x03R\bposition\x12\x12\n" +
 	"\x04next\x18\x05 \x01(\x03R\x04next\x12#\n" +
 	"\rmax_timestamp\x18\x06 \x01(\x03R\fmaxTimestamp\x125\n" +
-	"\aentries\x18\a \x03(\v2\x1b.trunkline.storage.v1.EntryR\aentries\"A\n" +
+	"\aentries\x18\a \x03(\v2\x1b.trunkline.storage.v1.EntryR\aentries\x12+\n" +
+	"\x03age\x18\b \x01(\v2\x19.trunkline.storage.v1.AgeR\x03age\"A\n" +
 	"\fRollResponse\x121\n" +
 	"\x05lease\x18\x01 \x01(\v2\x1b.trunkline.storage.v1.LeaseR\x05lease\"|\n" +
 	"\rLocateRequest\x12=\n" +
@@ -2594,27 +2685,29 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\asegment\x18\x01 \x01(\v2\x1d.trunkline.storage.v1.SegmentR\asegment\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x03R\bposition\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x12\n" +
-	"\x04lend\x18\x04 \x01(\x04R\x04lend\"\xe5\x01\n" +
+	"\x04lend\x18\x04 \x01(\x04R\x04lend\"\x92\x02\n" +
 	"\vNoteRequest\x12=\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x14\n" +
 	"\x05lease\x18\x03 \x01(\x04R\x05lease\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x03R\bposition\x12\x12\n" +
 	"\x04next\x18\x05 \x01(\x03R\x04next\x125\n" +
-	"\aentries\x18\x06 \x03(\v2\x1b.trunkline.storage.v1.EntryR\aentries\"{\n" +
+	"\aentries\x18\x06 \x03(\v2\x1b.trunkline.storage.v1.EntryR\aentries\x12+\n" +
+	"\x03age\x18\a \x01(\v2\x19.trunkline.storage.v1.AgeR\x03age\"{\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\x03R\x04last\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x03R\bposition\x12#\n" +
 	"\rmax_timestamp\x18\x03 \x01(\x03R\fmaxTimestamp\x12\x1d\n" +
 	"\n" +
 	"max_offset\x18\x04 \x01(\x03R\tmaxOffset\"\x0e\n" +
-	"\fNoteResponse\"\xaf\x01\n" +
+	"\fNoteResponse\"\xdc\x01\n" +
 	"\fCloseRequest\x12=\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x14\n" +
 	"\x05lease\x18\x03 \x01(\x04R\x05lease\x12\x1a\n" +
 	"\bposition\x18\x04 \x01(\x03R\bposition\x12\x12\n" +
-	"\x04next\x18\x05 \x01(\x03R\x04next\"\x0f\n" +
+	"\x04next\x18\x05 \x01(\x03R\x04next\x12+\n" +
+	"\x03age\x18\x06 \x01(\v2\x19.trunkline.storage.v1.AgeR\x03age\"\x0f\n" +
 	"\rCloseResponse\"N\n" +
 	"\rDeleteRequest\x12=\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\"\x10\n" +
@@ -2698,7 +2791,7 @@ func file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP() []byte {
 	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescData
 }
 
-var file_protocol_pluginpb_storage_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_protocol_pluginpb_storage_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_protocol_pluginpb_storage_v1_storage_proto_goTypes = []any{
 	(*Partition)(nil),         // 0: trunkline.storage.v1.Partition
 	(*DescribeRequest)(nil),   // 1: trunkline.storage.v1.DescribeRequest
@@ -2709,97 +2802,101 @@ var file_protocol_pluginpb_storage_v1_storage_proto_goTypes = []any{
 	(*OpenResponse)(nil),      // 6: trunkline.storage.v1.OpenResponse
 	(*Progress)(nil),          // 7: trunkline.storage.v1.Progress
 	(*Opened)(nil),            // 8: trunkline.storage.v1.Opened
-	(*Lease)(nil),             // 9: trunkline.storage.v1.Lease
-	(*Segment)(nil),           // 10: trunkline.storage.v1.Segment
-	(*Cut)(nil),               // 11: trunkline.storage.v1.Cut
-	(*RollRequest)(nil),       // 12: trunkline.storage.v1.RollRequest
-	(*RollResponse)(nil),      // 13: trunkline.storage.v1.RollResponse
-	(*LocateRequest)(nil),     // 14: trunkline.storage.v1.LocateRequest
-	(*LocateResponse)(nil),    // 15: trunkline.storage.v1.LocateResponse
-	(*NoteRequest)(nil),       // 16: trunkline.storage.v1.NoteRequest
-	(*Entry)(nil),             // 17: trunkline.storage.v1.Entry
-	(*NoteResponse)(nil),      // 18: trunkline.storage.v1.NoteResponse
-	(*CloseRequest)(nil),      // 19: trunkline.storage.v1.CloseRequest
-	(*CloseResponse)(nil),     // 20: trunkline.storage.v1.CloseResponse
-	(*DeleteRequest)(nil),     // 21: trunkline.storage.v1.DeleteRequest
-	(*DeleteResponse)(nil),    // 22: trunkline.storage.v1.DeleteResponse
-	(*ExpireRequest)(nil),     // 23: trunkline.storage.v1.ExpireRequest
-	(*ExpireResponse)(nil),    // 24: trunkline.storage.v1.ExpireResponse
-	(*TrimRequest)(nil),       // 25: trunkline.storage.v1.TrimRequest
-	(*TrimResponse)(nil),      // 26: trunkline.storage.v1.TrimResponse
-	(*TruncateRequest)(nil),   // 27: trunkline.storage.v1.TruncateRequest
-	(*TruncateResponse)(nil),  // 28: trunkline.storage.v1.TruncateResponse
-	(*AdoptableRequest)(nil),  // 29: trunkline.storage.v1.AdoptableRequest
-	(*AdoptableResponse)(nil), // 30: trunkline.storage.v1.AdoptableResponse
-	(*RoomRequest)(nil),       // 31: trunkline.storage.v1.RoomRequest
-	(*RoomResponse)(nil),      // 32: trunkline.storage.v1.RoomResponse
-	(*EpochStart)(nil),        // 33: trunkline.storage.v1.EpochStart
-	(*BeginRequest)(nil),      // 34: trunkline.storage.v1.BeginRequest
-	(*BeginResponse)(nil),     // 35: trunkline.storage.v1.BeginResponse
-	(*MendRequest)(nil),       // 36: trunkline.storage.v1.MendRequest
-	(*MendResponse)(nil),      // 37: trunkline.storage.v1.MendResponse
+	(*Age)(nil),               // 9: trunkline.storage.v1.Age
+	(*Lease)(nil),             // 10: trunkline.storage.v1.Lease
+	(*Segment)(nil),           // 11: trunkline.storage.v1.Segment
+	(*Cut)(nil),               // 12: trunkline.storage.v1.Cut
+	(*RollRequest)(nil),       // 13: trunkline.storage.v1.RollRequest
+	(*RollResponse)(nil),      // 14: trunkline.storage.v1.RollResponse
+	(*LocateRequest)(nil),     // 15: trunkline.storage.v1.LocateRequest
+	(*LocateResponse)(nil),    // 16: trunkline.storage.v1.LocateResponse
+	(*NoteRequest)(nil),       // 17: trunkline.storage.v1.NoteRequest
+	(*Entry)(nil),             // 18: trunkline.storage.v1.Entry
+	(*NoteResponse)(nil),      // 19: trunkline.storage.v1.NoteResponse
+	(*CloseRequest)(nil),      // 20: trunkline.storage.v1.CloseRequest
+	(*CloseResponse)(nil),     // 21: trunkline.storage.v1.CloseResponse
+	(*DeleteRequest)(nil),     // 22: trunkline.storage.v1.DeleteRequest
+	(*DeleteResponse)(nil),    // 23: trunkline.storage.v1.DeleteResponse
+	(*ExpireRequest)(nil),     // 24: trunkline.storage.v1.ExpireRequest
+	(*ExpireResponse)(nil),    // 25: trunkline.storage.v1.ExpireResponse
+	(*TrimRequest)(nil),       // 26: trunkline.storage.v1.TrimRequest
+	(*TrimResponse)(nil),      // 27: trunkline.storage.v1.TrimResponse
+	(*TruncateRequest)(nil),   // 28: trunkline.storage.v1.TruncateRequest
+	(*TruncateResponse)(nil),  // 29: trunkline.storage.v1.TruncateResponse
+	(*AdoptableRequest)(nil),  // 30: trunkline.storage.v1.AdoptableRequest
+	(*AdoptableResponse)(nil), // 31: trunkline.storage.v1.AdoptableResponse
+	(*RoomRequest)(nil),       // 32: trunkline.storage.v1.RoomRequest
+	(*RoomResponse)(nil),      // 33: trunkline.storage.v1.RoomResponse
+	(*EpochStart)(nil),        // 34: trunkline.storage.v1.EpochStart
+	(*BeginRequest)(nil),      // 35: trunkline.storage.v1.BeginRequest
+	(*BeginResponse)(nil),     // 36: trunkline.storage.v1.BeginResponse
+	(*MendRequest)(nil),       // 37: trunkline.storage.v1.MendRequest
+	(*MendResponse)(nil),      // 38: trunkline.storage.v1.MendResponse
 }
 var file_protocol_pluginpb_storage_v1_storage_proto_depIdxs = []int32{
 	0,  // 0: trunkline.storage.v1.OpenRequest.partition:type_name -> trunkline.storage.v1.Partition
 	4,  // 1: trunkline.storage.v1.OpenRequest.held:type_name -> trunkline.storage.v1.Held
 	5,  // 2: trunkline.storage.v1.Held.sealed:type_name -> trunkline.storage.v1.HeldSegment
-	10, // 3: trunkline.storage.v1.HeldSegment.segment:type_name -> trunkline.storage.v1.Segment
+	11, // 3: trunkline.storage.v1.HeldSegment.segment:type_name -> trunkline.storage.v1.Segment
 	7,  // 4: trunkline.storage.v1.OpenResponse.progress:type_name -> trunkline.storage.v1.Progress
 	8,  // 5: trunkline.storage.v1.OpenResponse.opened:type_name -> trunkline.storage.v1.Opened
-	9,  // 6: trunkline.storage.v1.Opened.lease:type_name -> trunkline.storage.v1.Lease
-	10, // 7: trunkline.storage.v1.Opened.sealed:type_name -> trunkline.storage.v1.Segment
-	11, // 8: trunkline.storage.v1.Opened.cut:type_name -> trunkline.storage.v1.Cut
-	33, // 9: trunkline.storage.v1.Opened.epochs:type_name -> trunkline.storage.v1.EpochStart
+	10, // 6: trunkline.storage.v1.Opened.lease:type_name -> trunkline.storage.v1.Lease
+	11, // 7: trunkline.storage.v1.Opened.sealed:type_name -> trunkline.storage.v1.Segment
+	12, // 8: trunkline.storage.v1.Opened.cut:type_name -> trunkline.storage.v1.Cut
+	34, // 9: trunkline.storage.v1.Opened.epochs:type_name -> trunkline.storage.v1.EpochStart
 	0,  // 10: trunkline.storage.v1.RollRequest.partition:type_name -> trunkline.storage.v1.Partition
-	17, // 11: trunkline.storage.v1.RollRequest.entries:type_name -> trunkline.storage.v1.Entry
-	9,  // 12: trunkline.storage.v1.RollResponse.lease:type_name -> trunkline.storage.v1.Lease
-	0,  // 13: trunkline.storage.v1.LocateRequest.partition:type_name -> trunkline.storage.v1.Partition
-	10, // 14: trunkline.storage.v1.LocateResponse.segment:type_name -> trunkline.storage.v1.Segment
-	0,  // 15: trunkline.storage.v1.NoteRequest.partition:type_name -> trunkline.storage.v1.Partition
-	17, // 16: trunkline.storage.v1.NoteRequest.entries:type_name -> trunkline.storage.v1.Entry
-	0,  // 17: trunkline.storage.v1.CloseRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 18: trunkline.storage.v1.DeleteRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 19: trunkline.storage.v1.ExpireRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 20: trunkline.storage.v1.TrimRequest.partition:type_name -> trunkline.storage.v1.Partition
-	0,  // 21: trunkline.storage.v1.TruncateRequest.partition:type_name -> trunkline.storage.v1.Partition
-	8,  // 22: trunkline.storage.v1.TruncateResponse.opened:type_name -> trunkline.storage.v1.Opened
-	0,  // 23: trunkline.storage.v1.BeginRequest.partition:type_name -> trunkline.storage.v1.Partition
-	33, // 24: trunkline.storage.v1.BeginResponse.epochs:type_name -> trunkline.storage.v1.EpochStart
-	0,  // 25: trunkline.storage.v1.MendRequest.partition:type_name -> trunkline.storage.v1.Partition
-	10, // 26: trunkline.storage.v1.MendRequest.segment:type_name -> trunkline.storage.v1.Segment
-	1,  // 27: trunkline.storage.v1.Storage.Describe:input_type -> trunkline.storage.v1.DescribeRequest
-	3,  // 28: trunkline.storage.v1.Storage.Open:input_type -> trunkline.storage.v1.OpenRequest
-	12, // 29: trunkline.storage.v1.Storage.Roll:input_type -> trunkline.storage.v1.RollRequest
-	14, // 30: trunkline.storage.v1.Storage.Locate:input_type -> trunkline.storage.v1.LocateRequest
-	16, // 31: trunkline.storage.v1.Storage.Note:input_type -> trunkline.storage.v1.NoteRequest
-	19, // 32: trunkline.storage.v1.Storage.Close:input_type -> trunkline.storage.v1.CloseRequest
-	21, // 33: trunkline.storage.v1.Storage.Delete:input_type -> trunkline.storage.v1.DeleteRequest
-	23, // 34: trunkline.storage.v1.Storage.Expire:input_type -> trunkline.storage.v1.ExpireRequest
-	25, // 35: trunkline.storage.v1.Storage.Trim:input_type -> trunkline.storage.v1.TrimRequest
-	27, // 36: trunkline.storage.v1.Storage.Truncate:input_type -> trunkline.storage.v1.TruncateRequest
-	29, // 37: trunkline.storage.v1.Storage.Adoptable:input_type -> trunkline.storage.v1.AdoptableRequest
-	31, // 38: trunkline.storage.v1.Storage.Room:input_type -> trunkline.storage.v1.RoomRequest
-	34, // 39: trunkline.storage.v1.Storage.Begin:input_type -> trunkline.storage.v1.BeginRequest
-	36, // 40: trunkline.storage.v1.Storage.Mend:input_type -> trunkline.storage.v1.MendRequest
-	2,  // 41: trunkline.storage.v1.Storage.Describe:output_type -> trunkline.storage.v1.DescribeResponse
-	6,  // 42: trunkline.storage.v1.Storage.Open:output_type -> trunkline.storage.v1.OpenResponse
-	13, // 43: trunkline.storage.v1.Storage.Roll:output_type -> trunkline.storage.v1.RollResponse
-	15, // 44: trunkline.storage.v1.Storage.Locate:output_type -> trunkline.storage.v1.LocateResponse
-	18, // 45: trunkline.storage.v1.Storage.Note:output_type -> trunkline.storage.v1.NoteResponse
-	20, // 46: trunkline.storage.v1.Storage.Close:output_type -> trunkline.storage.v1.CloseResponse
-	22, // 47: trunkline.storage.v1.Storage.Delete:output_type -> trunkline.storage.v1.DeleteResponse
-	24, // 48: trunkline.storage.v1.Storage.Expire:output_type -> trunkline.storage.v1.ExpireResponse
-	26, // 49: trunkline.storage.v1.Storage.Trim:output_type -> trunkline.storage.v1.TrimResponse
-	28, // 50: trunkline.storage.v1.Storage.Truncate:output_type -> trunkline.storage.v1.TruncateResponse
-	30, // 51: trunkline.storage.v1.Storage.Adoptable:output_type -> trunkline.storage.v1.AdoptableResponse
-	32, // 52: trunkline.storage.v1.Storage.Room:output_type -> trunkline.storage.v1.RoomResponse
-	35, // 53: trunkline.storage.v1.Storage.Begin:output_type -> trunkline.storage.v1.BeginResponse
-	37, // 54: trunkline.storage.v1.Storage.Mend:output_type -> trunkline.storage.v1.MendResponse
-	41, // [41:55] is the sub-list for method output_type
-	27, // [27:41] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	18, // 11: trunkline.storage.v1.RollRequest.entries:type_name -> trunkline.storage.v1.Entry
+	9,  // 12: trunkline.storage.v1.RollRequest.age:type_name -> trunkline.storage.v1.Age
+	10, // 13: trunkline.storage.v1.RollResponse.lease:type_name -> trunkline.storage.v1.Lease
+	0,  // 14: trunkline.storage.v1.LocateRequest.partition:type_name -> trunkline.storage.v1.Partition
+	11, // 15: trunkline.storage.v1.LocateResponse.segment:type_name -> trunkline.storage.v1.Segment
+	0,  // 16: trunkline.storage.v1.NoteRequest.partition:type_name -> trunkline.storage.v1.Partition
+	18, // 17: trunkline.storage.v1.NoteRequest.entries:type_name -> trunkline.storage.v1.Entry
+	9,  // 18: trunkline.storage.v1.NoteRequest.age:type_name -> trunkline.storage.v1.Age
+	0,  // 19: trunkline.storage.v1.CloseRequest.partition:type_name -> trunkline.storage.v1.Partition
+	9,  // 20: trunkline.storage.v1.CloseRequest.age:type_name -> trunkline.storage.v1.Age
+	0,  // 21: trunkline.storage.v1.DeleteRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 22: trunkline.storage.v1.ExpireRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 23: trunkline.storage.v1.TrimRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 24: trunkline.storage.v1.TruncateRequest.partition:type_name -> trunkline.storage.v1.Partition
+	8,  // 25: trunkline.storage.v1.TruncateResponse.opened:type_name -> trunkline.storage.v1.Opened
+	0,  // 26: trunkline.storage.v1.BeginRequest.partition:type_name -> trunkline.storage.v1.Partition
+	34, // 27: trunkline.storage.v1.BeginResponse.epochs:type_name -> trunkline.storage.v1.EpochStart
+	0,  // 28: trunkline.storage.v1.MendRequest.partition:type_name -> trunkline.storage.v1.Partition
+	11, // 29: trunkline.storage.v1.MendRequest.segment:type_name -> trunkline.storage.v1.Segment
+	1,  // 30: trunkline.storage.v1.Storage.Describe:input_type -> trunkline.storage.v1.DescribeRequest
+	3,  // 31: trunkline.storage.v1.Storage.Open:input_type -> trunkline.storage.v1.OpenRequest
+	13, // 32: trunkline.storage.v1.Storage.Roll:input_type -> trunkline.storage.v1.RollRequest
+	15, // 33: trunkline.storage.v1.Storage.Locate:input_type -> trunkline.storage.v1.LocateRequest
+	17, // 34: trunkline.storage.v1.Storage.Note:input_type -> trunkline.storage.v1.NoteRequest
+	20, // 35: trunkline.storage.v1.Storage.Close:input_type -> trunkline.storage.v1.CloseRequest
+	22, // 36: trunkline.storage.v1.Storage.Delete:input_type -> trunkline.storage.v1.DeleteRequest
+	24, // 37: trunkline.storage.v1.Storage.Expire:input_type -> trunkline.storage.v1.ExpireRequest
+	26, // 38: trunkline.storage.v1.Storage.Trim:input_type -> trunkline.storage.v1.TrimRequest
+	28, // 39: trunkline.storage.v1.Storage.Truncate:input_type -> trunkline.storage.v1.TruncateRequest
+	30, // 40: trunkline.storage.v1.Storage.Adoptable:input_type -> trunkline.storage.v1.AdoptableRequest
+	32, // 41: trunkline.storage.v1.Storage.Room:input_type -> trunkline.storage.v1.RoomRequest
+	35, // 42: trunkline.storage.v1.Storage.Begin:input_type -> trunkline.storage.v1.BeginRequest
+	37, // 43: trunkline.storage.v1.Storage.Mend:input_type -> trunkline.storage.v1.MendRequest
+	2,  // 44: trunkline.storage.v1.Storage.Describe:output_type -> trunkline.storage.v1.DescribeResponse
+	6,  // 45: trunkline.storage.v1.Storage.Open:output_type -> trunkline.storage.v1.OpenResponse
+	14, // 46: trunkline.storage.v1.Storage.Roll:output_type -> trunkline.storage.v1.RollResponse
+	16, // 47: trunkline.storage.v1.Storage.Locate:output_type -> trunkline.storage.v1.LocateResponse
+	19, // 48: trunkline.storage.v1.Storage.Note:output_type -> trunkline.storage.v1.NoteResponse
+	21, // 49: trunkline.storage.v1.Storage.Close:output_type -> trunkline.storage.v1.CloseResponse
+	23, // 50: trunkline.storage.v1.Storage.Delete:output_type -> trunkline.storage.v1.DeleteResponse
+	25, // 51: trunkline.storage.v1.Storage.Expire:output_type -> trunkline.storage.v1.ExpireResponse
+	27, // 52: trunkline.storage.v1.Storage.Trim:output_type -> trunkline.storage.v1.TrimResponse
+	29, // 53: trunkline.storage.v1.Storage.Truncate:output_type -> trunkline.storage.v1.TruncateResponse
+	31, // 54: trunkline.storage.v1.Storage.Adoptable:output_type -> trunkline.storage.v1.AdoptableResponse
+	33, // 55: trunkline.storage.v1.Storage.Room:output_type -> trunkline.storage.v1.RoomResponse
+	36, // 56: trunkline.storage.v1.Storage.Begin:output_type -> trunkline.storage.v1.BeginResponse
+	38, // 57: trunkline.storage.v1.Storage.Mend:output_type -> trunkline.storage.v1.MendResponse
+	44, // [44:58] is the sub-list for method output_type
+	30, // [30:44] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_storage_v1_storage_proto_init() }
@@ -2817,7 +2914,7 @@ func file_protocol_pluginpb_storage_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocol_pluginpb_storage_v1_storage_proto_rawDesc), len(file_protocol_pluginpb_storage_v1_storage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

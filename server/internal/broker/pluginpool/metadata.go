@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
@@ -51,14 +52,23 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 		},
 		OnUp: func(ctx context.Context, inst *host.Instance) error {
 			var store metadata.Store = metadatarpc.NewClient(inst.Conn())
-			d, err := store.Describe(ctx)
-			if err != nil {
-				return err
-			}
-			if d.Shared && !admitted {
-				if err := p.admit(ctx, store); err != nil {
+			var d metadata.Description
+			begin := func(ctx context.Context) (err error) {
+				if d, err = store.Describe(ctx); err != nil || !d.Shared || admitted {
 					return err
 				}
+				ctx, cancel := context.WithTimeout(ctx, admitTimeout)
+				defer cancel()
+				return p.opt.Admit(ctx, store)
+			}
+			var err error
+			if admitted { // the supervisor repeats a failed restart
+				err = begin(ctx)
+			} else {
+				err = p.RetryStart(ctx, begin)
+			}
+			if err != nil {
+				return err
 			}
 			// From now on, a restarted plugin is used even if its backend is not available.
 			if admitted = true; d.Shared {
@@ -72,31 +82,31 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 	})
 }
 
-// admit calls Options.Admit until the metadata backend answers. A wait for other brokers has no time limit.
-func (p *Pool) admit(ctx context.Context, store metadata.Store) error {
+// RetryStart repeats a step of the start until the metadata backend answers. A wait for other brokers has no time limit.
+func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error) error {
 	var why error // of the last attempt
 	for end := time.Now().Add(backendTimeout); ; {
-		attempt, cancel := context.WithTimeout(ctx, admitTimeout)
-		err := p.opt.Admit(attempt, store)
-		cancel()
+		err := step(ctx)
+		_, conflict := errors.AsType[*metadata.ConflictError](err) // with a late commit of an earlier attempt
 		_, waits := errors.AsType[catalog.WaitError](err)
 		switch {
 		case waits:
 			if end = time.Now().Add(backendTimeout); why == nil || why.Error() != err.Error() {
 				p.log.Warn("the start waits", "reason", err)
 			}
-		case err == nil || !Temporary(err):
+		case err == nil || !Temporary(err) && !conflict:
 			return err
 		case why == nil:
 			p.log.Warn("waiting for the metadata backend", "at most", backendTimeout.String(), "err", err)
+		case time.Now().After(end) && p.metadataName() != "zookeeper":
+			return fmt.Errorf("%w (waited %s; start the backend of the metadata plugin %s)", err, backendTimeout, p.metadataName())
 		case time.Now().After(end):
 			return fmt.Errorf("%w (waited %s; start ZooKeeper there, or name other servers with --zookeeper)", err, backendTimeout)
 		}
-		why = err
-		p.opt.Waiting(err)
-		select {
-		case <-time.After(backendPoll):
-		case <-ctx.Done():
+		if why = err; p.opt.Waiting != nil {
+			p.opt.Waiting(err)
+		}
+		if backoff.Sleep(ctx, backendPoll) != nil {
 			return errors.Join(err, context.Cause(ctx))
 		}
 	}

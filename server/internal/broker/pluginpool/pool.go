@@ -40,7 +40,7 @@ type Options struct {
 	Admit func(ctx context.Context, s metadata.Store) error
 	// Guard wraps the client of each process of such a store, after Admit.
 	Guard func(s metadata.Store) metadata.Store
-	// Waiting is called after each error of Admit that may disappear.
+	// Waiting is called before each repeated attempt of RetryStart. It may be nil.
 	Waiting func(why error)
 
 	// These are called when a plugin has started, or has replaced one that ended. They must not block.

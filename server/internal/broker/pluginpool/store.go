@@ -193,7 +193,7 @@ func (s *store) newSupervisor() *host.Supervisor {
 
 // connect connects the engine with a new instance.
 func (s *store) connect(ctx context.Context, inst *host.Instance, sock *storagerpc.Socket) error {
-	plugin := &logdir.Plugin{Store: storagerpc.NewClient(inst.Conn(), sock), Kill: inst.Kill}
+	plugin := &logdir.Plugin{Store: storagerpc.NewProcessClient(inst.Conn(), sock, inst.PID), Kill: inst.Kill}
 	e, known := s.engine.now()
 	if !known {
 		d, err := describe(ctx, plugin)

@@ -40,7 +40,13 @@ type Keeper struct {
 	saved   *Copy            // the one in the directory, or nil
 	unsaved error            // why seen is not saved, or nil
 	lost    error            // why the store counts as away, or nil
-	next    chan struct{}    // closed at the end of the next update that begins
+	next    *attempt         // the next update that begins
+}
+
+// attempt is an update of the copy.
+type attempt struct {
+	done chan struct{}
+	err  error // set before done is closed
 }
 
 // Open reads the copy of a data directory.
@@ -49,7 +55,7 @@ func Open(o Options) (*Keeper, error) {
 	if saved != nil && saved.Cluster != o.Data.ClusterID { // the directory has joined another cluster since
 		saved = nil
 	}
-	return &Keeper{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: make(chan struct{})}, err
+	return &Keeper{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})}}, err
 }
 
 // HasCopy reports whether the directory has a copy.
@@ -249,12 +255,12 @@ func (k *Keeper) updateOnce(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, updateTime)
 	defer cancel()
 	k.mu.Lock()
-	done := k.next
-	k.next = make(chan struct{})
+	a := k.next
+	k.next = &attempt{done: make(chan struct{})}
 	k.mu.Unlock()
-	defer close(done)
+	defer close(a.done)
 	begin := time.Now()
-	if err := k.update(ctx, false); err != nil || k.Unsaved() != nil {
+	if a.err = cmp.Or(k.update(ctx, false), k.Unsaved()); a.err != nil {
 		raise(k.changed)
 		return retryPause
 	}
@@ -312,15 +318,17 @@ func raise(signal chan<- struct{}) {
 	}
 }
 
-// Save returns when the copy has all earlier changes, when the attempt has failed, or when ctx ends.
-func (k *Keeper) Save(ctx context.Context) {
+// Save returns nil when the copy has all earlier changes. After an error, it is saved later.
+func (k *Keeper) Save(ctx context.Context) error {
 	k.mu.Lock()
-	done := k.next
+	a := k.next
 	k.mu.Unlock()
 	raise(k.urgent)
 	select {
-	case <-done:
+	case <-a.done:
+		return a.err
 	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

@@ -117,6 +117,7 @@ func planRecovery(from *Copy, reports []report) (plan catalog.Recovery, missing 
 	for _, b := range brokers {
 		at := slices.IndexFunc(reports, func(r report) bool { return r.Broker == b.ID && r.Directory == b.Directory })
 		switch {
+		case b.Removed:
 		case at >= 0:
 			latest := catalog.DecodeMark(metadata.Entry{Value: []byte(from.Keys[catalog.MarkKey(from.Generation, b.Directory)])}).Saved
 			if r := reports[at]; latest > 0 && (r.Copy == nil || r.Copy.Generation < from.Generation || r.Mark < latest) {

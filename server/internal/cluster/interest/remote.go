@@ -49,6 +49,14 @@ func (x *Exchange) Lost(l *peer.Link) {
 	r.forget() // may take long, and nothing else uses r.interest any more
 }
 
+// Knows reports whether the subscriptions of a broker have arrived, so that messages reach them.
+func (x *Exchange) Knows(broker int32) bool {
+	x.others.Lock()
+	defer x.others.Unlock()
+	r := x.others.brokers[broker]
+	return r != nil && r.complete
+}
+
 // forget removes the interest of a broker that is not in Exchange.others any more.
 func (r *remote) forget() {
 	for _, s := range r.interest {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -31,11 +31,6 @@ func publish(t *testing.T, to *topic) commitlog.Outcome {
 }
 
 func TestAppendNamesTheBrokerThatCannotBeReached(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = l.Close() // nothing listens there
 	p := newPair(t, nil)
 	to := p.create(1)
 	defer to.close()
@@ -45,7 +40,7 @@ func TestAppendNamesTheBrokerThatCannotBeReached(t *testing.T) {
 		want    string
 	}{
 		{"not running", nil, "t/0 is offline: broker 2 is not running; nothing was written; try again"},
-		{"refused", map[int32]string{2: l.Addr().String()}, "t/0 is offline: broker 2 cannot be reached: connection refused; nothing was written; try again"},
+		{"refused", map[int32]string{2: testenv.ReserveAddress(t)}, "t/0 is offline: broker 2 cannot be reached: connection refused; nothing was written; try again"},
 	} {
 		p.user.Follow(test.brokers)
 		if link := p.user.Link(2); link != nil {

@@ -120,7 +120,14 @@ const answerTime = 30 * time.Second
 
 // answer answers a request that changes no records, or trims them.
 func (c *client) answer(h head, args []byte, r *peer.Request) {
-	p, fault := c.server.readable(c.ctx, h.key)
+	p, fault := c.server.find(c.ctx, h.topicID, h.id)
+	switch {
+	case fault != nil:
+	case r.Kind == peer.KindRead:
+		fault = p.AwaitReadable(c.ctx, record.Offset(binary.BigEndian.Uint64(args)))
+	default:
+		fault = p.RefreshLeader(c.ctx)
+	}
 	if fault != nil {
 		r.Answer(refusal(fault))
 		return

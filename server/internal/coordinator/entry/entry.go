@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
-// Version is the version of the entries that are written. FORMAT.md of package groups describes them.
+// Version is the version of the entries that are written. FORMAT.md of package coordinator describes them.
 const Version = 1
 
 // Entry is the value of a record in __groups. Its key is the group's id. Entries of one group apply in their order.

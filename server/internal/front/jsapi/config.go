@@ -8,13 +8,15 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
 // parseConfig parses a configuration into a struct. Fields that the struct does not have are refused by name, unless their value
 // asks for nothing. hints say what to do in place of some of them.
-func parseConfig(text []byte, into any, hints map[string]string) *fault {
+func parseConfig(text []byte, into any, hints map[string]string) *streams.Fault {
 	if len(bytes.TrimSpace(text)) == 0 {
-		return errBadRequest
+		return streams.ErrBadRequest
 	}
 	var fields map[string]json.RawMessage
 	err := json.Unmarshal(text, &fields)
@@ -22,7 +24,7 @@ func parseConfig(text []byte, into any, hints map[string]string) *fault {
 		err = json.Unmarshal(text, into)
 	}
 	if err != nil {
-		return newFault(400, codeInvalidJSON, "invalid JSON: "+err.Error())
+		return streams.InvalidJSON(err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if hasField(reflect.TypeOf(into).Elem(), name) || asksNothing(fields[name]) {
@@ -32,7 +34,7 @@ func parseConfig(text []byte, into any, hints map[string]string) *fault {
 		if !ok {
 			hint = "leave it out"
 		}
-		return refused(fmt.Sprintf("%q is", name), hint)
+		return streams.Refused(fmt.Sprintf("%q is", name), hint)
 	}
 	return nil
 }
@@ -79,4 +81,17 @@ func isNothing(v any) bool {
 		return true
 	}
 	return false
+}
+
+// streamHints say what to do in place of fields that topics do not have.
+var streamHints = map[string]string{
+	"mirror": "copy the topic with trunkline topic copy, or consume it", "sources": "let one topic record the subjects of all",
+	"placement": "the cluster chooses the brokers", "republish": "subscribe to the subjects: they stay live", "no_ack": "publish without a reply subject",
+	"subject_transform": "publish to the other subject", "first_seq": "sequences begin at 1",
+}
+
+// consumerHints say what to do in place of fields that groups do not have.
+var consumerHints = map[string]string{
+	"rate_limit_bps": "clients may read as slowly as they like", "sample_freq": "read trunkline group lag, or /metrics", "pause_until": "stop the workers",
+	"priority_groups": "let workers ask for less", "priority_policy": "let workers ask for less", "direct": "leave it out",
 }

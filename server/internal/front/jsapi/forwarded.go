@@ -1,13 +1,15 @@
 package jsapi
 
 import (
+	"context"
 	"sync"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
-
-// statusMoved ends a request for messages when the consumer moves to another broker. Libraries then repeat the request.
-const statusMoved = "409 Leadership Change"
 
 // forwardedMax limits the consumers for which one connection's requests are stored. For others, the client notices a
 // lost request by its timeout or by missing heartbeats.
@@ -23,12 +25,14 @@ type ForwardedPulls struct {
 
 type forwardedPull struct {
 	reply   []byte
+	home    *service.Home
 	elected <-chan struct{}
 	unsent  bool
 }
 
-// Note stores a request. elected is closed when the groups get their next coordinator.
-func (f *ForwardedPulls) Note(subject, reply []byte, elected <-chan struct{}) {
+// Note stores a request for a consumer of a home.
+func (f *ForwardedPulls) Note(subject, reply []byte, home *service.Home) {
+	elected := home.Elected()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p := f.pulls[string(subject)]
@@ -42,7 +46,7 @@ func (f *ForwardedPulls) Note(subject, reply []byte, elected <-chan struct{}) {
 		p = &forwardedPull{}
 		f.pulls[string(subject)] = p
 	}
-	p.reply, p.elected, p.unsent = append(p.reply[:0], reply...), elected, false
+	p.reply, p.home, p.elected, p.unsent = append(p.reply[:0], reply...), home, elected, false
 }
 
 // NoteUnsent marks the newest request to a subject as not sent, because the coordinator cannot be reached.
@@ -54,17 +58,19 @@ func (f *ForwardedPulls) NoteUnsent(subject []byte) {
 	}
 }
 
-// NoteAllUnsent works like NoteUnsent for all requests.
-func (f *ForwardedPulls) NoteAllUnsent() {
+// NoteAllUnsent works like NoteUnsent for all requests to a broker.
+func (f *ForwardedPulls) NoteAllUnsent(broker int32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.pulls {
-		p.unsent = true
+		if leader, _ := p.home.Leader(); leader == broker {
+			p.unsent = true
+		}
 	}
 }
 
 // EndLost ends the requests that were not sent, or were sent before the present coordinator was elected.
-func (f *ForwardedPulls) EndLost(to *live.Router) {
+func (f *ForwardedPulls) EndLost(to *service.Service) {
 	var lost [][]byte
 	f.mu.Lock()
 	for subject, p := range f.pulls {
@@ -80,6 +86,36 @@ func (f *ForwardedPulls) EndLost(to *live.Router) {
 	}
 	f.mu.Unlock()
 	for _, reply := range lost {
-		to.PublishOnce(&live.Cache{}, &live.Message{Subject: reply, Header: status(statusMoved)})
+		to.Reply(&live.Cache{}, &live.Message{Subject: reply, Header: streams.Status(streams.StatusMoved)})
+	}
+}
+
+// remoteClient stands for the output of a client of another broker.
+type remoteClient int32
+
+// Flush implements live.Receiver.
+func (remoteClient) Flush() {}
+
+// WaitCaughtUp implements live.Receiver.
+func (remoteClient) WaitCaughtUp(<-chan struct{}, <-chan time.Time) {}
+
+// ServeJetStream carries out a request or an acknowledgement that a client of another broker has sent. It may block; an
+// acknowledgement does not. Those that arrive before the groups are loaded have no effect, so their records are
+// delivered again.
+func (s *API) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message) {
+	c, groups := s.remote, s.service.Groups()
+	name, _ := GroupsOf(m.Subject)
+	if !jetstream.IsAck(m.Subject) {
+		_, _ = c.Locate(ctx, name, false) // the sender may have stored the home just now; the request reports a failure
+		s.Handle(ctx, &Request{Client: c, Subject: string(m.Subject), Reply: m.Reply, Payload: m.Payload, From: remoteClient(broker), Remote: true})
+		return
+	}
+	if !groups.Known(name).Runs() {
+		return
+	}
+	a, next, _ := s.ParseAck(ctx, c, m) // an acknowledgement without effect has no answer
+	if a != nil && c.Ack(ctx, a) == nil && next != nil {
+		next.From, next.Remote = remoteClient(broker), true
+		s.streams.For(a.Of.Stream).Go(func(ctx context.Context) { s.Handle(ctx, next) })
 	}
 }

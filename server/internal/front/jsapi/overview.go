@@ -2,10 +2,12 @@ package jsapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
 // Overview is what the monitoring page /jsz shows, in the form of NATS servers.
@@ -45,11 +47,11 @@ type account struct {
 }
 
 type streamDetail struct {
-	Name      string             `json:"name"`
-	Created   time.Time          `json:"created"`
-	Config    *streamConfig      `json:"config,omitempty"`
-	State     streamState        `json:"state"`
-	Consumers []consumerInfoBody `json:"consumer_detail,omitempty"`
+	Name      string                 `json:"name"`
+	Created   time.Time              `json:"created"`
+	Config    *streams.StreamConfig  `json:"config,omitempty"`
+	State     streams.StreamState    `json:"state"`
+	Consumers []streams.ConsumerInfo `json:"consumer_detail,omitempty"`
 }
 
 // Details selects what an Overview contains. Each includes the ones before it.
@@ -68,21 +70,18 @@ const accountName = "$G"
 
 // Overview describes all streams, in the same way on every broker. It returns an error if the consumers are not
 // available, because autoscalers would take their absence for an empty backlog.
-func (s *Service) Overview(ctx context.Context, d Details, configs bool) (Overview, error) {
-	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: apiCalls{s.requests.Load(), s.errors.Load()}}}
+func (s *API) Overview(ctx context.Context, c *service.Client, d Details, configs bool) (Overview, error) {
+	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: s.calls()}}
 	var all []streamDetail
-	var elsewhere coordinatorClient
+	var elsewhere coordinators
 	defer elsewhere.close()
-	for _, t := range s.Admin.Sorted() {
-		consumers, err := s.consumersAnywhere(ctx, t, &elsewhere)
-		if err != nil {
-			return o, fmt.Errorf("list the consumers of %s: %w", t.Meta.Name, err)
+	for _, name := range s.streams.For("").Topics(c, "") {
+		info, consumers, err := s.streams.For(name).StreamWithConsumers(ctx, c, name, elsewhere.consumers)
+		if errors.Is(err, streams.ErrNoStream) { // it was deleted in the meantime
+			continue
+		} else if err != nil {
+			return o, fmt.Errorf("list the consumers of %s: %w", name, err)
 		}
-		if s.Groups.Runs() {
-			s.applyLimits(ctx, t)
-		}
-		info := describeLogs(ctx, t)
-		info.State.Consumers = len(consumers)
 		o.Streams++
 		o.Consumers += info.State.Consumers
 		o.Messages += info.State.Messages
@@ -104,24 +103,4 @@ func (s *Service) Overview(ctx context.Context, d Details, configs bool) (Overvi
 		o.Accounts = []account{{Name: accountName, ID: accountName, stats: o.stats, Streams: all}}
 	}
 	return o, nil
-}
-
-// consumersAnywhere describes the consumers of a stream, whichever broker runs them.
-func (s *Service) consumersAnywhere(ctx context.Context, t *broker.Topic, elsewhere *coordinatorClient) (all []consumerInfoBody, _ error) {
-	if s.Broker.InCluster() && !s.Groups.Runs() {
-		switch leader, exists := s.Broker.GroupsLeader(); {
-		case !exists:
-			return nil, nil // no group was created yet
-		case leader != s.Broker.ID():
-			return elsewhere.consumers(ctx, s.Broker.AddressOf(leader), streamName(t))
-		}
-	}
-	consumers, err := s.Groups.Consumers(ctx, t.Meta.Name)
-	if err != nil {
-		return nil, err
-	}
-	for i := range consumers {
-		all = append(all, s.describeConsumer(t, &consumers[i]))
-	}
-	return all, nil
 }

@@ -2,400 +2,185 @@ package jsapi
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
-// streamName returns the name of a topic as a stream, which has no dots.
-func streamName(t *broker.Topic) string { return address.Fold(t.Meta.Name) }
+var errNameMismatch = &streams.Fault{Code: 400, ErrCode: 10056, Description: "stream name in subject does not match request"}
 
-// topic returns the topic of a stream.
-func (s *Service) topic(stream string) (*broker.Topic, *fault) {
-	if t := s.Broker.Lookup([]byte(stream)); t != nil {
-		return t, nil
+// parseStream parses the configuration of a stream.
+func parseStream(text []byte, name string) (c streams.StreamConfig, _ *streams.Fault) {
+	switch fault := parseConfig(text, &c, streamHints); {
+	case fault != nil:
+		return c, fault
+	case c.Name != name:
+		return c, errNameMismatch
+	case len(c.Limits) > 0 && !asksNothing(c.Limits):
+		return c, streams.Refused("consumer_limits are", "set them for each consumer")
 	}
-	if strings.Contains(stream, "_") {
-		for _, t := range s.Broker.Topics() {
-			if streamName(t) == stream {
-				return t, nil
-			}
-		}
-	}
-	return nil, errNoStream
+	return c, nil
 }
 
-// streamInfoBody describes a stream.
-type streamInfoBody struct {
-	Config  streamConfig `json:"config"`
-	Created time.Time    `json:"created"`
-	State   streamState  `json:"state"`
-	Time    time.Time    `json:"ts"`
-}
-
-type streamState struct {
-	Messages    int64            `json:"messages"`
-	Bytes       int64            `json:"bytes"`
-	FirstSeq    uint64           `json:"first_seq"`
-	FirstTime   time.Time        `json:"first_ts"`
-	LastSeq     uint64           `json:"last_seq"`
-	LastTime    time.Time        `json:"last_ts"`
-	NumSubjects int              `json:"num_subjects,omitempty"`
-	Subjects    map[string]int64 `json:"subjects,omitempty"`
-	Consumers   int              `json:"consumer_count"`
-}
-
-// extent is the part of a partition that exists.
-type extent struct {
-	log        *commitlog.Partition
-	start, end record.Offset
-	bytes      int64
-}
-
-// refreshTime limits how long an answer waits for other brokers.
-const refreshTime = 3 * time.Second
-
-// extents returns the open partitions of a topic.
-func extents(ctx context.Context, t *broker.Topic) []extent {
-	ctx, cancel := context.WithTimeout(ctx, refreshTime)
-	defer cancel()
-	t.RefreshAll(ctx)
-	var all []extent
-	for id := range partition.ID(t.Meta.Partitions) {
-		if p, _ := t.Partition(id); p != nil {
-			stats := p.Log().Stats()
-			all = append(all, extent{p, stats.LogStart, p.HighWatermark(), stats.Bytes})
-		}
-	}
-	return all
-}
-
-// awaitLeader waits through a change of a partition's leader, for requests that must not use a stale high watermark.
-func awaitLeader(ctx context.Context, p *commitlog.Partition) *fault {
-	if p.IsReplicated() {
-		if err := p.Refresh(ctx); err != nil {
-			return faultOf(err)
-		}
-	}
-	return nil
-}
-
-func (s *Service) describe(ctx context.Context, t *broker.Topic) streamInfoBody {
-	s.applyLimits(ctx, t)
-	info := describeLogs(ctx, t)
-	if consumers, err := s.Groups.Consumers(ctx, t.Meta.Name); err == nil {
-		info.State.Consumers = len(consumers)
-	}
-	return info
-}
-
-// describeLogs describes a stream without its consumers.
-func describeLogs(ctx context.Context, t *broker.Topic) streamInfoBody {
-	info := streamInfoBody{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
-	state := &info.State
-	for i, p := range extents(ctx, t) {
-		state.Messages += int64(p.end - p.start)
-		state.Bytes += p.bytes
-		if i == 0 && p.end > 0 {
-			state.FirstSeq = jetstream.Sequence(0, p.start)
-		}
-		if p.end > 0 {
-			state.LastSeq = max(state.LastSeq, jetstream.Sequence(p.log.Name.ID, p.end-1))
-		}
-		if p.end > p.start {
-			first, last := timeAt(ctx, p.log, p.start), timeAt(ctx, p.log, p.end-1)
-			if state.FirstTime.IsZero() || first.Before(state.FirstTime) {
-				state.FirstTime = first
-			}
-			if last.After(state.LastTime) {
-				state.LastTime = last
-			}
-		}
-	}
-	return info
-}
-
-// timeAt returns the timestamp of a record, or the zero time if it cannot be read.
-func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time.Time {
-	from := cursor.New(p, off)
-	defer from.Release()
-	var r record.Record
-	if _, ok, err := from.Record(ctx, p.HighWatermark(), &r); !ok || err != nil {
-		return time.Time{}
-	}
-	return time.UnixMilli(r.Timestamp).UTC()
-}
-
-// readStream works like parseStream, and also refuses what only a cluster can do.
-func (s *Service) readStream(text []byte, name string) (streamConfig, *fault) {
-	c, fault := parseStream(text, name)
-	if fault == nil && c.Replicas > 1 && !s.Broker.InCluster() {
-		fault = newFault(500, codeReplicas, "replicas > 1 not supported in non-clustered mode")
-	}
-	return c, fault
-}
-
-// createStream answers STREAM.CREATE.<stream>. As in JetStream, a second request with the same configuration succeeds.
-func (s *Service) createStream(ctx context.Context, names []string, r *Request) (any, *fault) {
-	c, fault := s.readStream(r.Payload, names[0])
+// createStream answers STREAM.CREATE.<stream>.
+func (c call) createStream(ctx context.Context) (any, *streams.Fault) {
+	config, fault := parseStream(c.Payload, c.names[0])
 	if fault != nil {
 		return nil, fault
 	}
-	if t, _ := s.topic(c.Name); t != nil {
-		if !c.describes(t) {
-			return nil, newFault(400, codeStreamExists, "stream name already in use with a different configuration")
-		}
-		return s.describe(ctx, t), nil
-	}
-	settings := append(c.settings(), fmt.Sprintf("partitions=%d", c.partitions()))
-	text := storedStream{Created: time.Now().UTC(), Config: c}.encode()
-	if err := s.Admin.CreateStream(ctx, c.Name, settings, text); err != nil {
-		if t, _ := s.topic(c.Name); t != nil && c.describes(t) { // another client was faster
-			return s.describe(ctx, t), nil
-		}
-		return nil, streamFault(err)
-	}
-	t, fault := s.topic(c.Name)
-	if fault != nil {
-		return nil, fault
-	}
+	info, created, fault := c.streams.CreateStream(ctx, c.Client, config)
 	return struct {
-		streamInfoBody
-		DidCreate bool `json:"did_create"`
-	}{s.describe(ctx, t), true}, nil
-}
-
-// streamFault gives an error of a topic the numbers that JetStream has for streams.
-func streamFault(err *errcode.Error) *fault {
-	if errors.Is(err, broker.ErrOverlap) || err.Code == errcode.NameCollision {
-		return newFault(400, codeOverlap, "subjects overlap with an existing stream: "+err.Text())
-	}
-	return faultOf(err)
+		streams.StreamInfo
+		DidCreate bool `json:"did_create,omitempty"`
+	}{info, created}, fault
 }
 
 // updateStream answers STREAM.UPDATE.<stream>.
-func (s *Service) updateStream(ctx context.Context, names []string, r *Request) (any, *fault) {
-	t, fault := s.topic(names[0])
+func (c call) updateStream(ctx context.Context) (any, *streams.Fault) {
+	config, fault := parseStream(c.Payload, c.names[0])
 	if fault != nil {
 		return nil, fault
 	}
-	c, fault := s.readStream(r.Payload, names[0])
-	if fault != nil {
-		return nil, fault
-	}
-	s.altering.Lock()
-	defer s.altering.Unlock()
-	next := stored(t.Current())
-	next.Config = c
-	switch now := configOf(t); {
-	case !t.IsRecording():
-		return nil, refused("a change of a topic that does not record subjects is", "use trunkline topic alter")
-	case c.Retention != now.Retention:
-		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not change retention policy")
-	case c.Storage != now.Storage:
-		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not change storage type")
-	case now.DenyDelete && !c.DenyDelete:
-		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not cancel deny message deletes")
-	case now.DenyPurge && !c.DenyPurge:
-		return nil, newFault(500, codeInvalidConfig, "stream configuration update can not cancel deny purge")
-	case c.partitions() != int64(t.Meta.Partitions):
-		return nil, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
-	}
-	if err := s.Admin.AlterStream(ctx, t.Meta.Name, c.settings(), next.encode()); err != nil {
-		return nil, streamFault(err)
-	}
-	return s.describe(ctx, t.Current()), nil
+	return c.streams.UpdateStream(ctx, c.Client, config)
 }
 
+// subjectsLimit is how many subjects an answer describes.
+const subjectsLimit = 100_000
+
 // streamInfo answers STREAM.INFO.<stream>.
-func (s *Service) streamInfo(ctx context.Context, names []string, r *Request) (any, *fault) {
-	t, fault := s.topic(names[0])
-	if fault != nil {
-		return nil, fault
-	}
+func (c call) streamInfo(ctx context.Context) (any, *streams.Fault) {
 	var ask struct {
 		Offset int    `json:"offset"`
 		Filter string `json:"subjects_filter"`
 	}
-	if len(r.Payload) > 0 && json.Unmarshal(r.Payload, &ask) != nil {
-		return nil, errBadRequest
-	}
-	info := s.describe(ctx, t)
-	if ask.Filter == "" {
-		if t.IsRecording() && info.State.Messages <= subjectsCounted {
-			subjects, fault := s.subjects(ctx, t, ">")
-			if fault != nil {
-				return nil, fault
-			}
-			info.State.NumSubjects = len(subjects)
-		}
-		return info, nil
-	}
-	subjects, fault := s.subjects(ctx, t, ask.Filter)
-	if fault != nil {
+	if fault := c.parse(&ask); fault != nil {
 		return nil, fault
 	}
-	var part page
-	part, info.State.Subjects = cutSubjects(subjects, ask.Offset)
-	info.State.NumSubjects = len(subjects)
+	info, fault := c.streams.StreamWithSubjects(ctx, c.Client, c.names[0], ask.Filter)
+	if ask.Filter == "" {
+		return info, fault
+	}
+	all := info.State.Subjects
+	part, names := cut(slices.Sorted(maps.Keys(all)), ask.Offset, subjectsLimit)
+	info.State.Subjects = make(map[string]int64, len(names))
+	for _, name := range names {
+		info.State.Subjects[name] = all[name]
+	}
 	return struct {
 		page
-		streamInfoBody
-	}{part, info}, nil
+		streams.StreamInfo
+	}{part, info}, fault
 }
 
-// subjectsCounted is the size of the largest stream whose subjects are counted without being asked for. It takes 0.2 s.
-const subjectsCounted = 1_000_000
-
-// listRequest selects streams.
-type listRequest struct {
-	Offset  int    `json:"offset"`
-	Subject string `json:"subject"`
-}
-
-// streams returns the topics that a request selects, by name.
-func (s *Service) streams(r *Request) (all []*broker.Topic, ask listRequest, _ *fault) {
-	if len(r.Payload) > 0 && json.Unmarshal(r.Payload, &ask) != nil {
-		return nil, ask, errBadRequest
+// topics returns the page of topics that a request selects.
+func (c call) topics(limit int) (part page, names []string, _ *streams.Fault) {
+	var ask listRequest
+	if fault := c.parse(&ask); fault != nil {
+		return part, nil, fault
 	}
-	for _, t := range s.Admin.Sorted() {
-		if ask.Subject == "" || records(t, ask.Subject) {
-			all = append(all, t)
-		}
-	}
-	return all, ask, nil
-}
-
-// records reports whether a topic stores records of a subject or pattern.
-func records(t *broker.Topic, subject string) bool {
-	for _, p := range configOf(t).Subjects {
-		if address.Overlap(p, subject) {
-			return true
-		}
-	}
-	return false
+	part, names = cut(c.streams.Topics(c.Client, ask.Subject), ask.Offset, limit)
+	return part, names, nil
 }
 
 // streamNames answers STREAM.NAMES. Clients use it to find the stream of a subject.
-func (s *Service) streamNames(_ context.Context, _ []string, r *Request) (any, *fault) {
-	topics, ask, fault := s.streams(r)
-	if fault != nil {
-		return nil, fault
-	}
-	part, topics := cut(topics, ask.Offset, namesLimit)
-	names := make([]string, len(topics))
-	for i, t := range topics {
-		names[i] = streamName(t)
+func (c call) streamNames(context.Context) (any, *streams.Fault) {
+	part, names, fault := c.topics(namesLimit)
+	for i, name := range names {
+		names[i] = address.Fold(name)
 	}
 	return struct {
 		page
 		Streams []string `json:"streams"`
-	}{part, names}, nil
+	}{part, names}, fault
 }
 
 // streamList answers STREAM.LIST.
-func (s *Service) streamList(ctx context.Context, _ []string, r *Request) (any, *fault) {
-	topics, ask, fault := s.streams(r)
-	if fault != nil {
-		return nil, fault
-	}
-	part, topics := cut(topics, ask.Offset, listLimit)
-	all := make([]streamInfoBody, len(topics))
-	for i, t := range topics {
-		all[i] = s.describe(ctx, t)
+func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
+	part, names, fault := c.topics(listLimit)
+	all := make([]streams.StreamInfo, 0, len(names))
+	var elsewhere coordinators
+	defer elsewhere.close()
+	for _, name := range names {
+		if info, gone := c.api.streams.For(name).Stream(ctx, c.Client, name, elsewhere.consumers); gone == nil {
+			all = append(all, info)
+		}
 	}
 	return struct {
 		page
-		Streams []streamInfoBody `json:"streams"`
-	}{part, all}, nil
+		Streams []streams.StreamInfo `json:"streams"`
+	}{part, all}, fault
 }
 
-// success is the answer to a request that was carried out.
-type success struct {
-	Success bool `json:"success"`
-}
-
-// deleteStream answers STREAM.DELETE.<stream>. The consumers are deleted, too.
-func (s *Service) deleteStream(ctx context.Context, names []string, _ *Request) (any, *fault) {
-	t, fault := s.topic(names[0])
-	if fault != nil {
-		return nil, fault
-	}
-	consumers, err := s.Groups.Consumers(ctx, t.Meta.Name)
-	if err != nil {
-		return nil, faultOf(err)
-	}
-	if err := s.Admin.DeleteTopic(ctx, t.Meta.Name); err != nil {
-		return nil, faultOf(err)
-	}
-	for _, c := range consumers {
-		if c.Config == nil {
-			continue
-		}
-		if fault := s.removeConsumer(ctx, consumerID{t.Meta.Name, c.Name}); fault != nil && fault != errNoConsumer {
-			s.Logger.Warn("a consumer of a deleted stream remains", "stream", names[0], "consumer", c.Name, "err", fault.Description)
-		}
-	}
-	return success{true}, nil
+// deleteStream answers STREAM.DELETE.<stream>.
+func (c call) deleteStream(ctx context.Context) (any, *streams.Fault) {
+	return success{true}, c.streams.DeleteStream(ctx, c.Client, c.names[0])
 }
 
 // purgeStream answers STREAM.PURGE.<stream>.
-func (s *Service) purgeStream(ctx context.Context, names []string, r *Request) (any, *fault) {
-	t, fault := s.topic(names[0])
-	if fault != nil {
+func (c call) purgeStream(ctx context.Context) (any, *streams.Fault) {
+	var ask streams.PurgeRequest
+	if fault := c.parse(&ask); fault != nil {
 		return nil, fault
 	}
-	var ask struct {
-		Seq    uint64 `json:"seq"`
-		Keep   uint64 `json:"keep"`
-		Filter string `json:"filter"`
-	}
-	switch {
-	case len(r.Payload) > 0 && json.Unmarshal(r.Payload, &ask) != nil:
-		return nil, errBadRequest
-	case ask.Seq > 0 && ask.Keep > 0:
-		return nil, errBadRequest
-	case ask.Filter != "" && ask.Filter != ">":
-		return nil, refused("purging by subject is", "records of a log are deleted from its start only; use seq or keep")
-	case stored(t).Config.DenyPurge:
-		return nil, newFault(500, 10110, "message purge not permitted")
-	case t.Meta.Partitions > 1 && ask.Seq+ask.Keep > 0:
-		return nil, refused("seq and keep for a stream with several partitions are", "use trunkline topic trim")
-	}
-	purged := int64(0)
-	for _, p := range extents(ctx, t) {
-		if fault := awaitLeader(ctx, p.log); fault != nil {
-			return nil, fault
-		}
-		p.end = p.log.HighWatermark()
-		to := p.end
-		switch {
-		case ask.Seq > 0:
-			to = min(record.Offset(ask.Seq-1), p.end)
-		case ask.Keep > 0:
-			to = p.end - record.Offset(min(ask.Keep, uint64(p.end)))
-		}
-		if to <= p.start {
-			continue
-		}
-		if _, err := s.Broker.Trim(ctx, p.log, to); err != nil {
-			return nil, faultOf(errcode.From(err, errcode.StorageUnavailable))
-		}
-		purged += int64(to - p.start)
-	}
+	purged, fault := c.streams.Purge(ctx, c.Client, c.names[0], ask)
 	return struct {
-		Success bool  `json:"success"`
-		Purged  int64 `json:"purged"`
-	}{true, purged}, nil
+		success
+		Purged int64 `json:"purged"`
+	}{success{true}, purged}, fault
+}
+
+// getMessage answers STREAM.MSG.GET.<stream>.
+func (c call) getMessage(ctx context.Context) (any, *streams.Fault) {
+	var ask streams.GetRequest
+	if fault := c.parse(&ask); fault != nil {
+		return nil, fault
+	}
+	m, fault := c.streams.Get(ctx, c.Client, c.names[0], ask)
+	return struct {
+		Message streams.Message `json:"message"`
+	}{m}, fault
+}
+
+// deleteMessage answers STREAM.MSG.DELETE.<stream>.
+func (c call) deleteMessage(context.Context) (any, *streams.Fault) {
+	return success{true}, c.streams.DeleteMessage(c.Client, c.names[0])
+}
+
+// noResponders is the status for a subject without subscribers.
+const noResponders = "503"
+
+// directGet answers DIRECT.GET.<stream> and DIRECT.GET.<stream>.<subject> with the message itself.
+func (c call) directGet(ctx context.Context) (any, *streams.Fault) {
+	ask := streams.GetRequest{Last: strings.Join(c.names[2:], ".")}
+	if c.names[0] != "GET" {
+		return c.status(noResponders)
+	}
+	isMalformed := len(c.names) == 2 && c.parse(&ask) != nil
+	m, fault := c.streams.Get(ctx, c.Client, c.names[1], ask)
+	switch {
+	case fault == streams.ErrNoStream:
+		return c.status(noResponders)
+	case len(c.names) == 2 && len(c.Payload) == 0:
+		return c.status("408 Empty Request")
+	case isMalformed:
+		return c.status("408 Malformed Request")
+	case fault == streams.ErrNoMessage:
+		return c.status("404 Message Not Found")
+	case fault == streams.ErrBadRequest:
+		return c.status("408 Bad Request")
+	case fault != nil:
+		return c.status("408 Bad Request: " + fault.Description)
+	}
+	header := []byte("NATS/1.0\r\n")
+	if len(m.Header) > 0 {
+		header = m.Header[:len(m.Header)-len("\r\n")]
+	}
+	header = fmt.Appendf(header, "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n\r\n", m.Stream, m.Subject, m.Seq, m.Time.Format(time.RFC3339Nano))
+	c.api.reply(c.Request, header, m.Data)
+	return nil, nil
 }

@@ -1,4 +1,4 @@
-package conn
+package text
 
 import (
 	"context"
@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
@@ -72,10 +71,8 @@ func (r *memoryLogReader) Next(_ context.Context, end record.Offset) (record.Bat
 func newTestFeed(t *testing.T, log *memoryLog) (*conn, *subscription, *feed, *commitlog.Partition) {
 	t.Helper()
 	c, sub := listener(t, 64<<20)
-	sub.f.opt.echo = false
-	topic := &broker.Topic{}
-	topic.Meta.ID = "one"
-	f := sub.newFeed(topic)
+	sub.f.Opt.Echo = false
+	f := sub.NewFeed("one").(*feed)
 	p := commitlog.Open(storage.Partition{Topic: "t", TopicID: "one"}, log, commitlog.Options{Set: commitlog.Settings{MessageBytes: 1 << 20}})
 	t.Cleanup(func() { p.Close(errcode.New(errcode.ShuttingDown, "", "")) })
 	return c, sub, f, p
@@ -89,9 +86,9 @@ func room(b *outbox.Outbox) bool {
 }
 
 // The reader waits for the feed, so the feed must not wait for the reader.
-func TestDeliverPartitionContinuesWhileTheReaderIsPaused(t *testing.T) {
+func TestFeedContinuesWhileTheReaderIsPaused(t *testing.T) {
 	const records = 1 << 14 // as many ranges as the filter permits
-	c, sub, f, p := newTestFeed(t, &memoryLog{end: 2*records + 2})
+	c, _, f, p := newTestFeed(t, &memoryLog{end: 2*records + 2})
 	for i := range records + 1 { // each own record is followed by another's
 		c.subs.echo.Hide(p, record.Offset(2*i), 1)
 	}
@@ -100,7 +97,7 @@ func TestDeliverPartitionContinuesWhileTheReaderIsPaused(t *testing.T) {
 	}
 	cur := cursor.New(p, 0)
 	done := make(chan bool, 1)
-	go func() { done <- sub.deliverPartition(f, &cur) }()
+	go func() { done <- f.Deliver(&cur) }()
 	select {
 	case <-done:
 	case <-time.After(patience):
@@ -116,7 +113,7 @@ func TestDeliverPartitionContinuesWhileTheReaderIsPaused(t *testing.T) {
 // Many readers may wait for their clients, and a batch can have megabytes.
 func TestStalledReadersReleaseTheirBatch(t *testing.T) {
 	for name, read := range map[string]func(*conn, *subscription, *feed, *cursor.Cursor) bool{
-		"SUB": func(_ *conn, s *subscription, f *feed, cur *cursor.Cursor) bool { return s.deliverPartition(f, cur) },
+		"SUB": func(_ *conn, _ *subscription, f *feed, cur *cursor.Cursor) bool { return f.Deliver(cur) },
 		"GET": func(c *conn, s *subscription, _ *feed, cur *cursor.Cursor) bool {
 			_, err := c.deliverSome(&s.f, cur, 100)
 			return err == nil
@@ -151,9 +148,9 @@ type outcomes chan commitlog.Outcome
 func (s outcomes) Resolved(o commitlog.Outcome) { s <- o }
 
 // The truncated records were the connection's own. Other connections have published the records that have their offsets now.
-func TestDeliverPartitionSendsRecordsThatReplaceTruncatedOwnOnes(t *testing.T) {
+func TestFeedSendsRecordsThatReplaceTruncatedOwnOnes(t *testing.T) {
 	log := &memoryLog{end: 10}
-	c, sub, f, p := newTestFeed(t, log)
+	c, _, f, p := newTestFeed(t, log)
 	cur := cursor.New(p, 3)
 	c.subs.echo.Hide(p, 2, 2)
 	c.subs.echo.Hide(p, 5, 5) // 7 to 9 of these are going to be lost
@@ -171,7 +168,7 @@ func TestDeliverPartitionSendsRecordsThatReplaceTruncatedOwnOnes(t *testing.T) {
 	c.subs.echo.Hide(p, 11, 1)
 	log.end = 12
 	p.Reopened()
-	if !sub.deliverPartition(f, &cur) {
+	if !f.Deliver(&cur) {
 		t.Fatal("the feed ended")
 	}
 	var got []string

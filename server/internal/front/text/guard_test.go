@@ -1,4 +1,4 @@
-package conn
+package text
 
 import (
 	"bufio"
@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // patience is how long a test waits for a condition.
@@ -37,13 +39,17 @@ func (s *logBuffer) String() string {
 	return s.buf.String()
 }
 
-// brokerless returns a server without a broker. Verbs that need one panic in the reader's goroutine.
-func brokerless(log io.Writer) *Server {
-	return NewServer(Options{
+// brokerless returns a server without a broker, and its router. Verbs that need a broker panic in the reader's goroutine.
+func brokerless(log io.Writer) (*Server, *live.Router) {
+	router := live.NewRouter()
+	o := Options{
+		Service: service.New(service.Options{Router: router}), Budget: budget.New(),
 		Tuning: Tuning{Connections: 10, Pending: 1 << 20, WriteDeadline: patience},
 		Limits: line.Limits{ControlLine: 4096, Payload: 1 << 20},
 		Logger: slog.New(slog.NewTextHandler(log, nil)),
-	})
+	}
+	o.Budget.SetMax(1 << 30)
+	return NewServer(o), router
 }
 
 // join lets s serve a new connection, and returns the client's end.
@@ -78,7 +84,7 @@ func write(t *testing.T, peer net.Conn, text string) {
 
 func TestPanicEndsOnlyItsConnection(t *testing.T) {
 	var log logBuffer
-	s := brokerless(&log)
+	s, router := brokerless(&log)
 	before := runtime.NumGoroutine()
 	victim, heard := join(t, s)
 	other, answers := join(t, s)
@@ -86,18 +92,18 @@ func TestPanicEndsOnlyItsConnection(t *testing.T) {
 	write(t, victim, "SUB _INBOX.x 1\r\nPING\r\n")
 	expect(t, heard, "+OK")
 	expect(t, heard, "PONG")
-	if s.live.Len() != 1 {
-		t.Fatalf("%d subscriptions", s.live.Len())
+	if router.Len() != 1 {
+		t.Fatalf("%d subscriptions", router.Len())
 	}
 	write(t, victim, "TOPIC LIST\r\nPING\r\n")
 	if rest, err := io.ReadAll(heard); len(rest) > 0 { // the end or a reset, but no text that the client could read as an answer
 		t.Errorf("after the panic the client reads %q, %v", rest, err)
 	}
 	eventually(t, "the connection is removed", func() bool { return s.Connections() == 1 })
-	if n := s.live.Len(); n != 0 {
+	if n := router.Len(); n != 0 {
 		t.Errorf("%d of its subscriptions are left", n)
 	}
-	for _, part := range []string{"connection failed", "nil pointer", "stack=", "handleTopic"} {
+	for _, part := range []string{"connection failed", "nil pointer", "stack=", "handleAdmin"} {
 		if !strings.Contains(log.String(), part) {
 			t.Errorf("the log does not say %q:\n%s", part, log.String())
 		}
@@ -134,7 +140,8 @@ func TestPanicUnlocksTheOutbox(t *testing.T) {
 
 func TestPanicOfATaskEndsItsConnection(t *testing.T) {
 	var log logBuffer
-	c := newConn(brokerless(&log), quietConn{})
+	s, _ := brokerless(&log)
+	c := newConn(s, quietConn{})
 	c.task(func() { panic("a subscription fell over") })
 	c.tasks.Wait()
 	select {

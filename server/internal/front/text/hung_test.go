@@ -1,4 +1,4 @@
-package conn
+package text
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // hungLog is a log whose appends do not return before gate is closed.
@@ -35,7 +36,7 @@ func TestPublishOnAHungDiskAnswersEachSend(t *testing.T) {
 	c, _ := listener(t, 1<<20)
 	c.srv.opt.Publish = time.Second
 	peer := talk(t, c)
-	c.pub.now = 1000
+	c.pub.message.NowMS = 1000
 	log := &hungLog{gate: make(chan struct{}), begun: make(chan struct{}, 1)}
 	p := commitlog.Open(storage.Partition{Topic: "t", TopicID: "one"}, log, commitlog.Options{
 		PublishTimeout: time.Minute, Durable: "disk", Set: commitlog.Settings{MessageBytes: 1 << 20}})
@@ -44,8 +45,8 @@ func TestPublishOnAHungDiskAnswersEachSend(t *testing.T) {
 		p.Close(errcode.New(errcode.ShuttingDown, "", ""))
 	})
 	for i := range 5 {
-		c.pub.rec = record.Record{Value: []byte("v")}
-		c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, p)
+		c.pub.message.Record = record.Record{Value: []byte("v")}
+		c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, service.Target{Log: p})
 		if i == 0 {
 			<-log.begun
 		}

@@ -1,4 +1,4 @@
-package conn
+package text
 
 import (
 	"strings"
@@ -10,21 +10,21 @@ import (
 func TestSubscriptionReportsErrorsToNATSLibrariesOnlyAtItsEnd(t *testing.T) {
 	offline := errcode.New(errcode.StorageUnavailable, "t/0 is offline", "")
 	c, sub := listener(t, 1<<20)
-	sub.f.opt.nats = true
-	sub.reportAsync(offline)
-	if c.srv.live.Len() != 1 {
+	sub.f.Opt.Library = true
+	sub.Report(offline)
+	if isClosed(sub.core.Done()) {
 		t.Error("a temporary error ended the subscription")
 	}
-	sub.refuse(offline)
-	sub.refuse(offline)
+	sub.Refuse(offline)
+	sub.Refuse(offline)
 	got := output(c)
-	if !strings.HasPrefix(got, "-ERR 'Permissions Violation for Subscription to \"_INBOX.>\"") || strings.Count(got, "-ERR") != 1 || c.srv.live.Len() != 0 {
-		t.Errorf("a refusal is reported as %q, and leaves %d subscriptions", got, c.srv.live.Len())
+	if !strings.HasPrefix(got, "-ERR 'Permissions Violation for Subscription to \"_INBOX.>\"") || strings.Count(got, "-ERR") != 1 || !isClosed(sub.core.Done()) {
+		t.Errorf("a refusal is reported as %q, or the subscription continues", got)
 	}
 
 	c, sub = listener(t, 1<<20)
-	sub.refuse(offline)
-	if got := output(c); !strings.HasPrefix(got, "-ERR ASYNC STORAGE_UNAVAILABLE 'SUB _INBOX.>: ") || c.srv.live.Len() != 1 {
-		t.Errorf("another client gets %q, and has %d subscriptions", got, c.srv.live.Len())
+	sub.Refuse(offline)
+	if got := output(c); !strings.HasPrefix(got, "-ERR ASYNC STORAGE_UNAVAILABLE 'SUB _INBOX.>: ") || isClosed(sub.core.Done()) {
+		t.Errorf("another client gets %q, or its subscription ends", got)
 	}
 }

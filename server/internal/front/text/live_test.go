@@ -1,9 +1,7 @@
-package conn
+package text
 
 import (
-	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"strings"
 	"testing"
@@ -16,10 +14,8 @@ import (
 // listener returns a connection without goroutines, with one subscription to live subjects.
 func listener(t *testing.T, limit int) (*conn, *subscription) {
 	t.Helper()
-	s := NewServer(Options{
-		Tuning: Tuning{Pending: limit, WriteDeadline: time.Second}, Limits: line.Limits{ControlLine: 4096, Payload: 1 << 20},
-		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
-	})
+	s, _ := brokerless(io.Discard)
+	s.Tune(Tuning{Pending: limit, WriteDeadline: time.Second})
 	here, there := net.Pipe()
 	t.Cleanup(func() { _, _ = here.Close(), there.Close() })
 	c := newConn(s, here)
@@ -28,18 +24,19 @@ func listener(t *testing.T, limit int) (*conn, *subscription) {
 		t.Fatal(err)
 	}
 	c.subs.put(sub)
-	s.live.Add(sub.liveSub)
+	sub.core.Start(func() {})
 	return c, sub
 }
 
 func TestPublishLiveDoesNotAllocate(t *testing.T) {
 	c, _ := listener(t, 64<<20)
-	c.opt.verbose = false
-	cmd := &line.Command{Verb: line.Pub, Payload: make([]byte, 100)}
-	subject, reply := []byte("_INBOX.a"), []byte("_INBOX.b")
+	c.opt.Verbose = false
+	subject := []byte("_INBOX.a")
+	cmd := &line.Command{Verb: line.Pub, Args: [][]byte{subject, []byte("_INBOX.b")}, Payload: make([]byte, 100)}
+	route, _ := c.client.ResolveAPI(subject)
 	round := func() {
 		for range 100 {
-			if err := c.publishLive(cmd, subject, reply); err != nil {
+			if err := c.publishLive(cmd, route, subject); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -110,7 +107,7 @@ func TestUnsubWithMaxEndsAfterThatManyMessages(t *testing.T) {
 			t.Errorf("message %d: taken %v", i, got)
 		}
 	}
-	if known, n := c.subs.find([]byte("1")); known != nil || n != 0 || c.srv.live.Len() != 0 {
+	if known, n := c.subs.find([]byte("1")); known != nil || n != 0 || !isClosed(sub.core.Done()) {
 		t.Error("the subscription is not removed")
 	}
 }
@@ -143,22 +140,5 @@ func TestPaceWaitsForASlowSubscriberUpToItsLimit(t *testing.T) {
 	c.box.Finish()
 	if err := <-sent; err != nil {
 		t.Error(err)
-	}
-}
-
-func TestNeverTopic(t *testing.T) {
-	for _, test := range []struct {
-		pattern string
-		want    bool
-	}{
-		{"orders", false}, {"orders.*", false}, {">", false}, {"*", false}, {"*.tick", true}, {"a.tick", true}, {"*.>", false},
-		{"_INBOX.a", true}, {"_INBOX.a.*", true}, {"_INBOX.>", true}, {"$SRV.>", true}, {"$JS.*.x", true}, {"a.b!.*", true}, {"__x.*", true},
-		{"live.x", true}, {"live.>", true}, {"live.*", true}, {"live.*.x", true}, {"live", false}, {"*.x", false}, {"one.*", true}, {"one.>", false},
-	} {
-		t.Run(fmt.Sprintf("%q", test.pattern), func(t *testing.T) {
-			if got := neverTopic(test.pattern, []string{"live.>", "one.*", "*.tick"}); got != test.want {
-				t.Errorf("it is %v", got)
-			}
-		})
 	}
 }

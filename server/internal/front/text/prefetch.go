@@ -1,21 +1,23 @@
-package conn
+package text
 
 import (
-	"bytes"
+	"context"
 	"net"
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // chunk holds the complete commands of one read, and the requests to partitioners for their keys.
 type chunk struct {
 	parser *line.Parser
-	asked  []*broker.KeyBatch
+	keys   service.Keys
 }
 
 // prefetcher reads from a connection while earlier input is being handled. It requests the partitions for the keys in
@@ -28,15 +30,15 @@ type prefetcher struct {
 	literal  bool           // options.literal when reading ahead began; after a change, the prefetched partitions are useless but harmless
 	limits   line.Limits
 
-	prefetched func(name []byte) *broker.Topic // returns the topic of that name if a partitioner plugin must be called for its keys, or else nil
-	ask        func(q *broker.KeyBatch)        // starts a request to the partitioner; blocks while asksMax requests are in progress
+	addKey     func(k *service.Keys, topic, key []byte) // see service.KeyReader; both block while asksMax calls are in progress
+	finishKeys func(k *service.Keys)
 
 	parser *line.Parser // receives the input
 	cmd    line.Command
-	spare  *chunk        // the next chunk to fill; may be nil
-	chunks chan *chunk   // chunks for the handler; closed when reading has ended
-	free   chan *chunk   // a handled chunk, for reuse
-	stop   chan struct{} // closed when the connection ends
+	spare  *chunk          // the next chunk to fill; may be nil
+	chunks chan *chunk     // chunks for the handler; closed when reading has ended
+	free   chan *chunk     // a handled chunk, for reuse
+	stop   <-chan struct{} // closed when the connection ends
 }
 
 const (
@@ -60,24 +62,25 @@ const (
 // wait for earlier requests.
 func (c *conn) readAhead(cmd *line.Command) error {
 	s := &prefetcher{
-		nc: c.nc, active: &c.keepalive.active, received: &c.seen.bytes, box: c.box, literal: c.opt.literal, limits: c.srv.opt.Limits, parser: c.parser,
-		prefetched: c.prefetchTopics(), chunks: make(chan *chunk, chunksAhead), free: make(chan *chunk, 1), stop: c.stop,
+		nc: c.nc, active: &c.keepalive.active, received: &c.seen.bytes, box: c.box, literal: c.opt.Literal, limits: c.srv.opt.Limits, parser: c.parser,
+		chunks: make(chan *chunk, chunksAhead), free: make(chan *chunk, 1), stop: c.stop,
 	}
 	slots := make(chan struct{}, asksMax)
-	s.ask = func(q *broker.KeyBatch) {
+	keys := c.client.NewKeyReader(func(call func(context.Context)) {
 		select {
 		case slots <- struct{}{}:
 			c.task(func() {
 				defer func() { <-slots }()
-				q.Ask(c.ctx)
+				call(c.ctx)
 			})
 		case <-c.stop: // the connection ends, so the partitions are not needed
 		}
-	}
+	})
+	s.addKey, s.finishKeys = keys.Add, keys.Finish
 	c.task(s.run)
 	for ch := range s.chunks {
 		c.parser = ch.parser
-		c.pub.ahead.Expect(ch.asked)
+		c.client.ExpectKeys(&ch.keys)
 		if fatal := c.handleAll(cmd); fatal != nil || c.quit {
 			c.halt()
 			_ = c.nc.SetReadDeadline(time.Now()) // wake the prefetcher
@@ -90,25 +93,6 @@ func (c *conn) readAhead(cmd *line.Command) error {
 		}
 	}
 	return nil
-}
-
-// prefetchTopics returns a function for prefetcher.prefetched. The function takes the broker's lock only if the name
-// differs from the last one or the topics have changed.
-func (c *conn) prefetchTopics() func(name []byte) *broker.Topic {
-	var last []byte
-	var topic *broker.Topic
-	var at uint64
-	return func(name []byte) *broker.Topic {
-		v := c.broker().Version()
-		if v == at && bytes.Equal(name, last) {
-			return topic
-		}
-		last, at = append(last[:0], name...), v
-		if topic = c.broker().Lookup(name); topic != nil && !topic.HasRemotePartitioner() {
-			topic = nil
-		}
-		return topic
-	}
 }
 
 // run reads until the connection ends.
@@ -141,8 +125,7 @@ func (s *prefetcher) handOver() bool {
 	if s.spare == nil {
 		select {
 		case s.spare = <-s.free:
-			clear(s.spare.asked)
-			s.spare.asked = s.spare.asked[:0]
+			s.spare.keys.Reset()
 		default:
 			s.spare = &chunk{parser: line.NewParser(s.limits)}
 		}
@@ -158,7 +141,11 @@ func (s *prefetcher) handOver() bool {
 			break
 		}
 		whole = true
-		s.look(&s.cmd)
+		if publishes(s.cmd.Verb) {
+			if topic, key := keyAhead(&s.cmd, s.literal); key != nil {
+				s.addKey(&s.spare.keys, topic, key)
+			}
+		}
 	}
 	if !whole {
 		return true
@@ -169,47 +156,54 @@ func (s *prefetcher) handOver() bool {
 	return s.put(filled)
 }
 
-// look adds the key of a publish to a request to the partitioner, and starts the request when it is full.
-func (s *prefetcher) look(cmd *line.Command) {
-	if !publishes(cmd.Verb) {
-		return
-	}
-	name, key := keyAhead(cmd, s.literal)
-	if key == nil {
-		return
-	}
-	t := s.prefetched(name)
-	if t == nil {
-		return
-	}
-	ch := s.spare
-	i := len(ch.asked) - 1
-	for ; i >= 0 && ch.asked[i].Topic() != t; i-- {
-	}
-	if i < 0 || ch.asked[i].Len() >= broker.KeyBatchMax {
-		i = len(ch.asked)
-		ch.asked = append(ch.asked, broker.NewKeyBatch(t))
-	}
-	q := ch.asked[i]
-	if q.Add(key); q.Len() == broker.KeyBatchMax {
-		s.ask(q)
-	}
-}
-
 // put starts the remaining requests to partitioners and passes the spare chunk to the handler. filled is the parser
 // that holds the chunk's commands. put returns false if the connection has ended.
 func (s *prefetcher) put(filled *line.Parser) bool {
 	ch := s.spare
 	ch.parser, s.spare = filled, nil
-	for _, q := range ch.asked {
-		if q.Len() < broker.KeyBatchMax {
-			s.ask(q)
-		}
-	}
+	s.finishKeys(&ch.keys)
 	select {
 	case s.chunks <- ch:
 		return true
 	case <-s.stop:
 		return false
 	}
+}
+
+// AppendKeys implements service.Hooks.
+func (c *conn) AppendKeys(name string, keys *partition.Keys) {
+	reader := *c.parser // a copy: the commands it parses are parsed again when their turn comes
+	var cmd line.Command
+	for keys.Len() < service.KeyBatchMax {
+		if ok, err := reader.Next(&cmd); !ok || err != nil || !publishes(cmd.Verb) {
+			return
+		}
+		topic, key := keyAhead(&cmd, c.opt.Literal)
+		if string(topic) != name {
+			return
+		}
+		if key != nil {
+			keys.Append(key)
+		}
+	}
+}
+
+// keyAhead returns the topic and key of a publish that is not handled yet. The key is nil if there is none or if the
+// publish names its partition.
+func keyAhead(cmd *line.Command, literal bool) (topic, key []byte) {
+	if cmd.Err != nil {
+		return nil, nil
+	}
+	addr, err := request.PublishAddress(cmd, literal)
+	switch {
+	case err != nil:
+		return nil, nil
+	case addr.Partition != partition.None:
+		return addr.Topic, nil
+	case addr.HasKey:
+		return addr.Topic, addr.Key
+	case cmd.Verb == line.HPub:
+		return addr.Topic, line.HeaderKey(cmd.Header)
+	}
+	return addr.Topic, nil
 }

@@ -1,4 +1,4 @@
-package conn
+package text
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -50,21 +49,5 @@ func TestNextInChainDropsUnbrokenChainsAtTheLimit(t *testing.T) {
 	}
 	if _, err := begin(2 * chainsMax); err == nil || err.Code != errcode.LimitExceeded {
 		t.Errorf("beside %d broken ones: %v", len(c.pub.chains), err)
-	}
-}
-
-func TestCheckBatchSetsAMissingMaxTimestamp(t *testing.T) {
-	var builder record.Builder
-	builder.Reset(nil)
-	for _, at := range []int64{1000, 3000, 2000} {
-		builder.Append(&record.Record{Timestamp: at, Value: []byte("x")})
-	}
-	b := builder.Finish(0, 0)
-	b.SetMaxTimestamp(-1)
-	if err := checkBatch(b); err != nil || b.MaxTimestamp() != 3000 {
-		t.Errorf("largest timestamp %d: %v", b.MaxTimestamp(), err)
-	}
-	if n := testing.AllocsPerRun(10, func() { _ = checkBatch(b) }); n > 0 {
-		t.Errorf("%v allocations for a batch that has it", n)
 	}
 }

@@ -1,4 +1,4 @@
-package conn
+package text
 
 import (
 	"context"
@@ -13,7 +13,7 @@ func TestShedAbortsTheConnectionWithMostPendingBytes(t *testing.T) {
 	s := small.srv
 	large := newConn(s, small.nc)
 	s.conns[small], s.conns[large] = struct{}{}, struct{}{}
-	s.Tune(Tuning{Pending: 1 << 20, PendingTotal: 4 << 20})
+	s.opt.Budget.SetMax(4 << 20)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	go s.shed(ctx)
@@ -22,7 +22,7 @@ func TestShedAbortsTheConnectionWithMostPendingBytes(t *testing.T) {
 	}
 	fill(small, 1<<20)
 	large.box.SetInput(2 << 20) // an incomplete command
-	if s.budget.Exceeded() || large.ctx.Err() != nil {
+	if s.opt.Budget.Exceeded() || large.ctx.Err() != nil {
 		t.Fatal("3 of 4 MiB are too much")
 	}
 	fill(large, 1<<20+budget.Step)
@@ -31,7 +31,7 @@ func TestShedAbortsTheConnectionWithMostPendingBytes(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatal("no connection is aborted")
 	}
-	if s.budget.Exceeded() || small.ctx.Err() != nil || small.box.Counted() != 1<<20 || large.box.Counted() != 0 {
+	if s.opt.Budget.Exceeded() || small.ctx.Err() != nil || small.box.Counted() != 1<<20 || large.box.Counted() != 0 {
 		t.Errorf("%d and %d bytes are counted, the smaller one is gone: %v", small.box.Counted(), large.box.Counted(), small.ctx.Err())
 	}
 }

@@ -3,6 +3,7 @@ package commitlog
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
@@ -52,7 +53,7 @@ type lastRecord struct {
 // The writer checks, because only it knows the outcome of all earlier records. Checking when a record is queued was
 // rejected: a condition may depend on records that are not written after all.
 func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) *msgid.Index {
-	k, removed := checker{part: p, now: time.Now(), log: l, prior: p.last}, 0
+	k, removed := checker{part: p, now: time.Now(), log: l, prior: p.last, isLeader: sync.OnceValue(p.isCertainLeader)}, 0
 	if p.set.Load().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
 		if state, err := p.ids.Current(scanner{l}); err != nil {
 			k.idsErr = p.idsUnknown(l, err)
@@ -98,12 +99,23 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) *m
 
 // checker checks the records of one group.
 type checker struct {
-	part   *Partition
-	now    time.Time
-	log    Log
-	ids    *msgid.Index   // nil: not in use, or not available
-	idsErr *errcode.Error // why they are not available
-	prior  lastRecord
+	part     *Partition
+	now      time.Time
+	log      Log
+	ids      *msgid.Index   // nil: not in use, or not available
+	idsErr   *errcode.Error // why they are not available
+	prior    lastRecord
+	isLeader func() bool // see isCertainLeader; the group shares one answer
+}
+
+// refuse returns the outcome of a record whose expectation does not hold in this log. It may hold in that of a later
+// leader.
+func (k *checker) refuse(why *errcode.Error) *Outcome {
+	if !k.isLeader() {
+		why = errcode.New(errcode.StorageUnavailable, "this leader of "+k.part.Address()+" may have been replaced, and cannot check the expectation",
+			"nothing was written; try again")
+	}
+	return &Outcome{N: 1, Err: why}
 }
 
 // check returns the outcome of a record that must not be written at off, or nil. The checks have the order of
@@ -111,7 +123,7 @@ type checker struct {
 func (k *checker) check(c *conditional, off record.Offset) *Outcome {
 	p := k.part
 	if c.Next >= 0 && c.Next != off {
-		return &Outcome{N: 1, Err: jetstream.WrongLastSequence(off)}
+		return k.refuse(jetstream.WrongLastSequence(off))
 	}
 	if c.ID != (msgid.ID{}) && k.idsErr != nil {
 		return &Outcome{N: 1, Err: k.idsErr}
@@ -134,7 +146,7 @@ func (k *checker) check(c *conditional, off record.Offset) *Outcome {
 		k.prior.next, k.prior.id = off, id
 	}
 	if c.LastID != k.prior.id {
-		return &Outcome{N: 1, Err: jetstream.WrongLastID()}
+		return k.refuse(jetstream.WrongLastID())
 	}
 	return nil
 }

@@ -97,6 +97,7 @@ func (p *Partition) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode
 		return false, f.closed
 	}
 	if r.role == roleLeading {
+		f.replica.wakeLocked()
 		if err := f.replica.machine.CanPublish(now, g.acks()); err != nil {
 			return false, p.failure(err)
 		}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -78,7 +78,7 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 	if err == nil {
 		state.Producers.BeginGroup()
 	}
-	next := base
+	next, isLeader := base, sync.OnceValue(p.isCertainLeader)
 	g.removeRequests(func(w *waiter, batch []byte) bool {
 		var v sequence.Verdict
 		switch {
@@ -87,8 +87,8 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 		case err != nil:
 			v.Err = p.idsUnknown(l, err)
 		default:
-			if v = state.Producers.Admit(batch, next); v.Err != nil {
-				v.Err = p.confirmRefusal(v.Err)
+			if v = state.Producers.Admit(batch, next); v.Err != nil && !isLeader() {
+				v.Err = p.inDoubt(v.Err)
 			}
 		}
 		d := duplicate{w.completion, Outcome{Base: v.Original, N: int(w.n), Duplicate: true}}
@@ -109,16 +109,9 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 	return repeated
 }
 
-// confirmRefusal returns the refusal of a sequence number if this broker is certainly the leader, and otherwise an
-// error that asks for a retry. A replaced leader lacks the newest batches. After its refusal the producer would give
-// new numbers to a batch that the next leader has stored.
-func (p *Partition) confirmRefusal(refusal *errcode.Error) *errcode.Error {
-	f := &p.inFlight
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if !p.IsReplicated() || f.replica != nil && f.replica.machine.CanPublish(time.Now(), replica.AcksLeader) == nil {
-		return refusal
-	}
+// inDoubt replaces the refusal of a sequence number if this broker may not be the leader. A replaced leader lacks the
+// newest batches. After its refusal the producer would give new numbers to a batch that the next leader has stored.
+func (p *Partition) inDoubt(refusal *errcode.Error) *errcode.Error {
 	return errcode.New(errcode.StorageUnknown, refusal.What+", but this leader of "+p.Address()+" may have been replaced", "send the same batch again")
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -101,6 +100,8 @@ type otherBrokers struct {
 }
 
 func (otherBrokers) Queue(replica.Effect)                       {}
+func (otherBrokers) Confirm(context.Context) error              { return nil }
+func (otherBrokers) Wake() time.Time                            { return time.Time{} }
 func (otherBrokers) Written()                                   {}
 func (otherBrokers) Bind(*Partition)                            {}
 func (otherBrokers) Follow(bool)                                {}
@@ -153,15 +154,30 @@ func TestDuplicatesOfBothKindsWaitForTheHighWatermark(t *testing.T) {
 	})
 }
 
-func TestLeaderWithoutLeaseReportsNoGap(t *testing.T) {
+// unconfirmed is the Driver of a leader whose followers do not answer.
+type unconfirmed struct{ otherBrokers }
+
+func (unconfirmed) Confirm(context.Context) error { return ErrAway }
+
+func TestUnconfirmedLeaderRefusesNoSequenceAndNoExpectation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, _ := leadOneFollower(t, &memoryLog{})
-		p.produceNumbered(0, 2)
-		p.wantOutcomes("0 SEQUENCE_GAP")
-		<-time.After(2 * time.Minute)
-		if err := p.part.confirmRefusal(errcode.New(errcode.SequenceGap, "", "")); err.Code != errcode.StorageUnknown {
-			t.Errorf("got %v", err)
+		expectWrongly := func() {
+			done := make(chan Outcome, 1)
+			p.got = append(p.got, done)
+			if err := p.part.PublishIf(nil, &record.Record{}, Conditions{Next: 9}, settled(done)); err != nil {
+				t.Fatal(err)
+			}
 		}
+		p.produceNumbered(0, 2)
+		expectWrongly()
+		p.wantOutcomes("0 SEQUENCE_GAP 10071")
+		r := *p.part.route.Load()
+		r.driver = unconfirmed{}
+		p.part.route.Store(&r)
+		p.produceNumbered(2)
+		expectWrongly()
+		p.wantOutcomes("STORAGE_UNKNOWN STORAGE_UNAVAILABLE")
 	})
 }
 

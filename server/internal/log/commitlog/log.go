@@ -62,10 +62,12 @@ type Upkeep interface {
 type Copy interface {
 	Log
 	Segments
+	Source
 	Epochs(ctx context.Context) ([]logdir.EpochStart, error)
 	BeginEpoch(ctx context.Context, epoch record.Epoch) error
 	CutBack(ctx context.Context, next record.Offset) error
 	Restart(ctx context.Context, start record.Offset) error
+	Sync() error
 }
 
 // Segments has the methods that keep the files of replicas equal.
@@ -76,6 +78,13 @@ type Segments interface {
 	SegmentOf(off record.Offset) (base, next record.Offset)
 	Roll(ctx context.Context) error
 	Mend(ctx context.Context, damage *logdir.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error
+}
+
+// Source has the methods that a leader needs for a replica that copies old records.
+type Source interface {
+	GapsBelow() record.Offset
+	AgeOf(off record.Offset) logdir.Age
+	Appended() int64
 }
 
 var _ Copy = lent{}

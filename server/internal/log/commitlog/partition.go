@@ -40,7 +40,6 @@ type Options struct {
 type Settings struct {
 	MessageBytes int  // bound on key + value + headers of one record
 	AppendTime   bool // records get the time at which their batch is committed
-	Synced       bool // a record is synced before it is acknowledged
 	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
 	DuplicateWindow time.Duration
 	// SegmentBytes is the size of a segment; 0: larger than any group. A group must fit into one segment, unless it is
@@ -171,9 +170,6 @@ func (p *Partition) Tick() {
 
 // Address returns the partition's name for clients: "orders/2".
 func (p *Partition) Address() string { return fmt.Sprintf("%s/%d", p.Name.Topic, p.Name.ID) }
-
-// MessageBytes returns the largest total size of key, value and headers of one record.
-func (p *Partition) MessageBytes() int { return p.set.Load().MessageBytes }
 
 // Log returns the leader's log, which readers may read up to the high watermark. Callers do not keep it.
 func (p *Partition) Log() Log { return p.route.Load().log }

@@ -15,16 +15,24 @@ import (
 
 // Refresh makes the high watermark include everything that was acknowledged before the call, at any broker. It asks the
 // leader if that is another broker. During a failover it waits for the next leader.
-func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refresh(ctx, true) }
+func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refresh(ctx, true, true) }
 
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
 func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
-func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error { return p.refresh(ctx, false) }
+func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error {
+	return p.refresh(ctx, false, true)
+}
 
-func (p *Partition) refresh(ctx context.Context, forward bool) *errcode.Error {
+// AwaitReadable is RefreshLeader for a read from an offset. It asks no follower if the record is committed, because any
+// later leader has the same one.
+func (p *Partition) AwaitReadable(ctx context.Context, from record.Offset) *errcode.Error {
+	return p.refresh(ctx, false, from >= p.HighWatermark())
+}
+
+func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode.Error {
 	if !p.NeedsRefresh() {
 		return nil
 	}
@@ -34,6 +42,7 @@ func (p *Partition) refresh(ctx context.Context, forward bool) *errcode.Error {
 		switch {
 		case r.role == roleForwarding && !forward:
 			return p.notLeader()
+		case err == nil && !confirm:
 		case err == nil && r.role == roleLeading:
 			p.awaitAnswered(ctx)
 			err = r.driver.Confirm(ctx)
@@ -51,6 +60,26 @@ func (p *Partition) refresh(ctx context.Context, forward bool) *errcode.Error {
 		}
 		what := fmt.Sprintf("%s cannot be read now: %s", p.Address(), errcode.From(err, errcode.StorageUnavailable).What)
 		return cmp.Or(p.closedBy(), errcode.Wrap(errcode.StorageUnavailable, err, what, "try again"))
+	}
+}
+
+// confirmTime limits how long the writer waits until it may refuse a request.
+const confirmTime = 2 * time.Second
+
+// isCertainLeader reports whether no other leader has committed records before the call. A refusal that depends on the
+// end of the log needs that, because it does not wait for followers as a record does.
+func (p *Partition) isCertainLeader() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), confirmTime)
+	defer cancel()
+	for begin := time.Now(); ; {
+		switch r := p.route.Load(); {
+		case r.role != roleLeading:
+			return false
+		case r.driver == nil || r.driver.Confirm(ctx) == nil:
+			return true
+		case !p.awaitRoute(ctx, r, begin):
+			return false
+		}
 	}
 }
 

@@ -27,6 +27,8 @@ type Replica struct {
 type Driver interface {
 	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
 	Queue(e replica.Effect)
+	// Wake reports the end of a replica.Rest, and returns the lease. It must not call the Replica.
+	Wake() (lease time.Time)
 	// Written reports that the leader has new records for its followers.
 	Written()
 	// Failed reports that the log has refused an append of the leader.
@@ -118,6 +120,9 @@ func (r *Replica) stepUnlock(e replica.Event) (replica.Effect, error) {
 }
 
 func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ error) {
+	if _, renews := event.(replica.Lease); !renews {
+		r.wakeLocked()
+	}
 	effects, err := r.machine.Step(time.Now(), event)
 	var next replica.Event
 	for _, effect := range effects {
@@ -143,6 +148,13 @@ func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ erro
 		return r.stepLocked(next)
 	}
 	return answer, err
+}
+
+// wakeLocked ends a rest of the state machine.
+func (r *Replica) wakeLocked() {
+	if r.machine.Rests() {
+		_, _ = r.stepLocked(replica.Lease{Until: r.driver.Wake()}) // a resting replica is not closed
+	}
 }
 
 // applyRoleLocked makes the route follow the state machine.

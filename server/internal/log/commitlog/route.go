@@ -91,7 +91,7 @@ func (p *Partition) IsRemote() bool { return p.route.Load().role != roleLeading 
 // IsReplicated reports whether the partition has several replicas.
 func (p *Partition) IsReplicated() bool { return p.route.Load().isReplicated() }
 
-// MayBeBehind reports whether a leader that this broker does not know of may have more records.
+// MayBeBehind reports whether this broker may not learn of another leader, because it does not reach the metadata store.
 func (p *Partition) MayBeBehind() bool {
 	r := p.route.Load()
 	return r.isReplicated() && !r.leased()
@@ -150,15 +150,16 @@ func (p *Partition) SetLeader(l Leader) {
 	p.watch.wake()
 }
 
-// CheckLeader notes whether a replicated partition has a usable leader, and ends the waits for one that are too long.
-// Call it several times a second.
-func (p *Partition) CheckLeader(now time.Time) {
-	if p.route.Load().whyUnreadable() == nil {
+// CheckLeader notes and reports whether a replicated partition has a usable leader, and ends the waits for one that are
+// too long. Call it when that may have changed, and several times a second while there is none.
+func (p *Partition) CheckLeader(now time.Time) (usable bool) {
+	if usable = p.route.Load().whyUnreadable() == nil; usable {
 		p.outage.Store(nil)
 	} else if p.outage.Load() == nil {
 		p.outage.Store(new(now))
 	}
 	p.inFlight.changed.Broadcast()
+	return usable
 }
 
 // leaderDeadline returns until when a request waits for a leader. A failover then only delays it. The wait ends before

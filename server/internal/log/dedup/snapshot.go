@@ -35,6 +35,14 @@ func (d Dir) Remove(topicID string) error {
 	return os.RemoveAll(filepath.Join(string(d), topicID))
 }
 
+// RemovePartition deletes the files of a partition whose log is closed.
+func (d Dir) RemovePartition(p storage.Partition) error {
+	if d == "" {
+		return nil
+	}
+	return errors.Join(os.RemoveAll(d.file(p, 0)), os.RemoveAll(d.file(p, 1)), os.RemoveAll(d.trimmedFile(p)))
+}
+
 // Retain deletes the snapshots of all topics except the given ones. It keeps names that are no topic ids.
 func (d Dir) Retain(topicIDs map[string]bool) error {
 	entries, err := os.ReadDir(string(d))

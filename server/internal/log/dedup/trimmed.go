@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -51,9 +52,11 @@ func (e entry) timeAtMost(now time.Time) time.Time {
 	return time.UnixMilli(min(max(e.ms, 0), now.UnixMilli()))
 }
 
-func (t *Tracker) trimmedFile() string {
-	return filepath.Join(string(t.opt.Dir), t.opt.Name.TopicID, fmt.Sprintf("%d.trimmed-1", t.opt.Name.ID))
+func (d Dir) trimmedFile(p storage.Partition) string {
+	return filepath.Join(string(d), p.TopicID, fmt.Sprintf("%d.trimmed-1", p.ID))
 }
+
+func (t *Tracker) trimmedFile() string { return t.opt.Dir.trimmedFile(t.opt.Name) }
 
 func (t *Tracker) lockTrimmed(ctx context.Context) error {
 	select {

@@ -13,6 +13,7 @@ import (
 // Listener accepts connections from other brokers, as the client port of a server does.
 type Listener struct {
 	Address string
+	from    net.Listener
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -26,7 +27,7 @@ func Listen(t testing.TB, adopt func(nc net.Conn, args []byte)) *Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &Listener{Address: from.Addr().String()}
+	l := &Listener{Address: from.Addr().String(), from: from}
 	var tasks sync.WaitGroup
 	tasks.Go(func() {
 		for {
@@ -41,8 +42,7 @@ func Listen(t testing.TB, adopt func(nc net.Conn, args []byte)) *Listener {
 		}
 	})
 	t.Cleanup(func() {
-		_ = from.Close()
-		l.Cut()
+		l.Shut()
 		tasks.Wait()
 	})
 	return l
@@ -58,6 +58,12 @@ func greet(nc net.Conn, adopt func(net.Conn, []byte)) {
 	}
 	_, args, _ := strings.Cut(strings.TrimSpace(text), " ")
 	adopt(nc, []byte(args))
+}
+
+// Shut closes the port and all connections.
+func (l *Listener) Shut() {
+	_ = l.from.Close()
+	l.Cut()
 }
 
 // Cut closes all connections.

@@ -69,9 +69,13 @@ type Zookeeper struct {
 	Digest  string // "user:password"; empty: everybody may read and write
 }
 
-// Cluster configures how brokers reach each other.
+// Cluster configures how brokers reach each other, and how replicas move.
 type Cluster struct {
-	SecretFile string // empty: the secret is in the metadata
+	SecretFile   string // empty: the secret is in the metadata
+	Rack         string
+	Balance      bool
+	ReplaceAfter time.Duration
+	MoveRate     int64 // bytes per second; 0: no limit
 }
 
 // Topics holds the settings of topics that are created without their own.

@@ -47,17 +47,23 @@ func keys() []key {
 		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised()},
 		{"broker_id", auto, "broker-id", "Number of this broker. auto: a data directory keeps its number. A new one gets 1, or the next free number of its cluster.",
 			brokerID()},
+		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
 		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
 
 		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.", servers()},
 		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot()},
-		{"zookeeper.session", "6s", "", "ZooKeeper session timeout, after which a dead leader is replaced. The ensemble may enforce other limits.",
+		{"zookeeper.session", "6s", "", "ZooKeeper session timeout, after which a silent leader is replaced. The ensemble may enforce other limits.",
 			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
 		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
 
 		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in ZooKeeper, so that everybody who can read the keys there can pass for a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
+		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",
+			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
+		{"cluster.replace_after", "30m", "", "Time after which the replicas of a dead broker are rebuilt on others.",
+			span(func(c *Config) *time.Duration { return &c.Cluster.ReplaceAfter }, time.Second, 365*24*time.Hour)},
+		{"cluster.move_rate", "50MiB", "", "Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0: no limit.", rate()},
 
 		{"replica.lag.max", "4s", "", "How long a follower may be behind before the leader goes on without it. Keep it below limits.publish_timeout.",
 			span(func(c *Config) *time.Duration { return &c.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
@@ -103,7 +109,7 @@ func keys() []key {
 		{"storage.memory", "256MiB", "", "Maximum memory for all topics with storage=memory. Publishing beyond it fails with STORAGE_FULL.",
 			size(func(c *Config) *int64 { return &c.Storage.Memory }, 1<<20, 1<<40)},
 	}, pluginKeys(), []key{
-		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See clients/FROM-NATS.md.", bridges()},
+		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/bridges.md.", bridges()},
 
 		{"log.level", "info", "", "Minimum level of log messages.", level()},
 		{"log.format", "auto", "", "Log format. auto: console on a terminal, json elsewhere.",
@@ -285,6 +291,37 @@ func size[T int | int64](at func(*Config) *T, lo, hi int64) kind {
 			return fmt.Errorf("%q is not a size from %s", s, bounds)
 		}
 		*at(c) = T(n)
+		return nil
+	})
+}
+
+// onOff also takes true and false, because YAML's writers often mean these.
+func onOff(at func(*Config) *bool) kind {
+	return parsed("on, off", func(c *Config, s string) error {
+		if *at(c) = s == "on" || s == "true"; !*at(c) && s != "off" && s != "false" {
+			return fmt.Errorf("%q is neither on nor off", s)
+		}
+		return nil
+	})
+}
+
+// rate reads cluster.move_rate: 0, or a size that may end with "/s".
+func rate() kind {
+	limit := size(func(c *Config) *int64 { return &c.Cluster.MoveRate }, 1<<10, 1<<40)
+	return parsed("0, or "+limit.bounds, func(c *Config, s string) error {
+		if s == "0" {
+			c.Cluster.MoveRate = 0
+			return nil
+		}
+		return limit.set(c, strings.TrimSuffix(s, "/s"))
+	})
+}
+
+func rack() kind {
+	return parsed("a word of at most 64 characters, or empty", func(c *Config, s string) error {
+		if c.Cluster.Rack = s; len(s) > 64 || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' }) {
+			return fmt.Errorf("%.80q is no word of at most 64 characters", s)
+		}
 		return nil
 	})
 }

@@ -8,6 +8,7 @@ import (
 // reloadable lists the keys that a running server takes over when it is sent HUP. All others need a restart.
 func reloadable() []string {
 	return []string{
+		"cluster.balance", "cluster.replace_after", "cluster.move_rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline",
 		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, "log.level",

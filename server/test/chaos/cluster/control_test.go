@@ -43,6 +43,9 @@ func controls() []control {
 const attemptsMax = 5
 
 func TestControlsReportLoss(t *testing.T) {
+	if harness.Race() {
+		t.Skip("runs without the race detector")
+	}
 	for _, c := range controls() {
 		lost, ran := false, true
 		for attempt := 0; attempt < attemptsMax && ran && !lost; attempt++ {
@@ -157,7 +160,7 @@ func (s *scene) wipeLoneLeader() *proxied.Broker {
 func (s *scene) startWipedLeaderFirst() *proxied.Broker {
 	proxied.Kill(s.Brokers...)
 	s.leader.Wipe()
-	<-time.After(s.Options.Session * 3 / 2) // otherwise a dead broker that is still registered may be elected
+	s.ZooKeepers[0].WaitNoEphemerals() // otherwise a dead broker that is still registered may be elected
 	s.leader.Start()
 	for end := time.Now().Add(3 * s.Options.Session); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
 		if s.history.sendOne(s.leader, 0, "1") == nil { // only a leader acknowledges

@@ -24,7 +24,12 @@ var (
 	soundFlag  = flag.Bool("sound", false, "also run the script of each control without its defect")
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Main(m, "seededbugs")) }
+func TestMain(m *testing.M) {
+	if harness.Race() { // only the controls need other programs
+		os.Exit(harness.Main(m))
+	}
+	os.Exit(harness.Main(m, "seededbugs"))
+}
 
 const (
 	topic      = "load"
@@ -57,27 +62,7 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 		failOn(t, h.check())
 	}()
 	n.run(kinds, *timeFlag)
-
-	w.stopProducers()
-	c.WaitInSync(topic)
-	for p := range partitions {
-		// All records with an unknown outcome are committed or gone once a later one is acknowledged.
-		proxied.Await(t, "a last record is acknowledged", func() error { return h.sendOne(c.Brokers[0], p, "all") })
-		if err := proxied.Retry(func() error { return c.CompareCopies(topic, p) }); err != nil {
-			t.Errorf("the copies have diverged: %v", err)
-		}
-		for _, b := range c.Brokers {
-			h.addPoll(poll{consumer: fmt.Sprint("final-", b.ID), partition: p, records: b.ReadAll(topic, p)})
-		}
-		_, records := c.Brokers[0].Copy(topic, p)
-		h.setFinal(p, records)
-	}
-	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
-	failOn(t, w.jobs.check(t))
-	w.stop()
-	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {
-		t.Error("a part of the workload has recorded nothing")
-	}
+	w.finish(c)
 }
 
 // failOn fails the test with the first examples of each anomaly.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
 )
@@ -44,6 +45,10 @@ func faults() []fault {
 		{"cut leader from followers", func(n *nemesis) { n.CutFromPeers(n.leader); n.hold(0.5, 2.2) }},
 		{"cut one way, leader to follower", func(n *nemesis) { n.CutOneWay(n.leader.ID, n.follower.ID); n.hold(0.5, 2.2) }},
 		{"cut one way, follower to leader", func(n *nemesis) { n.CutOneWay(n.follower.ID, n.leader.ID); n.hold(0.5, 2.2) }},
+		{"false alarm about a leader", func(n *nemesis) { n.alarm(n.leader); n.hold(0.1, 2.2) }},
+		{"false alarm about a follower", func(n *nemesis) { n.alarm(n.follower); n.hold(0.1, 2.2) }},
+		{"false alarm about all", func(n *nemesis) { n.alarm(n.Brokers...); n.hold(0.1, 1.2) }},
+		{"false alarm that the leader does not learn of", (*nemesis).replaceUnnoticed},
 		{"cut a broker from ZooKeeper", func(n *nemesis) { n.Cut(n.either.ID, proxied.ZooKeeper); n.hold(0.7, 2.2) }},
 		{"cut a follower and ZooKeeper's answers", (*nemesis).loseAnswers},
 		{"kill ZooKeeper's leader", func(n *nemesis) { n.killZooKeepers(zookeepertest.Leader(n.t, n.ZooKeepers)) }},
@@ -55,6 +60,7 @@ func faults() []fault {
 		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGKILL) }},
 		{"hang storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGSTOP) }},
 		{"hang metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGSTOP) }},
+		{"move replicas while a broker fails", (*nemesis).moveThereAndBack},
 		{"rolling restart", (*nemesis).restartInTurn},
 		{"remove a log", func(n *nemesis) { n.harmFiles(func(file string) error { return os.RemoveAll(filepath.Dir(file)) }) }},
 		{"remove a segment", func(n *nemesis) { n.harmFiles(os.Remove) }},
@@ -122,13 +128,27 @@ func (n *nemesis) startOneFirst() {
 // pauseServerOnly stops the server's process, while its metadata plugin stays connected to ZooKeeper.
 func (n *nemesis) pauseServerOnly() {
 	pid := n.either.Server.PID()
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 		n.t.Fatal(err)
 	}
 	n.hold(0.7, 3)
 	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 		n.t.Fatal(err)
 	}
+}
+
+// alarm makes running brokers look dead to all others.
+func (n *nemesis) alarm(victims ...*proxied.Broker) {
+	for _, b := range victims {
+		n.Refuse(b.ID, 1, 2, 3)
+	}
+}
+
+// replaceUnnoticed replaces a leader that has a valid lease and connected clients.
+func (n *nemesis) replaceUnnoticed() {
+	n.Cut(n.leader.ID, proxied.ZooKeeper)
+	n.alarm(n.leader)
+	n.hold(0.2, 1.2)
 }
 
 // loseAnswers makes the leader change the ISR while it gets no answer from ZooKeeper.

@@ -242,3 +242,28 @@ func (w *workload) consumeInGroup(ctx context.Context, c *trunkline.GroupConsume
 		}
 	})
 }
+
+// finish ends the workload, and records what the cluster has in the end.
+func (w *workload) finish(c *proxied.Cluster) {
+	t, h := w.t, w.history
+	w.stopProducers()
+	all := c.WaitInSync(topic)
+	for p := range partitions {
+		// All records with an unknown outcome are committed or gone once a later one is acknowledged.
+		proxied.Await(t, "a last record is acknowledged", func() error { return h.sendOne(c.Brokers[0], p, "all") })
+		if err := proxied.Retry(func() error { return c.CompareCopies(topic, p) }); err != nil {
+			t.Errorf("the copies have diverged: %v", err)
+		}
+		for _, b := range c.Brokers {
+			h.addPoll(poll{consumer: fmt.Sprint("final-", b.ID), partition: p, records: b.ReadAll(topic, p)})
+		}
+		_, records := c.Broker(all[p].Leader).Copy(topic, p)
+		h.setFinal(p, records)
+	}
+	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
+	failOn(t, w.jobs.check(t))
+	w.stop()
+	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {
+		t.Error("a part of the workload has recorded nothing")
+	}
+}

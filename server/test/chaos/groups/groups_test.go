@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -146,7 +147,7 @@ func (r *run) disturb() string {
 	}
 	switch r.rng.IntN(3) {
 	case 0:
-		_ = p.cmd.Process.Signal(syscall.SIGSTOP)
+		_ = testenv.Signal(p.cmd.Process.Pid, syscall.SIGSTOP)
 		p.stopped = true
 		return "stop"
 	case 1:

@@ -48,7 +48,7 @@ func (l *lockedBuffer) String() string {
 }
 
 // BrokerPatience is how long a broker may take to start, to stop and to answer.
-const BrokerPatience = 40 * time.Second
+const BrokerPatience = 3 * time.Minute
 
 // NewBroker formats a fresh data directory; Start starts it. The last one of a setting counts.
 func NewBroker(t testing.TB, j *Java, settings ...string) *Broker {

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -26,7 +27,7 @@ const (
 	// downloadPatience bounds the first run on a machine; 56 MB come then.
 	downloadPatience = 4 * time.Minute
 	// Patience bounds a run of one of Kafka's tools.
-	Patience = time.Minute
+	Patience = 3 * time.Minute
 )
 
 // project is the Maven project with Kafka's jars.
@@ -52,10 +53,8 @@ var serverOptions = []string{"-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX
 // Find finds Java and Kafka's jars, and gets these where they are not in the cache.
 func Find(t testing.TB) *Java {
 	t.Helper()
-	program, err := exec.LookPath("java")
-	if err != nil {
-		harness.Missing(t, "java is not installed; make test installs it")
-	}
+	testenv.Long(t, "needs Kafka")
+	program := testenv.Program(t, "java")
 	jars, err := fetchJars(t)
 	if err != nil {
 		harness.Missing(t, "Kafka %s is not there: %v", Version, err)
@@ -89,7 +88,7 @@ func fetchJars(t testing.TB) (string, error) {
 	}
 	maven, err := exec.LookPath("mvn")
 	if err != nil {
-		return "", errors.New("mvn is not installed; make test installs it")
+		return "", errors.New("mvn is not installed; make test-tools installs it")
 	}
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err

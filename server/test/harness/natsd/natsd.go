@@ -6,14 +6,13 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -24,36 +23,6 @@ const (
 	userEnv   = "TRUNKLINE_TEST_NATSD_USER"
 	configEnv = "TRUNKLINE_TEST_NATSD_CONFIG"
 )
-
-// init turns this process into a NATS server if Start has started it. So a test package needs only this import.
-func init() {
-	if dir := os.Getenv(dirEnv); dir != "" {
-		serve(dir)
-	}
-}
-
-func serve(dir string) {
-	port, err := strconv.Atoi(os.Getenv(portEnv))
-	if err != nil {
-		panic(err)
-	}
-	o := &server.Options{Host: "127.0.0.1", Port: port, JetStream: true, StoreDir: dir, NoLog: true}
-	if config := os.Getenv(configEnv); config != "" {
-		if err := o.ProcessConfigString(config); err != nil {
-			panic(err)
-		}
-	}
-	if user := os.Getenv(userEnv); user != "" {
-		o.Username, o.Password = user, user
-	}
-	s, err := server.NewServer(o)
-	if err != nil {
-		panic(err)
-	}
-	s.Start()
-	s.WaitForShutdown()
-	os.Exit(0)
-}
 
 // Server is a NATS server, which can be started again on its data and port.
 type Server struct {
@@ -75,15 +44,10 @@ func Start(t testing.TB) *Server {
 // StartWith works like Start, with the text of a configuration file.
 func StartWith(t testing.TB, config string) *Server {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &Server{URL: "nats://" + l.Addr().String(), dir: t.TempDir(), t: t}
-	_, s.port, _ = net.SplitHostPort(l.Addr().String()) // cannot fail: it is a listener's
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testenv.Long(t, "needs nats-server")
+	address := testenv.ReserveAddress(t)
+	s := &Server{URL: "nats://" + address, dir: t.TempDir(), t: t}
+	_, s.port, _ = net.SplitHostPort(address) // cannot fail
 	s.Configure(config)
 	t.Cleanup(s.Kill)
 	return s
@@ -102,7 +66,7 @@ func (s *Server) Configure(config string) {
 // Restart starts the server again.
 func (s *Server) Restart() {
 	s.t.Helper()
-	s.cmd = exec.Command("/proc/self/exe")
+	s.cmd = exec.Command("/proc/self/exe", "-test.run=^$") // with the build tag short, it must not run the tests again
 	s.cmd.Env = append(os.Environ(), dirEnv+"="+s.dir, portEnv+"="+s.port, userEnv+"="+s.User, configEnv+"="+s.config)
 	s.cmd.Stderr = os.Stderr
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

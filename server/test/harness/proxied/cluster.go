@@ -8,7 +8,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -39,9 +38,10 @@ type Options struct {
 type Cluster struct {
 	*Network
 	Options    Options   // with the defaults filled in
-	Brokers    []*Broker // with the ids 1, 2 and 3
+	Brokers    []*Broker // at first those with the ids 1, 2 and 3
 	ZooKeepers []*zookeepertest.Server
 	t          testing.TB
+	ever       []*Broker // with the retired ones
 }
 
 // Broker is one broker. It keeps its id and its addresses across restarts.
@@ -68,9 +68,8 @@ func Start(t testing.TB, o Options) *Cluster {
 	}
 	c.Network = newNetwork(t)
 	t.Cleanup(c.keepLogs)
-	for id := 1; id <= 3; id++ {
-		c.Brokers = append(c.Brokers, c.newBroker(id))
-		c.Broker(id).Start()
+	for range 3 {
+		c.Add()
 	}
 	c.WaitConnected()
 	return c
@@ -79,7 +78,7 @@ func Start(t testing.TB, o Options) *Cluster {
 func (c *Cluster) newBroker(id int) *Broker {
 	t, o := c.t, c.Options
 	b := &Broker{ID: id, t: t}
-	root, listen := t.TempDir(), stableAddress(t)
+	root, listen := t.TempDir(), harness.FreeAddress(t)
 	if o.DiskBytes > 0 {
 		b.Disk = harness.NewDiskOfSize(t, "ext4", o.DiskBytes)
 		root = b.Disk.At
@@ -105,17 +104,6 @@ func (c *Cluster) newBroker(id int) *Broker {
 	return b
 }
 
-// stableAddress returns a free address whose port is below those that the kernel assigns. So no other socket gets the
-// port while its broker is down.
-func stableAddress(t testing.TB) (address string) {
-	harness.Eventually(t, "a port is free", func() bool {
-		address = fmt.Sprintf("127.0.0.1:%d", 12000+rand.IntN(20000))
-		l, err := net.Listen("tcp", address)
-		return err == nil && l.Close() == nil
-	})
-	return address
-}
-
 func (c *Cluster) keepLogs() {
 	if !c.t.Failed() {
 		return
@@ -125,7 +113,7 @@ func (c *Cluster) keepLogs() {
 		c.t.Error(err)
 		return
 	}
-	for _, b := range c.Brokers {
+	for _, b := range c.ever {
 		log, path := b.Server.Stderr(), filepath.Join(dir, fmt.Sprintf("broker-%d.log", b.ID))
 		if err := os.WriteFile(path, []byte(log), 0o600); err != nil {
 			c.t.Error(err)
@@ -137,9 +125,28 @@ func (c *Cluster) keepLogs() {
 }
 
 // Broker returns the broker with an id.
-func (c *Cluster) Broker(id int) *Broker { return c.Brokers[id-1] }
+func (c *Cluster) Broker(id int) *Broker {
+	return c.Brokers[slices.IndexFunc(c.Brokers, func(b *Broker) bool { return b.ID == id })]
+}
 
-// Others returns the two other brokers.
+// Add starts a broker with the next id.
+func (c *Cluster) Add() *Broker {
+	b := c.newBroker(len(c.ever) + 1)
+	c.Brokers, c.ever = append(slices.Clip(c.Brokers), b), append(c.ever, b)
+	b.Start()
+	return b
+}
+
+// Retire takes a broker out of Brokers. If it still runs, Retire waits for its end.
+func (c *Cluster) Retire(b *Broker) {
+	if c.Brokers = c.Others(b); b.running.Load() {
+		b.Server.Wait()
+		b.running.Store(false)
+		b.Server.Kill() // checks the log for panics
+	}
+}
+
+// Others returns the other brokers.
 func (c *Cluster) Others(b *Broker) []*Broker {
 	return slices.DeleteFunc(slices.Clone(c.Brokers), func(one *Broker) bool { return one == b })
 }

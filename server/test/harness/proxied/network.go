@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 )
@@ -26,6 +27,7 @@ type Network struct {
 	mu        sync.Mutex
 	changed   *sync.Cond // signalled when a cut or a link ends
 	cuts      map[direction]bool
+	refusing  map[int]bool         // brokers
 	triggers  map[direction][]byte // see CutAnswersAfter
 	links     map[*link]bool
 	listeners []net.Listener
@@ -39,7 +41,7 @@ type link struct {
 }
 
 func newNetwork(t testing.TB) *Network {
-	n := &Network{cuts: map[direction]bool{}, triggers: map[direction][]byte{}, links: map[*link]bool{}}
+	n := &Network{cuts: map[direction]bool{}, refusing: map[int]bool{}, triggers: map[direction][]byte{}, links: map[*link]bool{}}
 	n.changed = sync.NewCond(&n.mu)
 	t.Cleanup(n.close)
 	return n
@@ -67,6 +69,15 @@ func (n *Network) CutAnswersAfter(from, to int, marker string) {
 	n.triggers[direction{from, to}] = []byte(marker)
 }
 
+// Refuse closes new connections to a broker, as if it had died. It also closes those that some other brokers have made
+// to it. All other connections stay, including the broker's own.
+func (n *Network) Refuse(broker int, others ...int) {
+	n.mu.Lock()
+	n.refusing[broker] = true
+	n.mu.Unlock()
+	n.drop(func(l *link) bool { return l.target == broker && slices.Contains(others, l.dialer) })
+}
+
 // IsCut reports whether a direction is cut.
 func (n *Network) IsCut(from, to int) bool {
 	n.mu.Lock()
@@ -74,11 +85,12 @@ func (n *Network) IsCut(from, to int) bool {
 	return n.cuts[direction{from, to}]
 }
 
-// Heal ends all cuts. The bytes that were held back arrive late.
+// Heal ends all cuts and refusals. The bytes that were held back arrive late.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cuts)
+	clear(n.refusing)
 	n.changed.Broadcast()
 }
 
@@ -143,7 +155,7 @@ func (n *Network) serve(l *link) {
 	defer end()
 	n.mu.Lock()
 	n.links[l] = true
-	closed := n.closed
+	closed := n.closed || n.refusing[l.target]
 	n.mu.Unlock()
 	if closed {
 		return

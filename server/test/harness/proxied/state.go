@@ -45,7 +45,7 @@ func (c *Cluster) WaitConnected() (controller *Broker) {
 			if err := b.Query("CLUSTER INFO", &info); err != nil {
 				return err
 			}
-			if info.Controller < 1 || info.MetadataError != "" || !slices.Equal(info.Brokers, slices.Repeat([]member{{"running"}}, 3)) {
+			if !slices.ContainsFunc(c.Brokers, func(b *Broker) bool { return b.ID == info.Controller }) || info.MetadataError != "" || !slices.Equal(info.Brokers, slices.Repeat([]member{{"running"}}, len(c.Brokers))) {
 				return fmt.Errorf("%+v", info)
 			}
 			controller = c.Broker(info.Controller)
@@ -177,12 +177,19 @@ func (b *Broker) Copy(topic string, partition int) (batches []byte, records []Re
 	return batches, records
 }
 
-// CompareCopies returns an error unless all brokers have the same batches of a partition, byte for byte.
+// CompareCopies returns an error unless all replicas have the same batches of a partition, byte for byte, and the other
+// brokers have none.
 func (c *Cluster) CompareCopies(topic string, partition int) error {
-	first, _ := c.Brokers[0].Copy(topic, partition)
-	for _, b := range c.Brokers[1:] {
-		if other, _ := b.Copy(topic, partition); !bytes.Equal(first, other) {
-			return fmt.Errorf("%s/%d differs between broker 1 (%d bytes) and broker %d (%d bytes)", topic, partition, len(first), b.ID, len(other))
+	all, err := c.Brokers[0].Partitions(topic)
+	if err != nil {
+		return err
+	}
+	replicas := all[partition].Replicas
+	first, _ := c.Broker(replicas[0]).Copy(topic, partition)
+	for _, b := range c.Brokers {
+		other, _ := b.Copy(topic, partition)
+		if isReplica := slices.Contains(replicas, b.ID); isReplica && !bytes.Equal(first, other) || !isReplica && len(other) > 0 {
+			return fmt.Errorf("%s/%d has the replicas %v; the first has %d bytes, and broker %d has %d", topic, partition, replicas, len(first), b.ID, len(other))
 		}
 	}
 	return nil

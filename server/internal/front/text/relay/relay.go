@@ -2,8 +2,8 @@
 // is a client like others: it sends the commands as the client wrote them, and the client gets the answers and records
 // unchanged.
 //
-// Each client that uses groups has a Relay of its own. So a client that reads slowly delays no other, and its records
-// wait in the log.
+// Each client that uses groups has a Relay of its own for each home of these. So a client that reads slowly delays no
+// other, its records wait in the log, and a change of one coordinator does not end its memberships at others.
 //
 // A Relay sends the JSON of the client's CONNECT once, before all commands. It is the place for the client's user,
 // which does not exist yet.
@@ -59,6 +59,7 @@ const (
 
 // Target is the broker that runs the groups.
 type Target struct {
+	Broker  int32
 	Address string
 	Moved   <-chan struct{} // closed when the broker has lost that role; a paused broker does not end its connections
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -67,9 +68,9 @@ func accepting(text string) func(string) string {
 // owner is a client that is a program.
 type owner struct{}
 
-func (owner) Connect() []byte            { return []byte("{}") }
-func (owner) FlushAcks(context.Context)  {}
-func (owner) Ping(func(int64)) (ok bool) { return false }
+func (owner) Connect() []byte                  { return []byte("{}") }
+func (owner) FlushAcks(context.Context, int32) {}
+func (owner) Ping(func(int64)) (ok bool)       { return false }
 
 // client is a session whose output arrives at out.
 type client struct {
@@ -118,16 +119,11 @@ func TestCommandIsPassedOn(t *testing.T) {
 
 func TestFailedCommandNamesTheReason(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = l.Close() // nothing listens there
 	const away = "STORAGE_UNAVAILABLE the broker that runs the consumer groups cannot be reached: "
 	for _, test := range []struct {
 		name, address, want string
 	}{
-		{"nothing listens", l.Addr().String(), "connection refused"},
+		{"nothing listens", testenv.ReserveAddress(t), "connection refused"},
 		{"connection is refused", listen(t, func(string) string { return "-ERR LIMIT_EXCEEDED 'too many connections'\r\n" }), "it refuses the connection: -ERR LIMIT_EXCEEDED ’too many connections’"},
 		{"no answer to CONNECT", listen(t, func(string) string { return "PING\r\n" }), "it does not answer"},
 		{"connection ends", listen(t, accepting("")), "the connection was closed"},
@@ -262,7 +258,7 @@ func TestCommitHasAnUnknownOutcomeWhenTheRoleMoves(t *testing.T) {
 		}
 		return accepting("PONG\r\n")(command) // no answer, as from a paused broker
 	})
-	err := newClient(t).Do(t.Context(), Target{at, moved}, &line.Command{Verb: line.Commit})
+	err := newClient(t).Do(t.Context(), Target{Address: at, Moved: moved}, &line.Command{Verb: line.Commit})
 	if err == nil || err.Code != errcode.StorageUnknown || !strings.HasSuffix(err.What, "it has lost this role") {
 		t.Errorf("got %v", err)
 	}

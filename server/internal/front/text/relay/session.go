@@ -23,11 +23,11 @@ type Owner interface {
 	// Ping sends the client a PING, and calls queued with its number while the outbox is locked. It returns false if
 	// the client answers none, because it is a person.
 	Ping(queued func(number int64)) bool
-	// FlushAcks waits until the client's acknowledgements have arrived. They use another connection than the Relay.
-	FlushAcks(ctx context.Context)
+	// FlushAcks waits until the client's acknowledgements have arrived at a broker. They do not use the Relay.
+	FlushAcks(ctx context.Context, broker int32)
 }
 
-// Session is what a client has at the broker that runs the groups. It connects when it is first used.
+// Session is what a client has at the broker that runs the groups of one home. It connects when it is first used.
 type Session struct {
 	Box   *outbox.Outbox
 	Stop  <-chan struct{} // closed when the client's connection ends
@@ -256,7 +256,7 @@ const lastAnswerTime = 2 * time.Second
 func (s *Session) askLast(r *Relay, command string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), lastAnswerTime)
 	defer cancel()
-	s.Owner.FlushAcks(ctx)
+	s.Owner.FlushAcks(ctx, r.to.Broker)
 	done := make(chan bool, 1)
 	r.Ask([]byte(command+"\r\n"), func(frame []byte, err error) { done <- err == nil && frame[0] == '+' })
 	select {

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
@@ -50,7 +51,7 @@ type traffic struct {
 	OutBytes int64 `json:"out_bytes"`
 }
 
-func trafficOf(t conn.Traffic) traffic {
+func trafficOf(t text.Traffic) traffic {
 	return traffic{InMsgs: t.MessagesIn, OutMsgs: t.MessagesOut, InBytes: t.ContentIn, OutBytes: t.ContentOut}
 }
 
@@ -92,11 +93,11 @@ type subsz struct {
 // connzLimit is the number of connections on a page, unless limit names another one.
 const connzLimit = 1024
 
-// Varz answers /varz.
-func (s Source) Varz(w http.ResponseWriter, _ *http.Request) {
+// varz answers /varz.
+func (s Source) varz(w http.ResponseWriter, _ *http.Request) {
 	stats, now := s.Clients.Stats(), time.Now()
 	v := varz{
-		ServerID: s.Identity.ServerID, ServerName: s.Identity.Name, Version: conn.NATSLevel, Go: runtime.Version(), Start: s.Start, Now: now,
+		ServerID: s.Identity.ServerID, ServerName: s.Identity.Name, Version: answer.NATSLevel, Go: runtime.Version(), Start: s.Start, Now: now,
 		Uptime: uptime(now.Sub(s.Start)), Cores: runtime.NumCPU(), Connections: len(stats.Open), TotalConnections: stats.Total,
 		SlowConsumers: stats.SlowConsumers, traffic: trafficOf(stats.Sum),
 	}
@@ -109,11 +110,11 @@ func (s Source) Varz(w http.ResponseWriter, _ *http.Request) {
 		busy := time.Duration(used.Utime.Nano() + used.Stime.Nano())
 		v.CPU, v.Mem = 100*busy.Seconds()/max(now.Sub(s.Start).Seconds(), 1), host.ResidentBytes(os.Getpid())
 	}
-	answer(w, v)
+	sendJSON(w, v)
 }
 
-// Connz answers /connz?sort=KEY&limit=N&offset=N.
-func (s Source) Connz(w http.ResponseWriter, r *http.Request) {
+// connz answers /connz?sort=KEY&limit=N&offset=N.
+func (s Source) connz(w http.ResponseWriter, r *http.Request) {
 	stats, now := s.Clients.Stats(), time.Now()
 	page := connz{ServerID: s.Identity.ServerID, Now: now, Total: len(stats.Open), Limit: connzLimit, Connections: []connInfo{}}
 	if n, err := strconv.Atoi(r.FormValue("limit")); err == nil && n > 0 {
@@ -127,7 +128,7 @@ func (s Source) Connz(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "sort by cid, subs, pending, msgs_to, msgs_from, bytes_to, bytes_from, start, last, idle or uptime", http.StatusBadRequest)
 		return
 	}
-	slices.SortFunc(stats.Open, func(a, b conn.ConnStats) int { return cmp.Or(order(a, b), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(stats.Open, func(a, b text.ConnStats) int { return cmp.Or(order(a, b), cmp.Compare(a.ID, b.ID)) })
 	open := stats.Open[min(page.Offset, len(stats.Open)):]
 	for _, c := range open[:min(page.Limit, len(open))] {
 		ip, port := splitAddress(c.Address)
@@ -138,35 +139,35 @@ func (s Source) Connz(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 	page.NumConnections = len(page.Connections)
-	answer(w, page)
+	sendJSON(w, page)
 }
 
 // connOrders are the values of sort; the largest come first, except for ids and times.
-var connOrders = map[string]func(a, b conn.ConnStats) int{
-	"cid":        func(a, b conn.ConnStats) int { return cmp.Compare(a.ID, b.ID) },
-	"subs":       func(a, b conn.ConnStats) int { return b.Subscriptions - a.Subscriptions },
-	"pending":    func(a, b conn.ConnStats) int { return b.Pending - a.Pending },
-	"msgs_to":    func(a, b conn.ConnStats) int { return cmp.Compare(b.MessagesOut, a.MessagesOut) },
-	"msgs_from":  func(a, b conn.ConnStats) int { return cmp.Compare(b.MessagesIn, a.MessagesIn) },
-	"bytes_to":   func(a, b conn.ConnStats) int { return cmp.Compare(b.ContentOut, a.ContentOut) },
-	"bytes_from": func(a, b conn.ConnStats) int { return cmp.Compare(b.ContentIn, a.ContentIn) },
-	"start":      func(a, b conn.ConnStats) int { return a.Start.Compare(b.Start) },
-	"uptime":     func(a, b conn.ConnStats) int { return a.Start.Compare(b.Start) },
-	"last":       func(a, b conn.ConnStats) int { return b.LastActive.Compare(a.LastActive) },
-	"idle":       func(a, b conn.ConnStats) int { return a.LastActive.Compare(b.LastActive) },
+var connOrders = map[string]func(a, b text.ConnStats) int{
+	"cid":        func(a, b text.ConnStats) int { return cmp.Compare(a.ID, b.ID) },
+	"subs":       func(a, b text.ConnStats) int { return b.Subscriptions - a.Subscriptions },
+	"pending":    func(a, b text.ConnStats) int { return b.Pending - a.Pending },
+	"msgs_to":    func(a, b text.ConnStats) int { return cmp.Compare(b.MessagesOut, a.MessagesOut) },
+	"msgs_from":  func(a, b text.ConnStats) int { return cmp.Compare(b.MessagesIn, a.MessagesIn) },
+	"bytes_to":   func(a, b text.ConnStats) int { return cmp.Compare(b.ContentOut, a.ContentOut) },
+	"bytes_from": func(a, b text.ConnStats) int { return cmp.Compare(b.ContentIn, a.ContentIn) },
+	"start":      func(a, b text.ConnStats) int { return a.Start.Compare(b.Start) },
+	"uptime":     func(a, b text.ConnStats) int { return a.Start.Compare(b.Start) },
+	"last":       func(a, b text.ConnStats) int { return b.LastActive.Compare(a.LastActive) },
+	"idle":       func(a, b text.ConnStats) int { return a.LastActive.Compare(b.LastActive) },
 }
 
-// Subsz answers /subsz.
-func (s Source) Subsz(w http.ResponseWriter, _ *http.Request) {
+// subsz answers /subsz.
+func (s Source) subsz(w http.ResponseWriter, _ *http.Request) {
 	page := subsz{ServerID: s.Identity.ServerID, Now: time.Now()}
 	for _, c := range s.Clients.Stats().Open {
 		page.NumSubscriptions += c.Subscriptions
 	}
-	answer(w, page)
+	sendJSON(w, page)
 }
 
-// Jsz answers /jsz. As on a NATS server, accounts, streams, consumers and config ask for more details.
-func (s Source) Jsz(w http.ResponseWriter, r *http.Request) {
+// jsz answers /jsz. As on a NATS server, accounts, streams, consumers and config ask for more details.
+func (s Source) jsz(w http.ResponseWriter, r *http.Request) {
 	asks := func(name string) bool { yes, _ := strconv.ParseBool(r.FormValue(name)); return yes }
 	details := jsapi.NoDetails
 	for level, name := range map[jsapi.Details]string{jsapi.AccountDetails: "accounts", jsapi.StreamDetails: "streams", jsapi.ConsumerDetails: "consumers"} {
@@ -176,31 +177,26 @@ func (s Source) Jsz(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTime)
 	defer cancel()
-	streams := s.Clients.JetStream()
-	if streams == nil {
-		http.Error(w, "the server is starting", http.StatusServiceUnavailable)
-		return
-	}
-	page, err := streams.Overview(ctx, details, asks("config"))
+	page, err := s.JetStream.Overview(ctx, s.Service.NewClient("", nil), details, asks("config"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	page.ServerID = s.Identity.ServerID
-	answer(w, page)
+	sendJSON(w, page)
 }
 
-// Healthz answers /healthz, in the same cases as /readyz.
-func (s Source) Healthz(w http.ResponseWriter, _ *http.Request) {
-	if err := s.Broker.Ready(); err != nil {
+// healthz answers /healthz, in the same cases as /readyz.
+func (s Source) healthz(w http.ResponseWriter, _ *http.Request) {
+	if err := s.Service.Ready(); err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
-		answer(w, map[string]string{"status": "unavailable", "error": err.Error()})
+		sendJSON(w, map[string]string{"status": "unavailable", "error": err.Error()})
 		return
 	}
-	answer(w, map[string]string{"status": "ok"})
+	sendJSON(w, map[string]string{"status": "ok"})
 }
 
-func answer(w http.ResponseWriter, page any) {
+func sendJSON(w http.ResponseWriter, page any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(page) // the client has gone
 }

@@ -1,7 +1,3 @@
-// Package monitor shows the state of the server over HTTP: /metrics for Prometheus, and the pages of NATS servers that
-// monitoring tools read.
-//
-// Values are read when a page is requested. Only the duration of writes is recorded while the server works.
 package monitor
 
 import (
@@ -17,27 +13,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/admin"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
-	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
-
-// Source is what the pages show.
-type Source struct {
-	Broker   *broker.Broker
-	Clients  *conn.Server
-	Groups   *groups.Role
-	Identity conn.Identity
-	Address  string // HOST:PORT for clients
-	Start    time.Time
-	Writes   *Writes
-	Bridges  func(context.Context) []bridge.Status // nil: there are none
-	Logger   *slog.Logger
-}
 
 // Writes records the groups of records that are written. It is safe for concurrent use.
 type Writes struct {
@@ -107,6 +87,7 @@ var (
 	metadataUp      = desc("metadata_up", "1 if topics can be created and changed. Only in a cluster.")
 	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
 	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
+	moving          = desc("moving_partitions", "Partitions of the cluster whose replicas move to other brokers. Only in a cluster.")
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
@@ -128,7 +109,10 @@ var (
 )
 
 // collector reads all values that are not recorded.
-type collector struct{ Source }
+type collector struct {
+	Source
+	client *service.Client
+}
 
 // Describe implements prometheus.Collector. It describes nothing, because the groups and plugins change.
 func (collector) Describe(chan<- *prometheus.Desc) {}
@@ -142,7 +126,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), validLabels(labels)...)
 	}
 	gauge(buildInfo, 1, c.Identity.Version)
-	gauge(up, number(c.Broker.Ready() == nil))
+	gauge(up, number(c.Service.Ready() == nil))
 
 	s := c.Clients.Stats()
 	subs, pending := 0, 0
@@ -160,26 +144,30 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	counter(messagesOut, s.Sum.MessagesOut)
 	counter(bytesOut, s.Sum.BytesOut)
 
-	all := c.Broker.Topics()
-	gauge(topics, float64(len(all)))
-	states, stored := c.countPartitions(all)
-	for state, n := range states {
+	// guard has authorised the page, so the service refuses none of these calls.
+	status, _ := c.client.Status()
+	gauge(topics, float64(status.Topics))
+	for state, n := range status.Partitions {
 		gauge(partitions, float64(n), state)
 	}
-	gauge(storedBytes, float64(stored))
-	c.collectProblems(gauge)
-	if c.Broker.InCluster() {
-		now := c.Clients.ClusterInfo(context.Background()) // it has a time limit of its own
+	gauge(storedBytes, float64(status.StoredBytes))
+	for kind, n := range status.Problems {
+		gauge(problems, float64(n), kind)
+	}
+	if status.InCluster {
+		now, _ := c.client.ClusterInfo(context.Background(), "", 0) // it has a time limit of its own
 		gauge(metadataUp, number(now.MetadataError == ""))
 		gauge(underReplicated, float64(now.Counts.UnderReplicated))
 		gauge(belowMinInSync, float64(now.Counts.BelowMinInSync))
 		gauge(damaged, float64(now.Counts.Damaged))
+		gauge(moving, float64(now.Moving))
 		gauge(leaderless, float64(now.Counts.Leaderless))
 		for _, b := range now.Brokers {
-			gauge(brokerUp, number(b.State == admin.StateRunning), strconv.Itoa(b.ID))
+			gauge(brokerUp, number(b.State == answer.StateRunning), strconv.Itoa(b.ID))
 		}
 	}
-	for _, p := range c.Broker.Plugins() {
+	plugins, _ := c.client.Plugins()
+	for _, p := range plugins.Plugins {
 		if p.State == host.StateStopped && p.LastError == "" {
 			continue // it was never needed
 		}
@@ -187,10 +175,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		counter(pluginRestarts, int64(p.Restarts), p.Kind, p.Name)
 	}
 	c.collectGroups(gauge, counter)
-	if c.Bridges == nil {
-		return
-	}
-	for _, b := range c.Bridges(context.Background()) { // it has a time limit of its own
+	bridges, _ := c.client.Bridges(context.Background()) // it has a time limit of its own
+	for _, b := range bridges.Bridges {
 		for _, f := range b.Flows {
 			labels := []string{b.Name, f.Direction, f.From, f.To}
 			if f.State != bridge.StateStandby {
@@ -222,11 +208,7 @@ func validLabels(labels []string) []string {
 func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
 	ctx, cancel := context.WithTimeout(context.Background(), groupsTime)
 	defer cancel()
-	all := c.Groups.Current()
-	if c.Broker.InCluster() && !all.Runs() {
-		return // another broker has them
-	}
-	list, err := all.List(ctx)
+	list, err := c.client.OwnGroups(ctx)
 	if err != nil {
 		c.Logger.Warn("metrics of consumer groups are missing", "err", err)
 		return
@@ -238,7 +220,7 @@ func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string
 		counter(groupSkipped, g.Skipped, g.Name)
 		seconds := 0.0
 		if g.Lag > 0 {
-			lag, err := all.Lag(ctx, g.Name)
+			lag, err := c.client.Lag(ctx, g.Name)
 			if err != nil || ctx.Err() != nil {
 				continue // unknown, which is not 0
 			}
@@ -248,42 +230,8 @@ func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string
 	}
 }
 
-func (c collector) collectProblems(gauge func(d *prometheus.Desc, v float64, labels ...string)) {
-	counts := make(map[string]int)
-	for _, p := range c.Broker.Health().Problems {
-		counts[p.Kind] += p.Count
-	}
-	for _, kind := range broker.ProblemKinds() {
-		gauge(problems, float64(counts[kind]), kind)
-	}
-}
-
 // groupsTime limits how long a page waits for the consumer groups, less than the time limit of a request.
 const groupsTime = 3 * time.Second
-
-// countPartitions counts the partitions that this broker leads.
-func (c collector) countPartitions(all []*broker.Topic) (states map[string]int, bytes int64) {
-	states = map[string]int{"online": 0, "offline": 0, "opening": 0}
-	self := c.Broker.ID()
-	for _, t := range all {
-		for id := range partition.ID(t.Meta.Partitions) {
-			if leader, ok := t.Leader(int(id)); ok && leader != self {
-				continue
-			}
-			p, err := t.Open(id)
-			switch {
-			case err != nil, p != nil && p.Down() != nil:
-				states["offline"]++
-			case p == nil:
-				states["opening"]++
-			default:
-				states["online"]++
-				bytes += p.Log().Stats().Bytes
-			}
-		}
-	}
-	return states, bytes
-}
 
 func number(yes bool) float64 {
 	if yes {
@@ -292,10 +240,10 @@ func number(yes bool) float64 {
 	return 0
 }
 
-// Metrics returns the page for Prometheus.
-func (s Source) Metrics() http.Handler {
+// metrics returns the page for Prometheus.
+func (s Source) metrics() http.Handler {
 	r := prometheus.NewRegistry()
-	r.MustRegister(collector{s}, s.Writes.seconds, s.Writes.syncs, s.Writes.bytes, s.Writes.records, s.Writes.failed,
+	r.MustRegister(collector{s, s.Service.NewClient("", nil)}, s.Writes.seconds, s.Writes.syncs, s.Writes.bytes, s.Writes.records, s.Writes.failed,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{PidFn: func() (int, error) { return os.Getpid(), nil }}))
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn)})
 }

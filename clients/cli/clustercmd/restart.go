@@ -1,0 +1,66 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+const restartHelp = `Say whether a broker may stop now: every partition that it has must keep min.insync copies in sync without it, and
+the metadata store must work. The exit code is 0 if it may, and 1 if not.
+
+A partition with as many replicas as min.insync never has a copy to spare. --wait does not wait for it, and
+--allow-offline accepts that it refuses publishes during the stop. /restartz on the broker's HTTP port answers the same
+question.`
+
+func (s *Shell) restartCommand() *cobra.Command {
+	var of subject
+	var wait, allowOffline bool
+	cmd := &cobra.Command{
+		Use: "restart-check ID", Short: "Say whether a broker may stop now", Long: restartHelp,
+		Example: "  trunkline cluster restart-check 2\n  trunkline cluster restart-check 2 --wait && systemctl restart trunkline",
+	}
+	s.takeSubject(cmd, &of)
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until it may")
+	cmd.Flags().BoolVar(&allowOffline, "allow-offline", false, "accept that partitions without a copy to spare refuse publishes")
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		check, err := c.CheckRestart(ctx, of.broker, allowOffline)
+		if err == nil && wait && !check.Safe && !check.Lasting {
+			s.Note("waiting, because %s", check.Reason)
+			err = s.watch(ctx, c, func(c *trunkline.Client) (_ bool, err error) {
+				check, err = c.CheckRestart(ctx, of.broker, allowOffline)
+				return err == nil && (check.Safe || check.Lasting), err
+			})
+		}
+		if err != nil {
+			return err
+		}
+		return s.printRestartCheck(check)
+	})
+	return cmd
+}
+
+// printRestartCheck returns an error if the broker must not stop.
+func (s *Shell) printRestartCheck(check *trunkline.RestartCheck) (err error) {
+	var b strings.Builder
+	if describeObstacles(&b, "PARTITION", check.Partitions, check.Count); check.Safe {
+		fmt.Fprintf(&b, "broker %d may stop now\n", check.Broker)
+	}
+	if *s.JSON {
+		err = s.PrintJSON(check)
+	} else {
+		_, err = fmt.Fprint(s.Out, b.String())
+	}
+	if err != nil || check.Safe {
+		return err
+	}
+	fix := "--wait waits until it may"
+	if check.Lasting {
+		fix = "add replicas, or accept that with --allow-offline"
+	}
+	return fmt.Errorf("broker %d must not stop now: %s; %s", check.Broker, check.Reason, fix)
+}

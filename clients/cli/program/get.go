@@ -1,0 +1,107 @@
+package program
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+)
+
+func (a *app) getCommand() *cobra.Command {
+	var f readFlags
+	cmd := &cobra.Command{
+		Use:   "get ADDRESS… [-c N] [--until POSITION] [--format PATTERN]",
+		Short: "Print existing records",
+		Long: "Print up to N records of ADDRESS, topic[/partition][@position], one per line. Without a position it begins with\n" +
+			"the earliest. Standard error has the positions for the next get. A subject that a topic records can be read like a\n" +
+			"topic: sensors.attic@-1 is its newest record, and 'sensors.*' are several subjects.\n" +
+			"\n" +
+			"" + formatHelp + "\n\n" + untilHelp +
+			"All these records are printed unless -c is given.",
+		Args: argCount(1, addressesMax), ValidArgsFunction: a.completeSources,
+	}
+	f.declare(cmd, 10, "print up to `N` records")
+	var all []address.Address
+	var p *printer
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
+		if p, err = f.printer(a, cmd); err != nil {
+			return err
+		}
+		p.left, p.bounded = f.count, p.end == nil || cmd.Flags().Changed("count")
+		all, err = checkAddresses(args, checkStored)
+		p.names = namesIn(all)
+		return err
+	}
+	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		if p.end != nil {
+			return p.finish(p.getToTheEnd(ctx, c, all), true)
+		}
+		next, err := p.getAll(ctx, c, args)
+		if err == nil {
+			err = p.flush()
+		}
+		if err == nil {
+			a.note("next %s", strings.Join(next, " "))
+			return nil
+		}
+		return p.finish(err, false)
+	})
+	return cmd
+}
+
+// getToTheEnd prints the records from addresses to the end given by --until and stores the positions after them.
+func (p *printer) getToTheEnd(ctx context.Context, c *trunkline.Client, all []address.Address) error {
+	for i := range all {
+		if all[i].Position.Kind == address.None {
+			all[i].Position.Kind = address.Earliest
+		}
+		list, err := c.Offsets(ctx, all[i].String())
+		if err != nil {
+			return err
+		}
+		for _, at := range list {
+			if at.Offset >= 0 {
+				p.positions.taken[place{string(all[i].Topic), at.Partition}] = at.Offset
+			}
+		}
+	}
+	return p.allToTheEnd(ctx, c, all)
+}
+
+// getAll prints up to p.left records of addresses in turn and returns from where to continue in each.
+func (p *printer) getAll(ctx context.Context, c *trunkline.Client, from []string) (next []string, err error) {
+	for _, addr := range from {
+		if p.left <= 0 {
+			next = append(next, addr)
+			continue
+		}
+		after, err := p.get(ctx, c, addr, p.left)
+		if err != nil {
+			return nil, err
+		}
+		next = append(next, after...)
+	}
+	return next, nil
+}
+
+// get prints up to count records and returns from where to continue.
+func (p *printer) get(ctx context.Context, c *trunkline.Client, from string, count int) ([]string, error) {
+	reading, err := c.Get(ctx, from, count)
+	if err != nil {
+		return nil, err
+	}
+	defer reading.Close()
+	var last error
+	for r, err := range reading.Messages(ctx) {
+		if last = err; err != nil {
+			continue
+		}
+		if _, err := p.print(ctx, c, r); err != nil {
+			return nil, err
+		}
+	}
+	return reading.Next(), last
+}

@@ -1,0 +1,297 @@
+package program
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/together"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+func (a *app) subCommand() *cobra.Command {
+	var f readFlags
+	cmd := &cobra.Command{
+		Use:   "sub ADDRESS… [--group NAME [--ack]] [-c N] [--exit] [--until POSITION] [--format PATTERN]",
+		Short: "Print new records of topics or live subjects",
+		Long: "Print the records of ADDRESS, topic[/partition][@position], one per line, and wait for more. Without a position\n" +
+			"it begins with new records. Positions are an offset, earliest, latest, -N for the last N, a time, or 1h for an hour\n" +
+			"ago. In topic names * stands for one token and > for the rest. With --exit it stops at the current end of the log.\n" +
+			"When it is interrupted or stops at -c, standard error has the positions for the next sub.\n" +
+			"\n" +
+			"A subject that a topic records is live. With a position, such as sensors.attic@earliest, it is read like a topic.\n" +
+			"\n" +
+			"With --group it joins a consumer group, which is created if necessary. The members of a group share the partitions\n" +
+			"of the topics. The group remembers which records standard output has accepted, and continues behind them.\n" +
+			"\n" +
+			"A name with a colon is a queue group: the members of orders:workers share the records of orders, each of which goes\n" +
+			"to any one of them. If the group has ack=explicit, --ack is needed: it acknowledges each record after it was printed.\n" +
+			"\n" +
+			"" + formatHelp + "\n\n" + untilHelp +
+			"Without --exit it waits if that position is in the future.",
+		Example: "  trunkline sub orders@earliest\n" +
+			"  trunkline sub 'orders.>@-10' --format '%t/%p@%o %k %v\\n'\n" +
+			"  trunkline sub orders/0@1h --exit --json\n" +
+			"  trunkline sub orders@2026-12-01 --until 2026-12-02\n" +
+			"  trunkline sub orders/0@17 orders/1@12\n" +
+			"  trunkline sub orders --group billing\n" +
+			"  trunkline sub orders --group orders:workers --ack",
+		Args: argCount(1, addressesMax), ValidArgsFunction: a.completeSources,
+	}
+	f.declare(cmd, 0, "stop after `N` records")
+	cmd.Flags().BoolVar(&f.exit, "exit", false, "stop at the end of the log")
+	var live bool
+	cmd.Flags().BoolVar(&live, "live", false, liveHelp)
+	var group string
+	cmd.Flags().StringVar(&group, "group", "", "read as a member of the consumer group `NAME`")
+	a.completeGroupFlag(cmd, "group")
+	var ack bool
+	cmd.Flags().BoolVar(&ack, "ack", false, "acknowledge each record of a queue group after it was printed")
+	var all []address.Address
+	var p *printer
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
+		if p, err = f.printer(a, cmd); err != nil {
+			return err
+		}
+		p.left, p.bounded = f.count, f.count > 0
+		all, err = checkAddresses(args, func(addr *address.Address) error { return checkPattern(addr, live) })
+		p.names = namesIn(all)
+		if err == nil && cmd.Flags().Changed("group") {
+			err = checkGroupReading(group, all, live || p.end != nil)
+		}
+		if err == nil && ack && !isQueue(group) {
+			err = usage("--ack needs a queue group, such as --group orders:workers; other groups remember what was printed without it")
+		}
+		return err
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if group != "" {
+			return a.subGroup(cmd, groupReading{p, group, args, f.exit, ack})
+		}
+		if !f.exit && !p.endsInThePast() { // for long: it outlives the server's restarts
+			return a.dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+				return p.finish(p.followToTheEnd(ctx, c, all), true)
+			}, trunkline.WithHooks(a.connectionHooks("subscription", behindLast)))(cmd, args)
+		}
+		return a.connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+			return p.finish(p.allToTheEnd(ctx, c, all), false)
+		})(cmd, args)
+	}
+	return cmd
+}
+
+// endsInThePast reports whether all records that --until leaves are there.
+func (p *printer) endsInThePast() bool {
+	switch {
+	case p.end == nil || p.end.Kind == address.Offset:
+		return false
+	case p.end.Kind == address.Time:
+		return p.end.N <= time.Now().UnixMilli()
+	}
+	return true
+}
+
+// followToTheEnd is follow, until the time of --until.
+func (p *printer) followToTheEnd(ctx context.Context, c *trunkline.Client, all []address.Address) error {
+	if p.end == nil || p.end.Kind != address.Time {
+		return p.follow(ctx, ctx, c, all)
+	}
+	limit, cancel := context.WithDeadline(ctx, time.UnixMilli(p.end.N))
+	defer cancel()
+	damage := p.follow(ctx, limit, c, all)
+	if limit.Err() == nil || ctx.Err() != nil || p.bounded && p.left <= 0 || damage != nil && !errors.Is(damage, trunkline.ErrCorrupt) {
+		return damage
+	}
+	if err := p.flush(); err != nil {
+		return err
+	}
+	rest, err := checkAddresses(p.positions.addresses(), checkStored) // the remaining records
+	if err != nil {
+		return err
+	}
+	return cmp.Or(p.allToTheEnd(ctx, c, rest), damage)
+}
+
+// isPast reports whether a record is at or after the end given by --until. It also notes the partitions that have
+// reached it.
+func (p *printer) isPast(r *trunkline.Record) bool {
+	if p.end == nil || r.Offset < 0 {
+		return false
+	}
+	at, past := p.placeOf(r), false
+	if open, known := p.open[at]; known && !open {
+		return true
+	}
+	last := false
+	switch p.end.Kind {
+	case address.Offset:
+		past, last = int64(r.Offset) >= p.end.N, int64(r.Offset)+1 >= p.end.N
+	case address.Time:
+		past = r.Timestamp.UnixMilli() >= p.end.N
+	}
+	p.open[at] = !past && !last
+	return past
+}
+
+// isOver reports whether every partition that was met has come to the end.
+func (p *printer) isOver() bool {
+	for _, open := range p.open {
+		if open {
+			return false
+		}
+	}
+	return len(p.open) > 0
+}
+
+// begin subscribes to an address and stores its start positions until records arrive. If the name cannot be a topic, it
+// warns, because the user would wait in vain for a misspelt name.
+func (p *printer) begin(ctx context.Context, c *trunkline.Client, to address.Address) (*trunkline.Subscription, error) {
+	name := string(to.Topic)
+	var list []trunkline.PartitionOffset
+	var err error
+	if address.ValidTopic(name) == nil {
+		asking, cancel := context.WithTimeout(ctx, connectPatience) // the subscription reports a partition that is offline
+		list, err = c.Offsets(asking, to.String())
+		cancel()
+	}
+	missing := errors.Is(err, trunkline.ErrNotFound) // other errors also fail the subscription
+	sub, err := c.Subscribe(ctx, to.String())
+	if err != nil {
+		return nil, err
+	}
+	p.storeStart(name, to.Position, list)
+	if address.HasWildcard(name) {
+		return sub, p.matching(ctx, c, to)
+	}
+	if !missing {
+		return sub, nil
+	}
+	asking, cancel := context.WithTimeout(ctx, completionPatience)
+	defer cancel()
+	topics, _ := c.Topics(asking) // only for advice
+	if areRecorded(topics, name) {
+		p.note(recordedNote)
+		return sub, nil
+	}
+	if near := nearestName(sortedNames(topics), []string{name}); near != "" {
+		name += " (did you mean " + near + "?)"
+	}
+	if to.Partition == partition.None && to.Position.Kind == address.None {
+		p.note("trunkline: no topic %s: listening for live messages, and for the topic's records if it is created", name)
+	} else { // a live subject has neither
+		p.note("trunkline: no topic %s: waiting until it is created", name)
+	}
+	return sub, nil
+}
+
+const recordedNote = "trunkline: listening for live messages; add @earliest for the recorded ones"
+
+// storeStart stores the start positions of a subscription in the partitions of a topic.
+func (p *printer) storeStart(topic string, from address.Position, list []trunkline.PartitionOffset) {
+	for _, at := range list {
+		if at.Error == errcode.StorageUnavailable {
+			if next, ok := offlineStart(from, at.LogStart, at.HighWatermark); ok {
+				at.Offset, at.Error = next, ""
+			}
+		}
+		if at.Error != "" {
+			continue
+		}
+		p.positions.taken[place{topic, at.Partition}] = at.Offset
+		if p.end != nil {
+			p.open[place{topic, at.Partition}] = p.end.Kind != address.Offset || int64(at.Offset) < p.end.N
+		}
+	}
+}
+
+// matching says that a pattern matches no topic yet, which would be waited for in silence. For --until it keeps where
+// the subscription begins in those that match.
+func (p *printer) matching(ctx context.Context, c *trunkline.Client, to address.Address) error {
+	pattern := string(to.Topic)
+	topics, err := c.Topics(ctx)
+	if err != nil {
+		return err
+	}
+	names := slices.DeleteFunc(sortedNames(topics), func(name string) bool { return !covers(pattern, name) })
+	switch recorded := areRecorded(topics, pattern); {
+	case len(names) > 0:
+	case recorded && to.Position.Kind == address.None && to.Partition == partition.None:
+		p.note(recordedNote)
+	case recorded:
+		if list, err := c.Offsets(ctx, to.String()); err == nil { // it fails if several topics record them
+			p.storeStart(pattern, to.Position, list)
+		}
+		return nil
+	default:
+		p.note("trunkline: no topic matches %s yet: waiting for one, and for messages to live subjects", pattern)
+	}
+	for _, name := range names {
+		if p.end == nil {
+			break
+		}
+		to.Topic = []byte(name)
+		list, err := c.Offsets(ctx, to.String())
+		if err != nil {
+			return err
+		}
+		p.storeStart(name, to.Position, list)
+	}
+	return nil
+}
+
+// follow prints new records until limit ends, which is derived from ctx. It reports and skips damage in the log, and
+// returns an error for it at the end. The start positions are stored even if limit ends earlier.
+func (p *printer) follow(ctx, limit context.Context, c *trunkline.Client, all []address.Address) error {
+	var subs together.Subscriptions
+	defer subs.Stop()
+	p.open = make(map[place]bool)
+	for _, to := range all {
+		sub, err := p.begin(ctx, c, to)
+		if err != nil {
+			return err
+		}
+		subs.Add(sub)
+	}
+	if p.isOver() {
+		return nil
+	}
+	var damage, last error
+	for r, err := range subs.Messages(limit) {
+		if last = err; err != nil {
+			switch notice := err.(type) { // not wrapped: the subscription continues
+			case *trunkline.ServerError, *trunkline.GapError:
+				p.warn(notice)
+				last = nil
+			}
+			if errors.Is(err, trunkline.ErrCorrupt) {
+				damage = err
+			}
+			continue
+		}
+		more := true
+		if !p.isPast(r) {
+			if more, err = p.print(ctx, c, r); err != nil {
+				return err
+			}
+		}
+		if !more || p.isOver() {
+			return damage
+		}
+		if subs.Buffered() == 0 { // the next one may be long in coming
+			if err := p.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	if limit.Err() != nil && ctx.Err() == nil {
+		return damage
+	}
+	return last
+}

@@ -1,0 +1,154 @@
+package trunkline
+
+import (
+	"context"
+	"fmt"
+)
+
+// Cluster describes the brokers that share topics, as one of them sees it, in the protocol's JSON.
+type Cluster struct {
+	ID         string `json:"cluster"`
+	Controller *int32 `json:"controller"` // nil: none is known
+	// Level is the version of what the brokers exchange. 0: the server is alone.
+	Level int `json:"level"`
+	// MetadataError says why topics cannot be created or changed now, for example because ZooKeeper cannot be reached.
+	MetadataError string `json:"metadata_error,omitempty"`
+	// GroupsMinInSync is the min.insync of the consumer groups, or 0 if they have fewer than three replicas.
+	GroupsMinInSync int             `json:"groups_min_insync,omitempty"`
+	Brokers         []ClusterBroker `json:"brokers"`
+	// Offline contains at most 1000 partitions.
+	Offline []OfflinePartition `json:"offline"`
+	// UnderReplicated contains at most 1000 partitions of which a replica is down or not in sync.
+	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
+	// BelowMinInSync contains at most 1000 under-replicated partitions that refuse publishes.
+	BelowMinInSync []PartitionReplicas `json:"below_min_insync,omitempty"`
+	// Damaged contains at most 1000 replicas, only of the broker that answers.
+	Damaged []DamagedReplica `json:"damaged,omitempty"`
+	// Problems are those of all brokers that the answering one reaches.
+	Problems []Problem `json:"problems,omitempty"`
+	// Moving counts the partitions with a pending move.
+	Moving int `json:"moving,omitempty"`
+}
+
+// Problem is something on one broker that needs an operator, such as a frozen disk or a log without a topic.
+type Problem struct {
+	Kind   string `json:"kind"` // SPEC.md lists them under CLUSTER
+	Broker int32  `json:"broker"`
+	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
+	Failed bool   `json:"failed"` // clients are affected now
+	What   string `json:"what"`
+	Fix    string `json:"fix"`
+}
+
+// ConfirmSettings lets retention continue after the metadata were recovered without some brokers. It reports whether
+// retention was paused.
+func (c *Client) ConfirmSettings(ctx context.Context) (wasPaused bool, _ error) {
+	const text = "CLUSTER CONFIRM"
+	var answer struct {
+		WasPaused bool `json:"was_paused"`
+	}
+	a, _, err := c.askWhile(ctx, text, func(error) bool { return false })
+	if err == nil {
+		err = decode(text, a.Data, &answer)
+	}
+	if err != nil {
+		return false, fmt.Errorf("confirm the settings: %w", err)
+	}
+	return answer.WasPaused, nil
+}
+
+// NoLeader is the Leader of a partition that has none.
+const NoLeader = -1
+
+// DamagedReplica is a replica with damage that could not be repaired from another one.
+type DamagedReplica struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	Broker    int32       `json:"broker"`
+	Offset    Offset      `json:"offset"` // of the first damaged record
+}
+
+// PartitionReplicas describes the replicas of a partition by the ids of their brokers. The topic __groups holds the
+// state of the consumer groups.
+type PartitionReplicas struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	Leader    int32       `json:"leader"`
+	Replicas  []int32     `json:"replicas"`
+	ISR       []int32     `json:"isr"`
+	Running   []int32     `json:"running"` // the part of ISR that can be reached and keeps up
+	MinInSync int         `json:"min_insync"`
+}
+
+// ClusterBroker is a broker of a Cluster. Host and Port are its address for clients; Port is 0 if it is not known.
+type ClusterBroker struct {
+	Broker
+	State       string `json:"state"`                // "running" or "down"
+	Reason      string `json:"reason,omitempty"`     // why the broker is down
+	Registered  bool   `json:"registered,omitempty"` // it is down for the answering broker, but runs according to the metadata
+	Partitions  int    `json:"partitions"`           // number of partitions that the broker leads
+	Replicas    int    `json:"replicas,omitempty"`   // number of partitions that it leads or follows; 0 without a cluster
+	Incarnation int64  `json:"incarnation,omitempty"`
+	HTTP        string `json:"http,omitempty"`    // HOST:PORT
+	Version     string `json:"version,omitempty"` // of the server; empty if the broker is down for long
+	Rack        string `json:"rack,omitempty"`
+	Draining    bool   `json:"draining,omitempty"`
+	Full        bool   `json:"full,omitempty"` // its disk is nearly full, so it gets no replicas
+}
+
+// OfflinePartition is a partition that cannot be used now.
+type OfflinePartition struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	Leader    int32       `json:"leader"`
+	Reason    string      `json:"reason"`
+}
+
+// ClusterInfo describes the cluster as the connected broker sees it. It returns ErrNotSupported for a server of an
+// earlier version.
+func (c *Client) ClusterInfo(ctx context.Context) (*Cluster, error) {
+	info := new(Cluster)
+	if err := c.callJSON(ctx, "CLUSTER INFO", info); err != nil {
+		return nil, fmt.Errorf("cluster: %w", err)
+	}
+	return info, nil
+}
+
+// Election is the result of ElectUnclean, in the protocol's JSON.
+type Election struct {
+	Topic     string      `json:"topic"`
+	Partition PartitionID `json:"partition"`
+	DryRun    bool        `json:"dry_run"`
+	Leader    int32       `json:"leader"`
+	Epoch     int32       `json:"epoch"`
+	// LogEnd is the end of the new leader's log. The records from there on are lost.
+	LogEnd Offset `json:"log_end"`
+	// CertainEnd is at most LogEnd. Between the two, other records than those in the log may have been acknowledged.
+	CertainEnd Offset `json:"certain_end"`
+	// LostRecords is a lower bound of the acknowledged records that are lost.
+	LostRecords int64 `json:"lost_records"`
+	// GivenUp has the brokers that were in sync. They delete the lost records when they return.
+	GivenUp []int32 `json:"given_up"`
+}
+
+// ElectUnclean gives a partition a leader although none of its in-sync replicas runs. The records that the new leader
+// lacks are lost, also acknowledged ones. With dryRun it changes nothing. A partition that has a leader is refused. The
+// request is never repeated, because another replica may be the only running one by then.
+func (c *Client) ElectUnclean(ctx context.Context, topic string, id PartitionID, dryRun bool) (*Election, error) {
+	if err := checkField("topic name", topic); err != nil {
+		return nil, err
+	}
+	text := fmt.Sprintf("CLUSTER ELECT %s/%d unclean=true", topic, id)
+	if dryRun {
+		text += " dry_run=true"
+	}
+	e := new(Election)
+	a, _, err := c.askWhile(ctx, text, func(error) bool { return false })
+	if err == nil {
+		err = decode(text, a.Data, e)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("elect a leader for %s/%d: %w", topic, id, err)
+	}
+	return e, nil
+}

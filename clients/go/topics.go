@@ -1,0 +1,166 @@
+package trunkline
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// TopicConfig configures a new topic.
+type TopicConfig struct {
+	// Partitions is the number of partitions. If it is 0, the server chooses the number.
+	Partitions int
+	// Settings maps the names of settings to values, as the protocol writes them. The server refuses unknown settings.
+	Settings map[string]string
+}
+
+// Topic is the server's description of a topic, in the protocol's JSON.
+type Topic struct {
+	Name       string         `json:"name"`
+	ID         string         `json:"id,omitempty"`
+	Settings   map[string]any `json:"settings,omitempty"` // numbers are json.Number
+	Plan       *Plan          `json:"plan,omitempty"`
+	Partitions []Partition    `json:"partitions,omitempty"`
+	// Live means that the server's configuration has since made the topic's name a live subject. Its records are kept,
+	// but new messages go only to current subscribers, and a Producer gets an error.
+	Live bool `json:"live,omitempty"`
+	// Error is set instead of the other fields if the server could not read them.
+	Error errcode.Code `json:"error,omitempty"`
+}
+
+// Plan describes how records are assigned to partitions.
+type Plan struct {
+	Version    int64  `json:"version"`
+	Kind       string `json:"kind"`
+	Partitions int32  `json:"partitions,omitempty"`
+}
+
+// Partition describes one partition of a Topic. Only Topics and TopicInfo fill in the extent of the log.
+type Partition struct {
+	Partition PartitionID `json:"partition"`
+	Leader    int32       `json:"leader"`
+	Epoch     int32       `json:"epoch"`
+	Replicas  []int32     `json:"replicas"`
+	ISR       []int32     `json:"isr"`
+	*Log
+	Error errcode.Code `json:"error,omitempty"`
+}
+
+// Log is the extent of a partition's log. Invariant: Start <= HighWatermark <= End; records [Start, HighWatermark) can
+// be read.
+type Log struct {
+	Start         Offset `json:"log_start"`
+	HighWatermark Offset `json:"high_watermark"`
+	End           Offset `json:"log_end"`
+	Bytes         int64  `json:"bytes"`
+	Segments      int    `json:"segments"`
+}
+
+// CreateTopic creates a topic. When it returns nil, the topic is durable. It returns ErrExists if the name is in use.
+// If the request was repeated after a lost connection, an existing topic counts as created.
+func (c *Client) CreateTopic(ctx context.Context, name string, config TopicConfig) error {
+	if err := checkField("topic name", name); err != nil {
+		return err
+	}
+	var text strings.Builder
+	text.WriteString("TOPIC CREATE " + name)
+	if config.Partitions != 0 {
+		text.WriteString(" partitions=" + strconv.Itoa(config.Partitions))
+	}
+	if err := writeSettings(&text, config.Settings); err != nil {
+		return err
+	}
+	_, repeated, err := c.ask(ctx, text.String())
+	if err != nil && !(repeated && fault.HasCode(err, errcode.TopicExists)) {
+		return fmt.Errorf("create topic %s: %w", name, err)
+	}
+	return nil
+}
+
+// writeSettings appends settings in the order of their names.
+func writeSettings(text *strings.Builder, settings map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(settings)) {
+		setting := key + "=" + settings[key]
+		if err := checkField("setting", setting); err != nil {
+			return err
+		}
+		text.WriteString(" " + setting)
+	}
+	return nil
+}
+
+// AlterTopic changes settings of a topic. When it returns nil, the change is durable and applies to records published
+// from then on. It returns ErrNotFound if the topic does not exist.
+func (c *Client) AlterTopic(ctx context.Context, name string, settings map[string]string) error {
+	if err := checkField("topic name", name); err != nil {
+		return err
+	}
+	var text strings.Builder
+	text.WriteString("TOPIC ALTER " + name)
+	if err := writeSettings(&text, settings); err != nil {
+		return err
+	}
+	if _, _, err := c.ask(ctx, text.String()); err != nil {
+		return fmt.Errorf("alter topic %s: %w", name, err)
+	}
+	return nil
+}
+
+// TrimTopic deletes the records of a partition before a position. addr has the form topic/partition@position. TrimTopic
+// returns the address of the first record that is left.
+func (c *Client) TrimTopic(ctx context.Context, addr string) (string, error) {
+	if err := checkField("address", addr); err != nil {
+		return "", err
+	}
+	a, _, err := c.ask(ctx, "TOPIC TRIM "+addr)
+	if err != nil {
+		return "", fmt.Errorf("trim %s: %w", addr, err)
+	}
+	return string(a.Detail), nil
+}
+
+// DeleteTopic deletes a topic and all its records. It returns ErrNotFound if the topic does not exist, unless the
+// request was repeated after a lost connection.
+func (c *Client) DeleteTopic(ctx context.Context, name string) error {
+	if err := checkField("topic name", name); err != nil {
+		return err
+	}
+	_, repeated, err := c.ask(ctx, "TOPIC DELETE "+name)
+	if err != nil && !(repeated && fault.HasCode(err, errcode.UnknownTopic)) {
+		return fmt.Errorf("delete topic %s: %w", name, err)
+	}
+	return nil
+}
+
+// Topics returns all topics, sorted by name.
+func (c *Client) Topics(ctx context.Context) ([]Topic, error) {
+	var list struct {
+		Topics []Topic `json:"topics"`
+	}
+	if err := c.callJSON(ctx, "TOPIC LIST", &list); err != nil {
+		return nil, fmt.Errorf("list topics: %w", err)
+	}
+	return list.Topics, nil
+}
+
+// TopicInfo describes one topic, with the extent of its partitions' logs. It returns ErrNotFound if the topic does not
+// exist.
+func (c *Client) TopicInfo(ctx context.Context, name string) (*Topic, error) {
+	if err := checkField("topic name", name); err != nil {
+		return nil, err
+	}
+	t := new(Topic)
+	if err := c.callJSON(ctx, "TOPIC INFO "+name, t); err != nil {
+		return nil, fmt.Errorf("topic %s: %w", name, err)
+	}
+	if t.Name != name {
+		return nil, violation("asked for topic %s, told of %.80q", name, t.Name)
+	}
+	return t, nil
+}

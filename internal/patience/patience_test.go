@@ -1,0 +1,43 @@
+//go:build linux
+
+package patience
+
+import (
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
+)
+
+func TestWaitEndsUnlessTheProcessIsStarved(t *testing.T) {
+	const limit, loop = 400 * time.Millisecond, "while :; do :; done"
+	for _, test := range []struct {
+		name, script string
+		harm         func(t *testing.T, pid int)
+		ends         bool
+	}{
+		{"blocked", "exec sleep 600", func(*testing.T, int) {}, true},
+		{"endless loop", loop, func(*testing.T, int) {}, true},
+		{"stopped", loop, func(_ *testing.T, pid int) { _ = testenv.Signal(pid, syscall.SIGSTOP) }, true},
+		{"starved", loop, func(t *testing.T, pid int) { testenv.Starve(t, pid) }, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			child := exec.Command("sh", "-c", test.script)
+			if err := child.Start(); err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = child.Process.Kill(); _ = child.Wait() })
+			test.harm(t, child.Process.Pid)
+			done, wait := make(chan struct{}), 4*limit
+			if test.ends {
+				wait = time.Minute
+			}
+			defer time.AfterFunc(wait, func() { close(done) }).Stop()
+			if ends := Wait(done, func() int { return child.Process.Pid }, limit); ends != test.ends {
+				t.Errorf("the limit was reached: %v", ends)
+			}
+		})
+	}
+}

@@ -1,0 +1,135 @@
+package request
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// Requests that show or change brokers, plugins and bridges.
+type (
+	// ClusterInfo asks for the brokers, and for the partitions that lack replicas.
+	ClusterInfo struct{}
+	// Elect gives a partition a leader that is not in sync.
+	Elect struct{ address.Election }
+	// Confirm lets retention continue after a recovery of the metadata.
+	Confirm struct{}
+	// ListPlugins asks for all plugins.
+	ListPlugins struct{}
+	// PluginInfo asks for one plugin.
+	PluginInfo struct{ Kind, Name string }
+	// ReloadPlugin replaces the process of a plugin.
+	ReloadPlugin PluginInfo
+	// ListBridges asks for all bridges.
+	ListBridges struct{}
+	// BridgeInfo asks for one bridge.
+	BridgeInfo struct{ Name string }
+)
+
+// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, CLUSTER, PLUGIN and BRIDGE. It returns one of the
+// requests in admin.go, move.go, topic.go and group.go.
+func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
+	args := make([]string, len(cmd.Args))
+	for i, arg := range cmd.Args {
+		args[i] = string(arg)
+	}
+	switch cmd.Verb {
+	case line.Metadata:
+		return Metadata{args}, nil
+	case line.Offsets:
+		if err := Count(cmd, 1, 1); err != nil {
+			return nil, err
+		}
+		at, err := ReadAddress(cmd.Args[0], false)
+		return Offsets{at}, err
+	case line.Committed:
+		args = append(args, "", "")
+		return Committed{args[0], args[1]}, Count(cmd, 1, 2)
+	}
+	c := subcommand{verb: cmd.Verb}
+	if len(args) > 0 {
+		c.word, c.args = strings.ToUpper(Clip(args[0])), args[1:]
+	}
+	switch cmd.Verb {
+	case line.Topic:
+		return c.parseTopic()
+	case line.Group:
+		return c.parseGroup()
+	}
+	return c.parseServer()
+}
+
+// subcommand is a command whose second word names the request, such as TOPIC LIST.
+type subcommand struct {
+	verb line.Verb
+	word string // in upper case
+	args []string
+}
+
+func (c subcommand) String() string { return c.verb.String() + " " + c.word }
+
+func (c subcommand) unknown() *errcode.Error {
+	return badArgs(c.verb, "%s %q is not known", c.verb, c.word)
+}
+
+// miscounted returns the error for a wrong number of arguments.
+func (c subcommand) miscounted(usage string) *errcode.Error {
+	return errcode.New(errcode.BadArgs, fmt.Sprintf("%s has %d arguments", c, len(c.args)), "use "+c.String()+" "+usage)
+}
+
+// noArgs refuses any argument.
+func (c subcommand) noArgs() *errcode.Error {
+	if len(c.args) > 0 {
+		return errcode.New(errcode.BadArgs, c.String()+" takes no arguments", "use "+c.String())
+	}
+	return nil
+}
+
+// name returns the only argument.
+func (c subcommand) name() (string, *errcode.Error) {
+	if len(c.args) != 1 {
+		return "", c.miscounted("<name>")
+	}
+	return c.args[0], nil
+}
+
+// parseServer parses CLUSTER, PLUGIN and BRIDGE.
+func (c subcommand) parseServer() (any, *errcode.Error) {
+	switch c.String() {
+	case "CLUSTER INFO":
+		return ClusterInfo{}, c.noArgs()
+	case "CLUSTER ELECT":
+		e, err := address.ParseElection(c.args)
+		return Elect{e}, err
+	case "CLUSTER CONFIRM":
+		return Confirm{}, c.noArgs()
+	case "CLUSTER MOVES", "CLUSTER CANCEL", "CLUSTER REBALANCE", "CLUSTER DRAIN", "CLUSTER UNDRAIN", "CLUSTER MOVE", "CLUSTER REMOVE", "CLUSTER RESTART-CHECK":
+		return c.parseMove()
+	case "PLUGIN LIST":
+		return ListPlugins{}, c.noArgs()
+	case "PLUGIN INFO":
+		return c.plugin()
+	case "PLUGIN RELOAD":
+		p, err := c.plugin()
+		return ReloadPlugin(p), err
+	case "BRIDGE LIST":
+		return ListBridges{}, c.noArgs()
+	case "BRIDGE INFO":
+		name, err := c.name()
+		return BridgeInfo{name}, err
+	}
+	return nil, c.unknown()
+}
+
+// plugin parses <kind>/<name>.
+func (c subcommand) plugin() (PluginInfo, *errcode.Error) {
+	if len(c.args) == 1 {
+		if kind, name, ok := strings.Cut(c.args[0], "/"); ok && kind != "" && name != "" {
+			return PluginInfo{strings.ToLower(kind), name}, nil
+		}
+	}
+	return PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin", fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
+}

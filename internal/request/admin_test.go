@@ -1,0 +1,57 @@
+package request
+
+import (
+	"bytes"
+	"reflect"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+func parse(text string) (any, *errcode.Error) {
+	words := bytes.Fields([]byte(text))
+	return ParseAdmin(&line.Command{Verb: line.Lookup(words[0]), Args: words[1:]})
+}
+
+func TestParseAdminReturnsTypedRequests(t *testing.T) {
+	for text, want := range map[string]any{
+		"TOPIC list":                            ListTopics{},
+		"TOPIC ALTER a partitions=2 sync=never": AlterTopic{Name: "a", Partitions: 2, Settings: Settings{{"sync", "never"}}},
+		"COMMITTED g":                           Committed{Name: "g"},
+		"GROUP DELETE g topic=a":                DeletePositions{"g", "a"},
+		"GROUP DELETE g force=true":             DeleteGroup{"g", true},
+		"GROUP SEEK g from=h dry_run=true":      Seek{Name: "g", From: "h", DryRun: true},
+		"PLUGIN RELOAD Storage/filelog":         ReloadPlugin{"storage", "filelog"},
+	} {
+		if got, err := parse(text); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %#v, %v", text, got, err)
+		}
+	}
+}
+
+func TestParseAdminRefusesBadArguments(t *testing.T) {
+	for text, want := range map[string]errcode.Code{
+		"TOPIC":                                  errcode.BadArgs,
+		"TOPIC CREATE a..b":                      errcode.BadName,
+		"TOPIC CREATE a partitions":              errcode.BadArgs,
+		"TOPIC CREATE a partitions=0":            errcode.BadSetting,
+		"TOPIC CREATE a partitioner=":            errcode.BadSetting,
+		"TOPIC CREATE a storage=":                errcode.BadSetting,
+		"TOPIC CREATE a partitions=0 partitions": errcode.BadSetting,
+		"TOPIC ALTER a storage=memory":           errcode.BadSetting,
+		"TOPIC ALTER a adopt=true":               errcode.BadSetting,
+		"TOPIC ALTER a accept_reorder=yes":       errcode.BadSetting,
+		"TOPIC TRIM a@1":                         errcode.BadAddress,
+		"COMMITTED":                              errcode.BadArgs,
+		"GROUP SEEK":                             errcode.BadArgs,
+		"GROUP REDRIVE g now":                    errcode.BadArgs,
+		"BRIDGE RELOAD":                          errcode.BadArgs,
+	} {
+		_, err := parse(text)
+		if err == nil || err.Code != want {
+			t.Fatalf("%s: got %v, want %s", text, err, want)
+		}
+		wellTold(t, err)
+	}
+}

@@ -1,0 +1,107 @@
+package answer
+
+import (
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Cluster describes all brokers, and the partitions that cannot be used.
+type Cluster struct {
+	Cluster    string `json:"cluster"`
+	Controller *int   `json:"controller"` // null: none is known
+	Level      int    `json:"level"`      // 0: the server is alone and uses its own metadata
+	// MetadataError says why topics cannot be created or changed now, for example because ZooKeeper cannot be reached.
+	MetadataError string `json:"metadata_error,omitempty"`
+	// GroupsMinInSync is set if the consumer groups have three replicas or more.
+	GroupsMinInSync int                `json:"groups_min_insync,omitempty"`
+	Brokers         []ClusterBroker    `json:"brokers"`
+	Offline         []OfflinePartition `json:"offline"`
+	// UnderReplicated has the partitions of which a replica is down or not in sync. Those in BelowMinInSync also refuse
+	// publishes.
+	UnderReplicated []PartitionReplicas `json:"under_replicated,omitempty"`
+	BelowMinInSync  []PartitionReplicas `json:"below_min_insync,omitempty"`
+	Damaged         []DamagedReplica    `json:"damaged,omitempty"`  // of this broker only
+	Problems        []Problem           `json:"problems,omitempty"` // of all brokers that answer
+	Moving          int                 `json:"moving,omitempty"`   // partitions with a pending move
+	Counts          ReplicaCounts       `json:"-"`
+}
+
+// ReplicaCounts counts the partitions that lack replicas, without the limit of the lists.
+type ReplicaCounts struct{ UnderReplicated, BelowMinInSync, Leaderless, Damaged int }
+
+// DamagedReplica is a replica with damage that could not be repaired from another one.
+type DamagedReplica struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Broker    int    `json:"broker"`
+	Offset    int64  `json:"offset"` // of the first damaged record
+}
+
+// PartitionReplicas describes the replicas of a partition.
+type PartitionReplicas struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Leader    int    `json:"leader"`
+	Replicas  []int  `json:"replicas"`
+	ISR       []int  `json:"isr"`
+	Running   []int  `json:"running"` // the part of ISR that can be reached and keeps up
+	MinInSync int    `json:"min_insync"`
+}
+
+// ClusterBroker is a broker of a cluster.
+type ClusterBroker struct {
+	Broker
+	State       string `json:"state"`                // "running" or "down"
+	Reason      string `json:"reason,omitempty"`     // why it is down
+	Registered  bool   `json:"registered,omitempty"` // it is down for this broker, but runs according to the metadata
+	Partitions  int    `json:"partitions"`           // that it leads
+	Replicas    int    `json:"replicas,omitempty"`   // partitions that it leads or follows; only in a cluster
+	Incarnation int64  `json:"incarnation,omitempty"`
+	HTTP        string `json:"http,omitempty"`
+	Version     string `json:"version,omitempty"`
+	Rack        string `json:"rack,omitempty"`
+	Draining    bool   `json:"draining,omitempty"`
+	Full        bool   `json:"full,omitempty"` // its disk is nearly full, so it gets no replicas
+}
+
+// OfflinePartition is a partition that cannot be used now.
+type OfflinePartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Leader    int    `json:"leader"`
+	Reason    string `json:"reason"`
+}
+
+// The states of brokers. A partition that is not served is also down.
+const (
+	StateRunning = "running"
+	StateDown    = "down"
+)
+
+// Problem is something on one broker that needs an operator.
+type Problem struct {
+	Kind   string `json:"kind"` // one of broker.ProblemKinds
+	Broker int32  `json:"broker"`
+	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
+	Failed bool   `json:"failed"` // clients are affected now
+	What   string `json:"what"`
+	Fix    string `json:"fix"`
+}
+
+// Election is the result of an unclean election.
+type Election struct {
+	Topic      string        `json:"topic"`
+	Partition  partition.ID  `json:"partition"`
+	DryRun     bool          `json:"dry_run"`
+	Leader     int32         `json:"leader"`
+	Epoch      record.Epoch  `json:"epoch"`
+	LogEnd     record.Offset `json:"log_end"`      // records from here on are lost
+	Lost       int64         `json:"lost_records"` // lower bound of the acknowledged ones among them
+	GivenUp    []int32       `json:"given_up"`     // brokers that were in sync
+	CertainEnd record.Offset `json:"certain_end"`  // from here on, other records may have been acknowledged
+}
+
+// Confirmation is the result of CLUSTER CONFIRM.
+type Confirmation struct {
+	WasPaused bool `json:"was_paused"`
+}

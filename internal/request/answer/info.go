@@ -1,0 +1,51 @@
+package answer
+
+import (
+	"encoding/json"
+	"runtime"
+
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// NATSLevel is the NATS server version that INFO reports. Client libraries use it to decide which features they may
+// use.
+const NATSLevel = "2.12.0"
+
+// Protocol is the version of Trunkline's own verbs.
+const Protocol = 1
+
+// Info is the JSON of INFO, the server's greeting. The fields of NATS come first, then Trunkline's own.
+type Info struct {
+	ServerID   string    `json:"server_id"`
+	ServerName string    `json:"server_name"`
+	Version    string    `json:"version"`
+	Proto      int       `json:"proto"`
+	Go         string    `json:"go"`
+	Host       string    `json:"host"`
+	Port       int       `json:"port"`
+	Headers    bool      `json:"headers"`
+	MaxPayload int       `json:"max_payload"`
+	JetStream  bool      `json:"jetstream,omitempty"`
+	ClientID   uint64    `json:"client_id"`
+	ClientIP   string    `json:"client_ip"`
+	URLs       []string  `json:"connect_urls,omitempty"`
+	Connected  bool      `json:"connect_info,omitempty"` // this INFO is the answer to CONNECT
+	LameDuck   bool      `json:"ldm,omitempty"`
+	Trunkline  Extension `json:"trunkline"`
+}
+
+// Extension is the part of Info that NATS does not have.
+type Extension struct {
+	Version  string `json:"version"`
+	Protocol int    `json:"protocol"`
+	Broker   int    `json:"broker"`
+	Cluster  string `json:"cluster"`
+	HTTP     string `json:"http,omitempty"` // address of the health endpoints
+}
+
+// AppendInfo encodes INFO. It sets the fields that are the same for all servers.
+func AppendInfo(dst []byte, info Info) []byte {
+	info.Version, info.Proto, info.Go, info.Headers, info.Trunkline.Protocol = NATSLevel, 1, runtime.Version(), true, Protocol
+	text, _ := json.Marshal(info) // cannot fail for fields of these types
+	return line.AppendEnd(append(append(dst, "INFO "...), text...))
+}

@@ -1,0 +1,85 @@
+// Package answer defines the JSON with which requests are answered, and encodes the frames and events of the text
+// protocol. The server and tlfake share it. protocol/SPEC.md describes the fields.
+package answer
+
+import (
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/timestamp"
+)
+
+// Topics lists topics by name.
+type Topics struct {
+	Topics []Topic `json:"topics"`
+}
+
+// Topic describes a topic.
+type Topic struct {
+	Name       string         `json:"name"`
+	ID         string         `json:"id"`
+	Settings   map[string]any `json:"settings"`
+	Plan       partition.Plan `json:"plan"`
+	Partitions []Partition    `json:"partitions"`
+	Live       bool           `json:"live,omitempty"` // by subjects.live, which came later than the topic
+}
+
+// Partition describes a partition of a topic.
+type Partition struct {
+	Partition int32 `json:"partition"`
+	Leader    int   `json:"leader"` // -1: none
+	Epoch     int32 `json:"epoch"`
+	Replicas  []int `json:"replicas"`
+	ISR       []int `json:"isr"`
+	// State, Error and Reason are set while the partition is offline: "down", the error code of its requests, and the
+	// cause.
+	State  string `json:"state,omitempty"`
+	Error  string `json:"error,omitempty"`
+	Reason string `json:"reason,omitempty"`
+	*Extent
+}
+
+// Extent describes the log of a partition. METADATA omits it.
+type Extent struct {
+	LogStart      int64 `json:"log_start"`
+	HighWatermark int64 `json:"high_watermark"`
+	LogEnd        int64 `json:"log_end"`
+	Bytes         int64 `json:"bytes"`
+	Segments      int   `json:"segments"`
+}
+
+// Metadata lists brokers, topics and their partitions.
+type Metadata struct {
+	Cluster string   `json:"cluster"`
+	Brokers []Broker `json:"brokers"`
+	Topics  []any    `json:"topics"` // each a Topic or a MissingTopic
+}
+
+// Broker is a broker and the address at which clients reach it.
+type Broker struct {
+	ID   int    `json:"id"`
+	Host string `json:"host"`
+	Port int    `json:"port"`
+}
+
+// MissingTopic describes a requested topic that does not exist.
+type MissingTopic struct {
+	Name  string       `json:"name"`
+	Error errcode.Code `json:"error"`
+}
+
+// Offsets holds the offsets of one position in partitions of a topic.
+type Offsets struct {
+	Topic      string   `json:"topic"`
+	Partitions []Offset `json:"partitions"`
+}
+
+// Offset is a position in one partition. Unknown offsets are -1.
+type Offset struct {
+	Partition     partition.ID     `json:"partition"`
+	Offset        record.Offset    `json:"offset"`
+	Timestamp     *timestamp.Milli `json:"timestamp"` // time of the record at the offset; null if there is no record yet
+	LogStart      record.Offset    `json:"log_start"`
+	HighWatermark record.Offset    `json:"high_watermark"`
+	Error         errcode.Code     `json:"error,omitempty"`
+}

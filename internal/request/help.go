@@ -1,0 +1,76 @@
+package request
+
+import (
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// helpTexts describe each verb that a person may type, with an example that works as shown.
+var helpTexts = []struct {
+	verb line.Verb
+	text string
+}{
+	{line.Send, "writes one record: the rest of the line. Answers when it is on disk.\n  SEND orders hello world\n  SEND orders#alice hello        (with a key)\n  SEND orders/0 hello            (to a partition)"},
+	{line.Get, "reads existing records, 10 from the start by default, and answers with the next positions.\n  A recorded subject is read like a topic.\n  GET orders\n  GET orders/0@5 100\n  GET orders@-3\n  GET sensors.attic@-1"},
+	{line.Sub, "delivers new records, or all from a position on. The number is yours to choose.\n  * and > match tokens. Members of a group share the records or messages.\n  SUB orders 1\n  SUB orders@earliest 1\n  SUB shop.> 2\n  SUB orders workers 3"},
+	{line.Unsub, "ends a subscription after everything published before, or after max records in all.\n  UNSUB 1"},
+	{line.Pub, "writes one record of the given size, which follows on the next line. Messages to a live subject\n  go to its current subscribers. A reply subject receives the acknowledgement or the answers.\n  PUB orders 5\n  hello\n  PUB $jobs _INBOX.me 5\n  hello"},
+	{line.HPub, "is PUB with a NATS header block. The sizes are of the block, and of block and payload.\n  HPUB orders 22 27"},
+	{line.Topic, "creates, shows, changes and deletes topics.\n  TOPIC CREATE orders partitions=6 retention.time=1d\n  TOPIC LIST\n  TOPIC INFO orders\n  TOPIC ALTER orders sync=interval:1s\n  TOPIC TRIM orders/0@5\n  TOPIC DELETE orders"},
+	{line.Plugin, "shows plugins, or replaces a plugin's process.\n  PLUGIN LIST\n  PLUGIN INFO partitioner/murmur2\n  PLUGIN RELOAD partitioner/murmur2"},
+	{line.Bridge, "shows the bridges to NATS servers.\n  BRIDGE LIST\n  BRIDGE INFO house"},
+	{line.Cluster, "shows the brokers of the cluster, and what is offline or lacks replicas. ELECT gives a partition a leader\n  when all its in-sync replicas are gone, and loses the records that only these had. CONFIRM lets retention\n  continue after the metadata were recovered without some brokers. REBALANCE, DRAIN, UNDRAIN, MOVE and REMOVE\n  move replicas, MOVES lists the moves, and CANCEL takes them back. RESTART-CHECK says whether a broker may stop.\n  CLUSTER INFO\n  CLUSTER ELECT orders/0 unclean=true dry_run=true\n  CLUSTER DRAIN 3 dry_run=true\n  CLUSTER MOVE orders/0 to=4,2,1"},
+	{line.Metadata, "returns topics, their partitions and brokers as JSON.\n  METADATA\n  METADATA orders"},
+	{line.Offsets, "returns the offset for a position or a time.\n  OFFSETS orders@1h\n  OFFSETS orders/0@earliest"},
+	{line.Join, "makes this connection a member of a group, which shares the partitions of topics among its members.\n  ASSIGN says what to read, and from where; read it with GET, FETCH or SUB.\n  JOIN billing orders\n  JOIN billing shop.> member=worker-1 session=30s"},
+	{line.Commit, "stores how far the group has read. The number is the generation from the newest ASSIGN or REVOKE.\n  COMMIT billing 3 orders/0@17"},
+	{line.Accept, "confirms a REVOKE: this connection reads the named partitions no longer.\n  ACCEPT billing 4"},
+	{line.Leave, "ends the membership in a group.\n  LEAVE billing"},
+	{line.Committed, "returns the positions of a group as JSON.\n  COMMITTED billing orders"},
+	{line.Group, "creates, shows, changes and deletes groups, and moves their positions.\n  GROUP LIST\n  GROUP LAG billing\n  GROUP SEEK billing orders@1h dry_run=true\n  GROUP REDRIVE mails:senders\n  GROUP DELETE billing"},
+	{line.Produce, "writes Kafka record batches to one partition; for programs.\n  PRODUCE orders/0 acks=all 73"},
+	{line.ProducerID, "returns a new producer id, or the next epoch of one; for programs. Batches with\n  an id and sequence numbers are written once, even if they are sent again.\n  PRODUCERID"},
+	{line.Fetch, "reads record batches as they are stored; for programs. With wait it is a long poll.\n  FETCH orders/0@0 max=1MiB wait=500ms min=1"},
+	{line.Ping, "answers PONG when all your earlier publishes have their outcome.\n  PING"},
+	{line.Connect, "sets options of this connection. A client that has sent it is sent PING when it is idle,\n  and must answer.\n  CONNECT {\"verbose\":false}"},
+	{line.Help, "shows this list, or one verb.\n  HELP SEND"},
+	{line.Quit, "closes the connection.\n  QUIT"},
+}
+
+const helpEnd = `
+Addresses: topic[#key] to write, topic[/partition][@position] to read.
+Positions: an offset, earliest, latest, -N (the last N), a time, or 1h (an hour ago).
+`
+
+// Help returns the answer to HELP and HELP <verb>.
+func Help(cmd *line.Command) (string, *errcode.Error) {
+	if len(cmd.Args) > 1 {
+		return "", badArgs(line.Help, "HELP takes one verb")
+	}
+	want := line.Unknown
+	if len(cmd.Args) == 1 {
+		verb := cmd.Args[0]
+		if want = line.Lookup(verb); !want.Offered() {
+			hint := "HELP lists the verbs"
+			if near := line.Nearest(verb); near != line.Unknown {
+				hint = "did you mean " + near.String() + "? " + hint
+			}
+			return "", errcode.New(errcode.BadVerb, "there is no verb "+string(Clip(verb)), hint)
+		}
+	}
+	var text strings.Builder
+	for _, h := range helpTexts {
+		if want == line.Unknown || want == h.verb {
+			text.WriteString(h.verb.Usage() + "\n  " + h.text + "\n")
+		}
+	}
+	if text.Len() == 0 { // +OK, -ERR, INFO and PONG have no text, because people do not type them
+		text.WriteString(want.Usage() + "\n  is taken and not answered\n")
+	}
+	if want == line.Unknown {
+		text.WriteString(helpEnd)
+	}
+	return text.String(), nil
+}

@@ -1,0 +1,67 @@
+// Package request parses the arguments of the text protocol's verbs into typed requests, and checks record batches. The
+// server and tlfake share it, so that both refuse the same input with the same errors. It has no I/O.
+//
+// A request may refer to the memory of its command.
+package request
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// Clip limits how much of a client's input is repeated in an error.
+func Clip[T string | []byte](s T) T { return s[:min(len(s), 64)] }
+
+// UnknownTopic returns the error for a topic that does not exist.
+func UnknownTopic[T string | []byte](name T) *errcode.Error {
+	return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", Clip(name)),
+		"create it with TOPIC CREATE, or look with TOPIC LIST")
+}
+
+// badArgs returns an error that names the usage of a verb.
+func badArgs(verb line.Verb, format string, args ...any) *errcode.Error {
+	return errcode.New(errcode.BadArgs, fmt.Sprintf(format, args...), "use "+verb.Usage())
+}
+
+// Count checks that a command has from least to most arguments.
+func Count(cmd *line.Command, least, most int) *errcode.Error {
+	if n := len(cmd.Args); n < least || n > most {
+		return badArgs(cmd.Verb, "%s has %d arguments", cmd.Verb, n)
+	}
+	return nil
+}
+
+// ReadAddress parses an address to read from. If literal is true, the field is only a name.
+func ReadAddress(field []byte, literal bool) (address.Address, *errcode.Error) {
+	if literal {
+		return address.ParseLiteral(field), nil
+	}
+	addr, err := address.Parse(field)
+	if err == nil {
+		err = addr.ForRead()
+	}
+	if err != nil {
+		return addr, errcode.From(err, errcode.BadAddress)
+	}
+	return addr, nil
+}
+
+// jsonFault describes an error in JSON without Go's type names.
+func jsonFault(err error) string {
+	var kind *json.UnmarshalTypeError
+	var syntax *json.SyntaxError
+	switch {
+	case errors.As(err, &kind) && kind.Field != "":
+		return fmt.Sprintf("the value of %q is of the wrong kind: %s", Clip(kind.Field), Clip(kind.Value))
+	case errors.As(err, &kind):
+		return "an object is wanted, not this: " + kind.Value
+	case errors.As(err, &syntax):
+		return fmt.Sprintf("%v, at byte %d", syntax, syntax.Offset)
+	}
+	return err.Error()
+}

@@ -1,0 +1,195 @@
+package request
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+// Requests that show or change topics.
+type (
+	// ListTopics asks for all topics.
+	ListTopics struct{}
+	// TopicInfo asks for one topic.
+	TopicInfo struct{ Name string }
+	// Metadata asks for the brokers, and for the partitions of the named topics or else of all.
+	Metadata struct{ Topics []string }
+	// Offsets asks for the offsets of a position, by default the end.
+	Offsets struct{ At address.Address }
+	// TrimTopic deletes the records of a partition before a position.
+	TrimTopic struct{ To address.Address }
+	// DeleteTopic deletes a topic and its records.
+	DeleteTopic struct{ Name string }
+)
+
+// CreateTopic is a request to create a topic.
+type CreateTopic struct {
+	Name        string
+	Partitions  int32  // 0: the server's default
+	Partitioner string // empty: the default
+	Storage     string // empty: the default
+	Adopt       bool   // take over the directories of a Kafka topic
+	Set         setting.Topic
+}
+
+// AlterTopic is a request to change a topic.
+type AlterTopic struct {
+	Name          string
+	Partitions    int32  // 0: no change
+	Partitioner   string // empty: no change
+	AcceptReorder bool   // keys may move to other partitions
+	Settings      Settings
+}
+
+// Settings are changes of a topic or a group, in the order in which they apply.
+type Settings []Setting
+
+// Setting is a key=value.
+type Setting struct{ Key, Value string }
+
+// Apply passes each setting to set, until one is refused.
+func (all Settings) Apply(set func(key, value string) *errcode.Error) *errcode.Error {
+	for _, s := range all {
+		if err := set(s.Key, s.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c subcommand) parseTopic() (any, *errcode.Error) {
+	switch c.word {
+	case "CREATE":
+		if len(c.args) == 0 {
+			return nil, errcode.New(errcode.BadArgs, "TOPIC CREATE names no topic", "use TOPIC CREATE <name> [partitions=N]")
+		}
+		return ParseCreateTopic(c.args[0], c.args[1:])
+	case "LIST":
+		return ListTopics{}, c.noArgs()
+	case "INFO":
+		name, err := c.name()
+		return TopicInfo{name}, err
+	case "ALTER":
+		if len(c.args) < 2 {
+			return nil, c.miscounted("<name> key=value…")
+		}
+		return ParseAlterTopic(c.args[0], c.args[1:])
+	case "TRIM":
+		const usage = "<topic>/<partition>@<position>"
+		if len(c.args) != 1 {
+			return nil, c.miscounted(usage)
+		}
+		to, err := ReadAddress([]byte(c.args[0]), false)
+		if err == nil && (to.Partition == partition.None || to.Position.Kind == address.None) {
+			err = errcode.New(errcode.BadAddress, "TOPIC TRIM names no partition or no position", "use TOPIC TRIM "+usage)
+		}
+		return TrimTopic{to}, err
+	case "DELETE":
+		name, err := c.name()
+		return DeleteTopic{name}, err
+	}
+	return nil, c.unknown()
+}
+
+// ParseCreateTopic parses the settings of a new topic. Each is written as key=value.
+func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Error) {
+	r := CreateTopic{Name: name, Set: setting.Defaults()}
+	if err := address.ValidTopic(name); err != nil {
+		return r, errcode.From(err, errcode.BadName)
+	}
+	hasRetention := false
+	for _, text := range settings {
+		key, value, err := cutSetting(text)
+		switch {
+		case err != nil:
+		case key == "partitions":
+			r.Partitions, err = partitionCount(value)
+		case key == "partitioner":
+			r.Partitioner, err = value, checkPlugin(key, value)
+		case key == "storage":
+			r.Storage, err = value, checkPlugin(key, value)
+		case key == "adopt":
+			r.Adopt, err = parseFlag(key, value)
+		default:
+			hasRetention, err = hasRetention || key == "retention.time", r.Set.Set(key, value)
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	if r.Adopt && !hasRetention {
+		r.Set.RetentionTime = 0 // Kafka's retention settings are not stored in its data directory, and a compacted topic keeps its records for ever
+	}
+	return r, nil
+}
+
+// ParseAlterTopic parses changes of a topic. Each is written as key=value.
+func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error) {
+	r := AlterTopic{Name: name}
+	for _, text := range settings {
+		key, value, err := cutSetting(text)
+		switch {
+		case err != nil:
+		case key == "partitions":
+			r.Partitions, err = partitionCount(value)
+		case key == "partitioner":
+			r.Partitioner, err = value, checkPlugin(key, value)
+		case key == "accept_reorder":
+			r.AcceptReorder, err = parseFlag(key, value)
+		case key == "adopt" || key == "storage":
+			err = errcode.New(errcode.BadSetting, key+" cannot be altered", "it is chosen when the topic is created")
+		default:
+			r.Settings = append(r.Settings, Setting{key, value})
+		}
+		if err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+func partitionCount(value string) (int32, *errcode.Error) {
+	n, err := strconv.ParseUint(value, 10, 31) // digits only
+	if err != nil || n < 1 || n > partition.CountMax {
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("partitions=%s is out of range", Clip(value)),
+			fmt.Sprintf("choose 1 to %d", partition.CountMax))
+	}
+	return int32(n), nil
+}
+
+func cutSetting(text string) (key, value string, _ *errcode.Error) {
+	key, value, ok := strings.Cut(text, "=")
+	if !ok {
+		return "", "", errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not a setting", Clip(text)), "write key=value")
+	}
+	return key, value, nil
+}
+
+// checkPlugin refuses an empty name, which would be taken for the default.
+func checkPlugin(key, name string) *errcode.Error {
+	if name != "" {
+		return nil
+	}
+	return errcode.New(errcode.BadSetting, key+"= names none", "leave it out for the default one")
+}
+
+func parseFlag(key, value string) (bool, *errcode.Error) {
+	if value != "true" && value != "false" {
+		return false, errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s is out of range", key, Clip(value)), "choose true or false")
+	}
+	return value == "true", nil
+}
+
+// CheckMessageBytes refuses a topic whose records could not be published to a server with that limits.payload.
+func CheckMessageBytes(t *setting.Topic, payloadMax int) *errcode.Error {
+	if t.MessageBytes <= max(payloadMax, setting.Defaults().MessageBytes) {
+		return nil
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("message.bytes=%d exceeds this server's limits.payload of %d", t.MessageBytes, payloadMax),
+		"choose less, or raise limits.payload")
+}

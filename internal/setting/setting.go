@@ -1,0 +1,308 @@
+// Package setting defines the settings of a topic: allowed values, defaults, and their text in the protocol and in the
+// metadata. It has no I/O.
+package setting
+
+import (
+	"cmp"
+	"fmt"
+	"sort"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
+)
+
+// SyncMode says when a record is made durable.
+type SyncMode string
+
+// The modes of the setting sync.
+const (
+	SyncBatch    SyncMode = "batch"    // before it is acknowledged
+	SyncInterval SyncMode = "interval" // at the latest after an interval
+	SyncNever    SyncMode = "never"    // when the kernel likes
+)
+
+// Topic is the settings of a topic. The zero value is not legal; Defaults is.
+type Topic struct {
+	Sync           SyncMode
+	SyncEvery      time.Duration // of SyncInterval
+	RetentionTime  time.Duration // 0: for ever
+	RetentionBytes int64         // of a partition; -1: no limit
+	SegmentBytes   int64
+	SegmentTime    time.Duration
+	MessageBytes   int
+	AppendTime     bool // records get the time at which they are appended
+	// Subjects has the patterns of the subjects that the topic records, joined by commas; empty: none.
+	Subjects string
+	// DuplicateWindow is how long the id of a record is remembered, so that the record is not stored again; 0: not at all.
+	DuplicateWindow time.Duration
+	Replicas        int // 0: the broker chooses when it creates the topic
+	MinInSync       int // 0: see InSyncMin
+}
+
+// Defaults returns the settings of a topic without explicit ones.
+func Defaults() Topic {
+	return Topic{
+		Sync: SyncBatch, RetentionTime: 7 * 24 * time.Hour, RetentionBytes: -1,
+		SegmentBytes: 1 << 30, SegmentTime: 7 * 24 * time.Hour, MessageBytes: 1 << 20,
+		DuplicateWindow: 2 * time.Minute,
+	}
+}
+
+// Bounds of the settings; the tests and the documentation name them.
+const (
+	SegmentBytesMin    = 64 << 10
+	SegmentBytesMax    = 1<<31 - 1 // positions and relative offsets of an index entry have 31 bits
+	MessageBytesMin    = 1
+	SyncEveryMin       = 50 * time.Millisecond
+	SegmentTimeMin     = time.Second
+	RetentionTimeMin   = time.Second
+	DuplicateWindowMin = 100 * time.Millisecond
+	ReplicasMax        = 7
+)
+
+// rule reads and writes one setting, which package topicsetting describes.
+type rule struct {
+	key   string
+	read  func(t *Topic, value string) bool
+	write func(t *Topic) any
+}
+
+func rules() []rule {
+	return []rule{
+		{"sync", (*Topic).readSync, func(t *Topic) any { return t.syncText() }},
+		{"retention.time", readForever(func(t *Topic) *time.Duration { return &t.RetentionTime }), func(t *Topic) any { return foreverText(t.RetentionTime) }},
+		{"retention.bytes", readRetentionBytes, func(t *Topic) any { return t.RetentionBytes }},
+		{"segment.bytes", readSegmentBytes, func(t *Topic) any { return t.SegmentBytes }},
+		{"segment.time", readSegmentTime, func(t *Topic) any { return address.FormatDuration(t.SegmentTime) }},
+		{"message.bytes", readMessageBytes, func(t *Topic) any { return t.MessageBytes }},
+		{"timestamps", readTimestamps, func(t *Topic) any { return t.timestamps() }},
+		{"subjects", readSubjects, func(t *Topic) any { return t.Subjects }},
+		{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return windowText(t.DuplicateWindow) }},
+		{"replicas", func(t *Topic, v string) bool { return readCount(&t.Replicas, v) }, func(t *Topic) any { return max(t.Replicas, 1) }},
+		{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
+	}
+}
+
+// elsewhere lists the settings that are not part of Topic, because they are fixed when a topic is created or have their
+// own rules.
+var elsewhere = []string{"partitioner", "partitions", "storage"}
+
+// Set changes one setting. A BAD_SETTING error lists the allowed values.
+func (t *Topic) Set(key, value string) *errcode.Error {
+	var keys []string
+	for _, r := range rules() {
+		if r.key != key {
+			keys = append(keys, r.key)
+			continue
+		}
+		if !r.read(t, value) {
+			return address.SettingError(key, value, topicsetting.Range(key))
+		}
+		return nil
+	}
+	keys = append(keys, elsewhere...)
+	sort.Strings(keys)
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("setting %q is unknown", clip(key)), "there are "+strings.Join(keys, ", "))
+}
+
+// Show is every setting as JSON shows it: sizes as numbers of bytes, times with units. Subjects are left out if there are none.
+func (t *Topic) Show() map[string]any {
+	shown := map[string]any{}
+	for _, r := range rules() {
+		shown[r.key] = r.write(t)
+	}
+	if t.Subjects == "" {
+		delete(shown, "subjects")
+	}
+	return shown
+}
+
+// Text returns every setting in the form that Set accepts. Metadata stores this form.
+func (t *Topic) Text() map[string]string {
+	texts := map[string]string{}
+	for key, v := range t.Show() {
+		texts[key] = fmt.Sprint(v)
+	}
+	// Earlier versions refuse these keys, and the default of min.insync depends on the replicas.
+	if t.Replicas <= 1 {
+		delete(texts, "replicas")
+	}
+	if t.Replicas <= 1 || t.MinInSync == 0 {
+		delete(texts, "min.insync")
+	}
+	return texts
+}
+
+// Parse parses the result of Text. Missing settings get their defaults, except duplicate.window: it is missing for topics
+// that are older than the setting, and they continue to store every record.
+func Parse(texts map[string]string) (Topic, error) {
+	t := Defaults()
+	t.DuplicateWindow, t.Replicas = 0, 1
+	for key, value := range texts {
+		if err := t.Set(key, value); err != nil {
+			return t, err
+		}
+	}
+	return t, nil
+}
+
+func (t *Topic) readSync(value string) bool {
+	mode, every, timed := strings.Cut(value, ":")
+	switch {
+	case (mode == string(SyncBatch) || mode == string(SyncNever)) && !timed:
+		t.Sync, t.SyncEvery = SyncMode(mode), 0
+		return true
+	case mode == string(SyncInterval) && timed:
+		d, err := address.ParseDuration(every)
+		if err != nil || d < SyncEveryMin {
+			return false
+		}
+		t.Sync, t.SyncEvery = SyncInterval, d
+		return true
+	}
+	return false
+}
+
+func (t *Topic) syncText() string {
+	if t.Sync == SyncInterval {
+		return string(t.Sync) + ":" + address.FormatDuration(t.SyncEvery)
+	}
+	return string(t.Sync)
+}
+
+// readForever parses a duration; -1 means no limit.
+func readForever(field func(t *Topic) *time.Duration) func(t *Topic, value string) bool {
+	return func(t *Topic, value string) bool {
+		if value == "-1" {
+			*field(t) = 0
+			return true
+		}
+		d, err := address.ParseDuration(value)
+		if err != nil || d < RetentionTimeMin {
+			return false
+		}
+		*field(t) = d
+		return true
+	}
+}
+
+func foreverText(d time.Duration) any {
+	if d == 0 {
+		return "-1"
+	}
+	return address.FormatDuration(d)
+}
+
+func readRetentionBytes(t *Topic, value string) bool {
+	if value == "-1" {
+		t.RetentionBytes = -1
+		return true
+	}
+	n, ok := bytesOf(value)
+	if !ok || n < 0 {
+		return false
+	}
+	t.RetentionBytes = n
+	return true
+}
+
+func readSegmentBytes(t *Topic, value string) bool {
+	n, ok := bytesOf(value)
+	if !ok || n < SegmentBytesMin || n > SegmentBytesMax {
+		return false
+	}
+	t.SegmentBytes = n
+	return true
+}
+
+func readSegmentTime(t *Topic, value string) bool {
+	d, err := address.ParseDuration(value)
+	if err != nil || d < SegmentTimeMin {
+		return false
+	}
+	t.SegmentTime = d
+	return true
+}
+
+func readMessageBytes(t *Topic, value string) bool {
+	n, ok := bytesOf(value)
+	if !ok || n < MessageBytesMin || n > SegmentBytesMax {
+		return false
+	}
+	t.MessageBytes = int(n)
+	return true
+}
+
+func readTimestamps(t *Topic, value string) bool {
+	t.AppendTime = value == "append"
+	return t.AppendTime || value == "create"
+}
+
+func (t *Topic) timestamps() string {
+	if t.AppendTime {
+		return "append"
+	}
+	return "create"
+}
+
+// Patterns returns the patterns of Subjects.
+func (t *Topic) Patterns() []string {
+	if t.Subjects == "" {
+		return nil
+	}
+	return strings.Split(t.Subjects, ",")
+}
+
+func readSubjects(t *Topic, value string) bool {
+	_, ok := address.ParseRecorded(value)
+	t.Subjects = value
+	return ok
+}
+
+func readDuplicateWindow(t *Topic, value string) bool {
+	if value == "0" {
+		t.DuplicateWindow = 0
+		return true
+	}
+	d, err := address.ParseDuration(value)
+	if err != nil || d < DuplicateWindowMin {
+		return false
+	}
+	t.DuplicateWindow = d
+	return true
+}
+
+func windowText(d time.Duration) string {
+	if d == 0 {
+		return "0"
+	}
+	return address.FormatDuration(d)
+}
+
+func readCount(field *int, value string) bool {
+	n, err := strconv.ParseUint(value, 10, 8)
+	if err != nil || n < 1 || n > ReplicasMax {
+		return false
+	}
+	*field = int(n)
+	return true
+}
+
+// InSyncMin returns how many replicas must have a record before it is committed. By default one broker may fail.
+func (t *Topic) InSyncMin() int { return cmp.Or(t.MinInSync, max(1, min(2, t.Replicas-1))) }
+
+// bytesOf reads a size with a unit, or a plain number of bytes.
+func bytesOf(value string) (int64, bool) {
+	if n, err := strconv.ParseInt(value, 10, 64); err == nil {
+		return n, true
+	}
+	n, err := address.ParseBytes(value)
+	return n, err == nil
+}
+
+// clip limits how much of a client's input is repeated in an error.
+func clip(s string) string { return s[:min(len(s), 64)] }

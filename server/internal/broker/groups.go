@@ -1,0 +1,126 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// GroupsTopic is the internal topic with the state of the consumer groups. The leader of a partition runs its groups.
+const GroupsTopic = "__groups"
+
+// LookupGroups returns GroupsTopic, or nil if it does not exist.
+func (b *Broker) LookupGroups() *Topic { return b.lookup([]byte(GroupsTopic)) }
+
+// GroupsLeader returns the broker that runs the groups of a partition, or catalog.NoBroker.
+func (b *Broker) GroupsLeader(id partition.ID) int32 {
+	if t := b.LookupGroups(); t != nil && int32(id) < t.Meta.Partitions {
+		if leader, ok := t.Leader(int(id)); ok {
+			return leader
+		}
+	}
+	return catalog.NoBroker
+}
+
+// EnsureGroups returns GroupsTopic, which it creates if necessary. It waits a moment for a partition that another
+// broker has added.
+func (b *Broker) EnsureGroups(ctx context.Context, id partition.ID, set setting.Topic) (*Topic, error) {
+	t := b.LookupGroups()
+	if t == nil {
+		var err error
+		t, err = b.ensure(ctx, GroupsTopic, func(ctx context.Context) (*Topic, error) {
+			count := b.groupsPartitions()
+			if count > 1 {
+				if err := b.pinGroups(ctx); err != nil {
+					return nil, err
+				}
+			}
+			return b.createLocked(ctx, GroupsTopic, NewTopic{Partitions: count, Set: set})
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	if int32(id) >= t.Meta.Partitions {
+		if t = b.awaitPartition(ctx, t.Meta.ID, id); t == nil {
+			return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d does not know %s/%d yet", b.ID(), GroupsTopic, id), "try again, or use another broker")
+		}
+	}
+	return t, nil
+}
+
+// groupsPartitions returns how many partitions GroupsTopic should have at least: one for each running broker.
+func (b *Broker) groupsPartitions() int32 {
+	if view, joined := b.View(); !joined || view.Level < GrowthLevel {
+		return 1
+	}
+	return int32(len(b.reachable()) + 1)
+}
+
+// pinGroups keeps the existing groups in partition 0.
+func (b *Broker) pinGroups(ctx context.Context) error {
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := catalog.PinHomes(ctx, store); err != nil {
+		return errcode.Wrap(errcode.MetadataUnavailable, err, "the homes of the consumer groups could not be written to metadata"+because(err), "try again")
+	}
+	return nil
+}
+
+// SpreadGroups adds partitions to GroupsTopic when brokers have joined. It waits until partition 0 has a second replica:
+// GROUP RESTORE replaces a lost log without replicas by creating the whole topic again.
+func (b *Broker) SpreadGroups(ctx context.Context) error {
+	t, count := b.LookupGroups(), b.groupsPartitions()
+	if t == nil || t.Meta.Partitions >= count {
+		return nil
+	}
+	if t.Meta.Partitions == 1 {
+		if a, _ := t.Assignment(0); len(a.ISR) < 2 {
+			return nil
+		}
+		if err := b.pinGroups(ctx); err != nil {
+			return err
+		}
+	}
+	return b.AlterGroupsTopic(ctx, Alteration{Partitions: count, AcceptReorder: true})
+}
+
+// commandGroups passes Command.Groups to the function of ServeGroups.
+const commandGroups = "groups"
+
+// GroupsHandler answers a request of AskGroups.
+type GroupsHandler func(ctx context.Context, request json.RawMessage) (result any, _ error)
+
+// ServeGroups sets the function that answers the requests of other brokers' coordinators.
+func (b *Broker) ServeGroups(h GroupsHandler) { b.groups.Store(&h) }
+
+func (b *Broker) carryGroups(ctx context.Context, request json.RawMessage) (any, error) {
+	if h := b.groups.Load(); h != nil {
+		return (*h)(ctx, request)
+	}
+	return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d is starting", b.ID()), "try again")
+}
+
+// AskGroups sends a request to the coordinators of another broker. result is a pointer.
+func (b *Broker) AskGroups(ctx context.Context, broker int32, request, result any) error {
+	text, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	return b.opt.Cluster.Ask(ctx, broker, Command{Name: commandGroups, Groups: text}, result)
+}
+
+// Reaches reports whether a broker is this one, or runs and is connected to it.
+func (b *Broker) Reaches(broker int32) bool {
+	_, ok := b.reachable()[broker]
+	return ok || broker == b.ID()
+}

@@ -1,0 +1,112 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// askTime limits the wait for the answers of all other brokers.
+const askTime = time.Second
+
+// askOthers returns the results of a command, by the other brokers that answer in time. Earlier versions may refuse it.
+func askOthers[T any](ctx context.Context, b *Broker, command string) map[int32]T {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	view, _ := b.View()
+	all := make(map[int32]T)
+	var mu sync.Mutex
+	var asks sync.WaitGroup
+	for _, m := range view.Members {
+		if m.ID == b.ID() || m.Down != nil {
+			continue
+		}
+		asks.Go(func() {
+			var result T
+			if b.opt.Cluster.Ask(ctx, m.ID, Command{Name: command}, &result) == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				all[m.ID] = result
+			}
+		})
+	}
+	asks.Wait()
+	return all
+}
+
+// Usage is what one broker has on its disk.
+type Usage struct {
+	Room int64              `json:"room"` // bytes that moves may add; see datadir.Dir.Room
+	Logs map[string][]int64 `json:"logs"` // bytes by topic id and partition
+	// Faults says by address why partitions that the broker leads cannot be copied.
+	Faults map[string]string `json:"faults,omitempty"`
+}
+
+// Bytes returns the size of the broker's copy of a partition, or 0.
+func (u Usage) Bytes(id catalog.PartID) int64 {
+	if logs := u.Logs[id.TopicID]; id.Partition < len(logs) {
+		return logs[id.Partition]
+	}
+	return 0
+}
+
+func (b *Broker) usage() Usage {
+	u := Usage{Room: b.opt.Plugins.Data.Room(), Logs: make(map[string][]int64), Faults: make(map[string]string)}
+	for _, t := range b.allTopics() {
+		logs := make([]int64, len(t.partitions))
+		for i := range logs {
+			if p := t.at(i); p != nil && p.IsReplicated() {
+				logs[i] = t.state.replicas.Bytes(catalog.PartID{TopicID: t.Meta.ID, Partition: i})
+			} else if p != nil && !p.IsRemote() {
+				logs[i] = p.Log().Stats().Bytes
+			}
+			if why := b.whyUncopyable(t, partition.ID(i)); why != "" {
+				u.Faults[t.name(i).Address()] = why
+			}
+		}
+		u.Logs[t.Meta.ID] = logs
+	}
+	return u
+}
+
+// whyUncopyable returns why this broker, as the leader, cannot send a partition to a new replica, or "".
+func (b *Broker) whyUncopyable(t *Topic, id partition.ID) string {
+	a, _ := t.Assignment(int(id))
+	if a.Leader != b.ID() {
+		return ""
+	}
+	if at, found := t.Damage(id); found {
+		return fmt.Sprintf("it is damaged at offset %d; trim it beyond that", at)
+	}
+	p, fault := t.Open(id)
+	if p != nil {
+		fault = p.Down()
+	}
+	if fault == nil || len(a.Replicas)-len(a.Adding) > 1 { // then another replica takes over
+		return ""
+	}
+	return fault.What
+}
+
+// ClusterUsage returns the Usage of all brokers that answer in time. There must be a cluster.
+func (b *Broker) ClusterUsage(ctx context.Context) map[int32]Usage {
+	all := askOthers[Usage](ctx, b, commandUsage)
+	all[b.ID()] = b.usage()
+	return all
+}
+
+// CheckMovable returns why the partitions of a topic cannot move to other brokers, or nil.
+func (b *Broker) CheckMovable(ctx context.Context, t *Topic) error {
+	if t.Set.Replicas > 1 {
+		return nil
+	}
+	e, err := b.plugins.Engine(ctx, t.Meta.Store())
+	if err == nil && !e.Description().Replicated {
+		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; use trunkline topic copy, and delete the topic", t.Meta.Store())
+	}
+	return err
+}

@@ -1,0 +1,133 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+// HomesPrefix precedes a Slot. The value is the home of its groups: their partition of the topic __groups. It never
+// changes, so every broker may cache it. The groups of a slot without a key are in partition 0.
+//
+// A key for each group was rejected. These keys would either grow without a bound, or be deleted, and then a cached
+// home could be wrong.
+const HomesPrefix = "/homes/"
+
+// Slot is the hash of a group's name.
+type Slot uint16
+
+// Slots is the number of slots.
+const Slots = 1 << 14
+
+// SlotOf returns the slot of a group. All groups <topic>:<queue> of one topic have the slot of StreamGroups.
+func SlotOf(group string) Slot {
+	if topic, _, scoped := strings.Cut(group, ":"); scoped {
+		group = address.Fold(group[:len(topic)+1])
+	}
+	return Slot(crc32.ChecksumIEEE([]byte(group)) % Slots)
+}
+
+// StreamGroups returns a name that stands for a stream and all its consumers. stream may be the name of its topic.
+func StreamGroups(stream string) string { return stream + ":" }
+
+func (s Slot) key() string { return HomesPrefix + strconv.Itoa(int(s)) }
+
+// claim adds the first write of the slot to a transaction.
+func (s Slot) claim(txn *metadata.Txn, home partition.ID) {
+	txn.Guards = append(txn.Guards, metadata.Guard{Key: s.key(), Version: metadata.Absent})
+	txn.Puts = append(txn.Puts, metadata.Put{Key: s.key(), Value: strconv.AppendInt(nil, int64(home), 10)})
+}
+
+// DecodeHome reads an entry below HomesPrefix.
+func DecodeHome(e metadata.Entry) (Slot, partition.ID, error) {
+	slot, badKey := strconv.ParseUint(strings.TrimPrefix(e.Key, HomesPrefix), 10, 16)
+	home, badValue := strconv.ParseUint(string(e.Value), 10, 16)
+	if badKey != nil || badValue != nil || slot >= Slots || home >= Slots {
+		return 0, 0, fmt.Errorf("read %s: %.40q is not the partition of a slot", e.Key, e.Value)
+	}
+	return Slot(slot), partition.ID(home), nil
+}
+
+// Homes reads all homes, and the revision at which they were read.
+func Homes(ctx context.Context, s metadata.Store) (map[Slot]partition.ID, metadata.Revision, error) {
+	snap, err := s.List(ctx, HomesPrefix)
+	if err != nil {
+		return nil, 0, fmt.Errorf("list the homes of groups: %w", err)
+	}
+	all := make(map[Slot]partition.ID, len(snap.Entries))
+	for _, e := range snap.Entries {
+		slot, home, err := DecodeHome(e)
+		if err != nil {
+			return nil, 0, err
+		}
+		all[slot] = home
+	}
+	return all, snap.Revision, nil
+}
+
+// Home reads the home of a slot. It returns metadata.ErrNotFound if there is none yet.
+func Home(ctx context.Context, s metadata.Store, slot Slot) (partition.ID, error) {
+	e, err := s.Get(ctx, slot.key())
+	if err != nil {
+		return 0, fmt.Errorf("read %s: %w", slot.key(), err)
+	}
+	_, home, err := DecodeHome(e)
+	return home, err
+}
+
+// ClaimHome stores the home of a slot unless it has one, and returns the one that it has then.
+func ClaimHome(ctx context.Context, s metadata.Store, slot Slot, home partition.ID) (partition.ID, error) {
+	var txn metadata.Txn
+	slot.claim(&txn, home)
+	_, err := s.Commit(ctx, txn)
+	if isConflict(err) || errors.Is(err, metadata.ErrUnknown) {
+		return Home(ctx, s, slot)
+	}
+	return home, err
+}
+
+// PinHomes stores partition 0 as the home of all groups and streams that have none. Those are from a single broker or
+// from an earlier version. Call it before __groups gets a second partition.
+func PinHomes(ctx context.Context, s metadata.Store) error {
+	groups, err := Groups(ctx, s)
+	if err != nil {
+		return err
+	}
+	c, err := Load(ctx, s)
+	if err != nil {
+		return err
+	}
+	homes, _, err := Homes(ctx, s)
+	if err != nil {
+		return err
+	}
+	var slots []Slot
+	for _, g := range groups {
+		slots = append(slots, SlotOf(g.Name))
+	}
+	for _, t := range c.Topics {
+		if len(t.Stream) > 0 {
+			slots = append(slots, SlotOf(StreamGroups(t.Name)))
+		}
+	}
+	slices.Sort(slots)
+	slots = slices.DeleteFunc(slices.Compact(slots), func(slot Slot) bool { _, has := homes[slot]; return has })
+	for some := range slices.Chunk(slots, CheckpointPuts) {
+		var txn metadata.Txn
+		for _, slot := range some {
+			slot.claim(&txn, 0)
+		}
+		if _, err := s.Commit(ctx, txn); err != nil {
+			return fmt.Errorf("store the homes of existing groups: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,191 @@
+// Package balance chooses the brokers of existing partitions, and stores them as targets. Package placement has the
+// rules, and the leaders carry the moves out. The controller plans by itself, and any broker for a command.
+//
+// All planners compute the same function and store by compare-and-set, so they need no lock.
+package balance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/placement"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// Settings can change while the broker runs.
+type Settings struct {
+	Automatic    bool          // even out the brokers, and replace dead ones, without a command
+	ReplaceAfter time.Duration // how long a broker may be dead before its replicas are rebuilt
+	Rate         int64         // bytes per second; 0: no limit
+}
+
+// Balancer plans the moves of one broker. It is safe for concurrent use.
+type Balancer struct {
+	cluster  broker.Cluster
+	broker   *broker.Broker
+	log      *slog.Logger
+	settings atomic.Pointer[Settings]
+	stalled  atomic.Pointer[[]string]
+}
+
+// New returns a balancer that needs Attach and Tune before other calls, except Stalled.
+func New(c broker.Cluster, log *slog.Logger) *Balancer {
+	b := &Balancer{cluster: c, log: log}
+	b.stalled.Store(new([]string))
+	return b
+}
+
+// Attach sets the broker, which is created after the balancer.
+func (b *Balancer) Attach(to *broker.Broker) { b.broker = to }
+
+// Tune applies settings.
+func (b *Balancer) Tune(s Settings) {
+	b.settings.Store(&s)
+	b.cluster.Replicas().SetMoveRate(s.Rate)
+}
+
+// Stalled describes the partitions that should move and do not. Only the controller knows them.
+func (b *Balancer) Stalled() []string { return *b.stalled.Load() }
+
+const (
+	// reviewEvery is how often the controller checks whether anything has changed.
+	reviewEvery = 500 * time.Millisecond
+	// restEvery is how often it plans without a change, because disks fill and empty.
+	restEvery = 30 * time.Second
+	// settleTime is how long the brokers must stay the same before they are evened out. Brokers that are started
+	// together are then planned together.
+	settleTime = 10 * time.Second
+	// planTime limits one plan with its calls of the metadata store.
+	planTime = 8 * time.Second
+	// quietFailures is how many plans in a row must fail before a warning. A few fail because of concurrent changes.
+	quietFailures = 5
+)
+
+// inputs are what a plan depends on.
+type inputs struct {
+	brokers             string
+	topics, assignments uint64
+	settings            Settings
+	level               int
+	settled             bool
+}
+
+// Run plans while this broker is the controller, until ctx ends. Below broker.GrowthLevel each leader plans, because an
+// earlier version would not follow a target.
+func (b *Balancer) Run(ctx context.Context) {
+	var seen, planned inputs
+	var changed, due time.Time
+	failures := 0 // in a row
+	for backoff.Sleep(ctx, reviewEvery) == nil {
+		view, settings := b.cluster.View(), *b.settings.Load()
+		now := inputs{fmt.Sprint(brokersOf(view.Members, settings.deadAfter())), b.broker.Version(), b.cluster.Replicas().Changes(), settings, view.Level, false}
+		if now.brokers != seen.brokers || now.level != seen.level {
+			changed = time.Now()
+		}
+		now.settled, seen = time.Since(changed) > settleTime, now
+		if view.Level >= broker.GrowthLevel && view.Controller != b.broker.ID() || view.Away != nil || b.broker.RetentionPaused() {
+			b.stalled.Store(new([]string))
+			planned = inputs{}
+			continue
+		}
+		if now == planned && time.Now().Before(due) {
+			continue
+		}
+		begin := time.Now()
+		busy, err := b.review(ctx, now.settled && settings.Automatic)
+		if planned, due = now, begin.Add(restEvery); err != nil || busy {
+			due = begin.Add(2 * time.Second)
+		}
+		if failures++; err == nil {
+			failures = 0
+		} else if failures == quietFailures {
+			b.log.Warn("moves cannot be planned; will retry", "limit", planTime.String(), "err", err)
+		}
+		_ = backoff.Sleep(ctx, min(4*time.Since(begin), settleTime)) // so that a large cluster does not plan all the time
+	}
+}
+
+// deadAfter returns the time after which the replicas of a dead broker are replaced without a command.
+func (s Settings) deadAfter() time.Duration {
+	if !s.Automatic {
+		return math.MaxInt64
+	}
+	return s.ReplaceAfter
+}
+
+// review stores the moves that are due. It reports whether any are pending.
+func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, planTime)
+	defer cancel()
+	s, err := b.survey(ctx)
+	if err != nil {
+		return false, err
+	}
+	goal := placement.Repair
+	if even && s.level >= broker.GrowthLevel && !s.isHeld() {
+		goal = placement.Balance
+	}
+	if s.level < broker.GrowthLevel {
+		s.deadAfter = math.MaxInt64
+	}
+	moves, stuck := s.propose(goal)
+	if busy = len(moves) > 0 || slices.ContainsFunc(s.parts, func(p part) bool { return p.Target != nil }); busy { // only now the sizes matter
+		s.usage = b.broker.ClusterUsage(ctx)
+		s.plan(goal)
+	} else {
+		s.noteStuck(stuck)
+	}
+	if s.level < broker.GrowthLevel {
+		b.cluster.Replicas().AddReplicas(ctx, s.changes())
+		return busy, nil
+	}
+	b.stalled.Store(new(s.describeStalled()))
+	if n := s.countNew(); n > 0 {
+		b.log.Info("partitions begin to move; trunkline cluster moves shows them", "partitions", n)
+	}
+	if s.countNew() > 0 && s.isHeld() && s.replacesDead() { // so that the broker gets its share if it returns
+		if err := catalog.SetHold(ctx, s.store, ""); err != nil {
+			return busy, err
+		}
+	}
+	return busy, errors.Join(b.storeTargets(ctx, s), s.buryRemoved(ctx))
+}
+
+// errOvertaken means that the metadata have changed since the survey.
+var errOvertaken = errcode.New(errcode.MetadataUnavailable, "brokers or partitions have changed at the same time, or the metadata store does not answer",
+	"some moves may have begun; look with CLUSTER MOVES, then try again")
+
+// storeTargets stores the targets that a survey has changed.
+func (b *Balancer) storeTargets(ctx context.Context, s *survey) (err error) {
+	changes := s.changes()
+	b.cluster.Replicas().Change(ctx, changes)
+	for _, c := range changes {
+		if now, exists := b.cluster.Replicas().Assignment(c.ID); exists && !slices.Equal(now.Goal(), c.Next.Goal()) {
+			err = errOvertaken
+		}
+	}
+	return err
+}
+
+// buryRemoved takes removed brokers out of the tombstones that wait for them.
+func (s *survey) buryRemoved(ctx context.Context) error {
+	if !slices.ContainsFunc(s.roster, func(b catalog.Broker) bool { return b.Removed }) {
+		return nil
+	}
+	graves, err := catalog.Tombstones(ctx, s.store)
+	for _, grave := range graves {
+		if i := slices.IndexFunc(grave.Brokers, s.isRemoved); i >= 0 {
+			err = errors.Join(err, catalog.Bury(ctx, s.store, grave, grave.Brokers[i]))
+		}
+	}
+	return err
+}

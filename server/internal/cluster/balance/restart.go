@@ -1,0 +1,65 @@
+package balance
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// RestartCheck says whether all partitions keep accepting publishes if a broker stops now.
+func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, error) {
+	ctx, cancel := context.WithTimeout(ctx, planTime/2) // an HTTP probe has five seconds
+	defer cancel()
+	if away := b.cluster.View().Away; away != nil {
+		reason := "without the metadata store no leader can change, and no broker can start: " + errcode.Clean(away.Error())
+		return answer.RestartCheck{Broker: r.Broker, Reason: reason, Partitions: []answer.Obstacle{}}, nil
+	}
+	s, err := b.freshSurvey(ctx, true)
+	if err != nil {
+		return answer.RestartCheck{}, err
+	}
+	if s.isRemoved(r.Broker) {
+		return answer.RestartCheck{}, errNoBroker(r.Broker)
+	}
+	lagging := make(map[catalog.PartID][]int32)
+	for _, lag := range b.broker.ClusterHealth(ctx).Lagging {
+		lagging[lag.PartID] = lag.Brokers
+	}
+	return s.restartCheck(r, lagging), nil
+}
+
+func (s *survey) restartCheck(r request.RestartCheck, lagging map[catalog.PartID][]int32) answer.RestartCheck {
+	check := answer.RestartCheck{Broker: r.Broker, Partitions: []answer.Obstacle{}}
+	for i := range s.parts {
+		p := &s.parts[i]
+		others := slices.DeleteFunc(s.current(p), func(id int32) bool { return id == r.Broker || slices.Contains(lagging[p.id], id) })
+		need := p.State().MinInSync(p.minInSync)
+		noSpare := len(p.to) <= p.minInSync && slices.Contains(p.to, r.Broker) // also if a move may end before the stop
+		if (!slices.Contains(p.Replicas, r.Broker) || len(others) >= need) && (!noSpare || p.Target == nil || r.AllowOffline) {
+			continue
+		}
+		reason := fmt.Sprintf("it needs %d of its other copies in sync, and has %d", need, len(others))
+		if noSpare {
+			if r.AllowOffline && len(others) >= len(p.to)-1 {
+				continue
+			}
+			check.Lasting = check.Lasting || !r.AllowOffline
+			reason = fmt.Sprintf("it has no copy to spare, with replicas=%d and min.insync=%d", len(p.to), p.minInSync)
+		}
+		if check.Count++; len(check.Partitions) < listedMax {
+			check.Partitions = append(check.Partitions, answer.Obstacle{Topic: p.topic, Partition: int32(p.id.Partition), Reason: reason})
+		}
+		if check.Count == 1 {
+			check.Reason = fmt.Sprintf("%s would refuse publishes: %s", p, reason)
+		}
+	}
+	if check.Safe = check.Count == 0; check.Count > 1 {
+		check.Reason += fmt.Sprintf(" (and %d more)", check.Count-1)
+	}
+	return check
+}

@@ -1,0 +1,76 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/placement"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// View implements broker.Cluster.
+func (n *Node) View() broker.View {
+	lost := n.copies.Away()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	v := broker.View{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Lost: lost != nil, Stalled: n.balancer.Stalled()}
+	for _, b := range n.roster {
+		if b.Removed {
+			continue
+		}
+		m := broker.Member{Absent: n.absent[b.ID], Rack: b.Rack, Draining: b.Draining}
+		if m.LiveBroker, m.Registered = n.live[b.ID]; !m.Registered {
+			m.ID, m.Peers = b.ID, cmp.Or(n.known[b.ID], b.Address)
+		}
+		if l := n.mesh.Link(m.ID); l != nil {
+			m.Down = l.Down()
+		} else if m.ID != n.Self().Broker {
+			m.Down = errors.New("it is not running")
+		}
+		v.Members = append(v.Members, m)
+	}
+	v.Unreachable = n.unreachableLocked(v)
+	return v
+}
+
+// Brokers implements broker.Cluster.
+func (n *Node) Brokers() (all []placement.Broker) {
+	for _, m := range n.View().Members {
+		m.Registered = m.Registered || m.ID == n.Self().Broker // it may get a request a moment before
+		all = append(all, m.Placement())
+	}
+	return all
+}
+
+func (n *Node) countCallers(by int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.callers += by
+	n.uncalled = time.Time{}
+}
+
+// unreachableLocked returns an error if other brokers run, and none of them connects to this one. A dead broker seems
+// to run until its session ends, so this takes as long, unless they refuse this broker.
+func (n *Node) unreachableLocked(v broker.View) error {
+	self := n.Self().Broker
+	others := slices.DeleteFunc(slices.Clone(v.Members), func(m broker.Member) bool { return m.ID == self || !m.Registered })
+	// If two brokers do not reach each other, only one of them reports it, so that clients keep the other.
+	if n.callers > 0 || v.Away != nil || len(others) == 0 || len(others) == 1 && others[0].Down != nil && self < others[0].ID {
+		n.uncalled = time.Time{}
+		return nil
+	}
+	if n.uncalled.IsZero() {
+		n.uncalled = time.Now()
+	}
+	if !slices.ContainsFunc(others, func(m broker.Member) bool { return !errors.Is(m.Down, peer.ErrRefused) }) {
+		return fmt.Errorf("no other broker accepts broker %d: %w", self, others[0].Down)
+	}
+	if time.Since(n.uncalled) > max(n.opt.Timing.Session, n.granted)+controlEvery {
+		return fmt.Errorf("no other broker reaches broker %d at its address %s", self, n.opt.Addresses.Peers)
+	}
+	return nil
+}

@@ -1,0 +1,52 @@
+package text
+
+import (
+	"encoding/json"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
+)
+
+// fail answers a command that was refused.
+func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
+	c.box.Answer(func(dst []byte) []byte { return answer.AppendRefusal(dst, &c.opt, cmd, e) })
+}
+
+// ok answers a verb of NATS that succeeded. Without verbose there is no answer.
+func (c *conn) ok() {
+	if c.opt.Verbose {
+		c.box.Answer(func(dst []byte) []byte { return line.AppendOK(dst, "") })
+	}
+}
+
+// reply answers a command with err, or else with its result: a string follows +OK, and other types are sent as JSON.
+func (c *conn) reply(cmd *line.Command, result any, err *errcode.Error) {
+	if err != nil {
+		c.fail(cmd, err)
+	} else if detail, ok := result.(string); ok {
+		c.box.Answer(func(dst []byte) []byte { return line.AppendOK(dst, detail) })
+	} else if text, fault := json.Marshal(result); fault == nil {
+		c.box.Answer(func(dst []byte) []byte { return line.AppendData(dst, text) })
+	} else {
+		c.fail(cmd, errcode.Wrap(errcode.NotSupported, fault, "the answer cannot be written as JSON", "report this"))
+	}
+}
+
+// reportFor returns which outcomes of this publish are reported to the client, and in which form.
+func (c *conn) reportFor(cmd *line.Command) outbox.Report {
+	switch {
+	case c.opt.Verbose && c.opt.Literal && cmd.Verb != line.Send:
+		return outbox.ReportAllPlain
+	case c.opt.Verbose && c.opt.Library && cmd.Verb != line.Send:
+		return outbox.ReportAllNATS
+	case cmd.Verb == line.Send || c.opt.Verbose:
+		return outbox.ReportAll
+	case len(cmd.Args) > 1:
+		return outbox.ReportNone
+	case c.opt.Library:
+		return outbox.ReportErrorsNATS
+	}
+	return outbox.ReportErrors
+}

@@ -1,0 +1,209 @@
+package text
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/natslib"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/relay"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// conn is one connection. Only the reader's goroutine uses its fields, except where a comment says otherwise.
+type conn struct {
+	srv    *Server
+	client *service.Client
+	nc     net.Conn
+	log    *slog.Logger
+	parser *line.Parser
+	box    *outbox.Outbox
+	opt    request.Options
+	pub    publisher
+
+	lifetime
+	poll chan struct{} // closed to end the long poll of the newest FETCH; may be nil
+	quit bool          // QUIT was read
+	peer []byte        // arguments of PEER: another broker has connected; nil: it is a client
+	down atomic.Bool   // the server is shutting down
+
+	live      livePublishers // publishes to live subjects
+	keepalive keepalive
+
+	seen seen
+
+	subs      subscriptions
+	groups    memberships
+	tasks     sync.WaitGroup // writer and subscriptions
+	writerErr error          // set by the writer before it ends
+}
+
+// lifetime ends everything that waits for something when the connection ends.
+type lifetime struct {
+	ctx  context.Context    // for calls made by commands
+	stop <-chan struct{}    // of ctx
+	halt context.CancelFunc // stops the work in progress; queued answers are still sent
+}
+
+func newConn(s *Server, nc net.Conn) *conn {
+	tuned := s.tuned.Load()
+	c := &conn{
+		srv: s, nc: nc,
+		parser: line.NewParser(s.opt.Limits),
+		opt:    request.DefaultOptions(),
+	}
+	c.client, c.seen.id, c.seen.start = s.opt.Service.NewClient("", c), s.lastID.Add(1), time.Now()
+	c.log = s.opt.Logger.With("client", nc.RemoteAddr().String())
+	c.ctx, c.halt = context.WithCancel(context.Background())
+	c.stop = c.ctx.Done()
+	c.box = outbox.New(outbox.Options{
+		Limit: tuned.Pending, WriteDeadline: tuned.WriteDeadline, Budget: s.opt.Budget, Acknowledge: c.publishAcks, Own: c.subs.echo.Hide,
+	})
+	c.subs.echo.Pauser = c.box
+	c.groups.elsewhere = relay.Sessions{Box: c.box, Stop: c.stop, Owner: c}
+	c.keepalive.active.Store(true)
+	for i, s := range []*livePublisher{&c.live.livePublisher, &c.live.refusals, &c.live.acks.livePublisher} {
+		s.id = c.seen.id<<2 | uint64(i)
+	}
+	return c
+}
+
+// run serves the connection until it ends. read handles its commands and returns the reason for the end. A panic ends
+// only this connection.
+func (c *conn) run(read func() error) {
+	if c.guard(func() { c.serve(read) }) {
+		return
+	}
+	c.guard(c.subs.endAll) // stop its subscriptions
+	c.tasks.Wait()
+	c.guard(c.leaveQueues)
+}
+
+// guard runs f and reports whether it returned. If f panics, guard closes the connection at once.
+func (c *conn) guard(f func()) (returned bool) {
+	defer func() {
+		if r := recover(); r != nil {
+			c.log.Error("connection failed", "panic", fmt.Sprint(r), "stack", string(debug.Stack()))
+			c.abort()
+		}
+	}()
+	f()
+	return true
+}
+
+// task runs f in a goroutine. The connection waits for it before it ends.
+func (c *conn) task(f func()) {
+	c.tasks.Go(func() { c.guard(f) })
+}
+
+func (c *conn) serve(read func() error) {
+	c.task(func() {
+		c.writerErr = c.box.Write(c.nc)
+		if c.writerErr != nil {
+			c.halt()
+			_ = c.nc.SetReadDeadline(time.Now()) // wake the reader
+		}
+	})
+	reason := c.greet()
+	if reason == nil {
+		reason = read()
+	}
+	c.halt()
+	c.subs.endAll()
+	c.leaveGroups()
+	c.sendReason(reason)
+	c.box.Finish()
+	c.tasks.Wait()
+	c.leaveQueues()
+	if c.peer != nil && c.writerErr == nil {
+		c.srv.opt.Peers.Adopt(c.nc, c.peer)
+		return
+	}
+	if c.writerErr == nil {
+		linger(c.nc, lingerTime)
+	}
+	_ = c.nc.Close()
+	c.log.Debug("connection closed", "reason", errText(reason), "writer", c.writerErr)
+}
+
+// sendReason sends the reason for which the connection ends, if the client needs it.
+func (c *conn) sendReason(reason error) {
+	var e *errcode.Error
+	switch {
+	case errors.Is(reason, line.ErrHTTP) && errors.As(reason, &e):
+		c.log.Warn("refused an HTTP request on the client port; a web page may have sent it", "err", e)
+		c.box.Answer(func(dst []byte) []byte { return line.AppendHTTPErr(dst, e) })
+	case errors.As(reason, &e) && c.opt.Library:
+		c.log.Warn("connection of a NATS client ended by an error", "err", e)
+		if text := natslib.ConnectionEnded(e); text != "" {
+			c.box.Answer(func(dst []byte) []byte { return line.AppendNATSErr(dst, text) })
+		}
+	case errors.As(reason, &e):
+		c.box.Answer(func(dst []byte) []byte { return line.AppendErr(dst, e) })
+	case c.down.Load() && !c.opt.Library:
+		c.box.Answer(func(dst []byte) []byte {
+			return line.AppendAsyncErr(dst, errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later"), "")
+		})
+	}
+}
+
+// shutdown stops the reader. Commands that were already read are still answered.
+func (c *conn) shutdown() {
+	c.down.Store(true)
+	_ = c.nc.SetReadDeadline(time.Now())
+}
+
+// abort ends the connection at once.
+func (c *conn) abort() {
+	c.box.Kill()
+	c.halt()
+	_ = c.nc.Close()
+}
+
+func errText(err error) string {
+	if err == nil {
+		return "closed"
+	}
+	return err.Error()
+}
+
+// stopReading stops the reader. The outbox still sends its last message.
+func (c *conn) stopReading() {
+	c.halt()
+	_ = c.nc.SetReadDeadline(time.Now())
+}
+
+// lingerTime is how long a client may take to read the reason for which the server closes its connection.
+const lingerTime = 2 * time.Second
+
+// linger closes the sending side and reads until the peer closes its own. Closing a socket with unread input sends a
+// reset, and a reset can discard the last bytes written.
+func linger(nc net.Conn, patience time.Duration) {
+	if half, ok := nc.(interface{ CloseWrite() error }); ok {
+		if half.CloseWrite() != nil {
+			return
+		}
+	}
+	_ = nc.SetReadDeadline(time.Now().Add(patience))
+	_, _ = io.Copy(io.Discard, nc) // returns when the peer closes its side, or at the deadline
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,97 @@
+package text
+
+import (
+	"errors"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// infoReason is the reason for which INFO is sent.
+type infoReason uint8
+
+const (
+	greeting  infoReason = iota
+	connected            // follows the first PONG after CONNECT, as in NATS for clients with protocol 1
+	leaving              // the server is about to shut down, so connect_urls does not contain its address
+	changed              // other brokers run now
+)
+
+const (
+	// greetingDelay is how long the server waits for clients that send before they receive INFO. Browsers and curl do
+	// so, and they show the server's error only if no INFO precedes it. All other clients get INFO after this delay.
+	greetingDelay = 2 * time.Millisecond
+	// firstLineTime is how long the server waits for the rest of a first line that the client has begun. Then it sends
+	// INFO.
+	firstLineTime = time.Second
+)
+
+// greet sends INFO. If the client begins with an HTTP request, greet sends no INFO but returns an error that ends the
+// connection.
+func (c *conn) greet() error {
+	start, patience := time.Now(), greetingDelay
+	for {
+		_ = c.nc.SetReadDeadline(start.Add(patience))
+		n, err := c.nc.Read(c.parser.Buffer())
+		c.parser.Advance(n)
+		first := *c.parser // a copy, so that the reader still finds this command
+		_, fatal := first.Next(new(line.Command))
+		if errors.Is(fatal, line.ErrHTTP) {
+			return fatal
+		}
+		if err != nil || fatal != nil || !c.parser.OpenLine() {
+			break
+		}
+		patience = firstLineTime
+	}
+	_ = c.nc.SetReadDeadline(time.Time{})
+	if c.down.Load() || c.ctx.Err() != nil { // the line above has cleared the deadline that stops the reader
+		_ = c.nc.SetReadDeadline(time.Now())
+	}
+	c.box.Send(c.appendInfo)
+	return nil
+}
+
+func (c *conn) appendInfo(dst []byte) []byte { return c.appendInfoOf(dst, greeting) }
+
+func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
+	id := c.srv.opt.Identity
+	var urls []string
+	if id.Advertise != "" && reason != leaving {
+		urls = []string{id.Advertise}
+	}
+	if c.srv.opt.Peers != nil {
+		urls = c.srv.opt.Service.Addresses(reason != leaving)
+	}
+	host, number := c.reached()
+	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
+	return answer.AppendInfo(dst, answer.Info{
+		ServerID: id.ServerID, ServerName: id.Name, Host: host, Port: number, MaxPayload: c.srv.opt.Limits.Payload, JetStream: true,
+		ClientID: c.seen.id, ClientIP: peer, URLs: urls, Connected: reason == connected, LameDuck: reason == leaving,
+		Trunkline: answer.Extension{Version: id.Version, Broker: id.Broker, Cluster: id.Cluster, HTTP: id.HTTP},
+	})
+}
+
+// reached returns the address to report to clients: the advertised one, or else the address that this client connected
+// to.
+func (c *conn) reached() (host string, port int) {
+	at := c.srv.opt.Identity.Advertise
+	if at == "" {
+		at = c.nc.LocalAddr().String()
+	}
+	host, text, _ := net.SplitHostPort(at) // cannot fail: the address is that of a listener, or was checked with the configuration
+	port, _ = strconv.Atoi(text)
+	return host, port
+}
+
+// BrokersChanged sends a new INFO to the clients that expect one.
+func (s *Server) BrokersChanged() {
+	for _, c := range s.openConns() {
+		if c.keepalive.informed.Load() {
+			c.box.Send(func(dst []byte) []byte { return c.appendInfoOf(dst, changed) })
+		}
+	}
+}

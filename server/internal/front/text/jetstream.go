@@ -1,0 +1,187 @@
+package text
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// publishJetStream handles a request for JetStream's API or an acknowledgement. Subscribers of its subject get a copy. It
+// returns false if the message is not for this cluster, and so is an ordinary one.
+func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, _ *errcode.Error) {
+	c.pub.run = nil
+	svc, isAck := c.srv.opt.Service, jetstream.IsAck(subject)
+	route, err := c.client.ResolveAPI(subject)
+	if err != nil {
+		return true, err
+	}
+	if !isAck && svc.HasQueue(subject) { // a client serves the API in our place
+		return false, nil
+	}
+	if isAck && c.addAck(cmd, route, subject) {
+		return true, nil
+	}
+	if c.srv.opt.Peers != nil {
+		if taken, err := c.passToGroups(cmd, route, subject); taken {
+			return true, err
+		}
+	}
+	if isAck {
+		return c.acknowledge(cmd, route, subject)
+	}
+	c.client.FlushAcks()
+	if c.prepareRequest(cmd, route, subject) {
+		c.ok()
+		c.srv.opt.JetStream.Handle(c.ctx, &jsapi.Request{Client: c.client, Subject: string(subject), Reply: request.ReplyTo(cmd), Payload: cmd.Payload, From: c.box})
+	}
+	return true, nil
+}
+
+// prepareRequest sends the copies for subscribers. A request that does not ask for messages then waits, so that it sees
+// everything that was published before. prepareRequest returns false if the connection has ended.
+func (c *conn) prepareRequest(cmd *line.Command, route service.Route, subject []byte) bool {
+	route.Broadcast(c.liveMessage(cmd, subject))
+	c.flush()
+	return jetstream.IsAck(subject) || jsapi.IsNext(subject) || c.box.WaitAnswered(c.stop)
+}
+
+// passToGroups passes a message on to the broker that runs its stream. It returns false if that is this one.
+func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []byte) (taken bool, _ *errcode.Error) {
+	name, creates := jsapi.GroupsOf(subject)
+	home, err := c.client.Locate(c.ctx, name, creates)
+	var at service.Remote
+	elsewhere, reply := false, request.ReplyTo(cmd)
+	if home != nil {
+		if at, elsewhere, err = home.Elsewhere(c.ctx); (elsewhere || err != nil) && len(reply) > 0 && jsapi.IsNext(subject) {
+			c.groups.pulls.Note(subject, reply, home)
+		}
+	}
+	if err != nil && c.opt.Library {
+		c.groups.pulls.NoteUnsent(subject)
+		c.groupsAway(subject, reply, err)
+		return true, nil
+	}
+	if err != nil || !elsewhere {
+		return err != nil, err
+	}
+	if !c.prepareRequest(cmd, route, subject) {
+		return true, nil
+	}
+	c.awaitAnswersBeforeNak(cmd)
+	c.ok()
+	if c.srv.opt.Peers.PassToGroups(at.Broker, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload}) {
+		return true, nil
+	}
+	c.groups.pulls.NoteUnsent(subject)
+	if len(reply) > 0 && c.opt.NoResponders {
+		c.replyNoResponders(subject, reply)
+	}
+	return true, nil
+}
+
+// groupsAway answers a NATS library as a server does whose JetStream has no leader. An acknowledgement gets no answer:
+// its record is delivered again.
+func (c *conn) groupsAway(subject, reply []byte, err *errcode.Error) {
+	switch {
+	case len(reply) == 0 || jetstream.IsAck(subject):
+	case jsapi.IsNext(subject):
+		c.replyNoResponders(subject, reply)
+	default:
+		c.refuseReply(reply, jetstream.Refuse(err))
+	}
+	c.ok()
+}
+
+// ackText is the acknowledgement that libraries send for almost all records.
+const ackText = "+ACK"
+
+// addAck handles a plain acknowledgement for the same group as the last one, which this broker runs. It returns false
+// for all others.
+func (c *conn) addAck(cmd *line.Command, route service.Route, subject []byte) bool {
+	if len(request.ReplyTo(cmd)) > 0 || string(cmd.Payload) != ackText {
+		return false
+	}
+	added, hasSubscribers := c.client.AddAck(subject)
+	if added {
+		if hasSubscribers {
+			route.Broadcast(c.liveMessage(cmd, subject))
+		}
+		c.ok()
+	}
+	return added
+}
+
+// acknowledge handles a publish to the reply subject of a record that a group has delivered. It returns false if the
+// subject is another one. An acknowledgement with a reply subject is answered there when it is stored.
+func (c *conn) acknowledge(cmd *line.Command, route service.Route, subject []byte) (taken bool, _ *errcode.Error) {
+	reply := request.ReplyTo(cmd)
+	c.client.FlushAcks()
+	c.awaitAnswersBeforeNak(cmd)
+	a, next, err := c.srv.opt.JetStream.ParseAck(c.ctx, c.client, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload})
+	if a == nil && err == nil { // it is of a real JetStream, behind a client
+		return false, nil
+	}
+	route.Broadcast(c.liveMessage(cmd, subject))
+	if err == nil {
+		if a.Kind == jetstream.Refused { // the answer precedes the next delivery
+			a.Accepted = c.ok
+		}
+		err = c.client.StartAcks(c.ctx, subject, a)
+	}
+	switch {
+	case err == service.ErrMoved: // the record is delivered again
+	case err != nil || a.Accepted != nil:
+		return true, err
+	case next != nil:
+		next.From = c.box
+		c.srv.opt.JetStream.Handle(c.ctx, next)
+	}
+	c.ok()
+	return true, nil
+}
+
+// awaitAnswersBeforeNak keeps the answer to a -NAK from waiting for earlier answers, while its record is delivered
+// again.
+func (c *conn) awaitAnswersBeforeNak(cmd *line.Command) {
+	if c.opt.Verbose && bytes.HasPrefix(cmd.Payload, []byte("-NAK")) {
+		c.box.WaitAnswered(c.stop)
+	}
+}
+
+// pullRetry is how often clients are asked to repeat requests for messages that could not be passed on. After "no
+// responders" alone, libraries wait for their heartbeats to fail.
+const pullRetry = time.Second
+
+// endLostPulls ends the requests for messages that other brokers will not answer, until ctx ends.
+func (s *Server) endLostPulls(ctx context.Context) {
+	if s.opt.Peers == nil {
+		return
+	}
+	groups, retry := s.opt.Service.Groups(), time.Tick(pullRetry)
+	for elected := groups.Elected(); ; {
+		select {
+		case <-elected:
+			elected = groups.Elected()
+		case <-retry:
+		case <-ctx.Done():
+			return
+		}
+		for _, c := range s.openConns() {
+			c.groups.pulls.EndLost(s.opt.Service)
+		}
+	}
+}
+
+// BrokerConnected notes that requests for messages may have been lost with the last connection to a broker.
+func (s *Server) BrokerConnected(broker int32) {
+	for _, c := range s.openConns() {
+		c.groups.pulls.NoteAllUnsent(broker)
+	}
+}

@@ -1,0 +1,117 @@
+package text
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/relay"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// groupOf returns the group that a command names, and whether the command may create it. The name is empty if the command
+// is about all groups, or is incomplete.
+func groupOf(cmd *line.Command) (name string, creates bool) {
+	args := cmd.Args
+	creates = cmd.Verb == line.Join
+	if cmd.Verb == line.Group && len(args) > 0 {
+		args, creates = args[1:], bytes.EqualFold(args[0], []byte("CREATE"))
+	}
+	if len(args) == 0 {
+		return "", false
+	}
+	return string(args[0]), creates
+}
+
+// locate returns the home of a group, or nil if any broker answers. The client's own broker chooses that of a new group.
+func (c *conn) locate(name string, creates, isRelay bool) (*service.Home, *errcode.Error) {
+	return c.client.Locate(c.ctx, name, creates && !isRelay && group.CheckName(name) == nil)
+}
+
+// relayed passes a command about a group on to the broker that runs it. It returns false if that is this one.
+func (c *conn) relayed(cmd *line.Command) bool {
+	name, creates := groupOf(cmd)
+	home, err := c.locate(name, creates, c.opt.Relay)
+	var at service.Remote
+	elsewhere := false
+	if home != nil {
+		if cmd.Verb == line.Join || cmd.Verb == line.Group || cmd.Verb == line.Committed { // other verbs need a membership, which ends in a failover
+			home.AwaitLeader(c.ctx)
+		}
+		at, elsewhere, err = home.Elsewhere(c.ctx)
+	}
+	switch {
+	case err == nil && !elsewhere:
+		return false
+	case err == nil && c.opt.Relay:
+		err = service.ErrMoved
+	case err == nil:
+		if !c.box.WaitAnswered(c.stop) {
+			return true
+		}
+		err = c.groups.elsewhere.At(home.ID()).Do(c.ctx, relay.Target(at), cmd)
+	}
+	if err != nil {
+		c.fail(cmd, err)
+	}
+	return true
+}
+
+// dropRelay ends the connection of another broker that acts for a client, because the groups are not here. That broker
+// then finds the coordinator. The caller may hold the lock of a group.
+func (c *conn) dropRelay() { c.srv.serving.Go(c.abort) }
+
+// Connect implements relay.Owner.
+func (c *conn) Connect() []byte {
+	ask := request.Connect{}
+	if known := c.seen.client.Load(); known != nil {
+		ask = *known
+	}
+	ask.Relay, ask.Address = true, c.nc.RemoteAddr().String()
+	text, _ := json.Marshal(ask) // texts and numbers: this cannot fail
+	return text
+}
+
+// FlushAcks implements relay.Owner.
+func (c *conn) FlushAcks(ctx context.Context, broker int32) {
+	c.srv.opt.Peers.FlushToGroups(ctx, broker)
+}
+
+// Ping implements relay.Owner.
+func (c *conn) Ping(queued func(number int64)) bool {
+	if c.keepalive.kind.Load() == kindUnknown {
+		return false
+	}
+	c.sendPing(queued)
+	return true
+}
+
+// relayedTopicsMax limits the topics that another broker may name for one subscription.
+const relayedTopicsMax = 1 << 17
+
+// noteRelayed handles what another broker reports about its client. "SUB existing=<id>,…" precedes the SUB that it
+// belongs to. "SUB gone=true" precedes the end of the connection, if the client has caused it.
+func (c *conn) noteRelayed(cmd *line.Command) {
+	if string(cmd.Args[0]) == "gone=true" {
+		c.groups.gone = true
+		c.ok()
+		return
+	}
+	ids, ok := bytes.CutPrefix(cmd.Args[0], []byte("existing="))
+	all := append(c.groups.relayed, strings.Split(string(ids), ",")...)
+	switch {
+	case !ok:
+		c.fail(cmd, errcode.New(errcode.BadArgs, "SUB has 1 argument", "use "+line.Sub.Usage()))
+	case len(all) > relayedTopicsMax:
+		c.fail(cmd, errcode.New(errcode.LimitExceeded, fmt.Sprintf("more than %d topics match the subscription", relayedTopicsMax), "use a narrower pattern"))
+	default:
+		c.groups.relayed = all
+		c.ok()
+	}
+}

@@ -1,0 +1,59 @@
+package relay
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
+)
+
+// Sessions are the sessions of one client. The exported fields are those of Session. It is safe for concurrent use.
+type Sessions struct {
+	Box   *outbox.Outbox
+	Stop  <-chan struct{}
+	Owner Owner
+
+	mu     sync.Mutex
+	byHome map[partition.ID]*Session
+	over   bool
+}
+
+// At returns the session for the groups of a home.
+func (s *Sessions) At(home partition.ID) *Session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byHome == nil {
+		s.byHome = make(map[partition.ID]*Session)
+	}
+	if s.byHome[home] == nil {
+		s.byHome[home] = &Session{Box: s.Box, Stop: s.Stop, Owner: s.Owner, over: s.over}
+	}
+	return s.byHome[home]
+}
+
+func (s *Sessions) all() []*Session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.byHome))
+}
+
+// Ponged calls the method of all sessions.
+func (s *Sessions) Ponged(number int64) {
+	for _, one := range s.all() {
+		one.Ponged(number)
+	}
+}
+
+// Close calls the method of all sessions. Later ones do not connect.
+func (s *Sessions) Close(byClient bool) {
+	s.mu.Lock()
+	s.over = true
+	s.mu.Unlock()
+	var closing sync.WaitGroup // a silent broker must not delay the others
+	for _, one := range s.all() {
+		closing.Go(func() { one.Close(byClient) })
+	}
+	closing.Wait()
+}

@@ -1,0 +1,178 @@
+// Package text is the front end for the text protocol. It accepts connections, parses commands, calls the service, and
+// encodes answers and records. It keeps the order of answers, with package outbox, and the dialects of NATS libraries.
+//
+// Each connection has a reader goroutine and a writer goroutine. There is one more for each FETCH, and for each topic
+// of a subscription that has something to deliver.
+package text
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// Options configure a Server.
+type Options struct {
+	Service      *service.Service
+	JetStream    *jsapi.API
+	Budget       *budget.Budget // memory that all connections together may use for pending data
+	Tuning       Tuning         // initial values; Tune changes them
+	Limits       line.Limits
+	Publish      time.Duration // how long a publish may wait for its outcome; 0: for ever
+	PingInterval time.Duration // silence after which a client gets a PING; 0: never
+	Identity     Identity
+	Peers        Peers // nil: there are no other brokers
+	Logger       *slog.Logger
+}
+
+// Peers serves the connections of other brokers.
+type Peers interface {
+	// Adopt serves a connection that began with PEER and args, and closes it.
+	Adopt(nc net.Conn, args []byte)
+	// PassToGroups passes a message for JetStream's API on to the broker that runs its stream. It returns false if that
+	// broker cannot be reached.
+	PassToGroups(broker int32, m *jetstream.Message) bool
+	// FlushToGroups returns when a broker has applied the acknowledgements that were passed on, or ctx has ended.
+	FlushToGroups(ctx context.Context, broker int32)
+}
+
+// Tuning holds the options that can change while the server runs. Limits per connection apply to connections accepted
+// after the change.
+type Tuning struct {
+	Connections   int           // limit for open connections
+	Pending       int           // limit for the pending bytes of one connection
+	WriteDeadline time.Duration // longest time for which a peer may accept no bytes
+	Subscriptions int           // limit for one connection; 0: no limit
+}
+
+// Identity is what INFO reports about the server.
+type Identity struct {
+	ServerID  string
+	Name      string
+	Version   string
+	Cluster   string
+	Broker    int
+	Advertise string // HOST:PORT for clients; empty: the address to which the client has connected
+	HTTP      string // HOST:PORT of the health endpoints, or empty
+}
+
+// Server accepts connections until it is shut down.
+type Server struct {
+	opt    Options
+	tuned  atomic.Pointer[Tuning] // current values; opt.Tuning has only the initial ones
+	lastID atomic.Uint64
+
+	slowConsumers atomic.Int64
+
+	mu      sync.Mutex
+	conns   map[*conn]struct{}
+	closing bool
+	closed  Traffic // traffic of the connections that have ended
+	serving sync.WaitGroup
+}
+
+// NewServer returns a server that is not listening yet.
+func NewServer(o Options) *Server {
+	s := &Server{opt: o, conns: make(map[*conn]struct{})}
+	s.Tune(o.Tuning)
+	return s
+}
+
+// Tune applies changed options.
+func (s *Server) Tune(t Tuning) { s.tuned.Store(&t) }
+
+// acceptRetry is the pause after an accept that failed because the process has too many open files.
+const acceptRetry = 50 * time.Millisecond
+
+// Serve accepts connections from l until l is closed; then it returns nil.
+func (s *Server) Serve(l net.Listener) error {
+	ctx, stop := context.WithCancel(context.Background())
+	var watches sync.WaitGroup
+	watches.Go(func() { s.endLostPulls(ctx) })
+	watches.Go(func() { s.expireAll(ctx) })
+	watches.Go(func() { s.pingIdle(ctx) })
+	watches.Go(func() { s.shed(ctx) })
+	defer func() {
+		s.serving.Wait() // connections may outlive the listener, and expireAll must still time out their publishes
+		stop()
+		watches.Wait()
+	}()
+	for {
+		nc, err := l.Accept()
+		switch {
+		case err == nil:
+			s.serving.Go(func() { s.serve(nc) })
+		case errors.Is(err, net.ErrClosed):
+			return nil
+		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ECONNABORTED):
+			s.opt.Logger.Warn("connection not accepted", "err", err)
+			time.Sleep(acceptRetry)
+		default:
+			return fmt.Errorf("accept: %w", err)
+		}
+	}
+}
+
+// serve runs one connection from its first byte to its last. A refused connection is greeted too, because the form of
+// the refusal depends on what the client sends in CONNECT.
+func (s *Server) serve(nc net.Conn) {
+	c := newConn(s, nc)
+	if err := s.add(c); err != nil {
+		c.run(func() error { return c.awaitConnect(err) })
+		return
+	}
+	defer s.remove(c)
+	c.run(c.read)
+}
+
+func (s *Server) add(c *conn) *errcode.Error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closing {
+		return errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later")
+	}
+	if len(s.conns) >= s.tuned.Load().Connections {
+		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d connections", len(s.conns)),
+			"close one, or raise limits.connections")
+	}
+	s.conns[c] = struct{}{}
+	return nil
+}
+
+func (s *Server) remove(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c)
+	s.closed.add(c.stats().Traffic)
+}
+
+// openConns returns the current connections.
+func (s *Server) openConns() []*conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := make([]*conn, 0, len(s.conns))
+	for c := range s.conns {
+		all = append(all, c)
+	}
+	return all
+}
+
+// Connections returns the number of open connections.
+func (s *Server) Connections() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns)
+}

@@ -1,0 +1,68 @@
+// Package monitor shows the state of the server over HTTP: /metrics for Prometheus, and the pages of NATS servers that
+// monitoring tools read.
+//
+// Values are read when a page is requested. Only the duration of writes is recorded while the server works.
+package monitor
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// Source is what the pages show.
+type Source struct {
+	Service   *service.Service
+	JetStream *jsapi.API
+	Clients   *text.Server
+	Identity  text.Identity
+	Address   string // HOST:PORT for clients
+	Start     time.Time
+	Writes    *Writes
+	Logger    *slog.Logger
+}
+
+// Pages returns the handlers by their paths.
+func (s Source) Pages() map[string]http.HandlerFunc {
+	return map[string]http.HandlerFunc{
+		"/metrics": s.guard(s.metrics().ServeHTTP), "/varz": s.guard(s.varz), "/connz": s.guard(s.connz), "/subsz": s.guard(s.subsz), "/jsz": s.guard(s.jsz),
+		"/healthz": s.healthz, "/restartz": s.guard(s.restartz),
+	}
+}
+
+// guard refuses a page to a client that may not describe the cluster.
+func (s Source) guard(page http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := s.Service.NewClient("", nil).Authorize(service.Describe, service.Cluster()); err != nil {
+			http.Error(w, err.Text(), http.StatusForbidden)
+			return
+		}
+		page(w, r)
+	}
+}
+
+// restartz answers 200 if this broker may stop now, and otherwise 503.
+func (s Source) restartz(w http.ResponseWriter, r *http.Request) {
+	allowOffline, bad := strconv.ParseBool(cmp.Or(r.FormValue("allow_offline"), "false"))
+	if bad != nil {
+		http.Error(w, "allow_offline is true or false", http.StatusBadRequest)
+		return
+	}
+	q := request.RestartCheck{Broker: request.AnyBroker, AllowOffline: allowOffline}
+	switch check, err := s.Service.NewClient("", nil).RestartCheck(r.Context(), q); {
+	case err != nil:
+		http.Error(w, err.Text(), http.StatusServiceUnavailable)
+	case !check.Safe:
+		http.Error(w, check.Reason, http.StatusServiceUnavailable)
+	default:
+		_, _ = fmt.Fprintln(w, "ok")
+	}
+}

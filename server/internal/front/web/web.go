@@ -1,0 +1,81 @@
+// Package web serves HTTP. It answers the questions of an orchestrator: whether the process is alive (/livez), and whether
+// it serves (/readyz). Package monitor adds the pages for monitoring.
+//
+// Any web page can have a browser send requests here. Requests of other origins that could change something are refused, and
+// answers are marked so that a browser does not hand them to pages of other origins.
+package web
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// Server serves HTTP on one listener.
+type Server struct {
+	http http.Server
+	mux  *http.ServeMux
+}
+
+// timeout bounds reading a request and writing its answer.
+const timeout = 5 * time.Second
+
+// New returns a server. ready says why the broker does not serve, nil when it does.
+func New(ready func() error) *Server {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { answer(w, nil) })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answer(w, ready()) })
+	return &Server{mux: mux, http: http.Server{
+		Handler: http.NewCrossOriginProtection().Handler(mux), ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+	}}
+}
+
+// Handle adds a page, also while the server runs. A browser does not show it to pages of other origins.
+func (s *Server) Handle(path string, page http.HandlerFunc) {
+	s.mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
+		protect(w.Header())
+		page(w, r)
+	})
+}
+
+func protect(h http.Header) {
+	h.Set("Cache-Control", "no-store")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+}
+
+func answer(w http.ResponseWriter, fault error) {
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	protect(w.Header())
+	warnings, serves := errors.AsType[Warnings](fault)
+	if fault != nil && !serves {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		_, _ = fmt.Fprintln(w, fault)
+		return
+	}
+	_, _ = fmt.Fprintln(w, "ok")
+	for _, warning := range warnings {
+		_, _ = fmt.Fprintln(w, "warning:", warning)
+	}
+}
+
+// Warnings is the result of a broker that serves, but has problems. /readyz lists them, and answers 200, because taking
+// the broker out of service would not help.
+type Warnings []string
+
+func (w Warnings) Error() string { return strings.Join(w, "; ") }
+
+// Serve serves l until Shutdown; then it returns nil.
+func (s *Server) Serve(l net.Listener) error {
+	if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+// Shutdown stops serving and waits for answers in progress until ctx ends.
+func (s *Server) Shutdown(ctx context.Context) error { return s.http.Shutdown(ctx) }

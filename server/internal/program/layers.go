@@ -1,0 +1,103 @@
+//go:build linux
+
+package program
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
+)
+
+// layers are the parts above the broker, from the lowest to the front ends.
+type layers struct {
+	balancer  *balance.Balancer // nil: there is no cluster
+	subjects  *subjectindex.Set
+	groups    *roster.Roster
+	router    *live.Router
+	service   *service.Service
+	streams   *streams.Role
+	budget    *budget.Budget
+	jetStream *jsapi.API
+	clients   *text.Server
+
+	stop  context.CancelFunc // ends service.Run
+	tasks sync.WaitGroup
+}
+
+// newLayers connects the parts and starts their background work. It completes the options with the parts.
+func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front text.Options) *layers {
+	b, log := o.Broker, o.Logger
+	l := &layers{subjects: subjectindex.NewSet(filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(), balancer: o.Balancer}
+	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
+	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
+	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
+	l.service = service.New(o)
+	l.streams = streams.NewRole(streams.Options{Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
+	l.jetStream = jsapi.New(l.service, l.streams, log)
+	front.Service, front.JetStream, front.Budget = l.service, l.jetStream, l.budget
+	l.clients = text.NewServer(front)
+	l.tune(cfg, log)
+	var ctx context.Context
+	ctx, l.stop = context.WithCancel(context.Background())
+	l.tasks.Go(func() { l.service.Run(ctx) })
+	return l
+}
+
+// tune applies the settings that a reload may change.
+func (l *layers) tune(cfg config.Config, log *slog.Logger) {
+	if c := cfg.Cluster; l.balancer != nil {
+		l.balancer.Tune(balance.Settings{Automatic: c.Balance, ReplaceAfter: c.ReplaceAfter, Rate: c.MoveRate})
+	}
+	limits := cfg.Limits
+	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn})
+	l.budget.SetMax(int64(max(limits.PendingTotal, 2*limits.Pending))) // so that one connection alone cannot exceed the total
+	l.clients.Tune(text.Tuning{Connections: connections(cfg, log), Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions})
+}
+
+// close ends the background work. The clients must have left, and the streams must be closed.
+func (l *layers) close() {
+	l.stop()
+	l.tasks.Wait()
+	l.groups.Close()
+	l.subjects.Close()
+}
+
+// clusterClients is what other brokers reach of the front ends.
+type clusterClients struct {
+	*text.Server
+	*jsapi.API
+}
+
+// recordingTopics returns the topics that record subjects, with their open partitions that this broker leads.
+func recordingTopics(b *broker.Broker) []subjectindex.Topic {
+	var all []subjectindex.Topic
+	for _, t := range b.Topics() {
+		if !t.IsRecording() {
+			continue
+		}
+		found := subjectindex.Topic{ID: t.Meta.ID}
+		for id := range t.Meta.Partitions {
+			if p, _ := t.Open(partition.ID(id)); p != nil && !p.IsRemote() {
+				found.Partitions = append(found.Partitions, p)
+			}
+		}
+		all = append(all, found)
+	}
+	return all
+}

@@ -1,0 +1,152 @@
+package replication
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// A partition gets ticks only while time can change something for it. Otherwise it rests, until its state machine gets an
+// event, a connection to another broker ends, or a poll finds a change that nothing reports.
+
+const (
+	// tickMax is the longest time between two ticks. Idle followers get a new high watermark with the next one.
+	tickMax = 250 * time.Millisecond
+	// pollTicks is the number of ticks between two polls. Followers get a new log start after the next one.
+	pollTicks = 3
+	// followerPollTicks applies to the log of a follower, which can only fail.
+	followerPollTicks = 4 * pollTicks
+)
+
+// rest is the state of a partition when it began to rest.
+type rest struct {
+	lasts atomic.Bool
+
+	// Used only by tick.
+	assignment *assignment
+	driver     *driver
+	leads      bool
+	log        logState
+}
+
+// logState is what changes in a log without an event for its state machine.
+type logState struct {
+	start, end record.Offset
+	segments   int
+	down       bool
+}
+
+func (d *driver) logState() logState {
+	s := d.log.Stats()
+	return logState{s.LogStart, s.Confirmed, s.Segments, s.Down != nil}
+}
+
+// tick reports the time to the partitions that do not rest, until ctx ends.
+func (m *Manager) tick(ctx context.Context) {
+	for n := 0; sleep(ctx, min(tickMax, m.opt.LagMax/8)); n++ {
+		all, polls := m.due.ticks.Swap(false), n%pollTicks == 0
+		if !m.due.tick.Swap(false) && !all && !polls {
+			continue
+		}
+		everyLog := n%(followerPollTicks*m.crowding()) == 0
+		for _, p := range m.allParts() {
+			if p.rest.lasts.Load() && !all && (!polls || !p.hasChanged(everyLog)) {
+				continue
+			}
+			if p.rest.lasts.Store(true); !p.tick(time.Now()) {
+				p.endRest()
+			}
+			m.due.save.Store(true)
+		}
+	}
+}
+
+// crowding is the factor by which checks of all logs become rarer, so that their cost does not grow with the partitions.
+func (m *Manager) crowding() int { return 1 + len(m.allParts())/1000 }
+
+// Disconnected reports that a connection to or from another broker has ended.
+func (m *Manager) Disconnected() { m.due.ticks.Store(true) }
+
+func (p *part) endRest() {
+	p.rest.lasts.Store(false)
+	p.m.due.tick.Store(true)
+}
+
+// Wake implements commitlog.Driver.
+func (d *driver) Wake() (lease time.Time) {
+	d.part.endRest()
+	return d.lease()
+}
+
+func (d *driver) lease() time.Time {
+	if s := d.part.m.session.Load(); s.self == d.self {
+		return s.lease
+	}
+	return time.Time{}
+}
+
+// hasChanged polls a resting partition.
+func (p *part) hasChanged(everyLog bool) bool {
+	r := &p.rest
+	return p.active.Load() != r.driver || p.failing.Load() != nil ||
+		r.driver != nil && (r.leads || everyLog) && r.driver.logState() != r.log
+}
+
+// tick does the periodic work, and reports whether the partition can rest. It does not block.
+func (p *part) tick(now time.Time) (rests bool) {
+	r := &p.rest
+	r.assignment, r.driver = p.assignment.Load(), p.active.Load()
+	usable := p.served.CheckLeader(now)
+	if d := r.driver; d != nil {
+		r.leads, r.log = d.leads(), d.logState()
+		return d.tick(now) && usable && d.beginRest()
+	}
+	if p.failing.Load() != nil {
+		p.resign(false)
+		return false
+	}
+	return usable
+}
+
+// tick reports whether the log is usable, and no handover is pending.
+func (d *driver) tick(now time.Time) bool {
+	d.step(replica.Lease{Until: d.lease()})
+	if d.checkLog() != nil {
+		d.part.wake.raise() // it checks again, because it may just be cutting the log
+		return false
+	}
+	if l := &d.leading; l.rested {
+		l.rested, l.healthy, l.balanced = false, now, now
+	}
+	d.answerParked(true)
+	d.step(replica.Tick{})
+	return !d.reviewLeadership(now)
+}
+
+// beginRest reports whether the replica rests now.
+func (d *driver) beginRest() bool {
+	if d.part.rest.leads && !d.isIdleLeader() {
+		return false
+	}
+	_, err := d.replica.Step(replica.Rest{})
+	d.leading.rested = err == nil
+	return err == nil
+}
+
+// isIdleLeader reports whether all in-sync followers wait for records.
+func (d *driver) isIdleLeader() bool {
+	p, a := d.part, d.part.rest.assignment
+	if len(a.Adding) > 0 || record.Offset(p.committed.Load()) != p.rest.log.end {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return !slices.ContainsFunc(a.InSync, func(one replica.Incarnation) bool {
+		f := d.parked[one.Broker]
+		return one != d.self && (f == nil || f.by() != one || f.highWatermark < p.rest.log.end)
+	})
+}

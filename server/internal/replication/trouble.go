@@ -1,0 +1,46 @@
+package replication
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// Lag names the followers of a partition that are behind, although they are in the ISR. It cannot shrink below min.insync.
+type Lag struct {
+	catalog.PartID
+	Brokers []int32 `json:"brokers"`
+}
+
+// Trouble lists the problems of the replicas of a broker.
+type Trouble struct {
+	Lagging  []Lag    // of the partitions that it leads
+	Refusing []string // describes those among them that refuse publishes
+	Offline  []string // describes its replicas that cannot be used
+}
+
+// Trouble examines the replicas of this broker.
+func (m *Manager) Trouble() (t Trouble) {
+	now := time.Now()
+	for _, p := range m.allParts() {
+		if err := p.failing.Load(); err != nil {
+			t.Offline = append(t.Offline, fmt.Sprintf("its replica of %s is offline: %v", p.served.Address(), *err))
+		} else if d := p.active.Load(); d != nil {
+			d.replica.Inspect(func(r *replica.Replica) {
+				if brokers := r.Lagging(now); len(brokers) > 0 {
+					t.Lagging = append(t.Lagging, Lag{p.id, brokers})
+				}
+				if err := r.CanPublish(now, replica.AcksAll); errors.Is(err, replica.ErrTooFewInSync) {
+					t.Refusing = append(t.Refusing, fmt.Sprintf("%s refuses publishes: %v", p.served.Address(), err))
+				}
+			})
+		}
+	}
+	slices.Sort(t.Offline)
+	slices.Sort(t.Refusing)
+	return t
+}

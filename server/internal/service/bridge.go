@@ -1,0 +1,56 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/timestamp"
+)
+
+// Bridges returns all bridges in the order of the configuration.
+func (c *Client) Bridges(ctx context.Context) (answer.Bridges, *errcode.Error) {
+	list := answer.Bridges{Bridges: []answer.Bridge{}}
+	if err := c.Authorize(Describe, Cluster()); err != nil || c.svc.opt.Bridges == nil {
+		return list, err
+	}
+	for _, b := range c.svc.opt.Bridges(ctx) {
+		list.Bridges = append(list.Bridges, describeBridge(b))
+	}
+	return list, nil
+}
+
+// Bridge returns one bridge.
+func (c *Client) Bridge(ctx context.Context, name string) (answer.Bridge, *errcode.Error) {
+	list, err := c.Bridges(ctx)
+	for _, b := range list.Bridges {
+		if b.Name == name {
+			return b, nil
+		}
+	}
+	return answer.Bridge{}, cmp.Or(err, errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(name)), "BRIDGE LIST shows what there is"))
+}
+
+func describeBridge(b bridge.Status) answer.Bridge {
+	d := answer.Bridge{Name: b.Name, NATS: b.NATS, State: b.State, Error: b.Error, Flows: []answer.BridgeFlow{}, DeadLetter: b.DeadLetter}
+	for _, f := range b.Flows {
+		d.Flows = append(d.Flows, answer.BridgeFlow{
+			Direction: f.Direction, From: f.From, To: f.To, Group: f.Group, State: f.State, Since: formatTime(f.Since), Error: f.Error, ErrorAt: formatTime(f.ErrorAt),
+			Messages: f.Messages, Bytes: f.Bytes, Rate: f.Rate, Lag: f.Lag, Looped: f.Looped, Dropped: f.Dropped, Restarts: f.Restarts, GivenUp: f.GivenUp,
+		})
+	}
+	return d
+}
+
+// formatTime returns "" for no time.
+func formatTime(t *time.Time) string {
+	if t == nil {
+		return ""
+	}
+	return timestamp.Milli(t.UnixMilli()).String()
+}

@@ -1,0 +1,56 @@
+package service
+
+import (
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+)
+
+// Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
+// or set the dialect. The other methods are safe for concurrent use.
+type Client struct {
+	svc    *Service
+	broker *broker.Broker
+	user   string // empty: anonymous
+	hooks  Hooks  // may be nil
+
+	dialect  Dialect
+	routes   routeCache
+	placed   placement
+	acks     pendingAcks
+	topicIDs map[string]string // by name: the ids that fetches have named for existing topics
+}
+
+// Hooks are the calls to a front end while its client publishes.
+type Hooks interface {
+	// WillPublish is called before the first record for a topic, and again after topics have changed.
+	WillPublish(topic string)
+	// AppendKeys appends the keys of later records for a topic that were already read, until there are KeyBatchMax. They
+	// are only a guess, which saves calls to a partitioner plugin.
+	AppendKeys(topic string, keys *partition.Keys)
+}
+
+// Dialect says what a client expects of names.
+type Dialect struct {
+	// Library is true for a NATS library. Its publishes do not turn the subjects of services into topics, and its
+	// subscriptions wait for a topic that is offline.
+	Library bool
+	// SubjectsOnly is true if the name of a topic that records subjects means a live subject.
+	SubjectsOnly bool
+}
+
+// NewClient returns a client, which needs no closing. An empty user is anonymous, and hooks may be nil.
+func (s *Service) NewClient(user string, hooks Hooks) *Client {
+	return &Client{svc: s, broker: s.opt.Broker, user: user, hooks: hooks}
+}
+
+// SetDialect applies a dialect to later requests.
+func (c *Client) SetDialect(d Dialect) {
+	c.dialect = d
+	c.routes.reset()
+}
+
+// coordinatorOf returns this broker's coordinator for a group, for one request or membership.
+func (c *Client) coordinatorOf(group string) *coordinator.Coordinator {
+	return c.svc.opt.Groups.Known(group).Current()
+}

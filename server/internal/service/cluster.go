@@ -1,0 +1,172 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"slices"
+	"strconv"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// brokers returns the running brokers with the addresses for clients. The client has reached this one at host and port.
+func (s *Service) brokers(host string, port int) []answer.Broker {
+	all := []answer.Broker{{ID: s.opt.BrokerID, Host: host, Port: port}}
+	view, _ := s.opt.Broker.View()
+	for _, m := range view.Members {
+		if m.Registered && int(m.ID) != s.opt.BrokerID {
+			host, port := splitAddress(m.Address)
+			all = append(all, answer.Broker{ID: int(m.ID), Host: host, Port: port})
+		}
+	}
+	slices.SortFunc(all, func(a, b answer.Broker) int { return a.ID - b.ID })
+	return all
+}
+
+func splitAddress(address string) (host string, port int) {
+	host, text, _ := net.SplitHostPort(address) // without a port, clients use another broker
+	port, _ = strconv.Atoi(text)
+	return host, port
+}
+
+// listedMax limits each list of partitions.
+const listedMax = 1000
+
+// ClusterInfo describes the cluster as this broker sees it. The client reaches this broker at host and port.
+func (c *Client) ClusterInfo(ctx context.Context, host string, port int) (answer.Cluster, *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return answer.Cluster{}, err
+	}
+	return c.svc.describeCluster(ctx, host, port), nil
+}
+
+func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {
+	health := s.opt.Broker.ClusterHealth(ctx)
+	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems}
+	view, joined := s.opt.Broker.View()
+	if c.Level = view.Level; joined && view.Controller >= 0 {
+		id := int(view.Controller)
+		c.Controller = &id
+	}
+	if view.Away != nil {
+		c.MetadataError = errcode.Clean(view.Away.Error())
+	}
+	topics := slices.SortedFunc(slices.Values(s.opt.Broker.Topics()), compareNames)
+	if t := s.opt.Broker.LookupGroups(); t != nil && joined {
+		topics = slices.Insert(topics, 0, t) // first, so that no limit hides it
+		if t.Set.Replicas >= 3 {
+			c.GroupsMinInSync = t.Set.InSyncMin()
+		}
+	}
+	led, held := s.countLed(&c, topics)
+	for _, m := range s.members(view) {
+		b := answer.ClusterBroker{Broker: answer.Broker{ID: int(m.ID)}, State: answer.StateRunning, Partitions: led[int(m.ID)], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
+		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
+		if b.ID == s.opt.BrokerID && b.Port == 0 {
+			b.Host, b.Port = host, port
+		}
+		if joined {
+			b.Replicas, b.Rack, b.Draining, b.Full = held[b.ID], m.Rack, m.Draining, m.Full
+		}
+		if m.Down != nil {
+			b.State, b.Reason, b.Registered = answer.StateDown, m.Down.Error(), m.Registered
+		}
+		c.Brokers = append(c.Brokers, b)
+	}
+	lagging := make(map[catalog.PartID][]int32, len(health.Lagging))
+	for _, lag := range health.Lagging {
+		lagging[lag.PartID] = lag.Brokers
+	}
+	for _, t := range topics {
+		s.checkReplicas(&c, t, lagging)
+	}
+	return c
+}
+
+// members returns the brokers of a view, or this one if the view has none.
+func (s *Service) members(view broker.View) []broker.Member {
+	if len(view.Members) == 0 {
+		return []broker.Member{{LiveBroker: catalog.LiveBroker{ID: int32(s.opt.BrokerID)}}}
+	}
+	return view.Members
+}
+
+// countLed counts the partitions that each broker with replicas leads and holds, and adds those that are offline to c.
+func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held map[int]int) {
+	led, held = make(map[int]int), make(map[int]int)
+	for _, t := range topics {
+		for i := range t.Meta.Partitions {
+			at := s.placement(t, i)
+			for _, id := range at.Replicas {
+				if t.Meta.Name == broker.GroupsTopic {
+					continue
+				}
+				if held[id]++; id == at.Leader {
+					led[id]++
+				}
+			}
+			p, fault := t.Open(partition.ID(i))
+			if p != nil {
+				fault = p.Down()
+			}
+			if at.Leader == noLeader {
+				c.Counts.Leaderless++
+				fault = errNoLeader(t, i)
+			}
+			if fault != nil {
+				c.Offline = appendListed(c.Offline, answer.OfflinePartition{Topic: t.Meta.Name, Partition: i, Leader: at.Leader, Reason: fault.What})
+			}
+		}
+	}
+	return led, held
+}
+
+// checkReplicas adds the partitions of a topic that lack replicas to c, whose brokers are complete.
+func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[catalog.PartID][]int32) {
+	isDown := func(id int) bool {
+		return !slices.ContainsFunc(c.Brokers, func(b answer.ClusterBroker) bool { return b.ID == id && b.State == answer.StateRunning })
+	}
+	for i := range t.Meta.Partitions {
+		if offset, found := t.Damage(partition.ID(i)); found {
+			c.Counts.Damaged++
+			c.Damaged = appendListed(c.Damaged, answer.DamagedReplica{Topic: t.Meta.Name, Partition: i, Broker: s.opt.BrokerID, Offset: int64(offset)})
+		}
+		at := s.placement(t, i)
+		p := answer.PartitionReplicas{
+			Topic: t.Meta.Name, Partition: i, Leader: at.Leader, Replicas: at.Replicas, ISR: at.ISR,
+			Running: slices.DeleteFunc(slices.Clone(at.ISR), isDown), MinInSync: t.Set.InSyncMin(),
+		}
+		if behind := lagging[catalog.PartID{TopicID: t.Meta.ID, Partition: int(i)}]; behind != nil {
+			p.Running = slices.DeleteFunc(p.Running, func(id int) bool { return slices.Contains(behind, int32(id)) })
+		}
+		if at.Leader == noLeader { // a broker in the ISR may run again without its log
+			p.Running = []int{}
+		}
+		a, _ := t.Assignment(int(i))
+		if a.Target != nil {
+			c.Moving++
+		}
+		if t.Set.Replicas <= 1 && at.Leader != noLeader || len(p.Running) >= max(t.Set.Replicas, 1) {
+			continue
+		}
+		p.MinInSync = a.State().MinInSync(p.MinInSync)
+		c.Counts.UnderReplicated++
+		c.UnderReplicated = appendListed(c.UnderReplicated, p)
+		if len(p.Running) < p.MinInSync {
+			c.Counts.BelowMinInSync++
+			c.BelowMinInSync = appendListed(c.BelowMinInSync, p)
+		}
+	}
+}
+
+func appendListed[T any](list []T, one T) []T {
+	if len(list) == listedMax {
+		return list
+	}
+	return append(list, one)
+}

@@ -1,0 +1,47 @@
+package service
+
+import (
+	"context"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// Elect gives a partition a leader that is not in sync.
+func (c *Client) Elect(ctx context.Context, r request.Elect) (answer.Election, *errcode.Error) {
+	if err := c.Authorize(Alter, Cluster()); err != nil {
+		return answer.Election{}, err
+	}
+	t, fault := c.broker.LookupGroups(), (*errcode.Error)(nil)
+	if t == nil || r.Topic != broker.GroupsTopic {
+		t, fault = c.topic(Alter, r.Topic)
+	}
+	if fault == nil && int32(r.Partition) >= t.Meta.Partitions {
+		_, fault = t.Partition(r.Partition)
+	}
+	if fault != nil {
+		return answer.Election{}, fault
+	}
+	if a, _ := t.Assignment(int(r.Partition)); !a.IsReplicated() && !a.IsInDoubt() {
+		return answer.Election{}, r.SingleReplica()
+	}
+	e, err := c.broker.ElectUnclean(ctx, r.Topic, r.Partition, r.DryRun)
+	if err != nil {
+		return answer.Election{}, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	return answer.Election{
+		Topic: r.Topic, Partition: r.Partition, DryRun: r.DryRun, Leader: e.Leader, Epoch: e.Epoch,
+		LogEnd: e.End, CertainEnd: e.Certain, Lost: int64(max(e.Committed-e.End, 0)), GivenUp: append([]int32{}, e.Lost...),
+	}, nil
+}
+
+// Confirm lets retention continue after a recovery of the metadata.
+func (c *Client) Confirm(ctx context.Context) (answer.Confirmation, *errcode.Error) {
+	if err := c.Authorize(Alter, Cluster()); err != nil {
+		return answer.Confirmation{}, err
+	}
+	wasPaused, err := c.broker.Confirm(ctx)
+	return answer.Confirmation{WasPaused: wasPaused}, metadataError(err)
+}

@@ -1,0 +1,227 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
+)
+
+// Feed is a front end's receiver for the records of one topic.
+type Feed interface {
+	// Deliver sends the committed records of one partition, and returns false if the subscription has ended. It passes an
+	// error of the cursor to Subscription.Skip.
+	Deliver(cur *cursor.Cursor) bool
+	// Close is called once, when no more records follow.
+	Close()
+}
+
+// feed delivers one topic to a subscription. When it has delivered all records, it waits in the service's waitlist and
+// uses no goroutine.
+type feed struct {
+	of    *Subscription
+	to    Feed
+	topic *broker.Topic
+	done  chan struct{} // closed when the feed has ended
+
+	cursor *topiccursor.Cursor // used by the feed's goroutine; nil until the start position is resolved
+	fault  *errcode.Error      // why Open has not resolved it
+}
+
+func (s *Subscription) newFeed(t *broker.Topic) *feed {
+	return &feed{of: s, to: s.to.NewFeed(t.Meta.ID), topic: t, done: make(chan struct{})}
+}
+
+// find resolves the start position in a topic. fallback stands for a missing position.
+func (s *Subscription) find(ctx context.Context, t *broker.Topic, fallback address.PositionKind, nowMS int64) (*topiccursor.Cursor, *errcode.Error) {
+	if err := s.client.Authorize(Consume, Topic(t.Meta.Name)); err != nil {
+		return nil, err
+	}
+	start := topiccursor.Start{Address: &s.ask.From, Default: fallback, NowMS: nowMS}
+	if s.readsSubjects(t) {
+		start.Filter = source{t, s.name, s.client.svc.opt.Subjects}.filter
+	}
+	return topiccursor.Find(ctx, t, start)
+}
+
+// start runs f in the background. If previous is not nil, f waits until previous has ended. That is the feed of a
+// deleted topic with the same name.
+func (s *Subscription) start(f, previous *feed) {
+	started := s.Go(func(ctx context.Context) {
+		waits := false
+		defer func() {
+			if !waits {
+				f.end()
+			}
+		}()
+		if previous != nil {
+			select {
+			case <-previous.done:
+			case <-s.stop:
+				return
+			}
+		}
+		waits = s.run(ctx, f)
+	})
+	if !started {
+		f.end()
+	}
+}
+
+// Resume implements waitlist.Reader.
+func (f *feed) Resume() { f.of.start(f, nil) }
+
+// wake resumes the feed if it is on the waitlist.
+func (f *feed) wake() {
+	if f.of.client.svc.waitlist.Remove(f.topic.Meta.ID, f) {
+		f.Resume()
+	}
+}
+
+func (f *feed) end() {
+	f.to.Close()
+	close(f.done)
+}
+
+// run delivers a topic until the topic or the subscription ends. It returns true if the feed is on the waitlist now. A
+// feed without a start position begins at the address's position, or else at the first record.
+func (s *Subscription) run(ctx context.Context, f *feed) (waits bool) {
+	if f.cursor == nil {
+		var err *errcode.Error
+		if f.cursor, err = s.find(ctx, f.topic, address.Earliest, time.Now().UnixMilli()); err != nil {
+			s.to.Refuse(err)
+			return false
+		}
+	}
+	if fault := f.cursor.TakeFault(); fault != nil {
+		s.to.Report(fault)
+	}
+	end := s.follow(ctx, f)
+	if end == feedGone && !s.dialect.Library {
+		s.to.Report(errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", f.topic.Meta.Name), "the subscription waits for it to come back"))
+	}
+	return end == feedWaits
+}
+
+// feedEnd is the reason for which follow has returned.
+type feedEnd uint8
+
+const (
+	feedOver  feedEnd = iota // the subscription has ended
+	feedGone                 // the topic was deleted
+	feedWaits                // all records are delivered, and the feed is on the waitlist
+)
+
+// enqueue adds a feed without new records to the waitlist. If waits is true, the caller must not use the feed again,
+// because it may already be running. If missed is true, records may have arrived, or the topic may have changed, before
+// the feed was registered. Then the caller must check again.
+func (s *Subscription) enqueue(ctx context.Context, f *feed) (waits, missed bool) {
+	r := f.cursor
+	if r.HasOffline() || !r.All() || r.Behind() {
+		return false, false
+	}
+	r.Unwatch()
+	t := r.Topic()
+	at := waitlist.Topic{ID: t.Meta.ID, Partitions: r.Partitions(), Altered: t.Altered(), Gone: t.Gone()}
+	waits = s.client.svc.waitlist.Add(at, f, func() bool {
+		return r.Behind() || isClosed(at.Altered) || isClosed(at.Gone) || isClosed(s.stop) || isClosed(s.draining) || ctx.Err() != nil
+	})
+	if !waits {
+		r.Watch()
+	}
+	return waits, !waits
+}
+
+// idleTime is how long a feed keeps its goroutine after the last new records.
+const idleTime = time.Second
+
+// follow delivers records until the topic or the subscription ends or all records are delivered. Partitions that cannot
+// be read are retried. Partitions that are added to the topic are read from their first record.
+func (s *Subscription) follow(ctx context.Context, f *feed) feedEnd {
+	r := f.cursor
+	r.Watch()
+	end := s.followWatched(ctx, f)
+	if end != feedWaits {
+		r.Unwatch()
+	}
+	return end
+}
+
+func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
+	r := f.cursor
+	idle := time.NewTimer(0) // a feed without new records is added to the waitlist at once
+	defer idle.Stop()
+	again := (<-chan time.Time)(nil) // fires when unreadable partitions are to be retried; nil: no retry is due
+	for {
+		last := isClosed(s.draining) // read before the high watermarks, so that all records published before the UNSUB are delivered
+		if again == nil && r.HasOffline() {
+			if r.RetryOffline(ctx, s.to.Report); r.HasOffline() {
+				again = time.After(offlinePause)
+			}
+		}
+		for i := range r.Cursors {
+			if !f.to.Deliver(&r.Cursors[i]) {
+				return feedOver
+			}
+		}
+		if last {
+			return feedOver
+		}
+		for looked := false; !looked; {
+			looked = true
+			select {
+			case <-r.Wake():
+				idle.Reset(idleTime)
+			case <-idle.C:
+				var waits bool
+				if waits, looked = s.enqueue(ctx, f); waits {
+					return feedWaits
+				}
+			case <-s.draining:
+			case <-again:
+				again = nil
+			case <-r.Topic().Altered():
+				r.Grow(s.to.Report)
+				again = nil
+			case <-r.Topic().Gone():
+				return feedGone
+			case <-s.stop:
+				return feedOver
+			case <-ctx.Done():
+				return feedOver
+			}
+		}
+	}
+}
+
+// offlinePause is the pause before an unreadable partition is retried, unless the topic changes. An attempt may have to
+// scan the log.
+const offlinePause = time.Second
+
+// Skip reports a read error and moves the cursor past the unreadable data. It returns false if it cannot move it;
+// the next call of Deliver then retries.
+func (s *Subscription) Skip(ctx context.Context, cur *cursor.Cursor, err error) bool {
+	s.to.Report(cursor.ReadFailed(cur.Partition(), err))
+	var damage *logdir.CorruptError
+	var truncated *commitlog.TruncatedError
+	switch start := cur.Partition().Log().Stats().LogStart; {
+	case errors.As(err, &truncated): // the cursor has already moved back to the new end of the log
+	case errors.As(err, &damage):
+		cur.Skip(ctx)
+	case errors.Is(err, storage.ErrOffsetOutOfRange) && start > cur.Offset(): // records were deleted in the meantime
+		cur.Advance(start)
+	default:
+		return false
+	}
+	return true
+}

@@ -1,0 +1,216 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+// fetchReadTime is the time limit for reading, in addition to the wait for new records.
+const fetchReadTime = 10 * time.Second
+
+// Fetch is a long poll for record batches.
+type Fetch struct {
+	request.Fetch
+	Parts []Part // the results of Run, one for each item
+	nowMS int64
+}
+
+// Part is the result for one partition. It has batches, a fault, or neither.
+type Part struct {
+	Batches                 commitlog.Extent // nil: there are no new ones, or they did not fit; the caller releases them
+	Fault                   errcode.Code
+	HighWatermark, LogStart record.Offset // with Batches or Fault; -1: unknown
+
+	topic       *broker.Topic
+	log         *commitlog.Partition // nil unless locate has found it
+	off         record.Offset
+	truncations uint64 // of the partition when off was resolved
+}
+
+// Fetch resolves the names in a request. Relative positions refer to nowMS.
+func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
+	f := &Fetch{Fetch: r, Parts: make([]Part, len(r.Items)), nowMS: nowMS}
+	for i := range r.Items {
+		f.Parts[i].topic, f.Parts[i].Fault = c.fetchFrom(&r.Items[i])
+	}
+	return f
+}
+
+// fetchFrom returns the topic of an item. It refuses one that was deleted and created again, because the offset belongs
+// to the earlier one. An id also holds for later requests, so that these need not repeat it.
+func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) {
+	if err := c.Authorize(Consume, Topic(it.Topic)); err != nil {
+		return nil, err.Code
+	}
+	t := c.broker.Lookup([]byte(it.Topic))
+	if t == nil {
+		return nil, errcode.UnknownTopic
+	}
+	if it.TopicID != "" {
+		if c.topicIDs == nil {
+			c.topicIDs = make(map[string]string)
+		}
+		c.topicIDs[it.Topic] = strings.Clone(request.Clip(it.TopicID))
+	}
+	if want := c.topicIDs[it.Topic]; want != "" && want != t.Meta.ID {
+		return nil, errcode.TopicDeleted
+	}
+	return t, ""
+}
+
+// Run sets Parts when enough batches exist, or a partition has a fault. When the wait is over or one of the channels is
+// closed, it takes the batches that exist. It may run beside other requests of the client.
+func (f *Fetch) Run(stop, end <-chan struct{}) {
+	ctx, cancel := context.WithTimeout(context.Background(), f.Wait+fetchReadTime)
+	defer cancel()
+	wake := make(chan struct{}, 1)
+	for i := range f.Parts {
+		f.Parts[i].locate(ctx, &f.Items[i], f.nowMS)
+		if p := f.Parts[i].log; p != nil {
+			p.Watch(wake)
+			defer p.Unwatch(wake)
+		}
+	}
+	timer := time.NewTimer(f.Wait)
+	defer timer.Stop()
+	for over := f.Wait == 0; ; {
+		size, after := f.gather(ctx)
+		if over || after == gatherAnswer || size >= f.Min {
+			return
+		}
+		f.release()
+		var again chan struct{} // closed: call gather again at once; nil: wait for an event
+		if after == gatherAgain {
+			again = make(chan struct{})
+			close(again)
+		}
+		select {
+		case <-again:
+		case <-wake: // new records, or a partition was closed
+		case <-timer.C:
+			over = true
+		case <-end:
+			over = true
+		case <-stop:
+			over = true
+		}
+	}
+}
+
+func (f *Fetch) release() {
+	for i := range f.Parts {
+		if p := &f.Parts[i]; p.Batches != nil {
+			p.Batches.Release()
+			p.Batches = nil
+		}
+	}
+}
+
+// locate finds the partition and resolves the start position.
+func (p *Part) locate(ctx context.Context, it *request.FetchItem, nowMS int64) {
+	if p.HighWatermark, p.LogStart = -1, -1; p.topic == nil {
+		return
+	}
+	log, err := p.topic.Partition(it.Partition)
+	if err == nil {
+		p.log, p.truncations = log, log.Truncations()
+		p.off, err = cursor.Seek(ctx, log, it.Position, address.Earliest, nowMS)
+	}
+	if err != nil {
+		p.fail(err.Code)
+	}
+}
+
+func (p *Part) fail(code errcode.Code) {
+	if p.Fault = code; p.log != nil {
+		p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().Stats().LogStart
+	}
+}
+
+// gathered is the next step of Run if gather has read less than the requested minimum.
+type gathered int
+
+const (
+	gatherWait   gathered = iota // wait for more records
+	gatherAnswer                 // answer now: there is an error to report, or no more data can be read at once
+	gatherAgain                  // try again at once: other readers use all file descriptors, and will release them
+)
+
+// gather reads the records that exist now. It reads at least one batch if there is one. Further batches must fit into
+// f.Max bytes.
+//
+// A fetch holds one file descriptor for each partition with batches. If there are not enough descriptors, gather keeps
+// the partitions that it has read.
+func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
+	for i := range f.Parts {
+		p := &f.Parts[i]
+		if p.Fault == "" && isClosed(p.topic.Gone()) {
+			p.fail(errcode.TopicDeleted)
+		}
+		if p.Fault == "" && (size == 0 || size < f.Max) {
+			n, err := p.read(ctx, f.Max-size, size == 0)
+			switch noDescriptor := errors.Is(err, logdir.ErrNoDescriptor); {
+			case noDescriptor && size == 0 && after == gatherWait:
+				return size, gatherAgain
+			case noDescriptor:
+				return size, gatherAnswer
+			case err != nil:
+				p.fail(errcode.From(err, errcode.StorageUnavailable).Code)
+			}
+			size += n
+		}
+		if p.Fault != "" {
+			after = gatherAnswer
+		}
+	}
+	return size, after
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// read sets the new batches of one partition and returns their size. It is 0 if there are no new records or if the first
+// batch exceeds limit. If first is true, one batch may exceed limit.
+func (p *Part) read(ctx context.Context, limit int64, first bool) (int64, error) {
+	if to, truncated := p.log.TruncatedSince(p.truncations); truncated && p.off > to {
+		return 0, errcode.New(errcode.OffsetOutOfRange, "", "")
+	}
+	end := p.log.HighWatermark()
+	e, err := p.log.Extent(ctx, p.off, end, limit)
+	var damage *logdir.CorruptError
+	switch {
+	case errors.Is(err, logdir.ErrEnd):
+		return 0, nil
+	case errors.As(err, &damage):
+		return 0, errcode.Wrap(errcode.Corrupt, err, "", "")
+	case errors.Is(err, storage.ErrOffsetOutOfRange):
+		return 0, errcode.Wrap(errcode.OffsetOutOfRange, err, "", "")
+	case err != nil:
+		return 0, err
+	}
+	_, size := e.Place()
+	if size > limit && !first {
+		e.Release()
+		return 0, nil
+	}
+	p.Batches, p.HighWatermark, p.LogStart = e, end, p.log.Log().Stats().LogStart
+	return size, nil
+}

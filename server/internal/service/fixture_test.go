@@ -1,0 +1,298 @@
+//go:build linux
+
+package service_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/program"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
+)
+
+// TestMain lets the test program stand for the plugins of the broker.
+func TestMain(m *testing.M) {
+	if len(os.Args) > 1 && os.Args[1] == "plugin" {
+		program.Main("")
+	}
+	os.Exit(m.Run())
+}
+
+// patience is how long a test waits for a condition.
+const patience = time.Minute
+
+// world is a service on a real broker, without a front end.
+type world struct {
+	*testing.T
+	svc     *service.Service
+	streams *streams.Role
+	client  *service.Client // may do everything
+
+	allows atomic.Pointer[func(service.Action, service.Resource) bool] // for anonymous clients; nil: nothing
+	checks atomic.Int64                                                // calls of the policy
+}
+
+var (
+	quiet     = slog.New(slog.DiscardHandler)
+	errDenied = errcode.New("NOT_ALLOWED", "this is not allowed", "ask an administrator")
+)
+
+func start(t *testing.T) *world {
+	t.Parallel()
+	data, err := datadir.Open(t.Context(), t.TempDir(), 1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := broker.New(broker.Options{
+		Plugins: pluginpool.Options{
+			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
+		},
+		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: dedup.Dir(t.TempDir()), PublishTimeout: patience, Logger: quiet,
+	})
+	if err == nil {
+		err = b.Start(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, router, subjects := &world{T: t}, live.NewRouter(), subjectindex.NewSet(t.TempDir(), quiet)
+	groups := roster.New(coordinator.Options{Broker: b, Subjects: subjects, WriteTimeout: patience, Logger: quiet})
+	w.svc = service.New(service.Options{
+		Broker: b, Groups: groups, Subjects: subjects, Router: router, Policy: w.policy, BrokerID: 1, LiveSubjects: []string{"live.>"}, PayloadMax: 1 << 20, Logger: quiet,
+	})
+	w.svc.Tune(service.Tuning{AutoCreate: true})
+	w.streams = streams.NewRole(streams.Options{Broker: b, Groups: groups, Subjects: subjects, Router: router, Logger: quiet})
+	w.client = w.svc.NewClient("admin", nil)
+	var tasks sync.WaitGroup
+	running, stop := context.WithCancel(context.Background())
+	tasks.Go(func() { w.svc.Run(running) })
+	t.Cleanup(func() { // after the cleanups that close subscriptions
+		stop()
+		w.streams.Close()
+		tasks.Wait()
+		groups.Close()
+		subjects.Close()
+		if err := errors.Join(b.Close(), data.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+	return w
+}
+
+func (w *world) policy(user string, action service.Action, on service.Resource) *errcode.Error {
+	w.checks.Add(1)
+	if allows := w.allows.Load(); user == "admin" || allows != nil && (*allows)(action, on) {
+		return nil
+	}
+	return errDenied
+}
+
+// allow sets what anonymous clients may do, and returns a new one.
+func (w *world) allow(allows func(service.Action, service.Resource) bool) *service.Client {
+	w.allows.Store(&allows)
+	return w.svc.NewClient("", nil)
+}
+
+// must ends the test at an error.
+func (w *world) must(err *errcode.Error) {
+	if w.Helper(); err != nil {
+		w.Fatal(err)
+	}
+}
+
+// refuses fails unless err has the code.
+func (w *world) refuses(err *errcode.Error, code errcode.Code) {
+	if w.Helper(); err == nil || err.Code != code {
+		w.Errorf("got %v, want %s", err, code)
+	}
+}
+
+func (w *world) eventually(what string, ok func() bool) {
+	w.Helper()
+	for end, tick := time.Now().Add(patience), time.Tick(5*time.Millisecond); !ok(); <-tick {
+		if time.Now().After(end) {
+			w.Fatalf("not within %s: %s", patience, what)
+		}
+	}
+}
+
+func (w *world) createTopic(name string, settings ...string) {
+	w.Helper()
+	r, err := request.ParseCreateTopic(name, settings)
+	w.must(err)
+	w.must(w.client.CreateTopic(w.Context(), r, nil))
+}
+
+func (w *world) address(text string) *address.Address {
+	w.Helper()
+	addr, err := address.Parse([]byte(text))
+	if err != nil {
+		w.Fatal(err)
+	}
+	return &addr
+}
+
+// outcomes receives the outcome of a publish.
+type outcomes chan commitlog.Outcome
+
+func (c outcomes) Resolved(o commitlog.Outcome) { c <- o }
+
+// tryPublish publishes a record with headers, given as names and values, and waits for its outcome.
+func (w *world) tryPublish(c *service.Client, to, value string, headers ...string) commitlog.Outcome {
+	addr, now := w.address(to), time.Now().UnixMilli()
+	m := service.Message{
+		Record: record.Record{Timestamp: now, Key: addr.Key, Value: []byte(value)}, Live: &live.Message{Subject: addr.Topic, Payload: []byte(value)}, NowMS: now,
+	}
+	for pair := range slices.Chunk(headers, 2) {
+		m.Record.Headers = append(m.Record.Headers, record.Header{Key: []byte(pair[0]), Value: []byte(pair[1])})
+	}
+	route, err := c.Resolve(addr.Topic)
+	if err != nil {
+		return commitlog.Outcome{Err: err}
+	}
+	target, refusal := route.Place(w.Context(), addr, &m)
+	if refusal != nil {
+		return commitlog.Outcome{Err: refusal.Err}
+	}
+	done := make(outcomes, 1)
+	target.Publish(nil, &m, done)
+	return <-done
+}
+
+func (w *world) publish(to string, values ...string) {
+	w.Helper()
+	for _, value := range values {
+		w.must(w.tryPublish(w.client, to, value).Err)
+	}
+}
+
+// read returns the values of the records at an address.
+func (w *world) read(from string) string {
+	w.Helper()
+	cursors, err := w.client.Read(w.Context(), w.address(from), time.Now().UnixMilli())
+	w.must(err)
+	var values []string
+	for i := range cursors {
+		w.each(&cursors[i], func(value string) { values = append(values, value) })
+	}
+	return strings.Join(values, " ")
+}
+
+func (w *world) each(cur *cursor.Cursor, visit func(value string)) {
+	for r := new(record.Record); ; visit(string(r.Value)) {
+		if _, ok, _ := cur.Record(context.Background(), cur.Partition().HighWatermark(), r); !ok {
+			return
+		}
+	}
+}
+
+// event is a record, a live message or an error code that an inbox has received.
+type event struct{ text, header, reply string }
+
+// inbox is a front end that passes everything to a channel: a subscriber, its feeds, and a member of groups.
+type inbox struct {
+	*world
+	events chan event
+	tasks  sync.WaitGroup
+}
+
+func (w *world) newInbox() *inbox { return &inbox{world: w, events: make(chan event, 1000)} }
+
+func (w *world) trySubscribe(c *service.Client, from string) (*inbox, *errcode.Error) {
+	in := w.newInbox()
+	sub, err := c.Subscribe(&request.Sub{From: *w.address(from), Text: from}, service.SubscribeOptions{}, in)
+	if err != nil {
+		return nil, err
+	}
+	sub.Match()
+	if err := sub.Open(w.Context(), time.Now().UnixMilli()); err != nil {
+		return nil, err
+	}
+	sub.Start(func() {})
+	w.Cleanup(func() { sub.Close(); in.tasks.Wait() })
+	return in, nil
+}
+
+func (w *world) subscribe(from string) *inbox {
+	w.Helper()
+	in, err := w.trySubscribe(w.client, from)
+	w.must(err)
+	return in
+}
+
+func (in *inbox) next() event {
+	in.Helper()
+	select {
+	case e := <-in.events:
+		return e
+	case <-time.After(patience):
+		in.Fatal("nothing arrives")
+		return event{}
+	}
+}
+
+// expect checks the texts of the next events, and returns the last one.
+func (in *inbox) expect(texts ...string) (last event) {
+	in.Helper()
+	for _, want := range texts {
+		if last = in.next(); last.text != want {
+			in.Fatalf("got %+v, want %q", last, want)
+		}
+	}
+	return last
+}
+
+func (in *inbox) Deliver(m *live.Message) bool {
+	in.events <- event{string(m.Payload), string(m.Header), string(m.Reply)}
+	return true
+}
+
+func (in *inbox) Go(f func(context.Context))  { in.tasks.Go(func() { f(in.Context()) }) }
+func (in *inbox) NewFeed(string) service.Feed { return feed{in} }
+func (in *inbox) Report(e *errcode.Error)     { in.events <- event{text: string(e.Code)} }
+func (in *inbox) Refuse(e *errcode.Error)     { in.Report(e) }
+func (in *inbox) JoinQueue()                  {}
+
+type feed struct{ *inbox }
+
+func (f feed) Close() {}
+
+func (f feed) Deliver(cur *cursor.Cursor) bool {
+	f.each(cur, func(value string) { f.events <- event{text: value} })
+	return true
+}
+
+// ack sends a report about the record with that reply subject, and waits until it is stored.
+func (w *world) ack(c *service.Client, reply string, kind jetstream.AckKind) *errcode.Error {
+	d, _ := jetstream.ParseDelivery([]byte(reply))
+	d.Group = c.GroupOf(w.Context(), &d)
+	stored := make(chan *errcode.Error, 1)
+	if err := c.Ack(w.Context(), &service.Ack{Of: d, Kind: kind, Stored: func(err *errcode.Error) { stored <- err }}); err != nil {
+		return err
+	}
+	return <-stored
+}

@@ -1,0 +1,116 @@
+package service
+
+import (
+	"context"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+)
+
+// The handles of group members, and the front ends' side of them.
+type (
+	// Membership is a member of a group that shares partitions.
+	Membership = coordinator.Membership
+	// Member receives the events of a Membership.
+	Member = coordinator.Member
+	// Consumer is a queue subscription in its group.
+	Consumer = coordinator.Consumer
+	// Receiver receives the records of a Consumer.
+	Receiver = coordinator.Receiver
+	// QueueRequest describes a queue subscription.
+	QueueRequest = coordinator.QueueRequest
+	// Delivery is a record for a Receiver.
+	Delivery = coordinator.Delivery
+	// SendResult is what a Receiver has done with a Delivery.
+	SendResult = coordinator.SendResult
+	// Ack is an acknowledgement of a Delivery, or another report about it.
+	Ack = coordinator.Ack
+)
+
+// The values of SendResult.
+const (
+	Sent     = coordinator.Sent
+	SentLast = coordinator.SentLast
+	Full     = coordinator.Full
+	Ended    = coordinator.Ended
+)
+
+// ErrMoved is the error of a broker that does not run the groups any more.
+var ErrMoved = coordinator.ErrMoved
+
+// Join makes the client a member of a group, and creates the group if necessary. Events follow after Membership.Start.
+func (c *Client) Join(ctx context.Context, r request.Join, from answer.Client, m Member) (*Membership, group.Generation, *errcode.Error) {
+	needed := []Resource{Group(r.Group)}
+	for _, pattern := range r.Patterns {
+		needed = append(needed, Topic(pattern))
+	}
+	if err := c.Authorize(Consume, needed...); err != nil {
+		return nil, 0, err
+	}
+	return c.coordinatorOf(r.Group).Join(ctx, r, from, m)
+}
+
+// JoinQueue makes a queue subscription a member of its group. Records follow after Consumer.Start.
+func (c *Client) JoinQueue(ctx context.Context, r QueueRequest, to Receiver) (*Consumer, *errcode.Error) {
+	name := group.QueueName(r.Pattern, r.Queue)
+	if err := c.Authorize(Consume, Topic(r.Pattern), Group(name)); err != nil {
+		return nil, err
+	}
+	return c.coordinatorOf(name).Subscribe(ctx, r, to)
+}
+
+// GroupOf returns the full name of the group that has made a delivery, or "" if it is no group of this cluster.
+func (c *Client) GroupOf(ctx context.Context, d *jetstream.Delivery) string {
+	if name := c.coordinatorOf(AckGroups(d)).GroupOf(ctx, d); name != "" || !strings.Contains(d.Group, ":") {
+		return name
+	}
+	return d.Group
+}
+
+// pendingAcks holds acknowledgements that were read and not applied. They are of one group, which StartAcks has authorised.
+type pendingAcks struct {
+	coordinator.Acks
+	unheard live.Unheard // of their subjects
+}
+
+// Ack applies an acknowledgement. One that comes too late has no effect.
+func (c *Client) Ack(ctx context.Context, a *Ack) *errcode.Error {
+	return c.ackAt(ctx, c.coordinatorOf(AckGroups(&a.Of)), a)
+}
+
+func (c *Client) ackAt(ctx context.Context, all *coordinator.Coordinator, a *Ack) *errcode.Error {
+	if err := c.Authorize(Consume, Group(a.Of.Group)); err != nil {
+		return err
+	}
+	return all.Acknowledge(ctx, a)
+}
+
+// StartAcks works like Ack for an acknowledgement that was sent to a subject. Afterwards AddAck accepts further ones of
+// its group.
+func (c *Client) StartAcks(ctx context.Context, subject []byte, a *Ack) *errcode.Error {
+	all := c.coordinatorOf(AckGroups(&a.Of))
+	err := c.ackAt(ctx, all, a)
+	if err == nil {
+		c.acks.Start(all, subject, a)
+		c.acks.unheard = live.Unheard{}
+	}
+	return err
+}
+
+// AddAck keeps a plain acknowledgement until FlushAcks. It returns false if the subject needs StartAcks.
+// hasSubscribers is false if no subscription can match the subject.
+func (c *Client) AddAck(subject []byte) (added, hasSubscribers bool) {
+	if !c.acks.Add(subject) {
+		return false, true
+	}
+	return true, !c.acks.unheard.Is(c.svc.opt.Router, c.acks.Names())
+}
+
+// FlushAcks applies the acknowledgements that AddAck has kept.
+func (c *Client) FlushAcks() { c.acks.Flush() }

@@ -1,0 +1,52 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Move shows or changes the moves of replicas.
+func (c *Client) Move(ctx context.Context, r request.Move) (answer.ReplicaMoves, *errcode.Error) {
+	action := Alter
+	if r.Action == request.ListMoves {
+		action = Describe
+	}
+	if err := c.Authorize(action, Cluster()); err != nil {
+		return answer.ReplicaMoves{}, err
+	}
+	if c.svc.opt.Balancer != nil {
+		moves, err := c.svc.opt.Balancer.Do(ctx, r)
+		return moves, metadataError(err)
+	}
+	if r.Action == request.ListMoves {
+		return answer.ReplicaMoves{Balance: "off", Moves: []answer.ReplicaMove{}, Stuck: []answer.Obstacle{}}, nil
+	}
+	return answer.ReplicaMoves{}, errcode.New(errcode.NotSupported, "this server has no cluster, so there is no other broker to move replicas to", "see docs/cluster.md")
+}
+
+// RestartCheck says whether a broker may stop now. request.AnyBroker stands for this one.
+func (c *Client) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return answer.RestartCheck{}, err
+	}
+	self := int32(c.svc.opt.BrokerID)
+	if r.Broker == request.AnyBroker {
+		r.Broker = self
+	}
+	if c.svc.opt.Balancer != nil {
+		check, err := c.svc.opt.Balancer.RestartCheck(ctx, r)
+		return check, metadataError(err)
+	}
+	if r.Broker != self {
+		return answer.RestartCheck{}, errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", r.Broker), fmt.Sprintf("this server is broker %d, and has no cluster", self))
+	}
+	check := answer.RestartCheck{Broker: self, Safe: r.AllowOffline, Lasting: !r.AllowOffline, Partitions: []answer.Obstacle{}}
+	if !check.Safe {
+		check.Reason = "this server has no cluster, so its topics are offline while it is stopped"
+	}
+	return check, nil
+}

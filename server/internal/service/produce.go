@@ -1,0 +1,94 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Accept is called once for batches that are about to be queued at a partition. It returns the receiver of their
+// outcome, and the owner of their memory if the partition may keep it, or else nil.
+type Accept func(to *commitlog.Partition) (commitlog.Completion, commitlog.Owner)
+
+// Produce queues record batches at their partition, and creates a missing topic. It either returns an error or calls
+// accept. link may be the zero value.
+func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog.Link, accept Accept) *errcode.Error {
+	t, to, err := c.produceTo(ctx, r)
+	if err != nil {
+		return err
+	}
+	if !link.Holds() {
+		return commitlog.Broken(to.Address())
+	}
+	if err := r.CheckPlan(t.Meta.Plan.Version); err != nil {
+		return err
+	}
+	n, err := request.CheckBatches(r.Batches, t.Set.MessageBytes)
+	if err == nil && sequence.IsNumbered(r.Batches) {
+		err = c.broker.CheckIdempotence()
+	}
+	if err != nil {
+		return err
+	}
+	noteKeys(t, r.Batches)
+	done, owner := accept(to)
+	if err := to.Produce(ctx.Done(), commitlog.Batches{Bytes: r.Batches, Records: n, Owner: owner, Link: link, LeaderOnly: r.LeaderOnly}, done); err != nil {
+		done.Resolved(commitlog.Outcome{N: 1, Err: err})
+	}
+	return nil
+}
+
+// produceTo finds the partition for the batches.
+func (c *Client) produceTo(ctx context.Context, r *request.Produce) (*broker.Topic, *commitlog.Partition, *errcode.Error) {
+	route, err := c.Resolve(r.Topic)
+	switch {
+	case err != nil:
+	case route.recorded:
+		err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", request.Clip(r.Topic), route.topic.Meta.Name),
+			"publish to it with PUB, or send batches to "+route.topic.Meta.Name)
+	case route.topic == nil: // a refused request must not create a topic
+		_, err = request.CheckBatches(r.Batches, setting.Defaults().MessageBytes)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	t, err := route.ensureTopic(ctx, r.Topic, r.Partition)
+	if err != nil {
+		return nil, nil, err
+	}
+	to, err := t.Partition(r.Partition)
+	return t, to, err
+}
+
+// CheckIdempotence returns the error for a client that may not get a producer id. An id alone gives access to nothing,
+// so it needs no permission.
+func (c *Client) CheckIdempotence() *errcode.Error { return c.broker.CheckIdempotence() }
+
+// keysNoted is the number of records in a PRODUCE whose keys are sampled.
+const keysNoted = 8
+
+// noteKeys samples the keys of records whose partition the client has chosen. The topic uses the sample to estimate how
+// many keys a change of partitions would move. Compressed batches are not sampled.
+func noteKeys(topic *broker.Topic, batches []byte) {
+	first := record.Batch(batches)
+	if first.Codec() != record.CodecNone || !topic.Plan.Plan().Keyed() {
+		return
+	}
+	var r record.Record
+	it := record.NewIterator(first[:first.Size()])
+	for range keysNoted {
+		if _, ok := it.Next(&r); !ok {
+			return
+		}
+		if r.Key != nil {
+			topic.SampleKey(r.Key)
+		}
+	}
+}

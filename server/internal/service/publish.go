@@ -1,0 +1,148 @@
+package service
+
+import (
+	"context"
+
+	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Message is one record that a client publishes.
+type Message struct {
+	Record record.Record
+	Live   *live.Message // the same for the current subscribers; needed only if the subject is recorded
+	NowMS  int64         // time of its arrival, in milliseconds since the epoch
+	// Read numbers the reads from the client's socket. The records without a key in one read go to the same partition,
+	// and those of the next read to the next one. Changing the partition with every record would create tiny batches
+	// everywhere, and a timer would delay records.
+	Read uint64
+}
+
+// placement holds what a client remembers between records.
+type placement struct {
+	headers    jetstream.Conditions // of the newest record that has some
+	conditions commitlog.Conditions // the same, for its partition
+
+	keyless      partition.ID // of the last record without a key
+	keylessTopic *broker.Topic
+	keylessRead  uint64
+
+	ahead       broker.KeyPrefetch
+	callsPlugin bool // a partitioner plugin was needed for a key
+}
+
+// Target is the partition that accepts a message. It is valid until the client's next message.
+type Target struct {
+	Log        *commitlog.Partition
+	conditions *commitlog.Conditions // nil: there are none
+}
+
+// IsConditional reports whether the record may be a duplicate or fail an expectation, unlike its neighbours.
+func (t Target) IsConditional() bool { return t.conditions != nil }
+
+// Publish queues a message at its partition, and reports whether it was queued. In both cases done gets the outcome. A
+// wait for room ends when stop is closed.
+func (t Target) Publish(stop <-chan struct{}, m *Message, done commitlog.Completion) bool {
+	var err *errcode.Error
+	if t.conditions != nil {
+		err = t.Log.PublishIf(stop, &m.Record, *t.conditions, done)
+	} else {
+		err = t.Log.Publish(stop, &m.Record, done)
+	}
+	if err != nil {
+		done.Resolved(commitlog.Outcome{N: 1, Err: err})
+	}
+	return err == nil
+}
+
+// Place checks a message and returns its target. It creates a missing topic, unless it refuses the message. If the
+// subject is recorded, its subscribers receive the message, and the record gets the subject as a header.
+func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to Target, _ *jetstream.Refusal) {
+	rec := &m.Record
+	if len(rec.Headers) > 0 {
+		var refusal *jetstream.Refusal
+		if to.conditions, refusal = r.readConditions(addr.Topic, rec); refusal != nil {
+			return to, refusal
+		}
+	}
+	if r.recorded {
+		r.Broadcast(m.Live)
+		if r.client.dialect.Library && len(r.topic.Meta.Stream) > 0 {
+			jetstream.SetLibrarySubject(rec, addr.Topic)
+			rec.Timestamp = m.NowMS // consumers start by the time of arrival; a header Timestamp stays a header
+		} else {
+			jetstream.SetSubject(rec, addr.Topic)
+		}
+	}
+	t, err := r.ensureTopic(ctx, addr.Topic, addr.Partition)
+	id := addr.Partition
+	if err == nil && id == partition.None {
+		id, err = r.client.choose(ctx, t, m, to.conditions)
+	}
+	if err == nil {
+		to.Log, err = t.Partition(id)
+	}
+	return to, Refusal(err)
+}
+
+// Refusal returns an error with the numbers that JetStream has for it, or nil for nil.
+func Refusal(e *errcode.Error) *jetstream.Refusal {
+	if e == nil {
+		return nil
+	}
+	r := jetstream.Refuse(e)
+	return &r
+}
+
+// readConditions returns the conditions in the headers of a record, or nil. It checks what can be checked before the
+// record has a partition. A record that expects something of its topic does not create it.
+func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Conditions, *jetstream.Refusal) {
+	p := &r.client.placed
+	if refusal, refused := jetstream.ReadConditions(rec, &p.headers); refused {
+		onHeap := refusal // copied here so that only refusals allocate
+		return nil, &onHeap
+	}
+	if !p.headers.Any() {
+		return nil, nil
+	}
+	next, err := p.headers.Next()
+	p.conditions = commitlog.Conditions{ID: msgid.Of(p.headers.ID), Next: next, LastID: msgid.Of(p.headers.LastID)}
+	switch {
+	case err != nil || !p.headers.Expects():
+	case r.topic == nil:
+		err = request.UnknownTopic(name)
+	default:
+		err = p.headers.CheckStream(r.topic.Meta.Name, int(r.topic.Meta.Partitions))
+	}
+	return &p.conditions, Refusal(err)
+}
+
+// choose returns the partition for a message whose address has none.
+//
+// If duplicates are looked for, the id of a record chooses the partition when no key does. So a record that is sent
+// again meets the first one.
+func (c *Client) choose(ctx context.Context, t *broker.Topic, m *Message, want *commitlog.Conditions) (partition.ID, *errcode.Error) {
+	p, key := &c.placed, m.Record.Key
+	switch {
+	case want != nil && want.ID != (msgid.ID{}) && t.Set.DuplicateWindow > 0 && (key == nil || !t.Plan.Plan().Keyed()):
+		return want.ID.Partition(t.Meta.Partitions), nil
+	case key != nil:
+		p.callsPlugin = p.callsPlugin || t.HasRemotePartitioner()
+		return p.ahead.Choose(ctx, t, key, func(keys *partition.Keys) {
+			if c.hooks != nil {
+				c.hooks.AppendKeys(t.Meta.Name, keys)
+			}
+		})
+	case p.keylessTopic != t || p.keylessRead != m.Read:
+		p.keyless, p.keylessTopic, p.keylessRead = t.Next(), t, m.Read
+	}
+	return p.keyless, nil
+}

@@ -1,0 +1,90 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
+)
+
+// Read returns a cursor for each partition that an address selects, in ascending order. Without a position they begin at
+// the first record. Relative positions refer to nowMS.
+func (c *Client) Read(ctx context.Context, addr *address.Address, nowMS int64) (all []cursor.Cursor, _ *errcode.Error) {
+	from, err := c.source(Consume, addr.Topic)
+	if err != nil && err.Code == errcode.UnknownTopic && address.IsLive(addr.Topic, c.svc.opt.LiveSubjects) {
+		err = errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(addr.Topic)),
+			"SUB it before it is published to, or name a topic")
+	}
+	if err != nil {
+		return nil, err
+	}
+	for id, last := topiccursor.PartitionRange(from.topic, addr); id <= last; id++ {
+		p, err := from.topic.Partition(id)
+		if err != nil {
+			return nil, err
+		}
+		cur, err := from.cursor(ctx, p, addr.Position, address.Earliest, nowMS)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, cur)
+	}
+	return all, nil
+}
+
+// source is what the name in an address means to a reader: a topic, or some of the subjects that a topic records.
+type source struct {
+	topic    *broker.Topic
+	subject  string // a subject or a pattern; empty: all records of the topic
+	subjects *subjectindex.Set
+}
+
+// source finds the records of a name. It returns UNKNOWN_TOPIC for a subject that no topic records.
+func (c *Client) source(action Action, name []byte) (source, *errcode.Error) {
+	if err := c.Authorize(action, Topic(string(name))); err != nil {
+		return source{}, err
+	}
+	if t := c.broker.Lookup(name); t != nil && (action != Consume || !address.IsLive(name, c.svc.opt.LiveSubjects)) {
+		return source{topic: t}, nil
+	}
+	found := c.broker.Recorders(string(name))
+	switch {
+	case len(found) == 1:
+		return source{found[0], string(name), c.svc.opt.Subjects}, c.Authorize(action, Topic(found[0].Meta.Name))
+	case len(found) > 1:
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), found[0].Meta.Name, found[1].Meta.Name),
+			"name subjects of one topic")
+	case address.HasWildcard(name):
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
+	}
+	return source{}, request.UnknownTopic(name)
+}
+
+// filter returns a filter for the records of a partition, or nil if the source has all of them.
+func (s source) filter(p *commitlog.Partition) cursor.Filter {
+	if s.subject == "" {
+		return nil
+	}
+	return s.subjects.Of(p).NewReader([]string{s.subject})
+}
+
+// cursor returns a cursor at a position of a partition. fallback stands for a missing position.
+func (s source) cursor(ctx context.Context, p *commitlog.Partition, pos address.Position, fallback address.PositionKind, nowMS int64) (cursor.Cursor, *errcode.Error) {
+	off, err := cursor.Seek(ctx, p, pos, fallback, nowMS)
+	if err != nil {
+		return cursor.Cursor{}, err
+	}
+	cur := cursor.New(p, off)
+	cur.Select(s.filter(p))
+	if pos.Kind == address.LastN {
+		err = cur.SeekNewest(ctx, pos.N)
+	}
+	return cur, err
+}

@@ -1,0 +1,212 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+)
+
+// Route is the handle for publishing to one subject: the client may do so, and these are the destinations. It is valid
+// for one message.
+type Route struct {
+	client   *Client
+	topic    *broker.Topic // nil: no topic of that name
+	live     bool          // the subject is always live, so no topic can have this name
+	recorded bool          // the subject is live, and topic records it
+}
+
+// IsRecorded reports whether a topic records the subject.
+func (r Route) IsRecorded() bool { return r.recorded }
+
+// Broadcast delivers a message to the current subscribers of the subject, and returns their number.
+func (r Route) Broadcast(m *live.Message) int {
+	return r.client.svc.opt.Router.Publish(&r.client.routes.subscribers, m)
+}
+
+// routeCache holds the routes of a client, so that a record needs neither a permission check nor a lock of the broker.
+type routeCache struct {
+	version uint64 // of the broker's topics, for which the routes are valid
+	byName  map[string]Route
+	topic   *broker.Topic // of the last record
+	// recorder records the subjects that match pattern, and the client may publish to all of them.
+	recorder *broker.Topic
+	pattern  string
+
+	allInboxes, allAPI bool // the client may publish to all such subjects
+	subscribers        live.Cache
+	served             live.Served
+}
+
+const (
+	// routesMax is the number of subjects that a client remembers.
+	routesMax = 1024
+	// routeBytesMax is the length of the longest subject that is remembered. The names of topics are shorter.
+	routeBytesMax = 256
+	// inboxPrefix is the start of the reply subjects of NATS libraries. Each of these subjects is used once and is
+	// never a topic.
+	inboxPrefix = "_INBOX."
+)
+
+func (k *routeCache) reset() {
+	clear(k.byName)
+	k.topic, k.recorder = nil, nil
+}
+
+// remember caches the route of a subject until the topics change.
+func (k *routeCache) remember(subject string, r Route) Route {
+	if subject == "" || len(subject) > routeBytesMax {
+		return r
+	}
+	if len(k.byName) >= routesMax {
+		clear(k.byName)
+	}
+	if k.byName == nil {
+		k.byName = make(map[string]Route)
+	}
+	k.byName[subject] = r
+	return r
+}
+
+// Resolve returns the route of a subject or topic.
+func (c *Client) Resolve(subject []byte) (Route, *errcode.Error) {
+	k := &c.routes
+	if v := c.broker.Version(); k.version != v {
+		k.reset()
+		k.version = v
+	}
+	if k.recorder != nil && address.Records(k.pattern, subject) {
+		return Route{client: c, topic: k.recorder, recorded: true}, nil
+	}
+	if t := k.topic; t != nil && t.Meta.Name == string(subject) {
+		return Route{client: c, topic: t}, nil
+	}
+	if r, ok := k.byName[string(subject)]; ok {
+		return r, nil
+	}
+	if len(subject) > len(inboxPrefix) && string(subject[:len(inboxPrefix)]) == inboxPrefix {
+		return c.resolveOnce(subject, inboxPrefix+">", &k.allInboxes)
+	}
+	return c.lookup(subject)
+}
+
+// ResolveAPI returns the route to the subscribers of a subject below $JS: a request or an acknowledgement. It does not
+// cover what the message asks for.
+func (c *Client) ResolveAPI(subject []byte) (Route, *errcode.Error) {
+	return c.resolveOnce(subject, "$JS.>", &c.routes.allAPI)
+}
+
+// resolveOnce returns the route of a live subject that is not worth caching. It caches in all whether the client may
+// publish to the whole pattern.
+func (c *Client) resolveOnce(subject []byte, pattern string, all *bool) (Route, *errcode.Error) {
+	if *all = *all || c.Authorize(Produce, Topic(pattern)) == nil; !*all {
+		if err := c.Authorize(Produce, Topic(string(subject))); err != nil {
+			return Route{}, err
+		}
+	}
+	return Route{client: c, live: true}, nil
+}
+
+// lookup finds and caches a route.
+func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
+	recorder, pattern := c.broker.Recorder(subject)
+	r := Route{client: c, topic: recorder, recorded: recorder != nil}
+	if r.recorded && c.Authorize(Produce, Topic(pattern)) == nil {
+		c.routes.recorder, c.routes.pattern = recorder, pattern
+		return r, nil
+	}
+	name := "" // a subject that is too long for the cache is copied only for a policy
+	if len(subject) <= routeBytesMax || c.svc.opt.Policy != nil {
+		name = string(subject)
+	}
+	if err := c.Authorize(Produce, Topic(name)); err != nil {
+		return Route{}, err
+	}
+	if r.recorded {
+		return c.routes.remember(name, r), nil
+	}
+	if r.live = address.IsLive(subject, c.svc.opt.LiveSubjects); !r.live {
+		r.topic = c.broker.Lookup(subject)
+	}
+	if r.topic != nil && r.topic.IsRecording() && c.dialect.SubjectsOnly {
+		r.topic, r.live = nil, true
+	}
+	if r.topic != nil && c.hooks != nil {
+		c.hooks.WillPublish(name)
+	}
+	return c.routes.remember(name, r), nil
+}
+
+// IsLive reports whether a message goes only to the current subscribers. A subject is a topic if one with that name
+// exists, or if a publish without reply-to may create it.
+func (r Route) IsLive(addr *address.Address, hasReply bool) (bool, *errcode.Error) {
+	bare := !addr.HasKey && addr.Partition == partition.None
+	switch {
+	case r.live && !bare:
+		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", request.Clip(addr.Topic)),
+			"publish to the bare subject, or to a topic")
+	case r.topic != nil || r.live:
+		return r.live, nil
+	case bare && (hasReply || r.client.staysLive(addr.Topic)):
+		return true, nil
+	case hasReply:
+		return false, request.UnknownTopic(addr.Topic)
+	}
+	return false, nil
+}
+
+// staysLive reports whether a publish to a subject creates no topic. For a NATS library, a topic would take the messages
+// away from the services and work queues of the subject.
+func (c *Client) staysLive(subject []byte) bool {
+	tuned, router := c.svc.tuned.Load(), c.svc.opt.Router
+	return !tuned.AutoCreate ||
+		c.dialect.Library && (tuned.AutoCreateOwn || c.routes.served.Is(router, subject) || router.IsInbox(subject) || !c.broker.HasRoomForTopic())
+}
+
+// KeepLive makes the subject live for this client until the topics change. Call it when the subject cannot become a topic.
+func (r Route) KeepLive(subject []byte) {
+	r.client.routes.remember(string(subject), Route{client: r.client, live: true})
+}
+
+// ensureTopic returns the topic of the route, and creates it if it does not exist.
+func (r Route) ensureTopic(ctx context.Context, name []byte, id partition.ID) (t *broker.Topic, fault *errcode.Error) {
+	c := r.client
+	switch t = r.topic; {
+	case t != nil:
+	case r.live && address.ValidTopic(string(name)) == nil:
+		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", request.Clip(name)), "publish to it with PUB, or name a topic")
+	default:
+		if t, fault = c.createOnDemand(ctx, string(name), id); fault != nil {
+			return nil, fault
+		}
+	}
+	if !r.recorded {
+		c.routes.topic = t
+	}
+	return t, nil
+}
+
+func (c *Client) createOnDemand(ctx context.Context, name string, id partition.ID) (*broker.Topic, *errcode.Error) {
+	if err := c.Authorize(Create, Topic(name)); err != nil {
+		return nil, err
+	}
+	t, err := c.broker.EnsureTopic(ctx, name, id)
+	if err != nil {
+		return nil, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	if c.dialect.Library {
+		c.svc.libraryTopic.Do(func() {
+			c.svc.opt.Logger.Warn("a publish of a NATS library has created a topic, so its subject differs from core NATS; further ones are not logged",
+				"topic", name, "do", "to replace a nats-server, start with --nats or set topics.auto_create: own")
+		})
+	}
+	if c.hooks != nil {
+		c.hooks.WillPublish(name)
+	}
+	return t, nil
+}

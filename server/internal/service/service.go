@@ -1,0 +1,137 @@
+// Package service has the rules for what clients do: publish, read, subscribe, join groups, and show or change topics,
+// groups and brokers. It serves every protocol. A front end parses a request, calls a method of Client, and encodes the
+// result or the *errcode.Error.
+//
+// Each method of Client passes the names in its request to Authorize. Methods for records return a handle, such as a
+// Route, a cursor or a membership, so that no check runs per record. Package streams has the rules of JetStream.
+package service
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
+)
+
+// Options are what a Service works with.
+type Options struct {
+	Broker       *broker.Broker
+	Balancer     *balance.Balancer // nil: there is no cluster
+	Groups       *roster.Roster
+	Subjects     *subjectindex.Set // finds the records of recorded subjects
+	Router       *live.Router      // delivers messages on live subjects
+	Policy       Policy            // nil: every client may do everything
+	BrokerID     int
+	Cluster      string
+	LiveSubjects []string                              // patterns of subjects that are never topics
+	PayloadMax   int                                   // bytes of the largest payload that clients can send
+	Bridges      func(context.Context) []bridge.Status // nil: there are none
+	Logger       *slog.Logger
+}
+
+// Tuning holds the options that can change while the server runs.
+type Tuning struct {
+	AutoCreate    bool // a publish without reply-to creates a missing topic
+	AutoCreateOwn bool // exception: publishes by NATS libraries create no topics
+}
+
+// Service is what the clients of one broker share. It is safe for concurrent use.
+type Service struct {
+	opt          Options
+	tuned        atomic.Pointer[Tuning]
+	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
+	waitlist     waitlist.List // wakes subscriptions that wait for new records
+	watchers     watchers
+}
+
+// New returns a service. Its subscriptions notice new topics while Run runs.
+func New(o Options) *Service {
+	s := &Service{opt: o, watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{})}}
+	s.Tune(Tuning{})
+	return s
+}
+
+// Run reports new topics to subscriptions. ctx must not end before all subscriptions are closed.
+func (s *Service) Run(ctx context.Context) {
+	s.watchTopics(ctx)
+	s.waitlist.Wait()
+}
+
+// Tune applies changed options.
+func (s *Service) Tune(t Tuning) { s.tuned.Store(&t) }
+
+// Ready returns why the broker does not serve, or nil.
+func (s *Service) Ready() error { return s.opt.Broker.Ready() }
+
+// Addresses returns where clients reach the running brokers of the cluster.
+func (s *Service) Addresses(withOwn bool) (all []string) {
+	view, _ := s.opt.Broker.View()
+	for _, m := range view.Members {
+		if m.Registered && (withOwn || int(m.ID) != s.opt.BrokerID) {
+			all = append(all, m.Address)
+		}
+	}
+	return all
+}
+
+// Reply sends the server's answer to the subscribers of a reply subject. It does not cache the lookup, because a reply
+// subject is used only once.
+func (s *Service) Reply(scratch *live.Cache, m *live.Message) { s.opt.Router.PublishOnce(scratch, m) }
+
+// HasQueue reports whether a queue subscription receives the messages of a subject.
+func (s *Service) HasQueue(subject []byte) bool { return s.opt.Router.HasQueue(subject) }
+
+// Home says which broker runs some of the consumer groups. A front end passes requests about them on to that broker. Its
+// service authorises them as those of an anonymous client.
+type Home = roster.Home
+
+// Remote is the broker of a Home, if that is another one.
+type Remote = roster.Remote
+
+// Groups finds the homes of consumer groups; see roster.Roster.
+type Groups interface {
+	Known(group string) *Home
+	Elected() <-chan struct{}
+}
+
+// Groups returns where the consumer groups run.
+func (s *Service) Groups() Groups { return s.opt.Groups }
+
+// Locate returns the home of a group, or of StreamGroups; see roster.Roster. A new one gets a home only from a client that
+// may create or use it. For any other, the request is refused where it arrives.
+func (c *Client) Locate(ctx context.Context, group string, create bool) (*Home, *errcode.Error) {
+	return c.svc.opt.Groups.Locate(ctx, group, create && c.mayPlace(group))
+}
+
+func (c *Client) mayPlace(group string) bool {
+	on := Group(group)
+	if stream, ok := strings.CutSuffix(group, StreamGroups("")); ok {
+		on = Topic(stream)
+	}
+	return c.Authorize(Consume, on) == nil || c.Authorize(Create, on) == nil || c.Authorize(Alter, on) == nil
+}
+
+// StreamGroups returns the name by which Groups finds a stream and its consumers.
+func StreamGroups(stream string) string { return catalog.StreamGroups(stream) }
+
+// AckGroups returns the name by which Groups finds the group of a delivery. Only a group with a wildcard has another home
+// than the stream, and the name of a consumer has none.
+func AckGroups(d *jetstream.Delivery) string {
+	if pattern, _, scoped := strings.Cut(d.Group, ":"); scoped && address.HasWildcard(pattern) {
+		return d.Group
+	}
+	return StreamGroups(d.Stream)
+}

@@ -1,0 +1,95 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// CreateTopic creates a topic. stream is the configuration that JetStream's API has got for it, or nil.
+func (c *Client) CreateTopic(ctx context.Context, r request.CreateTopic, stream json.RawMessage) *errcode.Error {
+	if err := c.Authorize(Create, Topic(r.Name)); err != nil {
+		return err
+	}
+	if address.IsLive([]byte(r.Name), c.svc.opt.LiveSubjects) {
+		return errcode.New(errcode.BadName, fmt.Sprintf("%s is a live subject by subjects.live", r.Name), "choose another name, or change subjects.live")
+	}
+	if err := c.check(&r.Set); err != nil {
+		return err
+	}
+	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Adopt: r.Adopt, Stream: stream}
+	if _, err := c.broker.CreateTopic(ctx, r.Name, topic); err != nil {
+		return errcode.From(err, errcode.StorageUnavailable)
+	}
+	return nil
+}
+
+// check refuses settings that this server's configuration contradicts. A topic may record only subjects that the client
+// may consume.
+func (c *Client) check(t *setting.Topic) *errcode.Error {
+	s := c.svc
+	for _, p := range t.Patterns() {
+		if err := c.Authorize(Consume, Topic(p)); err != nil {
+			return err
+		}
+		for _, l := range s.opt.LiveSubjects {
+			if address.Overlap(p, l) {
+				return errcode.New(errcode.BadSetting, fmt.Sprintf("subjects=%s overlaps with %s of subjects.live, whose subjects are not stored", request.Clip(p), l),
+					"choose other subjects, or change subjects.live")
+			}
+		}
+	}
+	return request.CheckMessageBytes(t, s.opt.PayloadMax)
+}
+
+// AlterTopic changes a topic. stream replaces what JetStream's API has stored with it, unless it is nil.
+func (c *Client) AlterTopic(ctx context.Context, r request.AlterTopic, stream json.RawMessage) *errcode.Error {
+	if r.Name == broker.GroupsTopic {
+		return c.alterGroupsTopic(ctx, r)
+	}
+	if err := c.Authorize(Alter, Topic(r.Name)); err != nil {
+		return err
+	}
+	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: stream}
+	if len(r.Settings) > 0 {
+		change.Settings = func(t *setting.Topic) *errcode.Error { return cmp.Or(r.Settings.Apply(t.Set), c.check(t)) }
+	}
+	return metadataError(c.broker.AlterTopic(ctx, r.Name, change))
+}
+
+// alterGroupsTopic changes min.insync, so that consumer groups can continue after brokers are lost.
+func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
+	if err := c.Authorize(Alter, Cluster()); err != nil {
+		return err
+	}
+	isOther := func(s request.Setting) bool { return s.Key != "min.insync" }
+	if r.Partitions != 0 || r.Partitioner != "" || r.AcceptReorder || len(r.Settings) == 0 || slices.ContainsFunc(r.Settings, isOther) {
+		return errcode.New(errcode.BadSetting, "only min.insync can be set for "+broker.GroupsTopic, "leave the other settings out")
+	}
+	change := broker.Alteration{Settings: func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) }}
+	return metadataError(c.broker.AlterGroupsTopic(ctx, change))
+}
+
+// DeleteTopic deletes a topic and its records.
+func (c *Client) DeleteTopic(ctx context.Context, name string) *errcode.Error {
+	if err := c.Authorize(Delete, Topic(name)); err != nil {
+		return err
+	}
+	return metadataError(c.broker.DeleteTopic(ctx, name))
+}
+
+// metadataError returns the error for a change of the metadata, or nil for nil.
+func metadataError(err error) *errcode.Error {
+	if err == nil {
+		return nil
+	}
+	return errcode.From(err, errcode.MetadataUnavailable)
+}

@@ -1,0 +1,57 @@
+package service
+
+import (
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// Status counts what one broker has.
+type Status struct {
+	Topics      int
+	Partitions  map[string]int // that the broker leads, by state: online, offline or opening
+	StoredBytes int64          // in its open logs
+	Problems    map[string]int // by kind; it has all kinds
+	InCluster   bool
+}
+
+// Status returns the numbers of this broker. It waits for no other process.
+func (c *Client) Status() (Status, *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return Status{}, err
+	}
+	all := c.broker.Topics()
+	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster()}
+	s.Partitions, s.StoredBytes = c.countPartitions(all)
+	for _, kind := range broker.ProblemKinds() {
+		s.Problems[kind] = 0
+	}
+	for _, p := range c.broker.Health().Problems {
+		s.Problems[p.Kind] += p.Count
+	}
+	return s, nil
+}
+
+// countPartitions counts the partitions that this broker leads.
+func (c *Client) countPartitions(all []*broker.Topic) (states map[string]int, bytes int64) {
+	states = map[string]int{"online": 0, "offline": 0, "opening": 0}
+	self := c.broker.ID()
+	for _, t := range all {
+		for id := range partition.ID(t.Meta.Partitions) {
+			if leader, ok := t.Leader(int(id)); ok && leader != self {
+				continue
+			}
+			p, err := t.Open(id)
+			switch {
+			case err != nil, p != nil && p.Down() != nil:
+				states["offline"]++
+			case p == nil:
+				states["opening"]++
+			default:
+				states["online"]++
+				bytes += p.Log().Stats().Bytes
+			}
+		}
+	}
+	return states, bytes
+}

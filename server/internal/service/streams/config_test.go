@@ -1,0 +1,71 @@
+package streams
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+)
+
+func decode[T any](t *testing.T, text string) (c T) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &c); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestStreamConfigRefusesWhatTopicsCannotDo(t *testing.T) {
+	for text, want := range map[string]string{
+		`{"name":"S","max_age":1}`:                             "max_age",
+		`{"name":"S","metadata":{"trunkline.partitions":"x"}}`: "is no number",
+	} {
+		c := decode[StreamConfig](t, text)
+		c.setDefaults()
+		if fault := c.check(); fault == nil || !strings.Contains(fault.Description, want) {
+			t.Errorf("%s: got %v, want %q", text, fault, want)
+		}
+	}
+}
+
+func TestStreamConfigHasTheDefaultsOfJetStream(t *testing.T) {
+	c := decode[StreamConfig](t, `{"name":"S","max_age":60000000000,"max_bytes":1000,"metadata":{"trunkline.partitions":"4"}}`)
+	c.setDefaults()
+	if c.check() != nil || c.Subjects[0] != "S" || c.Replicas != 1 || c.MaxMsgs != -1 || c.Duplicates != int64(time.Minute) || c.Retention != retentionLimits {
+		t.Errorf("%+v", c)
+	}
+	want := []string{"subjects=S", "retention.time=1m", "retention.bytes=250", "sync=batch", "duplicate.window=1m", "message.bytes=1MiB"}
+	if got := c.settings(); !slices.Equal(got, want) {
+		t.Errorf("settings %q, want %q", got, want)
+	}
+}
+
+func TestConsumerConfigRefusesContradictions(t *testing.T) {
+	for text, want := range map[string]int{
+		`{"name":"a.b"}`: 10103, `{"ack_policy":"all"}`: codeInvalidConfig, `{"deliver_policy":"by_start_sequence"}`: 10094,
+		`{"idle_heartbeat":1000000000}`: 10088, `{"deliver_subject":"x","flow_control":true}`: 10108,
+	} {
+		c := decode[ConsumerConfig](t, text)
+		c.setDefaults()
+		if fault := cmp.Or(checkName("S", cmp.Or(c.Name, "c")), c.check()); fault == nil || fault.ErrCode != want {
+			t.Errorf("%s: got %+v, want %d", text, fault, want)
+		}
+	}
+}
+
+func TestConsumerSettings(t *testing.T) {
+	for text, want := range map[string]string{
+		`{}`: "", `{"filter_subject":"a.*"}`: "a.*", `{"filter_subject":">"}`: "", `{"filter_subject":"a.b"}`: "a.b", `{"filter_subjects":["a.b","a.c"]}`: "a.b,a.c",
+	} {
+		c := decode[ConsumerConfig](t, text)
+		c.setDefaults()
+		set := c.settings()
+		if err := set.Check(); err != nil || c.check() != nil || set.Records.Filter != want || set.Share != group.ShareRecords {
+			t.Errorf("%s: %+v, %v", text, set, err)
+		}
+	}
+}

@@ -1,0 +1,307 @@
+package streams
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// consumerID is a consumer of a topic.
+type consumerID struct{ topic, name string }
+
+// ConsumerInfo describes a consumer.
+type ConsumerInfo struct {
+	Stream      string         `json:"stream_name"`
+	Name        string         `json:"name"`
+	Created     time.Time      `json:"created"`
+	Config      ConsumerConfig `json:"config"`
+	Delivered   sequences      `json:"delivered"`
+	AckFloor    sequences      `json:"ack_floor"`
+	AckPending  int            `json:"num_ack_pending"`
+	Redelivered int            `json:"num_redelivered"`
+	Waiting     int            `json:"num_waiting"`
+	Pending     int64          `json:"num_pending"`
+	PushBound   bool           `json:"push_bound,omitempty"`
+	Time        time.Time      `json:"ts"`
+}
+
+type sequences struct {
+	Consumer uint64 `json:"consumer_seq"`
+	Stream   uint64 `json:"stream_seq"`
+}
+
+func (s *Service) describeConsumer(t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
+	stored := storedOf(g)
+	info := ConsumerInfo{
+		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(g.Delivered), AckFloor: sequences(g.AckFloor),
+		AckPending: g.Unacknowledged, Redelivered: g.Redelivered, Pending: g.Pending, Time: time.Now().UTC(),
+	}
+	if !g.Settings.Records.Explicit { // it is done when it was sent
+		info.AckPending, info.AckFloor = 0, info.Delivered
+	}
+	info.PushBound = stored.Config.DeliverSubject != "" && s.isBound(stored.Config.pushConfig)
+	if c := s.courier(consumerID{t.Meta.Name, g.Name}); c != nil {
+		info.Waiting = c.waiting()
+	}
+	return info
+}
+
+// openConsumer returns the topic and the id of a consumer on which the client may act. The consumer need not exist.
+func (s *Service) openConsumer(c *service.Client, action service.Action, stream, name string) (*broker.Topic, consumerID, *Fault) {
+	t, fault := s.open(c, action, stream)
+	if fault != nil {
+		return nil, consumerID{}, fault
+	}
+	id := consumerID{t.Meta.Name, name}
+	return t, id, id.authorize(c, action)
+}
+
+// consumer returns a consumer that exists.
+func (s *Service) consumer(ctx context.Context, id consumerID) (coordinator.StreamConsumer, *Fault) {
+	g, err := s.groups.Consumer(ctx, id.topic, id.name)
+	if err != nil && err.Code == errcode.UnknownGroup || err == nil && s.isForgotten(&g) {
+		return g, ErrNoConsumer
+	}
+	return g, faultOf(err)
+}
+
+// isForgotten reports whether a consumer was created in an earlier term and is not meant to survive its end. As
+// in NATS, these are the ordered consumers and others that are kept in memory. Their clients create another one that
+// continues after the newest message that has arrived. The old one would continue after the newest message that was
+// sent.
+func (s *Service) isForgotten(g *coordinator.StreamConsumer) bool {
+	stored := storedOf(g)
+	return stored.Config.isVolatile() && g.Inherited
+}
+
+// CreateConsumer creates or changes a consumer. action is "create", "update", or empty for either.
+func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, stream, action string, c ConsumerConfig) (info ConsumerInfo, _ *Fault) {
+	c.Name = cmp.Or(c.Name, c.Durable, datadir.RandomID()[:8])
+	c.setDefaults()
+	t, id, fault := s.openConsumer(client, service.Consume, stream, c.Name)
+	if fault = cmp.Or(fault, checkName(stream, c.Name), c.check()); fault != nil {
+		return info, fault
+	}
+	if configOf(t).Retention == retentionWork { // two consumers must not get the same messages
+		s.making.Lock()
+		defer s.making.Unlock()
+	}
+	all, err := s.groups.Consumers(ctx, t.Meta.Name)
+	if err != nil {
+		return info, faultOf(err)
+	}
+	at := slices.IndexFunc(all, func(g coordinator.StreamConsumer) bool { return g.Name == c.Name })
+	switch {
+	case at >= 0 && action == "create" && !sameConsumer(storedOf(&all[at]).Config, c):
+		return info, badConsumer(10148, "consumer already exists")
+	case at < 0 && action == "update":
+		return info, badConsumer(10149, "consumer does not exist")
+	}
+	others := all
+	if at >= 0 {
+		if fault := checkChange(storedOf(&all[at]).Config, c); fault != nil {
+			return info, fault
+		}
+		others = slices.Delete(slices.Clone(all), at, at+1)
+	}
+	if fault := c.checkStream(t, others); fault != nil {
+		return info, fault
+	}
+	if at < 0 {
+		fault = s.makeConsumer(ctx, t, c)
+	} else if before := storedOf(&all[at]); !sameConsumer(before.Config, c) {
+		fault = s.changeConsumer(ctx, t, before, c)
+	}
+	if fault != nil {
+		return info, fault
+	}
+	if c.DeliverSubject != "" {
+		s.startPush(id, c)
+	}
+	return s.consumerInfo(ctx, t, id)
+}
+
+// nameBytesMax is JetStream's limit for the name of a consumer.
+const nameBytesMax = 255
+
+func checkName(stream, name string) *Fault {
+	switch {
+	case strings.ContainsAny(name, ".*> /\\\t\r\n"):
+		return badConsumer(10103, "durable name can not contain '.', '*', '>', slashes or blanks")
+	case len(name) > nameBytesMax:
+		return badConsumer(10102, fmt.Sprintf("consumer name is too long, maximum allowed is %d", nameBytesMax))
+	case group.CheckName(group.QueueName(stream, name)) != nil:
+		return badConsumer(10102, "consumer name is too long for a stream with this name")
+	}
+	return nil
+}
+
+// sameConsumer reports whether two configurations mean the same.
+func sameConsumer(a, b ConsumerConfig) bool {
+	return string(storedConsumer{Config: a}.encode()) == string(storedConsumer{Config: b}.encode())
+}
+
+func (s *Service) makeConsumer(ctx context.Context, t *broker.Topic, c ConsumerConfig) *Fault {
+	start, fault := s.startOf(ctx, t, &c)
+	if fault != nil {
+		return fault
+	}
+	stored := storedConsumer{Created: time.Now().UTC(), Config: c}
+	if first := start[0].Position.N; c.DeliverPolicy == deliverSequence && first < c.start().N {
+		stored.Skip = group.Range{From: record.Offset(first), To: record.Offset(c.start().N)}
+	}
+	g := coordinator.StreamConsumer{Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: stored.encode()}
+	err := s.groups.CreateConsumer(ctx, g, start)
+	switch {
+	case err == nil:
+		return nil
+	case err.Code == errcode.GroupExists:
+		if now, err := s.groups.Consumer(ctx, t.Meta.Name, c.Name); err == nil && sameConsumer(storedOf(&now).Config, c) {
+			return nil // another client was faster
+		}
+		return badConsumer(10013, "consumer name already in use")
+	}
+	return faultOf(err)
+}
+
+// startOf returns where a consumer begins in each partition.
+func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfig) ([]address.Address, *Fault) {
+	var all []address.Address
+	t.RefreshAll(ctx)
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, err := t.Partition(id)
+		if err != nil {
+			return nil, faultOf(err)
+		}
+		if err := awaitLeader(ctx, p); err != nil {
+			return nil, err
+		}
+		at := c.start()
+		switch {
+		case at.Kind == address.Offset:
+			at.N = min(max(at.N, int64(p.Log().Stats().LogStart)), int64(p.HighWatermark()))
+		case at.Kind == address.LastN && len(c.filters()) > 0:
+			at = address.Position{Kind: address.Latest}
+			for _, f := range c.filters() {
+				off, ok, err := s.index.Of(p).Last(ctx, f)
+				if err != nil {
+					return nil, faultOf(cursor.ReadFailed(p, err))
+				}
+				if ok && (at.Kind == address.Latest || int64(off) > at.N) {
+					at = address.Position{Kind: address.Offset, N: int64(off)}
+				}
+			}
+		}
+		all = append(all, address.Address{Topic: []byte(t.Meta.Name), Partition: id, Position: at})
+	}
+	return all, nil
+}
+
+// checkChange refuses a change of where a consumer has begun, or of how it delivers.
+func checkChange(before, c ConsumerConfig) *Fault {
+	for _, fixed := range []struct {
+		same bool
+		what string
+	}{
+		{before.DeliverPolicy == c.DeliverPolicy, "deliver policy"}, {before.StartSeq == c.StartSeq, "start sequence"},
+		{sameTime(before.StartTime, c.StartTime), "start time"}, {before.AckPolicy == c.AckPolicy, "ack policy"},
+		{(before.DeliverSubject == "") == (c.DeliverSubject == ""), "deliver subject"}, {before.FlowControl == c.FlowControl, "flow control"},
+		{before.MaxWaiting == c.MaxWaiting, "max waiting"}, {before.MemoryStorage == c.MemoryStorage, "storage type"},
+	} {
+		if !fixed.same {
+			return newFault(500, codeInvalidConsumer, fixed.what+" can not be updated")
+		}
+	}
+	return nil
+}
+
+// changeConsumer applies another configuration.
+func (s *Service) changeConsumer(ctx context.Context, t *broker.Topic, before storedConsumer, c ConsumerConfig) *Fault {
+	g := coordinator.StreamConsumer{
+		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{before.Created, c, before.Skip}.encode(),
+	}
+	if err := s.groups.AlterConsumer(ctx, g); err != nil {
+		return faultOf(err)
+	}
+	if d := s.courier(consumerID{t.Meta.Name, c.Name}); d != nil {
+		d.configure(c)
+	}
+	return nil
+}
+
+func sameTime(a, b *time.Time) bool { return a == b || a != nil && b != nil && a.Equal(*b) }
+
+// Consumer describes a consumer.
+func (s *Service) Consumer(ctx context.Context, c *service.Client, stream, name string) (ConsumerInfo, *Fault) {
+	t, id, fault := s.openConsumer(c, service.Describe, stream, name)
+	if fault != nil {
+		return ConsumerInfo{}, fault
+	}
+	return s.consumerInfo(ctx, t, id)
+}
+
+func (s *Service) consumerInfo(ctx context.Context, t *broker.Topic, id consumerID) (ConsumerInfo, *Fault) {
+	g, fault := s.consumer(ctx, id)
+	if fault != nil {
+		return ConsumerInfo{}, fault
+	}
+	return s.describeConsumer(t, &g), nil
+}
+
+// Consumers describes the consumers of a stream that the client may describe.
+func (s *Service) Consumers(ctx context.Context, c *service.Client, stream string) (found []ConsumerInfo, _ *Fault) {
+	t, fault := s.open(c, service.Describe, stream)
+	if fault != nil {
+		return nil, fault
+	}
+	all, err := s.groups.Consumers(ctx, t.Meta.Name)
+	for i := range all {
+		if (consumerID{t.Meta.Name, all[i].Name}).authorize(c, service.Describe) == nil {
+			found = append(found, s.describeConsumer(t, &all[i]))
+		}
+	}
+	return found, faultOf(err)
+}
+
+// DeleteConsumer deletes a consumer, also one with clients.
+func (s *Service) DeleteConsumer(ctx context.Context, c *service.Client, stream, name string) *Fault {
+	t, fault := s.open(c, service.Describe, stream)
+	if fault != nil {
+		return fault
+	}
+	id := consumerID{t.Meta.Name, name}
+	if fault := id.authorize(c, service.Delete); fault != nil {
+		return fault
+	}
+	return s.removeConsumer(ctx, id)
+}
+
+func (s *Service) removeConsumer(ctx context.Context, id consumerID) *Fault {
+	err := s.groups.Delete(ctx, group.QueueName(id.topic, id.name), true)
+	switch {
+	case err == nil:
+	case err.Code == errcode.UnknownGroup:
+		return ErrNoConsumer
+	default:
+		return faultOf(err)
+	}
+	s.removePush(id)
+	if c := s.courier(id); c != nil {
+		c.finish("409 Consumer Deleted")
+	}
+	return nil
+}

@@ -1,0 +1,182 @@
+package streams
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+)
+
+// jobs finds the open records in a partition of a workqueue or interest stream. A record is open while a group that
+// selects it has not acknowledged it. A work queue also keeps the records that no group selects. Each search begins at
+// its own offset and only ascends.
+type jobs struct {
+	extent
+	groups  *roster.Readers
+	readers []reader
+	// selected finds the records that some group selects. It is nil unless the others exist and are open.
+	selected *subjectindex.Reader
+}
+
+// reader is a group that reads the partition.
+type reader struct {
+	done   group.Ranges
+	open   []record.Offset      // also if the filter no longer selects them
+	filter *subjectindex.Reader // nil: the group selects all records
+}
+
+// size is an amount of records. As a limit, -1 means none.
+type size struct{ messages, bytes int64 }
+
+// openJobs returns the jobs as they are now. The extent must be older, so that all its records existed at one time.
+func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent) (*jobs, error) {
+	groups, fault := s.role.opt.Groups.Readers(ctx, t, p.log.Name.ID)
+	if fault != nil {
+		return nil, errNotReady
+	}
+	readings := groups.All
+	j, work := &jobs{extent: p, groups: groups}, t.Meta.Retention() == catalog.RetentionWork
+	var patterns []string
+	for _, r := range readings {
+		one := reader{done: r.Done, open: r.Open}
+		if r.Patterns != nil {
+			one.filter = s.index.Of(p.log).NewReader(r.Patterns)
+		}
+		j.readers, patterns, work = append(j.readers, one), append(patterns, r.Patterns...), work && r.Patterns != nil
+	}
+	switch {
+	case work && len(readings) == 0:
+		j.readers = []reader{{}}
+	case work:
+		j.selected = s.index.Of(p.log).NewReader(patterns)
+	}
+	return j, nil
+}
+
+// next returns the first record in [from, end) that the group selects and has not acknowledged, or else end.
+func (r *reader) next(ctx context.Context, from, end record.Offset) (record.Offset, error) {
+	if i, _ := slices.BinarySearch(r.open, from); i < len(r.open) {
+		end = min(end, r.open[i])
+	}
+	for from < end {
+		i, _ := slices.BinarySearchFunc(r.done, from, func(one group.Range, off record.Offset) int { return cmp.Compare(one.To, off+1) })
+		if i < len(r.done) && r.done[i].From <= from {
+			from = r.done[i].To
+			continue
+		}
+		if r.filter == nil {
+			return from, nil
+		}
+		off, ok, err := r.filter.Next(ctx, from)
+		switch {
+		case !ok:
+			return end, err
+		case off == from:
+			return from, nil
+		}
+		from = off
+	}
+	return end, nil
+}
+
+// search is a cursor.Filter for the open records.
+type search struct {
+	*jobs
+	ahead []record.Offset // the next record of each reader, as far as it was searched
+}
+
+func (j *jobs) search() search { return search{j, slices.Repeat([]record.Offset{-1}, len(j.readers))} }
+
+// Next implements cursor.Filter.
+func (s search) Next(ctx context.Context, from record.Offset) (first record.Offset, ok bool, err error) {
+	first = s.end
+	for i := range s.readers {
+		if s.ahead[i] < from {
+			if s.ahead[i], err = s.readers[i].next(ctx, from, s.end); err != nil {
+				return 0, false, err
+			}
+		}
+		first = min(first, s.ahead[i])
+	}
+	for ; s.selected != nil && from < first; from++ {
+		if off, ok, err := s.selected.Next(ctx, from); !ok || off != from {
+			return from, err == nil, err
+		}
+	}
+	return first, first < s.end, nil
+}
+
+// Missing implements cursor.Filter. Offsets without a record are not open.
+func (search) Missing(context.Context, record.Offset) {}
+
+// Newest implements cursor.Filter. It is not used.
+func (s search) Newest(context.Context, int64) (record.Offset, error) { return s.end, nil }
+
+// each calls visit for the open records from an offset on, until it returns false. Only with read does it read the
+// records, and pass the bytes of their headers and value.
+func (j *jobs) each(ctx context.Context, from record.Offset, read bool, visit func(off record.Offset, bytes int64) bool) error {
+	open, cur := j.search(), cursor.New(j.log, from)
+	defer cur.Release()
+	cur.Select(open)
+	var r record.Record
+	for ok := true; ; from++ {
+		var err error
+		if read {
+			from, ok, err = cur.Record(ctx, j.end, &r)
+		} else {
+			from, ok, err = open.Next(ctx, from)
+		}
+		bytes := len(r.Value)
+		for _, h := range r.Headers {
+			bytes += len(h.Key) + len(h.Value)
+		}
+		if err != nil || !ok || !visit(from, int64(bytes)) {
+			return err
+		}
+	}
+}
+
+// first returns the first open record, or the end. All earlier records are finished.
+func (j *jobs) first(ctx context.Context) (record.Offset, error) {
+	first := j.end
+	err := j.each(ctx, j.start, j.selected != nil, func(off record.Offset, _ int64) bool { first = off; return false })
+	return first, err
+}
+
+// count counts the open records from an offset on, and with read also their bytes.
+func (j *jobs) count(ctx context.Context, from record.Offset, read bool) (open size, err error) {
+	err = j.each(ctx, from, read, func(_ record.Offset, bytes int64) bool {
+		open = size{open.messages + 1, open.bytes + bytes}
+		return true
+	})
+	return open, err
+}
+
+// evict returns the offset after the oldest open records that exceed a limit, or 0 if there are none. It counts the
+// records from an offset on. As with retention.bytes, at least the permitted bytes remain.
+func (j *jobs) evict(ctx context.Context, from record.Offset, most size) (to record.Offset, _ error) {
+	read := most.bytes >= 0 && j.bytes > most.bytes
+	if !read && (most.messages < 0 || int64(j.end-from) <= most.messages) {
+		return 0, nil
+	}
+	open, err := j.count(ctx, from, read)
+	if err != nil {
+		return 0, err
+	}
+	err = j.each(ctx, from, read, func(off record.Offset, bytes int64) bool {
+		open = size{open.messages - 1, open.bytes - bytes}
+		exceeds := most.messages >= 0 && open.messages >= most.messages || read && open.messages > 0 && open.bytes >= most.bytes
+		if exceeds {
+			to = off + 1
+		}
+		return exceeds
+	})
+	return to, err
+}

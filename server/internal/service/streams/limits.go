@@ -1,0 +1,205 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+)
+
+// limitsEvery is how often streams with limits of their own are checked.
+const limitsEvery = 250 * time.Millisecond
+
+// limitsRetry is the pause after the limits of a stream could not be applied.
+const limitsRetry = 2 * time.Second
+
+// limitsShare makes the checks of one stream take at most a fifth of the time. A check of a full queue visits every job.
+const limitsShare = 5
+
+// keepLimits deletes what JetStream's limits say, and topics do not do by themselves: the messages beyond max_msgs. Of a
+// workqueue or interest stream, it also deletes the acknowledged messages and those beyond max_bytes.
+func (s *Service) keepLimits() {
+	tick := time.NewTicker(limitsEvery)
+	defer tick.Stop()
+	var limited []*broker.Topic
+	checked := make(map[string]string)    // what the limits depend on, by topic id
+	retryAt := make(map[string]time.Time) // after a failure or a long check, by topic id
+	for version := uint64(0); ; {
+		if now := s.broker.Version() + 1; now != version {
+			version, limited = now, limited[:0]
+			clear(checked)
+			clear(retryAt)
+			for _, t := range s.broker.Topics() {
+				if len(t.Meta.Stream) > 0 && hasLimits(stored(t).Config) {
+					limited = append(limited, t)
+				}
+			}
+		}
+		for _, t := range limited {
+			if !s.runs(t) {
+				continue
+			}
+			switch state, begin := s.limitState(t), time.Now(); {
+			case checked[t.Meta.ID] == state || begin.Before(retryAt[t.Meta.ID]):
+			case s.applyLimits(s.ctx, t):
+				checked[t.Meta.ID] = state
+				retryAt[t.Meta.ID] = begin.Add(limitsShare * time.Since(begin))
+			default:
+				retryAt[t.Meta.ID] = time.Now().Add(limitsRetry)
+			}
+		}
+		select {
+		case <-tick.C:
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// runs reports whether a stream has this home.
+func (s *Service) runs(t *broker.Topic) bool {
+	return s.role.opt.Groups.Known(catalog.StreamGroups(t.Meta.Name)) == s.home
+}
+
+func hasLimits(c StreamConfig) bool {
+	return c.MaxMsgs > 0 || c.Retention != "" && c.Retention != retentionLimits
+}
+
+// limitState returns a text that differs after a change of what the limits of a stream depend on.
+func (s *Service) limitState(t *broker.Topic) string {
+	if s.broker.InCluster() { // other leaders report new records only to readers
+		ctx, cancel := context.WithTimeout(s.ctx, limitsEvery)
+		defer cancel()
+		t.RefreshAll(ctx)
+	}
+	var state []byte
+	empty := true
+	for id := range partition.ID(t.Meta.Partitions) {
+		if p, _ := t.Open(id); p != nil {
+			state = strconv.AppendInt(append(state, ' '), int64(p.HighWatermark()), 36)
+			empty = empty && p.HighWatermark() == p.Log().Stats().LogStart
+		}
+	}
+	if !empty && t.Meta.IsQueue() {
+		state = strconv.AppendUint(append(state, ' '), s.role.opt.Groups.Changes(s.ctx), 36)
+	}
+	return string(state)
+}
+
+// applyLimits deletes the messages of one stream that its limits do not allow. It returns false if it must be
+// retried, for example because the leader of a partition or of the groups is changing.
+func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) {
+	t = t.Current()
+	if !hasLimits(stored(t).Config) {
+		return true
+	}
+	if s.broker.RetentionPaused() {
+		return false
+	}
+	all := extents(ctx, t)
+	done = len(all) == int(t.Meta.Partitions)
+	for _, p := range all {
+		begin := time.Now()
+		err := s.limit(ctx, t, p)
+		switch done = done && err == nil; {
+		case errors.Is(err, errNotReady) && time.Since(begin) > limitsEvery: // a broker is silent, and would delay each partition
+			return false
+		case err != nil && ctx.Err() == nil && !errors.Is(err, errNotReady):
+			s.log.Warn("messages beyond the limits of a stream were not deleted; will retry", "stream", t.Meta.Name, "err", err)
+		}
+	}
+	return done
+}
+
+// errNotReady means that nothing may be deleted now, because groups are missing or a leader changes.
+var errNotReady = errors.New("the consumers or the partition are not available")
+
+// limit trims one partition.
+func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
+	if p.start == p.end {
+		return nil
+	}
+	stream := stored(t)
+	most := size{messages: -1, bytes: t.Set.RetentionBytes}
+	if n := stream.Config.MaxMsgs; n > 0 {
+		most.messages = max(n/int64(t.Meta.Partitions), 1)
+	}
+	finished, to := p.start, p.end-record.Offset(most.messages)
+	var groups *roster.Readers // nil: acknowledgements delete nothing
+	if stream.Config.Retention != retentionLimits {
+		jobs, err := s.openJobs(ctx, t, p)
+		if err != nil {
+			return err
+		}
+		groups = jobs.groups
+		if finished, err = jobs.first(ctx); err != nil {
+			return err
+		}
+		// ReadersChange stores its offset before the readers change, so it is read after them.
+		if to, err = jobs.evict(ctx, max(finished, stored(t.Current()).Uncounted[p.log.Name.ID]), most); err != nil {
+			return err
+		}
+	}
+	switch to = max(to, finished); {
+	case to <= p.start:
+		return nil
+	case p.log.IsReplicated() && p.log.Down() != nil:
+		return errNotReady
+	case groups != nil && groups.PrepareTrim(ctx, finished) != nil:
+		return errNotReady
+	}
+	_, err := s.broker.Trim(ctx, p.log, to)
+	return err
+}
+
+// ReadersChange implements coordinator.Streams. Only the groups store which jobs after an open one are acknowledged. After
+// the change, these jobs could look open and evict it. So the records that exist now no longer count for the limits.
+func (s *Service) ReadersChange(ctx context.Context, topic string) *errcode.Error {
+	t := s.broker.Lookup([]byte(topic))
+	if t == nil || !t.Meta.IsQueue() || stored(t).Config.MaxMsgs <= 0 && t.Set.RetentionBytes < 0 {
+		return nil
+	}
+	s.altering.Lock()
+	defer s.altering.Unlock()
+	stream, changed := stored(t.Current()), false
+	if stream.Uncounted == nil {
+		stream.Uncounted = make(map[partition.ID]record.Offset)
+	}
+	all := extents(ctx, t)
+	if len(all) < int(t.Meta.Partitions) {
+		return errcode.New(errcode.StorageUnavailable, "a partition of stream "+topic+" is offline", "try again")
+	}
+	for _, p := range all {
+		if id := p.log.Name.ID; p.end > stream.Uncounted[id] && s.hasGaps(ctx, t, p) {
+			stream.Uncounted[id], changed = p.end, true
+		}
+	}
+	if !changed {
+		return nil
+	}
+	if err := s.broker.AlterTopic(ctx, topic, broker.Alteration{Stream: stream.encode()}); err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	return nil
+}
+
+// hasGaps reports whether a finished job may follow an open one.
+func (s *Service) hasGaps(ctx context.Context, t *broker.Topic, p extent) bool {
+	jobs, err := s.openJobs(ctx, t, p)
+	if err != nil {
+		return true
+	}
+	first, err := jobs.first(ctx)
+	if err != nil {
+		return true
+	}
+	open, err := jobs.count(ctx, first, false)
+	return err != nil || open.messages < int64(p.end-first)
+}

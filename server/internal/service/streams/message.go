@@ -1,0 +1,214 @@
+package streams
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// GetRequest selects one message of a stream.
+type GetRequest struct {
+	Seq    uint64     `json:"seq"`
+	Last   string     `json:"last_by_subj"`
+	Next   string     `json:"next_by_subj"`
+	Since  *time.Time `json:"start_time"`
+	Batch  int        `json:"batch"`
+	Multi  []any      `json:"multi_last"`
+	UpSeq  uint64     `json:"up_to_seq"`
+	UpTime string     `json:"up_to_time"`
+}
+
+// Message is a stored message. Its slices are its own.
+type Message struct {
+	Stream  string    `json:"-"`
+	Subject string    `json:"subject"`
+	Seq     uint64    `json:"seq"`
+	Header  []byte    `json:"hdrs,omitempty"` // a whole block, or nil
+	Data    []byte    `json:"data,omitempty"`
+	Time    time.Time `json:"time"`
+}
+
+// DeleteMessage refuses to delete a single message.
+func (s *Service) DeleteMessage(c *service.Client, stream string) *Fault {
+	_, fault := s.open(c, service.Delete, stream)
+	return cmp.Or(fault, Refused("deleting single messages is", "a log is deleted from its start only; purge up to a sequence"))
+}
+
+// Get returns the message that a request selects.
+func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask GetRequest) (Message, *Fault) {
+	t, fault := s.open(c, service.Consume, stream)
+	switch {
+	case fault != nil:
+		return Message{}, fault
+	case ask.Batch > 1 || len(ask.Multi) > 0 || ask.UpSeq > 0 || ask.UpTime != "":
+		return Message{}, Refused("getting several messages at once is", "use a consumer")
+	case ask.Since != nil && (ask.Seq > 0 || ask.Last != ""):
+	case ask.Since != nil:
+		return s.firstSince(ctx, t, cmp.Or(ask.Next, ">"), *ask.Since)
+	case ask.Last != "" && ask.Seq == 0 && ask.Next == "":
+		return s.last(ctx, t, ask.Last)
+	case ask.Next != "" && ask.Last == "":
+		return s.following(ctx, t, ask.Next, max(ask.Seq, 1))
+	case ask.Seq > 0 && ask.Last == "":
+		m, fault := s.read(ctx, t, jetstream.PartitionOf(ask.Seq), jetstream.OffsetOf(ask.Seq))
+		if fault == ErrNoMessage && t.Meta.IsQueue() {
+			return s.failed(ctx, t, ask.Seq)
+		}
+		return m, fault
+	}
+	return Message{}, ErrBadRequest
+}
+
+// read returns the message at an offset.
+func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, off record.Offset) (Message, *Fault) {
+	p, err := t.Partition(id)
+	if err != nil {
+		return Message{}, ErrNoMessage
+	}
+	if off >= p.HighWatermark() {
+		if err := p.Refresh(ctx); err != nil {
+			return Message{}, faultOf(err)
+		}
+	}
+	if off < 0 || off >= p.HighWatermark() {
+		return Message{}, ErrNoMessage
+	}
+	from := cursor.New(p, off)
+	defer from.Release()
+	var r record.Record
+	at, ok, fail := from.Record(ctx, p.HighWatermark(), &r)
+	if fail != nil && p.Log().Stats().LogStart <= off {
+		return Message{}, faultOf(cursor.ReadFailed(p, fail))
+	}
+	if !ok || at != off {
+		return Message{}, ErrNoMessage
+	}
+	return messageOf(t, id, off, &r), nil
+}
+
+func messageOf(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record) Message {
+	subject, header := jetstream.AppendPublished(nil, t.Meta.Name, r)
+	return Message{
+		Stream: streamName(t), Subject: string(subject), Seq: jetstream.Sequence(id, off), Time: time.UnixMilli(r.Timestamp).UTC(),
+		Header: header, Data: bytes.Clone(r.Value),
+	}
+}
+
+// last returns the newest message of a subject or pattern.
+func (s *Service) last(ctx context.Context, t *broker.Topic, subject string) (Message, *Fault) {
+	newest, found := Message{}, ErrNoMessage
+	for _, p := range extents(ctx, t) {
+		if fault := awaitLeader(ctx, p.log); fault != nil {
+			return newest, fault
+		}
+		off, ok, err := s.index.Of(p.log).Last(ctx, subject)
+		if err != nil {
+			return newest, faultOf(cursor.ReadFailed(p.log, err))
+		}
+		if !ok {
+			continue
+		}
+		m, fault := s.read(ctx, t, p.log.Name.ID, off)
+		if fault == nil && (found != nil || m.Time.After(newest.Time)) {
+			newest, found = m, nil
+		}
+	}
+	return newest, found
+}
+
+// following returns the first message of a subject or pattern from a sequence on, in the partition of that sequence.
+func (s *Service) following(ctx context.Context, t *broker.Topic, subject string, seq uint64) (Message, *Fault) {
+	id := jetstream.PartitionOf(seq)
+	p, fault := t.Partition(id)
+	if fault != nil {
+		return Message{}, ErrNoMessage
+	}
+	off, ok, err := s.index.Of(p).NewReader([]string{subject}).Next(ctx, max(jetstream.OffsetOf(seq), p.Log().Stats().LogStart))
+	switch {
+	case err != nil:
+		return Message{}, faultOf(cursor.ReadFailed(p, err))
+	case !ok:
+		return Message{}, ErrNoMessage
+	}
+	return s.read(ctx, t, id, off)
+}
+
+// firstSince returns the first message of a subject or pattern from a time on.
+func (s *Service) firstSince(ctx context.Context, t *broker.Topic, subject string, at time.Time) (Message, *Fault) {
+	oldest, found := Message{}, ErrNoMessage
+	for _, p := range extents(ctx, t) {
+		off, err := cursor.Seek(ctx, p.log, since(at), address.Earliest, 0)
+		if err != nil {
+			return oldest, faultOf(err)
+		}
+		switch m, fault := s.following(ctx, t, subject, jetstream.Sequence(p.log.Name.ID, off)); {
+		case fault == nil && (found != nil || m.Time.Before(oldest.Time)):
+			oldest, found = m, nil
+		case fault != nil && fault != ErrNoMessage:
+			return oldest, fault
+		}
+	}
+	return oldest, found
+}
+
+// failed returns a message that a consumer has moved to the stream's dead letters. Programs ask for it after the
+// advisory, because JetStream keeps it in the stream. The search reads all dead letters.
+func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Message, *Fault) {
+	newest, found := Message{}, ErrNoMessage
+	letters := s.broker.Lookup([]byte(t.Meta.Name + coordinator.FailedSuffix))
+	if letters == nil {
+		return newest, found
+	}
+	id, off, created := jetstream.PartitionOf(seq), jetstream.OffsetOf(seq), stored(t).Created.UnixMilli()
+	source := address.AppendAddress(nil, t.Meta.Name, id, off)
+	for _, p := range extents(ctx, letters) {
+		from := cursor.New(p.log, p.start)
+		defer from.Release()
+		for r := new(record.Record); ; {
+			_, ok, err := from.Record(ctx, p.end, r)
+			if err != nil {
+				return newest, faultOf(cursor.ReadFailed(p.log, err))
+			}
+			if !ok {
+				break
+			}
+			isSource := func(h record.Header) bool { return string(h.Key) == group.HeaderSource && bytes.Equal(h.Value, source) }
+			if slices.ContainsFunc(r.Headers, isSource) && r.Timestamp >= created { // and not of a deleted stream with the same name
+				deadletter.Strip(r)
+				newest, found = messageOf(t, id, off, r), nil
+			}
+		}
+	}
+	return newest, found
+}
+
+// subjects counts the messages of each subject that matches a pattern.
+func (s *Service) subjects(ctx context.Context, t *broker.Topic, pattern string) (map[string]int64, *Fault) {
+	all := make(map[string]int64)
+	for _, p := range extents(ctx, t) {
+		found, err := s.index.Of(p.log).Subjects(ctx, pattern, subjectsMax)
+		if err != nil {
+			return nil, faultOf(cursor.ReadFailed(p.log, err))
+		}
+		for subject, n := range found {
+			all[subject] += n
+		}
+	}
+	return all, nil
+}
+
+// subjectsMax is how many subjects are counted at most.
+const subjectsMax = 10_000_000

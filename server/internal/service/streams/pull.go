@@ -1,0 +1,225 @@
+package streams
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// pull is a request for messages.
+type pull struct {
+	reply     string
+	left      int // messages
+	bytes     int // that may still be sent; 0: no limit
+	delivered int
+	noWait    bool
+	seen      bool          // the group has looked for messages since the request came
+	served    bool          // the request has got messages since the group last looked, and so did not expire
+	from      live.Receiver // the connection that has sent the request, and usually gets the messages
+	expires   time.Time     // zero: never
+	heartbeat time.Duration
+	beatAt    time.Time
+	// keepUntil is the time until which the request stays although its reply subject has no subscription.
+	keepUntil time.Time
+	skipped   bool // it has missed a message for that reason
+}
+
+// interestTime is how long a request from another broker waits until the subscriptions there are known. After a start
+// of that broker, they can arrive later than the request.
+const interestTime = 5 * time.Second
+
+// PullRequest asks a consumer for messages.
+type PullRequest struct {
+	Reply  string        `json:"-"` // the subject for the messages and statuses
+	From   live.Receiver `json:"-"` // the output of the client's connection
+	Remote bool          `json:"-"` // the client is connected to another broker
+
+	Batch     int           `json:"batch"`
+	Expires   time.Duration `json:"expires"`
+	NoWait    bool          `json:"no_wait"`
+	MaxBytes  int           `json:"max_bytes"`
+	Heartbeat time.Duration `json:"idle_heartbeat"`
+}
+
+// check returns the status for a request that exceeds the consumer's limits, or "".
+func (q *PullRequest) check(c *ConsumerConfig) string {
+	switch {
+	case c.DeliverSubject != "":
+		return "409 Consumer is push based"
+	case c.MaxBatch > 0 && q.Batch > c.MaxBatch:
+		return fmt.Sprintf("409 Exceeded MaxRequestBatch of %d", c.MaxBatch)
+	case c.MaxExpires > 0 && int64(q.Expires) > c.MaxExpires:
+		return fmt.Sprintf("409 Exceeded MaxRequestExpires of %v", time.Duration(c.MaxExpires))
+	case c.pullConfig.MaxBytes > 0 && q.MaxBytes > c.pullConfig.MaxBytes:
+		return fmt.Sprintf("409 Exceeded MaxRequestMaxBytes of %d", c.pullConfig.MaxBytes)
+	}
+	return ""
+}
+
+// Status returns the header block of a message that only has a status.
+func Status(text string) []byte { return []byte("NATS/1.0 " + text + "\r\n\r\n") }
+
+// StatusMoved ends a request for messages when the consumer moves to another broker. Libraries then repeat the request.
+const StatusMoved = "409 Leadership Change"
+
+// Pull makes a consumer send messages, or a status, to the reply subject of a request. After a fault it sends nothing.
+func (s *Service) Pull(ctx context.Context, client *service.Client, stream, name string, q PullRequest) *Fault {
+	if c := s.courier(consumerID{stream, name}); c != nil { // the usual case needs no lookup of the topic
+		if err := client.Authorize(service.Consume, c.reads[:]...); err != nil || c.request(q) {
+			return faultOf(err)
+		}
+	}
+	t, id, fault := s.openConsumer(client, service.Consume, stream, name)
+	if fault != nil {
+		return fault
+	}
+	for {
+		switch c, fault := s.courierOf(ctx, t, id); {
+		case fault != nil && s.broker.InCluster() && !s.groups.Runs():
+			return ErrMoved
+		case fault != nil || c.request(q):
+			return fault
+		}
+	}
+}
+
+// request adds a request. It returns false if the courier has left the group.
+func (c *courier) request(q PullRequest) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.over {
+		return false
+	}
+	if refusal := q.check(&c.cfg); refusal != "" {
+		c.service.reply(q.Reply, Status(refusal), nil)
+		return true
+	}
+	if len(c.pulls) >= c.cfg.MaxWaiting {
+		c.expireLocked(time.Now())
+	}
+	if len(c.pulls) >= c.cfg.MaxWaiting {
+		if q.Heartbeat == 0 { // otherwise the missing heartbeat makes the client ask again, later
+			c.service.reply(q.Reply, Status("409 Exceeded MaxWaiting"), nil)
+		}
+		return true
+	}
+	now := time.Now()
+	p := &pull{reply: q.Reply, from: q.From, left: q.Batch, bytes: q.MaxBytes, noWait: q.NoWait, heartbeat: q.Heartbeat}
+	if q.Remote {
+		p.keepUntil = now.Add(interestTime)
+	}
+	if q.Expires > 0 {
+		p.expires = now.Add(q.Expires)
+	}
+	if q.Heartbeat > 0 {
+		p.beatAt = now.Add(q.Heartbeat)
+	}
+	c.pulls = append(c.pulls, p)
+	c.wakeLocked(now)
+	c.member.Progress(0)
+	return true
+}
+
+// rest returns the status of a request that ends before it has got all its messages.
+func (p *pull) rest(text string) []byte {
+	return fmt.Appendf(nil, "NATS/1.0 %s\r\nNats-Pending-Messages: %d\r\nNats-Pending-Bytes: %d\r\n\r\n", text, p.left, p.bytes)
+}
+
+// endLocked ends the request at an index and reports why. The empty text reports nothing.
+func (c *courier) endLocked(i int, header []byte) {
+	if header != nil {
+		c.service.reply(c.pulls[i].reply, header, nil)
+	}
+	c.pulls = append(c.pulls[:i], c.pulls[i+1:]...)
+	if len(c.pulls) == 0 {
+		c.calmAt = time.Now()
+	}
+}
+
+// expireLocked ends the requests whose time is over, and those without a time whose client has gone.
+func (c *courier) expireLocked(now time.Time) {
+	for i := len(c.pulls) - 1; i >= 0; i-- {
+		switch p := c.pulls[i]; {
+		case p.expires.IsZero():
+			if !now.Before(p.keepUntil) && !c.service.router.HasReceiver([]byte(p.reply)) {
+				c.endLocked(i, nil)
+			}
+		case !now.Before(p.expires):
+			c.endLocked(i, p.rest("408 Request Timeout"))
+		}
+	}
+}
+
+// pullLocked sends a message to the request whose turn it is. It returns false if there is none.
+func (c *courier) pullLocked(size int) bool {
+	for looked := 0; looked < len(c.pulls); {
+		p := c.pulls[0]
+		switch {
+		case c.paused[p.from]:
+			c.pulls = append(c.pulls[1:], p)
+			looked++
+			continue
+		case !p.served && !p.expires.IsZero() && !c.now.Before(p.expires):
+			c.endLocked(0, p.rest("408 Request Timeout"))
+			continue
+		case p.bytes > 0 && size > p.bytes:
+			c.endLocked(0, p.rest("409 Message Size Exceeds MaxBytes"))
+			continue
+		case c.sendLocked(p.reply) == 0:
+			if !c.now.Before(p.keepUntil) { // the client has gone
+				c.endLocked(0, nil)
+				continue
+			}
+			c.pulls, p.skipped = append(c.pulls[1:], p), true
+			looked++
+			continue
+		}
+		c.pauseLocked(p.from)
+		p.left--
+		p.delivered++
+		if p.bytes > 0 {
+			if p.bytes -= size; p.bytes == 0 {
+				p.left = 0
+			}
+		}
+		if !p.served && p.heartbeat > 0 {
+			p.beatAt = c.now.Add(p.heartbeat)
+		}
+		p.served = true
+		if p.left == 0 {
+			c.endLocked(0, nil)
+		} else if len(c.pulls) > 1 { // clients take turns
+			c.pulls = append(c.pulls[1:], p)
+		}
+		return true
+	}
+	return false
+}
+
+// idleLocked ends the requests that do not wait, because there are no more messages.
+func (c *courier) idleLocked() {
+	for i := len(c.pulls) - 1; i >= 0; i-- {
+		if p := c.pulls[i]; p.noWait && p.seen && (p.expires.IsZero() || p.delivered > 0) {
+			c.endLocked(i, Status("404 No Messages"))
+		}
+	}
+}
+
+// beatLocked sends the heartbeats that are due. A request that does not wait, and that has got messages, ends instead:
+// as in NATS, it does not wait for the acknowledgements that would allow more messages.
+func (c *courier) beatLocked(now time.Time) {
+	for i := len(c.pulls) - 1; i >= 0; i-- {
+		p := c.pulls[i]
+		switch {
+		case p.heartbeat == 0 || now.Before(p.beatAt):
+		case p.noWait && p.delivered > 0:
+			c.endLocked(i, Status("404 No Messages"))
+		default:
+			c.service.reply(p.reply, c.heartbeatLocked(), nil)
+			p.beatAt = now.Add(p.heartbeat)
+		}
+	}
+}

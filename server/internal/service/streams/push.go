@@ -1,0 +1,242 @@
+package streams
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// push is the state of a consumer that sends messages without requests.
+type push struct {
+	bound   bool // there are subscriptions
+	check   live.Bound
+	beatAt  time.Time
+	unread  int // bytes since the client has answered a flow control request
+	pending int // bytes in unread before the request that is not answered
+	number  int // of the newest flow control request; see flowSubject
+	asked   bool
+}
+
+// flowWindow is how many bytes a consumer with flow control sends before the client must have read half of them.
+const flowWindow = 4 << 20
+
+// flowSubject returns the reply subject of a flow control request.
+func (c *courier) flowSubject() string {
+	return fmt.Sprintf("%s%s.%s.%d", FlowPrefix, strings.ReplaceAll(c.id.topic, ".", "_"), c.id.name, c.push.number)
+}
+
+// FlowPrefix begins the reply subject of a flow control request. Stream, consumer and number follow.
+const FlowPrefix = "$JS.FC."
+
+// FlowControl takes the answer to a flow control request.
+func (s *Service) FlowControl(client *service.Client, stream, name string, number int) {
+	_, id, fault := s.openConsumer(client, service.Consume, stream, name)
+	c := s.courier(id)
+	if fault != nil || c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.push.asked && c.push.number == number {
+		c.push.unread, c.push.asked = c.push.unread-c.push.pending, false
+		if c.push.unread >= flowWindow/2 {
+			c.askLocked()
+		}
+		c.member.Progress(0)
+	}
+}
+
+// pushLocked sends the message to the deliver subject. It returns false if there is no subscription, or if the client
+// must first read earlier messages.
+func (c *courier) pushLocked(size int) bool {
+	p := &c.push
+	if !p.bound || c.paused[nil] || c.cfg.FlowControl && p.unread >= flowWindow {
+		return false
+	}
+	if !c.isBoundLocked() || c.sendLocked(c.cfg.DeliverSubject) == 0 {
+		p.bound = false // tick notices the next subscription
+		return false
+	}
+	c.pauseLocked(nil)
+	p.beatAt = c.now.Add(time.Duration(c.cfg.Heartbeat))
+	if p.unread += size; c.cfg.FlowControl && p.unread >= flowWindow/2 && !p.asked {
+		c.askLocked()
+	}
+	return true
+}
+
+func (c *courier) isBoundLocked() bool {
+	return c.push.check.Is(c.service.router, c.cfg.DeliverSubject, c.cfg.DeliverGroup)
+}
+
+// isBound reports whether a push consumer has subscribers. Others than its queue group must not use up its messages.
+func (s *Service) isBound(c pushConfig) bool {
+	return new(live.Bound).Is(s.router, c.DeliverSubject, c.DeliverGroup)
+}
+
+// askLocked sends a flow control request. The client answers it when it has read everything before it.
+func (c *courier) askLocked() {
+	p := &c.push
+	p.number++
+	p.pending, p.asked = p.unread, true
+	c.message = live.Message{Subject: c.message.Subject, Reply: []byte(c.flowSubject()), Header: Status("100 FlowControl Request"), From: c, Batch: c.batch}
+	c.sendLocked(c.cfg.DeliverSubject)
+}
+
+// tickPushLocked sends a heartbeat if one is due, and reports whether there are subscriptions.
+func (c *courier) tickPushLocked(now time.Time) bool {
+	p := &c.push
+	bound := c.isBoundLocked()
+	if bound && !p.bound {
+		p.bound, p.unread, p.asked, p.beatAt = true, 0, false, now.Add(time.Duration(c.cfg.Heartbeat))
+		c.member.Progress(0)
+	}
+	p.bound = bound
+	if bound && c.cfg.Heartbeat > 0 && !now.Before(p.beatAt) {
+		header := c.heartbeatLocked()
+		if p.asked { // the client's answer may be lost
+			header = fmt.Appendf(header[:len(header)-len("\r\n")], "Nats-Consumer-Stalled: %s\r\n\r\n", c.flowSubject())
+		}
+		c.service.reply(c.cfg.DeliverSubject, header, nil)
+		p.beatAt = now.Add(time.Duration(c.cfg.Heartbeat))
+	}
+	return bound
+}
+
+const (
+	// pushWatch is how often consumers without a courier are checked for new subscriptions. Subscriptions without wildcards are
+	// noticed at once.
+	pushWatch = 250 * time.Millisecond
+	// pushSweep is how often deleted consumers are forgotten.
+	pushSweep = time.Minute
+)
+
+// startPush begins to deliver if there are subscriptions, and otherwise as soon as there are some.
+func (s *Service) startPush(id consumerID, cfg ConsumerConfig) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addPushLocked(id, cfg.pushConfig)
+	s.wakePushes()
+}
+
+// addPushLocked makes runPushes deliver when a client subscribes to a subject.
+func (s *Service) addPushLocked(id consumerID, c pushConfig) {
+	if old := s.pushes[id].DeliverSubject; old != "" && old != c.DeliverSubject {
+		s.router.Watch(old, nil)
+	}
+	s.pushes[id] = c
+	s.router.Watch(c.DeliverSubject, s.wakePushes)
+}
+
+// removePush forgets a push consumer that was deleted.
+func (s *Service) removePush(id consumerID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c, ok := s.pushes[id]; ok {
+		delete(s.pushes, id)
+		s.router.Watch(c.DeliverSubject, nil)
+	}
+}
+
+func (s *Service) wakePushes() {
+	select {
+	case s.pushWake <- struct{}{}:
+	default:
+	}
+}
+
+// runPushes makes couriers join for push consumers that have subscriptions.
+func (s *Service) runPushes() {
+	s.loadConsumers()
+	tick := time.NewTicker(pushWatch)
+	defer tick.Stop()
+	sweep := time.NewTicker(pushSweep)
+	defer sweep.Stop()
+	for {
+		for _, id := range s.duePushes() {
+			t, fault := s.topic(id.topic)
+			var g coordinator.StreamConsumer
+			if fault == nil {
+				g, fault = s.consumer(s.ctx, id)
+			}
+			if fault == ErrNoConsumer || fault == ErrNoStream {
+				s.removePush(id)
+			}
+			if fault != nil {
+				continue
+			}
+			if _, fault := s.join(s.ctx, id, t.Meta.ID, storedOf(&g).Config); fault != nil { // also if it was deleted and created again just now
+				s.log.Warn("a push consumer cannot deliver; will retry", "stream", id.topic, "consumer", id.name, "err", fault.Description)
+			}
+		}
+		select {
+		case <-s.pushWake:
+		case <-tick.C:
+		case <-sweep.C:
+			s.sweepPushes()
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// sweepPushes forgets the push consumers that were deleted because no client has used them.
+func (s *Service) sweepPushes() {
+	s.mu.Lock()
+	gone := maps.Clone(s.pushes)
+	s.mu.Unlock()
+	if len(gone) == 0 {
+		return
+	}
+	all, err := s.groups.StreamConsumers(s.ctx)
+	if err != nil {
+		return
+	}
+	for i := range all {
+		delete(gone, consumerID{all[i].Topic, all[i].Name})
+	}
+	for id := range gone {
+		s.removePush(id)
+	}
+}
+
+// duePushes returns the push consumers that have subscriptions and no courier.
+func (s *Service) duePushes() []consumerID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var due []consumerID
+	for id, c := range s.pushes {
+		if s.couriers[id] == nil && s.isBound(c) {
+			due = append(due, id)
+		}
+	}
+	return due
+}
+
+// loadConsumers finds the push consumers that exist at the start of a term, and deletes those that do not survive one.
+func (s *Service) loadConsumers() {
+	for s.ctx.Err() == nil && s.groups.Runs() {
+		all, err := s.groups.StreamConsumers(s.ctx)
+		if err != nil {
+			continue // it has waited
+		}
+		for i := range all {
+			id := consumerID{all[i].Topic, all[i].Name}
+			if s.isForgotten(&all[i]) {
+				if fault := s.removeConsumer(s.ctx, id); fault != nil {
+					s.log.Warn("a consumer without storage remains after a restart", "stream", id.topic, "consumer", id.name, "err", fault.Description)
+				}
+			} else if c := storedOf(&all[i]).Config.pushConfig; c.DeliverSubject != "" {
+				s.mu.Lock()
+				s.addPushLocked(id, c)
+				s.mu.Unlock()
+			}
+		}
+		return
+	}
+}

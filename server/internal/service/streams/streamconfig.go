@@ -1,0 +1,217 @@
+package streams
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// StreamConfig is the configuration of a stream, with the fields that a topic can have.
+type StreamConfig struct {
+	Name         string   `json:"name"`
+	Description  string   `json:"description,omitempty"`
+	Subjects     []string `json:"subjects,omitempty"`
+	Retention    string   `json:"retention"` // limits, interest or workqueue
+	MaxConsumers int      `json:"max_consumers"`
+	MaxMsgs      int64    `json:"max_msgs"`
+	MaxBytes     int64    `json:"max_bytes"`
+	MaxAge       int64    `json:"max_age"` // ns
+	MaxMsgsPer   int64    `json:"max_msgs_per_subject"`
+	MaxMsgSize   int64    `json:"max_msg_size,omitempty"`
+	Discard      string   `json:"discard"`
+	Storage      string   `json:"storage"`
+	Replicas     int      `json:"num_replicas"`
+	Duplicates   int64    `json:"duplicate_window,omitempty"` // ns
+	Compression  string   `json:"compression,omitempty"`
+
+	streamFlags
+	Limits   json.RawMessage   `json:"consumer_limits,omitempty"`
+	Metadata map[string]string `json:"metadata,omitempty"`
+}
+
+// streamFlags are the parts of a StreamConfig that allow or forbid requests.
+type streamFlags struct {
+	AllowDirect  bool `json:"allow_direct"`
+	DenyDelete   bool `json:"deny_delete"`
+	DenyPurge    bool `json:"deny_purge"`
+	MirrorDirect bool `json:"mirror_direct"`
+	Sealed       bool `json:"sealed"`
+	AllowRollup  bool `json:"allow_rollup_hdrs"`
+}
+
+// partitionsKey is the name in metadata for the number of partitions.
+const partitionsKey = "trunkline.partitions"
+
+const (
+	retentionLimits   = string(catalog.RetentionLimits)
+	retentionInterest = string(catalog.RetentionInterest)
+	retentionWork     = string(catalog.RetentionWork)
+	duplicatesDefault = 2 * time.Minute
+)
+
+// setDefaults sets missing fields to the defaults of JetStream.
+func (c *StreamConfig) setDefaults() {
+	if len(c.Subjects) == 0 {
+		c.Subjects = []string{c.Name}
+	}
+	orElse(&c.Retention, retentionLimits)
+	orElse(&c.Discard, "old")
+	orElse(&c.Storage, "file")
+	orElse(&c.Replicas, 1)
+	if c.Compression == "none" {
+		c.Compression = ""
+	}
+	for _, limit := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxMsgsPer, &c.MaxMsgSize} {
+		orElse(limit, -1)
+	}
+	orElse(&c.MaxConsumers, -1)
+	if c.Duplicates == 0 {
+		c.Duplicates = int64(duplicatesDefault)
+		if c.MaxAge > 0 {
+			c.Duplicates = min(c.Duplicates, c.MaxAge)
+		}
+	}
+}
+
+func orElse[T comparable](v *T, value T) {
+	var zero T
+	if *v == zero {
+		*v = value
+	}
+}
+
+// check refuses what topics cannot do.
+func (c *StreamConfig) check() *Fault {
+	limited := c.MaxMsgs > 0 || c.MaxBytes > 0
+	switch {
+	case strings.HasPrefix(c.Name, "KV_"), strings.HasPrefix(c.Name, "OBJ_"):
+		return Refused("key-value and object stores are", "keep them in NATS; a topic keeps every record, and a consumer reads the newest ones")
+	case address.ValidTopic(c.Name) != nil || strings.Contains(c.Name, "."):
+		return newFault(500, codeInvalidConfig, fmt.Sprintf("the stream name %q is not allowed: use A-Z a-z 0-9 _ -", c.Name))
+	case c.Retention != retentionLimits && c.Retention != retentionInterest && c.Retention != retentionWork:
+		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the retention %q is unknown: use limits, interest or workqueue", c.Retention))
+	case c.Discard == "new" && limited:
+		return Refused(`"discard":"new" is`, "old messages make room for new ones; set max_bytes so that it is enough")
+	case c.Storage != "file" && c.Storage != "memory":
+		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the storage %q is unknown: use file or memory", c.Storage))
+	case c.MaxMsgsPer > 0:
+		return Refused("max_msgs_per_subject is", "limit the stream by max_age, max_bytes or max_msgs")
+	case c.Compression != "":
+		return Refused("compression is", "leave it out, or let producers send compressed batches")
+	case c.Sealed, c.AllowRollup:
+		return Refused("sealed and allow_rollup_hdrs are", "leave them out")
+	case c.MaxAge > 0 && c.MaxAge < int64(time.Second):
+		return Refused("a max_age below a second is", "choose 1s or more")
+	}
+	if text := c.Metadata[partitionsKey]; text != "" {
+		if _, err := strconv.ParseUint(text, 10, 16); err != nil {
+			return newFault(500, codeInvalidConfig, fmt.Sprintf("the metadata %s=%q is no number", partitionsKey, text))
+		}
+	}
+	return nil
+}
+
+// partitions returns the number of partitions that the stream is created with.
+func (c *StreamConfig) partitions() int64 {
+	n, _ := strconv.ParseInt(c.Metadata[partitionsKey], 10, 32)
+	return max(n, 1)
+}
+
+// settings returns the settings of the topic.
+func (c *StreamConfig) settings() []string {
+	age, bytes, sync := "-1", c.MaxBytes, "batch"
+	if c.MaxAge > 0 {
+		age = address.FormatDuration(time.Duration(c.MaxAge))
+	}
+	if bytes > 0 {
+		bytes = max(bytes/c.partitions(), 1)
+	}
+	if c.Storage == "memory" {
+		sync = "never"
+	}
+	all := []string{
+		"subjects=" + strings.Join(c.Subjects, ","), "retention.time=" + age, "retention.bytes=" + strconv.FormatInt(max(bytes, -1), 10), "sync=" + sync,
+		"duplicate.window=" + address.FormatDuration(time.Duration(c.Duplicates)),
+	}
+	if c.Replicas > 1 { // libraries send 1 by default, which must not turn replication off
+		all = append(all, "replicas="+strconv.Itoa(c.Replicas))
+	}
+	size := "1MiB" // the default
+	if c.MaxMsgSize > 0 {
+		size = strconv.FormatInt(c.MaxMsgSize, 10)
+	}
+	return append(all, "message.bytes="+size)
+}
+
+// storedStream is what a topic's metadata holds for this package.
+type storedStream struct {
+	Created time.Time    `json:"created"`
+	Config  StreamConfig `json:"config"`
+	// Uncounted has for each partition an offset below which records do not count for the limits, see ReadersChange.
+	Uncounted map[partition.ID]record.Offset `json:"uncounted,omitempty"`
+}
+
+// stored reads the stream configuration from the metadata of a topic. It is empty if the API has not created the topic.
+func stored(t *broker.Topic) storedStream {
+	s := storedStream{}
+	if len(t.Meta.Stream) > 0 {
+		_ = json.Unmarshal(t.Meta.Stream, &s) // written by encode
+	}
+	return s
+}
+
+func (s storedStream) encode() json.RawMessage {
+	text, _ := json.Marshal(s) // cannot fail for fields of these types
+	return text
+}
+
+// configOf returns the configuration of a topic as it is now: its settings may have changed since the API has got it.
+func configOf(t *broker.Topic) StreamConfig {
+	c := stored(t).Config
+	c.Name = streamName(t)
+	c.Subjects = t.Set.Patterns()
+	c.setDefaults()
+	if !t.IsRecording() {
+		c.Subjects = []string{t.Meta.Name}
+	}
+	c.Replicas = max(t.Set.Replicas, 1)
+	c.MaxAge, c.MaxBytes = int64(t.Set.RetentionTime), t.Set.RetentionBytes
+	if c.MaxBytes > 0 {
+		c.MaxBytes *= int64(t.Meta.Partitions)
+	}
+	if c.MaxMsgSize > 0 {
+		c.MaxMsgSize = int64(t.Set.MessageBytes)
+	}
+	if t.Meta.Partitions > 1 {
+		metadata := map[string]string{partitionsKey: strconv.Itoa(int(t.Meta.Partitions))}
+		for k, v := range c.Metadata {
+			metadata[k] = v
+		}
+		c.Metadata = metadata
+	}
+	return c
+}
+
+// describes reports whether a topic is the stream that c would create.
+func (c *StreamConfig) describes(t *broker.Topic) bool {
+	have := stored(t).Config
+	have.Replicas = c.Replicas
+	return (c.Replicas <= 1 || c.Replicas == t.Set.Replicas) && sameStream(*c, have)
+}
+
+// sameStream reports whether two configurations mean the same.
+func sameStream(a, b StreamConfig) bool {
+	a.Subjects, b.Subjects = slices.Clone(a.Subjects), slices.Clone(b.Subjects)
+	slices.Sort(a.Subjects)
+	slices.Sort(b.Subjects)
+	return string(storedStream{Config: a}.encode()) == string(storedStream{Config: b}.encode())
+}

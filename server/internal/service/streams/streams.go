@@ -1,0 +1,216 @@
+// Package streams has the rules of JetStream, so that programs for it work with topics. A stream is a topic that records
+// subjects, and a consumer is a consumer group that shares records. What topics and groups cannot do is refused with
+// JetStream's own errors.
+//
+// It is a part of the service: each method takes a service.Client, which authorises the topic and the group.
+package streams
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/taskset"
+)
+
+// Options are what the streams work with.
+type Options struct {
+	Broker   *broker.Broker
+	Groups   *roster.Roster
+	Subjects *subjectindex.Set
+	Router   *live.Router
+	Logger   *slog.Logger
+}
+
+// Role has a Service for each term of each home's coordinator. It is safe for concurrent use.
+type Role struct {
+	opt         Options
+	stop        chan struct{} // closed by Close
+	tasks       taskset.Set
+	lastCourier atomic.Uint64
+
+	mu       sync.Mutex
+	services map[*roster.Home]*Service // of the present terms
+}
+
+// NewRole starts the background work: limits, push consumers and advisories.
+func NewRole(o Options) *Role {
+	r := &Role{opt: o, stop: make(chan struct{}), services: make(map[*roster.Home]*Service)}
+	r.at(o.Groups.Homes()[0])
+	r.tasks.Go(func() {
+		for {
+			elected := o.Groups.Elected() // a new home gets a leader
+			for _, h := range o.Groups.Homes() {
+				r.at(h)
+			}
+			select {
+			case <-elected:
+			case <-r.stop:
+				return
+			}
+		}
+	})
+	return r
+}
+
+// For returns the service of a stream in the present term. Use the result for one request only.
+func (r *Role) For(stream string) *Service {
+	return r.at(r.opt.Groups.Known(catalog.StreamGroups(stream)))
+}
+
+// at returns the service of a home's coordinator, and starts it if that is new.
+func (r *Role) at(h *roster.Home) *Service {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.services[h]
+	if s != nil && (s.groups == h.Current() || r.isClosed()) {
+		return s
+	}
+	s = newService(r, h)
+	r.services[h] = s
+	if r.isClosed() {
+		s.close()
+	}
+	r.tasks.Go(func() {
+		defer s.close()
+		select {
+		case <-s.groups.Replaced():
+			r.at(h)
+		case <-r.stop:
+		}
+	})
+	return s
+}
+
+func (r *Role) isClosed() bool {
+	select {
+	case <-r.stop:
+		return true
+	default:
+		return false
+	}
+}
+
+// Close ends the background work. The groups must be closed after it.
+func (r *Role) Close() {
+	r.mu.Lock()
+	close(r.stop)
+	r.mu.Unlock()
+	r.tasks.Close()
+}
+
+// Service runs the streams of one home, for one term of its coordinator. It is safe for concurrent use.
+type Service struct {
+	role   *Role
+	home   *roster.Home
+	broker *broker.Broker
+	groups *coordinator.Coordinator
+	index  *subjectindex.Set
+	router *live.Router
+	log    *slog.Logger
+
+	ctx    context.Context // ends with close
+	cancel context.CancelFunc
+	tasks  taskset.Set
+
+	joining    sync.Mutex // held while a courier joins its group
+	making     sync.Mutex // held while a consumer of a work queue is created
+	altering   sync.Mutex // held while a storedStream is replaced
+	advisories advisories
+	pushWake   chan struct{} // one element: there are new push consumers
+
+	mu       sync.Mutex
+	couriers map[consumerID]*courier   // of consumers whose clients want messages
+	pushes   map[consumerID]pushConfig // of all push consumers
+}
+
+func newService(r *Role, h *roster.Home) *Service {
+	o := r.opt
+	s := &Service{
+		role: r, home: h, broker: o.Broker, groups: h.Current(), index: o.Subjects, router: o.Router, log: o.Logger,
+		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan struct{}, 1),
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.advisories.wake = make(chan struct{}, 1)
+	s.groups.SetStreams(s)
+	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories} {
+		s.tasks.Go(func() {
+			select {
+			case <-s.groups.Loaded(): // this broker leads the home
+				task()
+			case <-s.ctx.Done():
+			}
+		})
+	}
+	return s
+}
+
+func (s *Service) close() {
+	s.cancel()
+	s.tasks.Close() // no more couriers join
+	s.mu.Lock()
+	for _, c := range s.pushes {
+		s.router.Watch(c.DeliverSubject, nil)
+	}
+	all := slices.Collect(maps.Values(s.couriers))
+	s.mu.Unlock()
+	select {
+	case <-s.groups.Replaced(): // courier.Moved ends them, with a status for their clients
+	default:
+		for _, c := range all {
+			c.stop()
+		}
+	}
+}
+
+// Go runs f in the background, unless the term has ended. Its ctx ends with the term.
+func (s *Service) Go(f func(ctx context.Context)) { s.tasks.Go(func() { f(s.ctx) }) }
+
+// reply sends a message to a reply subject.
+func (s *Service) reply(to string, header, payload []byte) {
+	s.router.PublishOnce(&live.Cache{}, &live.Message{Subject: []byte(to), Header: header, Payload: payload})
+}
+
+// authorize checks an action on a consumer.
+func (id consumerID) authorize(c *service.Client, action service.Action) *Fault {
+	return faultOf(c.Authorize(action, id.group()))
+}
+
+func (id consumerID) group() service.Resource {
+	return service.Group(group.QueueName(id.topic, id.name))
+}
+
+// Usage counts what a client may describe.
+type Usage struct {
+	Streams, Consumers int
+	Bytes              int64
+}
+
+// Usage counts the streams and consumers.
+func (s *Service) Usage(ctx context.Context, c *service.Client) (u Usage, _ *Fault) {
+	for _, t := range s.visible(c) {
+		u.Streams++
+		for _, p := range extents(ctx, t) {
+			u.Bytes += p.bytes
+		}
+	}
+	all, err := c.Groups(ctx)
+	for _, g := range all.Groups {
+		if strings.Contains(g.Name, ":") {
+			u.Consumers++
+		}
+	}
+	return u, faultOf(err)
+}

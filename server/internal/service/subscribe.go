@@ -1,0 +1,297 @@
+package service
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+)
+
+// Subscriber is a front end's side of a subscription.
+type Subscriber interface {
+	live.Subscriber
+	// Go runs f in the background. ctx ends with the client, which waits for f.
+	Go(f func(ctx context.Context))
+	// NewFeed returns the receiver for the records of one topic.
+	NewFeed(topicID string) Feed
+	// Report passes on an error after which the subscription continues.
+	Report(*errcode.Error)
+	// Refuse passes on an error that a retry cannot cure. It may close the subscription, which otherwise waits for a new
+	// topic with the same name.
+	Refuse(*errcode.Error)
+	// JoinQueue is called when a topic matches a queue subscription, whose group reads it. It must not block.
+	JoinQueue()
+}
+
+// SubscribeOptions limit the live messages of a subscription.
+type SubscribeOptions struct {
+	NotFrom     live.Publisher // whose messages are left out; may be nil
+	RecordsOnly bool           // the subscription gets no live messages
+}
+
+// Subscription delivers the live messages and the records that match an address. For each topic a feed delivers records
+// from the log, until the topic or the subscription ends. Call Match, Open and Start in this order. Afterwards its
+// methods are safe for concurrent use.
+type Subscription struct {
+	client   *Client
+	to       Subscriber
+	ask      *request.Sub
+	name     string // the subject in ask
+	dialect  Dialect
+	liveSub  *live.Sub     // entry in the router of live subjects; nil: it gets no live messages
+	topicSub *live.Sub     // entry in the router that reports new topics; nil: no topic can match
+	stop     chan struct{} // closed by Close
+	draining chan struct{} // closed by Drain: feeds end at the high watermark
+
+	matched []*broker.Topic // from Match to Open
+	opened  []*feed         // from Open to Start
+
+	mu    sync.Mutex
+	feeds map[string]*feed // the newest of each topic, by its name
+}
+
+// Subscribe checks a request and returns a subscription that has no effect yet. r must not change afterwards.
+func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*Subscription, *errcode.Error) {
+	name := string(r.From.Topic)
+	err := c.Authorize(Consume, Topic(name))
+	if err == nil && r.Queue != "" {
+		err = c.Authorize(Consume, Group(group.QueueName(name, r.Queue)))
+	}
+	never := neverTopic(name, c.svc.opt.LiveSubjects)
+	if err == nil && !r.IsBare() {
+		err = r.CheckPosition(!never || len(c.broker.Recorders(name)) > 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := &Subscription{client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}), feeds: make(map[string]*feed)}
+	if !never {
+		s.topicSub = live.NewSub(live.Options{Pattern: name, Subscriber: (*watcher)(s)})
+	}
+	if r.IsBare() && !o.RecordsOnly {
+		s.liveSub = live.NewSub(live.Options{Pattern: name, QueueGroup: r.Queue, Subscriber: to, NotFrom: o.NotFrom})
+	}
+	return s, nil
+}
+
+// neverTopic reports whether no topic can match pattern, either because of a token that topic names cannot contain or
+// because live subjects cover the whole pattern. If in doubt it returns false.
+func neverTopic(pattern string, patterns []string) bool {
+	if !address.HasWildcard(pattern) {
+		return address.IsLive([]byte(pattern), patterns)
+	}
+	tokens := strings.Split(pattern, ".")
+	for i, token := range tokens {
+		if token != "*" && token != ">" && (address.ValidTopic("x"+token) != nil || i == 0 && address.ValidTopic(token+".x") != nil) {
+			return true
+		}
+	}
+	for _, p := range patterns {
+		// A pattern that matches the text of another pattern matches all its subjects, unless its "*" matched a final
+		// ">".
+		if address.Match(p, pattern) && (tokens[len(tokens)-1] != ">" || strings.HasSuffix(p, ">")) {
+			return true
+		}
+	}
+	return false
+}
+
+// Match finds the topics that exist now, and returns their ids. These are read from now on, or from the address's
+// position. Topics that appear later are read from their first record.
+func (s *Subscription) Match() (topicIDs []string) {
+	s.matched = s.matching()
+	for _, t := range s.matched {
+		topicIDs = append(topicIDs, t.Meta.ID)
+	}
+	return topicIDs
+}
+
+// Open resolves the start positions in the matched topics. Relative positions refer to nowMS. After an error, the
+// subscription needs no closing.
+func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
+	topics := s.matched
+	if s.matched = nil; s.ask.Queue != "" { // the group reads them
+		return nil
+	}
+	for _, t := range topics {
+		found, err := s.find(ctx, t, address.Latest, nowMS)
+		if !address.HasWildcard(s.name) {
+			if err == nil && !s.dialect.Library {
+				err = found.Fault()
+			}
+			if err != nil {
+				return err
+			}
+		}
+		f := s.newFeed(t)
+		f.cursor, f.fault = found, err
+		s.feeds[t.Meta.Name], s.opened = f, append(s.opened, f)
+	}
+	return nil
+}
+
+// Start begins the delivery. It calls confirm when no message can be missed any more, before the opened feeds deliver.
+func (s *Subscription) Start(confirm func()) {
+	svc := s.client.svc
+	svc.watchers.add(s)
+	if s.topicSub != nil {
+		for _, t := range s.matching() { // topics created in the meantime
+			s.addTopic(t)
+		}
+	}
+	if s.liveSub != nil {
+		svc.opt.Router.Add(s.liveSub)
+	}
+	confirm()
+	for _, f := range s.opened {
+		if f.fault != nil {
+			s.to.Refuse(f.fault)
+			f.end()
+		} else {
+			s.start(f, nil)
+		}
+	}
+	s.opened = nil
+}
+
+// matching returns the topics that the subscription is for and that exist now, by name.
+func (s *Subscription) matching() (found []*broker.Topic) {
+	b, wild := s.client.broker, address.HasWildcard(s.name)
+	if s.topicSub == nil && s.ask.IsBare() {
+		return nil
+	}
+	if !wild {
+		if t := b.Lookup(s.ask.From.Topic); t != nil && s.reads(t) {
+			return []*broker.Topic{t}
+		}
+	}
+	if !s.ask.IsBare() {
+		found = b.Recorders(s.name)
+	}
+	if !wild {
+		return found
+	}
+	for _, t := range b.Topics() {
+		if name := []byte(t.Meta.Name); !t.IsRecording() && address.Match(s.name, name) && !address.IsLive(name, s.client.svc.opt.LiveSubjects) {
+			found = append(found, t)
+		}
+	}
+	slices.SortFunc(found, compareNames)
+	return found
+}
+
+// readsSubjects reports whether the subscription reads those records of a topic whose subject matches its address.
+func (s *Subscription) readsSubjects(t *broker.Topic) bool {
+	return !s.ask.IsBare() && s.name != t.Meta.Name && t.Records(s.name)
+}
+
+// reads reports whether the subscription reads the log of a topic that its address matches. A bare address means a
+// topic that records subjects only if it is the topic's name. To NATS libraries, all of its subjects are live.
+func (s *Subscription) reads(t *broker.Topic) bool {
+	if !t.IsRecording() || s.readsSubjects(t) || !s.ask.IsBare() && s.name == t.Meta.Name {
+		return true
+	}
+	if s.dialect.SubjectsOnly || address.HasWildcard(s.name) {
+		return false
+	}
+	recorder, _ := s.client.broker.Recorder(s.ask.From.Topic)
+	return recorder == nil
+}
+
+// Expect starts the feed of a topic now, if the subscription reads it and has not noticed it yet.
+func (s *Subscription) Expect(topic string) {
+	if s.topicSub != nil && s.ask.Queue == "" && address.Match(s.name, topic) {
+		if t := s.client.broker.Lookup([]byte(topic)); t != nil {
+			s.addTopic(t)
+		}
+	}
+}
+
+// addTopic starts the feed of a new topic at its first record. Repeated calls have no effect.
+func (s *Subscription) addTopic(t *broker.Topic) {
+	if !s.reads(t) {
+		return
+	}
+	if s.ask.Queue != "" {
+		s.to.JoinQueue()
+		return
+	}
+	s.mu.Lock()
+	before := s.feeds[t.Meta.Name]
+	if before != nil && before.topic.Meta.ID == t.Meta.ID {
+		s.mu.Unlock()
+		return
+	}
+	f := s.newFeed(t)
+	s.feeds[t.Meta.Name] = f
+	s.mu.Unlock()
+	s.start(f, before)
+}
+
+// Drain stops live messages at once, and delivers the records that were published before the call. If there can be
+// some, it first calls published, which waits for the client's own records or returns false. Drain returns when the
+// feeds or ctx have ended. Call it at most once, and then Close.
+func (s *Subscription) Drain(ctx context.Context, published func() bool) {
+	if s.liveSub != nil {
+		s.client.svc.opt.Router.Remove(s.liveSub)
+	}
+	if s.topicSub == nil || s.ask.Queue != "" || !published() {
+		return
+	}
+	for _, t := range s.matching() { // a topic that was just created may have no feed yet
+		s.addTopic(t)
+	}
+	s.mu.Lock()
+	feeds := slices.Collect(maps.Values(s.feeds))
+	s.mu.Unlock()
+	close(s.draining)
+	for _, f := range feeds {
+		f.wake()
+		select {
+		case <-f.done:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Go runs f through the subscriber, and returns false instead if the subscription is closed.
+func (s *Subscription) Go(f func(ctx context.Context)) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if isClosed(s.stop) {
+		return false
+	}
+	s.to.Go(f)
+	return true
+}
+
+// Done returns a channel that Close closes.
+func (s *Subscription) Done() <-chan struct{} { return s.stop }
+
+// Close ends the subscription. On return, it starts no more goroutines. Repeated calls have no effect.
+func (s *Subscription) Close() {
+	s.mu.Lock()
+	if isClosed(s.stop) {
+		s.mu.Unlock()
+		return
+	}
+	close(s.stop)
+	feeds := slices.Collect(maps.Values(s.feeds))
+	s.mu.Unlock()
+	for _, f := range feeds {
+		f.wake() // it ends
+	}
+	if s.liveSub != nil {
+		s.client.svc.opt.Router.Remove(s.liveSub)
+	}
+	s.client.svc.watchers.remove(s)
+}

@@ -1,0 +1,197 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// listWait is how long a list waits for partitions that are not open yet after a start.
+const listWait = 5 * time.Second
+
+// Topics returns the topics that the client may describe.
+func (c *Client) Topics() answer.Topics {
+	topics := c.visibleTopics()
+	list := answer.Topics{Topics: make([]answer.Topic, 0, len(topics))}
+	failed := refresh(topics...)
+	deadline := time.Now().Add(listWait)
+	for _, t := range topics {
+		look := t.Partition
+		if time.Now().After(deadline) {
+			look = t.Open
+		}
+		list.Topics = append(list.Topics, c.svc.describe(t, failed, look))
+	}
+	return list
+}
+
+// Topic returns one topic.
+func (c *Client) Topic(name string) (answer.Topic, *errcode.Error) {
+	t, err := c.topic(Describe, name)
+	if err != nil {
+		return answer.Topic{}, err
+	}
+	return c.svc.describe(t, refresh(t), t.Partition), nil
+}
+
+// Metadata returns the named topics, or all without a name. The client reaches this broker at host and port.
+func (c *Client) Metadata(host string, port int, names []string) answer.Metadata {
+	m := answer.Metadata{Cluster: c.svc.opt.Cluster, Brokers: c.svc.brokers(host, port), Topics: []any{}}
+	if len(names) == 0 {
+		for _, t := range c.visibleTopics() {
+			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
+		}
+	}
+	for _, name := range names {
+		if t, err := c.topic(Describe, name); err == nil {
+			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
+		} else {
+			m.Topics = append(m.Topics, answer.MissingTopic{Name: request.Clip(name), Error: err.Code})
+		}
+	}
+	return m
+}
+
+// topic returns a topic on which the client may act.
+func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Error) {
+	if err := c.Authorize(action, Topic(name)); err != nil {
+		return nil, err
+	}
+	if t := c.broker.Lookup([]byte(name)); t != nil {
+		return t, nil
+	}
+	if t, _ := c.broker.Recorder([]byte(name)); t != nil {
+		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", request.Clip(name), t.Meta.Name),
+			"name the topic; GET and SUB also read single subjects")
+	}
+	return nil, request.UnknownTopic(name)
+}
+
+// visibleTopics returns the topics that the client may describe, ordered by name.
+func (c *Client) visibleTopics() []*broker.Topic {
+	all := slices.DeleteFunc(c.broker.Topics(), func(t *broker.Topic) bool { return c.Authorize(Describe, Topic(t.Meta.Name)) != nil })
+	slices.SortFunc(all, compareNames)
+	return all
+}
+
+func compareNames(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) }
+
+// errOpening is the error of a partition that is not open yet.
+var errOpening = errcode.New(errcode.StorageUnavailable, "the partition is still being opened", "retry")
+
+// noLeader is the leader of a partition that has none.
+const noLeader = -1
+
+func errNoLeader(t *broker.Topic, id int32) *errcode.Error {
+	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s/%d is offline: none of its in-sync replicas can lead it", t.Meta.Name, id), "start their brokers")
+}
+
+// placement returns the brokers of a partition according to the metadata.
+func (s *Service) placement(t *broker.Topic, id int32) answer.Partition {
+	if a, ok := t.Assignment(int(id)); ok {
+		return answer.Partition{Partition: id, Leader: int(a.Leader), Epoch: int32(a.Epoch), Replicas: ints(a.Replicas), ISR: ints(slices.Sorted(slices.Values(a.InSyncBrokers())))}
+	}
+	return answer.Partition{Partition: id, Leader: s.opt.BrokerID, Epoch: int32(t.Meta.Epochs[id]), Replicas: []int{s.opt.BrokerID}, ISR: []int{s.opt.BrokerID}}
+}
+
+func ints(ids []int32) []int {
+	all := make([]int, len(ids))
+	for i, id := range ids {
+		all[i] = int(id)
+	}
+	return all
+}
+
+// describe describes t. look finds its partitions: Partition of t opens them if necessary, Open does not. With
+// the result of refresh, the description has the extents of the logs.
+func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(partition.ID) (*commitlog.Partition, *errcode.Error)) answer.Topic {
+	extents := failed != nil
+	d := answer.Topic{
+		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan,
+		Settings: t.Set.Show(), Live: address.IsLive([]byte(t.Meta.Name), s.opt.LiveSubjects),
+	}
+	d.Settings["partitions"] = t.Meta.Partitions
+	d.Settings["partitioner"], d.Settings["storage"] = t.Meta.Plan.By(), t.Meta.Store()
+	for i := range t.Meta.Partitions {
+		p := s.placement(t, i)
+		a, _ := t.Assignment(int(i))
+		find := look
+		if p.Leader != s.opt.BrokerID || a.IsReplicated() {
+			find = t.Open // refresh has asked its leader
+		}
+		served, fault := find(partition.ID(i))
+		switch {
+		case p.Leader == noLeader:
+			fault = errNoLeader(t, i)
+		case fault != nil:
+		case served != nil:
+			fault = cmp.Or(served.Down(), failed[served])
+		case extents:
+			fault = errOpening
+		}
+		if fault != nil {
+			p.State, p.Error, p.Reason = answer.StateDown, string(fault.Code), fault.What
+		}
+		if served != nil && !a.IsReplicated() {
+			p.Epoch = int32(served.Log().Epoch())
+		}
+		if extents && served != nil {
+			stats := served.Log().Stats()
+			p.Extent = &answer.Extent{
+				LogStart: int64(stats.LogStart), HighWatermark: int64(served.HighWatermark()), LogEnd: int64(stats.Confirmed),
+				Bytes: stats.Bytes, Segments: stats.Segments,
+			}
+		}
+		d.Partitions = append(d.Partitions, p)
+	}
+	return d
+}
+
+const (
+	// refreshTime is how long a description waits for the offsets of partitions that other brokers lead.
+	refreshTime = 2 * time.Second
+	// recheckTime is the same for a partition that was offline before. It is enough for an answer, but not for a
+	// failover.
+	recheckTime = 250 * time.Millisecond
+)
+
+// refreshFaults has the errors of the partitions whose offsets may be stale.
+type refreshFaults map[*commitlog.Partition]*errcode.Error
+
+// refresh brings the offsets of partitions up to date. Those for which this fails are described as offline.
+func refresh(topics ...*broker.Topic) refreshFaults {
+	failed := make(refreshFaults)
+	var mu sync.Mutex
+	var asks sync.WaitGroup
+	for _, t := range topics {
+		for _, p := range t.Refreshable() {
+			limit := refreshTime
+			if p.IsReplicated() && p.Down() != nil {
+				limit = recheckTime
+			}
+			asks.Go(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), limit)
+				defer cancel()
+				if err := p.Refresh(ctx); err != nil {
+					mu.Lock()
+					defer mu.Unlock()
+					failed[p] = err
+				}
+			})
+		}
+	}
+	asks.Wait()
+	return failed
+}

@@ -1,0 +1,105 @@
+package service
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+)
+
+// watchers are the subscriptions that new topics may match.
+type watchers struct {
+	byName *live.Router // finds them by the name of a topic
+
+	mu         sync.Mutex
+	positioned map[*Subscription]struct{} // with a partition or a position: they also read recorded subjects
+}
+
+// watcher is a subscription as an entry of watchers.byName, to which no message is published.
+type watcher Subscription
+
+// Deliver implements live.Subscriber.
+func (*watcher) Deliver(*live.Message) bool { return false }
+
+func (w *watchers) add(s *Subscription) {
+	if s.topicSub != nil {
+		w.byName.Add(s.topicSub)
+	}
+	if !s.ask.IsBare() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.positioned[s] = struct{}{}
+	}
+}
+
+func (w *watchers) remove(s *Subscription) {
+	if s.topicSub != nil {
+		w.byName.Remove(s.topicSub)
+	}
+	if !s.ask.IsBare() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.positioned, s)
+	}
+}
+
+// reportSubjects starts feeds of a new topic for the subscriptions that read some of its subjects.
+func (w *watchers) reportSubjects(t *broker.Topic) {
+	w.mu.Lock()
+	all := slices.Collect(maps.Keys(w.positioned))
+	w.mu.Unlock()
+	for _, s := range all {
+		if s.readsSubjects(t) {
+			s.addTopic(t)
+		}
+	}
+}
+
+// watchTopics reports new topics to waiting subscriptions until ctx ends. A topic that was deleted and created again
+// counts as new.
+func (s *Service) watchTopics(ctx context.Context) {
+	known := map[string]string{} // topic ids by name
+	look := func(t *broker.Topic) {
+		name := []byte(t.Meta.Name)
+		if known[t.Meta.Name] == t.Meta.ID {
+			return
+		}
+		known[t.Meta.Name] = t.Meta.ID
+		if t.IsRecording() {
+			s.watchers.reportSubjects(t)
+		}
+		if !address.IsLive(name, s.opt.LiveSubjects) {
+			s.watchers.byName.Visit(name, func(to live.Subscriber) { (*Subscription)(to.(*watcher)).addTopic(t) })
+		}
+	}
+	for seen, first := uint64(0), true; ; first = false {
+		names, next, changed, ok := s.opt.Broker.ChangedTopics(seen)
+		if first || !ok {
+			before := known
+			known = make(map[string]string, len(before))
+			for _, t := range s.opt.Broker.Topics() {
+				if id := before[t.Meta.Name]; id == t.Meta.ID {
+					known[t.Meta.Name] = id
+				}
+				look(t)
+			}
+		}
+		for _, name := range names {
+			if t := s.opt.Broker.Lookup([]byte(name)); t != nil {
+				look(t)
+			} else {
+				delete(known, name)
+			}
+		}
+		seen = next
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,260 @@
+package bench
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+var (
+	manyPartitions = flag.Int("many", 5000, "partitions of the large cluster in BenchmarkFailover and BenchmarkIdleCluster")
+	kills          = flag.Int("kills", 5, "brokers that BenchmarkFailover kills in turn")
+	idleFor        = flag.Duration("idle", time.Minute, "for how long BenchmarkIdleCluster measures")
+)
+
+const (
+	// topicPartitions is the size of the topics of a wideCluster.
+	topicPartitions = 100
+	// probesMax is the number of partitions that get records after a kill.
+	probesMax = 24
+	// settleMax limits the wait for a healthy cluster.
+	settleMax = 10 * time.Minute
+)
+
+// wideCluster is three brokers with default settings, and partitions with three replicas.
+type wideCluster struct {
+	b          *testing.B
+	brokers    []*harness.Server
+	client     *trunkline.Client
+	partitions []string // addresses
+}
+
+func startWide(b *testing.B, partitions int) *wideCluster {
+	c, zk := &wideCluster{b: b}, zookeepertest.Start(b)
+	var addresses []string
+	for range copies {
+		s := harness.Start(b, "--zookeeper", zk.Address, "--listen", harness.FreeAddress(b))
+		c.brokers, addresses = append(c.brokers, s), append(addresses, s.Client)
+	}
+	var err error
+	if c.client, err = trunkline.Dial(b.Context(), strings.Join(addresses, ",")); err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { _ = c.client.Close() })
+	for topic := 0; len(c.partitions) < partitions; topic++ {
+		name, n := fmt.Sprint("w.", topic), min(topicPartitions, partitions-len(c.partitions))
+		c.await("the topic is created", func() bool {
+			answer := c.brokers[0].Dial().Ask(fmt.Sprintf("TOPIC CREATE %s partitions=%d replicas=3 min.insync=2", name, n))
+			return strings.HasPrefix(answer, "+OK") || strings.Contains(answer, "EXISTS")
+		})
+		for id := range n {
+			c.partitions = append(c.partitions, name+"/"+strconv.Itoa(id))
+		}
+	}
+	return c
+}
+
+func (c *wideCluster) await(what string, ok func() bool) {
+	c.b.Helper()
+	for end := time.Now().Add(settleMax); !ok(); <-time.After(time.Second) {
+		if time.Now().After(end) {
+			c.b.Fatalf("not within %s: %s", settleMax, what)
+		}
+	}
+}
+
+// settle waits until all replicas are in sync, and the preferred ones lead.
+func (c *wideCluster) settle() {
+	c.await("the cluster is healthy", func() bool {
+		m, err := c.client.Metadata(c.b.Context())
+		if err != nil {
+			return false
+		}
+		for _, t := range m.Topics {
+			for _, p := range t.Partitions {
+				if strings.HasPrefix(t.Name, "w.") && (len(p.ISR) < copies || p.Leader != p.Replicas[0]) {
+					return false
+				}
+			}
+		}
+		return true
+	})
+}
+
+// BenchmarkFailover kills each broker in turn, and at once sends a record to partitions from all over the cluster. It
+// reports the median time from the kill until the last record
+//
+//   - of a Go Producer is acknowledged (ms-producer);
+//   - of a publisher at a surviving broker is acknowledged (ms-forwarded);
+//   - is read and committed by a member of a consumer group (ms-group).
+func BenchmarkFailover(b *testing.B) {
+	describe()
+	for _, partitions := range []int{12, *manyPartitions} {
+		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
+			f := newFailover(startWide(b, partitions))
+			pauses := make(map[string][]float64)
+			for round := range *kills {
+				f.settle()
+				victim, survivor := f.brokers[round%copies], f.brokers[(round+1)%copies]
+				f.probe(fmt.Sprint("before-", round), survivor, time.Now)
+				kill := func() time.Time {
+					_ = syscall.Kill(victim.PID(), syscall.SIGKILL)
+					return time.Now()
+				}
+				for unit, took := range f.probe(fmt.Sprint("after-", round), survivor, kill) {
+					pauses[unit] = append(pauses[unit], float64(took.Milliseconds()))
+				}
+				victim.Kill()
+				victim.Restart()
+			}
+			for unit, all := range pauses {
+				b.Logf("%s: %v", unit, all)
+				b.ReportMetric(median(all), unit)
+			}
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// failover has the clients of BenchmarkFailover.
+type failover struct {
+	*wideCluster
+	probes   []string // addresses of partitions
+	producer *trunkline.Producer
+	member   *trunkline.GroupConsumer
+}
+
+func newFailover(c *wideCluster) *failover {
+	f, n := &failover{wideCluster: c}, min(probesMax, len(c.partitions))
+	var topics []string
+	for i := range n {
+		f.probes = append(f.probes, c.partitions[i*len(c.partitions)/n])
+	}
+	for _, address := range []string{f.probes[0], f.probes[n-1]} {
+		topic, _, _ := strings.Cut(address, "/")
+		topics = append(topics, topic)
+	}
+	var err error
+	if f.producer, err = c.client.NewProducer(); err == nil {
+		f.member, err = c.client.NewGroupConsumer(c.b.Context(), "g", slices.Compact(topics), trunkline.WithManualCommit())
+	}
+	if err != nil {
+		c.b.Fatal(err)
+	}
+	return f
+}
+
+// probe causes a fault, which returns its time. It returns the pauses by unit.
+func (f *failover) probe(value string, survivor *harness.Server, fault func() time.Time) map[string]time.Duration {
+	ctx, cancel := context.WithTimeout(f.b.Context(), time.Minute)
+	defer cancel()
+	lines := make([]*harness.Line, len(f.probes))
+	for i := range lines {
+		lines[i] = survivor.Dial()
+		defer func() { _ = lines[i].Conn().Close() }()
+	}
+	var mu sync.Mutex
+	took := make(map[string]time.Duration)
+	begin := fault()
+	done := func(unit string, err error) {
+		if err != nil {
+			f.b.Errorf("%s: %v", unit, err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		took[unit] = time.Since(begin)
+	}
+	var all sync.WaitGroup
+	for i, to := range f.probes {
+		all.Add(1)
+		answered := func(_ trunkline.Ack, err error) { done("ms-producer", err); all.Done() }
+		if err := f.producer.Produce(ctx, to, &trunkline.Message{Value: []byte(value)}, answered); err != nil {
+			answered(trunkline.Ack{}, err)
+		}
+		all.Go(func() {
+			for !strings.HasPrefix(lines[i].Ask("SEND "+to+" forwarded"), "+OK") && ctx.Err() == nil {
+			}
+			done("ms-forwarded", ctx.Err())
+		})
+	}
+	done("ms-group", f.consume(ctx, value))
+	all.Wait()
+	return took
+}
+
+// consume returns when the member has committed a value in all probed partitions of its topics.
+func (f *failover) consume(ctx context.Context, value string) error {
+	first, _, _ := strings.Cut(f.probes[0], "/")
+	last, _, _ := strings.Cut(f.probes[len(f.probes)-1], "/")
+	missing := slices.DeleteFunc(slices.Clone(f.probes), func(to string) bool {
+		return !strings.HasPrefix(to, first+"/") && !strings.HasPrefix(to, last+"/")
+	})
+	for {
+		records, err := f.member.Poll(ctx, 100)
+		if ctx.Err() != nil {
+			return fmt.Errorf("%v are not committed: %w", missing, err)
+		}
+		if err != nil || f.member.Commit(ctx) != nil { // then the records come again
+			continue
+		}
+		for _, r := range records {
+			missing = slices.DeleteFunc(missing, func(to string) bool {
+				return string(r.Value) == value && to == fmt.Sprintf("%s/%d", r.Topic, r.Partition)
+			})
+		}
+		if len(missing) == 0 {
+			return nil
+		}
+	}
+}
+
+// BenchmarkIdleCluster reports the percentage of a core that one broker uses without requests, with its plugins.
+func BenchmarkIdleCluster(b *testing.B) {
+	describe()
+	for _, partitions := range []int{0, *manyPartitions} {
+		b.Run(fmt.Sprint("partitions=", partitions), func(b *testing.B) {
+			c := startWide(b, partitions)
+			c.settle()
+			<-time.After(2 * idleTime)
+			b.Logf("measuring; the first broker is process %d, with the plugins %v", c.brokers[0].PID(), c.brokers[0].Plugins())
+			before := c.processorSeconds()
+			<-time.After(*idleFor)
+			sum := 0.0
+			for kind, seconds := range c.processorSeconds() {
+				percent := 100 * (seconds - before[kind]) / idleFor.Seconds() / copies
+				b.ReportMetric(percent, "%-"+kind)
+				sum += percent
+			}
+			b.ReportMetric(sum, "%-broker")
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// processorSeconds returns the time that the processes of all brokers have used, by kind.
+func (c *wideCluster) processorSeconds() map[string]float64 {
+	all := make(map[string]float64)
+	for _, s := range c.brokers {
+		pids := s.Plugins()
+		pids["core"] = s.PID()
+		for kind, pid := range pids {
+			seconds, err := cpuSeconds(pid)
+			if err != nil {
+				c.b.Fatal(err)
+			}
+			all[kind] += seconds
+		}
+	}
+	return all
+}

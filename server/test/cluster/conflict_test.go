@@ -1,0 +1,54 @@
+package cluster
+
+import (
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
+	t.Parallel()
+	brokers := startQuick(t, 3, "cluster: {balance: off, move_rate: 4KiB}")
+	run := shellAt(t, brokers[0])
+	run("trunkline topic create t --partitions 2 --replicas 1 && trunkline cluster move t/0 --to 1 && trunkline cluster move t/1 --to 1", true, "…")
+	fillTo(t, brokers[0], "t/0", 1_000_000)
+	fillTo(t, brokers[0], "t/1", 1_000_000)
+
+	var command sync.WaitGroup
+	command.Go(func() { shellAt(t, brokers[1])("trunkline cluster rebalance", false, "…moves were taken back…") })
+	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
+	run("trunkline cluster cancel", true, "…no move is pending\n")
+	command.Wait()
+
+	run("trunkline cluster drain 1 --no-wait && trunkline cluster rebalance --no-wait", true, "…")
+	run("trunkline cluster rm 1", false, "…broker 1 still has replicas of t/0, t/1…")
+	run("trunkline cluster cancel t/0", false, "…moves that were not cancelled: 1; t/0: its move continues…")
+	run("trunkline cluster cancel 1 && trunkline cluster moves --wait", true, "…no move is pending for 1\nno partition moves\n")
+
+	run("trunkline cluster move t/0 --to 2 --no-wait && trunkline cluster undrain 1 --no-wait", true, "…")
+	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
+	run("trunkline cluster restart-check 2", false, "…t/0 …no copy to spare…")
+	brokers[1].Kill()
+	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"stalled","reason":"broker 2 is down`)
+	run("trunkline cluster cancel t/0", true, "…no move is pending for t/0\n")
+	ask(t, brokers[0], "SEND t/0 x", "+OK t/0@100 ")
+}
+
+func TestCommandsGiveAPartitionBackToItsFirstReplica(t *testing.T) {
+	t.Parallel()
+	brokers := startQuick(t, 3, "cluster: {balance: off}")
+	run := shellAt(t, brokers[1])
+	run("trunkline topic create t && trunkline cluster move t/0 --to 1,2,3", true, "…")
+	for _, command := range []string{"move t/0 --to 1,2,3", "rebalance"} {
+		brokers[0].Term()
+		brokers[0].Restart()
+		connected(t, brokers...)
+		harness.Eventually(t, "the broker is in sync", func() bool { return slices.Contains(placements(t, brokers[1], "t")[0].ISR, 1) })
+		run("trunkline cluster restart-check 2 --wait && trunkline cluster "+command, true, "…")
+		if p := placements(t, brokers[1], "t")[0]; p.Leader != 1 {
+			t.Errorf("after %s: %+v", command, p)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+// Package manual finds the pages for users, and checks the links of pages.
+package manual
+
+import (
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"strings"
+)
+
+// Pages returns the paths of the pages for users in the repository.
+func Pages(repository fs.FS) []string {
+	pages, _ := fs.Glob(repository, "docs/*.md") // the pattern is valid
+	return append([]string{"README.md"}, pages...)
+}
+
+var (
+	fenced   = regexp.MustCompile("(?ms)^ *```.*?^ *```$")
+	codeSpan = regexp.MustCompile("`[^`]*`")
+	link     = regexp.MustCompile(`\]\(([^)]*)\)`)
+	heading  = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	notInID  = regexp.MustCompile(`[^\pL\pN_ -]`)
+)
+
+// Links returns the targets of a page's relative links.
+func Links(page string) []string {
+	var targets []string
+	for _, m := range link.FindAllStringSubmatch(codeSpan.ReplaceAllString(fenced.ReplaceAllString(page, ""), ""), -1) {
+		if !strings.Contains(m[1], "://") {
+			targets = append(targets, m[1])
+		}
+	}
+	return targets
+}
+
+// BrokenLinks describes each relative link in the pages of a tree whose file or heading does not exist.
+func BrokenLinks(tree fs.FS) (broken []string, _ error) {
+	err := fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || name == "bin" || name == "trunkline-data"):
+			return fs.SkipDir
+		case path.Ext(name) != ".md":
+			return nil
+		}
+		page, err := fs.ReadFile(tree, name)
+		for _, target := range Links(string(page)) {
+			if !resolves(tree, name, target) {
+				broken = append(broken, fmt.Sprintf("%s: %s", name, target))
+			}
+		}
+		return err
+	})
+	return broken, err
+}
+
+func resolves(tree fs.FS, from, target string) bool {
+	file, anchor, _ := strings.Cut(target, "#")
+	if file != "" {
+		from = path.Join(path.Dir(from), file)
+	}
+	text, err := fs.ReadFile(tree, from)
+	if err != nil || anchor == "" {
+		return err == nil
+	}
+	for _, m := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(string(text), ""), -1) {
+		if Anchor(m[1]) == anchor {
+			return true
+		}
+	}
+	return false
+}
+
+// Anchor returns the name by which links refer to a heading.
+func Anchor(heading string) string {
+	return strings.ReplaceAll(notInID.ReplaceAllString(strings.ToLower(heading), ""), " ", "-")
+}

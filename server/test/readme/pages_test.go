@@ -1,0 +1,135 @@
+package readme
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
+)
+
+func TestLinksResolveInTheRepositoryAndInPackages(t *testing.T) {
+	t.Parallel()
+	shipped := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), "sh", filepath.Join(root, "packaging", "pages"), shipped).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for place, dir := range map[string]string{"the repository": root, "packages, which have only pages and configurations": shipped} {
+		broken, err := manual.BrokenLinks(os.DirFS(dir))
+		if err != nil || len(broken) > 0 {
+			t.Errorf("broken links in %s: %v\n%s", place, err, strings.Join(broken, "\n"))
+		}
+	}
+}
+
+func TestIndexLinksToEveryPage(t *testing.T) {
+	const index = "docs/README.md"
+	links := manual.Links(read(t, index))
+	for _, page := range pages {
+		if path.Dir(page) == "docs" && page != index && !slices.Contains(links, path.Base(page)) {
+			t.Errorf("%s has no link to %s", index, page)
+		}
+	}
+}
+
+func TestSpecListsItsSections(t *testing.T) {
+	spec := read(t, "protocol/SPEC.md")
+	var list strings.Builder
+	for i, m := range regexp.MustCompile(`(?m)^## (.*)$`).FindAllStringSubmatch(spec, -1) {
+		fmt.Fprintf(&list, "%d. [%s](#%s)\n", i+1, m[1], manual.Anchor(m[1]))
+	}
+	if !strings.Contains(spec, "\n\n"+list.String()+"\n") {
+		t.Errorf("the contents should be\n%s", list.String())
+	}
+}
+
+var makeTarget = regexp.MustCompile("(?m)(?:`|^\\$ |^)make ([a-z/-]+)")
+
+// TestMakeHasTheTargetsThatPagesName asks make what it would do, without doing it.
+func TestMakeHasTheTargetsThatPagesName(t *testing.T) {
+	t.Parallel()
+	named := map[string]bool{}
+	for _, page := range append([]string{"CONTRIBUTING.md"}, pages...) {
+		for _, m := range makeTarget.FindAllStringSubmatch(read(t, page), -1) {
+			named[m[1]] = true
+		}
+	}
+	if !named["run"] || !named["test"] {
+		t.Error("the pages do not name make run and make test")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "make", append([]string{"-n"}, slices.Sorted(maps.Keys(named))...)...)
+	cmd.Dir = root
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%s: %v\n%s", cmd, err, out)
+	}
+}
+
+func TestConceptsListEveryVerb(t *testing.T) {
+	list := regexp.MustCompile("(?m)^The verbs are `([^`]+)`").FindStringSubmatch(read(t, "docs/concepts.md"))
+	if list == nil {
+		t.Fatal("the page lists no verbs")
+	}
+	var offered []string
+	for v := line.Connect; v.String() != "?"; v++ {
+		if v.Offered() && !slices.Contains([]string{"+OK", "-ERR", "INFO"}, v.String()) { // the server ignores these
+			offered = append(offered, v.String())
+		}
+	}
+	listed := strings.Fields(list[1])
+	slices.Sort(listed)
+	slices.Sort(offered)
+	if !slices.Equal(listed, offered) {
+		t.Errorf("the page lists\n%s\nand the server offers\n%s", listed, offered)
+	}
+}
+
+func TestSettingsListTheDefaultsOfGroups(t *testing.T) {
+	t.Parallel()
+	_, tables, _ := strings.Cut(read(t, "docs/settings.md"), "\n## Groups\n")
+	listed := map[string]string{}
+	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| `?([^`|]*)`? \\|").FindAllStringSubmatch(tables, -1) {
+		listed[m[1]] = m[2]
+	}
+	// A group shows only the settings that apply to it, so the one with the most comes first.
+	console, defaults := harness.NewConsole(t, harness.Start(t).Client), map[string]string{"filter": ""}
+	for _, group := range [][2]string{{"t:a", "--set share=records --set ack=explicit"}, {"t:b", "--set share=records"}, {"c", ""}} {
+		out, _ := console.Run(t, fmt.Sprintf("trunkline group create %[1]s %[2]s >/dev/null && trunkline group info %[1]s --json", group[0], group[1]))
+		var info struct{ Settings map[string]string }
+		if err := json.Unmarshal([]byte(out), &info); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		maps.Copy(defaults, info.Settings)
+	}
+	if !maps.Equal(listed, defaults) {
+		t.Errorf("the page lists\n%v\nand the server has\n%v", listed, defaults)
+	}
+}
+
+func TestPathsOnThePagesExist(t *testing.T) {
+	found := 0
+	for _, page := range pages {
+		text := fence.ReplaceAllString(read(t, page), "")
+		for _, m := range regexp.MustCompile("`((?:conf|docs|server|plugins|protocol|clients)/[A-Za-z0-9_./-]*|LICENSE)`").FindAllStringSubmatch(text, -1) {
+			found++
+			if _, err := os.Stat(filepath.Join(root, m[1])); err != nil {
+				t.Errorf("%s: %v", page, err)
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("no paths found: the search is wrong")
+	}
+}
