@@ -190,9 +190,20 @@ func (s *scene) electLeavingFollower() *proxied.Broker {
 func (s *scene) electJoiningFollower() *proxied.Broker {
 	s.Cut(s.leader.ID, s.successor.ID)
 	s.publish(s.leader) // removes the successor from the ISR
-	s.CutAnswersAfter(s.leader.ID, proxied.ZooKeeper, `"isr"`)
-	s.Heal()
-	harness.Eventually(s.t, "the leader changes an ISR", func() bool { return s.IsCut(proxied.ZooKeeper, s.leader.ID) })
+	hasJoined := func() bool {
+		all, err := s.third.Partitions(topic)
+		return err == nil && slices.Contains(all[0].ISR, s.successor.ID)
+	}
+	s.third.WaitFor(topic, "the successor has left", func(p proxied.Partition) bool { return !slices.Contains(p.ISR, s.successor.ID) })
+	// ZooKeeper refuses the request if the leader's mark has advanced just before. Then the leader needs that answer.
+	for !hasJoined() {
+		s.CutAnswersAfter(s.leader.ID, proxied.ZooKeeper, `"isr"`)
+		s.Heal()
+		harness.Eventually(s.t, "the leader changes an ISR", func() bool { return s.IsCut(proxied.ZooKeeper, s.leader.ID) || hasJoined() })
+		for end := time.Now().Add(s.Options.Session / 8); !hasJoined() && time.Now().Before(end); {
+			<-time.After(10 * time.Millisecond)
+		}
+	}
 	s.Cut(s.leader.ID, s.successor.ID)
 	s.tryPublish()
 	return s.elect(s.successor)
