@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/buildinfo"
 )
@@ -72,6 +73,17 @@ func (a *app) logCommand() *cobra.Command {
 	return cmd
 }
 
+// pluginCommand groups the commands for plugins.
+func (a *app) pluginCommand() *cobra.Command {
+	cmd := a.group("plugin", "List, restart, create, test and install plugins")
+	shell := &plugincmd.Shell{
+		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
+		Note: a.note, Warn: a.warn, Complete: a.completeNames, AsksJSON: asksJSON,
+	}
+	cmd.AddCommand(shell.Commands()...)
+	return cmd
+}
+
 // bridgeCommand groups the commands that show bridges.
 func (a *app) bridgeCommand() *cobra.Command {
 	cmd := a.group("bridge", "Show the bridges to NATS servers")
@@ -86,7 +98,7 @@ func (a *app) clusterCommand() *cobra.Command {
 	cmd := a.group("cluster", "Show a cluster, elect a leader, or run a cluster on this machine")
 	shell := &clustercmd.Shell{
 		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
-		Note: a.note, FindServer: findServer, Env: a.env, Complete: a.completeNames, Confirm: a.confirm,
+		Note: a.note, FindServer: plugincmd.FindServer, Env: a.env, Complete: a.completeNames, Confirm: a.confirm,
 		Dial: func(ctx context.Context) (*trunkline.Client, error) {
 			url, _ := a.server.url(a.env) // the first connection has checked it
 			return dial(ctx, url, trunkline.WithoutRetry())

@@ -119,6 +119,7 @@ var layers = map[string][]string{
 	"clients/cli/logcmd":           {"protocol", "clients/go", "clients/cli/platform"},
 	"clients/cli/measure":          {"clients/go"},
 	"clients/cli/platform":         {},
+	"clients/cli/plugincmd":        {"protocol", "clients/go", "clients/cli/platform", "clients/cli/skeleton"},
 	"clients/cli/profile":          {},
 	"clients/cli/skeleton":         {"plugins/sdk/examples"},
 	"clients/cli/together":         {"clients/go"},

@@ -1,0 +1,100 @@
+package plugincmd
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+)
+
+// serverProgram is the program that knows plugins.
+const serverProgram = "trunkline-server"
+
+// fileCommands returns the commands that work on a plugin's file.
+func (s *Shell) fileCommands() []*cobra.Command {
+	return []*cobra.Command{{
+		Use: "verify FILE", Short: "Print the configuration for an executable, and check its permissions",
+		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("verify"),
+	}, {
+		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON]", Short: "Run the conformance suite on an executable",
+		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"),
+	}, {
+		Use: "install FILE --dir DIR [--kind KIND] [--name NAME] [--config JSON]", Short: "Copy an executable into the plugin directory",
+		Long: "Copy FILE to trunkline-plugin-KIND-NAME in the plugin directory DIR (plugins.dir in the server's configuration),\n" +
+			"and print the lines for the configuration. Before that, check the permissions, start the copy, and compare its\n" +
+			"kind and name. An existing file is replaced in one step; both hashes are printed.",
+		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("install"),
+	}}
+}
+
+// byServer hands the rest of the command line over to the server's program, which takes the place of this process.
+func (s *Shell) byServer(command string) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		for _, arg := range args {
+			if arg == "--help" || arg == "-h" {
+				return cmd.Help()
+			}
+		}
+		args, named := withoutServer(args)
+		*s.JSON = *s.JSON || s.AsksJSON(args) // the flags behind the command are the server's to read
+		args = slices.DeleteFunc(args, func(arg string) bool { return arg == "--json" })
+		if len(args) == 0 {
+			return s.Usage("no file is named; use %s", cmd.UseLine())
+		}
+		if *s.JSON {
+			args = append([]string{"--json"}, args...)
+		}
+		s.Begin()
+		program, err := FindServer()
+		if err != nil {
+			return err
+		}
+		if named {
+			s.Warn(fmt.Errorf("plugin %s works with files on this machine; the server that the command line names is not asked", command))
+		}
+		err = platform.Exec(program, append([]string{serverProgram, "plugin", command}, args...))
+		return fmt.Errorf("run %s: %w", program, err)
+	}
+}
+
+// withoutServer removes the flags that name a server, which every command of this program takes. named reports whether there were
+// any.
+func withoutServer(args []string) (rest []string, named bool) {
+	for i := 0; i < len(args); i++ {
+		arg := args[i]
+		switch {
+		case arg == "--":
+			return append(rest, args[i:]...), named
+		case arg == "-s", arg == "--server", arg == "--context":
+			named = true
+			i++ // its value
+		case strings.HasPrefix(arg, "-s"), strings.HasPrefix(arg, "--server="), strings.HasPrefix(arg, "--context="):
+			named = true
+		default:
+			rest = append(rest, arg)
+		}
+	}
+	return rest, named
+}
+
+// FindServer returns the server program next to this one, or else the first in PATH.
+func FindServer() (string, error) {
+	if self, err := os.Executable(); err == nil {
+		beside := filepath.Join(filepath.Dir(self), serverProgram)
+		if info, err := os.Stat(beside); err == nil && info.Mode().IsRegular() {
+			return beside, nil
+		}
+	}
+	program, err := exec.LookPath(serverProgram)
+	if err != nil {
+		return "", errors.Join(fmt.Errorf("%s does not lie beside this program, and not in PATH: it is what tests plugins", serverProgram), err)
+	}
+	return program, nil
+}

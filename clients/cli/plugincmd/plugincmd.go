@@ -1,0 +1,50 @@
+// Package plugincmd contains the commands for plugins.
+//
+// running.go has the commands that ask a server, new.go creates the source of a plugin, and files.go has the commands
+// that trunkline-server runs on a plugin's file.
+package plugincmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// Shell is what the commands need from the program.
+type Shell struct {
+	Out  io.Writer
+	JSON *bool
+	Args func(least, most int) cobra.PositionalArgs
+	// Connected wraps a command that needs a connection.
+	Connected func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error
+	PrintJSON func(any) error
+	Usage     func(format string, args ...any) error // returns an error of the command line
+	Begin     func()                                 // later errors are not those of the command line
+	Note      func(format string, args ...any)       // prints to standard error
+	Warn      func(error)                            // prints an error after which the command continues
+	// Complete completes one of the names that list gets from the server.
+	Complete func(cmd *cobra.Command, list func(context.Context, *trunkline.Client) ([]string, error), begun string) ([]cobra.Completion, cobra.ShellCompDirective)
+	// AsksJSON reports whether arguments that were not parsed ask for JSON.
+	AsksJSON func(args []string) bool
+}
+
+// Commands returns the commands.
+func (s *Shell) Commands() []*cobra.Command {
+	return slices.Concat(s.runningCommands(), s.fileCommands(), []*cobra.Command{s.newCommand()})
+}
+
+// table prints columns for people.
+type table struct{ w *tabwriter.Writer }
+
+func (s *Shell) table() table { return table{tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)} }
+
+func (t table) row(cells ...string) { fmt.Fprintln(t.w, strings.Join(cells, "\t")) }
+
+func (t table) flush() error { return t.w.Flush() }
