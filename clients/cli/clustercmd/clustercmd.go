@@ -1,8 +1,8 @@
 // Package clustercmd contains the commands that show a cluster, move replicas, elect a leader, and run a cluster on
 // this machine.
 //
-// up.go has the command cluster up and its messages, plan.go decides on ports and directories, and children.go runs the
-// processes.
+// up.go has the command cluster up and its messages, plan.go decides on ports and directories, configure.go writes
+// the configuration, and children.go runs the processes.
 package clustercmd
 
 import (

@@ -36,7 +36,9 @@ type plan struct {
 	Zookeeper string `json:"zookeeper,omitempty"`
 	Chroot    string `json:"chroot"`
 
-	dir string
+	dir     string
+	config  string // the brokers' configuration file
+	plugins string // their plugin folder; empty: only the file names it
 }
 
 func local(port int) string { return net.JoinHostPort(loopback, strconv.Itoa(port)) }
@@ -148,10 +150,10 @@ func (p *plan) broker(server string, number int, env func(string) string) *progr
 	name := fmt.Sprintf("broker-%d", number)
 	settings := []string{
 		"TRUNKLINE_LOG_FORMAT=console", "TRUNKLINE_ZOOKEEPER_CHROOT=" + p.Chroot, "TRUNKLINE_METADATA=zookeeper", "TRUNKLINE_ADVERTISE=",
+		"TRUNKLINE_CONFIG=" + p.config,
 	}
-	// These are defaults for trying things out: other values in the environment count. Without TRUNKLINE_CONFIG, the
-	// file of another server could be found.
-	for _, d := range [][2]string{{"TRUNKLINE_CONFIG", os.DevNull}, {"TRUNKLINE_ZOOKEEPER_SESSION", "4s"}, {"TRUNKLINE_STORAGE_RESERVE", "1MiB"}} {
+	// These are defaults for trying things out: other values in the environment count.
+	for _, d := range [][2]string{{"TRUNKLINE_ZOOKEEPER_SESSION", "4s"}, {"TRUNKLINE_STORAGE_RESERVE", "1MiB"}} {
 		if env(d[0]) == "" {
 			settings = append(settings, d[0]+"="+d[1])
 		}

@@ -38,6 +38,9 @@ With three or more brokers, topics have three replicas: if you kill a broker, th
 A broker that has ended starts again after some time, and catches up. The data are deleted at the end. With --data they
 are kept, and the next start with the same directory continues. The directory also has the complete logs.
 
+All brokers read the configuration file trunkline.yaml in that directory, and find plugins in its folder plugins. The
+command prints both paths, and keeps your changes. TRUNKLINE_CONFIG names another file.
+
 Ports: broker 1 has PORT for clients and the next one for HTTP, then the other brokers follow, and then ZooKeeper.
 
 The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --zookeeper it uses
@@ -183,6 +186,9 @@ func (s *Shell) up(ctx context.Context, o *upOptions, p *plan) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
+	if err := p.configure(s.Env); err != nil {
+		return err
+	}
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	c := newCluster(p, o.pause)
@@ -238,6 +244,8 @@ func (p *plan) prepare() (release func() error, err error) {
 type startedJSON struct {
 	URL     string       `json:"url"`
 	Data    string       `json:"data"`
+	Config  string       `json:"config"`
+	Plugins string       `json:"plugins,omitempty"`
 	Brokers []brokerJSON `json:"brokers"`
 }
 
@@ -253,7 +261,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if err := c.meet(ctx); err != nil {
 		return err
 	}
-	out := startedJSON{URL: c.url(), Data: c.dir}
+	out := startedJSON{URL: c.url(), Data: c.dir, Config: c.config, Plugins: c.plugins}
 	last := 0
 	for _, last = range c.running() {
 		out.Brokers = append(out.Brokers, brokerJSON{last, c.clients(last), c.http(last), c.pids[last]})
@@ -262,7 +270,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if *s.JSON {
 		err = s.PrintJSON(out)
 	} else {
-		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.url(), exampleTopic)))
+		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.url(), exampleTopic)), c.places())
 	}
 	end := "Ctrl-C ends the cluster and deletes its data."
 	if o.data != "" {

@@ -207,3 +207,30 @@ func TestRepeatsShowOneLineForEachEvent(t *testing.T) {
 		}
 	}
 }
+
+func TestConfigureKeepsEditsAndNamesWhatBrokersUse(t *testing.T) {
+	p, env := plan{dir: t.TempDir()}, map[string]string{}
+	file, folder := filepath.Join(p.dir, "trunkline.yaml"), filepath.Join(p.dir, "plugins")
+	check := func(config, plugins, content string) {
+		t.Helper()
+		err := p.configure(func(name string) string { return env[name] })
+		text, _ := os.ReadFile(file)
+		if err != nil || p.config != config || p.plugins != plugins || !strings.HasSuffix(string(text), content) {
+			t.Errorf("got %q, %q, %v, and in the file\n%s", p.config, p.plugins, err, text)
+		}
+	}
+	check(file, folder, fmt.Sprintf("\nplugins:\n  dir: %q\n", folder))
+	if info, err := os.Stat(folder); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("the folder: %v, %v", info, err)
+	}
+	const edited = "plugins: {dir: /elsewhere}\n"
+	if err := os.WriteFile(file, []byte(edited), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	check(file, "", edited)
+	env["TRUNKLINE_CONFIG"], env["TRUNKLINE_PLUGINS_DIR"] = "mine.yaml", "/mine"
+	check("mine.yaml", "/mine", edited)
+	if err := (&plan{dir: file}).configure(func(string) string { return "" }); err == nil {
+		t.Error("a folder was made below a file")
+	}
+}

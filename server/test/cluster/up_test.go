@@ -153,6 +153,8 @@ func TestClusterUpStartsAKilledBrokerAgain(t *testing.T) {
 	var started struct {
 		URL     string
 		Data    string
+		Config  string
+		Plugins string
 		Brokers []struct {
 			ID, PID       int
 			Address, HTTP string
@@ -168,6 +170,7 @@ func TestClusterUpStartsAKilledBrokerAgain(t *testing.T) {
 			t.Errorf("%s: [%s]\n%swant\n%s", command, code, out, want)
 		}
 	}
+	run("tail -1 "+started.Config+" && ls "+started.Plugins, fmt.Sprintf("  dir: %q\n", filepath.Join(started.Data, "plugins")))
 	run("trunkline topic create orders --partitions 3 && for p in 0 1 2; do trunkline pub orders/$p before; done",
 		"created orders, partitions: 3\norders/0@0 disk\norders/1@0 disk\norders/2@0 disk\n")
 	if err := syscall.Kill(started.Brokers[1].PID, syscall.SIGKILL); err != nil {
