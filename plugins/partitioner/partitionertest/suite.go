@@ -12,6 +12,9 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -66,7 +69,7 @@ func Cases() []Case {
 func testDescribe(t TB, p partitioner.Partitioner) {
 	d, err := p.Describe(t.Context())
 	if err != nil || d.Name == "" || d.Version == "" {
-		t.Fatalf("describe: %+v, %v", d, err)
+		t.Fatalf("Describe must return a name and a version; got %+v, %v", d, err)
 	}
 }
 
@@ -74,7 +77,7 @@ func testPlan(t TB, p partitioner.Partitioner) {
 	for _, count := range []int32{1, 2, 12, partition.CountMax} {
 		plan, err := p.Plan(t.Context(), partitioner.PlanRequest{Topic: "orders", Partitions: count})
 		if err != nil || plan.Partitions != count || plan.Version != 0 {
-			t.Fatalf("plan for %d partitions: %+v, %v", count, plan, err)
+			t.Fatalf("a plan for %d partitions must have that number and no version; got %+v, %v", count, plan, err)
 		}
 		eval, err := partition.NewEvaluator(plan)
 		if err != nil {
@@ -99,14 +102,16 @@ func testDeterminism(t TB, p partitioner.Partitioner) {
 	}
 	two, err := p.Plan(t.Context(), r)
 	if err != nil || one != two {
-		t.Fatalf("%+v, then %+v, %v", one, two, err)
+		t.Fatalf("the same request must get the same plan; got %+v, then %+v, %v", one, two, err)
 	}
 }
 
 func testRefused(t TB, p partitioner.Partitioner) {
 	for _, count := range []int32{-1, 0, partition.CountMax + 1} {
 		if _, err := p.Plan(t.Context(), partitioner.PlanRequest{Topic: "orders", Partitions: count}); !errors.Is(err, partitioner.ErrRefused) {
-			t.Errorf("%d partitions: %v", count, err)
+			t.Errorf("a plan for %d partitions must be refused, because a topic has 1 to %d; the error is %v. Return partitioner.ErrRefused, "+
+				"or over gRPC a status with a google.rpc.ErrorInfo of domain trunkline.partitioner and reason REFUSED", count, partition.CountMax, err)
+			return
 		}
 	}
 }
@@ -128,18 +133,32 @@ func called(t TB, p partitioner.Partitioner) partitioner.Assigner {
 	return a
 }
 
-// lateMax is how often a plugin may miss its 50 ms before the suite takes it for too slow, and not the machine for busy.
-const lateMax = 50
+const (
+	// keysMax is the size of the server's largest call: 256 keys, and two that are repeated as a check.
+	keysMax = 258
+	// callsMax is the number of calls that one connection of the server has in progress.
+	callsMax = 4
+	// patience is how long the suite waits for one answer. It is long, because the machine may be busy.
+	patience = 20 * time.Second
+)
 
-// assign asks again when the answer is late.
+// errLate separates a missing answer from a wrong one.
+var errLate = errors.New("the answer is late, not wrong: the plugin hangs or is too slow, or the machine is too busy")
+
+// assign asks again when the answer is late. The growing pause lets the plugin finish the calls that were given up.
 func assign(ctx context.Context, a partitioner.Assigner, r partitioner.AssignRequest, to []partition.ID) error {
-	var err error
-	for range lateMax {
-		if err = a.Assign(ctx, r, to); !errors.Is(err, context.DeadlineExceeded) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
+		if err := a.Assign(ctx, r, to); !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return fmt.Errorf("%w (no answer within %v)", errLate, patience)
+		}
 	}
-	return err
 }
 
 // manyKeys are short and long ones, an empty one among them.
@@ -158,7 +177,7 @@ func testAssign(t TB, p partitioner.Partitioner) {
 		return
 	}
 	for _, count := range []int32{1, 7, partition.CountMax} {
-		for _, n := range []int{0, 1, 256, 4096} {
+		for _, n := range []int{0, 1, keysMax} {
 			keys := manyKeys(n)
 			to := make([]partition.ID, n)
 			for i := range to {
@@ -186,19 +205,25 @@ func testAssignAlone(t TB, p partitioner.Partitioner) {
 	if err := assign(t.Context(), a, partitioner.AssignRequest{Topic: "orders", Partitions: 7, Keys: keys}, together); err != nil {
 		t.Fatalf("%v", err)
 	}
-	var wg sync.WaitGroup
+	calls, ctx := errgroup.WithContext(t.Context()) // only the first failure is reported
+	calls.SetLimit(callsMax)
 	for i, key := range keys.All() {
-		wg.Go(func() {
+		calls.Go(func() error {
 			var alone partition.Keys
 			alone.Append(key)
 			to := []partition.ID{partition.None}
-			err := assign(t.Context(), a, partitioner.AssignRequest{Topic: "orders", Partitions: 7, Keys: &alone}, to)
-			if err != nil || to[0] != together[i] {
-				t.Errorf("key %q goes to %d, and alone to %d, %v", key, together[i], to[0], err)
+			if err := assign(ctx, a, partitioner.AssignRequest{Topic: "orders", Partitions: 7, Keys: &alone}, to); err != nil {
+				return fmt.Errorf("key %q alone: %w", key, err)
 			}
+			if to[0] != together[i] {
+				return fmt.Errorf("key %q goes to %d among other keys, and alone to %d; both must be the same", key, together[i], to[0])
+			}
+			return nil
 		})
 	}
-	wg.Wait()
+	if err := calls.Wait(); err != nil {
+		t.Errorf("%v", err)
+	}
 }
 
 // ask asks for the partitions of many keys.
@@ -232,7 +257,7 @@ func testRestart(t TB, open Open) {
 		return
 	}
 	if first, then := ask(t, before), ask(t, after); !slices.Equal(first, then) {
-		t.Errorf("the same keys go to %v, and by another process to %v", first, then)
+		t.Errorf("the same keys go to %v, and by another process to %v; a hash with a random seed, such as Python's hash(), does that", first, then)
 	}
 }
 
@@ -240,16 +265,16 @@ func testContext(t TB, p partitioner.Partitioner) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := p.Plan(ctx, partitioner.PlanRequest{Topic: "orders", Partitions: 1}); !errors.Is(err, context.Canceled) {
-		t.Errorf("plan: %v", err)
+		t.Errorf("Plan must return the error of an ended context; got %v", err)
 	}
 	if _, err := p.Describe(ctx); !errors.Is(err, context.Canceled) {
-		t.Errorf("describe: %v", err)
+		t.Errorf("Describe must return the error of an ended context; got %v", err)
 	}
 	if a, ok := p.(partitioner.Assigner); ok {
 		one := manyKeys(1)
 		err := a.Assign(ctx, partitioner.AssignRequest{Topic: "orders", Partitions: 1, Keys: one}, make([]partition.ID, 1))
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("assign: %v", err)
+			t.Errorf("Assign must return the error of an ended context; got %v", err)
 		}
 	}
 }

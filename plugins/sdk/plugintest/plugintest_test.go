@@ -69,7 +69,7 @@ func TestSeededDefectsAreFoundByName(t *testing.T) {
 		{sdk.KindPartitioner, "version", "starts and says what it is", "speaks version 99"},
 		{sdk.KindPartitioner, "other", "starts and says what it is", "partitioner another"},
 		{sdk.KindPartitioner, "nameless", "starts and says what it is", "version"},
-		{sdk.KindPartitioner, "serves every number", "impossible numbers of partitions are refused", ""},
+		{sdk.KindPartitioner, "serves every number", "impossible numbers of partitions are refused", "must be refused"},
 		{sdk.KindPartitioner, "plan of its own kind", "plans fit their topic and can be evaluated", `"mine"`},
 		{sdk.KindPartitioner, "another plan each time", "plans are the same each time", ""},
 		{sdk.KindPartitioner, "out of range", "called plans have an answer for every key", "partition 1 of 1"},
