@@ -26,10 +26,13 @@ func (s *Shell) fileCommands() []*cobra.Command {
 		Use: "test FILE [--kind KIND] [--name NAME] [--config JSON]", Short: "Run the conformance suite on an executable",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("test"),
 	}, {
-		Use: "install FILE --dir DIR [--kind KIND] [--name NAME] [--config JSON]", Short: "Copy an executable into the plugin directory",
+		Use: "install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON]", Short: "Copy an executable into the plugin directory",
 		Long: "Copy FILE to trunkline-plugin-KIND-NAME in the plugin directory DIR (plugins.dir in the server's configuration),\n" +
 			"and print the lines for the configuration. Before that, check the permissions, start the copy, and compare its\n" +
-			"kind and name. An existing file is replaced in one step; both hashes are printed.",
+			"kind and name. An existing file is replaced in one step; both hashes are printed.\n\n" +
+			"--write-config enters the hashes, and the value of --config, into the server's configuration file YAML instead.\n" +
+			"Its plugins.dir is then the default of DIR. Its other keys and its comments stay; empty lines may not.",
+		Example:            "  trunkline plugin install trunkline-plugin-partitioner-mine --write-config trunkline.yaml",
 		DisableFlagParsing: true, DisableFlagsInUseLine: true, RunE: s.byServer("install"),
 	}}
 }

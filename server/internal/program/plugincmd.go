@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -23,6 +24,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/sdk/plugintest"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 const pluginUsage = `usage:
@@ -32,9 +34,9 @@ const pluginUsage = `usage:
       --match runs the cases whose names contain the text. In JSON, ${CASE} becomes a word of its own for each case, and ${DATA} the directory it may use.
   trunkline-server plugin verify FILE [--json]
       checks who may change the file, and shows what to write into the configuration
-  trunkline-server plugin install FILE --dir DIR [--kind KIND] [--name NAME] [--config JSON] [--json]
+  trunkline-server plugin install FILE [--dir DIR] [--write-config YAML] [--kind KIND] [--name NAME] [--config JSON] [--json]
       copies an executable into the plugin directory under its name, if it starts as that plugin, in one step, and shows
-      what to write into the configuration
+      what to write into the configuration. --write-config writes it into that file, whose plugins.dir is the default of --dir
   trunkline-server plugin KIND NAME
       is a shipped plugin; started by the server, not by hand
 `
@@ -63,6 +65,8 @@ type pluginFlags struct {
 	kind, name, config, match string
 	verbose, json             bool
 	file, dir                 string
+	target                    string        // the configuration file that install edits
+	pinned                    config.Plugin // the plugin's entry in target, before the edit
 	command                   string
 	stderr                    io.Writer
 }
@@ -74,6 +78,7 @@ func parsePlugin(command string, args []string, stderr io.Writer) (f pluginFlags
 	set.BoolVar(&f.json, "json", false, "")
 	if command == "install" {
 		set.StringVar(&f.dir, "dir", "", "")
+		set.StringVar(&f.target, "write-config", "", "")
 	}
 	if command == "test" || command == "install" {
 		set.StringVar(&f.kind, "kind", "", "")
@@ -149,6 +154,19 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 		return f.fail(exitUsage, "--config is no JSON")
 	}
 	o.Config = f.configure
+	if refusal := insecure(o.File); refusal != nil { // the place of a source file does not matter, because install copies it
+		dir, err := os.MkdirTemp("", "trunkline-plugin-test-")
+		if err == nil {
+			defer func() { _ = os.RemoveAll(dir) }() // an error only leaves the copy behind
+			o.File, err = copyInto(dir, o.File)
+		}
+		if err != nil {
+			return f.fail(exitFailed, "%v; and no copy can be tested: %v", refusal, err)
+		}
+		if !f.json {
+			_, _ = fmt.Fprintf(stderr, "warning: a copy is tested, because a server would refuse this file: %v\n", refusal)
+		}
+	}
 	if f.verbose {
 		o.Logger = slog.New(slog.NewTextHandler(stderr, nil))
 	}
@@ -170,6 +188,16 @@ func testPlugin(args []string, stdout, stderr io.Writer) int {
 	}
 	_, _ = fmt.Fprintf(stderr, "%s/%s: all %d cases passed\n", o.Kind, o.Name, show.all)
 	return exitOK
+}
+
+// insecure returns the error with which a server would refuse a file because others could change it, or nil.
+func insecure(file string) error {
+	if path, err := filepath.Abs(file); err == nil && file != "" {
+		if _, err := lookAt(path); errors.Is(err, host.ErrInsecure) {
+			return err
+		}
+	}
+	return nil
 }
 
 // configure returns the configuration for a plugin process. For a bundled plugin it contains the data directory.
@@ -269,6 +297,11 @@ func (l *looked) print(stdout, stderr io.Writer, asJSON bool) {
 		}
 		_, _ = fmt.Fprintf(stdout, "plugins:\n  dir: %q\n  %s:\n    %s:\n      sha256: %s\n", filepath.Dir(l.Path), cmp.Or(l.Kind, "KIND"), cmp.Or(l.Name, "NAME"), pins)
 	}
+	l.warn(stderr)
+}
+
+// warn reports what the hash does not cover.
+func (l *looked) warn(stderr io.Writer) {
 	if l.Interpreter != "" {
 		_, _ = fmt.Fprintf(stderr, "warning: the file is a script, and its interpreter, %s, is not verified\n", l.Interpreter)
 	}

@@ -34,8 +34,8 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 		why = f.file + " does not say kind and name; add --kind and --name"
 	case !pluginName().MatchString(f.name):
 		why = fmt.Sprintf("%q: a plugin's name has 1 to 24 small letters, digits, - and _, and does not begin with one of the latter two", f.name)
-	case f.dir == "":
-		why = "name the plugin directory with --dir; the server's configuration says it as plugins.dir"
+	case f.dir == "" && f.target == "":
+		why = "name the server's configuration file with --write-config, or its plugins.dir with --dir"
 	case f.config != "" && !json.Valid([]byte(f.config)):
 		why = "--config is no JSON"
 	}
@@ -51,9 +51,15 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return f.fail(exitFailed, "%v; nothing was installed", err)
 	}
+	if f.target != "" && !f.json {
+		done.warn(stderr)
+		_, _ = fmt.Fprintf(stderr, "%[1]s/%[2]s %[3]s is installed, and entered in %[4]s; now run trunkline plugin reload %[1]s/%[2]s, in a cluster with --all\n",
+			f.kind, f.name, done.Version, f.target)
+		return exitOK
+	}
 	done.print(stdout, stderr, f.json)
 	if !f.json {
-		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed; write these lines into the configuration, then trunkline plugin reload %s/%s\n", f.kind, f.name, done.Version, f.kind, f.name)
+		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed; write these lines into the configuration (--write-config YAML does that), then trunkline plugin reload %s/%s\n", f.kind, f.name, done.Version, f.kind, f.name)
 	}
 	return exitOK
 }
@@ -70,6 +76,11 @@ var errUnfit = errors.New("it does not start as this plugin")
 //
 // The command does not ask the server for its plugin directory, because the server may run on another machine.
 func (f *pluginFlags) install(ctx context.Context) (done looked, err error) {
+	if f.target != "" {
+		if err := f.readTarget(); err != nil {
+			return done, fmt.Errorf("--write-config: %w", err)
+		}
+	}
 	dir, err := filepath.Abs(f.dir)
 	if err != nil {
 		return done, err
@@ -85,6 +96,9 @@ func (f *pluginFlags) install(ctx context.Context) (done looked, err error) {
 	}
 	done.Path, done.Kind, done.Name = path, f.kind, f.name
 	if done.Version, err = f.tryStart(ctx, copied); err != nil {
+		if done.Interpreter != "" && errors.Is(err, errUnfit) {
+			err = fmt.Errorf("%w; a plugin is one file, and the files beside it are not installed", err)
+		}
 		return done, err
 	}
 	old, err := lookAt(path)
@@ -93,6 +107,11 @@ func (f *pluginFlags) install(ctx context.Context) (done looked, err error) {
 		done.Replaces = old.SHA256
 	case err != nil && !errors.Is(err, host.ErrNoExecutable):
 		return done, err // it would take the place of something that no plugin can be
+	}
+	if f.target != "" {
+		if err := f.pin(done); err != nil {
+			return done, err
+		}
 	}
 	if err := os.Rename(copied, path); err != nil {
 		return done, err
@@ -123,7 +142,7 @@ func copyInto(dir, file string) (path string, err error) {
 
 // tryStart starts the executable as the server will, and returns its version.
 func (f *pluginFlags) tryStart(ctx context.Context, path string) (version string, err error) {
-	o := plugintest.Options{Kind: f.kind, Name: f.name, File: path, Config: f.configure, Only: true, Started: func(v string) { version = v }}
+	o := plugintest.Options{Kind: f.kind, Name: f.name, File: path, Config: f.trialConfig, Only: true, Started: func(v string) { version = v }}
 	results, err := plugintest.Run(ctx, o)
 	if err != nil {
 		return "", err

@@ -60,6 +60,10 @@ func (l *loader) readFile(path string) {
 		l.fault("configuration file: %v; name another with -c", err)
 		return
 	}
+	l.readText(path, text)
+}
+
+func (l *loader) readText(path string, text []byte) {
 	var document yaml.Node
 	if err := yaml.Unmarshal(text, &document); err != nil {
 		l.fault("%s", syntaxFault(path, text, err))
