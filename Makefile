@@ -8,6 +8,13 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 STATICCHECK            := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 PROTOC_GEN_GO          := v1.36.12
 PROTOC_GEN_GO_GRPC     := v1.6.2
+# The linters for Python with all that they need, and the libraries that our Python code imports.
+PYTHON_PINS := ruff==0.17.8 mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0 pathspec==1.1.1 \
+	typing_extensions==4.16.0 types-grpcio==1.85.0.20261028 types-protobuf==7.37.0.20261223 grpcio==1.86.1 protobuf==7.37.1 \
+	nats-py==2.16.0
+VENV := bin/tools/python
+
+VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
 
 # Programs that make test-all needs, and the Debian packages that have them.
 TEST_PACKAGES = $(strip \
@@ -21,7 +28,9 @@ TEST_PACKAGES = $(strip \
 	$(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java) \
 	$(if $(shell command -v mvn 2>/dev/null),,maven) \
 	$(if $(shell command -v node 2>/dev/null),,nodejs) \
-	$(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv) \
+	$(VENV_PACKAGES) \
+	$(if $(wildcard /usr/lib/python3/dist-packages/grpc),,python3-grpcio) \
+	$(if $(wildcard /usr/lib/python3/dist-packages/google/protobuf),,python3-protobuf) \
 	$(if $(shell command -v npm 2>/dev/null),,npm))
 
 # Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
@@ -74,7 +83,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth lint bench fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth lint lint-python python-tools bench fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -116,13 +125,13 @@ test: build ## the quick tests, with real servers and plugins; needs only Go, ma
 
 test-cluster: export CGO_ENABLED := 0
 test-cluster: export TRUNKLINE_TEST_REQUIRE := 1
-test-cluster: ## the tests of clusters and replication; needs Java and ZooKeeper
+test-cluster: ## the tests of clusters and replication; needs Java, ZooKeeper and python3-grpcio
 	$(call programs,bin/test)
 	$(call go-test,bin/test,,-timeout 20m $(addprefix ./server/test/,cluster replication zookeeper) ./plugins/metadata/zookeeper)
 
 # Three jobs run at a time. With five, brokers on two cores miss their own time limits.
 test-all: export TRUNKLINE_TEST_REQUIRE := 1
-test-all: test-tools ## every test, partly with the race detector; as root on Debian it installs what it needs
+test-all: test-tools python-tools ## every test, partly with the race detector; as root on Debian it installs what it needs
 	$(MAKE) -s -j3 -k --output-sync --no-print-directory SHARED=1 $(JOBS)
 
 test-programs:
@@ -150,13 +159,21 @@ plain/others: TESTJOBS := 2
 plain/others: test-programs
 	$(call plain,$(PLAIN_OTHERS:%=./%))
 
+# apt-install installs the Debian packages $(1), if there are any.
+define apt-install
+@[ -z '$(1)' ] || { command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ]; } || \
+	{ echo 'make $@: these packages are missing; install them, or run as root on Debian: $(1)' >&2; exit 1; }
+$(if $(1),apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(1))
+endef
+
 test-tools: ## install the Debian packages that test-all needs; as root
-ifneq ($(TEST_PACKAGES),)
-	@command -v apt-get >/dev/null && [ "$$(id -u)" = 0 ] || \
-		{ echo 'make test-tools: these packages are missing; install them, or run as root on Debian: $(TEST_PACKAGES)' >&2; exit 1; }
-	apt-get update -qq
-	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES)
-endif
+	$(call apt-install,$(TEST_PACKAGES))
+
+python-tools: ## install the pinned Python linters and libraries below bin; needs python3 with venv
+	$(call apt-install,$(VENV_PACKAGES))
+	@[ -x $(VENV)/bin/python3 ] && [ "$$(cat $(VENV)/pins 2>/dev/null)" = '$(PYTHON_PINS)' ] || { \
+		python3 -m venv --clear $(VENV) && $(VENV)/bin/python3 -m pip install -q --disable-pip-version-check --only-binary :all: $(PYTHON_PINS) && \
+		echo '$(PYTHON_PINS)' >$(VENV)/pins; } || { echo 'make $@: this needs Python 3.11 or newer, and a package index for pip' >&2; exit 1; }
 
 # Faults for long: power losses, full disks and kills on real file systems, kills at every named step of the lease, crashes
 # of a simulated disk, kills under the Go client, and a ZooKeeper ensemble that is away. As root.
@@ -190,12 +207,20 @@ chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
 	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/natsdiff -brokers 3
 
-lint: ## check formatting, go vet, staticcheck and the house rules
+lint: lint-python ## check formatting, go vet, staticcheck, the house rules and the Python code
 	@unformatted="$$(gofmt -l clients internal plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
 	$(GO) vet ./...
 	$(GO) run $(STATICCHECK) ./...
 	$(GO) test -short -count=1 ./server/internal/lint
+
+# The example of docs/python.md is checked as a file. Tests need no types.
+PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') bin/tools/worker.py
+lint-python: python-tools ## check the Python code with ruff and mypy
+	@sed -n '/^```python worker.py$$/,/^```$$/{/^```/!p;}' docs/python.md >bin/tools/worker.py && [ -s bin/tools/worker.py ]
+	$(VENV)/bin/ruff check -q $(PYTHON_FILES)
+	$(VENV)/bin/ruff format -q --diff $(PYTHON_FILES)
+	$(VENV)/bin/python3 -m mypy --strict --cache-dir bin/tools/mypy-cache $(filter-out server/test/%,$(PYTHON_FILES))
 
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...

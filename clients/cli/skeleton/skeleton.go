@@ -1,5 +1,6 @@
 // Package skeleton creates a new plugin: a Go module that compiles and passes the conformance tests of its kind. Its
-// code is an example from plugins/sdk/examples with another name.
+// code is an example from plugins/sdk/examples with another name. A partitioner can also be one file in Python,
+// which is partitioner.py with another name.
 //
 // The package writes files and runs nothing. A store is of the kind that receives batches.
 package skeleton
@@ -43,6 +44,12 @@ var (
 	ErrName = errors.New("a plugin's name has 1 to 24 small letters, digits, - and _, and does not begin with one of the latter two")
 	// ErrNotEmpty is the error for a directory that has files in it.
 	ErrNotEmpty = errors.New("the directory is not empty; name a new one with --dir")
+	// ErrLang is the error for a language that has no skeleton of the kind.
+	ErrLang = errors.New("there are skeletons in go, and one of a partitioner in python")
+	// ErrCheckout is the error for a checkout that would have no effect.
+	ErrCheckout = errors.New("only a plugin in Go is built against a checkout; leave out --checkout")
+	// ErrExists is the error for a script whose file exists.
+	ErrExists = errors.New("it exists already; choose another name, or another directory with --dir")
 )
 
 // name matches the names that the server's configuration accepts.
@@ -50,26 +57,39 @@ func name() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,23
 
 // Plugin describes the plugin to create.
 type Plugin struct {
-	Kind, Name string
-	Checkout   string // of Trunkline, absolute; empty: Go downloads the module
-	Version    string // of Trunkline's module; empty: unknown, and a checkout is needed
+	Kind, Name  string
+	Checkout    string // of Trunkline, absolute; empty: Go downloads the module
+	Version     string // of Trunkline's module; empty: unknown, and a checkout is needed
+	Lang        string // empty: Go
+	Interpreter string // for the first line of a script; empty: DefaultInterpreter
 }
 
-// Check returns ErrKind or ErrName for an invalid request.
+// Command returns the name that the plugin's executable must have.
+func (p *Plugin) Command() string { return "trunkline-plugin-" + p.Kind + "-" + p.Name }
+
+// Check returns ErrKind, ErrName, ErrLang or ErrCheckout for an invalid request.
 func (p *Plugin) Check() error {
 	switch {
 	case !slices.Contains(Kinds(), p.Kind):
 		return fmt.Errorf("%w, not of %q", ErrKind, p.Kind)
 	case !name().MatchString(p.Name):
 		return fmt.Errorf("%q: %w", p.Name, ErrName)
+	case !slices.Contains(Langs(), cmp.Or(p.Lang, Go)), p.Lang == Python && p.Kind != "partitioner":
+		return fmt.Errorf("%w, but none of %s in %q; plugins/AUTHORING.md explains other languages", ErrLang, p.Kind, p.Lang)
+	case p.Lang == Python && p.Checkout != "":
+		return ErrCheckout
 	}
 	return nil
 }
 
-// Write writes the module into dir, which is made where it is missing and must be empty, and returns the names of the files.
+// Write writes the plugin into dir, and returns the names of the files. It makes dir if that is missing. For a Go module,
+// dir must be empty.
 func (p *Plugin) Write(dir string) ([]string, error) {
 	if err := p.Check(); err != nil {
 		return nil, err
+	}
+	if p.Lang == Python {
+		return p.writePython(dir)
 	}
 	entries, err := os.ReadDir(dir)
 	switch {

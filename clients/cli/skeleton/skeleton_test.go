@@ -45,6 +45,8 @@ func TestWhatThereIsNoSkeletonOf(t *testing.T) {
 		{Kind: "bridge", Name: "mine"}: ErrKind, {Kind: "storage/../partitioner", Name: "mine"}: ErrKind, {Kind: "", Name: "mine"}: ErrKind,
 		{Kind: "storage", Name: ""}: ErrName, {Kind: "storage", Name: "../mine"}: ErrName, {Kind: "storage", Name: "_mine"}: ErrName,
 		{Kind: "storage", Name: strings.Repeat("a", 25)}: ErrName, {Kind: "storage", Name: strings.Repeat("a", 24)}: nil,
+		{Kind: "storage", Name: "mine", Lang: Python}: ErrLang, {Kind: "partitioner", Name: "mine", Lang: "rust"}: ErrLang,
+		{Kind: "partitioner", Name: "mine", Lang: Python, Checkout: "/a"}: ErrCheckout,
 	} {
 		dir := filepath.Join(t.TempDir(), "new")
 		if _, err := p.Write(dir); !errors.Is(err, want) || err == nil != (want == nil) {
@@ -56,5 +58,27 @@ func TestWhatThereIsNoSkeletonOf(t *testing.T) {
 	}
 	if _, err := (&Plugin{Kind: "storage", Name: "mine"}).Write("skeleton.go/under"); err == nil {
 		t.Error("written below a file")
+	}
+}
+
+func TestWritePythonMakesOneExecutableAndReplacesNothing(t *testing.T) {
+	for interpreter, first := range map[string]string{"": "#!/usr/bin/env python3\n", "/opt/python": "#!/opt/python\n"} {
+		dir := filepath.Join(t.TempDir(), "new")
+		p := Plugin{Kind: "partitioner", Name: "mine", Lang: Python, Interpreter: interpreter}
+		if files, err := p.Write(dir); err != nil || !slices.Equal(files, []string{"trunkline-plugin-partitioner-mine"}) {
+			t.Fatal(files, err)
+		}
+		p.Interpreter = "/another"
+		if _, err := p.Write(dir); !errors.Is(err, ErrExists) {
+			t.Errorf("a second time: %v", err)
+		}
+		path := filepath.Join(dir, p.Command())
+		text, err := os.ReadFile(path)
+		if err != nil || !strings.HasPrefix(string(text), first) || !strings.Contains(string(text), "\nNAME = \"mine\"\n") {
+			t.Errorf("%v\n%s", err, text)
+		}
+		if info, err := os.Stat(path); err != nil || info.Mode()&0o122 != 0o100 {
+			t.Errorf("%v, %v", info, err)
+		}
 	}
 }
