@@ -107,7 +107,7 @@ func TestCommands(t *testing.T) {
 	t.Parallel()
 	for _, page := range pages {
 		text := read(t, page)
-		if !strings.Contains(text, "\n```console\n") {
+		if !strings.Contains(text, "\n```console\n") || page == "docs/plugins.md" { // package cluster runs that page
 			continue
 		}
 		t.Run(page, func(t *testing.T) {

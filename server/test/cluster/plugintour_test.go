@@ -1,0 +1,49 @@
+package cluster
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// TestManualSwapsInAPythonPartitioner runs all console blocks of docs/plugins.md.
+func TestManualSwapsInAPythonPartitioner(t *testing.T) {
+	t.Parallel()
+	harness.RequirePython(t, harness.Python)
+	page, err := os.ReadFile("../../../docs/plugins.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var steps []harness.Step
+	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		steps = append(steps, harness.Steps(t, block[1])...)
+	}
+	console := harness.NewConsole(t, "")
+	l := up(t, t.TempDir(), "--data", filepath.Join(console.Dir, "demo"))
+	defer l.end(syscall.SIGTERM)
+	var out string
+	for !strings.Contains(out, "Plugin folder: ") {
+		out += l.line() + "\n"
+	}
+	if steps[0].Command != "bin/trunkline cluster up --data demo" || !harness.Matches(steps[0].Want, out+"\n") {
+		t.Fatalf("%s\n%swant\n%s", steps[0].Command, out, steps[0].Want)
+	}
+	port, _ := strconv.Atoi(l.cmd.Args[slices.Index(l.cmd.Args, "--port")+1]) // up has formatted it
+	console.Set("TRUNKLINE_URL", "127.0.0.1:"+strconv.Itoa(port))
+	here := strings.NewReplacer("8765", strconv.Itoa(port), "8767", strconv.Itoa(port+2), "8769", strconv.Itoa(port+4))
+	for _, step := range steps[1:] {
+		if step.Code == "" {
+			step.Code = "0"
+		}
+		if console.Play(t, []harness.Step{step}, here); t.Failed() {
+			t.Fatalf("the cluster has printed\n%s", l.stderr())
+		}
+	}
+}
