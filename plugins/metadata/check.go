@@ -41,10 +41,13 @@ func CheckPrefix(prefix string) error {
 // changes, and its access list.
 const opBytes = 256
 
+// Operations is the value that Description.OperationsMax limits: the number of guards, puts and deletes.
+func (t Txn) Operations() int { return len(t.Guards) + len(t.Puts) + len(t.Deletes) }
+
 // Size is the value that TxnBytesMax limits: 256 bytes and twice the key for each guard, put and delete, plus the
 // values.
 func (t Txn) Size() int {
-	size := opBytes * (len(t.Guards) + len(t.Puts) + len(t.Deletes))
+	size := opBytes * t.Operations()
 	for _, g := range t.Guards {
 		size += 2 * len(g.Key)
 	}

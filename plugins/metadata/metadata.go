@@ -3,7 +3,7 @@
 //
 // Keys are absolute paths of one or more segments, such as "/topics/orders". A segment consists of [A-Za-z0-9._-]+ and
 // is neither "." nor "..". A key may have other keys below it. Values are at most ValueBytesMax long and transactions
-// at most TxnBytesMax. The contract needs no more than ZooKeeper's multi operation can do.
+// at most TxnBytesMax. A store may also limit their operations; see Description.OperationsMax.
 //
 // Reads are as new as the backend allows, but a safe decision must not depend on a read alone: guard the transaction
 // with the versions that were read.
@@ -21,6 +21,8 @@ const (
 	ValueBytesMax = 512 << 10
 	// TxnBytesMax bounds Txn.Size, for the same reason.
 	TxnBytesMax = 704 << 10
+	// OperationsMin is the lowest limit that a store may set in Description.OperationsMax.
+	OperationsMin = 64
 )
 
 // Store is a metadata plugin. Calls may run concurrently.
@@ -158,6 +160,17 @@ type Description struct {
 	Successors bool
 	// SessionTimeout is how long a silent session lasts, as far as the store knows it now. 0: not known.
 	SessionTimeout time.Duration
+	// OperationsMax limits Txn.Operations; a larger transaction is ErrTooLarge. A store never splits a transaction: its
+	// caller forms smaller ones. 0: only TxnBytesMax counts. Otherwise it is at least OperationsMin.
+	OperationsMax int
+	// Warnings are what the store last found in its backend. A broker of a cluster reads them about once per second.
+	Warnings []Warning
+}
+
+// Warning describes a state of the backend that needs an operator, such as a nearly full database.
+type Warning struct {
+	What string // names the backend
+	Fix  string // what the operator can do
 }
 
 // ConflictError says which key was not as the transaction demands. It keeps its shape across the wire.

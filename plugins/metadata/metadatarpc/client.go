@@ -27,6 +27,9 @@ const listFactor = 5
 // textBytesMax limits the texts in a plugin's description.
 const textBytesMax = 80
 
+// warningsMax limits the warnings that are taken from a description.
+const warningsMax = 16
+
 var (
 	// ErrUnavailable says that the plugin could not be reached, or went away during the call.
 	ErrUnavailable = errors.New("metadata plugin is not available")
@@ -67,9 +70,17 @@ func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
 	if resp.GetName() == "" || len(resp.GetName()) > textBytesMax || len(resp.GetVersion()) > textBytesMax {
 		return metadata.Description{}, fmt.Errorf("%w: describe: no name, or a long one", ErrBadAnswer)
 	}
+	operations := int(resp.GetOperationsMax())
+	if operations != 0 && operations < metadata.OperationsMin {
+		return metadata.Description{}, fmt.Errorf("%w: describe: a limit of %d operations; the server needs %d", ErrBadAnswer, operations, metadata.OperationsMin)
+	}
+	var warnings []metadata.Warning
+	for _, w := range resp.GetWarnings()[:min(len(resp.GetWarnings()), warningsMax)] {
+		warnings = append(warnings, metadata.Warning{What: bounded(w.GetWhat()), Fix: bounded(w.GetFix())})
+	}
 	return metadata.Description{
 		Name: resp.GetName(), Version: resp.GetVersion(), Shared: resp.GetShared(), Successors: resp.GetSuccessors(),
-		SessionTimeout: time.Duration(max(resp.GetSessionTimeoutMs(), 0)) * time.Millisecond,
+		SessionTimeout: time.Duration(max(resp.GetSessionTimeoutMs(), 0)) * time.Millisecond, OperationsMax: operations, Warnings: warnings,
 	}, nil
 }
 

@@ -2,6 +2,7 @@ package metadatarpc
 
 import (
 	"context"
+	"math"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -43,9 +44,14 @@ func (s *service) Describe(ctx context.Context, _ *metadatapb.DescribeRequest) (
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return &metadatapb.DescribeResponse{
+	resp := &metadatapb.DescribeResponse{
 		Name: d.Name, Version: d.Version, Shared: d.Shared, Successors: d.Successors, SessionTimeoutMs: d.SessionTimeout.Milliseconds(),
-	}, nil
+		OperationsMax: int32(min(d.OperationsMax, math.MaxInt32)),
+	}
+	for _, w := range d.Warnings {
+		resp.Warnings = append(resp.Warnings, &metadatapb.Warning{What: bounded(w.What), Fix: bounded(w.Fix)})
+	}
+	return resp, nil
 }
 
 func (s *service) Get(ctx context.Context, r *metadatapb.GetRequest) (*metadatapb.GetResponse, error) {

@@ -9,22 +9,13 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
-func hasSuccessors(t TB, s metadata.Store) bool {
-	t.Helper()
-	d, err := s.Describe(t.Context())
-	if err != nil {
-		t.Fatalf("describe: %v", err)
-	}
-	return d.Successors
-}
-
 // takeOver makes a transaction that takes a key over from an earlier session.
 func takeOver(key, value string, from, to metadata.Session) metadata.Txn {
 	return metadata.Txn{Puts: []metadata.Put{{Key: key, Value: []byte(value), Session: to.ID(), From: from.ID()}}}
 }
 
 func testTakeOver(t TB, s metadata.Store) {
-	if !hasSuccessors(t, s) {
+	if !describe(t, s).Successors {
 		return
 	}
 	first, next, third := mustSession(t, s), mustSession(t, s), mustSession(t, s)
@@ -85,7 +76,7 @@ func TakeOver(t TB, p Process, end func(ctx context.Context) error) {
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		if !hasSuccessors(t, s) {
+		if !describe(t, s).Successors {
 			return
 		}
 		key := fmt.Sprintf("/live/%d", round)

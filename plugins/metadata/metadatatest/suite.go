@@ -6,6 +6,7 @@
 package metadatatest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,6 +65,7 @@ func Cases() []Case {
 		{"long lists arrive whole", one(testLongList)},
 		{"illegal keys are refused", one(testBadKeys)},
 		{"values and transactions are bounded", one(testTooLarge)},
+		{"operations are bounded as described", one(testOperations)},
 		{"an ended context is respected", one(testContext)},
 		{"concurrent increments lose nothing", one(testIncrements)},
 		{"writes without guards all happen", one(testUnguarded)},
@@ -109,10 +111,24 @@ func mustGet(t TB, s metadata.Store, key string, want state) metadata.Entry {
 	return e
 }
 
-func testDescribe(t TB, s metadata.Store) {
+func describe(t TB, s metadata.Store) metadata.Description {
+	t.Helper()
 	d, err := s.Describe(t.Context())
-	if err != nil || d.Name == "" || d.Version == "" {
-		t.Fatalf("describe: %+v, %v", d, err)
+	if err != nil {
+		t.Fatalf("describe: %v", err)
+	}
+	return d
+}
+
+// isStill reports whether a store that the test has not changed since revision before may now be at revision now. The
+// backend of a shared store may count the writes of other programs.
+func isStill(t TB, s metadata.Store, before, now metadata.Revision) bool {
+	return now == before || now > before && describe(t, s).Shared
+}
+
+func testDescribe(t TB, s metadata.Store) {
+	if d := describe(t, s); d.Name == "" || d.Version == "" || d.OperationsMax != 0 && d.OperationsMax < metadata.OperationsMin {
+		t.Fatalf("describe: %+v", d)
 	}
 }
 
@@ -200,7 +216,7 @@ func testGuards(t TB, s metadata.Store) {
 
 func testDeleteAbsent(t TB, s metadata.Store) {
 	before := mustCommit(t, s, put("/k", "v"))
-	if rev := mustCommit(t, s, metadata.Txn{Deletes: []string{"/never"}}); rev != before {
+	if rev := mustCommit(t, s, metadata.Txn{Deletes: []string{"/never"}}); !isStill(t, s, before, rev) {
 		t.Fatalf("nothing happened, and the revision went from %d to %d", before, rev)
 	}
 	after := mustCommit(t, s, metadata.Txn{Deletes: []string{"/never", "/k"}})
@@ -212,7 +228,7 @@ func testDeleteAbsent(t TB, s metadata.Store) {
 func testNoChange(t TB, s metadata.Store) {
 	before := mustCommit(t, s, put("/k", "v"))
 	guard := metadata.Guard{Key: "/k", Version: 1}
-	if rev := mustCommit(t, s, metadata.Txn{Guards: []metadata.Guard{guard}}); rev != before {
+	if rev := mustCommit(t, s, metadata.Txn{Guards: []metadata.Guard{guard}}); !isStill(t, s, before, rev) {
 		t.Fatalf("revision %d, not %d", rev, before)
 	}
 	guard.Version = 2
@@ -235,7 +251,7 @@ func testList(t TB, s metadata.Store) {
 		"/d/":   "",
 	} {
 		snap, err := s.List(t.Context(), prefix)
-		if err != nil || snap.Revision != rev {
+		if err != nil || !isStill(t, s, rev, snap.Revision) {
 			t.Fatalf("list %s: revision %d, %v; want %d", prefix, snap.Revision, err, rev)
 		}
 		var keys []string
@@ -252,11 +268,12 @@ func testList(t TB, s metadata.Store) {
 }
 
 func testLongList(t TB, s metadata.Store) {
-	const count, each, valueBytes = 3000, 250, 2000 // 6 MB: more than fits into one message of the usual 4 MiB
+	const count, valueBytes = 3000, 2000 // 6 MB: more than fits into one message of the usual 4 MiB
+	each := min(250, cmp.Or(describe(t, s).OperationsMax, count))
 	value := []byte(strings.Repeat("v", valueBytes))
 	for from := 0; from < count; from += each {
 		var txn metadata.Txn
-		for i := from; i < from+each; i++ {
+		for i := from; i < min(from+each, count); i++ {
 			txn.Puts = append(txn.Puts, metadata.Put{Key: fmt.Sprintf("/long/%06d", i), Value: value})
 		}
 		mustCommit(t, s, txn)
@@ -328,15 +345,45 @@ func testTooLarge(t TB, s metadata.Store) {
 		t.Fatalf("commit of two: %v", err)
 	}
 	txn.Puts = nil
+	value := "v"
+	if limit := describe(t, s).OperationsMax; limit > 0 { // the bytes must reach their limit first
+		value = strings.Repeat("v", metadata.TxnBytesMax/limit+1)
+	}
 	for i := 0; txn.Size() <= metadata.TxnBytesMax; i++ {
-		txn.Puts = append(txn.Puts, metadata.Put{Key: fmt.Sprintf("/full/%d", i), Value: []byte("v")})
+		txn.Puts = append(txn.Puts, metadata.Put{Key: fmt.Sprintf("/full/%d", i), Value: []byte(value)})
 	}
 	if _, err := s.Commit(t.Context(), txn); !errors.Is(err, metadata.ErrTooLarge) {
 		t.Fatalf("commit of one too many: %v", err)
 	}
 	txn.Puts = txn.Puts[:len(txn.Puts)-1]
 	mustCommit(t, s, txn)
-	mustGet(t, s, txn.Puts[len(txn.Puts)-1].Key, state{"v", 1})
+	mustGet(t, s, txn.Puts[len(txn.Puts)-1].Key, state{value, 1})
+}
+
+func testOperations(t TB, s metadata.Store) {
+	limit := describe(t, s).OperationsMax
+	if limit == 0 {
+		return
+	}
+	var puts, guards, mixed, deletes metadata.Txn
+	for i := range limit {
+		key := fmt.Sprintf("/ops/%d", i)
+		puts.Puts = append(puts.Puts, metadata.Put{Key: key})
+		guards.Guards = append(guards.Guards, metadata.Guard{Key: key, Version: 1})
+		deletes.Deletes = append(deletes.Deletes, key)
+	}
+	if puts.Size() > metadata.TxnBytesMax { // no transaction reaches the limit
+		return
+	}
+	mixed.Guards, mixed.Puts = guards.Guards[:limit-limit/2], puts.Puts[:limit/2]
+	for _, txn := range []metadata.Txn{puts, guards, mixed, deletes} {
+		more := txn
+		more.Deletes = append([]string{"/more"}, txn.Deletes...)
+		if _, err := s.Commit(t.Context(), more); !errors.Is(err, metadata.ErrTooLarge) {
+			t.Fatalf("commit of %d operations: %v", more.Operations(), err)
+		}
+		mustCommit(t, s, txn)
+	}
 }
 
 func testContext(t TB, s metadata.Store) {

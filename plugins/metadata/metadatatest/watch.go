@@ -107,7 +107,12 @@ func testWatchFromPast(t TB, s metadata.Store) {
 func testWatchRefused(t TB, s metadata.Store) {
 	rev := mustCommit(t, s, put("/k", "v"))
 	for _, after := range []metadata.Revision{rev + 1, rev + 1000, -1} {
-		if _, err := s.Watch(t.Context(), "/", after); !errors.Is(err, metadata.ErrCompacted) {
+		w, err := s.Watch(t.Context(), "/", after)
+		if err == nil {
+			_ = w.Close()
+		}
+		isReached := err == nil && after > rev && now(t, s) >= after && describe(t, s).Shared // see isStill
+		if !isReached && !errors.Is(err, metadata.ErrCompacted) {
 			t.Errorf("watch after %d of %d: %v", after, rev, err)
 		}
 	}

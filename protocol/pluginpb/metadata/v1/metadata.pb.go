@@ -72,8 +72,12 @@ type DescribeResponse struct {
 	Successors bool `protobuf:"varint,4,opt,name=successors,proto3" json:"successors,omitempty"`
 	// How long a silent session lasts, as far as the store knows it now. 0: not known.
 	SessionTimeoutMs int64 `protobuf:"varint,5,opt,name=session_timeout_ms,json=sessionTimeoutMs,proto3" json:"session_timeout_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The most guards, puts and deletes that one commit may have together: at least 64, or 0 for no limit.
+	OperationsMax int32 `protobuf:"varint,6,opt,name=operations_max,json=operationsMax,proto3" json:"operations_max,omitempty"`
+	// What the store last found in its backend. A broker of a cluster reads them about once per second.
+	Warnings      []*Warning `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
@@ -141,6 +145,74 @@ func (x *DescribeResponse) GetSessionTimeoutMs() int64 {
 	return 0
 }
 
+func (x *DescribeResponse) GetOperationsMax() int32 {
+	if x != nil {
+		return x.OperationsMax
+	}
+	return 0
+}
+
+func (x *DescribeResponse) GetWarnings() []*Warning {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// Warning describes a state of the backend that needs an operator.
+type Warning struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	What  string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
+	// What the operator can do.
+	Fix           string `protobuf:"bytes,2,opt,name=fix,proto3" json:"fix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Warning) Reset() {
+	*x = Warning{}
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Warning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Warning) ProtoMessage() {}
+
+func (x *Warning) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Warning.ProtoReflect.Descriptor instead.
+func (*Warning) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Warning) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *Warning) GetFix() string {
+	if x != nil {
+		return x.Fix
+	}
+	return ""
+}
+
 // Entry is a key with its value.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -158,7 +230,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[2]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -170,7 +242,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[2]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -183,7 +255,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{2}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Entry) GetKey() string {
@@ -230,7 +302,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[3]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -242,7 +314,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[3]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -255,7 +327,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{3}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetRequest) GetKey() string {
@@ -274,7 +346,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[4]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +358,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[4]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,7 +371,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{4}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetResponse) GetEntry() *Entry {
@@ -319,7 +391,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[5]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -331,7 +403,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[5]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -344,7 +416,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{5}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListRequest) GetPrefix() string {
@@ -364,7 +436,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[6]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -376,7 +448,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[6]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -389,7 +461,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{6}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListResponse) GetEntries() []*Entry {
@@ -417,7 +489,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[7]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +501,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[7]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +514,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{7}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Guard) GetKey() string {
@@ -473,7 +545,7 @@ type Put struct {
 
 func (x *Put) Reset() {
 	*x = Put{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[8]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -485,7 +557,7 @@ func (x *Put) String() string {
 func (*Put) ProtoMessage() {}
 
 func (x *Put) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[8]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -498,7 +570,7 @@ func (x *Put) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Put.ProtoReflect.Descriptor instead.
 func (*Put) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{8}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Put) GetKey() string {
@@ -540,7 +612,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[9]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -552,7 +624,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[9]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -565,7 +637,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{9}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CommitRequest) GetGuards() []*Guard {
@@ -598,7 +670,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[10]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +682,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[10]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +695,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{10}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CommitResponse) GetRevision() int64 {
@@ -644,7 +716,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[11]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -656,7 +728,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[11]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -669,7 +741,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{11}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WatchRequest) GetPrefix() string {
@@ -697,7 +769,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[12]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +781,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[12]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +794,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{12}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Event) GetEntry() *Entry {
@@ -748,7 +820,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[13]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +832,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[13]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +845,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{13}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -791,7 +863,7 @@ type SessionRequest struct {
 
 func (x *SessionRequest) Reset() {
 	*x = SessionRequest{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[14]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +875,7 @@ func (x *SessionRequest) String() string {
 func (*SessionRequest) ProtoMessage() {}
 
 func (x *SessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[14]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +888,7 @@ func (x *SessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRequest.ProtoReflect.Descriptor instead.
 func (*SessionRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{14}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 type SessionResponse struct {
@@ -829,7 +901,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[15]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +913,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[15]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +926,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{15}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SessionResponse) GetSession() uint64 {
@@ -873,7 +945,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[16]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +957,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[16]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +970,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{16}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RenewRequest) GetSession() uint64 {
@@ -917,7 +989,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[17]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1001,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[17]
+	mi := &file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1014,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{17}
+	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RenewResponse) GetNanoseconds() int64 {
@@ -957,7 +1029,7 @@ var File_protocol_pluginpb_metadata_v1_metadata_proto protoreflect.FileDescripto
 const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	",protocol/pluginpb/metadata/v1/metadata.proto\x12\x15trunkline.metadata.v1\"\x11\n" +
-	"\x0fDescribeRequest\"\xa6\x01\n" +
+	"\x0fDescribeRequest\"\x89\x02\n" +
 	"\x10DescribeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -965,7 +1037,12 @@ const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"successors\x18\x04 \x01(\bR\n" +
 	"successors\x12,\n" +
-	"\x12session_timeout_ms\x18\x05 \x01(\x03R\x10sessionTimeoutMs\"\x7f\n" +
+	"\x12session_timeout_ms\x18\x05 \x01(\x03R\x10sessionTimeoutMs\x12%\n" +
+	"\x0eoperations_max\x18\x06 \x01(\x05R\roperationsMax\x12:\n" +
+	"\bwarnings\x18\a \x03(\v2\x1e.trunkline.metadata.v1.WarningR\bwarnings\"/\n" +
+	"\aWarning\x12\x12\n" +
+	"\x04what\x18\x01 \x01(\tR\x04what\x12\x10\n" +
+	"\x03fix\x18\x02 \x01(\tR\x03fix\"\x7f\n" +
 	"\x05Entry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
@@ -1032,53 +1109,55 @@ func file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescGZIP() []byte {
 	return file_protocol_pluginpb_metadata_v1_metadata_proto_rawDescData
 }
 
-var file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_protocol_pluginpb_metadata_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_protocol_pluginpb_metadata_v1_metadata_proto_goTypes = []any{
 	(*DescribeRequest)(nil),  // 0: trunkline.metadata.v1.DescribeRequest
 	(*DescribeResponse)(nil), // 1: trunkline.metadata.v1.DescribeResponse
-	(*Entry)(nil),            // 2: trunkline.metadata.v1.Entry
-	(*GetRequest)(nil),       // 3: trunkline.metadata.v1.GetRequest
-	(*GetResponse)(nil),      // 4: trunkline.metadata.v1.GetResponse
-	(*ListRequest)(nil),      // 5: trunkline.metadata.v1.ListRequest
-	(*ListResponse)(nil),     // 6: trunkline.metadata.v1.ListResponse
-	(*Guard)(nil),            // 7: trunkline.metadata.v1.Guard
-	(*Put)(nil),              // 8: trunkline.metadata.v1.Put
-	(*CommitRequest)(nil),    // 9: trunkline.metadata.v1.CommitRequest
-	(*CommitResponse)(nil),   // 10: trunkline.metadata.v1.CommitResponse
-	(*WatchRequest)(nil),     // 11: trunkline.metadata.v1.WatchRequest
-	(*Event)(nil),            // 12: trunkline.metadata.v1.Event
-	(*WatchResponse)(nil),    // 13: trunkline.metadata.v1.WatchResponse
-	(*SessionRequest)(nil),   // 14: trunkline.metadata.v1.SessionRequest
-	(*SessionResponse)(nil),  // 15: trunkline.metadata.v1.SessionResponse
-	(*RenewRequest)(nil),     // 16: trunkline.metadata.v1.RenewRequest
-	(*RenewResponse)(nil),    // 17: trunkline.metadata.v1.RenewResponse
+	(*Warning)(nil),          // 2: trunkline.metadata.v1.Warning
+	(*Entry)(nil),            // 3: trunkline.metadata.v1.Entry
+	(*GetRequest)(nil),       // 4: trunkline.metadata.v1.GetRequest
+	(*GetResponse)(nil),      // 5: trunkline.metadata.v1.GetResponse
+	(*ListRequest)(nil),      // 6: trunkline.metadata.v1.ListRequest
+	(*ListResponse)(nil),     // 7: trunkline.metadata.v1.ListResponse
+	(*Guard)(nil),            // 8: trunkline.metadata.v1.Guard
+	(*Put)(nil),              // 9: trunkline.metadata.v1.Put
+	(*CommitRequest)(nil),    // 10: trunkline.metadata.v1.CommitRequest
+	(*CommitResponse)(nil),   // 11: trunkline.metadata.v1.CommitResponse
+	(*WatchRequest)(nil),     // 12: trunkline.metadata.v1.WatchRequest
+	(*Event)(nil),            // 13: trunkline.metadata.v1.Event
+	(*WatchResponse)(nil),    // 14: trunkline.metadata.v1.WatchResponse
+	(*SessionRequest)(nil),   // 15: trunkline.metadata.v1.SessionRequest
+	(*SessionResponse)(nil),  // 16: trunkline.metadata.v1.SessionResponse
+	(*RenewRequest)(nil),     // 17: trunkline.metadata.v1.RenewRequest
+	(*RenewResponse)(nil),    // 18: trunkline.metadata.v1.RenewResponse
 }
 var file_protocol_pluginpb_metadata_v1_metadata_proto_depIdxs = []int32{
-	2,  // 0: trunkline.metadata.v1.GetResponse.entry:type_name -> trunkline.metadata.v1.Entry
-	2,  // 1: trunkline.metadata.v1.ListResponse.entries:type_name -> trunkline.metadata.v1.Entry
-	7,  // 2: trunkline.metadata.v1.CommitRequest.guards:type_name -> trunkline.metadata.v1.Guard
-	8,  // 3: trunkline.metadata.v1.CommitRequest.puts:type_name -> trunkline.metadata.v1.Put
-	2,  // 4: trunkline.metadata.v1.Event.entry:type_name -> trunkline.metadata.v1.Entry
-	12, // 5: trunkline.metadata.v1.WatchResponse.events:type_name -> trunkline.metadata.v1.Event
-	0,  // 6: trunkline.metadata.v1.Metadata.Describe:input_type -> trunkline.metadata.v1.DescribeRequest
-	3,  // 7: trunkline.metadata.v1.Metadata.Get:input_type -> trunkline.metadata.v1.GetRequest
-	5,  // 8: trunkline.metadata.v1.Metadata.List:input_type -> trunkline.metadata.v1.ListRequest
-	9,  // 9: trunkline.metadata.v1.Metadata.Commit:input_type -> trunkline.metadata.v1.CommitRequest
-	11, // 10: trunkline.metadata.v1.Metadata.Watch:input_type -> trunkline.metadata.v1.WatchRequest
-	14, // 11: trunkline.metadata.v1.Metadata.Session:input_type -> trunkline.metadata.v1.SessionRequest
-	16, // 12: trunkline.metadata.v1.Metadata.Renew:input_type -> trunkline.metadata.v1.RenewRequest
-	1,  // 13: trunkline.metadata.v1.Metadata.Describe:output_type -> trunkline.metadata.v1.DescribeResponse
-	4,  // 14: trunkline.metadata.v1.Metadata.Get:output_type -> trunkline.metadata.v1.GetResponse
-	6,  // 15: trunkline.metadata.v1.Metadata.List:output_type -> trunkline.metadata.v1.ListResponse
-	10, // 16: trunkline.metadata.v1.Metadata.Commit:output_type -> trunkline.metadata.v1.CommitResponse
-	13, // 17: trunkline.metadata.v1.Metadata.Watch:output_type -> trunkline.metadata.v1.WatchResponse
-	15, // 18: trunkline.metadata.v1.Metadata.Session:output_type -> trunkline.metadata.v1.SessionResponse
-	17, // 19: trunkline.metadata.v1.Metadata.Renew:output_type -> trunkline.metadata.v1.RenewResponse
-	13, // [13:20] is the sub-list for method output_type
-	6,  // [6:13] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	2,  // 0: trunkline.metadata.v1.DescribeResponse.warnings:type_name -> trunkline.metadata.v1.Warning
+	3,  // 1: trunkline.metadata.v1.GetResponse.entry:type_name -> trunkline.metadata.v1.Entry
+	3,  // 2: trunkline.metadata.v1.ListResponse.entries:type_name -> trunkline.metadata.v1.Entry
+	8,  // 3: trunkline.metadata.v1.CommitRequest.guards:type_name -> trunkline.metadata.v1.Guard
+	9,  // 4: trunkline.metadata.v1.CommitRequest.puts:type_name -> trunkline.metadata.v1.Put
+	3,  // 5: trunkline.metadata.v1.Event.entry:type_name -> trunkline.metadata.v1.Entry
+	13, // 6: trunkline.metadata.v1.WatchResponse.events:type_name -> trunkline.metadata.v1.Event
+	0,  // 7: trunkline.metadata.v1.Metadata.Describe:input_type -> trunkline.metadata.v1.DescribeRequest
+	4,  // 8: trunkline.metadata.v1.Metadata.Get:input_type -> trunkline.metadata.v1.GetRequest
+	6,  // 9: trunkline.metadata.v1.Metadata.List:input_type -> trunkline.metadata.v1.ListRequest
+	10, // 10: trunkline.metadata.v1.Metadata.Commit:input_type -> trunkline.metadata.v1.CommitRequest
+	12, // 11: trunkline.metadata.v1.Metadata.Watch:input_type -> trunkline.metadata.v1.WatchRequest
+	15, // 12: trunkline.metadata.v1.Metadata.Session:input_type -> trunkline.metadata.v1.SessionRequest
+	17, // 13: trunkline.metadata.v1.Metadata.Renew:input_type -> trunkline.metadata.v1.RenewRequest
+	1,  // 14: trunkline.metadata.v1.Metadata.Describe:output_type -> trunkline.metadata.v1.DescribeResponse
+	5,  // 15: trunkline.metadata.v1.Metadata.Get:output_type -> trunkline.metadata.v1.GetResponse
+	7,  // 16: trunkline.metadata.v1.Metadata.List:output_type -> trunkline.metadata.v1.ListResponse
+	11, // 17: trunkline.metadata.v1.Metadata.Commit:output_type -> trunkline.metadata.v1.CommitResponse
+	14, // 18: trunkline.metadata.v1.Metadata.Watch:output_type -> trunkline.metadata.v1.WatchResponse
+	16, // 19: trunkline.metadata.v1.Metadata.Session:output_type -> trunkline.metadata.v1.SessionResponse
+	18, // 20: trunkline.metadata.v1.Metadata.Renew:output_type -> trunkline.metadata.v1.RenewResponse
+	14, // [14:21] is the sub-list for method output_type
+	7,  // [7:14] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_metadata_v1_metadata_proto_init() }
@@ -1092,7 +1171,7 @@ func file_protocol_pluginpb_metadata_v1_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc), len(file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,37 @@
+package metadatarpc
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+)
+
+// described is a store that has only a description.
+type described struct {
+	metadata.Store
+	d metadata.Description
+}
+
+func (s described) Describe(context.Context) (metadata.Description, error) { return s.d, nil }
+
+func TestDescribeChecksLimitAndWarnings(t *testing.T) {
+	describe := func(d metadata.Description) (metadata.Description, error) {
+		c, _ := connect(t, func(s *grpc.Server) { Register(s, described{d: d}) })
+		return c.Describe(t.Context())
+	}
+	many := slices.Repeat([]metadata.Warning{{What: "nearly\nfull", Fix: "make room"}}, warningsMax+1)
+	d, err := describe(metadata.Description{Name: "n", OperationsMax: 128, Warnings: many})
+	if err != nil || d.OperationsMax != 128 || len(d.Warnings) != warningsMax || d.Warnings[0] != (metadata.Warning{What: "nearly?full", Fix: "make room"}) {
+		t.Errorf("%+v, %v", d, err)
+	}
+	for _, limit := range []int{-1, metadata.OperationsMin - 1} {
+		if _, err := describe(metadata.Description{Name: "n", OperationsMax: limit}); !errors.Is(err, ErrBadAnswer) {
+			t.Errorf("a limit of %d: %v", limit, err)
+		}
+	}
+}
