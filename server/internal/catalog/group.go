@@ -187,7 +187,8 @@ const checkpointsPrefix = "/checkpoints/"
 const (
 	// checkpointBytes limits one value. ZooKeeper stores reread everything after a value above 4 KiB.
 	checkpointBytes = 3 << 10
-	// CheckpointPuts limits one transaction to 75 KiB, for the same reason.
+	// CheckpointPuts limits one transaction to 75 KiB, for the same reason. Twice as many operations stay within
+	// metadata.OperationsMin.
 	CheckpointPuts = 25
 )
 
@@ -214,6 +215,13 @@ func (c Checkpoint) key(part int) string {
 // SaveCheckpoints sets it to the new number. After an error it is unchanged, and a checkpoint may mix old and new positions.
 func SaveCheckpoints(ctx context.Context, s metadata.Store, all ...*Checkpoint) error {
 	var txn metadata.Txn
+	flush := func(last bool) (err error) {
+		if n := txn.Operations(); len(txn.Puts) == CheckpointPuts || n == 2*CheckpointPuts || last && n > 0 {
+			_, err = s.Commit(ctx, txn)
+			txn = metadata.Txn{}
+		}
+		return err
+	}
 	parts := make([]int, len(all))
 	for i, c := range all {
 		for rest := c.Positions; len(rest) > 0; parts[i]++ {
@@ -228,21 +236,19 @@ func SaveCheckpoints(ctx context.Context, s metadata.Store, all ...*Checkpoint) 
 			}
 			txn.Puts = append(txn.Puts, metadata.Put{Key: c.key(parts[i]), Value: value})
 			rest = rest[n:]
-			if len(txn.Puts) == CheckpointPuts {
-				if _, err := s.Commit(ctx, txn); err != nil {
-					return err
-				}
-				txn = metadata.Txn{}
+			if err := flush(false); err != nil {
+				return err
 			}
 		}
-		for old := parts[i]; old < c.Parts; old++ {
+		for old := c.Parts - 1; old >= parts[i]; old-- { // the highest first, so that an error leaves no gap
 			txn.Deletes = append(txn.Deletes, c.key(old))
+			if err := flush(false); err != nil {
+				return err
+			}
 		}
 	}
-	if len(txn.Puts)+len(txn.Deletes) > 0 {
-		if _, err := s.Commit(ctx, txn); err != nil {
-			return err
-		}
+	if err := flush(true); err != nil {
+		return err
 	}
 	for i, c := range all {
 		c.Parts = parts[i]

@@ -92,13 +92,14 @@ func decodeAssignment(e metadata.Entry) (Assignment, error) {
 
 func partKey(topicID string, id int) string { return PartsPrefix + topicID + "/" + strconv.Itoa(id) }
 
-// partsBytes limits a transaction with assignments. A ZooKeeper store rereads everything after a larger one.
-const partsBytes = 100 << 10
-
 // PutParts stores the assignments of a topic's partitions from first on. They have no effect before the topic has these
 // partitions, so that several transactions may be needed. It returns ErrUnknown if the topic or an assignment was
 // changed meanwhile. It sets their new versions.
 func PutParts(ctx context.Context, s metadata.Store, topic *Topic, first int, all []Assignment) error {
+	limit, err := ReadLimit(ctx, s)
+	if err != nil {
+		return err
+	}
 	unchanged := metadata.Guard{Key: TopicsPrefix + topic.Name, Version: topic.Version}
 	t := metadata.Txn{Guards: []metadata.Guard{unchanged}}
 	for i := range all {
@@ -109,7 +110,7 @@ func PutParts(ctx context.Context, s metadata.Store, topic *Topic, first int, al
 		key := partKey(topic.ID, first+i)
 		t.Guards = append(t.Guards, metadata.Guard{Key: key, Version: all[i].Version})
 		t.Puts = append(t.Puts, metadata.Put{Key: key, Value: text})
-		if t.Size() < partsBytes && i < len(all)-1 {
+		if limit.hasRoom(t, 2) && i < len(all)-1 {
 			continue
 		}
 		revision, err := s.Commit(ctx, t)
@@ -217,10 +218,14 @@ func AdvanceEpochs(ctx context.Context, s metadata.Store, topicID string, ids []
 
 // advanceSome returns the partitions that are left after an error.
 func advanceSome(ctx context.Context, s metadata.Store, topicID string, parts []Assignment, ids []int) ([]int, error) {
+	limit, err := ReadLimit(ctx, s)
+	if err != nil {
+		return ids, err
+	}
 	for len(ids) > 0 {
 		var t metadata.Txn
 		n := 0
-		for ; n < len(ids) && t.Size() < partsBytes; n++ {
+		for ; n < len(ids) && limit.hasRoom(t, 2); n++ {
 			if ids[n] >= len(parts) {
 				return ids, ErrUnknown
 			}
@@ -249,13 +254,17 @@ func DeleteParts(ctx context.Context, s metadata.Store, topicID string) error {
 	if err != nil {
 		return err
 	}
+	limit, err := ReadLimit(ctx, s)
+	if err != nil {
+		return err
+	}
 	slices.SortFunc(snap.Entries, func(a, b metadata.Entry) int { // the numbers have no leading zeros
 		return cmp.Or(cmp.Compare(len(b.Key), len(a.Key)), cmp.Compare(b.Key, a.Key))
 	})
 	var t metadata.Txn
 	for i, e := range snap.Entries {
 		t.Deletes = append(t.Deletes, e.Key)
-		if t.Size() < partsBytes && i < len(snap.Entries)-1 {
+		if limit.hasRoom(t, 1) && i < len(snap.Entries)-1 {
 			continue
 		}
 		if _, err := s.Commit(ctx, t); err != nil {

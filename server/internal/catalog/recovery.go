@@ -180,7 +180,7 @@ func (r Recovery) putBrokers(ctx context.Context, s metadata.Store, c Cluster, b
 		if len(t.Puts) == 0 {
 			return nil
 		}
-		if err := c.commitCopy(ctx, s, t); err != nil {
+		if err := c.commitInParts(ctx, s, t); err != nil {
 			return err
 		}
 	}
@@ -201,24 +201,32 @@ func Replace(ctx context.Context, s metadata.Store, c *Cluster, id string, puts 
 	if err != nil {
 		return err
 	}
-	var t metadata.Txn
-	flush := func(above int) {
-		if err == nil && t.Size() > above {
-			err, t = c.commitCopy(ctx, s, t), metadata.Txn{}
-		}
-	}
+	var deletes []string
 	for _, e := range old.Entries {
 		if e.Key != copyingKey && !strings.HasPrefix(e.Key, RecoveryPrefix) {
-			t.Deletes = append(t.Deletes, e.Key)
-			flush(partsBytes)
+			deletes = append(deletes, e.Key)
 		}
 	}
-	flush(0)
-	for _, put := range puts {
-		t.Puts = append(t.Puts, put)
-		flush(partsBytes)
+	if err := c.commitInParts(ctx, s, metadata.Txn{Deletes: deletes}); err != nil {
+		return err
 	}
-	flush(0)
+	return c.commitInParts(ctx, s, metadata.Txn{Puts: puts})
+}
+
+// commitInParts makes the writes of all in as many calls of commitCopy as the store needs.
+func (c Cluster) commitInParts(ctx context.Context, s metadata.Store, all metadata.Txn) error {
+	limit, err := ReadLimit(ctx, s)
+	for err == nil && all.Operations() > 0 {
+		var t metadata.Txn
+		for all.Operations() > 0 && limit.hasRoom(t, 2) { // one more write, and the guard of commitCopy
+			if len(all.Deletes) > 0 {
+				t.Deletes, all.Deletes = append(t.Deletes, all.Deletes[0]), all.Deletes[1:]
+			} else {
+				t.Puts, all.Puts = append(t.Puts, all.Puts[0]), all.Puts[1:]
+			}
+		}
+		err = c.commitCopy(ctx, s, t)
+	}
 	return err
 }
 

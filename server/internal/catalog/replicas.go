@@ -133,7 +133,7 @@ func (c *PartChange) IsFencedBy(brokers []Broker) bool {
 const PartChangesMax = 200
 
 // ChangeParts makes changes of different partitions in one transaction, and sets their new versions. Its errors are
-// those of metadata.Store.Commit.
+// those of metadata.Store.Commit. Limit.Changes says how many fit.
 func ChangeParts(ctx context.Context, s metadata.Store, changes []PartChange) error {
 	var t metadata.Txn
 	current := make(map[int32]int64)

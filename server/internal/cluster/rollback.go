@@ -167,12 +167,19 @@ func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 // withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.
 func (n *Node) withdrawAll(ctx context.Context, s metadata.Store, me int32) error {
 	n.log.Warn("this data directory is from a backup, or has lost " + metacopy.FileName + "; its replicas count again when they have fetched the newer records, and only copies stay offline")
+	limit, err := catalog.ReadLimit(ctx, s)
+	if err != nil {
+		return err
+	}
 	for {
 		changes, err := catalog.Withdrawals(ctx, s, me)
 		if err != nil || len(changes) == 0 {
 			return err
 		}
-		err = catalog.ChangeParts(ctx, s, changes[:min(len(changes), catalog.PartChangesMax)])
+		for n := 0; err == nil && len(changes) > 0; changes = changes[n:] {
+			n = limit.Changes(changes)
+			err = catalog.ChangeParts(ctx, s, changes[:n])
+		}
 		if _, conflict := errors.AsType[*metadata.ConflictError](err); err != nil && !conflict {
 			return err
 		}

@@ -48,7 +48,8 @@ type noted struct {
 // proposal is a change of an assignment by compare-and-set.
 type proposal struct {
 	catalog.PartChange
-	// done is called when the change was made or can never be made. By then, get returns the result. It must not block.
+	// done is called when the change was made or can never be made. By then, get returns the result. It must not
+	// block. Calls for different partitions may be concurrent.
 	done    func()
 	unknown bool // an earlier attempt may still succeed
 }
@@ -225,15 +226,48 @@ func (s *assignments) commit(ctx context.Context, changes ...catalog.PartChange)
 func (s *assignments) writeAll(ctx context.Context) {
 	for s.due.wait(ctx, time.Hour) {
 		for batch := s.dequeue(); len(batch) > 0 && ctx.Err() == nil; batch = s.dequeue() {
-			again := s.write(ctx, batch)
-			s.mu.Lock()
-			s.queue = append(again, s.queue...)
-			s.mu.Unlock()
+			var writers sync.WaitGroup
+			for _, some := range s.split(ctx, batch) { // their order does not matter, and the store can sync them together
+				writers.Go(func() {
+					again := s.write(ctx, some)
+					s.mu.Lock()
+					defer s.mu.Unlock()
+					s.queue = append(again, s.queue...)
+				})
+			}
+			writers.Wait()
 		}
 	}
 }
 
-// dequeue returns the proposals for the next transaction. It completes those that are based on an old version.
+// split divides proposals into transactions that the store takes.
+func (s *assignments) split(ctx context.Context, batch []proposal) (all [][]proposal) {
+	limit := catalog.Limit(metadata.OperationsMin / 2) // suits every store
+	if len(batch) > 1 {
+		short, cancel := context.WithTimeout(ctx, storeTime)
+		defer cancel()
+		if store, err := s.store(short); err == nil { // write handles a store that is away
+			if known, err := catalog.ReadLimit(short, store); err == nil {
+				limit = known
+			}
+		}
+	}
+	for changes := changesOf(batch); len(batch) > 0; {
+		n := limit.Changes(changes)
+		all, batch, changes = append(all, batch[:n]), batch[n:], changes[n:]
+	}
+	return all
+}
+
+func changesOf(batch []proposal) []catalog.PartChange {
+	changes := make([]catalog.PartChange, len(batch))
+	for i := range batch {
+		changes[i] = batch[i].PartChange
+	}
+	return changes
+}
+
+// dequeue returns the next proposals, one per partition at most. It completes those that are based on an old version.
 func (s *assignments) dequeue() (batch []proposal) {
 	var outdated []proposal
 	taken := make(map[catalog.PartID]bool)
@@ -264,10 +298,7 @@ func (s *assignments) dequeue() (batch []proposal) {
 func (s *assignments) write(ctx context.Context, batch []proposal) (again []proposal) {
 	short, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
-	changes := make([]catalog.PartChange, len(batch))
-	for i := range batch {
-		changes[i] = batch[i].PartChange
-	}
+	changes := changesOf(batch)
 	store, err := s.store(short)
 	if err == nil {
 		err = catalog.ChangeParts(short, store, changes)

@@ -111,6 +111,15 @@ func checked[T any](ctx context.Context, g guarded, read func() (T, error)) (res
 	return got, err
 }
 
+// Describe implements metadata.Store. The guard of the mark takes one operation of each transaction.
+func (g guarded) Describe(ctx context.Context) (metadata.Description, error) {
+	d, err := g.Store.Describe(ctx)
+	if d.OperationsMax > 0 {
+		d.OperationsMax--
+	}
+	return d, err
+}
+
 // Get implements metadata.Store.
 func (g guarded) Get(ctx context.Context, key string) (metadata.Entry, error) {
 	return checked(ctx, g, func() (metadata.Entry, error) { return g.Store.Get(ctx, key) })
