@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/internal/handshake"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
 	"github.com/trunkline-mq/trunkline/plugins/sdk"
@@ -41,6 +42,7 @@ type childConfig struct {
 	Chroot  string        `json:"chroot,omitempty"`
 	Session time.Duration `json:"session,omitempty"`
 	Digest  string        `json:"digest,omitempty"`
+	Etcd    etcd.Options  `json:"etcd,omitzero"`
 }
 
 // pluginMain is the whole main of a store as a process.
@@ -55,6 +57,9 @@ func pluginMain(name string) {
 	case embedded.Name:
 		p.Version = embedded.Version
 		p.Metadata, err = embedded.Open(embedded.Options{Path: conf.Path, Logger: sdk.Logger()})
+	case etcd.Name:
+		p.Version, conf.Etcd.Logger = etcd.Version, sdk.Logger()
+		p.Metadata, err = etcd.Open(conf.Etcd)
 	case zookeeper.Name:
 		p.Version = zookeeper.Version
 		p.Metadata, err = zookeeper.Open(zookeeper.Options{
