@@ -11,8 +11,10 @@ type Cluster struct {
 	Controller *int32 `json:"controller"` // nil: none is known
 	// Level is the version of what the brokers exchange. 0: the server is alone.
 	Level int `json:"level"`
-	// MetadataError says why topics cannot be created or changed now, for example because ZooKeeper cannot be reached.
+	// MetadataError says why topics cannot be created or changed now, for example because the metadata store is away.
 	MetadataError string `json:"metadata_error,omitempty"`
+	// MetadataStore names that store, such as "ZooKeeper" or "etcd". It is set only with MetadataError.
+	MetadataStore string `json:"metadata_store,omitempty"`
 	// GroupsMinInSync is the min.insync of the consumer groups, or 0 if they have fewer than three replicas.
 	GroupsMinInSync int             `json:"groups_min_insync,omitempty"`
 	Brokers         []ClusterBroker `json:"brokers"`

@@ -216,7 +216,7 @@ func Examine(c *trunkline.Cluster) []Finding {
 			subject = "topics"
 		}
 		all = append(all, Finding{What: subject + " cannot be created or changed until the metadata store is back: " + c.MetadataError,
-			Fix: "start ZooKeeper, or look for a firewall between it and the brokers"})
+			Fix: "start " + storeOf(c) + ", or look for a firewall between it and the brokers"})
 	}
 	if len(versions) > 1 {
 		var list []string
@@ -230,6 +230,9 @@ func Examine(c *trunkline.Cluster) []Finding {
 	}
 	return all
 }
+
+// storeOf names the metadata store that is away. Earlier versions of the server do not name it.
+func storeOf(c *trunkline.Cluster) string { return cmp.Or(c.MetadataStore, "the metadata store") }
 
 // fixDown returns what to do about a broker that is down, from the reason that another broker gives.
 func fixDown(reason string) string {

@@ -139,3 +139,12 @@ func TestExamineNamesOneBrokerInTheSingular(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 }
+
+func TestAdviceNamesTheMetadataStore(t *testing.T) {
+	for store, want := range map[string]string{"etcd": "start etcd,", "": "start the metadata store,"} {
+		all := Examine(&trunkline.Cluster{Level: 1, Brokers: []trunkline.ClusterBroker{member(1, "a", "running")}, MetadataError: "away", MetadataStore: store})
+		if len(all) != 1 || !strings.HasPrefix(all[0].Fix, want) {
+			t.Errorf("%q: %+v", store, all)
+		}
+	}
+}

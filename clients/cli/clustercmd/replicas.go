@@ -96,7 +96,7 @@ func examineReplicas(c *trunkline.Cluster) (all []Finding) {
 	if stopped := stalled(c); len(stopped) > 0 {
 		p := stopped[0]
 		all = append(all, Finding{true, fmt.Sprintf("%s/%d has stopped: an in-sync replica is down, and cannot be removed without the metadata store%s", p.Topic, p.Partition, others(stopped)),
-			"start ZooKeeper, and the brokers that are down"})
+			"start " + storeOf(c) + ", and the brokers that are down"})
 	}
 	if short := slices.DeleteFunc(aboveMinimum(c), func(p trunkline.PartitionReplicas) bool { return isStalled(c, p) }); len(short) > 0 {
 		p := short[0]

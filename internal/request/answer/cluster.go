@@ -10,8 +10,10 @@ type Cluster struct {
 	Cluster    string `json:"cluster"`
 	Controller *int   `json:"controller"` // null: none is known
 	Level      int    `json:"level"`      // 0: the server is alone and uses its own metadata
-	// MetadataError says why topics cannot be created or changed now, for example because ZooKeeper cannot be reached.
+	// MetadataError says why topics cannot be created or changed now, for example because the metadata store is away.
 	MetadataError string `json:"metadata_error,omitempty"`
+	// MetadataStore names that store, such as "ZooKeeper" or "etcd". It is set only with MetadataError.
+	MetadataStore string `json:"metadata_store,omitempty"`
 	// GroupsMinInSync is set if the consumer groups have three replicas or more.
 	GroupsMinInSync int                `json:"groups_min_insync,omitempty"`
 	Brokers         []ClusterBroker    `json:"brokers"`

@@ -122,7 +122,7 @@ func (l *link) grant(session time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.anew && session != l.granted && session != l.opt.Session.Truncate(time.Millisecond) {
-		l.log.Warn("ZooKeeper grants another session timeout than zookeeper.session; a dead broker is noticed after the granted time",
+		l.log.Warn("ZooKeeper grants another session timeout than cluster.session; a dead broker is noticed after the granted time",
 			"granted", session.String(), "configured", l.opt.Session.String())
 	}
 	l.granted = session

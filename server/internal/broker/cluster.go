@@ -51,6 +51,7 @@ type Cluster interface {
 type View struct {
 	Controller  int32    // catalog.NoBroker: none is known
 	Level       int      // of the cluster
+	Store       string   // names the metadata store, such as "ZooKeeper"
 	Away        error    // why the metadata store cannot be changed, or nil
 	Unreachable error    // why no other broker connects to this one, or nil
 	Lost        bool     // Away is because the store is empty, older or of another cluster

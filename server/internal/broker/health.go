@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -33,6 +34,7 @@ const (
 	problemUnreachable  = "unreachable"
 	problemMetadataLost = "metadata_lost"
 	problemCopy         = "metadata_copy_unsaved"
+	problemBackend      = "metadata_warning"
 	problemBridge       = "stalled_bridges"
 	problemGivenUp      = "given_up_records"
 	problemUnconfirmed  = "unconfirmed_settings"
@@ -43,7 +45,7 @@ const (
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
-		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway}
+		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway}
 }
 
 // Health is what only a broker itself can see.
@@ -53,7 +55,10 @@ type Health struct {
 }
 
 // Reported describes the problems that other parts of the server have found.
-type Reported struct{ StalledBridges, GivenUp []string }
+type Reported struct {
+	StalledBridges, GivenUp []string
+	Metadata                []metadata.Warning
+}
 
 // Report replaces them.
 func (b *Broker) Report(r Reported) { b.reported.Store(&r) }
@@ -98,6 +103,9 @@ func (b *Broker) Health() (h Health) {
 	if r := b.reported.Load(); r != nil {
 		add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
 		add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
+		for _, w := range r.Metadata {
+			add(problemBackend, false, []string{w.What}, w.Fix)
+		}
 	}
 	view, joined := b.View()
 	if !joined {

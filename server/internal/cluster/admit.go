@@ -78,16 +78,16 @@ func (n *Node) admitTo(ctx context.Context, s metadata.Store, c catalog.Cluster)
 	case c.ID == "" || c.ID == dir.ClusterID && c.Level == 0:
 		return n.found(ctx, s, c)
 	case c.Level == 0:
-		return c, fmt.Errorf("%w: the metadata belong to a broker of an earlier version, which knows no others (cluster %.40s); update that broker first, or choose another chroot",
-			ErrRefused, c.ID)
+		return c, fmt.Errorf("%w: the metadata belong to a broker of an earlier version, which knows no others (cluster %.40s); update that broker first, or choose another %s",
+			ErrRefused, c.ID, n.opt.Store.Place)
 	case c.ID != dir.ClusterID:
 		topics, err := n.opt.Local.Topics()
 		if err != nil {
 			return c, err
 		}
 		if len(topics) > 0 {
-			return c, fmt.Errorf("%w: the metadata belong to cluster %.40s, and %s has topics of cluster %s, such as %s; choose an empty or new directory with --data, or another chroot",
-				ErrRefused, c.ID, dir.Path, dir.ClusterID, topics[0])
+			return c, fmt.Errorf("%w: the metadata belong to cluster %.40s, and %s has topics of cluster %s, such as %s; choose an empty or new directory with --data, or another %s",
+				ErrRefused, c.ID, dir.Path, dir.ClusterID, topics[0], n.opt.Store.Place)
 		}
 	}
 	return c, nil
@@ -115,7 +115,7 @@ func (n *Node) found(ctx context.Context, s metadata.Store, c catalog.Cluster) (
 	c.ID, c.Level, c.Secret = dir.ClusterID, Level, []byte(datadir.RandomID())
 	done, err := catalog.FoundCluster(ctx, s, c)
 	if err == nil && !done {
-		return c, fmt.Errorf("%w: another broker founds a cluster in the same chroot at this moment; start again", ErrRefused)
+		return c, fmt.Errorf("%w: another broker founds a cluster in the same %s at this moment; start again", ErrRefused, n.opt.Store.Place)
 	}
 	if err == nil {
 		n.log.Info("this broker has founded a cluster", "cluster", c.ID, "topics", topics)
@@ -167,7 +167,7 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 		}
 		if at >= 0 && brokers[at].HasLost(dir.ID) {
 			return me, fmt.Errorf("%w: a recovery of the metadata has given up %s as lost; to replace broker %d, start with its --broker-id and an empty directory; "+
-				"if that was a mistake, recover again from this directory, in a new chroot and with the brokers of that recovery as --lost-brokers", ErrRefused, dir.Path, id)
+				"if that was a mistake, recover again from this directory, in a new %s and with the brokers of that recovery as --lost-brokers", ErrRefused, dir.Path, id, n.opt.Store.Place)
 		}
 		replaced, err := n.predecessor(ctx, s, brokers)
 		if err != nil {

@@ -51,12 +51,19 @@ type Options struct {
 	Listener  net.Addr // at which this process accepts clients
 	Timing    replication.Timing
 	Rack      string
-	Store     string // names the metadata store in messages, with its address
+	Store     Store
 	// Recover and LostBrokers are the flags of a recovery of the metadata.
 	Recover     bool
 	LostBrokers []int32
 	Fail        func(why error) // ends the server, without an error if why is nil; it must not block
 	Logger      *slog.Logger
+}
+
+// Store names the metadata store in messages.
+type Store struct {
+	Name  string // "ZooKeeper"
+	Long  string // with its address
+	Place string // its word for the part of it that a cluster has, such as "chroot"
 }
 
 // Node is this broker among the others. It is safe for concurrent use.
@@ -111,7 +118,7 @@ var _ broker.Cluster = (*Node)(nil)
 // New returns a node that has not joined a cluster.
 func New(o Options) (n *Node, err error) {
 	n = &Node{opt: o, log: o.Logger}
-	n.copies, err = metacopy.Open(metacopy.Options{Data: o.Data, Store: o.Store, Logger: o.Logger, Replaced: func() { o.Fail(metacopy.ErrReplaced) }})
+	n.copies, err = metacopy.Open(metacopy.Options{Data: o.Data, Store: o.Store.Long, Place: o.Store.Place, Logger: o.Logger, Replaced: func() { o.Fail(metacopy.ErrReplaced) }})
 	if err == nil {
 		err = n.permitRecovery()
 	}

@@ -24,14 +24,14 @@ type Local struct {
 func (n *Node) copyMetadata(ctx context.Context, s metadata.Store, c *catalog.Cluster) error {
 	own, copying := n.opt.Data.ClusterID, c.Copying
 	if copying != "" && copying != own {
-		return fmt.Errorf("%w: the metadata of cluster %.40s are being copied to this chroot; start that broker again, or choose another chroot", ErrRefused, copying)
+		return fmt.Errorf("%w: the metadata of cluster %.40s are being copied to this %s; start that broker again, or choose another %[3]s", ErrRefused, copying, n.opt.Store.Place)
 	}
 	snap, err := s.List(ctx, "/")
 	if err != nil {
 		return err
 	}
 	if copying == "" && len(snap.Entries) > 0 {
-		return fmt.Errorf("%w: the chroot has keys of no cluster, such as %s; choose an empty one", ErrRefused, snap.Entries[0].Key)
+		return fmt.Errorf("%w: the %s has keys of no cluster, such as %s; choose an empty one", ErrRefused, n.opt.Store.Place, snap.Entries[0].Key)
 	}
 	entries, err := n.opt.Local.Metadata(ctx)
 	if err != nil {

@@ -17,7 +17,7 @@ func (n *Node) View() broker.View {
 	lost := n.copies.Away()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := broker.View{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Lost: lost != nil, Stalled: n.balancer.Stalled()}
+	v := broker.View{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled()}
 	for _, b := range n.roster {
 		if b.Removed {
 			continue

@@ -157,7 +157,7 @@ func (c *Coordinator) keepLoading() bool {
 		default:
 			other.Do(func() {
 				c.log.Error("consumer groups cannot be loaded; will retry", "err", err,
-					"do", "start the metadata store (ZooKeeper) and the brokers that are down; trunkline doctor shows what is missing")
+					"do", "start the metadata store and the brokers that are down; trunkline doctor shows what is missing")
 			})
 		}
 		select {

@@ -63,12 +63,14 @@ var layers = map[string][]string{
 	"plugins/partitioner/stated": {"plugins/partitioner", "protocol", "plugins/internal/vfs"},
 	"plugins/metadata/embedded":  {"plugins/metadata", "protocol", "plugins/internal/vfs"},
 	"plugins/metadata/zookeeper": {"plugins/metadata", "protocol", "plugins/internal/vfs"},
+	"plugins/metadata/etcd":      {"plugins/metadata"},
 
 	"plugins/storage/storagetest":         {"plugins/storage", "plugins/storage/stream", "protocol", "plugins/internal/vfs"},
 	"plugins/partitioner/partitionertest": {"plugins/partitioner", "protocol"},
 	"plugins/metadata/metadatatest":       {"plugins/metadata", "protocol"},
 	// It runs servers and knows no client; tests of the whole server use it, too.
 	"plugins/metadata/zookeeper/zookeepertest": {},
+	"plugins/metadata/etcd/etcdtest":           {},
 
 	"plugins/storage/logdir": {"plugins/storage", "plugins/internal/vfs", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
 	// It answers lend's errors: who reads and writes a log need not know which kind it is.
@@ -130,7 +132,7 @@ var layers = map[string][]string{
 	"server/trunkline-server":     {"server/internal/program"},
 	"server/test/harness":         {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
 	"server/test/harness/kafkad":  {"server/test/harness"},
-	"server/test/harness/proxied": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/proxied": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
 	"server/test/harness/manual":  {},
 	"server/test/harness/natsd":   {"server/test/harness"},
 }
@@ -171,7 +173,10 @@ func bypassesService(pkg, imported string) bool {
 // implementations are reached through their contract by everyone but who composes.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
 	"plugins/partitioner/stated", "plugins/metadata/embedded",
-	"plugins/metadata/zookeeper", "plugins/bridge/nats"}
+	"plugins/metadata/zookeeper", "plugins/metadata/etcd", "plugins/bridge/nats"}
+
+// asThirdParty are the packages that import nothing internal, so that another author could have written them.
+var asThirdParty = []string{"plugins/metadata/etcd"}
 
 // knows says which packages may import a module, beside tests. An entry ending in * is a beginning, one beginning with
 // * an end.
@@ -185,7 +190,9 @@ var knows = map[string][]string{
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"go.etcd.io/bbolt":                      {"plugins/metadata/embedded"},
-	"google.golang.org/grpc":                {"*rpc", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
+	"go.etcd.io/etcd":                       {"plugins/metadata/etcd"},
+	"go.uber.org/zap":                       {"plugins/metadata/etcd"},
+	"google.golang.org/grpc":                {"*rpc", "plugins/metadata/etcd", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	"google.golang.org/protobuf":            {"*rpc", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	module + "protocol/pluginpb":            {"*rpc"},
 	module + "plugins/internal/vfs/faultfs": {"plugins/storage/storagetest"},
@@ -235,6 +242,8 @@ func imports(files []*source, layers map[string][]string) []finding {
 				if !testMay(s.pkg, ours) {
 					report(ruleLayer, s.path, "its test imports %s", ours)
 				}
+			case isOurs && slices.Contains(asThirdParty, s.pkg) && slices.Contains(strings.Split(ours, "/"), "internal"):
+				report(ruleLayer, s.path, "it imports %s, which other authors cannot", ours)
 			case isOurs && bypassesService(s.pkg, ours):
 				report(ruleService, s.path, "it imports %s", ours)
 			case isOurs && ok && ours != s.pkg && !below(ours, "internal") && !slices.ContainsFunc(row, func(r string) bool { return below(ours, r) }):

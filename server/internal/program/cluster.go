@@ -26,11 +26,11 @@ import (
 func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.Node, error) {
 	if cfg.Metadata == config.MetadataEmbedded {
 		if data.ID != "" {
-			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's ZooKeeper with --zookeeper, or choose another directory with --data",
+			return nil, fmt.Errorf("data directory %s belongs to broker %d of cluster %s: name the cluster's ZooKeeper with --zookeeper or its etcd with --etcd, or choose another directory with --data",
 				data.Path, data.BrokerID, data.ClusterID)
 		}
 		if cfg.Recovery.Wanted {
-			return nil, errors.New("--recover-metadata is for the brokers of a cluster: name its ZooKeeper with --zookeeper")
+			return nil, errors.New("--recover-metadata is for the brokers of a cluster: name its ZooKeeper with --zookeeper, or its etcd with --etcd")
 		}
 		return nil, checkOwnMetadata(data)
 	}
@@ -43,12 +43,24 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 	}
 	o.Data, o.Local, o.Secret, o.Software = data, local(data, o.Logger), secret, version
 	o.Rack = cfg.Cluster.Rack
-	o.Timing = replication.Timing{LagMax: cfg.ReplicaLagMax, Session: cfg.Zookeeper.Session, Publish: cfg.Limits.PublishTimeout}
-	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, "the store of the metadata plugin "+cfg.Metadata
-	if cfg.Metadata == config.MetadataZookeeper {
-		o.Store = fmt.Sprintf("ZooKeeper at %s with the chroot %s", strings.Join(cfg.Zookeeper.Servers, ","), cmp.Or(cfg.Zookeeper.Chroot, "/"))
-	}
+	o.Timing = replication.Timing{LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session, Publish: cfg.Limits.PublishTimeout}
+	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, storeNames(cfg)
 	return cluster.New(o)
+}
+
+// storeNames returns the words for the metadata store of a cluster.
+func storeNames(cfg config.Config) cluster.Store {
+	at := func(name string, servers []string, place, path string) cluster.Store {
+		return cluster.Store{Name: name, Place: place, Long: fmt.Sprintf("%s at %s with the %s %s", name, strings.Join(servers, ","), place, cmp.Or(path, "/"))}
+	}
+	switch {
+	case len(cfg.Zookeeper.Servers) > 0:
+		return at("ZooKeeper", cfg.Zookeeper.Servers, "chroot", cfg.Zookeeper.Chroot)
+	case len(cfg.Etcd.Servers) > 0:
+		return at("etcd", cfg.Etcd.Servers, "prefix", cfg.Etcd.Prefix)
+	}
+	name := "the store of the metadata plugin " + cfg.Metadata
+	return cluster.Store{Name: name, Long: name, Place: "namespace"}
 }
 
 // checkOwnMetadata refuses a directory that has logs, but has lost the list of their topics.
@@ -57,7 +69,7 @@ func checkOwnMetadata(data *datadir.Dir) error {
 	if err != nil || len(logs) == 0 || data.HasMetadata() {
 		return err
 	}
-	return fmt.Errorf("data directory %s has logs, such as %s, but no %s with their topics: restore that file, or name the ZooKeeper that has the topics with --zookeeper; "+
+	return fmt.Errorf("data directory %s has logs, such as %s, but no %s with their topics: restore that file, or name the ZooKeeper that has the topics with --zookeeper, or the etcd with --etcd; "+
 		"if both are lost, move the logs to the directory adopt, and run trunkline topic create NAME --set adopt=true for each topic before clients publish; the positions of groups in __groups-0 are lost", data.Path, logs[0].Path, data.MetadataPath())
 }
 

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"syscall"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -36,11 +37,21 @@ func creation(cfg config.Config) broker.Creation {
 // metadataOptions say which metadata plugin is started, and how.
 func metadataOptions(cfg config.Config) pluginpool.Metadata {
 	m := pluginpool.Metadata{Name: cfg.Metadata}
-	if cfg.Metadata == config.MetadataZookeeper {
-		z := cfg.Zookeeper
-		// Texts and a number: this cannot fail.
-		m.Config, _ = json.Marshal(pluginConfig{Zookeeper: zookeeperConfig{Servers: z.Servers, Chroot: z.Chroot, Session: z.Session, Digest: z.Digest}})
+	var plugin pluginConfig
+	switch z, e := cfg.Zookeeper, cfg.Etcd; {
+	case len(z.Servers) > 0:
+		m.Advice = "start ZooKeeper there, or name other servers with --zookeeper"
+		plugin.Zookeeper = zookeeperConfig{Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest}
+	case len(e.Servers) > 0:
+		m.Advice = "start etcd there, or name other servers with --etcd"
+		plugin.Etcd = etcd.Options{
+			Servers: e.Servers, Prefix: e.Prefix, Session: cfg.Cluster.Session, CompactAfter: e.CompactAfter, OperationsMax: e.OperationsMax,
+			User: e.User, Password: e.Password, CAFile: e.CAFile, CertFile: e.CertFile, KeyFile: e.KeyFile,
+		}
+	default:
+		return m
 	}
+	m.Config, _ = json.Marshal(plugin) // texts and numbers: this cannot fail
 	return m
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/jump"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/stated"
@@ -32,6 +33,7 @@ type pluginConfig struct {
 	Reserve   int64           `json:"reserve,omitempty"` // bytes a store keeps free; -1: it decides
 	Memory    int64           `json:"memory,omitempty"`  // bytes that a store in memory may take
 	Zookeeper zookeeperConfig `json:"zookeeper,omitzero"`
+	Etcd      etcd.Options    `json:"etcd,omitzero"`
 }
 
 type zookeeperConfig struct {
@@ -123,6 +125,9 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 			RequireRenew: true,
 			Servers:      z.Servers, Chroot: z.Chroot, Session: z.Session, Digest: z.Digest, Logger: sdk.Logger(),
 		})
+	case "metadata/etcd":
+		cfg.Etcd.Logger = sdk.Logger()
+		p.Metadata, err = etcd.Open(cfg.Etcd)
 	case "partitioner/jump":
 		p.Partitioner = jump.New()
 	default:

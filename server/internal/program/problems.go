@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 )
@@ -20,8 +21,8 @@ const (
 	givenUpFor = time.Hour
 )
 
-// reportProblems passes stalled bridges and given-up records to the broker until ctx ends. So a request for its health
-// waits neither for a bridge's process nor for a group.
+// reportProblems passes stalled bridges, given-up records and the metadata plugin's warnings to the broker until ctx
+// ends. So a request for its health waits neither for another process nor for a group.
 func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consumers *roster.Roster) {
 	recent := rises{}
 	for tick := time.Tick(problemsPause); ; {
@@ -46,8 +47,23 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consu
 		for i, name := range givenUp {
 			givenUp[i] = fmt.Sprintf("%s has given up records, %d so far", name, counts[name])
 		}
-		b.Report(broker.Reported{StalledBridges: stalled, GivenUp: givenUp})
+		b.Report(broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b)})
 	}
+}
+
+// metadataWarnings returns what the metadata plugin of a cluster has found in its backend.
+func metadataWarnings(ctx context.Context, b *broker.Broker) []metadata.Warning {
+	if _, joined := b.View(); !joined {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, problemsPause)
+	defer cancel()
+	s, err := b.Metadata(ctx)
+	if err != nil { // the broker reports that the store is away
+		return nil
+	}
+	d, _ := s.Describe(ctx) // the same
+	return d.Warnings
 }
 
 // rises remembers when counters have last risen.

@@ -54,7 +54,7 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 		c.Controller = &id
 	}
 	if view.Away != nil {
-		c.MetadataError = errcode.Clean(view.Away.Error())
+		c.MetadataError, c.MetadataStore = errcode.Clean(view.Away.Error()), view.Store
 	}
 	topics := slices.SortedFunc(slices.Values(s.opt.Broker.Topics()), compareNames)
 	if t := s.opt.Broker.LookupGroups(); t != nil && joined {

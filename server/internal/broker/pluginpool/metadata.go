@@ -20,6 +20,7 @@ import (
 type Metadata struct {
 	Name   string          // name of the plugin; empty: embedded
 	Config json.RawMessage // configuration of the plugin; empty: it gets only the data directory
+	Advice string          // what to do if its backend does not answer; may be empty
 }
 
 const (
@@ -33,6 +34,9 @@ const (
 
 // defaultMetadata is the metadata plugin if the configuration names no other.
 const defaultMetadata = "embedded"
+
+// etcdMetadata is a shipped plugin whose name released versions left to third parties. Theirs takes precedence.
+const etcdMetadata = "etcd"
 
 func (p *Pool) metadataName() string { return cmp.Or(p.opt.Metadata.Name, defaultMetadata) }
 
@@ -98,10 +102,8 @@ func (p *Pool) RetryStart(ctx context.Context, step func(context.Context) error)
 			return err
 		case why == nil:
 			p.log.Warn("waiting for the metadata backend", "at most", backendTimeout.String(), "err", err)
-		case time.Now().After(end) && p.metadataName() != "zookeeper":
-			return fmt.Errorf("%w (waited %s; start the backend of the metadata plugin %s)", err, backendTimeout, p.metadataName())
 		case time.Now().After(end):
-			return fmt.Errorf("%w (waited %s; start ZooKeeper there, or name other servers with --zookeeper)", err, backendTimeout)
+			return fmt.Errorf("%w (waited %s; %s)", err, backendTimeout, cmp.Or(p.opt.Metadata.Advice, "start the backend of the metadata plugin "+p.metadataName()))
 		}
 		if why = err; p.opt.Waiting != nil {
 			p.opt.Waiting(err)

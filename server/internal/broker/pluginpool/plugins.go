@@ -32,7 +32,7 @@ func Shipped(kind string) []string {
 	case KindPartitioner:
 		return shippedPartitioners()
 	case KindMetadata:
-		return []string{defaultMetadata, "zookeeper"}
+		return []string{defaultMetadata, "zookeeper", etcdMetadata}
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (p *Pool) state(kind, name string) Plugin {
 func (p *Pool) names(kind string) []string {
 	names := append(Shipped(kind), p.thirdParty.names(kind)...)
 	slices.Sort(names)
-	return names
+	return slices.Compact(names) // see etcdMetadata
 }
 
 // known returns an error for the name of a plugin that does not exist.

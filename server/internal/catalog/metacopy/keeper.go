@@ -19,6 +19,7 @@ import (
 type Options struct {
 	Data   *datadir.Dir
 	Store  string // names the metadata store in messages, with its address
+	Place  string // the store's word for the part of it that a cluster has, such as "chroot"
 	Logger *slog.Logger
 	// Replaced is called when another process uses a copy of the data directory. It must not block.
 	Replaced func()
@@ -83,10 +84,10 @@ func (k *Keeper) Lost(c catalog.Cluster) *LostError {
 	case c.ID == "" && c.Copying == own:
 		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", k.opt.Store)}
 	case c.ID == "" && c.Copying == "":
-		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the chroot, or bring its data back, %s", k.opt.Store, own, recovery)}
+		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the %s, or bring its data back, %s", k.opt.Store, own, k.opt.Place, recovery)}
 	}
-	return &LostError{Foreign: true, text: fmt.Sprintf("%s belongs to cluster %.40s, and this broker to cluster %s; correct the address or the chroot, or bring its data back, "+
-		"or start all brokers with an empty chroot and --recover-metadata; to join that cluster, choose an empty or new directory with --data", k.opt.Store, cmp.Or(c.ID, c.Copying), own)}
+	return &LostError{Foreign: true, text: fmt.Sprintf("%s belongs to cluster %.40s, and this broker to cluster %s; correct the address or the %s, or bring its data back, "+
+		"or start all brokers with an empty %[4]s and --recover-metadata; to join that cluster, choose an empty or new directory with --data", k.opt.Store, cmp.Or(c.ID, c.Copying), own, k.opt.Place)}
 }
 
 // Compare compares the directory with the store of its cluster c, before Begin. It returns a *LostError if the store is

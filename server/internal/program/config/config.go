@@ -35,14 +35,13 @@ type Config struct {
 
 	Data      string
 	Listen    string
-	HTTP      string // empty: no HTTP
-	Advertise string // empty: the address the client reached
-	BrokerID  int32  // -1: the directory or the cluster decides
-	Metadata  string // MetadataEmbedded, MetadataZookeeper, or the name of a third party's plugin
-	Zookeeper Zookeeper
+	HTTP      string    // empty: no HTTP
+	Advertise string    // empty: the address the client reached
+	BrokerID  int32     // -1: the directory or the cluster decides
+	Metadata  string    // MetadataEmbedded, MetadataZookeeper, MetadataEtcd, or the name of a third party's plugin
+	Zookeeper Zookeeper // has servers only if it is the metadata store
+	Etcd      Etcd      // the same
 	Cluster   Cluster
-
-	ReplicaLagMax time.Duration
 
 	Topics       Topics
 	LiveSubjects []string
@@ -59,14 +58,15 @@ type Config struct {
 const (
 	MetadataEmbedded  = "embedded"
 	MetadataZookeeper = "zookeeper"
+	MetadataEtcd      = "etcd"
 )
 
 // Zookeeper holds the address of ZooKeeper and the path used there.
 type Zookeeper struct {
 	Servers []string // HOST:PORT each
 	Chroot  string
-	Session time.Duration
-	Digest  string // "user:password"; empty: everybody may read and write
+	Session time.Duration // equal to Cluster.Session
+	Digest  string        // "user:password"; empty: everybody may read and write
 }
 
 // Cluster configures how brokers reach each other, and how replicas move.
@@ -76,6 +76,9 @@ type Cluster struct {
 	Balance      bool
 	ReplaceAfter time.Duration
 	MoveRate     int64 // bytes per second; 0: no limit
+
+	Session       time.Duration
+	ReplicaLagMax time.Duration
 }
 
 // Topics holds the settings of topics that are created without their own.
@@ -279,8 +282,12 @@ func (l *loader) apply(c *Config) {
 	}
 	c.Plugins.Dir = l.home.path("plugins.dir", c.Plugins.Dir, l.fault)
 	l.applyPlugins(c)
-	if l.sound("metadata", "zookeeper.servers") {
+	if l.sound("metadata", "zookeeper.servers", "etcd.servers") {
 		l.applyMetadata(c)
+	}
+	l.applyEtcd(&c.Etcd)
+	if l.sound(sessionKey, zookeeperSessionKey) {
+		l.applySession(c)
 	}
 	if l.sound("limits.pending", "limits.payload") && c.Limits.Pending < c.Limits.Payload {
 		l.fault("limits.pending%s is less than limits.payload%s: a connection could never be sent the largest payload; raise the one or lower the other",
@@ -288,27 +295,6 @@ func (l *loader) apply(c *Config) {
 	}
 	if l.sound("listen", "http") && c.HTTP == c.Listen && !strings.HasSuffix(c.Listen, ":0") {
 		l.fault("listen%s and http%s are the same address %s; give each its own port", l.from("listen"), l.from("http"), c.Listen)
-	}
-}
-
-// applyMetadata takes named servers for a wish for ZooKeeper, unless metadata says something else.
-func (l *loader) applyMetadata(c *Config) {
-	named := len(c.Zookeeper.Servers) > 0
-	if named && l.origin["metadata"] == "" {
-		c.Metadata = MetadataZookeeper
-	}
-	switch {
-	case c.Metadata == MetadataZookeeper && !named:
-		l.fault("metadata%s is zookeeper, and zookeeper.servers names none; write --zookeeper HOST:PORT", l.from("metadata"))
-	case c.Metadata != MetadataZookeeper && named:
-		l.fault("metadata%s is %s, and zookeeper.servers%s names some, which would do nothing; leave one of them out",
-			l.from("metadata"), c.Metadata, l.from("zookeeper.servers"))
-	case c.Metadata == MetadataZookeeper, c.Metadata == MetadataEmbedded:
-	default:
-		if _, ok := c.Plugins.Named["metadata"][c.Metadata]; !ok {
-			l.fault("metadata%s: %q is not one of %s, %s, and no plugins.metadata.%s is configured", l.from("metadata"), c.Metadata,
-				MetadataEmbedded, MetadataZookeeper, clipped(c.Metadata))
-		}
 	}
 }
 

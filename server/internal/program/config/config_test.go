@@ -38,8 +38,8 @@ const (
 func defaults() Config {
 	return Config{
 		Data: "./trunkline-data", Listen: "127.0.0.1:8765", HTTP: "127.0.0.1:8766", BrokerID: -1, Metadata: "embedded",
-		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, ReplicaLagMax: 4 * time.Second,
-		Cluster: Cluster{Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20},
+		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, Etcd: Etcd{Prefix: "/trunkline", CompactAfter: time.Hour, OperationsMax: 128},
+		Cluster: Cluster{Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20, Session: 6 * time.Second, ReplicaLagMax: 4 * time.Second},
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
@@ -155,6 +155,7 @@ advertise: broker.example:8765
 broker_id: 7
 metadata: zookeeper
 zookeeper: {servers: ["zk1:2181", "zk2:2181"], chroot: /a/b, session: 3s, digest: "user:pass:word"}
+etcd: {prefix: /e, compact_after: 2h, max_txn_ops: 256, user: u, password: p, ca_file: /ca, cert_file: /c, key_file: /k}
 rack: r1
 cluster: {secret_file: /s, balance: off, replace_after: 1m, move_rate: 1MiB/s}
 replica: {lag: {max: 7s}}
@@ -169,8 +170,9 @@ log: {level: debug, format: json}
 	want := Config{
 		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word"},
-		Cluster:   Cluster{SecretFile: "/s", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20}, ReplicaLagMax: 7 * time.Second,
-		Topics: Topics{AutoCreateMax: 5, Partitions: 6}, LiveSubjects: []string{"live.>", "a.*"},
+		Cluster:   Cluster{SecretFile: "/s", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
+		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
+		Topics:    Topics{AutoCreateMax: 5, Partitions: 6}, LiveSubjects: []string{"live.>", "a.*"},
 		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
 			Subscriptions: 7, PingInterval: time.Second, LameDuck: LameDuck{Grace: 2 * time.Second, Spread: 3 * time.Second}},
 		Storage: Storage{SyncParallel: 2, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
@@ -184,6 +186,8 @@ log: {level: debug, format: json}
 	}
 	env := []string{"TRUNKLINE_DATA=/d", "TRUNKLINE_LISTEN=[::1]:0", "TRUNKLINE_HTTP=", "TRUNKLINE_ADVERTISE=broker.example:8765", "TRUNKLINE_BROKER_ID=7",
 		"TRUNKLINE_METADATA=zookeeper", "TRUNKLINE_ZOOKEEPER_SERVERS=zk1:2181, zk2:2181", "TRUNKLINE_ZOOKEEPER_CHROOT=/a/b", "TRUNKLINE_ZOOKEEPER_SESSION=3s", "TRUNKLINE_REPLICA_LAG_MAX=7s",
+		"TRUNKLINE_ETCD_SERVERS=", "TRUNKLINE_ETCD_PREFIX=/e", "TRUNKLINE_ETCD_COMPACT_AFTER=2h", "TRUNKLINE_ETCD_MAX_TXN_OPS=256", "TRUNKLINE_ETCD_USER=u", "TRUNKLINE_ETCD_PASSWORD=p",
+		"TRUNKLINE_ETCD_CA_FILE=/ca", "TRUNKLINE_ETCD_CERT_FILE=/c", "TRUNKLINE_ETCD_KEY_FILE=/k", "TRUNKLINE_CLUSTER_SESSION=3s",
 		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
 		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
 		"TRUNKLINE_SUBJECTS_LIVE=live.>, a.*", "TRUNKLINE_LIMITS_CONNECTIONS=10", "TRUNKLINE_LIMITS_CONTROL_LINE=8KiB", "TRUNKLINE_LIMITS_PAYLOAD=64KiB",
@@ -265,7 +269,16 @@ func TestFaults(t *testing.T) {
 		{"no data directory", "", []string{"--data", ""}, nil, "no directory"},
 		{"zookeeper nowhere", "", []string{"--metadata", "zookeeper"}, nil, "write --zookeeper HOST:PORT"},
 		{"zookeeper for nothing", "", []string{"--metadata", "embedded", "--zookeeper", "zk1:2181"}, nil, "leave one of them out"},
-		{"other metadata", "", []string{"--metadata", "etcd"}, nil, `"etcd" is not one of embedded, zookeeper`},
+		{"other metadata", "", []string{"--metadata", "consul"}, nil, `"consul" is not one of embedded, zookeeper, etcd`},
+		{"etcd nowhere", "", []string{"--metadata", "etcd"}, nil, "write --etcd HOST:PORT"},
+		{"etcd for nothing", "", []string{"--metadata", "zookeeper", "--etcd", "e:1"}, nil, "etcd.servers (from --etcd) names some"},
+		{"two stores", "", []string{"--zookeeper", "z:1", "--etcd", "e:1"}, nil, "a cluster has one metadata store"},
+		{"etcd as a URL", "", []string{"--etcd", "http://e:1"}, nil, "as in etcd1:2379"},
+		{"a prefix without slash", "etcd: {prefix: trunkline}\n", nil, nil, "is no path"},
+		{"no age for compaction", "etcd: {compact_after: never}\n", nil, nil, "or write off"},
+		{"a user without password", "etcd: {servers: [e:1], user: me}\n", nil, nil, "set both or neither"},
+		{"a certificate without key", "etcd: {servers: [e:1], cert_file: /c}\n", nil, nil, "set both or neither"},
+		{"two session timeouts", "cluster: {session: 3s}\nzookeeper: {session: 4s}\n", nil, nil, "two names of one setting"},
 		{"a server without port", "", []string{"--zookeeper", "zk1:2181,zk2"}, nil, `"zk2" is no server`},
 		{"a server at port 0", "", []string{"--zookeeper", "zk1:0"}, nil, "is no address"},
 		{"a server without host", "", []string{"--zookeeper", ":2181"}, nil, `":2181" is no server`},

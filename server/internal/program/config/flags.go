@@ -31,7 +31,7 @@ func (l *loader) flagSet() (*pflag.FlagSet, options) {
 
 		version: f.Bool("version", false, "print the version and exit"),
 	}
-	opt.recover = f.Bool("recover-metadata", false, "if ZooKeeper has lost the cluster's data or has older ones, rebuild them from the data directories; start all brokers with it")
+	opt.recover = f.Bool("recover-metadata", false, "if the metadata store is new, has lost the cluster's data or has older ones, rebuild them from the data directories; start all brokers with it")
 	opt.lost = f.Int32Slice("lost-brokers", nil, "with --recover-metadata: do not wait for the brokers with these `IDS`, and refuse their directories from then on")
 	f.Lookup("lost-brokers").DefValue = ""
 	for _, k := range l.keys {
@@ -50,7 +50,7 @@ func natsDefaults() map[string]string {
 // placeholders returns the word for each flag's value in the help.
 func placeholders() map[string]string {
 	return map[string]string{"data": "DIR", "listen": "HOST:PORT", "http": "HOST:PORT", "advertise": "HOST:PORT", "broker-id": "N",
-		"rack": "NAME", "metadata": "NAME", "zookeeper": "HOST:PORT,..."}
+		"rack": "NAME", "metadata": "NAME", "zookeeper": "HOST:PORT,...", "etcd": "HOST:PORT,..."}
 }
 
 // flagValue is a flag's text as it was given; a word is shown in place of a type.

@@ -48,16 +48,19 @@ func keys() []key {
 		{"broker_id", auto, "broker-id", "Number of this broker. auto: a data directory keeps its number. A new one gets 1, or the next free number of its cluster.",
 			brokerID()},
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
-		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set.",
-			parsed(MetadataEmbedded+", "+MetadataZookeeper+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
+		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
+			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
 
-		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.", servers()},
-		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot()},
-		{"zookeeper.session", "6s", "", "ZooKeeper session timeout, after which a silent leader is replaced. The ensemble may enforce other limits.",
+		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.",
+			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
+		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
+		{zookeeperSessionKey, sessionDefault.String(), "", "Another name for cluster.session.",
 			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
 		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
-
-		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in ZooKeeper, so that everybody who can read the keys there can pass for a broker.",
+	}, etcdKeys(), []key{
+		{sessionKey, sessionDefault.String(), "", "Time after which a silent broker counts as dead, and its partitions get other leaders. The metadata store may enforce other limits. A third party's plugin needs the same time in its own configuration.",
+			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},
+		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in the metadata store, so that everybody who can read the keys there can pass for a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
 		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",
 			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
@@ -66,7 +69,7 @@ func keys() []key {
 		{"cluster.move_rate", "50MiB", "", "Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0: no limit.", rate()},
 
 		{"replica.lag.max", "4s", "", "How long a follower may be behind before the leader goes on without it. Keep it below limits.publish_timeout.",
-			span(func(c *Config) *time.Duration { return &c.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
+			span(func(c *Config) *time.Duration { return &c.Cluster.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
 
 		{"topics.auto_create", true, "", "Whether publishing to a topic that does not exist creates it. own: only for people and Trunkline's clients, not for NATS libraries. A publish with a reply subject never does.",
 			autoCreate()},
@@ -203,22 +206,22 @@ func advertised() kind {
 }
 
 // servers are a list in a file, and separated by commas elsewhere.
-func servers() kind {
+func servers(at func(*Config) *[]string, example, second string) kind {
 	return kind{"a list of HOST:PORT", func(c *Config, value any) error {
-		all, err := list(value, "server", `["zk1:2181", "zk2:2181"]`)
+		all, err := list(value, "server", fmt.Sprintf("[%q, %q]", example, second))
 		if err != nil {
 			return err
 		}
-		c.Zookeeper.Servers = nil
+		*at(c) = nil
 		for _, s := range all {
 			host, _, err := net.SplitHostPort(s)
 			if err != nil || host == "" {
-				return fmt.Errorf("%q is no server; write HOST:PORT, as in zk1:2181", s)
+				return fmt.Errorf("%q is no server; write HOST:PORT, as in %s", s, example)
 			}
 			if err := splitAddress(s, 1); err != nil {
 				return err
 			}
-			c.Zookeeper.Servers = append(c.Zookeeper.Servers, s)
+			*at(c) = append(*at(c), s)
 		}
 		return nil
 	}}
@@ -227,9 +230,9 @@ func servers() kind {
 // chrootBytesMax is the metadata store's limit.
 const chrootBytesMax = 100
 
-func chroot() kind {
+func chroot(at func(*Config) *string) kind {
 	return parsed("a path of letters, digits, . _ and -; / for the root", func(c *Config, s string) error {
-		c.Zookeeper.Chroot = s
+		*at(c) = s
 		if s == "/" {
 			return nil
 		}

@@ -81,7 +81,7 @@ const hidden = "(hidden)"
 
 // shown is a value as it may be printed and logged.
 func (k *key) shown(value string) string {
-	if k.name == "zookeeper.digest" && value != "" || k.name == bridgesKey && value != "[]" {
+	if (k.name == "zookeeper.digest" || k.name == "etcd.password") && value != "" || k.name == bridgesKey && value != "[]" {
 		return hidden
 	}
 	return value

@@ -31,6 +31,8 @@ func Show(args, env []string, origin bool) (string, error) {
 			e.value = k.shown(text)
 		} else if k.name == bridgesKey {
 			e.value = withoutSecrets(e.value)
+		} else if k.shown("x") == hidden { // a password of digits
+			e.value = hidden
 		}
 		if origin {
 			if e.origin = l.origin[k.name]; e.origin == "" {
@@ -40,7 +42,7 @@ func Show(args, env []string, origin bool) (string, error) {
 		if k.name == "metadata" && e.value != c.Metadata { // named servers are a wish for it
 			e.value = c.Metadata
 			if origin {
-				e.origin = "zookeeper.servers"
+				e.origin = c.Metadata + ".servers"
 			}
 		}
 		if k.name == bridgesKey {

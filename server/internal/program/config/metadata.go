@@ -1,0 +1,143 @@
+package config
+
+import (
+	"fmt"
+	"path/filepath"
+	"time"
+)
+
+// Etcd holds the address of etcd, the keys used there, and the credentials.
+type Etcd struct {
+	Servers       []string // HOST:PORT each
+	Prefix        string
+	CompactAfter  time.Duration // 0: never
+	OperationsMax int
+
+	User, Password            string
+	CAFile, CertFile, KeyFile string // absolute or empty
+}
+
+// The two names of the session timeout, and its default.
+const (
+	sessionKey          = "cluster.session"
+	zookeeperSessionKey = "zookeeper.session"
+	sessionDefault      = 6 * time.Second
+)
+
+func etcdKeys() []key {
+	field := func(bounds string, at func(*Etcd) *string) kind {
+		return parsed(bounds, func(c *Config, s string) error { *at(&c.Etcd) = s; return nil })
+	}
+	return []key{
+		{"etcd.servers", []string{}, "etcd", "Members of the etcd cluster, version 3.4 or later. At its start the broker waits up to 30s for them.",
+			servers(func(c *Config) *[]string { return &c.Etcd.Servers }, "etcd1:2379", "etcd2:2379")},
+		{"etcd.prefix", "/trunkline", "", "Beginning of all keys in etcd.", chroot(func(c *Config) *string { return &c.Etcd.Prefix })},
+		{"etcd.compact_after", "1h", "", "Age at which the brokers compact etcd's history, also that of other prefixes. off: for a shared etcd that is compacted otherwise. Without compaction, etcd fills up.",
+			compactAfter()},
+		{"etcd.max_txn_ops", 128, "", "Operations that etcd takes in one transaction: its --max-txn-ops. Draining and removing need two for each broker of the cluster.",
+			count(func(c *Config) *int { return &c.Etcd.OperationsMax }, 64, 1_000_000)},
+		{"etcd.user", "", "", "User for an etcd with authentication.", field("a name or empty", func(e *Etcd) *string { return &e.User })},
+		{"etcd.password", "", "", "Password of etcd.user.", field("a password or empty", func(e *Etcd) *string { return &e.Password })},
+		{"etcd.ca_file", "", "", "PEM file with the authorities of etcd's certificates. With it or etcd.cert_file, the broker uses TLS.",
+			field("a file or empty", func(e *Etcd) *string { return &e.CAFile })},
+		{"etcd.cert_file", "", "", "PEM file with the broker's certificate, for an etcd that requires one.",
+			field("a file or empty", func(e *Etcd) *string { return &e.CertFile })},
+		{"etcd.key_file", "", "", "PEM file with the key of etcd.cert_file.", field("a file or empty", func(e *Etcd) *string { return &e.KeyFile })},
+	}
+}
+
+func compactAfter() kind {
+	age := span(func(c *Config) *time.Duration { return &c.Etcd.CompactAfter }, time.Second, 365*24*time.Hour)
+	return parsed("off, or "+age.bounds, func(c *Config, s string) error {
+		if c.Etcd.CompactAfter = 0; s == "off" || s == "false" {
+			return nil
+		}
+		if err := age.set(c, s); err != nil {
+			return fmt.Errorf("%w; or write off", err)
+		}
+		return nil
+	})
+}
+
+// applyMetadata selects the store whose servers are named, unless metadata says something else.
+func (l *loader) applyMetadata(c *Config) {
+	named := ""
+	switch zookeeper, etcd := len(c.Zookeeper.Servers) > 0, len(c.Etcd.Servers) > 0; {
+	case zookeeper && etcd:
+		l.fault("zookeeper.servers%s and etcd.servers%s both name servers, and a cluster has one metadata store; leave one of them out",
+			l.from("zookeeper.servers"), l.from("etcd.servers"))
+		return
+	case zookeeper:
+		named = MetadataZookeeper
+	case etcd:
+		named = MetadataEtcd
+	}
+	if named != "" && l.origin["metadata"] == "" {
+		c.Metadata = named
+	}
+	_, isPlugin := c.Plugins.Named["metadata"][c.Metadata]
+	switch {
+	case named != "" && c.Metadata != named:
+		l.fault("metadata%s is %s, and %s.servers%s names some, which would do nothing; leave one of them out",
+			l.from("metadata"), c.Metadata, named, l.from(named+".servers"))
+	case named == MetadataEtcd && isPlugin:
+		l.fault("plugins.metadata.etcd takes the place of the included plugin, so etcd.servers%s would do nothing; leave one of them out", l.from("etcd.servers"))
+	case named != "", c.Metadata == MetadataEmbedded:
+	case c.Metadata == MetadataZookeeper, c.Metadata == MetadataEtcd && !isPlugin:
+		l.fault("metadata%s is %s, and %[2]s.servers names none; write --%[2]s HOST:PORT", l.from("metadata"), c.Metadata)
+	case !isPlugin:
+		l.fault("metadata%s: %q is not one of %s, %s, %s, and no plugins.metadata.%s is configured", l.from("metadata"), c.Metadata,
+			MetadataEmbedded, MetadataZookeeper, MetadataEtcd, clipped(c.Metadata))
+	}
+}
+
+// applyEtcd checks the keys that come in pairs, and makes the names of files absolute for the plugin's process.
+func (l *loader) applyEtcd(e *Etcd) {
+	if len(e.Servers) == 0 {
+		return
+	}
+	if (e.User == "") != (e.Password == "") {
+		l.fault("etcd.user%s and etcd.password%s need each other; set both or neither", l.from("etcd.user"), l.from("etcd.password"))
+	}
+	if (e.CertFile == "") != (e.KeyFile == "") {
+		l.fault("etcd.cert_file%s and etcd.key_file%s need each other; set both or neither", l.from("etcd.cert_file"), l.from("etcd.key_file"))
+	}
+	absolute := func(name string, file *string) {
+		if *file == "" {
+			return
+		}
+		var err error
+		if *file, err = filepath.Abs(l.home.path(name, *file, l.fault)); err != nil {
+			l.fault("%s%s: %v", name, l.from(name), err)
+		}
+	}
+	absolute("etcd.ca_file", &e.CAFile)
+	absolute("etcd.cert_file", &e.CertFile)
+	absolute("etcd.key_file", &e.KeyFile)
+}
+
+// applySession gives both names of the session timeout one value. A variable takes precedence over the file. Within one
+// source a changed value takes precedence over the default, because a file from config show has both names.
+func (l *loader) applySession(c *Config) {
+	rank := func(name string, value time.Duration) (rank int) {
+		if l.origin[name] != "" && !l.inFile[name] {
+			rank = 2
+		}
+		if value != sessionDefault {
+			rank++
+		}
+		return rank
+	}
+	from, to := sessionKey, zookeeperSessionKey
+	switch own, other := rank(from, c.Cluster.Session), rank(to, c.Zookeeper.Session); {
+	case c.Cluster.Session == c.Zookeeper.Session:
+		return
+	case own == other:
+		l.fault("%s%s and %s%s are two names of one setting, and differ; leave the second out", from, l.from(from), to, l.from(to))
+		return
+	case own < other:
+		from, to, c.Cluster.Session = to, from, c.Zookeeper.Session
+	}
+	c.Zookeeper.Session, l.origin[to] = c.Cluster.Session, from
+	l.values.Set(to, l.values.Get(from))
+}
