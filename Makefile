@@ -26,6 +26,7 @@ TEST_PACKAGES = $(strip \
 	$(if $(shell command -v mkfs.xfs 2>/dev/null),,xfsprogs) \
 	$(if $(shell command -v java 2>/dev/null),,openjdk-17-jre-headless) \
 	$(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java) \
+	$(if $(shell command -v etcd 2>/dev/null),,etcd-server) \
 	$(if $(shell command -v mvn 2>/dev/null),,maven) \
 	$(if $(shell command -v node 2>/dev/null),,nodejs) \
 	$(VENV_PACKAGES) \
@@ -35,7 +36,7 @@ TEST_PACKAGES = $(strip \
 
 # Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
 # and the build tag short leaves out files that import large libraries.
-LONG := bench bridge chaos client cluster dist fault kafka natsdiff npm replication stores zookeeper
+LONG := bench bridge chaos client cluster dist etcd fault kafka natsdiff npm replication stores zookeeper
 
 # The packages that take longest start first, so that both cores are busy until the end.
 SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
@@ -44,7 +45,7 @@ SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
 # detector, which makes tests several times slower. The plain ones check another test's checker, measure, copy large
 # records, or mostly start and kill processes.
 JOBS := raced/others plain/replication plain/cluster raced/integration raced/chaos/cluster plain/chaos/cluster raced/cluster \
-	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/stores plain/cli plain/chaos/step \
+	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/etcd plain/stores plain/cli plain/chaos/step \
 	plain/integration
 # The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
 PLAIN_OTHERS := $(addprefix server/test/,kafka chaos bench fault natsdiff chaos/groups readme) server/internal/lint \
@@ -76,6 +77,7 @@ BRIDGEKILLS ?= 30
 BROKERKILLS ?= 15
 CHAOSTIME ?= 30m
 CHAOSSEED ?= 0
+METADATA  ?= zookeeper
 PROTO_OUT ?= .
 TOOLS     := $(CURDIR)/bin/tools/$(PROTOC_GEN_GO)-$(PROTOC_GEN_GO_GRPC)
 PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
@@ -121,13 +123,13 @@ test: export CGO_ENABLED := 0
 test: build ## the quick tests, with real servers and plugins; needs only Go, make and git
 	$(call programs,bin/test)
 	$(call go-test,bin/test,,-short -tags short -parallel 4 -timeout 10m $(SHORT_FIRST) $$($(GO) list ./... | grep -v $(LONG:%=-e /server/test/%)))
-	@echo 'Left out, see make test-all: the race detector, clusters, ZooKeeper, Kafka, bridges, clients in other languages, packaging, runs with faults and with each store, tests that need root, nc or curl.'
+	@echo 'Left out, see make test-all: the race detector, clusters, ZooKeeper, etcd, Kafka, bridges, clients in other languages, packaging, runs with faults and with each store, tests that need root, nc or curl.'
 
 test-cluster: export CGO_ENABLED := 0
 test-cluster: export TRUNKLINE_TEST_REQUIRE := 1
-test-cluster: ## the tests of clusters and replication; needs Java, ZooKeeper and python3-grpcio
+test-cluster: ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
 	$(call programs,bin/test)
-	$(call go-test,bin/test,,-timeout 20m $(addprefix ./server/test/,cluster replication zookeeper) ./plugins/metadata/zookeeper)
+	$(call go-test,bin/test,,-timeout 20m $(addprefix ./server/test/,cluster replication zookeeper etcd) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
 
 # Three jobs run at a time. With five, brokers on two cores miss their own time limits.
 test-all: export TRUNKLINE_TEST_REQUIRE := 1
@@ -147,7 +149,7 @@ share = $(and $(SHARED),$(2),$(1) '$(subst $() ,|,$(2))')
 raced = GOFLAGS='$(TEST_GOFLAGS)' GORACE=atexit_sleep_ms=0 $(call go-test,bin/test-race,-race,-parallel 2 -timeout 30m $(1))
 plain = GOFLAGS='$(TEST_GOFLAGS)' CGO_ENABLED=0 $(THREADS) $(call go-test,bin/test,,-parallel 3 -timeout 30m $(1))
 # Dozens of processes share the cores, and their idle threads would take a quarter of the time.
-$(addprefix plain/,cluster replication chaos/cluster transcript zookeeper): THREADS := GOMAXPROCS=1
+$(addprefix plain/,cluster replication chaos/cluster transcript zookeeper etcd): THREADS := GOMAXPROCS=1
 
 raced/%: test-programs
 	$(call raced,$(call share,-run,$(RACED_OF_$*)) $(call share,-skip,$(PLAIN_OF_$*)) ./server/test/$*)
@@ -193,8 +195,10 @@ chaos-bridge: ## kill a bridge and the servers at both of its ends
 	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/bridge -messages $(MESSAGES) -kills $(BRIDGEKILLS)
 
 # Random faults in a cluster with three replicas, and the controls that show that the checker finds loss. As root.
+# METADATA=etcd runs the random faults alone, on three members of etcd.
 chaos-cluster: test-tools ## random faults in a replicated cluster for CHAOSTIME; as root
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) -sound
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
+		-metadata $(METADATA) $(if $(filter etcd,$(METADATA)),-run RandomFaults,-sound)
 
 # Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
 chaos-growth: test-tools ## grow, shrink and heal a cluster under load

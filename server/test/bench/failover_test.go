@@ -41,10 +41,17 @@ type wideCluster struct {
 }
 
 func startWide(b *testing.B, partitions int) *wideCluster {
-	c, zk := &wideCluster{b: b}, zookeepertest.Start(b)
+	c := startBrokers(b, "--zookeeper", zookeepertest.Start(b).Address)
+	c.create(partitions)
+	return c
+}
+
+// startBrokers starts a cluster without partitions on the metadata store that a flag names.
+func startBrokers(b *testing.B, flag, store string) *wideCluster {
+	c := &wideCluster{b: b}
 	var addresses []string
 	for range copies {
-		s := harness.Start(b, "--zookeeper", zk.Address, "--listen", harness.FreeAddress(b))
+		s := harness.Start(b, flag, store, "--listen", harness.FreeAddress(b))
 		c.brokers, addresses = append(c.brokers, s), append(addresses, s.Client)
 	}
 	var err error
@@ -52,6 +59,10 @@ func startWide(b *testing.B, partitions int) *wideCluster {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = c.client.Close() })
+	return c
+}
+
+func (c *wideCluster) create(partitions int) {
 	for topic := 0; len(c.partitions) < partitions; topic++ {
 		name, n := fmt.Sprint("w.", topic), min(topicPartitions, partitions-len(c.partitions))
 		c.await("the topic is created", func() bool {
@@ -62,7 +73,6 @@ func startWide(b *testing.B, partitions int) *wideCluster {
 			c.partitions = append(c.partitions, name+"/"+strconv.Itoa(id))
 		}
 	}
-	return c
 }
 
 func (c *wideCluster) await(what string, ok func() bool) {

@@ -214,7 +214,7 @@ func TestShippedPluginsPassTheirSuites(t *testing.T) {
 	testenv.Long(t, "repeats the suites that the plugins pass in their own packages")
 	for _, kind := range []string{"partitioner", "metadata", "storage"} {
 		for _, name := range pluginpool.Shipped(kind) {
-			if name == "zookeeper" {
+			if name == "zookeeper" || name == "etcd" {
 				continue // it needs one; its suite runs beside it
 			}
 			t.Run(kind+"/"+name, func(t *testing.T) {

@@ -21,6 +21,7 @@ var (
 	timeFlag   = flag.Duration("time", time.Minute, "for how long faults are caused")
 	seedFlag   = flag.Uint64("seed", 0, "seed of the faults; 0: a random one")
 	faultsFlag = flag.String("faults", "", "regular expression that selects kinds of faults")
+	storeFlag  = flag.String("metadata", "zookeeper", "metadata store of the random faults: zookeeper or etcd")
 	soundFlag  = flag.Bool("sound", false, "also run the script of each control without its defect")
 )
 
@@ -45,11 +46,17 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	}
 	t.Logf("repeat the faults with -seed %d", seed)
 	selected, err := regexp.Compile(*faultsFlag)
-	kinds := slices.DeleteFunc(faults(), func(f fault) bool { return err != nil || !selected.MatchString(f.name) })
+	kinds, onEtcd := faults(), *storeFlag == "etcd"
+	if onEtcd {
+		kinds = append(kinds, etcdFaults()...)
+	} else if *storeFlag != "zookeeper" {
+		t.Fatalf("-metadata %q is neither zookeeper nor etcd", *storeFlag)
+	}
+	kinds = slices.DeleteFunc(kinds, func(f fault) bool { return err != nil || !selected.MatchString(f.name) })
 	if len(kinds) == 0 {
 		t.Fatalf("-faults %q selects no fault", *faultsFlag)
 	}
-	c := proxied.Start(t, proxied.Options{Ensemble: true, DiskBytes: diskBytes})
+	c := proxied.Start(t, proxied.Options{Etcd: onEtcd, Ensemble: true, DiskBytes: diskBytes})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
 	h := newHistory()
 	w := startWorkload(t, c, h)

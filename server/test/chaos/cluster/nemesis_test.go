@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
 )
 
@@ -49,26 +49,47 @@ func faults() []fault {
 		{"false alarm about a follower", func(n *nemesis) { n.alarm(n.follower); n.hold(0.1, 2.2) }},
 		{"false alarm about all", func(n *nemesis) { n.alarm(n.Brokers...); n.hold(0.1, 1.2) }},
 		{"false alarm that the leader does not learn of", (*nemesis).replaceUnnoticed},
-		{"cut a broker from ZooKeeper", func(n *nemesis) { n.Cut(n.either.ID, proxied.ZooKeeper); n.hold(0.7, 2.2) }},
-		{"cut a follower and ZooKeeper's answers", (*nemesis).loseAnswers},
-		{"kill ZooKeeper's leader", func(n *nemesis) { n.killZooKeepers(zookeepertest.Leader(n.t, n.ZooKeepers)) }},
-		{"kill all of ZooKeeper", func(n *nemesis) { n.killZooKeepers(n.ZooKeepers...) }},
+		{"cut a broker from the store", func(n *nemesis) { n.Cut(n.either.ID, proxied.ZooKeeper); n.hold(0.7, 2.2) }},
+		{"cut a follower and the store's answers", (*nemesis).loseAnswers},
+		{"kill the store's leader", func(n *nemesis) { n.killStores(n.StoreLeader()) }},
+		{"kill all of the store", func(n *nemesis) { n.killStores(n.Stores...) }},
 		{"power loss of one", func(n *nemesis) { proxied.PowerLoss(n.either); n.hold(0, 1.5) }},
 		{"power loss of all", func(n *nemesis) { proxied.PowerLoss(n.Brokers...); n.startOneFirst() }},
 		{"replace a disk", func(n *nemesis) { n.WaitReplicated(); n.either.Wipe(); n.hold(0, 1.5) }},
 		{"kill storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGKILL) }},
-		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGKILL) }},
+		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", n.Plugin(), syscall.SIGKILL) }},
 		{"hang storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGSTOP) }},
-		{"hang metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", "zookeeper", syscall.SIGSTOP) }},
+		{"hang metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", n.Plugin(), syscall.SIGSTOP) }},
 		{"move replicas while a broker fails", (*nemesis).moveThereAndBack},
 		{"rolling restart", (*nemesis).restartInTurn},
 		{"remove a log", func(n *nemesis) { n.harmFiles(func(file string) error { return os.RemoveAll(filepath.Dir(file)) }) }},
 		{"remove a segment", func(n *nemesis) { n.harmFiles(os.Remove) }},
 		{"shorten a segment", func(n *nemesis) { n.harmFiles(func(file string) error { return os.Truncate(file, 30) }) }},
 		{"restore an old directory", (*nemesis).restoreDirectory},
-		{"empty ZooKeeper, and bring its data back", (*nemesis).lendEmptyZooKeeper},
-		{"empty ZooKeeper, and recover", (*nemesis).recoverMetadata},
+		{"empty the store, and bring its data back", (*nemesis).lendEmptyZooKeeper},
+		{"empty the store, and recover", (*nemesis).recoverMetadata},
 	}
+}
+
+// etcdFaults are added on etcd. Before 3.4.31, a leader that continues after a long pause revokes all leases.
+func etcdFaults() []fault {
+	return []fault{
+		{"pause etcd's leader shorter than the session", func(n *nemesis) { n.pauseEtcd(etcdtest.Leader(n.t, n.Etcds), 0.2, 0.9) }},
+		{"pause etcd's leader longer than the session", func(n *nemesis) { n.pauseEtcd(etcdtest.Leader(n.t, n.Etcds), 1.1, 3) }},
+		{"pause etcd's leader while a broker is isolated", func(n *nemesis) {
+			n.Isolate(n.either)
+			n.pauseEtcd(etcdtest.Leader(n.t, n.Etcds), 0.5, 2.5)
+			n.hold(0, 1)
+		}},
+		{"pause any member of etcd", func(n *nemesis) { n.pauseEtcd(n.Etcds[n.random.IntN(len(n.Etcds))], 0.5, 2.5) }},
+	}
+}
+
+func (n *nemesis) pauseEtcd(s *etcdtest.Server, least, most float64) {
+	s.Pause()
+	n.hold(least, most)
+	s.Resume()
+	n.hold(0.1, 0.5) // for what it does then
 }
 
 // run causes faults for a time. Each kind occurs once before any is repeated.
@@ -125,7 +146,7 @@ func (n *nemesis) startOneFirst() {
 	n.hold(0, 0.5)
 }
 
-// pauseServerOnly stops the server's process, while its metadata plugin stays connected to ZooKeeper.
+// pauseServerOnly stops the server's process, while its metadata plugin stays connected to the store.
 func (n *nemesis) pauseServerOnly() {
 	pid := n.either.Server.PID()
 	if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
@@ -151,7 +172,7 @@ func (n *nemesis) replaceUnnoticed() {
 	n.hold(0.2, 1.2)
 }
 
-// loseAnswers makes the leader change the ISR while it gets no answer from ZooKeeper.
+// loseAnswers makes the leader change the ISR while it gets no answer from the store.
 func (n *nemesis) loseAnswers() {
 	n.Cut(n.leader.ID, n.follower.ID)
 	<-time.After(n.Options.LagMax * 3 / 4)
@@ -159,7 +180,7 @@ func (n *nemesis) loseAnswers() {
 	n.hold(0.4, 1.5)
 }
 
-func (n *nemesis) killZooKeepers(servers ...*zookeepertest.Server) {
+func (n *nemesis) killStores(servers ...proxied.Store) {
 	for _, s := range servers {
 		s.Kill()
 	}

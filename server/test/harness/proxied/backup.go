@@ -30,21 +30,21 @@ func Restore(t testing.TB, dir, backup string) {
 	}
 }
 
-// ReplaceZooKeeper restarts ZooKeeper with other data: a backup for each server, or none. It returns backups of the
-// data that the servers had.
+// ReplaceZooKeeper restarts ZooKeeper or etcd with other data: a backup for each server, or none. It returns backups
+// of the data that the servers had.
 func (c *Cluster) ReplaceZooKeeper(backups ...string) (before []string) {
 	c.t.Helper()
-	for _, zk := range c.ZooKeepers {
-		zk.Kill()
+	for _, s := range c.Stores {
+		s.Kill()
 	}
-	backups = append(backups, make([]string, len(c.ZooKeepers))...)
-	for i, zk := range c.ZooKeepers {
-		before = append(before, Backup(c.t, zk.Data()))
-		Restore(c.t, zk.Data(), backups[i])
-		zk.Restart()
+	backups = append(backups, make([]string, len(c.Stores))...)
+	for i, s := range c.Stores {
+		before = append(before, Backup(c.t, s.Data()))
+		Restore(c.t, s.Data(), backups[i])
+		s.Restart()
 	}
-	for _, zk := range c.ZooKeepers {
-		zk.WaitReady()
+	for _, s := range c.Stores {
+		s.WaitReady()
 	}
 	return before
 }

@@ -1,5 +1,5 @@
-// Package proxied runs three brokers and a real ZooKeeper on the loopback interface, with a proxy in every link. Tests
-// cut links, and kill, pause and wipe brokers. It needs no root, except for Options.DiskBytes.
+// Package proxied runs three brokers and a real ZooKeeper or etcd on the loopback interface, with a proxy in every
+// link. Tests cut links, and kill, pause and wipe brokers. It needs no root, except for Options.DiskBytes.
 //
 // Network, Conn, Broker.Dial and Broker.Query may be used by any goroutine. All else is for the test's own goroutine.
 package proxied
@@ -20,13 +20,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 // Options configure a cluster. The zero value is valid.
 type Options struct {
-	Ensemble       bool          // three ZooKeeper servers instead of one
+	Etcd           bool          // etcd takes the place of ZooKeeper
+	Ensemble       bool          // three servers of the metadata store instead of one
 	DiskBytes      int64         // size of an ext4 file system for each broker; 0: plain directories
 	Session        time.Duration // at most 20 s; 0: 3 s
 	LagMax         time.Duration // 0: 1.5 s
@@ -40,8 +42,19 @@ type Cluster struct {
 	Options    Options   // with the defaults filled in
 	Brokers    []*Broker // at first those with the ids 1, 2 and 3
 	ZooKeepers []*zookeepertest.Server
+	Etcds      []*etcdtest.Server
+	Stores     []Store  // those of the two that the cluster has
+	stores     []string // their addresses
 	t          testing.TB
 	ever       []*Broker // with the retired ones
+}
+
+// Store is a server of the metadata store.
+type Store interface {
+	Kill()
+	Restart()
+	WaitReady()
+	Data() string
 }
 
 // Broker is one broker. It keeps its id and its addresses across restarts.
@@ -61,10 +74,21 @@ func Start(t testing.TB, o Options) *Cluster {
 	o.Session, o.LagMax = cmp.Or(o.Session, 3*time.Second), cmp.Or(o.LagMax, 1500*time.Millisecond)
 	o.PublishTimeout = cmp.Or(o.PublishTimeout, 5*time.Second)
 	c := &Cluster{Options: o, t: t}
-	if o.Ensemble {
+	switch {
+	case o.Etcd && o.Ensemble:
+		c.Etcds = etcdtest.StartCluster(t)
+	case o.Etcd:
+		c.Etcds = append(c.Etcds, etcdtest.Start(t))
+	case o.Ensemble:
 		c.ZooKeepers = zookeepertest.StartEnsemble(t)
-	} else {
+	default:
 		c.ZooKeepers = append(c.ZooKeepers, zookeepertest.Start(t))
+	}
+	for _, s := range c.ZooKeepers {
+		c.Stores, c.stores = append(c.Stores, s), append(c.stores, s.Address)
+	}
+	for _, s := range c.Etcds {
+		c.Stores, c.stores = append(c.Stores, s), append(c.stores, s.Address)
 	}
 	c.Network = newNetwork(t)
 	t.Cleanup(c.keepLogs)
@@ -73,6 +97,22 @@ func Start(t testing.TB, o Options) *Cluster {
 	}
 	c.WaitConnected()
 	return c
+}
+
+// Plugin returns the name of the metadata plugin.
+func (c *Cluster) Plugin() string {
+	if c.Options.Etcd {
+		return "etcd"
+	}
+	return "zookeeper"
+}
+
+// StoreLeader returns the leader of an ensemble.
+func (c *Cluster) StoreLeader() Store {
+	if c.Options.Etcd {
+		return etcdtest.Leader(c.t, c.Etcds)
+	}
+	return zookeepertest.Leader(c.t, c.ZooKeepers)
 }
 
 func (c *Cluster) newBroker(id int) *Broker {
@@ -90,10 +130,10 @@ func (c *Cluster) newBroker(id int) *Broker {
 		return net.DialTimeout("tcp", listen, time.Second)
 	})
 	var keepers []string
-	for _, zk := range c.ZooKeepers {
-		keepers = append(keepers, c.proxy(t, id, ZooKeeper, func() (net.Conn, error) { return net.DialTimeout("tcp", zk.Address, time.Second) }))
+	for _, address := range c.stores {
+		keepers = append(keepers, c.proxy(t, id, ZooKeeper, func() (net.Conn, error) { return net.DialTimeout("tcp", address, time.Second) }))
 	}
-	b.Server = harness.Prepare(t, filepath.Join(root, "data"), "--zookeeper", strings.Join(keepers, ","),
+	b.Server = harness.Prepare(t, filepath.Join(root, "data"), "--"+c.Plugin(), strings.Join(keepers, ","),
 		"--listen", listen, "--advertise", b.Address, "--broker-id", strconv.Itoa(id))
 	b.Server.Setenv(
 		fmt.Sprintf("TRUNKLINE_ZOOKEEPER_SESSION=%dms", o.Session.Milliseconds()),

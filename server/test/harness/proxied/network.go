@@ -14,7 +14,7 @@ import (
 // Nodes of the network are the brokers, by their ids, and these two.
 const (
 	Clients   = 0
-	ZooKeeper = -1
+	ZooKeeper = -1 // or the etcd in its place
 )
 
 // direction is one direction of all connections between two nodes, whichever of them has dialled.
