@@ -27,7 +27,8 @@ const (
 
 // program is a child process, which is started again after its end.
 type program struct {
-	broker int // 0: ZooKeeper
+	broker int    // 0: the metadata store
+	store  string // the name of that store
 	argv   []string
 	env    []string // in addition to that of this process
 	log    string   // file for the output of the newest process
@@ -35,7 +36,7 @@ type program struct {
 
 func (p *program) String() string {
 	if p.broker == 0 {
-		return "ZooKeeper"
+		return p.store
 	}
 	return fmt.Sprintf("broker %d", p.broker)
 }
@@ -150,6 +151,7 @@ func (r repeats) isNew(line string, now time.Time) bool {
 // after the warning.
 var endings = map[string]string{
 	"ZooKeeper is away":         "connected to ZooKeeper",
+	"etcd is away":              "connected to etcd",
 	"broker has left":           "broker has joined",
 	"no connection to a broker": "connected to broker",
 }

@@ -25,24 +25,24 @@ type cluster struct {
 	shown  repeats
 	pids   map[int]int // of the brokers
 
-	brokers, zookeeper       sync.WaitGroup
-	endBrokers, endZookeeper context.CancelFunc
+	brokers, stores      sync.WaitGroup
+	endBrokers, endStore context.CancelFunc
 }
 
 func newCluster(p *plan, pause time.Duration) *cluster {
-	return &cluster{plan: p, pause: pause, events: make(chan event), pids: make(map[int]int), shown: repeats{}, endBrokers: func() {}, endZookeeper: func() {}}
+	return &cluster{plan: p, pause: pause, events: make(chan event), pids: make(map[int]int), shown: repeats{}, endBrokers: func() {}, endStore: func() {}}
 }
 
 // start starts all programs. The first broker founds the cluster before the others join it.
 func (c *cluster) start(ctx context.Context, t tools, env func(string) string) error {
-	if c.Zookeeper == "" {
-		z, err := c.plan.zookeeper(t.java)
+	if c.Servers == "" {
+		z, err := c.ownStore(t)
 		if err != nil {
 			return err
 		}
 		var own context.Context
-		own, c.endZookeeper = context.WithCancel(context.WithoutCancel(ctx)) // it ends after the brokers
-		c.zookeeper.Go(func() { z.keep(own, zookeeperPause, c.events) })
+		own, c.endStore = context.WithCancel(context.WithoutCancel(ctx)) // it ends after the brokers
+		c.stores.Go(func() { z.keep(own, storePause, c.events) })
 	}
 	if err := c.reach(ctx); err != nil {
 		return err
@@ -62,10 +62,18 @@ func (c *cluster) start(ctx context.Context, t tools, env func(string) string) e
 	return nil
 }
 
+// ownStore returns the program of the metadata store.
+func (c *cluster) ownStore(t tools) (*program, error) {
+	if c.OnEtcd {
+		return c.etcd(t.etcd), nil
+	}
+	return c.zookeeper(t.java)
+}
+
 // reach waits until a server of the ensemble accepts connections.
 func (c *cluster) reach(ctx context.Context) error {
 	patience := startPatience
-	if c.Zookeeper != "" {
+	if c.Servers != "" {
 		patience = reachPatience
 	}
 	var last error
@@ -78,12 +86,12 @@ func (c *cluster) reach(ctx context.Context) error {
 		return false
 	})
 	if errors.Is(err, errSlow) {
-		return fmt.Errorf("ZooKeeper cannot be reached: %w", last)
+		return fmt.Errorf("%s cannot be reached: %w", c.store(), last)
 	}
 	return err
 }
 
-// serves returns nil if a server of ZooKeeper accepts connections. The cluster's own one must also answer that it
+// serves returns nil if a server of the store accepts connections. The cluster's own one must also answer that it
 // serves requests; others may have that question turned off.
 func (c *cluster) serves(at string) error {
 	nc, err := net.DialTimeout("tcp", at, time.Second)
@@ -91,14 +99,18 @@ func (c *cluster) serves(at string) error {
 		return err
 	}
 	defer nc.Close()
-	if c.Zookeeper != "" {
+	if c.Servers != "" {
 		return nil
 	}
 	_ = nc.SetDeadline(time.Now().Add(time.Second)) // fails only on a closed connection, as the next call does
-	if _, err := io.WriteString(nc, "srvr"); err != nil {
+	question, serving := "srvr", "Mode: "
+	if c.OnEtcd {
+		question, serving = "GET /health HTTP/1.0\r\n\r\n", `"health":"true"`
+	}
+	if _, err := io.WriteString(nc, question); err != nil {
 		return err
 	}
-	if answer, err := io.ReadAll(nc); err != nil || !strings.Contains(string(answer), "Mode: ") {
+	if answer, err := io.ReadAll(nc); err != nil || !strings.Contains(string(answer), serving) {
 		return errors.Join(errors.New("it does not serve requests yet"), err)
 	}
 	return nil
@@ -135,12 +147,12 @@ func (c *cluster) await(ctx context.Context, patience time.Duration, done func()
 	return nil
 }
 
-// stop ends the brokers and then ZooKeeper, and waits for them.
+// stop ends the brokers and then the metadata store, and waits for them.
 func (c *cluster) stop() {
 	c.endBrokers()
 	c.brokers.Wait()
-	c.endZookeeper()
-	c.zookeeper.Wait()
+	c.endStore()
+	c.stores.Wait()
 }
 
 // meet waits until all brokers are connected to each other and know the controller. If that takes long, the cluster can

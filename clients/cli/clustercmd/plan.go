@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,12 +30,13 @@ const (
 // so that the next start continues.
 type plan struct {
 	Brokers int `json:"brokers"`
-	// Port is that of the first broker for clients. Its HTTP port, the other brokers and ZooKeeper follow.
+	// Port is that of the first broker for clients. Its HTTP port, the other brokers and the metadata store follow.
 	Port int `json:"port"`
-	// Zookeeper has the servers of an ensemble that runs already, as HOST:PORT,…; if it is empty, the cluster runs its
-	// own.
-	Zookeeper string `json:"zookeeper,omitempty"`
-	Chroot    string `json:"chroot"`
+	// OnEtcd means that etcd is the metadata store, and not ZooKeeper.
+	OnEtcd bool `json:"on_etcd,omitempty"`
+	// Servers are those of a store that runs already, as HOST:PORT,…; if it is empty, the cluster runs its own.
+	Servers string `json:"zookeeper,omitempty"`
+	Chroot  string `json:"chroot"` // or etcd's prefix
 
 	dir     string
 	config  string // the brokers' configuration file
@@ -48,10 +50,18 @@ func (p *plan) clients(broker int) string { return local(p.Port + 2*(broker-1)) 
 
 func (p *plan) http(broker int) string { return local(p.Port + 2*(broker-1) + 1) }
 
-// ensemble returns the servers of ZooKeeper.
+// store returns the name of the metadata store. In small letters it is also that of its plugin and of its flag.
+func (p *plan) store() string {
+	if p.OnEtcd {
+		return "etcd"
+	}
+	return "ZooKeeper"
+}
+
+// ensemble returns the servers of the metadata store.
 func (p *plan) ensemble() string {
-	if p.Zookeeper != "" {
-		return p.Zookeeper
+	if p.Servers != "" {
+		return p.Servers
 	}
 	return local(p.Port + 2*p.Brokers)
 }
@@ -67,8 +77,11 @@ func (p *plan) url() string {
 
 // ports returns the number of ports that the cluster uses, from Port on.
 func (p *plan) ports() int {
-	if p.Zookeeper != "" {
+	switch {
+	case p.Servers != "":
 		return 2 * p.Brokers
+	case p.OnEtcd: // it also listens for other members
+		return 2*p.Brokers + 2
 	}
 	return 2*p.Brokers + 1
 }
@@ -135,7 +148,7 @@ func (p *plan) save() error {
 	return os.WriteFile(filepath.Join(p.dir, planFile), append(text, '\n'), 0o600)
 }
 
-// newChroot returns the path of a new cluster in ZooKeeper. In a shared ensemble, each cluster gets a path of its own.
+// newChroot returns the path of a new cluster in its store. In a shared one, each cluster gets a path of its own.
 func newChroot(shared bool) string {
 	if !shared {
 		return ownChroot
@@ -147,20 +160,30 @@ func newChroot(shared bool) string {
 
 // broker returns the program of a broker.
 func (p *plan) broker(server string, number int, env func(string) string) *program {
-	name := fmt.Sprintf("broker-%d", number)
+	name, store := fmt.Sprintf("broker-%d", number), strings.ToLower(p.store())
 	settings := []string{
-		"TRUNKLINE_LOG_FORMAT=console", "TRUNKLINE_ZOOKEEPER_CHROOT=" + p.Chroot, "TRUNKLINE_METADATA=zookeeper", "TRUNKLINE_ADVERTISE=",
+		"TRUNKLINE_LOG_FORMAT=console", "TRUNKLINE_ZOOKEEPER_CHROOT=" + p.Chroot, "TRUNKLINE_METADATA=" + store, "TRUNKLINE_ADVERTISE=",
 		"TRUNKLINE_CONFIG=" + p.config,
 	}
+	if p.OnEtcd {
+		settings = append(settings, "TRUNKLINE_ETCD_PREFIX="+p.Chroot)
+	}
 	// These are defaults for trying things out: other values in the environment count.
-	for _, d := range [][2]string{{"TRUNKLINE_ZOOKEEPER_SESSION", "4s"}, {"TRUNKLINE_STORAGE_RESERVE", "1MiB"}} {
-		if env(d[0]) == "" {
-			settings = append(settings, d[0]+"="+d[1])
+	orElse := func(variable, value string) {
+		if env(variable) == "" {
+			settings = append(settings, variable+"="+value)
 		}
+	}
+	orElse("TRUNKLINE_STORAGE_RESERVE", "1MiB")
+	if env("TRUNKLINE_CLUSTER_SESSION") == "" {
+		orElse("TRUNKLINE_ZOOKEEPER_SESSION", "4s") // the name that every version of the server knows
+	}
+	if p.OnEtcd && p.Servers != "" { // a trial leaves the history of other programs alone
+		orElse("TRUNKLINE_ETCD_COMPACT_AFTER", "off")
 	}
 	return &program{
 		broker: number, env: settings, log: filepath.Join(p.dir, name+".log"),
-		argv: []string{server, "--zookeeper", p.ensemble(), "--data", filepath.Join(p.dir, name), "--broker-id", strconv.Itoa(number),
+		argv: []string{server, "--" + store, p.ensemble(), "--data", filepath.Join(p.dir, name), "--broker-id", strconv.Itoa(number),
 			"--listen", p.clients(number), "--http", p.http(number)},
 	}
 }
@@ -190,9 +213,19 @@ func (p *plan) zookeeper(java string) (*program, error) {
 	beside := filepath.Dir(jar)
 	classes := slices.Concat([]string{dir, jar}, []string{filepath.Join(beside, "slf4j-log4j12.jar"), filepath.Join(beside, "log4j-1.2.jar")})
 	return &program{
-		log: filepath.Join(p.dir, "zookeeper.log"),
+		store: p.store(), log: filepath.Join(p.dir, "zookeeper.log"),
 		argv: []string{java, "-Xms16m", "-Xmx64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Dzookeeper.jmx.log4j.disable=true",
 			"-Dzookeeper.preAllocSize=1024", "-cp", strings.Join(classes, string(os.PathListSeparator)),
 			"org.apache.zookeeper.server.quorum.QuorumPeerMain", config},
 	}, nil
+}
+
+// etcd returns the program of etcd.
+func (p *plan) etcd(path string) *program {
+	clients, peers := "http://"+p.ensemble(), "http://"+local(p.Port+2*p.Brokers+1)
+	return &program{
+		store: p.store(), log: filepath.Join(p.dir, "etcd.log"), env: []string{"ETCD_UNSUPPORTED_ARCH=" + runtime.GOARCH}, // 3.4 needs it on arm64
+		argv: []string{path, "--name", "local", "--data-dir", filepath.Join(p.dir, "etcd"), "--listen-client-urls", clients, "--advertise-client-urls", clients,
+			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "local=" + peers},
+	}
 }

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,17 +23,17 @@ import (
 )
 
 const (
-	portDefault    = trunkline.DefaultPort
-	startPatience  = time.Minute      // for the start of a program
-	meetPatience   = 10 * time.Second // for the brokers to connect to each other
-	reachPatience  = 5 * time.Second  // for an ensemble that runs already
-	pollPause      = 20 * time.Millisecond
-	zookeeperPause = time.Second // before ZooKeeper is started again
-	exampleTopic   = "orders"
+	portDefault   = trunkline.DefaultPort
+	startPatience = time.Minute      // for the start of a program
+	meetPatience  = 10 * time.Second // for the brokers to connect to each other
+	reachPatience = 5 * time.Second  // for an ensemble that runs already
+	pollPause     = 20 * time.Millisecond
+	storePause    = time.Second // before the metadata store is started again
+	exampleTopic  = "orders"
 )
 
-const upHelp = `Start a ZooKeeper and several brokers on this machine, to try out a cluster. They listen on 127.0.0.1 only, and end
-with this command. It prints what to type next, and then one line for each warning or error of the brokers.
+const upHelp = `Start a metadata store and several brokers on this machine, to try out a cluster. They listen on 127.0.0.1 only, and
+end with this command. It prints what to type next, and then one line for each warning or error of the brokers.
 
 With three or more brokers, topics have three replicas: if you kill a broker, the others take over within seconds.
 A broker that has ended starts again after some time, and catches up. The data are deleted at the end. With --data they
@@ -41,16 +42,17 @@ are kept, and the next start with the same directory continues. The directory al
 All brokers read the configuration file trunkline.yaml in that directory, and find plugins in its folder plugins. The
 command prints both paths, and keeps your changes. TRUNKLINE_CONFIG names another file.
 
-Ports: broker 1 has PORT for clients and the next one for HTTP, then the other brokers follow, and then ZooKeeper.
+Ports: broker 1 has PORT for clients and the next one for HTTP, then the other brokers follow, and then the store.
 
-The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --zookeeper it uses
-servers that run already, where it leaves its keys. Variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB configure all
-brokers.`
+The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --metadata etcd it
+needs etcd instead (Debian: etcd-server). With --zookeeper or --etcd it uses servers that run already, where it leaves
+its keys. Variables such as TRUNKLINE_LIMITS_PAYLOAD=4MiB configure all brokers.`
 
 // upOptions are the flags of cluster up.
 type upOptions struct {
-	brokers, port                    int
-	data, zookeeper, server, restart string
+	brokers, port             int
+	data, server, restart     string
+	metadata, zookeeper, etcd string
 
 	pause time.Duration              // restart, parsed
 	given func(string) bool          // whether a flag was given
@@ -68,12 +70,15 @@ func (s *Shell) upCommand() *cobra.Command {
 	f.IntVarP(&o.brokers, "brokers", "n", 3, "number `N` of brokers, 1 to 9")
 	f.IntVar(&o.port, "port", portDefault, "first `PORT`; the next ones are used, too")
 	f.StringVar(&o.data, "data", "", "keep the data in `DIR`; default is a temporary directory")
+	f.StringVar(&o.metadata, "metadata", "", "`NAME` of the metadata store: zookeeper, the default, or etcd")
+	f.StringVar(&o.etcd, "etcd", "", "use the etcd at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.zookeeper, "zookeeper", "", "use the ZooKeeper at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.server, "server", "", "`PATH` of trunkline-server; default is the one beside this program, or in PATH")
 	f.StringVar(&o.restart, "restart", "15s", "`TIME` after which a broker that has ended starts again")
 	o.given = f.Changed
 	_ = cmd.MarkFlagDirname("data") // these fail only for a flag that does not exist
 	_ = cmd.MarkFlagFilename("server")
+	_ = cmd.RegisterFlagCompletionFunc("metadata", cobra.FixedCompletions([]string{"zookeeper", "etcd"}, cobra.ShellCompDirectiveNoFileComp))
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		p, err := o.plan()
 		if err != nil {
@@ -94,12 +99,10 @@ func (o *upOptions) plan() (*plan, error) {
 	if o.brokers < 1 || o.brokers > brokersMax {
 		return nil, o.wrong("a cluster of %d brokers cannot be started; -n takes 1 to %d", o.brokers, brokersMax)
 	}
-	for at := range strings.SplitSeq(o.zookeeper, ",") {
-		if _, port, err := net.SplitHostPort(at); o.zookeeper != "" && (err != nil || port == "") {
-			return nil, o.wrong("--zookeeper %q names no server; write HOST:PORT, such as 127.0.0.1:2181", o.zookeeper)
-		}
+	p := &plan{Brokers: o.brokers, Port: o.port}
+	if err := o.chooseStore(p); err != nil {
+		return nil, err
 	}
-	p := &plan{Brokers: o.brokers, Port: o.port, Zookeeper: o.zookeeper, Chroot: newChroot(o.zookeeper != "")}
 	if o.data != "" {
 		if err := o.resume(p); err != nil {
 			return nil, err
@@ -109,6 +112,28 @@ func (o *upOptions) plan() (*plan, error) {
 		return nil, o.wrong("--port %d is not possible: the cluster needs %d ports, from 1 to %d", p.Port, p.ports(), portMax)
 	}
 	return p, nil
+}
+
+// chooseStore sets the metadata store of p.
+func (o *upOptions) chooseStore(p *plan) error {
+	p.OnEtcd, p.Servers = o.metadata == "etcd" || o.etcd != "", cmp.Or(o.zookeeper, o.etcd)
+	switch {
+	case o.metadata != "" && o.metadata != "zookeeper" && o.metadata != "etcd":
+		return o.wrong("--metadata %q is neither zookeeper nor etcd", o.metadata)
+	case p.OnEtcd && (o.metadata == "zookeeper" || o.zookeeper != ""):
+		return o.wrong("the flags name both ZooKeeper and etcd, and a cluster has one metadata store; leave one of them out")
+	}
+	example := "127.0.0.1:2181"
+	if p.OnEtcd {
+		example = "127.0.0.1:2379"
+	}
+	for at := range strings.SplitSeq(p.Servers, ",") {
+		if _, port, err := net.SplitHostPort(at); p.Servers != "" && (err != nil || port == "") {
+			return o.wrong("--%s %q names no server; write HOST:PORT, such as %s", strings.ToLower(p.store()), p.Servers, example)
+		}
+	}
+	p.Chroot = newChroot(p.Servers != "")
+	return nil
 }
 
 // resume makes p continue the cluster in the data directory, if there is one.
@@ -134,16 +159,18 @@ func (o *upOptions) resume(p *plan) error {
 	if p.Brokers < before.Brokers {
 		return o.wrong("%s has %d brokers, and the replicas on the missing ones would be offline; use -n %d or more", o.data, before.Brokers, before.Brokers)
 	}
-	if p.Zookeeper == "" {
-		p.Zookeeper = before.Zookeeper
-	} else if before.Zookeeper == "" {
-		return o.wrong("%s has a ZooKeeper of its own with the list of topics; leave out --zookeeper", o.data)
+	switch {
+	case p.OnEtcd != before.OnEtcd && cmp.Or(o.metadata, p.Servers) != "":
+		return o.wrong("%s keeps its list of topics in %s; leave out the flags for %s, or name another directory", o.data, before.store(), p.store())
+	case p.Servers != "" && before.Servers == "":
+		return o.wrong("%s has its own %s with the list of topics; leave out --%s", o.data, p.store(), strings.ToLower(p.store()))
 	}
+	p.OnEtcd, p.Servers = before.OnEtcd, cmp.Or(p.Servers, before.Servers)
 	return nil
 }
 
 // tools are the programs that the cluster needs.
-type tools struct{ server, java string }
+type tools struct{ server, java, etcd string }
 
 // find looks for the programs, and says how to install what is missing.
 func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
@@ -157,8 +184,14 @@ func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
 	} else if t.server, err = exec.LookPath(o.server); err != nil {
 		return t, fmt.Errorf("--server %s cannot be run: %w; name the program trunkline-server", o.server, errors.Unwrap(err))
 	}
-	if t.server, err = filepath.Abs(t.server); err != nil || p.Zookeeper != "" {
+	if t.server, err = filepath.Abs(t.server); err != nil || p.Servers != "" {
 		return t, err
+	}
+	if p.OnEtcd {
+		if t.etcd, err = exec.LookPath("etcd"); err != nil {
+			return t, errors.New("etcd cannot be started, because it is not in PATH; on Debian, run apt install etcd-server; or name an etcd that runs with --etcd HOST:PORT")
+		}
+		return t, nil
 	}
 	missing := "Java"
 	if t.java, err = exec.LookPath("java"); err == nil {
@@ -167,7 +200,7 @@ func (s *Shell) find(o *upOptions, p *plan) (t tools, err error) {
 	}
 	if err != nil {
 		return t, fmt.Errorf("ZooKeeper cannot be started, because %s is missing; on Debian, run apt install openjdk-17-jre-headless libzookeeper-java; "+
-			"or name a ZooKeeper that runs with --zookeeper HOST:PORT", missing)
+			"or name a ZooKeeper that runs with --zookeeper HOST:PORT; or use --metadata etcd, which needs no Java", missing)
 	}
 	return t, nil
 }
@@ -325,7 +358,7 @@ func (s *Shell) tell(e event, restart string, shown repeats) {
 		s.Note("%v was removed from the cluster, and is not started again", e.of)
 	case ended:
 		if e.of.broker == 0 {
-			restart = zookeeperPause.String()
+			restart = storePause.String()
 		}
 		s.Note("%v has ended (%s); it starts again after %s", e.of, e.text, restart)
 	}

@@ -35,6 +35,10 @@ func TestPlanRefusesWhatCannotBeStarted(t *testing.T) {
 		{"too high a port", func(o *upOptions) { o.port = 65530 }, "needs 7 ports, from 1 to 65535"},
 		{"no time", func(o *upOptions) { o.restart = "soon" }, "write one like 15s"},
 		{"no server", func(o *upOptions) { o.zookeeper = "zk1:2181,zk2" }, "write HOST:PORT"},
+		{"no server of etcd", func(o *upOptions) { o.etcd = "e" }, `--etcd "e" names no server`},
+		{"an unknown store", func(o *upOptions) { o.metadata = "embedded" }, "neither zookeeper nor etcd"},
+		{"two stores", func(o *upOptions) { o.metadata, o.zookeeper = "etcd", "zk:1" }, "one metadata store"},
+		{"too high a port for etcd", func(o *upOptions) { o.metadata, o.port = "etcd", 65529 }, "needs 8 ports"},
 		{"other files", func(o *upOptions) { o.data = full }, "name a new or empty directory"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -79,6 +83,7 @@ func TestPlanContinuesInItsDirectory(t *testing.T) {
 		{"more brokers", func(o *upOptions) { o.brokers = 5 }, "brokers", "5 9000"},
 		{"fewer brokers", func(o *upOptions) { o.brokers = 3 }, "brokers", "use -n 4 or more"},
 		{"another ZooKeeper", func(o *upOptions) { o.zookeeper = "zk:1" }, "zookeeper", "leave out --zookeeper"},
+		{"another store", func(o *upOptions) { o.metadata = "etcd" }, "metadata", "leave out the flags for etcd"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			o := options(tc.set, tc.given)

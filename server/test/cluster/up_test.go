@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -237,6 +238,29 @@ func TestClusterUpContinuesWithItsData(t *testing.T) {
 		}
 		if code := l.end(syscall.SIGINT); code != 130 {
 			t.Errorf("it ended with %d\n%s", code, l.stderr())
+		}
+	}
+}
+
+func TestClusterUpOnEtcdContinuesInItsDirectory(t *testing.T) {
+	t.Parallel()
+	testenv.Long(t, "needs etcd")
+	testenv.Program(t, "etcd")
+	data := filepath.Join(t.TempDir(), "cluster")
+	for _, run := range []struct{ flag, command string }{
+		{"--metadata=etcd", "trunkline topic create t && trunkline pub t kept"},
+		{"--brokers=1", "trunkline plugin info metadata/etcd"}, // on other ports
+	} {
+		l := up(t, t.TempDir(), "--json", "-n", "1", "--data", data, run.flag)
+		var started struct{ URL string }
+		if err := json.Unmarshal([]byte(l.line()), &started); err != nil {
+			t.Fatal(err)
+		}
+		if out, code := harness.NewConsole(t, started.URL).Run(t, run.command+" && trunkline get t/0@0"); code != "0" || !strings.Contains(out, "kept") {
+			t.Errorf("%s: [%s]\n%s", run.command, code, out)
+		}
+		if code := l.end(syscall.SIGTERM); code != 0 {
+			t.Errorf("exit code %d:\n%s", code, l.stderr())
 		}
 	}
 }
