@@ -98,11 +98,12 @@ func (l *link) awaitFailure(ctx context.Context, m *member) {
 	}
 }
 
-// search returns the connection that answers first: the old one, which may be nil, or a new one to any server.
+// search returns the connection that answers first: the old one, which may be nil, or a new one to any server. A
+// server that is only slow keeps its connection, so that the commits in flight get their answers.
 func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (*member, error) {
 	ctx, cancel := context.WithTimeout(ctx, searchTime)
 	defer cancel()
-	found, failed := make(chan *member), make(chan error, len(l.opt.Servers)+1)
+	found, failed := make(chan *member), make(chan error, len(l.opt.Servers))
 	offer := func(m *member, err error) {
 		if err == nil {
 			select {
@@ -116,16 +117,17 @@ func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (
 		}
 		failed <- err
 	}
-	attempts := len(l.opt.Servers)
-	if old != nil {
-		attempts++
-		tasks.Go(func() { offer(old, old.probe(ctx, l.opt.Prefix)) })
-	}
 	for _, address := range l.opt.Servers {
-		tasks.Go(func() { offer(l.opt.dial(ctx, address)) })
+		tasks.Go(func() {
+			if old != nil && old.address == address && old.probe(ctx, l.opt.Prefix) == nil {
+				offer(old, nil)
+			} else {
+				offer(l.opt.dial(ctx, address))
+			}
+		})
 	}
 	var last error
-	for range attempts {
+	for range l.opt.Servers {
 		select {
 		case m := <-found:
 			return m, nil
