@@ -40,9 +40,10 @@ type part struct {
 	index   int // in the argument of Plan
 	order   int // in cluster.parts
 	topic   *topic
-	at      []int // its replicas in the plan; the first is the leader
-	origin  []int // the brokers that need no copy
-	leader  int   // at the start; -1: none
+	at      []int   // its replicas in the plan; the first is the leader
+	origin  []int   // the brokers that need no copy
+	barred  []int32 // ids
+	leader  int     // at the start; -1: none
 	sticky  bool
 	shrinks bool
 }
@@ -121,7 +122,7 @@ func newCluster(brokers []Broker, partitions []Partition, g Goal) *cluster {
 		if given.Fixed {
 			continue
 		}
-		p := &part{index: i, at: c.indexes(given.Replicas), leader: -1, sticky: given.Sticky}
+		p := &part{index: i, at: c.indexes(given.Replicas), leader: -1, sticky: given.Sticky, barred: given.Barred}
 		if g == Repair && len(p.at) == given.wanted() && !slices.ContainsFunc(p.at, c.isLeaving) {
 			continue
 		}
@@ -193,6 +194,11 @@ func (c *cluster) indexes(ids []int32) []int {
 }
 
 func (c *cluster) isLeaving(b int) bool { return c.brokers[b].State == Leaving }
+
+// isBarred reports whether a broker may not get a copy of a partition.
+func (c *cluster) isBarred(p *part, b int) bool {
+	return slices.Contains(p.barred, c.brokers[b].ID) && !slices.Contains(p.origin, b)
+}
 
 // sharesRack reports whether one of the replicas, apart from except, is in the rack of b.
 func (c *cluster) sharesRack(at []int, b, except int) bool {

@@ -47,6 +47,7 @@ type Partition struct {
 	Wanted   int     // number of replicas; 0: as many as it has
 	Bytes    int64   // among equal choices the smaller partition moves
 	Lagging  []int32 // replicas that are not in sync; dropped first when Wanted is lower
+	Barred   []int32 // brokers that may not get a new replica of it
 	Fixed    bool    // it counts, but is not changed and is never Stuck
 	Sticky   bool    // a change of its leader is expensive, and is the last choice
 }

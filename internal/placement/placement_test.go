@@ -396,3 +396,24 @@ func BenchmarkPlanOneTopicAmongFixed(b *testing.B) {
 		Plan(plain(5), partitions, Repair)
 	}
 }
+
+func TestPlanGivesBarredBrokersNoReplica(t *testing.T) {
+	brokers := brokersIn("a", "a", "a", "b")
+	parts := slices.Repeat([]Partition{{Topic: "t", Wanted: 2, Barred: ids(4)}}, 9)
+	parts[0].Replicas = ids(4, 1) // it keeps what it has
+	for _, step := range []struct {
+		brokers []Broker
+		goal    Goal
+		stuck   bool
+	}{{brokers, Repair, false}, {brokers, Balance, false}, {with(brokers, 1, Leaving), Repair, false}, {with(with(brokers, 1, Leaving), 2, Leaving), Balance, true}} {
+		moves, stuck := Plan(step.brokers, parts, step.goal)
+		for _, m := range moves {
+			if parts[m.Partition].Replicas = m.To; slices.Contains(m.To, 4) != (m.Partition == 0) {
+				t.Errorf("%v: partition %d goes to %v", step, m.Partition, m.To)
+			}
+		}
+		if len(stuck) > 0 != step.stuck {
+			t.Errorf("%v: stuck are %v", step, stuck)
+		}
+	}
+}

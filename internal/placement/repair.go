@@ -18,7 +18,7 @@ func (c *cluster) repair(p *part, given *Partition) {
 		p.shrinks = len(p.at) > wanted
 		staying := slices.DeleteFunc(slices.Clone(p.at), c.isLeaving)
 		for len(staying) < wanted {
-			b := c.bestAddition(p.topic, staying, isNew)
+			b := c.bestAddition(p, staying, isNew)
 			if b < 0 {
 				break
 			}
@@ -42,11 +42,11 @@ func (c *cluster) repair(p *part, given *Partition) {
 }
 
 // bestAddition returns the broker for one more replica, or -1. Among equal ones it is that with the lowest id.
-func (c *cluster) bestAddition(t *topic, at []int, isNew bool) int {
-	best, lowest := -1, int64(math.MaxInt64)
+func (c *cluster) bestAddition(p *part, at []int, isNew bool) int {
+	t, best, lowest := p.topic, -1, int64(math.MaxInt64)
 	for b := range c.brokers {
 		broker := &c.brokers[b]
-		if broker.State == Leaving || broker.State == Away && !isNew || slices.Contains(at, b) {
+		if broker.State == Leaving || broker.State == Away && !isNew || slices.Contains(at, b) || c.isBarred(p, b) {
 			continue
 		}
 		cost := c.load(t, replicas, b)

@@ -106,7 +106,7 @@ func (s *search) allows(p *part, from, to int) bool {
 	if s.role == leaders {
 		return p.at[0] == from && slices.Contains(p.at[1:], to) && (s.goal == Balance || from != p.leader)
 	}
-	if (target.Full || s.goal == Repair && slices.Contains(p.origin, from)) && !slices.Contains(p.origin, to) {
+	if (target.Full || s.goal == Repair && slices.Contains(p.origin, from)) && !slices.Contains(p.origin, to) || s.isBarred(p, to) {
 		return false
 	}
 	return !slices.Contains(p.at, to) && slices.Contains(p.at, from) && (!s.sharesRack(p.at, to, from) || s.sharesRack(p.at, from, from))
@@ -123,7 +123,7 @@ func (s *search) targets(p *part, from int) []int {
 	case s.isInEachRack(p):
 		candidates = s.activeIn[s.rack[from]]
 	default:
-		anywhere = s.brokers[from].State == Active
+		anywhere = s.brokers[from].State == Active && len(p.barred) == 0
 	}
 	// Most time is spent here. A broker in a rack without a copy needs no closer look.
 	var racks uint64
