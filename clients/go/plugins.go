@@ -17,6 +17,8 @@ type Plugin struct {
 	PID      int    `json:"pid"`
 	Restarts int    `json:"restarts"`
 	RSS      int64  `json:"rss"` // bytes
+	// Reloads is the number of Restarts that were requested.
+	Reloads int `json:"reloads,omitempty"`
 	// LastError is the reason for which a process ended or did not start. It remains after a successful restart.
 	LastError string `json:"last_error,omitempty"`
 	// LastErrorAt is the time of LastError, in RFC 3339.
@@ -28,14 +30,23 @@ type Plugin struct {
 	// Interpreter is the program that runs the plugin if it is a script. The server has verified the script, but not
 	// this program.
 	Interpreter string `json:"unverified_interpreter,omitempty"`
+	// ConfigDigest is equal on the brokers of a cluster that have the same configuration for the plugin.
+	ConfigDigest string `json:"config_digest,omitempty"`
 }
 
 // Plugins lists the server's plugins, including those that were not needed yet.
-func (c *Client) Plugins(ctx context.Context) ([]Plugin, error) {
+func (c *Client) Plugins(ctx context.Context) ([]Plugin, error) { return c.plugins(ctx, "") }
+
+// PluginsAt is Plugins for any broker of the cluster.
+func (c *Client) PluginsAt(ctx context.Context, broker int32) ([]Plugin, error) {
+	return c.plugins(ctx, fmt.Sprint(" broker=", broker))
+}
+
+func (c *Client) plugins(ctx context.Context, at string) ([]Plugin, error) {
 	var list struct {
 		Plugins []Plugin `json:"plugins"`
 	}
-	if err := c.callJSON(ctx, "PLUGIN LIST", &list); err != nil {
+	if err := c.callJSON(ctx, "PLUGIN LIST"+at, &list); err != nil {
 		return nil, fmt.Errorf("list plugins: %w", err)
 	}
 	return list.Plugins, nil
@@ -57,10 +68,19 @@ func (c *Client) PluginInfo(ctx context.Context, plugin string) (*Plugin, error)
 // ReloadPlugin replaces a plugin's process and returns nil when the new one is ready. The server first reads its plugin
 // configuration again. It returns ErrNotFound if the plugin does not exist.
 func (c *Client) ReloadPlugin(ctx context.Context, plugin string) error {
+	return c.reloadPlugin(ctx, plugin, "")
+}
+
+// ReloadPluginAt is ReloadPlugin for any broker of the cluster.
+func (c *Client) ReloadPluginAt(ctx context.Context, broker int32, plugin string) error {
+	return c.reloadPlugin(ctx, plugin, fmt.Sprint(" broker=", broker))
+}
+
+func (c *Client) reloadPlugin(ctx context.Context, plugin, at string) error {
 	if err := checkField("plugin name", plugin); err != nil {
 		return err
 	}
-	if _, _, err := c.ask(ctx, "PLUGIN RELOAD "+plugin); err != nil {
+	if _, _, err := c.ask(ctx, "PLUGIN RELOAD "+plugin+at); err != nil {
 		return fmt.Errorf("reload plugin %s: %w", plugin, err)
 	}
 	return nil

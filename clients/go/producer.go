@@ -196,13 +196,14 @@ func (l *lostRecords) err() error {
 // A Producer is idempotent: a batch that is sent again is stored once, also after a restart of the server or a change
 // of the leader. A retry can store records twice only in these cases:
 //   - Idempotence is turned off, or the server does not offer it.
-//   - The record is sent singly, because it creates its topic or only the server can evaluate the plan.
+//   - The record is sent singly, because it creates its topic, or because its partitioner is called and the server
+//     does not offer LOCATE.
 //   - The partition has forgotten the producer between two attempts: after 24 hours, or 9,000 other producers.
 //   - Between two attempts, the batch was deleted from the log, and then the server was restarted.
 //
 // Records with equal keys go to the same partition. The client computes it from the topic's plan. If only the server
-// can evaluate the plan, each record with a key is sent in a request of its own. Such records keep their order unless
-// one has to be sent again. When the plan changes, records in flight are assigned to partitions again.
+// can evaluate the plan, the client asks it for the partitions of many keys at once. When the plan changes, records in
+// flight are assigned to partitions again.
 type Producer struct {
 	client *Client
 	core   *producer.Producer
@@ -228,7 +229,9 @@ func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
 		return nil, invalid("compression: %v", err)
 	}
 	p := &Producer{client: c}
-	session := link.NewSession(link.NewDialer(&c.opt.Options, "producer", true), &publisherLink{c, true})
+	session := func() *link.Session {
+		return link.NewSession(link.NewDialer(&c.opt.Options, "producer", true), &publisherLink{c, true})
+	}
 	p.core = producer.New(producerHost{p}, session, &c.opt.Options, producer.Options(opt))
 	if err := c.add(p); err != nil {
 		return nil, err

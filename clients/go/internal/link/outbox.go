@@ -135,8 +135,17 @@ func (l *Link) SendBody(text, body []byte, uses *atomic.Int32, r Request) error 
 
 // Call sends a request and waits for its answer. If ctx ends first, the server may still carry out the request.
 func (l *Link) Call(ctx context.Context, text string, ping bool) (Answer, error) {
+	return l.call(ctx, text, nil, ping)
+}
+
+// CallBody is Call for a request with a payload, which must not change afterwards.
+func (l *Link) CallBody(ctx context.Context, text string, body []byte) (Answer, error) {
+	return l.call(ctx, text, body, false)
+}
+
+func (l *Link) call(ctx context.Context, text string, body []byte, ping bool) (Answer, error) {
 	got := make(chan Answer, 1)
-	err := l.Send(text, Request{Ping: ping, Done: func(a Answer) {
+	err := l.SendBody([]byte(text), body, new(atomic.Int32), Request{Ping: ping, Done: func(a Answer) {
 		a.Detail, a.Data = append([]byte(nil), a.Detail...), append([]byte(nil), a.Data...)
 		got <- a
 	}})

@@ -92,6 +92,20 @@ func (s *Session) get(ctx context.Context) (*Link, error) {
 	return l, nil
 }
 
+// Leave ends a link of the session, so that the next one leads to another server if there is one.
+func (s *Session) Leave(l *Link) {
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+	default: // another caller connects already
+		return
+	}
+	if s.current.Load() == l && !l.dead.Load() {
+		s.dialer.server++
+		l.Close()
+	}
+}
+
 // Close ends the session and its link, and waits for their goroutines. It is safe to call twice.
 func (s *Session) Close() {
 	s.shut.Do(func() { close(s.closed) })

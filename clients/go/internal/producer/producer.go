@@ -97,6 +97,7 @@ type Producer struct {
 	link     *link.Options
 	session  *link.Session // to any server; used for partitions whose leader cannot be reached
 	routes   routes
+	locator  locator
 	identity atomic.Pointer[identity]                  // the identity with which queues begin; nil: none was requested
 	topics   atomic.Pointer[map[string]*topicProducer] // topics by name; the map is replaced while mu is held, never changed
 	packers  sync.Pool
@@ -115,10 +116,12 @@ type Producer struct {
 	over bool // guarded by mu; no goroutine is started any more
 }
 
-// New returns a Producer. It connects when it has something to send, with session or to the leaders of partitions. The
-// caller must close the Producer.
-func New(host Host, session *link.Session, shared *link.Options, opt Options) *Producer {
+// New returns a Producer. It connects when it has something to send, with a new session or to the leaders of partitions.
+// The caller must close the Producer.
+func New(host Host, newSession func() *link.Session, shared *link.Options, opt Options) *Producer {
+	session := newSession()
 	p := &Producer{host: host, opt: opt, link: shared, session: session, stop: make(chan struct{})}
+	p.locator.session = newSession()
 	p.routes.leaders, p.routes.detour = link.NewLeaders(session), make(chan struct{}, 1)
 	p.notSent = shared.Errors.Link(false, errors.New("not sent"))
 	p.buffer.limit, p.buffer.room = opt.BufferBytes, make(chan struct{})
@@ -250,6 +253,7 @@ func (p *Producer) Close() {
 	p.closing.Store(true)
 	p.ended.Do(func() { close(p.stop) })
 	p.session.Close() // before the topics, so that requests in flight get their outcome
+	p.locator.session.Close()
 	p.routes.leaders.Close()
 	p.mu.Lock()
 	p.over = true

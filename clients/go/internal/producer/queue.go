@@ -72,6 +72,7 @@ type queue struct {
 	acked     ackedBatch
 	chain     chain
 	numbering numbering
+	outdated  int // answers to LOCATE in a row with another plan
 }
 
 // ackedBatch is an acknowledged batch whose callbacks have not run yet. The next batch is sent first, so that the
@@ -205,7 +206,9 @@ func (q *queue) run() {
 	for {
 		b, wait := q.dequeue()
 		if b != nil {
-			q.deliver(ctx, b)
+			if q.id >= 0 || !q.locate(ctx, b) {
+				q.deliver(ctx, b)
+			}
 			q.topic.finishDelivery(ctx, q)
 			continue
 		}

@@ -48,7 +48,8 @@ func newTestProducer(topic *Topic) *Producer {
 		Errors: maker{}, ControlLine: 4096, PingInterval: time.Hour, WriteTimeout: time.Hour, Log: slog.New(slog.DiscardHandler),
 		Servers: []string{"home"}, Connect: connect, Connected: func(string, string, int) {}, Disconnected: func(string, string, error) {},
 	}
-	return New(host{topic}, link.NewSession(link.NewDialer(shared, "producer", true), handler{}), shared, Options{BufferBytes: 1 << 20, BatchBytes: 1 << 20, MetadataAge: time.Hour})
+	session := func() *link.Session { return link.NewSession(link.NewDialer(shared, "producer", true), handler{}) }
+	return New(host{topic}, session, shared, Options{BufferBytes: 1 << 20, BatchBytes: 1 << 20, MetadataAge: time.Hour})
 }
 
 // TestChainOnNewLinkWaitsForAnswersOnOldLink covers a batch whose delivery time ended before its answer. The server may

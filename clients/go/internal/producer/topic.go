@@ -100,7 +100,7 @@ func (t *topicProducer) place(r *record.Record, rec *pending) error {
 	return t.placeByServer(r, rec)
 }
 
-// placeByServer adds a record that will be sent as HPUB.
+// placeByServer adds a record whose partition the server chooses. It may have to be sent as HPUB.
 func (t *topicProducer) placeByServer(r *record.Record, rec *pending) error {
 	if err := publish.Check(r); err != nil {
 		return err
@@ -232,7 +232,7 @@ func (t *topicProducer) makePlan(ctx context.Context) {
 	}
 	var failed []failedRecord
 	for _, b := range batches {
-		failed = append(failed, t.placeAgain(b, err)...)
+		failed = append(failed, t.placeAgain(b, nil, err)...)
 	}
 	t.loaded = t.loaded && err == nil
 	close(t.replan)
@@ -241,6 +241,11 @@ func (t *topicProducer) makePlan(ctx context.Context) {
 		q.signal()
 	}
 	t.mu.Unlock()
+	t.finishMoves(batches, failed)
+}
+
+// finishMoves ends the batches whose records placeAgain has moved, and reports those that it could not.
+func (t *topicProducer) finishMoves(batches []*batch, failed []failedRecord) {
 	for _, f := range failed {
 		f.completion.complete(t.producer, link.Ack{}, f.err)
 		t.producer.buffer.release(f.size)
@@ -305,21 +310,23 @@ type failedRecord struct {
 	size       int
 }
 
-// placeAgain moves the records of a batch to their new partitions. It returns the records that have no partition any
-// more. If err is not nil, it returns all records with that error.
-func (t *topicProducer) placeAgain(b *batch, err error) (failed []failedRecord) {
+// placeAgain moves the records of a batch to their new partitions: those in located, or if that is nil, those of the plan.
+// It returns the records that have no partition any more. If err is not nil, it returns all records with that error.
+func (t *topicProducer) placeAgain(b *batch, located []partition.ID, err error) (failed []failedRecord) {
 	if b.packed == nil { // otherwise the batch is already encoded, and a link may still write it
 		b.buf = b.builder.Finish(0, -1)
 	}
 	it := record.NewIterator(b.buf)
 	var r record.Record
-	for _, c := range b.completions {
+	for i, c := range b.completions {
 		if _, ok := it.Next(&r); !ok {
 			panic("trunkline: a batch does not hold the records that were put into it: " + fmt.Sprint(it.Err()))
 		}
 		rec := pending{done: c.done, to: c.to, size: recordBytes(&r)}
 		why := err
-		if why == nil {
+		if located != nil {
+			why = t.queues[located[i]].addOld(&r, &rec, c.maybeWritten, b)
+		} else if why == nil {
 			why = t.placeOld(&r, &rec, c.maybeWritten, b)
 		}
 		if why != nil {
