@@ -1,7 +1,7 @@
 // Package plugincmd contains the commands for plugins.
 //
-// running.go has the commands that ask a server, new.go creates the source of a plugin, and files.go has the commands
-// that trunkline-server runs on a plugin's file.
+// running.go has the commands that ask a server, and brokers.go compares the brokers of a cluster. new.go creates the
+// source of a plugin, and files.go has the commands that trunkline-server runs on a plugin's file.
 package plugincmd
 
 import (

@@ -2,6 +2,7 @@ package plugincmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -14,13 +15,36 @@ import (
 
 // runningCommands returns the commands that ask a server about its plugins.
 func (s *Shell) runningCommands() []*cobra.Command {
+	var all bool
+	reload := &cobra.Command{
+		Use: "reload KIND/NAME", Short: "Restart a plugin", Args: s.pluginArg, ValidArgsFunction: s.completePlugin,
+		Long: "Read the configuration of third-party plugins again, and replace the plugin's process on the connected broker. A\n" +
+			"partitioner that would move keys is refused, and its old process goes on. With --all, do that on one broker after\n" +
+			"the other, and stop at the first failure. A broker that is down is passed over; it reads its plugins when it starts.",
+		Example: "  trunkline plugin reload partitioner/prefix --all",
+		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			return s.reload(ctx, c, args[0], all)
+		}),
+	}
+	reload.Flags().BoolVar(&all, "all", false, "reload on all brokers of the cluster")
 	return []*cobra.Command{{
-		Use: "ls", Short: "List the server's plugins", Args: s.Args(0, 0), RunE: s.Connected(s.list),
+		Use: "ls", Short: "List the server's plugins, and where brokers differ", Args: s.Args(0, 0), RunE: s.Connected(s.list),
 	}, {
-		Use: "info KIND/NAME", Short: "Describe a plugin and its process", Args: s.pluginArg, RunE: s.Connected(s.describe),
-	}, {
-		Use: "reload KIND/NAME", Short: "Restart a plugin", Args: s.pluginArg, RunE: s.Connected(s.reload),
-	}}
+		Use: "info KIND/NAME", Short: "Describe a plugin and its process", Args: s.pluginArg, RunE: s.Connected(s.info), ValidArgsFunction: s.completePlugin,
+	}, reload}
+}
+
+func (s *Shell) completePlugin(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return s.Complete(cmd, func(ctx context.Context, c *trunkline.Client) (names []string, _ error) {
+		plugins, err := c.Plugins(ctx)
+		for i := range plugins {
+			names = append(names, nameOf(&plugins[i]))
+		}
+		return names, err
+	}, begun)
 }
 
 // pluginArg takes one plugin, by kind and name.
@@ -39,9 +63,17 @@ func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
-		return s.PrintJSON(map[string][]trunkline.Plugin{"plugins": plugins})
+	found, err := compare(ctx, c, "")
+	if err != nil {
+		return err
 	}
+	if *s.JSON {
+		return s.PrintJSON(struct {
+			Plugins []trunkline.Plugin `json:"plugins"`
+			comparison
+		}{plugins, found})
+	}
+	defer s.printComparison(found)
 	t := s.table()
 	t.row("PLUGIN", "VERSION", "STATE", "PID", "RESTARTS", "MEMORY", "")
 	for _, p := range plugins {
@@ -63,14 +95,49 @@ func orNothing(n int64, text string) string {
 	return text
 }
 
-func (s *Shell) describe(ctx context.Context, c *trunkline.Client, args []string) error {
-	p, err := c.PluginInfo(ctx, args[0])
+// onBroker is a plugin of one broker.
+type onBroker struct {
+	Broker int32 `json:"broker"`
+	*trunkline.Plugin
+}
+
+func (s *Shell) info(ctx context.Context, c *trunkline.Client, args []string) error {
+	found, err := compare(ctx, c, args[0])
 	if err != nil {
 		return err
 	}
-	if *s.JSON {
-		return s.PrintJSON(p)
+	var all []onBroker
+	for _, b := range found.brokers {
+		if p := b.find(args[0]); p != nil {
+			all = append(all, onBroker{b.ID, p})
+		}
 	}
+	p, err := c.PluginInfo(ctx, args[0])
+	switch {
+	case err != nil && len(found.Differences) > 0:
+		return fmt.Errorf("%s: %w", found.Differences[0], err)
+	case err != nil:
+		return err
+	case *s.JSON:
+		return s.PrintJSON(struct {
+			*trunkline.Plugin
+			Brokers []onBroker `json:"brokers,omitempty"`
+			comparison
+		}{p, all, found})
+	}
+	if err := s.describe(p); err != nil || len(all) == 0 {
+		return err
+	}
+	defer s.printComparison(found)
+	t := s.table()
+	t.row("BROKER", "STATE", "VERSION", "RESTARTS", "FILE", "CONFIGURATION", "LAST ERROR")
+	for _, p := range all {
+		t.row(strconv.Itoa(int(p.Broker)), p.State, p.Version, strconv.Itoa(p.Restarts), fmt.Sprintf("%.12s", fileOf(p.Plugin)), fmt.Sprintf("%.12s", p.ConfigDigest), p.LastError)
+	}
+	return t.flush()
+}
+
+func (s *Shell) describe(p *trunkline.Plugin) error {
 	fmt.Fprintf(s.Out, "plugin %s/%s\n", p.Kind, p.Name)
 	t := s.table()
 	for _, row := range [][2]string{
@@ -85,9 +152,70 @@ func (s *Shell) describe(ctx context.Context, c *trunkline.Client, args []string
 	return t.flush()
 }
 
-func (s *Shell) reload(ctx context.Context, c *trunkline.Client, args []string) error {
-	if err := c.ReloadPlugin(ctx, args[0]); err != nil {
+// reloaded is the result of a reload in a cluster.
+type reloaded struct {
+	Reloaded []int32 `json:"reloaded,omitempty"`
+	Failed   *int32  `json:"failed,omitempty"`
+	LeftOut  []int32 `json:"left_out,omitempty"`
+}
+
+func (s *Shell) reload(ctx context.Context, c *trunkline.Client, name string, all bool) error {
+	brokers, err := members(ctx, c)
+	if err != nil {
 		return err
 	}
-	return s.describe(ctx, c, args)
+	if all && len(brokers) > 0 {
+		return s.reloadAll(ctx, c, name, brokers)
+	}
+	if err := c.ReloadPlugin(ctx, name); err != nil {
+		return err
+	}
+	var result reloaded
+	for _, b := range brokers {
+		if string(c.Info().Trunkline.Broker) == strconv.Itoa(int(b.ID)) {
+			result.Reloaded = append(result.Reloaded, b.ID)
+		} else {
+			result.LeftOut = append(result.LeftOut, b.ID)
+		}
+	}
+	p, err := c.PluginInfo(ctx, name)
+	if err != nil {
+		return err
+	}
+	if *s.JSON {
+		return s.PrintJSON(struct {
+			*trunkline.Plugin
+			reloaded
+		}{p, result})
+	}
+	if err = s.describe(p); len(result.LeftOut) > 0 {
+		fmt.Fprintf(s.Out, "reloaded on %s only; left out: %s; --all reloads on all\n", nameBrokers(result.Reloaded), nameBrokers(result.LeftOut))
+	}
+	return err
+}
+
+func (s *Shell) reloadAll(ctx context.Context, c *trunkline.Client, name string, brokers []trunkline.ClusterBroker) (failure error) {
+	var result reloaded
+	for _, b := range brokers {
+		outcome := "reloaded"
+		switch {
+		case failure != nil:
+			outcome, result.LeftOut = "left out", append(result.LeftOut, b.ID)
+		case b.State == "down" && !b.Registered:
+			outcome, result.LeftOut = "left out, because it is down; it reads its plugins when it starts", append(result.LeftOut, b.ID)
+		default:
+			if err := c.ReloadPluginAt(ctx, b.ID, name); err != nil {
+				outcome, result.Failed, failure = "failed", &b.ID, fmt.Errorf("stopped at broker %d: %w", b.ID, err)
+			} else {
+				result.Reloaded = append(result.Reloaded, b.ID)
+			}
+		}
+		if !*s.JSON {
+			fmt.Fprintf(s.Out, "broker %d: %s\n", b.ID, outcome)
+		}
+	}
+	if *s.JSON {
+		return errors.Join(failure, s.PrintJSON(result))
+	}
+	return failure
 }

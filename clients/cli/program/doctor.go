@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -277,9 +278,9 @@ func (d *doctor) plugins(ctx context.Context, c *trunkline.Client) {
 			why += " (at " + p.LastErrorAt + ")"
 		}
 		switch {
-		case p.State == "ready" && p.Restarts > 0:
+		case p.State == "ready" && p.Restarts > p.Reloads:
 			ready++
-			d.warn("plugins", "the server's log says when and why; trunkline plugin info "+name, "%s is ready, restarts: %d%s", name, p.Restarts, why)
+			d.warn("plugins", "the server's log says when and why; trunkline plugin info "+name, "%s is ready, restarts: %d%s", name, p.Restarts-p.Reloads, why)
 		case p.State == "ready":
 			ready++
 		case p.State == "stopped" && p.LastError == "": // not needed yet
@@ -289,6 +290,19 @@ func (d *doctor) plugins(ctx context.Context, c *trunkline.Client) {
 		}
 	}
 	d.ok("plugins", "%d running, %d not needed now", ready, idle)
+}
+
+// comparePlugins looks for plugins in use that differ between brokers. The brokers report missing ones themselves.
+func (d *doctor) comparePlugins(ctx context.Context, c *trunkline.Client) {
+	running := slices.DeleteFunc(slices.Clone(d.members), func(b trunkline.ClusterBroker) bool { return b.State != "running" })
+	if len(running) < 2 {
+		return
+	}
+	for _, diff := range plugincmd.Differences(plugincmd.Survey(ctx, c, running)) {
+		if diff.Running && diff.In != "presence" {
+			d.warn("plugins", "give all brokers the same, then run trunkline plugin reload "+diff.Plugin+" --all", "%s", diff)
+		}
+	}
 }
 
 // cluster looks for brokers that are missing, configured wrongly, or report problems.
@@ -322,6 +336,7 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 			d.warn("cluster", f.Fix, "%s", f.What)
 		}
 	}
+	d.comparePlugins(ctx, c)
 	if info.Level > 0 && len(found) == 0 {
 		if len(info.Brokers) == 1 {
 			d.ok("cluster", "1 broker runs")

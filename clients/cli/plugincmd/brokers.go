@@ -1,0 +1,182 @@
+package plugincmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// Broker is a broker of a cluster with its plugins.
+type Broker struct {
+	trunkline.ClusterBroker
+	Plugins []trunkline.Plugin
+	Err     error // why they are not known
+}
+
+// find returns a plugin by KIND/NAME, or nil.
+func (b *Broker) find(name string) *trunkline.Plugin {
+	if i := slices.IndexFunc(b.Plugins, func(p trunkline.Plugin) bool { return nameOf(&p) == name }); i >= 0 {
+		return &b.Plugins[i]
+	}
+	return nil
+}
+
+func nameOf(p *trunkline.Plugin) string { return p.Kind + "/" + p.Name }
+
+// members returns the brokers of a cluster in the order of their ids, or none for a server that is alone.
+func members(ctx context.Context, c *trunkline.Client) ([]trunkline.ClusterBroker, error) {
+	info, err := c.ClusterInfo(ctx)
+	if errors.Is(err, trunkline.ErrNotSupported) || err == nil && len(info.Brokers) < 2 {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return slices.SortedFunc(slices.Values(info.Brokers), func(a, b trunkline.ClusterBroker) int { return int(a.ID - b.ID) }), nil
+}
+
+// Survey returns the brokers with their plugins.
+func Survey(ctx context.Context, c *trunkline.Client, of []trunkline.ClusterBroker) []Broker {
+	all := make([]Broker, len(of))
+	var asks sync.WaitGroup
+	for i, m := range of {
+		b := &all[i]
+		if b.ClusterBroker = m; m.State == "down" {
+			b.Err = errors.New("it is down")
+			continue
+		}
+		asks.Go(func() {
+			b.Plugins, b.Err = c.PluginsAt(ctx, m.ID)
+			if errors.Is(b.Err, trunkline.ErrNotSupported) || errors.Is(b.Err, trunkline.ErrInvalid) {
+				b.Err = errors.New("it or the asked broker has an earlier version")
+			}
+		})
+	}
+	asks.Wait()
+	return all
+}
+
+// Difference is a property in which the brokers differ for one plugin.
+type Difference struct {
+	Plugin string `json:"plugin"`
+	In     string `json:"in"` // presence, file or configuration
+	// Brokers are grouped by the property. For presence, the first group has the plugin and the second lacks it.
+	Brokers [][]int32 `json:"brokers"`
+	Running bool      `json:"running"` // it runs on some broker
+}
+
+func (d Difference) String() string {
+	if d.In == "presence" {
+		return fmt.Sprintf("%s is missing on %s", d.Plugin, nameBrokers(d.Brokers[1]))
+	}
+	var groups []string
+	for _, ids := range d.Brokers {
+		groups = append(groups, nameBrokers(ids))
+	}
+	return fmt.Sprintf("%s differs in its %s: %s", d.Plugin, d.In, strings.Join(groups, " against "))
+}
+
+// nameBrokers returns a text such as "broker 1, broker 3".
+func nameBrokers(ids []int32) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, "broker "+strconv.Itoa(int(id)))
+	}
+	return strings.Join(names, ", ")
+}
+
+// Differences compares the brokers that have answered. Included plugins count by their names alone, because their file
+// is the server.
+func Differences(brokers []Broker) (all []Difference) {
+	var names []string
+	for _, b := range brokers {
+		for i := range b.Plugins {
+			names = append(names, nameOf(&b.Plugins[i]))
+		}
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		var have, lack []int32
+		var files, configs []string
+		running := false
+		for _, b := range brokers {
+			if p := b.find(name); p != nil {
+				have, files, configs = append(have, b.ID), append(files, fileOf(p)), append(configs, p.ConfigDigest)
+				running = running || p.State != "stopped"
+			} else if b.Err == nil {
+				lack = append(lack, b.ID)
+			}
+		}
+		if len(lack) > 0 {
+			all = append(all, Difference{name, "presence", [][]int32{have, lack}, running})
+		}
+		if groups := groupBy(have, files); len(groups) > 1 {
+			all = append(all, Difference{name, "file", groups, running})
+		}
+		if groups := groupBy(have, configs); len(groups) > 1 {
+			all = append(all, Difference{name, "configuration", groups, running})
+		}
+	}
+	return all
+}
+
+func fileOf(p *trunkline.Plugin) string {
+	if p.Shipped {
+		return "included"
+	}
+	return p.SHA256
+}
+
+// groupBy groups the brokers with equal values. An empty value is one too.
+func groupBy(ids []int32, values []string) (groups [][]int32) {
+	var seen []string
+	for i, id := range ids {
+		if !slices.Contains(seen, values[i]) {
+			seen, groups = append(seen, values[i]), append(groups, nil)
+		}
+		at := slices.Index(seen, values[i])
+		groups[at] = append(groups[at], id)
+	}
+	return groups
+}
+
+// comparison is the part of a command's JSON that concerns the other brokers.
+type comparison struct {
+	Differences []Difference `json:"differences,omitempty"`
+	Unknown     []int32      `json:"unknown_brokers,omitempty"` // their plugins are not known
+	brokers     []Broker
+}
+
+// compare surveys the cluster for one plugin, or for all if name is empty.
+func compare(ctx context.Context, c *trunkline.Client, name string) (found comparison, _ error) {
+	all, err := members(ctx, c)
+	found.brokers = Survey(ctx, c, all)
+	found.Differences = slices.DeleteFunc(Differences(found.brokers), func(d Difference) bool { return name != "" && d.Plugin != name })
+	for _, b := range found.brokers {
+		if b.Err != nil {
+			found.Unknown = append(found.Unknown, b.ID)
+		}
+	}
+	return found, err
+}
+
+// printComparison prints nothing for a server that is alone.
+func (s *Shell) printComparison(found comparison) {
+	if len(found.brokers) > 0 && len(found.Differences)+len(found.Unknown) == 0 {
+		fmt.Fprintf(s.Out, "all %d brokers have the same files and configurations\n", len(found.brokers))
+	}
+	for _, d := range found.Differences {
+		fmt.Fprintln(s.Out, d)
+	}
+	for _, b := range found.brokers {
+		if b.Err != nil {
+			fmt.Fprintf(s.Out, "the plugins of broker %d are not known: %v\n", b.ID, b.Err)
+		}
+	}
+}
