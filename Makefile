@@ -77,6 +77,7 @@ BRIDGEKILLS ?= 30
 BROKERKILLS ?= 15
 CHAOSTIME ?= 30m
 CHAOSSEED ?= 0
+SWAPS     ?= 1000
 METADATA  ?= zookeeper
 PROTO_OUT ?= .
 TOOLS     := $(CURDIR)/bin/tools/$(PROTOC_GEN_GO)-$(PROTOC_GEN_GO_GRPC)
@@ -85,7 +86,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth lint lint-python python-tools bench fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-python python-tools bench fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -203,6 +204,10 @@ chaos-cluster: test-tools ## random faults in a replicated cluster for CHAOSTIME
 # Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
 chaos-growth: test-tools ## grow, shrink and heal a cluster under load
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 30m -run Grows ./server/test/chaos/cluster
+
+# An included partitioner, one in Go and one in Python, on three brokers of which one is killed again and again.
+chaos-plugins: test-tools ## swap and reload partitioners SWAPS times in a cluster under load
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 1h -run SwapsAndReloads ./server/test/plugins -swaps $(SWAPS)
 
 # Brokers of a cluster that are killed one after the other under load. Then all recorded sessions at each of three brokers,
 # and the tests with NATS libraries at the last of three.

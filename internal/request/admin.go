@@ -1,7 +1,9 @@
 package request
 
 import (
+	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -17,10 +19,13 @@ type (
 	Elect struct{ address.Election }
 	// Confirm lets retention continue after a recovery of the metadata.
 	Confirm struct{}
-	// ListPlugins asks for all plugins.
-	ListPlugins struct{}
-	// PluginInfo asks for one plugin.
-	PluginInfo struct{ Kind, Name string }
+	// ListPlugins asks for all plugins of a broker, which may be AnyBroker.
+	ListPlugins struct{ Broker int32 }
+	// PluginInfo asks for one of them.
+	PluginInfo struct {
+		Plugin
+		Broker int32
+	}
 	// ReloadPlugin replaces the process of a plugin.
 	ReloadPlugin PluginInfo
 	// ListBridges asks for all bridges.
@@ -28,6 +33,11 @@ type (
 	// BridgeInfo asks for one bridge.
 	BridgeInfo struct{ Name string }
 )
+
+// Plugin names a plugin.
+type Plugin struct{ Kind, Name string }
+
+func (p Plugin) String() string { return p.Kind + "/" + p.Name }
 
 // ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, CLUSTER, PLUGIN and BRIDGE. It returns one of the
 // requests in admin.go, move.go, topic.go and group.go.
@@ -109,7 +119,8 @@ func (c subcommand) parseServer() (any, *errcode.Error) {
 	case "CLUSTER MOVES", "CLUSTER CANCEL", "CLUSTER REBALANCE", "CLUSTER DRAIN", "CLUSTER UNDRAIN", "CLUSTER MOVE", "CLUSTER REMOVE", "CLUSTER RESTART-CHECK":
 		return c.parseMove()
 	case "PLUGIN LIST":
-		return ListPlugins{}, c.noArgs()
+		broker, err := c.cutBroker()
+		return ListPlugins{broker}, cmp.Or(err, c.noArgs())
 	case "PLUGIN INFO":
 		return c.plugin()
 	case "PLUGIN RELOAD":
@@ -124,12 +135,28 @@ func (c subcommand) parseServer() (any, *errcode.Error) {
 	return nil, c.unknown()
 }
 
-// plugin parses <kind>/<name>.
+// plugin parses <kind>/<name> [broker=<id>].
 func (c subcommand) plugin() (PluginInfo, *errcode.Error) {
+	broker, err := c.cutBroker()
 	if len(c.args) == 1 {
 		if kind, name, ok := strings.Cut(c.args[0], "/"); ok && kind != "" && name != "" {
-			return PluginInfo{strings.ToLower(kind), name}, nil
+			return PluginInfo{Plugin{strings.ToLower(kind), name}, broker}, err
 		}
 	}
 	return PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin", fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
+}
+
+// cutBroker removes a last argument broker=<id>. Without one it returns AnyBroker.
+func (c *subcommand) cutBroker() (int32, *errcode.Error) {
+	last := len(c.args) - 1
+	if last < 0 || !strings.HasPrefix(c.args[last], "broker=") {
+		return AnyBroker, nil
+	}
+	text := strings.TrimPrefix(c.args[last], "broker=")
+	c.args = c.args[:last]
+	id, err := strconv.ParseUint(text, 10, 31)
+	if err != nil {
+		return AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no id of a broker", Clip(text)), "CLUSTER INFO shows the brokers")
+	}
+	return int32(id), nil
 }

@@ -22,7 +22,9 @@ func TestParseAdminReturnsTypedRequests(t *testing.T) {
 		"GROUP DELETE g topic=a":                DeletePositions{"g", "a"},
 		"GROUP DELETE g force=true":             DeleteGroup{"g", true},
 		"GROUP SEEK g from=h dry_run=true":      Seek{Name: "g", From: "h", DryRun: true},
-		"PLUGIN RELOAD Storage/filelog":         ReloadPlugin{"storage", "filelog"},
+		"PLUGIN RELOAD Storage/filelog":         ReloadPlugin{Plugin{"storage", "filelog"}, AnyBroker},
+		"PLUGIN INFO storage/filelog broker=2":  PluginInfo{Plugin{"storage", "filelog"}, 2},
+		"PLUGIN LIST broker=0":                  ListPlugins{0},
 	} {
 		if got, err := parse(text); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %#v, %v", text, got, err)

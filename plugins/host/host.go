@@ -42,6 +42,9 @@ type Spec struct {
 	// OnDown is called once for each OnUp that returned nil: when the instance has ended, is being killed, or was
 	// replaced by an overlapping successor. Without Overlap it returns before a successor starts. It may be nil.
 	OnDown func(inst *Instance, err error)
+	// OnFault is called with the reason when a restart has failed or the breaker has opened, and with nil before each
+	// restart. It may be nil.
+	OnFault func(err error)
 	// Overlap allows a reload to start the new instance, OnUp included, while the old one still serves. Plugins that
 	// need exclusive access to a directory or a session must not set it.
 	Overlap bool
@@ -152,6 +155,7 @@ type Status struct {
 	PID        int       // 0 when no process runs
 	RSS        int64     // memory of the process, in bytes; 0 when no process runs
 	Restarts   int       // starts after the first
+	Reloads    int       // those of them that have replaced a running process on request
 	// LastError is why the last instance ended or did not start, or the last fault of the running one. It is kept after
 	// a successful restart.
 	LastError string

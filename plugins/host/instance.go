@@ -66,6 +66,9 @@ func (i *Instance) doom(reason error) {
 // Version returns the version that the plugin reports; it may be empty.
 func (i *Instance) Version() string { return i.version }
 
+// Executable returns the file that the process runs, which is closed, or nil for Spec.Command.
+func (i *Instance) Executable() *Executable { return i.exe }
+
 // Protocol returns the version of the plugin protocol that the instance uses.
 func (i *Instance) Protocol() int { return i.client.NegotiatedVersion() }
 

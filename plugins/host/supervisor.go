@@ -211,6 +211,12 @@ func (s *Supervisor) down(inst *Instance, err error) {
 	}
 }
 
+func (s *Supervisor) fault(err error) {
+	if s.spec.OnFault != nil {
+		s.spec.OnFault(err)
+	}
+}
+
 // Run supervises the started plugin until ctx ends. It restarts the plugin after each crash, hang or kill, unless the
 // breaker opens. When ctx ends it asks the plugin to stop, kills it after a timeout, and returns nil. Run must follow a
 // successful Start.
@@ -252,9 +258,11 @@ func (s *Supervisor) Run(ctx context.Context) error {
 			failures, s.crashes = 0, nil
 		}
 		s.update(func(st *Status) { st.Restarts++ })
+		s.fault(nil)
 		err := s.bringUp(ctx)
 		if err != nil && ctx.Err() == nil {
 			s.note(err)
+			s.fault(err)
 		}
 		if answer != nil {
 			answer <- err
@@ -303,9 +311,12 @@ func (s *Supervisor) replace(ctx context.Context) error {
 	old := s.inst
 	s.inst = nil
 	s.retire(old, ErrReloaded)
-	s.update(func(st *Status) { st.State, st.PID, st.Restarts = StateStarting, 0, st.Restarts+1 })
+	s.update(func(st *Status) {
+		st.State, st.PID, st.Restarts, st.Reloads = StateStarting, 0, st.Restarts+1, st.Reloads+1
+	})
 	if err := s.bringUp(ctx); err != nil {
 		s.note(err)
+		s.fault(err)
 		return err
 	}
 	return nil
@@ -323,7 +334,7 @@ func (s *Supervisor) overlap(ctx context.Context) error {
 	}
 	old := s.inst
 	s.show(next)
-	s.update(func(st *Status) { st.Restarts++ })
+	s.update(func(st *Status) { st.Restarts, st.Reloads = st.Restarts+1, st.Reloads+1 })
 	s.take(next)
 	s.retire(old, ErrReloaded)
 	return nil
@@ -434,5 +445,6 @@ func (s *Supervisor) broken() bool {
 		st.State = StateStopped
 		st.LastError = clean(fmt.Sprintf("%v: %d times within %s; the last: %s", ErrBreaker, len(s.crashes), s.opt.BreakerWindow, st.LastError), lineBytesMax)
 	})
+	s.fault(ErrBreaker)
 	return true
 }

@@ -47,8 +47,8 @@ var ErrRefused = errors.New("REFUSED: the partitioner does not serve this topic"
 type Assigner interface {
 	// Assign writes the partition of each key of r to the same place in to, which has r.Keys.Len() elements. The answer
 	// depends on topic, number of partitions and key alone, today and after a restart, and is in [0, r.Partitions): the
-	// core asks for some keys again and refuses publishes when answers differ. It has 50 ms, waiting included. An error
-	// refuses the whole write; nothing of it is published. r's slices are the caller's.
+	// core asks for some keys again and refuses publishes when answers differ. It should take at most 50 ms, because
+	// publishes wait for it. An error refuses the whole write; nothing of it is published. r's slices are the caller's.
 	Assign(ctx context.Context, r AssignRequest, to []partition.ID) error
 }
 

@@ -55,6 +55,7 @@ const (
 	SequenceGap            Code = "SEQUENCE_GAP"
 	SequenceUnknown        Code = "SEQUENCE_UNKNOWN"
 	ProducerFenced         Code = "PRODUCER_FENCED"
+	BrokerAway             Code = "BROKER_AWAY"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -121,6 +122,7 @@ var Table = []Info{
 	{Code: SequenceGap, Text: "an earlier batch of the producer is missing", HTTP: 409, JetStream: 10077},
 	{Code: SequenceUnknown, Text: "the partition cannot determine whether it has the batch already", Outcome: Unknown, HTTP: 409, JetStream: 10077},
 	{Code: ProducerFenced, Text: "the producer id has a newer epoch", HTTP: 409, JetStream: 10077},
+	{Code: BrokerAway, Text: "the broker that a request names does not answer", HTTP: 503, JetStream: 10008},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.

@@ -42,6 +42,7 @@ const (
 	Cluster
 	Bridge
 	Peer // between brokers only: not offered to clients
+	Locate
 	verbCount
 )
 
@@ -94,6 +95,7 @@ var verbs = [verbCount]struct {
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
 	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
+	Locate:     {"LOCATE", payload, 1, 1, "LOCATE <topic> <#bytes>", true},
 	Peer:       {name: "PEER", shape: rest},
 }
 

@@ -7,21 +7,23 @@ type Plugins struct {
 
 // Plugin describes a plugin and its process.
 type Plugin struct {
-	Kind        string `json:"kind"`
-	Name        string `json:"name"`
-	Version     string `json:"version"`
-	Protocol    int    `json:"protocol"`
-	State       string `json:"state"`
-	Since       string `json:"since,omitempty"`
-	PID         int    `json:"pid"`
-	Restarts    int    `json:"restarts"`
-	RSS         int64  `json:"rss"`
-	LastError   string `json:"last_error,omitempty"`
-	LastErrorAt string `json:"last_error_at,omitempty"`
-	SHA256      string `json:"sha256"`
-	Shipped     bool   `json:"shipped"`
-	Path        string `json:"path,omitempty"`
-	Interpreter string `json:"unverified_interpreter,omitempty"`
+	Kind         string `json:"kind"`
+	Name         string `json:"name"`
+	Version      string `json:"version"`
+	Protocol     int    `json:"protocol"`
+	State        string `json:"state"`
+	Since        string `json:"since,omitempty"`
+	PID          int    `json:"pid"`
+	Restarts     int    `json:"restarts"`
+	RSS          int64  `json:"rss"`
+	Reloads      int    `json:"reloads,omitempty"`
+	LastError    string `json:"last_error,omitempty"`
+	LastErrorAt  string `json:"last_error_at,omitempty"`
+	SHA256       string `json:"sha256"`
+	Shipped      bool   `json:"shipped"`
+	Path         string `json:"path,omitempty"`
+	Interpreter  string `json:"unverified_interpreter,omitempty"`
+	ConfigDigest string `json:"config_digest,omitempty"`
 }
 
 // Bridges lists bridges.

@@ -83,3 +83,9 @@ type Offset struct {
 	HighWatermark record.Offset    `json:"high_watermark"`
 	Error         errcode.Code     `json:"error,omitempty"`
 }
+
+// Located has the partitions of the keys of a LOCATE, in their order.
+type Located struct {
+	Plan       int64          `json:"plan"` // its version
+	Partitions []partition.ID `json:"partitions"`
+}

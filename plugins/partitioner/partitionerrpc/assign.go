@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// assignTimeout bounds a call for partitions: a publisher waits for it.
+	// assignTimeout is the time in which a plugin should answer a call for partitions: a publisher waits for it.
 	assignTimeout = 50 * time.Millisecond
 	// assignPending is the number of calls in progress on one stream. It limits the memory that a hanging plugin can
 	// cost.
@@ -37,6 +37,11 @@ var _ partitioner.Assigner = (*Client)(nil)
 // affect others. An answer with a wrong length or a partition out of range is ErrBadAnswer. A call without keys does
 // not reach the plugin.
 func (c *Client) Assign(ctx context.Context, r partitioner.AssignRequest, to []partition.ID) error {
+	return c.AssignWithin(ctx, c.assign.timeout, r, to)
+}
+
+// AssignWithin is Assign with another time limit than that of the contract.
+func (c *Client) AssignWithin(ctx context.Context, limit time.Duration, r partitioner.AssignRequest, to []partition.ID) error {
 	switch {
 	case len(to) != r.Keys.Len():
 		return fmt.Errorf("assign: room for %d answers to %d keys", len(to), r.Keys.Len())
@@ -45,7 +50,7 @@ func (c *Client) Assign(ctx context.Context, r partitioner.AssignRequest, to []p
 	case len(to) > assignKeysMax || len(r.Keys.Blob) > assignBytesMax:
 		return fmt.Errorf("assign: %d keys of %d bytes: %w", len(to), len(r.Keys.Blob), ErrTooMany)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.assign.timeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	resp, err := c.assign.ask(ctx, c.rpc, &partitionerpb.AssignRequest{
 		Topic: r.Topic, Partitions: r.Partitions, Keys: r.Keys.Blob, Lengths: r.Keys.Lengths,

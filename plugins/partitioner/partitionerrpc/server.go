@@ -86,7 +86,7 @@ func assignTo(ctx context.Context, impl partitioner.Assigner, req *partitionerpb
 		to = make([]partition.ID, keys.Len())
 	}
 	to = to[:keys.Len()]
-	ctx, cancel := context.WithTimeout(ctx, assignTimeout)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return to, impl.Assign(ctx, partitioner.AssignRequest{Topic: req.GetTopic(), Partitions: req.GetPartitions(), Keys: keys}, to)
 }

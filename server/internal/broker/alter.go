@@ -154,18 +154,20 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err != nil {
 		return err
 	}
-	next, err := b.nextPlan(ctx, t, a)
+	next, err := b.replan(ctx, t, a)
 	if err != nil {
 		return err
 	}
-	if t.Meta.Grow != nil && next != t.Meta.Plan {
+	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
 		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Maker.Broker, name), "try again")
 	}
 	if next.Partitions > t.Meta.Partitions {
 		return b.growLocked(ctx, store, t, set, next)
 	}
 	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Settings, m.Plan = set.Text(), next
+		if m.Settings, m.Plan = set.Text(), next.Plan; next.movesKeys {
+			m.Reference = next.reference
+		}
 		if a.Stream != nil {
 			m.Stream = a.Stream
 		}
@@ -186,18 +188,18 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 	if err := a.Settings(&set); err != nil {
 		return set, err
 	}
-	keep, err := b.plugins.Engine(ctx, t.Meta.Store())
+	d, err := b.describeStore(ctx, t.Meta.Store())
 	if err != nil {
 		return set, err
 	}
-	if err := fits(keep.Description(), set); err != nil {
+	if err := fits(d, set); err != nil {
 		return set, err
 	}
 	set.Replicas = cmp.Or(set.Replicas, t.Set.Replicas)
 	if err := set.CheckChange(t.Meta.Name, &t.Set); err != nil {
 		return set, err
 	}
-	if err := b.checkReplicaChange(ctx, store, keep.Description(), t, &set); err != nil || set.Subjects == t.Set.Subjects {
+	if err := b.checkReplicaChange(ctx, store, d, t, &set); err != nil || set.Subjects == t.Set.Subjects {
 		return set, err
 	}
 	return set, b.checkSubjects(t.Meta.Name, set)
@@ -239,11 +241,9 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 			return t, errcode.Wrap(errcode.PartitionerUnavailable, err, fmt.Sprintf("topic %s has a plan this version cannot run", meta.Name),
 				"start a newer version")
 		}
-		next.Plan, next.remote = evaluator, nil
-		if meta.Plan.Kind == partition.KindCalled {
-			next.remote = b.newRemotePartitioner(meta.Name, meta.Plan)
-		}
+		next.Plan = evaluator
 	}
+	b.serveCalled(&next)
 	replicaErr := b.replicate(&next)
 	b.mu.Lock()
 	b.topics[meta.Name] = &next

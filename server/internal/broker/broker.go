@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
@@ -54,6 +54,7 @@ type Broker struct {
 	opt       settings
 	log       *slog.Logger
 	plugins   *pluginpool.Pool
+	called    *called.Set
 	storeRuns func(name string) bool // plugins.StoreRuns; tests replace it
 
 	changes  changes
@@ -62,7 +63,6 @@ type Broker struct {
 	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
 	// compared with the metadata store.
 	reconcileDue chan struct{}
-	incomplete   atomic.Bool                   // some changes of topics are not applied yet; reconcileLoop retries
 	idempotent   atomic.Bool                   // all brokers check sequence numbers
 	groups       atomic.Pointer[GroupsHandler] // nil: ServeGroups was not called
 	reported     atomic.Pointer[Reported]
@@ -87,7 +87,9 @@ func New(o Options) (*Broker, error) {
 	}
 	b.Tune(o.Creation)
 	b.reopener, b.opener = newReopener(b), newOpener(b)
+	b.called = called.New(calledHost{b}, o.Plugins.Data, o.Logger)
 	plugins := o.Plugins
+	plugins.Secret, plugins.Vet = b.secret, b.called.Vet
 	plugins.Logger, plugins.Unsettled, plugins.MetadataUp = o.Logger, b.requestReconcile, b.reconcileLater
 	plugins.StoreUp = func(name string) {
 		b.reopener.storeUp(name)
@@ -124,7 +126,7 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.runRetention, b.reconcileLoop, b.reopener.run}
+	tasks := []func(context.Context) error{b.runRetention, b.reconcileLoop, b.reopener.run, b.called.Run}
 	if b.opt.Cluster != nil {
 		tasks = append(tasks, b.follow)
 	}
@@ -180,26 +182,5 @@ func (b *Broker) Ready() error {
 	return cmp.Or(b.plugins.Healthy(), view.Unreachable)
 }
 
-// Plugin is the state of a plugin for operators.
-type Plugin = pluginpool.Plugin
-
-// Plugins returns all plugins, running or not, ordered by kind and name.
-func (b *Broker) Plugins() []Plugin { return b.plugins.Plugins() }
-
 // RunDir returns the private directory for the sockets of child processes.
 func (b *Broker) RunDir() string { return b.plugins.RunDir() }
-
-// Plugin returns the state of one plugin.
-func (b *Broker) Plugin(kind, name string) (Plugin, *errcode.Error) {
-	return b.plugins.Plugin(kind, name)
-}
-
-// ReloadPlugin replaces a plugin's process.
-func (b *Broker) ReloadPlugin(ctx context.Context, kind, name string) *errcode.Error {
-	return b.plugins.Reload(ctx, kind, name)
-}
-
-// PluginChanges compares the configuration of third-party plugins with the one in use.
-func (b *Broker) PluginChanges(next pluginpool.ThirdParty) []pluginpool.Change {
-	return b.plugins.Changes(next)
-}

@@ -18,6 +18,8 @@ type changes struct {
 	end   atomic.Pointer[context.CancelCauseFunc] // cancels the newest change
 	over  chan struct{}                           // closed by close
 	once  sync.Once                               // for close
+
+	incomplete atomic.Bool // some changes are not applied yet; reconcileLoop retries
 }
 
 // EndChanges waits for the running change and cancels it if it takes long. No other change starts afterwards. Close

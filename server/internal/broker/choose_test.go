@@ -4,130 +4,78 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 )
 
-// oracle answers as a plugin would, by a function.
+// oracle answers as a plugin would: by the length of a key.
 type oracle struct {
 	mu    sync.Mutex
-	calls int
-	keys  int
-	of    func(call, i int, key []byte) partition.ID
+	sizes []int // of the calls
 	err   error
-
-	blamed []error
+	wait  func(call int) // may be nil
 }
 
-func (o *oracle) Assign(_ context.Context, r partitioner.AssignRequest, to []partition.ID) error {
+func (o *oracle) Assign(_ context.Context, _ time.Time, keys *partition.Keys, to []partition.ID) *errcode.Error {
 	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.calls++
-	o.keys += r.Keys.Len()
-	for i, key := range r.Keys.All() {
-		to[i] = o.of(o.calls, i, key)
+	o.sizes = append(o.sizes, keys.Len())
+	call, err := len(o.sizes), o.err
+	o.mu.Unlock()
+	if o.wait != nil {
+		o.wait(call)
 	}
-	return o.err
+	if err != nil {
+		return errcode.From(err, errcode.PartitionerUnavailable)
+	}
+	for i, key := range keys.All() {
+		to[i] = partition.ID(len(key) % 3)
+	}
+	return nil
 }
 
-func (o *oracle) Blame(err error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.blamed = append(o.blamed, err)
-}
+func (*oracle) Agrees(context.Context, *pluginpool.Process) bool { return true }
 
-func byLength(_, _ int, key []byte) partition.ID { return partition.ID(len(key) % 3) }
-
-func calledTopic(t *testing.T, o assigner, fault *errcode.Error) *Topic {
+func calledTopic(t *testing.T, o assigner) *Topic {
 	t.Helper()
 	e, err := partition.NewEvaluator(partition.Plan{Kind: partition.KindCalled, Partitions: 3})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Topic{Plan: e, remote: newRemotePartitioner("t", 3, o, fault), state: &topicState{}}
+	return &Topic{Plan: e, remote: o, state: &topicState{}}
 }
 
-func TestCalledKeysGoWhereThePluginSays(t *testing.T) {
-	topic := calledTopic(t, &oracle{of: byLength}, nil)
+func TestChooseAllSplitsManyKeysIntoCalls(t *testing.T) {
+	o := &oracle{}
 	var keys partition.Keys
-	for n := range 50 {
+	for n := range 2*KeyBatchMax + 1 {
 		keys.Append([]byte(strings.Repeat("x", n)))
 	}
 	to := make([]partition.ID, keys.Len())
-	for range 40 {
-		if err := topic.ChooseAll(t.Context(), &keys, to); err != nil {
-			t.Fatal(err)
-		}
-		for i, at := range to {
-			if at != partition.ID(i%3) {
-				t.Errorf("key %d goes to %d", i, at)
-			}
-		}
-		if keys.Len() != 50 || len(keys.Blob) != 49*50/2 {
-			t.Fatalf("the keys came back as %d of %d bytes", keys.Len(), len(keys.Blob))
-		}
-		if at, err := topic.Choose(t.Context(), []byte("four")); err != nil || at != 1 {
-			t.Errorf("%d, %v", at, err)
-		}
+	if err := calledTopic(t, o).ChooseAll(t.Context(), time.Now(), &keys, to); err != nil || !slices.Equal(o.sizes, []int{KeyBatchMax, KeyBatchMax, 1}) {
+		t.Fatalf("calls of %v keys: %v", o.sizes, err)
 	}
-}
-
-func TestAPluginThatWaversIsRefused(t *testing.T) {
-	for name, of := range map[string]func(call, i int, key []byte) partition.ID{
-		"within a call":  func(_, i int, _ []byte) partition.ID { return partition.ID(i % 3) },
-		"between calls":  func(call, _ int, _ []byte) partition.ID { return partition.ID(call % 3) },
-		"after a change": func(call, _ int, key []byte) partition.ID { return partition.ID((len(key) + call/30) % 3) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			o := &oracle{of: of}
-			topic := calledTopic(t, o, nil)
-			for range 100 {
-				at, err := topic.Choose(t.Context(), []byte("k"))
-				if err == nil {
-					continue
-				}
-				if err.Code != errcode.PartitionerUnavailable || err.Code.Outcome() != errcode.Definite || !errors.Is(err, errUnsteady) || at != partition.None {
-					t.Errorf("got %d, %v", at, err)
-				}
-				if len(o.blamed) != 1 || !errors.Is(o.blamed[0], errUnsteady) {
-					t.Errorf("it is blamed for %v", o.blamed)
-				}
-				return
-			}
-			t.Error("it was believed a hundred times")
-		})
-	}
-}
-
-func TestAFailingPluginLeavesNoPartition(t *testing.T) {
-	broken := errors.New("broken")
-	for name, topic := range map[string]*Topic{
-		"it fails":      calledTopic(t, &oracle{of: byLength, err: broken}, nil),
-		"there is none": calledTopic(t, nil, errcode.Wrap(errcode.BadSetting, broken, "there is none", "")),
-	} {
-		var keys partition.Keys
-		keys.Append([]byte("k"))
-		to := []partition.ID{2}
-		err := topic.ChooseAll(t.Context(), &keys, to)
-		if err == nil || err.Code != errcode.PartitionerUnavailable || !errors.Is(err, broken) || to[0] != partition.None || keys.Len() != 1 {
-			t.Errorf("%s: %v, to %v", name, err, to)
+	for i, at := range to {
+		if at != partition.ID(i%3) {
+			t.Errorf("key %d goes to %d", i, at)
 		}
 	}
 }
 
 func TestAheadAsksOnceForAWrite(t *testing.T) {
-	o := &oracle{of: byLength}
-	topic := calledTopic(t, o, nil)
+	o := &oracle{}
+	topic := calledTopic(t, o)
 	var a KeyPrefetch
 	key := func(i int) []byte { return []byte(strings.Repeat("k", i)) }
 	const n = 20
 	for i := range n {
-		at, err := a.Choose(t.Context(), topic, key(i), func(keys *partition.Keys) {
+		at, err := a.Choose(t.Context(), topic, key(i), 0, func(keys *partition.Keys) {
 			for j := i + 1; j < n; j++ {
 				keys.Append(key(j))
 			}
@@ -136,8 +84,8 @@ func TestAheadAsksOnceForAWrite(t *testing.T) {
 			t.Errorf("key %d goes to %d, %v", i, at, err)
 		}
 	}
-	if o.calls != 1 || o.keys != n+2 {
-		t.Errorf("%d calls for %d keys", o.calls, o.keys)
+	if !slices.Equal(o.sizes, []int{n}) {
+		t.Errorf("calls of %v keys", o.sizes)
 	}
 	// A guess that was wrong, and a plan that has changed since, are asked for again.
 	none := func(*partition.Keys) {}
@@ -146,22 +94,22 @@ func TestAheadAsksOnceForAWrite(t *testing.T) {
 		topic *Topic
 		key   string
 		calls int
-	}{{topic, "a", 2}, {topic, "other", 3}, {topic, "b", 4}, {calledTopic(t, o, nil), "guess", 5}} {
+	}{{topic, "a", 2}, {topic, "other", 3}, {topic, "b", 4}, {calledTopic(t, o), "guess", 5}} {
 		more := guess
 		if step.key == "other" {
 			more = none
 		}
-		at, err := a.Choose(t.Context(), step.topic, []byte(step.key), more)
-		if err != nil || at != partition.ID(len(step.key)%3) || o.calls != step.calls {
-			t.Errorf("%s: %d, %v, %d calls", step.key, at, err, o.calls)
+		at, err := a.Choose(t.Context(), step.topic, []byte(step.key), 0, more)
+		if err != nil || at != partition.ID(len(step.key)%3) || len(o.sizes) != step.calls {
+			t.Errorf("%s: %d, %v, %d calls", step.key, at, err, len(o.sizes))
 		}
 	}
 	o.err = errors.New("broken")
-	if at, err := a.Choose(t.Context(), topic, []byte("x"), none); err == nil || at != partition.None {
+	if at, err := a.Choose(t.Context(), topic, []byte("x"), 0, none); err == nil || at != partition.None {
 		t.Errorf("a failure gives %d", at)
 	}
 	o.err = nil
-	if at, err := a.Choose(t.Context(), topic, []byte("x"), none); err != nil || at != 1 {
+	if at, err := a.Choose(t.Context(), topic, []byte("x"), 0, none); err != nil || at != 1 {
 		t.Errorf("after a failure: %d, %v", at, err)
 	}
 }
@@ -172,8 +120,13 @@ func TestWhatWasAskedIsTakenWhileItIsAnswered(t *testing.T) {
 	const n = 100
 	var both sync.WaitGroup
 	both.Add(2)
-	waiting := &meeting{both: &both}
-	topic, other := calledTopic(t, waiting, nil), calledTopic(t, waiting, nil)
+	waiting := &oracle{wait: func(call int) {
+		if call <= 2 {
+			both.Done()
+			both.Wait()
+		}
+	}}
+	topic, other := calledTopic(t, waiting), calledTopic(t, waiting)
 	asked := []*KeyBatch{NewKeyBatch(topic), NewKeyBatch(other), NewKeyBatch(topic)}
 	key := func(i int) []byte { return []byte(strings.Repeat("k", i)) }
 	for i := range n {
@@ -193,12 +146,12 @@ func TestWhatWasAskedIsTakenWhileItIsAnswered(t *testing.T) {
 		if i%5 == 4 {
 			continue // its record was refused before
 		}
-		at, err := a.Choose(t.Context(), topic, key(i), none)
+		at, err := a.Choose(t.Context(), topic, key(i), 0, none)
 		if err != nil || at != partition.ID(i%3) {
 			t.Fatalf("key %d goes to %d, %v", i, at, err)
 		}
 		if i%10 == 0 {
-			if at, err := a.Choose(t.Context(), other, key(i), none); err != nil || at != partition.ID(i%3) {
+			if at, err := a.Choose(t.Context(), other, key(i), 0, none); err != nil || at != partition.ID(i%3) {
 				t.Fatalf("key %d of the other topic goes to %d, %v", i, at, err)
 			}
 		}
@@ -207,45 +160,20 @@ func TestWhatWasAskedIsTakenWhileItIsAnswered(t *testing.T) {
 	waiting.err = errors.New("broken")
 	asked[2].Ask(t.Context())
 	for i := n / 2; i < n; i++ { // of one question, which failed: nobody is asked again
-		if at, err := a.Choose(t.Context(), topic, key(i), none); err == nil || at != partition.None {
+		if at, err := a.Choose(t.Context(), topic, key(i), 0, none); err == nil || at != partition.None {
 			t.Fatalf("key %d goes to %d", i, at)
 		}
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	unasked := NewKeyBatch(calledTopic(t, waiting, nil))
+	unasked := NewKeyBatch(calledTopic(t, waiting))
 	unasked.topic.Meta.Name = "t"
 	unasked.Add([]byte("k"))
 	a.Expect([]*KeyBatch{unasked})
-	if _, err := a.Choose(ended, unasked.topic, []byte("k"), none); err == nil || !errors.Is(err, context.Canceled) {
+	if _, err := a.Choose(ended, unasked.topic, []byte("k"), 0, none); err == nil || !errors.Is(err, context.Canceled) {
 		t.Errorf("an ended connection: %v", err)
 	}
 }
-
-// meeting answers the first two calls when both are there.
-type meeting struct {
-	both *sync.WaitGroup
-	mu   sync.Mutex
-	came int
-	err  error
-}
-
-func (m *meeting) Assign(_ context.Context, r partitioner.AssignRequest, to []partition.ID) error {
-	m.mu.Lock()
-	m.came++
-	came := m.came
-	m.mu.Unlock()
-	if came <= 2 {
-		m.both.Done()
-		m.both.Wait()
-	}
-	for i, key := range r.Keys.All() {
-		to[i] = byLength(0, i, key)
-	}
-	return m.err
-}
-
-func (m *meeting) Blame(error) {}
 
 func TestRecentKeysAreABoundedSample(t *testing.T) {
 	var r recentKeys
@@ -254,22 +182,22 @@ func TestRecentKeysAreABoundedSample(t *testing.T) {
 		r.add([]byte("twice"))
 	}
 	r.add(nil)
-	if got := r.distinct(); got.Len() != 2 {
-		t.Errorf("%d keys", got.Len())
+	if got := r.all(); len(got) != 4 {
+		t.Errorf("%d keys", len(got))
 	}
 	for i := range 200 * recentMax {
 		r.add(fmt.Appendf(nil, "key %d", i))
 	}
-	keys := r.distinct()
+	keys := r.all()
 	late := 0
-	for _, key := range keys.All() {
+	for _, key := range keys {
 		var n int
 		if _, err := fmt.Sscanf(string(key), "key %d", &n); err == nil && n > 50*recentMax {
 			late++
 		}
 	}
-	if keys.Len() != recentMax || late < recentMax/2 {
-		t.Errorf("%d keys, %d of them late ones", keys.Len(), late)
+	if len(keys) != recentMax || late < recentMax/2 {
+		t.Errorf("%d keys, %d of them late ones", len(keys), late)
 	}
 	if n := testing.AllocsPerRun(2000, func() { r.add([]byte("key 1234")) }); n != 0 {
 		t.Errorf("%v allocations a key", n)
@@ -282,11 +210,12 @@ func BenchmarkChoose(b *testing.B) {
 		b.Fatal(err)
 	}
 	topic := &Topic{Plan: e, state: &topicState{}}
+	var a KeyPrefetch
 	key := []byte("customer-0000042")
 	b.Run("kind=murmur2/key=16", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			_, _ = topic.Choose(context.Background(), key)
+			_, _ = a.Choose(context.Background(), topic, key, 0, nil)
 		}
 	})
 }

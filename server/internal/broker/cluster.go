@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -8,10 +9,12 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/placement"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -32,6 +35,10 @@ type Members interface {
 	View() View
 	// Brokers returns the brokers for the planner. Those that are down are away, however long that has lasted.
 	Brokers() []placement.Broker
+	// Announce returns when the broker's entry lists its present plugins, or after a short time.
+	Announce(ctx context.Context)
+	// Secret returns the secret that all brokers share.
+	Secret() []byte
 }
 
 // Cluster is what a broker needs of the others. It is safe for concurrent use.
@@ -112,11 +119,13 @@ func (b *Broker) AddressOf(broker int32) string { return b.opt.Cluster.AddressOf
 
 // Command is a request of one broker to another about a topic.
 type Command struct {
-	Name      string          `json:"name"`
-	Topic     string          `json:"topic"`
-	Partition partition.ID    `json:"partition,omitempty"`
-	DryRun    bool            `json:"dry_run,omitempty"`
-	Groups    json.RawMessage `json:"groups,omitempty"`
+	Name      string           `json:"name"`
+	Topic     string           `json:"topic"`
+	Partition partition.ID     `json:"partition,omitempty"`
+	DryRun    bool             `json:"dry_run,omitempty"`
+	Groups    json.RawMessage  `json:"groups,omitempty"`
+	Plugin    request.Plugin   `json:"plugin,omitzero"`
+	Keys      *called.Question `json:"keys,omitempty"`
 }
 
 // The commands.
@@ -131,6 +140,16 @@ const (
 	commandHealth = "health"
 	// commandUsage asks for the broker's Usage.
 	commandUsage = "usage"
+	// commandRecent asks for the recent keys of a topic.
+	commandRecent = "recent"
+	// commandKeys is a called.Question.
+	commandKeys = "keys"
+	// commandStart starts a plugin unless it runs. The result for a store is its storage.Description.
+	commandStart = "start"
+	// commandPlugins asks for the broker's plugins.
+	commandPlugins = "plugins"
+	// commandReload reloads a plugin.
+	commandReload = "reload"
 )
 
 // Carry carries out a command of another broker, and returns its result if it has one.
@@ -149,6 +168,19 @@ func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 		return b.Health(), nil
 	case commandUsage:
 		return b.usage(), nil
+	case commandRecent:
+		if t := b.Lookup([]byte(c.Topic)); t != nil {
+			return t.state.recent.all(), nil
+		}
+		return nil, nil
+	case commandKeys:
+		return b.called.Answer(ctx, *cmp.Or(c.Keys, &called.Question{}))
+	case commandStart:
+		return b.startPlugin(ctx, c.Plugin)
+	case commandPlugins:
+		return b.Plugins(), nil
+	case commandReload:
+		return nil, b.ReloadPlugin(ctx, b.ID(), c.Plugin)
 	}
 	return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the command %.40q", c.Name), "update all brokers to the same version")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -94,7 +95,7 @@ func (l *remoteLog) Close(context.Context) error {
 
 func TestDeletedTopicClosesItsLogsAtOtherBrokers(t *testing.T) {
 	b, _ := brokerAmong(t, &others{})
-	b.opener, b.reopener = newOpener(b), newReopener(b)
+	b.opener, b.reopener, b.called = newOpener(b), newReopener(b), called.New(calledHost{b}, nil, nil)
 	b.changeLog.changed, b.recordings.router = make(chan struct{}), live.NewRouter()
 	l, state := &remoteLog{}, newTopicState()
 	topic := &Topic{Meta: catalog.Topic{Name: "orders"}, state: state, partitions: []*commitlog.Partition{commitlog.OpenRemote(storage.Partition{}, l, commitlog.Options{})}}

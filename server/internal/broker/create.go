@@ -146,14 +146,14 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		Name: name, ID: datadir.RandomID(), Partitions: n.Partitions, Storage: cmp.Or(n.Storage, catalog.DefaultStore),
 		Adopt: n.Adopt, Stream: n.Stream,
 	}
-	keep, err := b.plugins.Engine(ctx, meta.Storage)
+	d, err := b.describeStore(ctx, meta.Storage)
 	if err != nil {
 		return nil, err
 	}
-	if err := fits(keep.Description(), n.Set); err != nil {
+	if err := fits(d, n.Set); err != nil {
 		return nil, err
 	}
-	if err := b.chooseReplicas(ctx, store, keep.Description(), name, &n); err != nil {
+	if err := b.chooseReplicas(ctx, store, d, name, &n); err != nil {
 		return nil, err
 	}
 	meta.Settings = n.Set.Text()
@@ -162,17 +162,19 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Epochs = make([]record.Epoch, meta.Partitions)
 	if n.Adopt {
-		if err := prepareAdoption(ctx, keep, &meta, n.Partitions); err != nil {
+		keep, err := b.plugins.Engine(ctx, meta.Storage)
+		if err == nil {
+			err = prepareAdoption(ctx, keep, &meta, n.Partitions)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
-	by := n.Partitioner
-	if by == "" {
-		by = pluginpool.DefaultPartitioner
-	}
-	if meta.Plan, err = b.plan(ctx, name, by, meta.Partitions); err != nil {
+	first, err := b.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
+	if err != nil {
 		return nil, err
 	}
+	meta.Plan, meta.Reference = first.Plan, first.reference
 	if b.opt.Cluster != nil {
 		meta.State, meta.Maker = catalog.Creating, b.maker()
 		if err := b.assign(ctx, store, &meta); err != nil {
@@ -239,7 +241,7 @@ func (b *Broker) removeHalfMade(ctx context.Context, store metadata.Store, half 
 		return false
 	}
 	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
-		b.incomplete.Store(true)
+		b.changes.incomplete.Store(true)
 		b.log.Warn("files of an incomplete topic remain; will retry", "topic", name, "id", grave.ID, "err", err)
 	}
 	return true

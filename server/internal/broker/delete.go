@@ -72,7 +72,7 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 	}
 	b.dropLocked(t)
 	if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
-		b.incomplete.Store(true) // the topic is deleted for all clients
+		b.changes.incomplete.Store(true) // the topic is deleted for all clients
 		b.log.Warn("files of a deleted topic remain; will retry", "topic", name, "id", grave.ID, "err", err)
 	}
 	b.forget(t)
@@ -93,6 +93,7 @@ func (b *Broker) dropLocked(t *Topic) {
 	deleted := errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", t.Meta.Name), "create it again, or use another")
 	b.opener.stop(t.lazyPartitions, deleted)
 	b.reopener.removeTopic(t.Meta.ID)
+	b.called.Drop(t.Meta.ID)
 	if t.state.replicas != nil {
 		t.state.replicas.RemoveTopic(t.Meta.ID)
 	}

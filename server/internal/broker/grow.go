@@ -19,8 +19,10 @@ import (
 // growLocked adds partitions in three steps: it writes the intention to the metadata, creates the directories, and
 // writes the result. If it is interrupted, catchUpLocked continues. If the directories cannot be created, the change is
 // undone.
-func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, set setting.Topic, next partition.Plan) error {
-	meta, err := b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Settings, m.Grow, m.Maker = set.Text(), &next, b.maker() })
+func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, set setting.Topic, next nextPlan) error {
+	meta, err := b.rewrite(ctx, store, t, func(m *catalog.Topic) {
+		m.Settings, m.Grow, m.GrowReference, m.Maker = set.Text(), &next.Plan, next.reference, b.maker()
+	})
 	if err != nil {
 		return err
 	}
@@ -52,6 +54,7 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Epochs = append(m.Epochs, make([]record.Epoch, count-m.Partitions)...)
 		m.Partitions, m.Plan, m.Grow, m.Maker = count, *m.Grow, nil, nil
+		m.Reference, m.GrowReference = m.GrowReference, catalog.Reference{}
 	})
 	if err == nil {
 		return b.replaceLocked(wide, meta, t.Set)
@@ -123,16 +126,16 @@ func (b *Broker) shrinkLocked(ctx context.Context, store metadata.Store, t *Topi
 	if err != nil || meta.Grow == nil {
 		return err
 	}
-	keep, err := b.plugins.Engine(ctx, t.Meta.Store())
-	if err != nil {
-		return err
-	}
 	for i := t.Meta.Partitions; i < count && b.opt.Cluster == nil; i++ { // in a cluster, another broker may use them by now
+		keep, err := b.plugins.Engine(ctx, t.Meta.Store())
+		if err != nil {
+			return err
+		}
 		if err := keep.Delete(ctx, storage.Partition{Topic: t.Meta.Name, TopicID: t.Meta.ID, ID: partition.ID(i)}); err != nil {
 			return err
 		}
 	}
-	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.Maker = nil, nil })
+	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.GrowReference, m.Maker = nil, catalog.Reference{}, nil })
 	if err != nil {
 		return err
 	}

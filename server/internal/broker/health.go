@@ -40,12 +40,16 @@ const (
 	problemUnconfirmed  = "unconfirmed_settings"
 	problemMoves        = "stalled_moves"
 	problemMovedAway    = "moved_logs"
+	problemPartitioner  = "missing_partitioners"
+	problemMovedKeys    = "disagreeing_partitioners"
+	problemStore        = "missing_stores"
 )
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
-		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway}
+		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
+		problemPartitioner, problemMovedKeys, problemStore}
 }
 
 // Health is what only a broker itself can see.
@@ -107,10 +111,14 @@ func (b *Broker) Health() (h Health) {
 			add(problemBackend, false, []string{w.What}, w.Fix)
 		}
 	}
+	missing, disagreeing := b.called.Problems()
+	add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
+	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there and run trunkline plugin reload, or alter the topic at that broker with accept_reorder=true")
 	view, joined := b.View()
 	if !joined {
 		return h
 	}
+	add(problemStore, false, b.missingStores(), "install and configure it there and run trunkline plugin reload; until then the broker gets no partitions on that store")
 	replicas := b.opt.Cluster.Replicas().Trouble()
 	h.Lagging = replicas.Lagging
 	add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
@@ -200,7 +208,7 @@ func (b *Broker) strayLogs() (withoutTopic, movedAway []string) {
 // ClusterHealth returns the Health of all brokers that answer in time, ordered by broker.
 func (b *Broker) ClusterHealth(ctx context.Context) (all Health) {
 	all = b.Health()
-	for _, h := range askOthers[Health](ctx, b, commandHealth) {
+	for _, h := range askOthers[Health](ctx, b, Command{Name: commandHealth}) {
 		all.Problems, all.Lagging = append(all.Problems, h.Problems...), append(all.Lagging, h.Lagging...)
 	}
 	slices.SortStableFunc(all.Problems, func(a, b Problem) int { return int(a.Broker - b.Broker) })

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -16,6 +17,7 @@ const KeyBatchMax = 256
 // reading goroutine adds keys and calls Ask. The handling goroutine uses the partitions in the order of the keys.
 type KeyBatch struct {
 	topic *Topic
+	since time.Time      // when the records have arrived
 	keys  partition.Keys // does not change after Ask has begun, because another goroutine reads it
 	send  partition.Keys // copy of keys for the call in Ask, which temporarily appends two keys
 	to    []partition.ID
@@ -26,7 +28,9 @@ type KeyBatch struct {
 }
 
 // NewKeyBatch returns an empty batch of keys for t's partitioner.
-func NewKeyBatch(t *Topic) *KeyBatch { return &KeyBatch{topic: t, done: make(chan struct{})} }
+func NewKeyBatch(t *Topic) *KeyBatch {
+	return &KeyBatch{topic: t, since: time.Now(), done: make(chan struct{})}
+}
 
 // Topic returns the topic of the keys.
 func (q *KeyBatch) Topic() *Topic { return q.topic }
@@ -45,7 +49,7 @@ func (q *KeyBatch) Ask(ctx context.Context) {
 	}
 	q.to = q.to[:q.keys.Len()]
 	q.send = q.keys
-	q.fault = q.topic.ChooseAll(ctx, &q.send, q.to)
+	q.fault = q.topic.ChooseAll(ctx, q.since, &q.send, q.to)
 }
 
 // nextMatch returns the partition of the next key that equals the parameter, and waits for the partitioner's answer. It
@@ -87,12 +91,13 @@ type KeyPrefetch struct {
 // call.
 func (a *KeyPrefetch) Expect(asked []*KeyBatch) { a.asked, a.own = asked, nil }
 
-// Choose works like Topic.Choose, for one of many records. It uses a prefetched partition if topic and key match.
+// Choose works like Topic.ChooseAll, for one of many records. It uses a prefetched partition if topic and key match.
 // Otherwise it calls the partitioner for this key and the keys of the following records. The callback more adds those
 // keys, up to KeyBatchMax. Prefetched keys are only a guess, so each is compared. A failed call fails for all its keys.
-func (a *KeyPrefetch) Choose(ctx context.Context, t *Topic, key []byte, more func(keys *partition.Keys)) (partition.ID, *errcode.Error) {
+func (a *KeyPrefetch) Choose(ctx context.Context, t *Topic, key []byte, arrivedMS int64, more func(keys *partition.Keys)) (partition.ID, *errcode.Error) {
 	if !t.HasRemotePartitioner() {
-		return t.Choose(ctx, key)
+		t.state.recent.add(key)
+		return t.Plan.ForKey(key), nil
 	}
 	for _, q := range a.asked {
 		if q.topic != t {
@@ -108,6 +113,7 @@ func (a *KeyPrefetch) Choose(ctx context.Context, t *Topic, key []byte, more fun
 		}
 	}
 	a.own = NewKeyBatch(t)
+	a.own.since = time.UnixMilli(arrivedMS)
 	a.own.Add(key)
 	more(&a.own.keys)
 	a.own.Ask(ctx)

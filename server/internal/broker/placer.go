@@ -18,6 +18,7 @@ type placer struct {
 	leader   int32           // of all partitions; catalog.NoBroker: they are spread
 	running  map[int32]int64 // the incarnations of the brokers that can be reached
 	active   []int32         // those of them that are not being drained
+	lacking  []int32         // the brokers without the topic's store; they are not active
 	brokers  []placement.Broker
 	existing []placement.Partition
 }
@@ -49,6 +50,9 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	if err != nil {
 		return nil, err
 	}
+	if p.lacking, err = b.lackingStore(ctx, roster, meta.Store()); err != nil {
+		return nil, err
+	}
 	seen := b.opt.Cluster.Brokers()
 	for _, one := range roster {
 		next := placement.Broker{ID: one.ID, Rack: one.Rack}
@@ -58,7 +62,7 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 			next.State = placement.Leaving
 		case p.running[one.ID] == 0:
 			next.State = placement.Away
-		default:
+		case !slices.Contains(p.lacking, one.ID):
 			p.active = append(p.active, one.ID)
 		}
 		p.brokers = append(p.brokers, next)
@@ -66,6 +70,9 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	p.existing = b.opt.Cluster.Replicas().Partitions()
 	if meta.Adopt { // also on a broker that is being drained
 		p.brokers, p.active = []placement.Broker{{ID: self.Broker}}, []int32{self.Broker}
+	}
+	if len(p.active) == 0 && len(p.lacking) > 0 {
+		return nil, errcode.New(errcode.StorageUnavailable, "no broker that runs and is not being drained has the store "+meta.Store(), "install it on one; trunkline plugin ls shows where it is")
 	}
 	if len(p.active) == 0 {
 		return nil, errcode.New(errcode.StorageUnavailable, "all brokers that run are being drained", "start another broker, or use trunkline cluster undrain")
@@ -83,7 +90,7 @@ func (p *placer) accepts(a catalog.Assignment) bool {
 func (p *placer) place(topicID string, parts []catalog.Assignment) (placed []int) {
 	all := p.existing
 	for i, a := range parts {
-		next := placement.Partition{Topic: topicID, Wanted: p.replicas}
+		next := placement.Partition{Topic: topicID, Wanted: p.replicas, Barred: p.lacking}
 		if p.accepts(a) {
 			next.Replicas, next.Fixed = a.Replicas, true
 		} else if placed = append(placed, i); slices.Contains(p.active, p.leader) && len(p.active) > p.replicas {

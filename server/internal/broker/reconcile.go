@@ -33,7 +33,7 @@ func (b *Broker) reconcile(ctx context.Context) error {
 		for _, meta := range contents.Topics {
 			known[meta.Name], ids[meta.ID] = meta.ID, true
 		}
-		b.incomplete.Store(false)
+		b.changes.incomplete.Store(false)
 		for _, t := range b.allTopics() {
 			if known[t.Meta.Name] != t.Meta.ID {
 				b.dropLocked(t)
@@ -43,6 +43,7 @@ func (b *Broker) reconcile(ctx context.Context) error {
 		if err := b.opt.Snapshots.Retain(ids); err != nil {
 			b.log.Warn("snapshots of deleted topics remain until the next start", "err", err)
 		}
+		b.called.Retain(ids)
 		b.buryLocked(ctx, store, contents.Tombstones)
 		b.serveAllLocked(ctx, store, contents.Topics)
 		return context.Cause(ctx) // if ctx has ended, the comparison is incomplete
@@ -79,7 +80,7 @@ func (b *Broker) buryLocked(ctx context.Context, store metadata.Store, graves []
 			continue // its deletion is applied soon
 		}
 		if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
-			b.incomplete.Store(true)
+			b.changes.incomplete.Store(true)
 			b.log.Warn("files of a deleted topic remain; will retry", "topic", grave.Name, "id", grave.ID, "err", err)
 		}
 	}
@@ -96,7 +97,7 @@ func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topic
 			}
 			if !meta.Adopt { // otherwise there are records, and the creation is completed
 				if !b.removeHalfMade(ctx, store, meta) {
-					b.incomplete.Store(true)
+					b.changes.incomplete.Store(true)
 				}
 				continue
 			}
@@ -114,7 +115,7 @@ func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topic
 			continue
 		}
 		if err != nil {
-			b.incomplete.Store(true)
+			b.changes.incomplete.Store(true)
 			b.log.Error("a change of the topic is not applied yet; will retry", "topic", meta.Name, "err", err)
 		}
 	}
@@ -151,9 +152,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		Meta: meta, Set: set, Plan: evaluator, state: newTopicState(), altered: make(chan struct{}),
 		partitions: make([]*commitlog.Partition, meta.Partitions), faults: make([]*errcode.Error, meta.Partitions),
 	}
-	if meta.Plan.Kind == partition.KindCalled {
-		t.remote = b.newRemotePartitioner(meta.Name, meta.Plan)
-	}
+	t.state.timeout = b.opt.PublishTimeout
 	if b.opt.Cluster != nil {
 		t.state.replicas = b.opt.Cluster.Replicas()
 	}
@@ -165,6 +164,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		b.closePartitions(t)
 		return nil, err
 	}
+	b.serveCalled(t)
 	_ = b.replicate(t) // only a change of settings can fail
 	b.mu.Lock()
 	b.topics[meta.Name], b.ids[meta.ID] = t, t.state
@@ -224,7 +224,7 @@ func (b *Broker) reconcileLoop(ctx context.Context) error {
 		select {
 		case <-b.reconcileDue:
 		case <-retry.C:
-			if !b.incomplete.Load() {
+			if !b.changes.incomplete.Load() {
 				continue
 			}
 		case <-ctx.Done():

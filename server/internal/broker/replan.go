@@ -1,29 +1,49 @@
 package broker
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// nextPlan returns the topic's plan after the alteration a. If the alteration does not affect the plan, nextPlan
-// returns the current plan.
-func (b *Broker) nextPlan(ctx context.Context, t *Topic, a Alteration) (partition.Plan, error) {
-	now := t.Meta.Plan
-	by, count := now.By(), t.Meta.Partitions
-	if a.Partitioner != "" {
-		by = a.Partitioner
+// nextPlan is the plan of a new or altered topic.
+type nextPlan struct {
+	partition.Plan
+	process   *pluginpool.Process // that has returned it
+	reference catalog.Reference
+	movesKeys bool // reference replaces that of the topic, whose sample of keys then ends
+}
+
+// plan requests a plan from a partitioner. If that is called, every running broker must have it.
+func (b *Broker) plan(ctx context.Context, topic, by string, partitions int32) (next nextPlan, err error) {
+	next.Plan, next.process, err = b.plugins.Plan(ctx, topic, by, partitions)
+	if err != nil || next.Kind != partition.KindCalled {
+		return next, err
 	}
-	if a.Partitions != 0 {
-		count = a.Partitions
-	}
+	next.reference.Digests = next.process.Digests
+	return next, b.requirePartitioner(ctx, by)
+}
+
+// replan returns the topic's plan after the alteration a, which may be the present one.
+func (b *Broker) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, error) {
+	now := nextPlan{Plan: t.Meta.Plan}
+	by, count := cmp.Or(a.Partitioner, now.By()), cmp.Or(a.Partitions, t.Meta.Partitions)
+	mayAdopt := a.AcceptReorder && t.remote != nil // the answers of this broker's process may become those that count
 	switch {
 	case count < t.Meta.Partitions:
 		return now, errcode.New(errcode.BadSetting,
 			fmt.Sprintf("topic %s has %d partitions, and their number only grows", t.Meta.Name, t.Meta.Partitions), "choose a larger one")
-	case a.Partitioner == "" && count == t.Meta.Partitions:
+	case a.Partitioner == "" && count == t.Meta.Partitions && !mayAdopt:
 		return now, nil
 	}
 	next, err := b.plan(ctx, t.Meta.Name, by, count)
@@ -31,27 +51,27 @@ func (b *Broker) nextPlan(ctx context.Context, t *Topic, a Alteration) (partitio
 		return now, err
 	}
 	next.Version = now.Version
-	if next == now && next.Kind != partition.KindCalled {
+	next.movesKeys = next.Plan != now.Plan || mayAdopt && !t.remote.Agrees(ctx, next.process)
+	if !next.movesKeys && (next.Kind != partition.KindCalled || a.Partitioner == "") {
 		return now, nil // the plan stays
 	}
-	next.Version++
-	if err := b.mayMove(ctx, t, next, a.AcceptReorder); err != nil {
-		return now, err
+	if next.Version++; next.Kind == partition.KindCalled {
+		next.reference.Since = next.Version
 	}
-	return next, nil
+	return next, b.mayMove(ctx, t, next, a.AcceptReorder)
 }
 
 // mayMove returns an error with the number of recent keys that a plan would move, unless that is accepted.
-func (b *Broker) mayMove(ctx context.Context, t *Topic, next partition.Plan, accepted bool) error {
-	if accepted || !t.Meta.Plan.Keyed() || t.Meta.Plan.Places(next) {
+func (b *Broker) mayMove(ctx context.Context, t *Topic, next nextPlan, accepted bool) error {
+	if accepted || !t.Meta.Plan.Keyed() || t.Meta.Plan.Places(next.Plan) {
 		return nil
 	}
-	keys := t.state.recent.distinct()
-	moved, err := b.moved(ctx, t, next, keys)
+	keys := b.recentKeys(ctx, t)
+	moved, err := moved(ctx, t, next, keys)
 	what := ""
 	switch {
 	case err != nil:
-		what = fmt.Sprintf("keys of %s would move to other partitions, how many is not known: %v", t.Meta.Name, err)
+		what = fmt.Sprintf("keys of %s would move to other partitions, how many is not known: %v", t.Meta.Name, err.What)
 	case keys.Len() == 0:
 		what = fmt.Sprintf("keys of %s would move to other partitions; how many is not known, because none was seen since the server started", t.Meta.Name)
 	default:
@@ -61,28 +81,36 @@ func (b *Broker) mayMove(ctx context.Context, t *Topic, next partition.Plan, acc
 	return errcode.New(errcode.BadSetting, what, "add the setting accept_reorder=true to accept that")
 }
 
+// recentKeys returns the recent keys of a topic at all brokers that answer, each once.
+func (b *Broker) recentKeys(ctx context.Context, t *Topic) *partition.Keys {
+	all := t.state.recent.all()
+	for _, more := range askOthers[[][]byte](ctx, b, Command{Name: commandRecent, Topic: t.Meta.Name}) {
+		all = append(all, more...)
+	}
+	slices.SortFunc(all, bytes.Compare)
+	keys := &partition.Keys{}
+	for _, key := range slices.CompactFunc(all, bytes.Equal) {
+		keys.Append(key)
+	}
+	return keys
+}
+
 // moved counts the keys that would get another partition with the plan next.
-func (b *Broker) moved(ctx context.Context, t *Topic, next partition.Plan, keys *partition.Keys) (int, error) {
-	then := &Topic{}
-	var err error
-	if then.Plan, err = partition.NewEvaluator(next); err != nil {
+func moved(ctx context.Context, t *Topic, next nextPlan, keys *partition.Keys) (int, *errcode.Error) {
+	from, to, until := make([]partition.ID, keys.Len()), make([]partition.ID, keys.Len()), time.Now().Add(metadataTimeout)
+	if err := t.partitionsOf(ctx, until, keys, from); err != nil {
 		return 0, err
 	}
-	if next.Kind == partition.KindCalled {
-		then.remote = b.newRemotePartitioner(t.Meta.Name, next)
+	stated, err := partition.NewEvaluator(next.Plan)
+	if err == nil && next.Kind != partition.KindCalled {
+		_ = (&Topic{Plan: stated}).partitionsOf(ctx, until, keys, to) // only a call can fail
+		return called.CountMoved(from, to), nil
 	}
-	from, to := make([]partition.ID, keys.Len()), make([]partition.ID, keys.Len())
-	if err := t.partitionsOf(ctx, keys, from); err != nil {
-		return 0, err
-	}
-	if err := then.partitionsOf(ctx, keys, to); err != nil {
-		return 0, err
-	}
-	n := 0
-	for i := range from {
-		if from[i] != to[i] {
-			n++
+	fault := inCalls(keys, to, func(keys *partition.Keys, to []partition.ID) *errcode.Error {
+		if err := next.process.Assign(ctx, until, partitioner.AssignRequest{Topic: t.Meta.Name, Partitions: next.Partitions, Keys: keys}, to); err != nil {
+			return errcode.From(err, errcode.PartitionerUnavailable)
 		}
-	}
-	return n, nil
+		return nil
+	})
+	return called.CountMoved(from, to), fault
 }

@@ -36,8 +36,8 @@ const (
 type Topic struct {
 	Meta           catalog.Topic
 	Set            setting.Topic
-	Plan           *partition.Evaluator   // for records without a key; for others use Choose
-	remote         *remotePartitioner     // nil: Plan assigns the keys
+	Plan           *partition.Evaluator   // for records without a key; for others use ChooseAll
+	remote         assigner               // nil: Plan assigns the keys
 	partitions     []*commitlog.Partition // an element is nil if the partition could not be opened
 	faults         []*errcode.Error       // why an element of partitions is nil
 	lazyPartitions []*lazyPartition       // partitions to open after a start; if nil, partitions and faults apply
@@ -53,6 +53,7 @@ type topicState struct {
 	first  firstEpochs
 	wait   firstWait
 
+	timeout  time.Duration        // of publishes
 	replicas *replication.Manager // nil: there is no cluster
 }
 
@@ -224,13 +225,6 @@ func (b *Broker) Metadata(ctx context.Context) (metadata.Store, error) {
 		return nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the metadata plugin does not answer", "nothing was changed; try again")
 	}
 	return s, nil
-}
-
-// plan requests the plan of a topic from a partitioner.
-func (b *Broker) plan(ctx context.Context, topic, by string, partitions int32) (partition.Plan, error) {
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
-	defer cancel()
-	return b.plugins.Plan(ctx, topic, by, partitions)
 }
 
 // fresh reads the current metadata of a served topic. A leader epoch may have changed since the last read.

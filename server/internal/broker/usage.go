@@ -14,7 +14,7 @@ import (
 const askTime = time.Second
 
 // askOthers returns the results of a command, by the other brokers that answer in time. Earlier versions may refuse it.
-func askOthers[T any](ctx context.Context, b *Broker, command string) map[int32]T {
+func askOthers[T any](ctx context.Context, b *Broker, c Command) map[int32]T {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	view, _ := b.View()
@@ -27,7 +27,7 @@ func askOthers[T any](ctx context.Context, b *Broker, command string) map[int32]
 		}
 		asks.Go(func() {
 			var result T
-			if b.opt.Cluster.Ask(ctx, m.ID, Command{Name: command}, &result) == nil {
+			if b.opt.Cluster.Ask(ctx, m.ID, c, &result) == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				all[m.ID] = result
@@ -94,19 +94,16 @@ func (b *Broker) whyUncopyable(t *Topic, id partition.ID) string {
 
 // ClusterUsage returns the Usage of all brokers that answer in time. There must be a cluster.
 func (b *Broker) ClusterUsage(ctx context.Context) map[int32]Usage {
-	all := askOthers[Usage](ctx, b, commandUsage)
+	all := askOthers[Usage](ctx, b, Command{Name: commandUsage})
 	all[b.ID()] = b.usage()
 	return all
 }
 
-// CheckMovable returns why the partitions of a topic cannot move to other brokers, or nil.
-func (b *Broker) CheckMovable(ctx context.Context, t *Topic) error {
-	if t.Set.Replicas > 1 {
-		return nil
-	}
-	e, err := b.plugins.Engine(ctx, t.Meta.Store())
-	if err == nil && !e.Description().Replicated {
-		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; use trunkline topic copy, and delete the topic", t.Meta.Store())
+// CheckMovable returns why partitions on a store cannot move to other brokers, or nil.
+func (b *Broker) CheckMovable(ctx context.Context, store string) error {
+	d, err := b.describeStore(ctx, store)
+	if err == nil && !d.Replicated {
+		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; use trunkline topic copy, and delete the topic", store)
 	}
 	return err
 }

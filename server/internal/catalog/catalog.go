@@ -61,11 +61,26 @@ type Topic struct {
 	// Grow is, while partitions are being added, the plan that counts once they are made. Until then those from
 	// Partitions on may have directories, and are not served.
 	Grow *partition.Plan `json:"grow,omitempty"`
+	// Reference belongs to Plan, and GrowReference to Grow. They are empty for stated plans, and from earlier versions.
+	Reference     Reference `json:"reference,omitzero"`
+	GrowReference Reference `json:"grow_reference,omitzero"`
 	// Maker is the broker that creates the topic, or adds partitions. Only clusters store it. The others leave that to
 	// it.
 	Maker   *Maker           `json:"maker,omitempty"`
 	Version metadata.Version `json:"-"`
 	Parts   []Assignment     `json:"-"` // as they were when the topic was read; nil: there is no cluster
+}
+
+// Digests identify the file and the configuration of a plugin.
+type Digests struct {
+	File   string `json:"file"`             // SHA-256, or "included" for a part of the server
+	Config string `json:"config,omitempty"` // keyed with a secret, because it can hold a password; empty: there is none
+}
+
+// Reference names the processes of a called partitioner whose answers count for a topic.
+type Reference struct {
+	Digests
+	Since int64 `json:"since,omitempty"` // version of the last plan that was allowed to move keys
 }
 
 // Maker is a broker between two registrations.

@@ -173,6 +173,8 @@ type LiveBroker struct {
 	Software    string             `json:"version"`
 	Full        bool               `json:"full,omitempty"` // its disk is nearly full
 	Session     metadata.SessionID `json:"-"`
+	// Plugins are those that it can run, as KIND/NAME. Earlier versions announce none.
+	Plugins []string `json:"plugins,omitempty"`
 }
 
 // LiveBrokers reads the running brokers, and the revision from which their changes can be watched below LivePrefix.

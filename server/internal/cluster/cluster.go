@@ -84,6 +84,8 @@ type Node struct {
 	clients Clients
 	copies  *metacopy.Keeper
 
+	announcements chan chan struct{} // requests to update the broker's entry; each is closed afterwards
+
 	mu sync.Mutex
 	members
 
@@ -117,7 +119,7 @@ var _ broker.Cluster = (*Node)(nil)
 
 // New returns a node that has not joined a cluster.
 func New(o Options) (n *Node, err error) {
-	n = &Node{opt: o, log: o.Logger}
+	n = &Node{opt: o, log: o.Logger, announcements: make(chan chan struct{})}
 	n.copies, err = metacopy.Open(metacopy.Options{Data: o.Data, Store: o.Store.Long, Place: o.Store.Place, Logger: o.Logger, Replaced: func() { o.Fail(metacopy.ErrReplaced) }})
 	if err == nil {
 		err = n.permitRecovery()

@@ -60,10 +60,13 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 		if n.setAway(err); err == nil {
 			n.replicas.Registered(incarnation, lease)
 			pause = min(renewEvery, time.Until(lease)/4)
-			n.reportFull(ctx, &entry)
+			n.updateEntry(ctx, &entry)
 		}
 		select {
 		case <-time.After(pause):
+		case done := <-n.announcements:
+			n.updateEntry(ctx, &entry)
+			close(done)
 		case <-s.Lost():
 			return
 		case <-ctx.Done():
@@ -72,10 +75,25 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 	}
 }
 
-// reportFull stores in the broker's entry when its disk becomes nearly full, or has room again.
-func (n *Node) reportFull(ctx context.Context, entry *catalog.LiveBroker) {
+// Announce implements broker.Cluster.
+func (n *Node) Announce(ctx context.Context) {
+	done := make(chan struct{})
+	select {
+	case n.announcements <- done:
+		<-done // updateEntry has a time limit
+	case <-time.After(time.Second):
+	case <-ctx.Done():
+	}
+}
+
+// Secret implements broker.Cluster.
+func (n *Node) Secret() []byte { return n.secret }
+
+// updateEntry stores in the broker's entry whether its disk is nearly full, and which plugins it has.
+func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {
 	next := *entry
-	if next.Full = n.opt.Data.Room() < 0; next.Full == entry.Full {
+	next.Full, next.Plugins = n.opt.Data.Room() < 0, n.broker.UsablePlugins()
+	if next.Full == entry.Full && slices.Equal(next.Plugins, entry.Plugins) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
@@ -123,7 +141,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	}
 	entry = catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Level: Level, Software: n.opt.Software,
-		Session: session.ID(),
+		Session: session.ID(), Plugins: n.broker.UsablePlugins(),
 	}
 	owner := metadata.NoSession
 	if at >= 0 {

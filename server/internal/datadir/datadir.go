@@ -253,7 +253,7 @@ func (d *Dir) identify() error {
 
 // ownNames are the directories in which the server and the shipped plugins write and delete. "adopt" is not among them:
 // people fill it, perhaps before the first start.
-var ownNames = []string{"archive", "dedup", "index", "logs", "memory", "meta", "quarantine", "run", "tmp", "trash"}
+var ownNames = []string{"archive", "dedup", "index", "logs", "memory", "meta", "quarantine", "run", "samples", "tmp", "trash"}
 
 // refuseForeign refuses a directory without an identity that has files where the server would write or delete.
 func (d *Dir) refuseForeign() error {
@@ -349,7 +349,7 @@ func (d *Dir) writeAs(path, text string, mode os.FileMode) error {
 		err = os.Rename(path+".new", path)
 	}
 	if err == nil {
-		err = syncDirs(d.Path)
+		err = syncDirs(filepath.Dir(path))
 	}
 	if err != nil {
 		return explain(d.Path, err)

@@ -155,7 +155,7 @@ func TestNoVerbReachesDataIfEverythingIsDenied(t *testing.T) {
 		"GROUP REDRIVE clerks", "GROUP DELETE clerks", "GROUP DELETE clerks topic=secret", "GROUP RESTORE",
 		"CLUSTER INFO", "CLUSTER ELECT secret/0 unclean=true", "CLUSTER CONFIRM", "CLUSTER MOVES", "CLUSTER CANCEL", "CLUSTER REBALANCE",
 		"CLUSTER DRAIN 1", "CLUSTER UNDRAIN 1", "CLUSTER MOVE secret/0 to=1", "CLUSTER REMOVE 1", "CLUSTER RESTART-CHECK 1",
-		"PLUGIN LIST", "PLUGIN INFO storage/filelog", "PLUGIN RELOAD storage/filelog", "BRIDGE LIST", "BRIDGE INFO b",
+		"LOCATE secret 3\r\n1:k", "PLUGIN LIST", "PLUGIN LIST broker=1", "PLUGIN INFO storage/filelog", "PLUGIN RELOAD storage/filelog", "BRIDGE LIST", "BRIDGE INFO b",
 	} {
 		rows[command] = refused
 	}

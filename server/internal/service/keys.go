@@ -3,7 +3,12 @@ package service
 import (
 	"bytes"
 	"context"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
@@ -77,3 +82,16 @@ func (r *KeyReader) Finish(k *Keys) {
 
 // ExpectKeys makes the next records use the results of finished keys, which must not change until the next call.
 func (c *Client) ExpectKeys(k *Keys) { c.placed.ahead.Expect(k.batches) }
+
+// LocateKeys returns the partitions that a topic's present plan has for keys. A plan without regard to keys has any.
+func (c *Client) LocateKeys(ctx context.Context, r *request.Locate) (answer.Located, *errcode.Error) {
+	if err := c.Authorize(Produce, Topic(string(r.Topic))); err != nil {
+		return answer.Located{}, err
+	}
+	t := c.broker.Lookup(r.Topic)
+	if t == nil {
+		return answer.Located{}, request.UnknownTopic(r.Topic)
+	}
+	found := answer.Located{Plan: t.Meta.Plan.Version, Partitions: make([]partition.ID, r.Keys.Len())}
+	return found, t.ChooseAll(ctx, time.Now(), &r.Keys, found.Partitions)
+}

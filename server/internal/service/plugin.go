@@ -2,32 +2,36 @@ package service
 
 import (
 	"context"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/timestamp"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 )
 
-// Plugins returns all plugins.
-func (c *Client) Plugins() (list answer.Plugins, _ *errcode.Error) {
+// Plugins returns all plugins of a broker.
+func (c *Client) Plugins(ctx context.Context, r request.ListPlugins) (answer.Plugins, *errcode.Error) {
 	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return list, err
+		return answer.Plugins{}, err
 	}
-	for _, p := range c.broker.Plugins() {
-		list.Plugins = append(list.Plugins, describePlugin(p))
+	all, err := c.broker.PluginsOf(ctx, r.Broker)
+	if err != nil {
+		return answer.Plugins{}, errcode.From(err, errcode.BrokerAway)
 	}
-	return list, nil
+	return answer.Plugins{Plugins: all}, nil
 }
 
 // Plugin returns one plugin.
-func (c *Client) Plugin(r request.PluginInfo) (answer.Plugin, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
+func (c *Client) Plugin(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
+	list, err := c.Plugins(ctx, request.ListPlugins{Broker: r.Broker})
+	if err != nil {
 		return answer.Plugin{}, err
 	}
-	p, err := c.broker.Plugin(r.Kind, r.Name)
-	return describePlugin(p), err
+	if i := slices.IndexFunc(list.Plugins, func(p answer.Plugin) bool { return p.Kind == r.Kind && p.Name == r.Name }); i >= 0 {
+		return list.Plugins[i], nil
+	}
+	return answer.Plugin{}, pluginpool.Unknown(r.Kind, r.Name)
 }
 
 // ReloadPlugin replaces the process of a plugin. It returns when the new one is ready.
@@ -35,19 +39,8 @@ func (c *Client) ReloadPlugin(ctx context.Context, r request.ReloadPlugin) *errc
 	if err := c.Authorize(Alter, Cluster()); err != nil {
 		return err
 	}
-	return c.broker.ReloadPlugin(ctx, r.Kind, r.Name)
-}
-
-func describePlugin(p broker.Plugin) answer.Plugin {
-	d := answer.Plugin{
-		Kind: p.Kind, Name: p.Name, Version: p.Version, Protocol: p.Protocol, State: p.State, PID: p.PID, Restarts: p.Restarts,
-		RSS: p.RSS, LastError: p.LastError, SHA256: p.SHA256, Shipped: p.Shipped, Path: p.Path, Interpreter: p.Interpreter,
+	if err := c.broker.ReloadPlugin(ctx, r.Broker, r.Plugin); err != nil {
+		return errcode.From(err, errcode.PluginNotReplaced)
 	}
-	if !p.Since.IsZero() {
-		d.Since = timestamp.Milli(p.Since.UnixMilli()).String()
-	}
-	if !p.ErrorAt.IsZero() {
-		d.LastErrorAt = timestamp.Milli(p.ErrorAt.UnixMilli()).String()
-	}
-	return d
+	return nil
 }

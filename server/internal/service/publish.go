@@ -136,7 +136,7 @@ func (c *Client) choose(ctx context.Context, t *broker.Topic, m *Message, want *
 		return want.ID.Partition(t.Meta.Partitions), nil
 	case key != nil:
 		p.callsPlugin = p.callsPlugin || t.HasRemotePartitioner()
-		return p.ahead.Choose(ctx, t, key, func(keys *partition.Keys) {
+		return p.ahead.Choose(ctx, t, key, m.NowMS, func(keys *partition.Keys) {
 			if c.hooks != nil {
 				c.hooks.AppendKeys(t.Meta.Name, keys)
 			}

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -35,14 +34,12 @@ func TestManualSwapsInAPythonPartitioner(t *testing.T) {
 	if steps[0].Command != "bin/trunkline cluster up --data demo" || !harness.Matches(steps[0].Want, out+"\n") {
 		t.Fatalf("%s\n%swant\n%s", steps[0].Command, out, steps[0].Want)
 	}
-	port, _ := strconv.Atoi(l.cmd.Args[slices.Index(l.cmd.Args, "--port")+1]) // up has formatted it
-	console.Set("TRUNKLINE_URL", "127.0.0.1:"+strconv.Itoa(port))
-	here := strings.NewReplacer("8765", strconv.Itoa(port), "8767", strconv.Itoa(port+2), "8769", strconv.Itoa(port+4))
+	console.Set("TRUNKLINE_URL", "127.0.0.1:"+l.cmd.Args[slices.Index(l.cmd.Args, "--port")+1])
 	for _, step := range steps[1:] {
 		if step.Code == "" {
 			step.Code = "0"
 		}
-		if console.Play(t, []harness.Step{step}, here); t.Failed() {
+		if console.Play(t, []harness.Step{step}, strings.NewReplacer()); t.Failed() {
 			t.Fatalf("the cluster has printed\n%s", l.stderr())
 		}
 	}

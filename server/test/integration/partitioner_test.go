@@ -463,7 +463,7 @@ func TestAGrowthWithoutRoomLeavesTheTopicAsItWas(t *testing.T) {
 	}
 }
 
-func TestACalledPartitionerThatDiesOrHangsRefusesAndHeals(t *testing.T) {
+func TestACalledPartitionerThatDiesOrHangsDelaysOnlyItsKeys(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
@@ -478,9 +478,8 @@ func TestACalledPartitionerThatDiesOrHangsRefusesAndHeals(t *testing.T) {
 		if err := testenv.Signal(pid, signal); err != nil {
 			t.Fatal(err)
 		}
-		harness.Eventually(t, "it is felt", func() bool {
-			return strings.HasPrefix(l.Ask("SEND t#k refused"), "-ERR PARTITIONER_UNAVAILABLE ")
-		})
+		waiting := s.Dial()
+		waiting.Send("SEND t#k after\n")
 		if got := l.Ask("SEND other#k x"); !strings.HasPrefix(got, "+OK other/") {
 			t.Errorf("another topic: %q", got)
 		}
@@ -490,13 +489,9 @@ func TestACalledPartitionerThatDiesOrHangsRefusesAndHeals(t *testing.T) {
 		if got := l.Ask("SEND t x"); !strings.HasPrefix(got, "+OK t/") {
 			t.Errorf("no key: %q", got)
 		}
-		harness.Eventually(t, "it is back", func() bool {
-			got := l.Ask("SEND t#k after")
-			if !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") && !strings.HasPrefix(got, where+"@") {
-				t.Fatalf("got %q, before it was %s", got, where)
-			}
-			return strings.HasPrefix(got, "+OK")
-		})
+		if got := waiting.Read(); !strings.HasPrefix(got, where+"@") {
+			t.Fatalf("got %q, before it was %s", got, where)
+		}
 		if now := partitionerPID(s, "jump"); now == pid || now == 0 {
 			t.Errorf("process %d became %d", pid, now)
 		}

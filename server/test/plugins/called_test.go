@@ -10,14 +10,17 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -61,35 +64,22 @@ func TestTheKeysOfAWriteAreAskedForTogether(t *testing.T) {
 			for i := range records {
 				add(&text, i)
 			}
-			harness.Eventually(t, "the machine is quick enough for every call", func() bool {
-				l := s.Dial()
-				defer func() { _ = l.Conn().Close() }()
-				count, keys := calls(t, file)
-				l.Send(text.String())
-				late := 0
-				for i := range records {
-					got := l.Read()
-					if strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") {
-						late++
-						continue
-					}
-					place := where(got)
-					if !strings.HasPrefix(place, "+OK t/") || partitions[i%500] != "" && partitions[i%500] != place {
-						t.Fatalf("record %d: %q; its key went to %q", i, got, partitions[i%500])
-					}
-					partitions[i%500] = place
+			l := s.Dial()
+			count, keys := calls(t, file)
+			l.Send(text.String())
+			for i := range records {
+				got := l.Read()
+				place := where(got)
+				if !strings.HasPrefix(place, "+OK t/") || partitions[i%500] != "" && partitions[i%500] != place {
+					t.Fatalf("record %d: %q; its key went to %q", i, got, partitions[i%500])
 				}
-				if late > 0 {
-					return false
-				}
-				nowCount, nowKeys := calls(t, file)
-				count, keys = nowCount-count, nowKeys-keys
-				// Two keys of each call are asked for to see whether the answer is steady; a call that is late is made again.
-				if keys < records || count > records/20 {
-					t.Errorf("%d calls for %d keys", count, keys)
-				}
-				return true
-			})
+				partitions[i%500] = place
+			}
+			nowCount, nowKeys := calls(t, file)
+			// Two keys of each call are asked for to see whether the answer is steady.
+			if count, keys = nowCount-count, nowKeys-keys; keys < records || count > records/20 {
+				t.Errorf("%d calls for %d keys", count, keys)
+			}
 		})
 	}
 }
@@ -120,17 +110,12 @@ func published(t *testing.T, s *harness.Server) map[string]bool {
 	return there
 }
 
-// TestAProducerOutlivesItsTopicsPartitioner: what it refuses while it is away is certainly not there, and is sent again.
+// TestAProducerOutlivesItsTopicsPartitioner: its records wait for the next process.
 func TestAProducerOutlivesItsTopicsPartitioner(t *testing.T) {
 	s := harness.Start(t)
 	ask(t, s.Dial(), "TOPIC CREATE t partitions=5 partitioner=jump", "+OK t")
-	var refused atomic.Int64
 	c, err := trunkline.Dial(t.Context(), s.Client, trunkline.WithHooks(trunkline.Hooks{Retried: func(r trunkline.Retried) {
-		var answer *trunkline.ServerError
-		if !errors.As(r.Err, &answer) || answer.Code != "PARTITIONER_UNAVAILABLE" || r.Unknown {
-			t.Errorf("sent again after %v", r.Err)
-		}
-		refused.Add(int64(r.Records))
+		t.Errorf("sent again after %v", r.Err)
 	}}))
 	if err != nil {
 		t.Fatal(err)
@@ -162,10 +147,13 @@ func TestAProducerOutlivesItsTopicsPartitioner(t *testing.T) {
 		})
 	}
 	for range 3 {
-		before, sent := refused.Load(), acked.Load()
+		sent, pid := acked.Load(), s.Plugin("partitioner", "jump")
 		harness.Eventually(t, "records are acknowledged", func() bool { return acked.Load() > sent+100 })
 		s.KillPlugin("partitioner", "jump", syscall.SIGKILL)
-		harness.Eventually(t, "records are refused", func() bool { return refused.Load() > before })
+		harness.Eventually(t, "it runs again", func() bool {
+			now := info(t, s.Dial(), "partitioner/jump")
+			return now.State == "ready" && now.PID != pid
+		})
 	}
 	stop.Store(true)
 	wg.Wait()
@@ -177,7 +165,6 @@ func TestAProducerOutlivesItsTopicsPartitioner(t *testing.T) {
 		sum += int64(n)
 	}
 	there := published(t, s)
-	t.Logf("%d records, %d times one was sent again", sum, refused.Load())
 	if acked.Load() != sum || int64(len(there)) != sum {
 		t.Errorf("%d produced, %d acknowledged, %d there", sum, acked.Load(), len(there))
 	}
@@ -185,7 +172,6 @@ func TestAProducerOutlivesItsTopicsPartitioner(t *testing.T) {
 
 var acknowledgedLines = regexp.MustCompile(`(?m)^(\d+) of \d+ records acknowledged`)
 
-// TestLinesThatThePartitionerRefusesAreNamed: the command tries everything once, and says what is certainly not there.
 func TestPublishedLinesOutliveTheirPartitioner(t *testing.T) {
 	s := harness.Start(t)
 	ask(t, s.Dial(), "TOPIC CREATE t partitions=5 partitioner=jump", "+OK t")
@@ -229,4 +215,140 @@ func TestPublishedLinesOutliveTheirPartitioner(t *testing.T) {
 	if n := len(published(t, s)); n != lines {
 		t.Errorf("%d of %d lines are there", n, lines)
 	}
+}
+
+// pipeline sends keyed records in one write, and returns their answers.
+func pipeline(l *harness.Line, records int) (answers []string) {
+	var text strings.Builder
+	for i := range records {
+		fmt.Fprintf(&text, "SEND t#u%d:cart %d\n", i%20, i)
+	}
+	l.Send(text.String())
+	for range records {
+		answers = append(answers, l.Read())
+	}
+	return answers
+}
+
+// wrapped returns a script that runs some commands and then the example prefix.
+func wrapped(commands string) string {
+	return "#!/bin/sh\n" + commands + "\nexec " + built("prefix") + "\n"
+}
+
+func TestPublishesWaitInOrderForAPartitionerThatStartsOrIsLate(t *testing.T) {
+	t.Parallel()
+	shelf := newShelf(t)
+	shelf.putText("partitioner", "prefix", wrapped("sleep 0.3"), "")
+	s := shelf.serve()
+	ask(t, s.Dial(), "TOPIC CREATE t partitions=8 partitioner=prefix", "+OK t")
+	for _, name := range []string{"pause", "kill", "restart"} {
+		pid := info(t, s.Dial(), "partitioner/prefix").PID
+		switch name {
+		case "pause":
+			if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
+				t.Fatal(err)
+			}
+			time.AfterFunc(400*time.Millisecond, func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
+		case "kill":
+			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+		default:
+			s.Term()
+			s.Restart()
+		}
+		last := map[string]int{}
+		for i, got := range pipeline(s.Dial(), 1000) {
+			_, at, _ := strings.Cut(strings.TrimSuffix(got, " disk"), "@")
+			offset, err := strconv.Atoi(at)
+			if before, seen := last[where(got)]; err != nil || seen && offset != before+1 {
+				t.Fatalf("%s: record %d: %q after offset %d", name, i, got, before)
+			}
+			last[where(got)] = offset
+		}
+	}
+}
+
+func TestPublishesAreRefusedWhenAStartFailsOrTheirTimeEnds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ commands, timeout, says string }{
+		"fails":          {"exit 7", "1h", "exit status 7"},
+		"never finishes": {"exec sleep 3600", "500ms", "did not answer in time"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shelf, broken := newShelf(t), filepath.Join(t.TempDir(), "broken")
+			shelf.rest = "limits: {publish_timeout: " + c.timeout + "}\n"
+			shelf.putText("partitioner", "prefix", wrapped("[ -e "+broken+" ] && "+c.commands), "")
+			s := shelf.serve()
+			l := s.Dial()
+			ask(t, l, "TOPIC CREATE t partitions=8 partitioner=prefix", "+OK t")
+			pid := info(t, l, "partitioner/prefix").PID
+			if err := errors.Join(os.WriteFile(broken, nil, 0o600), syscall.Kill(pid, syscall.SIGKILL)); err != nil {
+				t.Fatal(err)
+			}
+			harness.Eventually(t, "it has ended", func() bool { return info(t, l, "partitioner/prefix").PID != pid })
+			answers := pipeline(l, 600)
+			if slices.ContainsFunc(answers, func(got string) bool { return !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ") }) || !strings.Contains(answers[0], c.says) {
+				t.Errorf("the answers are %q to %q", answers[0], answers[len(answers)-1])
+			}
+			if n := len(published(t, s)); n > 0 {
+				t.Errorf("%d refused records are there", n)
+			}
+		})
+	}
+}
+
+func TestRestartedServerRemembersWhereKeysGo(t *testing.T) {
+	t.Parallel()
+	shelf := newShelf(t)
+	e := shelf.put("partitioner", "prefix", built("prefix"), "")
+	s := shelf.serve()
+	l := s.Dial()
+	ask(t, l, "TOPIC CREATE t partitions=8 partitioner=prefix", "+OK t")
+	first := pipeline(l, 20)
+	ask(t, l, "TOPIC ALTER t partitioner=prefix", "+OK t") // a new version of the plan, with the same sample
+	restart := func(config string) {
+		e.config = config
+		shelf.save()
+		s.Term()
+		s.Restart()
+		l = s.Dial()
+	}
+	restart("{separator: /}")
+	wantRefusal(t, l.Ask("SEND t#plain x"), "PARTITIONER_UNAVAILABLE", "would move keys", "restore file and configuration", "accept_reorder=true")
+	wantDoctor(t, s, "partitioner/prefix places no keys of topic t")
+	send(t, l, "SEND t/0 x")
+	restart(`{separator: ":"}`) // another configuration with the same answers
+	if got := send(t, l, "SEND t#u0:cart x"); where(got) != where(first[0]) {
+		t.Errorf("%q after %q", got, first[0])
+	}
+	restart("{separator: /}")
+	ask(t, l, "TOPIC ALTER t accept_reorder=true", "+OK t")
+	send(t, l, "SEND t#u0:cart x")
+	wantDoctor(t, s, "")
+}
+
+func wantRefusal(t *testing.T, got, code string, words ...string) {
+	t.Helper()
+	if !strings.HasPrefix(got, "-ERR "+code+" ") || slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(got, word) }) {
+		t.Errorf("got %q, want %s with %q", got, code, words)
+	}
+}
+
+// wantDoctor waits until a line of doctor that is no success has a text. With "", none may name a plugin.
+func wantDoctor(t *testing.T, s *harness.Server, text string) {
+	t.Helper()
+	var out string
+	defer func() {
+		if t.Failed() {
+			t.Log(out)
+		}
+	}()
+	harness.Eventually(t, fmt.Sprintf("doctor says %q", text), func() bool {
+		out, _, _ = cli(t, s, "doctor")
+		if text == "" {
+			return !strings.Contains(out, "partitioner/") && !strings.Contains(out, "storage/")
+		}
+		return slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return !strings.HasPrefix(line, "ok") && strings.Contains(line, text) })
+	})
 }

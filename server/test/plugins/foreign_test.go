@@ -20,14 +20,13 @@ func where(answer string) string {
 	return at
 }
 
-// send publishes until the machine is quick enough for a called partitioner.
+// send publishes, and returns the acknowledgement.
 func send(t *testing.T, l *harness.Line, text string) string {
 	t.Helper()
-	var got string
-	harness.Eventually(t, text+" is answered", func() bool {
-		got = l.Ask(text)
-		return !strings.HasPrefix(got, "-ERR PARTITIONER_UNAVAILABLE ")
-	})
+	got := l.Ask(text)
+	if !strings.HasPrefix(got, "+OK ") {
+		t.Fatalf("%s: %q", text, got)
+	}
 	return got
 }
 
@@ -194,6 +193,9 @@ func TestLiesAreFound(t *testing.T) {
 			t.Parallel()
 			shelf := newShelf(t)
 			shelf.put("partitioner", "liar", built("liar"), fmt.Sprintf("{lie: %s}", lie))
+			if lie == "late" || lie == "hang" { // each publish waits for its timeout
+				testenv.Long(t, "waits for timeouts")
+			}
 			s := shelf.serve()
 			l := s.Dial()
 			ask(t, l, "TOPIC CREATE other", "+OK other")

@@ -18,15 +18,13 @@ import (
 )
 
 // load publishes records with keys on several connections, one at a time on each, and keeps what was acknowledged and how
-// long it took. Every other answer is an error of the test, but that a called partitioner was late: it has 50 ms, which a
-// busy machine may not grant it.
+// long it took. Every other answer is an error of the test.
 type load struct {
 	t     testing.TB
 	topic string
 	stop  atomic.Bool
 	wg    sync.WaitGroup
 	count atomic.Int64
-	late  atomic.Int64
 
 	mu    sync.Mutex
 	acked map[string]string // address: body
@@ -67,10 +65,6 @@ func (l *load) publish(nc net.Conn, publisher int) {
 		answer, err := r.ReadString('\n')
 		took := time.Since(began)
 		fields := strings.Fields(answer)
-		if strings.HasPrefix(answer, "-ERR PARTITIONER_UNAVAILABLE ") && strings.Contains(answer, "did not answer in time") {
-			l.late.Add(1)
-			continue
-		}
 		if err != nil || len(fields) != 3 || fields[0] != "+OK" {
 			l.t.Errorf("publish was answered %q, %v", answer, err)
 			return
@@ -129,7 +123,6 @@ func (l *load) end(s *harness.Server, partitions int) {
 	if held != len(l.acked) {
 		l.t.Errorf("%d records acknowledged, %d in the log", len(l.acked), held)
 	}
-	l.t.Logf("%d records acknowledged, %d refused because the partitioner was late", l.count.Load(), l.late.Load())
 }
 
 // at is the time within which a share of the publishes were answered.

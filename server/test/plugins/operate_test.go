@@ -123,13 +123,14 @@ func TestReloadTakesTheFileThatIsConfiguredNow(t *testing.T) {
 	if one == two {
 		t.Fatalf("%s and %s: the keys do not show anything", one, two)
 	}
+	ask(t, l, "TOPIC DELETE t", "+OK t") // its keys would move
 	e.config = "{separator: /}"
 	shelf.save()
 	ask(t, l, "PLUGIN RELOAD partitioner/prefix", "+OK partitioner/prefix")
 	if now := info(t, l, "partitioner/prefix"); now.PID == before.PID || now.LastError != failed.LastError || now.LastErrorAt != failed.LastErrorAt {
 		t.Errorf("after a good reload: %+v; it failed as %+v", now, failed)
 	}
-	ask(t, l, "TOPIC CREATE u partitions=16 partitioner=prefix", "+OK u") // of t it is known where keys go
+	ask(t, l, "TOPIC CREATE u partitions=16 partitioner=prefix", "+OK u")
 	if one, two := where(send(t, l, "SEND u#a/b x")), where(send(t, l, "SEND u#a/d x")); one != two {
 		t.Errorf("with the new separator: %s and %s", one, two)
 	}
@@ -151,10 +152,11 @@ func TestAnswersThatChangeWithAReloadAreRefused(t *testing.T) {
 	}
 	e.config = "{separator: /}" // now all of them go to one partition
 	shelf.save()
-	ask(t, l, "PLUGIN RELOAD partitioner/prefix", "+OK partitioner/prefix")
-	harness.Eventually(t, "the change is found", func() bool {
-		return strings.Contains(l.Ask("SEND t#a/1 x"), "it gives different partitions for the same key")
-	})
+	before, at := info(t, l, "partitioner/prefix"), where(send(t, l, "SEND t#a/1 x"))
+	wantRefusal(t, l.Ask("PLUGIN RELOAD partitioner/prefix"), "PLUGIN_NOT_REPLACED", "topic t", "of 16 sampled", "accept_reorder=true")
+	if now := info(t, l, "partitioner/prefix"); now.PID != before.PID || where(send(t, l, "SEND t#a/1 x")) != at {
+		t.Errorf("%+v became %+v, or the key has moved", before, now)
+	}
 }
 
 func TestTheBreakerOpensAndReloadClosesIt(t *testing.T) {

@@ -7,12 +7,16 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/patience"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // DefaultPartitioner is used by topics that name none. Its plugin always runs; others start with the first topic that
@@ -27,24 +31,30 @@ func shippedPartitioners() []string {
 // Partitioner is one partitioner plugin.
 type Partitioner struct {
 	runner
-	name     string
-	pool     *Pool
-	current  current[partitionerInstance]
-	timeouts atomic.Int32 // calls in a row that were not answered in time
+	name    string
+	pool    *Pool
+	current current[*partitionerInstance]
 
 	instancesMu sync.Mutex
-	instances   []partitionerInstance // processes in use: one, and two during a reload
+	instances   []*partitionerInstance // processes in use: one, and two during a reload
+}
+
+// Process is one process of a partitioner.
+type Process struct {
+	Digests catalog.Digests
+	// Assign stores the partition of the i-th key in to[i]. It waits for the answer until a time, and at least briefly.
+	Assign func(ctx context.Context, until time.Time, r partitioner.AssignRequest, to []partition.ID) error
 }
 
 // partitionerInstance is a running process of a partitioner.
 type partitionerInstance struct {
-	client *partitionerrpc.Client
-	inst   *host.Instance
+	Process
+	client   *partitionerrpc.Client
+	inst     *host.Instance
+	gone     chan struct{} // closed when it is not the current one any more
+	answers  atomic.Int64
+	timeouts atomic.Int32 // calls in a row that were not answered in time
 }
-
-// timeoutsMax is how many late answers in a row show that a plugin hangs. Its heartbeat may still work, because another
-// part of the plugin answers it.
-const timeoutsMax = 20
 
 // Partitioner returns the partitioner with this name, and starts it if needed. It does not wait for the start.
 func (p *Pool) Partitioner(name string) (*Partitioner, *errcode.Error) {
@@ -77,11 +87,18 @@ func (p *Pool) newPartitionerLocked(name string) *Partitioner {
 func (p *Partitioner) newSupervisor() *host.Supervisor {
 	return p.pool.newSupervisor(KindPartitioner, p.name, host.Spec{
 		OnUp: func(ctx context.Context, inst *host.Instance) error {
-			up := partitionerInstance{client: partitionerrpc.NewClient(inst.Conn()), inst: inst}
-			if _, err := up.client.Describe(ctx); err != nil {
+			up := &partitionerInstance{client: partitionerrpc.NewClient(inst.Conn()), inst: inst, gone: make(chan struct{})}
+			up.Process = Process{Digests: catalog.Digests{File: "included"}, Assign: up.assign}
+			if exe := inst.Executable(); exe != nil {
+				up.Digests = catalog.Digests{File: exe.SHA256, Config: p.pool.Digest(exe.Config)}
+			}
+			_, err := up.client.Describe(ctx)
+			if _, replaces := p.current.now(); replaces && err == nil {
+				err = p.pool.opt.Vet(ctx, p.name, &up.Process)
+			}
+			if err != nil {
 				return errors.Join(err, up.client.Close())
 			}
-			p.timeouts.Store(0)
 			p.instancesMu.Lock()
 			p.instances = append(p.instances, up)
 			p.instancesMu.Unlock()
@@ -90,6 +107,7 @@ func (p *Partitioner) newSupervisor() *host.Supervisor {
 		},
 		Overlap: true,
 		OnDown:  p.down,
+		OnFault: p.current.setFault,
 	})
 }
 
@@ -97,7 +115,7 @@ func (p *Partitioner) newSupervisor() *host.Supervisor {
 // successor.
 func (p *Partitioner) down(inst *host.Instance, _ error) {
 	p.instancesMu.Lock()
-	i := slices.IndexFunc(p.instances, func(up partitionerInstance) bool { return up.inst == inst })
+	i := slices.IndexFunc(p.instances, func(up *partitionerInstance) bool { return up.inst == inst })
 	gone := p.instances[i] // OnDown is called once for each instance that came up
 	p.instances = slices.Delete(p.instances, i, i+1)
 	rest := p.instances
@@ -107,43 +125,94 @@ func (p *Partitioner) down(inst *host.Instance, _ error) {
 	} else {
 		p.current.clear()
 	}
+	close(gone.gone)
 	_ = gone.client.Close() // never fails
 }
 
-// get waits for the plugin. When ctx ends, it returns why the plugin is not running, if known.
-func (p *Partitioner) get(ctx context.Context) (partitionerInstance, error) {
-	up, err := p.current.get(ctx)
-	if err != nil {
-		err = p.startError(err)
-	}
-	return up, err
+const (
+	// crashesMax is how often a call is repeated after the end of a process. A key may be what ends it.
+	crashesMax = 2
+	// latePause is the pause after the plugin has reported that its time has run out.
+	latePause = 10 * time.Millisecond
+)
+
+// Call calls f with the running process. Until a time, it waits for a process that is starting, and calls f again if
+// the process was late, replaced or has ended. After a failed start it returns the reason at once.
+func (p *Partitioner) Call(ctx context.Context, until time.Time, f func(*Process) error) error {
+	return p.call(ctx, until, func(up *partitionerInstance) error { return f(&up.Process) })
 }
 
-// assignTries is how often the partitions of a batch of keys are requested. Under load an answer may be late; a
-// repeated request has the same answer.
-const assignTries = 2
-
-// Assign asks the plugin for partitions. It kills a plugin that is repeatedly late, so that it is restarted. It returns
-// ErrNoPartitioner if the plugin does not run.
-func (p *Partitioner) Assign(ctx context.Context, r partitioner.AssignRequest, to []partition.ID) error {
-	var err error
-	for try := 0; try < assignTries; {
-		up, ok := p.current.now()
-		if !ok {
-			return errors.Join(ErrNoPartitioner, p.startError(nil))
-		}
-		err = up.client.Assign(ctx, r, to)
-		if errors.Is(err, partitionerrpc.ErrUnavailable) && ctx.Err() == nil && p.replaced(up) {
-			continue // each repetition needs another restart, so this ends
-		}
-		if !errors.Is(err, partitionerrpc.ErrDeadline) || ctx.Err() != nil {
-			p.timeouts.Store(0)
+func (p *Partitioner) call(ctx context.Context, until time.Time, f func(*partitionerInstance) error) error {
+	for crashes := 0; ; {
+		up, err := p.await(ctx, until)
+		if err != nil {
 			return err
 		}
-		try++
-		if p.timeouts.Add(1) == timeoutsMax {
-			up.inst.Kill(fmt.Errorf("%d calls in a row: %w", timeoutsMax, partitionerrpc.ErrDeadline))
+		switch err = f(up); {
+		case errors.Is(err, partitionerrpc.ErrUnavailable):
+			select {
+			case <-up.gone:
+			case <-time.After(time.Until(until)):
+			case <-ctx.Done():
+			}
+			if next, runs := p.current.now(); next == up || !runs && crashes == crashesMax {
+				return err
+			} else if !runs {
+				crashes++
+			}
+		case !errors.Is(err, partitionerrpc.ErrDeadline) || time.Until(until) < latePause || backoff.Sleep(ctx, latePause) != nil:
+			return err
 		}
+	}
+}
+
+// ErrNoPartitioner means that a partitioner does not run.
+var ErrNoPartitioner = errors.New("its plugin does not run")
+
+// await returns the running process. If the time ends before a start, the error is also partitionerrpc.ErrDeadline.
+func (p *Partitioner) await(ctx context.Context, until time.Time) (*partitionerInstance, error) {
+	if up, ok := p.current.now(); ok {
+		return up, nil
+	}
+	ctx, cancel := context.WithDeadlineCause(ctx, until, partitionerrpc.ErrDeadline)
+	defer cancel()
+	up, err := p.current.get(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoPartitioner, err)
+	}
+	return up, nil
+}
+
+const (
+	// assignTimeLeast is the time for a call whose publish has used up its own.
+	assignTimeLeast = 100 * time.Millisecond
+	// A process hangs if a call is late by lateTime and it then answers none for hangTime, or if timeoutsMax calls in a
+	// row are not answered. Its heartbeat may still work, because another part of the plugin answers it.
+	lateTime    = time.Second
+	hangTime    = 3 * time.Second
+	timeoutsMax = 20
+)
+
+var errHangs = fmt.Errorf("calls in a row: %w", partitionerrpc.ErrDeadline)
+
+// assign implements Process.Assign. It kills a process that hangs, so that it is restarted.
+func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r partitioner.AssignRequest, to []partition.ID) error {
+	done := make(chan struct{})
+	defer close(done)
+	defer time.AfterFunc(lateTime, func() {
+		for seen := int64(-1); seen != up.answers.Load(); {
+			if seen = up.answers.Load(); !patience.Wait(done, up.inst.PID, hangTime) {
+				return
+			}
+		}
+		up.inst.Kill(errHangs)
+	}).Stop()
+	err := up.client.AssignWithin(ctx, max(time.Until(until), assignTimeLeast), r, to)
+	if !errors.Is(err, partitionerrpc.ErrDeadline) {
+		up.answers.Add(1)
+		up.timeouts.Store(0)
+	} else if up.timeouts.Add(1) == timeoutsMax {
+		up.inst.Kill(errHangs)
 	}
 	return err
 }
@@ -151,36 +220,32 @@ func (p *Partitioner) Assign(ctx context.Context, r partitioner.AssignRequest, t
 // Blame records an invalid answer of the plugin, for PLUGIN INFO.
 func (p *Partitioner) Blame(err error) { p.supervisor().Blame(err) }
 
-// replaced reports whether another instance than up is the current one.
-func (p *Partitioner) replaced(up partitionerInstance) bool {
-	now, ok := p.current.now()
-	return ok && now.client != up.client
-}
-
-// ErrNoPartitioner means that the topic's partitioner does not run.
-var ErrNoPartitioner = errors.New("its plugin does not run")
-
-// plan requests a plan from the plugin. If the plugin is replaced during the call, it asks the next process.
-func (p *Partitioner) plan(ctx context.Context, r partitioner.PlanRequest) (partition.Plan, error) {
-	for {
-		up, err := p.get(ctx)
-		if err != nil {
-			return partition.Plan{}, err
-		}
-		plan, err := up.client.Plan(ctx, r)
-		if !errors.Is(err, partitionerrpc.ErrUnavailable) || !p.replaced(up) {
-			return plan, err
+// replace replaces the process, or waits for the first one. If none was running, the new one stays even if Options.Vet
+// refuses it, because other topics may need it.
+func (p *Partitioner) replace(ctx context.Context, first bool) error {
+	_, ran := p.current.now()
+	if !first {
+		if err := p.reload(ctx); err != nil || ran {
+			return err
 		}
 	}
+	return p.Call(ctx, time.Now().Add(reloadTimeout), func(next *Process) error { return p.pool.opt.Vet(ctx, p.name, next) })
 }
 
-// Plan requests a plan for a topic from a partitioner. The plan has no version yet.
-func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (partition.Plan, error) {
+// planTime limits the wait for a partitioner's start and its plan.
+const planTime = 7 * time.Second
+
+// Plan requests a plan for a topic from a partitioner, and returns it with the process. The plan has no version yet.
+func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (plan partition.Plan, from *Process, _ error) {
 	one, fault := p.Partitioner(by)
 	if fault != nil {
-		return partition.Plan{}, fault
+		return plan, nil, fault
 	}
-	plan, err := one.plan(ctx, partitioner.PlanRequest{Topic: topic, Partitions: partitions})
+	err := one.call(ctx, time.Now().Add(planTime), func(up *partitionerInstance) (err error) {
+		from = &up.Process
+		plan, err = up.client.Plan(ctx, partitioner.PlanRequest{Topic: topic, Partitions: partitions})
+		return err
+	})
 	if err == nil && plan.Partitions != partitions {
 		err = fmt.Errorf("plan is for %d partitions", plan.Partitions)
 	}
@@ -188,11 +253,11 @@ func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (pa
 		_, err = partition.NewEvaluator(plan)
 	}
 	if err != nil {
-		return plan, errcode.Wrap(errcode.PartitionerUnavailable, err,
+		return plan, nil, errcode.Wrap(errcode.PartitionerUnavailable, err,
 			fmt.Sprintf("partitioner %s lent no plan for %s: %v", by, topic, err), advice(err, KindPartitioner, by, "nothing was changed; try again"))
 	}
 	if plan.Kind != by {
 		plan.Partitioner = by
 	}
-	return plan, nil
+	return plan, from, nil
 }

@@ -2,6 +2,7 @@ package pluginpool
 
 import (
 	"context"
+	"crypto/pbkdf2"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -37,10 +38,14 @@ func Shipped(kind string) []string {
 	return nil
 }
 
+// IsShipped reports whether a store or partitioner is part of the server's binary.
+func IsShipped(kind, name string) bool { return slices.Contains(Shipped(kind), name) }
+
 // Plugin is the state of a plugin for operators. A plugin that was never needed is stopped.
 type Plugin struct {
 	host.Status
-	Shipped bool // the plugin is part of the server's binary, whose hash is SHA256
+	Shipped bool   // the plugin is part of the server's binary, whose hash is SHA256
+	Config  []byte // of a third party's process, or that which its start would get
 }
 
 // Plugins returns all plugins, running or not, ordered by kind and name.
@@ -57,14 +62,9 @@ func (p *Pool) Plugins() []Plugin {
 	return all
 }
 
-// Plugin returns the state of one plugin.
-func (p *Pool) Plugin(kind, name string) (Plugin, *errcode.Error) {
-	for _, one := range p.Plugins() {
-		if one.Kind == kind && one.Name == name {
-			return one, nil
-		}
-	}
-	return Plugin{}, errcode.New(errcode.UnknownPlugin, fmt.Sprintf("there is no plugin %.16s/%.64s", kind, name), "PLUGIN LIST shows what there is")
+// Unknown returns the error for a plugin that Plugins does not list.
+func Unknown(kind, name string) *errcode.Error {
+	return errcode.New(errcode.UnknownPlugin, fmt.Sprintf("there is no plugin %.16s/%.64s", kind, name), "PLUGIN LIST shows what there is")
 }
 
 func (p *Pool) state(kind, name string) Plugin {
@@ -72,10 +72,43 @@ func (p *Pool) state(kind, name string) Plugin {
 	if sup := p.supervisor(kind, name); sup != nil {
 		one.Status = sup.Status()
 	}
-	if _, ok := p.thirdParty.get(kind, name); !ok {
+	configured, ok := p.thirdParty.inUse(kind, name)
+	if one.Config = configured.Config; !ok {
 		one.Shipped, one.SHA256 = true, p.thirdParty.ownHash()
+	} else if one.SHA256 == "" && len(configured.SHA256) == 1 {
+		one.SHA256 = strings.ToLower(configured.SHA256[0])
 	}
 	return one
+}
+
+// Usable returns the stores and partitioners as KIND/NAME, without those whose first start has failed.
+func (p *Pool) Usable() (all []string) {
+	for _, kind := range []string{KindStorage, KindPartitioner} {
+		for _, name := range p.names(kind) {
+			if r := p.runner(kind, name); r == nil || !r.failed.Load() {
+				all = append(all, kind+"/"+name)
+			}
+		}
+	}
+	return all
+}
+
+// digestRounds makes each guess expensive even for a reader of the metadata store that has the secret from there.
+const digestRounds = 100_000
+
+// Digest returns a digest of a configuration that is equal on all brokers of a cluster, or "" for an empty one.
+func (p *Pool) Digest(config []byte) string {
+	if len(config) == 0 || string(config) == "{}" {
+		return ""
+	}
+	known, ok := p.digests.Load(string(config))
+	if !ok {
+		salt := sha256.Sum256(append([]byte("trunkline plugin configuration "), p.opt.Secret()...))
+		sum, _ := pbkdf2.Key(sha256.New, string(config), salt[:], digestRounds, 16) // cannot fail with these lengths
+		known = hex.EncodeToString(sum)
+		p.digests.Store(string(config), known)
+	}
+	return known.(string)
 }
 
 // names returns the names of the plugins of a kind that may be started, in order.
@@ -94,21 +127,26 @@ func (p *Pool) known(kind, what, name string) *errcode.Error {
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("there is no %s %q", what, name[:min(len(name), 64)]), "choose "+strings.Join(names, ", "))
 }
 
-// supervisor returns the newest supervisor of a plugin, or nil if the plugin was never needed.
-func (p *Pool) supervisor(kind, name string) *host.Supervisor {
+// runner returns the runner of a store or partitioner, or nil if the plugin was never needed.
+func (p *Pool) runner(kind, name string) *runner {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch kind {
-	case KindStorage:
-		if s := p.stores[name]; s != nil {
-			return s.supervisor()
-		}
-	case KindPartitioner:
-		if one := p.partitioners[name]; one != nil {
-			return one.supervisor()
-		}
-	case KindMetadata:
+	if s := p.stores[name]; s != nil && kind == KindStorage {
+		return &s.runner
+	}
+	if one := p.partitioners[name]; one != nil && kind == KindPartitioner {
+		return &one.runner
+	}
+	return nil
+}
+
+// supervisor returns the newest supervisor of a plugin, or nil if the plugin was never needed.
+func (p *Pool) supervisor(kind, name string) *host.Supervisor {
+	if kind == KindMetadata {
 		return p.metadataSup
+	}
+	if r := p.runner(kind, name); r != nil {
+		return r.supervisor()
 	}
 	return nil
 }
@@ -165,12 +203,15 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	if err := p.thirdParty.refresh(); err != nil {
 		return errcode.Wrap(errcode.BadSetting, err, fmt.Sprintf("the configuration has faults: %v", err), "nothing was changed; mend it, then try again")
 	}
-	if _, fault := p.Plugin(kind, name); fault != nil {
-		return fault
+	if !slices.ContainsFunc(p.Plugins(), func(one Plugin) bool { return one.Kind == kind && one.Name == name }) {
+		return Unknown(kind, name)
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
 	if err := p.reload(ctx, kind, name); err != nil {
+		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.PluginNotReplaced { // of Vet
+			return refusal
+		}
 		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("plugin %s/%s was not replaced: %v", kind, name, err), "PLUGIN INFO tells how it is now")
 	}
 	p.log.Info("plugin is replaced", "kind", kind, "name", name)
@@ -192,14 +233,10 @@ func (p *Pool) reload(ctx context.Context, kind, name string) error {
 		return s.reload(ctx)
 	case KindPartitioner:
 		one, fault := p.Partitioner(name)
-		switch {
-		case fault != nil:
+		if fault != nil {
 			return fault
-		case starts:
-			_, err := one.get(ctx)
-			return err
 		}
-		return one.reload(ctx)
+		return one.replace(ctx, starts)
 	}
 	return p.metadataSup.Reload(ctx)
 }

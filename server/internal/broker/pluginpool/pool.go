@@ -43,6 +43,15 @@ type Options struct {
 	// Waiting is called before each repeated attempt of RetryStart. It may be nil.
 	Waiting func(why error)
 
+	Hooks
+}
+
+// Hooks connect a pool to its broker.
+type Hooks struct {
+	// Secret returns the key for the digests of configurations. It is called only after Start.
+	Secret func() []byte
+	// Vet returns why a reload must not use the new process of a partitioner.
+	Vet func(ctx context.Context, name string, next *Process) error
 	// These are called when a plugin has started, or has replaced one that ended. They must not block.
 	StoreUp    func(name string)
 	MetadataUp func()
@@ -73,6 +82,7 @@ type Pool struct {
 	mu           sync.Mutex
 	stores       map[string]*store
 	partitioners map[string]*Partitioner
+	digests      sync.Map // of configurations, by their text
 
 	cancel context.CancelCauseFunc
 	tasks  errgroup.Group

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -23,6 +24,8 @@ type runner struct {
 	reloads   chan chan<- error // requests for a reload, which end the pause before a retry
 	// setFault makes waiting callers fail with the error of the last start; nil makes them wait again.
 	setFault func(fault error)
+
+	failed atomic.Bool // no start has succeeded, and one has failed
 
 	mu    sync.Mutex
 	sup   *host.Supervisor // the newest supervisor
@@ -61,6 +64,7 @@ func (r *runner) run(ctx context.Context) error {
 	var answer chan<- error
 	for {
 		err := sup.Start(ctx)
+		r.failed.Store(err != nil)
 		if answer != nil {
 			answer <- err
 			failures = 0 // an operator is probably working on the problem

@@ -74,6 +74,17 @@ func (t *thirdParty) get(kind, name string) (ThirdPartyPlugin, bool) {
 	return p, ok
 }
 
+// inUse is like get, but returns the configuration of the running process if there is one.
+func (t *thirdParty) inUse(kind, name string) (ThirdPartyPlugin, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p, ok := t.config.Named[kind][name]
+	if r, runs := t.running[pluginID{kind, name}]; runs {
+		p = r.config
+	}
+	return p, ok
+}
+
 // open opens the executable of a configured plugin and checks its hash. It also returns the plugin's configuration.
 func (t *thirdParty) open(id pluginID) (*host.Executable, ThirdPartyPlugin, error) {
 	t.mu.Lock()

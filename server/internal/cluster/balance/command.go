@@ -199,7 +199,7 @@ func (s *survey) drain(r request.Move) error {
 	}
 	if names := lacks(placement.ErrTooFewBrokers); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, too few brokers run for the replicas of %s", r.Broker, names),
-			"nothing was changed; add or start a broker, or lower replicas")
+			"nothing was changed; add or start a broker that has their store, or lower replicas")
 	}
 	if names := lacks(placement.ErrTooFewRacks); names != "" && !r.FewerRacks {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("without broker %d, the copies of %s would be in fewer racks", r.Broker, names),
@@ -283,6 +283,8 @@ func (s *survey) move(p *part, to []int32) error {
 			return refuse("undrain it first", "broker %d is drained", id)
 		case m.Down != nil && !slices.Contains(p.Replicas, id): // it may register a moment after it answers
 			return refuse("start it first", "broker %d is down", id)
+		case slices.Contains(p.lacking, id) && !slices.Contains(p.Replicas, id):
+			return refuse("install it there and reload it, or name another broker", "broker %d lacks the store %s", id, p.store)
 		}
 		if u, known := s.usage[id]; known {
 			room[id] = u.Room

@@ -40,6 +40,8 @@ type part struct {
 	topic     string
 	wanted    int
 	minInSync int
+	store     string
+	lacking   []int32 // the brokers without that store
 	unmovable error   // by its store
 	to        []int32 // the planned replicas; never nil
 	handsOver bool    // the replicas stay, and the first of them is to become the leader
@@ -86,13 +88,27 @@ func (b *Balancer) survey(ctx context.Context) (*survey, error) {
 	if t := b.broker.LookupGroups(); t != nil {
 		topics = append(topics, t)
 	}
+	fixed := make(map[string]error) // by store; another broker may have to be asked
 	for _, t := range topics {
-		unmovable := b.broker.CheckMovable(ctx, t)
+		store := t.Meta.Store()
+		unmovable, known := fixed[store]
+		if t.Set.Replicas > 1 {
+			unmovable = nil
+		} else if !known {
+			unmovable = b.broker.CheckMovable(ctx, store)
+			fixed[store] = unmovable
+		}
+		var lacking []int32
+		for _, m := range s.members {
+			if !m.HasStore(store) {
+				lacking = append(lacking, m.ID)
+			}
+		}
 		for i := range int(t.Meta.Partitions) {
 			a, _ := t.Assignment(i)
 			s.parts = append(s.parts, part{
 				Assignment: a, id: catalog.PartID{TopicID: t.Meta.ID, Partition: i}, topic: t.Meta.Name,
-				wanted: max(t.Set.Replicas, 1), minInSync: t.Set.InSyncMin(), unmovable: unmovable, to: a.Goal(),
+				wanted: max(t.Set.Replicas, 1), minInSync: t.Set.InSyncMin(), store: store, lacking: lacking, unmovable: unmovable, to: a.Goal(),
 			})
 		}
 	}
@@ -203,7 +219,7 @@ func (s *survey) propose(goal placement.Goal) ([]placement.Move, []placement.Stu
 	for i := range s.parts {
 		p := &s.parts[i]
 		why, inSync := s.whyFixed(p), p.InSyncBrokers()
-		parts[i] = placement.Partition{Topic: p.id.TopicID, Replicas: p.to, Wanted: s.wanted(p), Bytes: s.bytes(p), Fixed: why != nil, Sticky: p.topic == broker.GroupsTopic}
+		parts[i] = placement.Partition{Topic: p.id.TopicID, Replicas: p.to, Wanted: s.wanted(p), Bytes: s.bytes(p), Barred: p.lacking, Fixed: why != nil, Sticky: p.topic == broker.GroupsTopic}
 		for _, id := range p.to {
 			if !slices.Contains(inSync, id) {
 				parts[i].Lagging = append(parts[i].Lagging, id)
@@ -219,7 +235,10 @@ func (s *survey) propose(goal placement.Goal) ([]placement.Move, []placement.Stu
 
 func (s *survey) noteStuck(all []placement.Stuck) {
 	for _, one := range all {
-		s.parts[one.Partition].stuck = one.Reason
+		p := &s.parts[one.Partition]
+		if p.stuck = one.Reason; errors.Is(p.stuck, placement.ErrTooFewBrokers) && len(p.lacking) > 0 {
+			p.stuck = fmt.Errorf("%w have its store, %s", p.stuck, p.store)
+		}
 	}
 }
 

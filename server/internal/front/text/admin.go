@@ -81,11 +81,11 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 	case request.RestartCheck:
 		return client.RestartCheck(ctx, r)
 	case request.ListPlugins:
-		return client.Plugins()
+		return client.Plugins(ctx, r)
 	case request.PluginInfo:
-		return client.Plugin(r)
+		return client.Plugin(ctx, r)
 	case request.ReloadPlugin:
-		return r.Kind + "/" + r.Name, client.ReloadPlugin(ctx, r)
+		return r.String(), client.ReloadPlugin(ctx, r)
 	case request.ListBridges:
 		return client.Bridges(ctx)
 	case request.BridgeInfo:

@@ -45,8 +45,7 @@ const (
 	// chunksAhead is how many chunks may wait for the handler. With two, reading continues while the handler takes the
 	// first.
 	chunksAhead = 2
-	// asksMax is the number of requests to partitioners that one connection may have in progress. The plugin answers
-	// them in order. So the time limit of the last request must be enough for all of them.
+	// asksMax is the number of requests to partitioners that one connection may have in progress.
 	asksMax = 4
 )
 
@@ -58,8 +57,7 @@ const (
 // has changed. If a request to the partitioner fails, all records in it are refused.
 //
 // Two alternatives were rejected. If another goroutine queued the records, they would need places in the order of
-// answers before they are checked. Larger or more requests could exceed their time limit of 50 ms, which includes the
-// wait for earlier requests.
+// answers before they are checked. Larger or more requests would delay those of other connections.
 func (c *conn) readAhead(cmd *line.Command) error {
 	s := &prefetcher{
 		nc: c.nc, active: &c.keepalive.active, received: &c.seen.bytes, box: c.box, literal: c.opt.Literal, limits: c.srv.opt.Limits, parser: c.parser,

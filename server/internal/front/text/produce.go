@@ -31,6 +31,16 @@ func (c *conn) handleProduce(cmd *line.Command) {
 	}
 }
 
+// handleLocate returns the partitions of keys.
+func (c *conn) handleLocate(cmd *line.Command) {
+	r, err := request.ParseLocate(cmd)
+	var found any
+	if err == nil {
+		found, err = c.client.LocateKeys(c.ctx, &r)
+	}
+	c.reply(cmd, found, err)
+}
+
 // handleProducerID returns a new producer id, or the next epoch of one.
 func (c *conn) handleProducerID(cmd *line.Command) {
 	granted, err := sequence.Grant(cmd.Args, rand.Uint64()) // the generator is seeded by the operating system

@@ -166,6 +166,8 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleAdmin(cmd)
 	case line.Produce:
 		c.handleProduce(cmd)
+	case line.Locate:
+		c.handleLocate(cmd)
 	case line.ProducerID:
 		c.handleProducerID(cmd)
 	case line.Fetch:

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -166,7 +167,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			gauge(brokerUp, number(b.State == answer.StateRunning), strconv.Itoa(b.ID))
 		}
 	}
-	plugins, _ := c.client.Plugins()
+	plugins, _ := c.client.Plugins(context.Background(), request.ListPlugins{Broker: request.AnyBroker})
 	for _, p := range plugins.Plugins {
 		if p.State == host.StateStopped && p.LastError == "" {
 			continue // it was never needed

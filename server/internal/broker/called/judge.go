@@ -1,0 +1,256 @@
+package called
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// The reasons why a process that runs may not place keys.
+var (
+	errMoves    = errors.New("it would move keys")
+	errUnsteady = errors.New("it gives different partitions for the same key")
+	errUnproven = errors.New("its file or configuration has changed, and there are no answers to compare")
+)
+
+// verdict is what is known about one process, for the present reference.
+type verdict struct {
+	process *pluginpool.Process
+	refusal error // it has given a wrong answer; this is final
+	matched bool  // it has given the answers of the present sample
+	trusted bool  // only in results of judge
+	survey
+}
+
+// survey has the answers of the other brokers, for a process with other digests than the reference.
+type survey struct {
+	of        catalog.Digests // the reference at that time
+	at        time.Time
+	witnesses []int32 // their processes have the reference's digests
+	silent    []int32 // they may have such a process, or unknown keys
+}
+
+const (
+	// surveyAge is how long a survey counts.
+	surveyAge = 2 * time.Second
+	// askTime limits a question to another broker, which waits half as long for its plugin.
+	askTime = 3 * time.Second
+)
+
+// judge compares a process with the sample, unless that was done. A process with other digests than the reference first
+// gets the samples of the other brokers. If all answer, and none has the reference's digests, its own become the
+// reference. With again, they are asked even if they were a moment ago.
+func (t *Topic) judge(ctx context.Context, until time.Time, p *pluginpool.Process, again bool) (v verdict, _ error) {
+	if t.trusted.Load() == p {
+		return verdict{trusted: true}, nil
+	}
+	select {
+	case t.judging <- struct{}{}:
+		defer func() { <-t.judging }()
+	case <-ctx.Done():
+		return v, context.Cause(ctx)
+	}
+	for surveyed, stored := false, false; ; {
+		t.mu.Lock()
+		if t.verdict.process != p {
+			t.verdict = verdict{process: p}
+		}
+		v, reference, damaged := t.verdict, t.reference, t.damaged
+		differs := reference != p.Digests && reference != catalog.Digests{} // topics of earlier versions have none
+		if v.trusted = !differs && v.matched && v.refusal == nil; v.trusted {
+			t.trusted.Store(p)
+			t.damaged = false
+		}
+		t.mu.Unlock()
+		switch {
+		case v.refusal != nil || v.trusted:
+			return v, v.refusal
+		case differs && (v.of != reference || !surveyed && (again || time.Since(v.at) > surveyAge)):
+			s := t.survey(ctx, reference)
+			t.mu.Lock()
+			t.verdict.survey, surveyed = s, true
+			t.mu.Unlock()
+		case !v.matched:
+			if err := t.match(ctx, until, p, differs); err != nil {
+				return v, err
+			}
+		case surveyed && !stored && len(v.witnesses)+len(v.silent) == 0 && !damaged:
+			t.storeReference(ctx, reference, p.Digests)
+			stored = true
+		default:
+			return v, nil
+		}
+	}
+}
+
+// match compares a process with the sample, and notes the result.
+func (t *Topic) match(ctx context.Context, until time.Time, p *pluginpool.Process, differs bool) error {
+	t.mu.Lock()
+	t.verdict.matched = true // a merge during the call takes that back
+	t.mu.Unlock()
+	err := t.compare(ctx, until, p)
+	switch {
+	case errors.Is(err, errMoves) && !differs:
+		return t.refuse(p, fmt.Errorf("%w, with the same file and configuration; its answers must not depend on the process, the time or the machine", err))
+	case errors.Is(err, errMoves):
+		return t.refuse(p, err)
+	case err != nil:
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.verdict.matched = false
+	}
+	return err
+}
+
+// compare returns errMoves unless a process gives the answers of the sample.
+func (t *Topic) compare(ctx context.Context, until time.Time, p *pluginpool.Process) error {
+	var keys partition.Keys
+	var want []partition.ID
+	for _, e := range t.entries() {
+		keys.Append(e.Key)
+		want = append(want, e.Partition)
+	}
+	got := make([]partition.ID, len(want))
+	if len(want) > 0 {
+		if err := p.Assign(ctx, until, t.request(&keys), got); err != nil {
+			return err
+		}
+	}
+	if n := CountMoved(want, got); n > 0 {
+		return fmt.Errorf("%w: %d of %d sampled ones get other partitions than before", errMoves, n, len(want))
+	}
+	return nil
+}
+
+// CountMoved returns the number of keys with different partitions.
+func CountMoved(from, to []partition.ID) (n int) {
+	for i := range from {
+		if from[i] != to[i] {
+			n++
+		}
+	}
+	return n
+}
+
+// refuse ends the use of a process for this topic, and returns the reason.
+func (t *Topic) refuse(p *pluginpool.Process, why error) error {
+	t.mu.Lock()
+	first := t.verdict.process != p || t.verdict.refusal == nil
+	if t.verdict.process == p || t.verdict.process == nil {
+		t.verdict.process, t.verdict.refusal = p, cmp.Or(t.verdict.refusal, why)
+	}
+	t.trusted.CompareAndSwap(p, nil)
+	t.mu.Unlock()
+	if plugin := t.plugin.Load(); first && plugin != nil {
+		(*plugin).Blame(fmt.Errorf("topic %s: %w", t.Name, why))
+	}
+	return why
+}
+
+// survey exchanges samples with all other brokers, and asks whether their processes have some digests.
+func (t *Topic) survey(ctx context.Context, reference catalog.Digests) (s survey) {
+	q := Question{Lineage: t.Lineage, Sample: t.entries(), Digests: reference}
+	var mu sync.Mutex
+	var asks sync.WaitGroup
+	for id, incarnation := range t.set.host.Others() {
+		asks.Go(func() {
+			a, err := Answer{Unsure: true}, error(nil)
+			if incarnation > 0 {
+				a, err = t.set.ask(ctx, id, q)
+			}
+			t.merge(a.Sample)
+			mu.Lock()
+			defer mu.Unlock()
+			if a.Matches {
+				s.witnesses = append(s.witnesses, id)
+			} else if err != nil || a.Unsure {
+				s.silent = append(s.silent, id)
+			}
+		})
+	}
+	asks.Wait()
+	slices.Sort(s.silent)
+	s.of, s.at = reference, time.Now()
+	return s
+}
+
+// confirm decides about the answers of a process with other digests than the reference. The sample may lack the keys
+// in which they differ. So while a broker has the reference's digests, it checks every answer, and confirmed is true.
+func (t *Topic) confirm(ctx context.Context, c call, v verdict) (confirmed bool, err error) {
+	for again := false; ; again = true {
+		t.mu.Lock()
+		q := Question{Lineage: t.Lineage, Digests: t.reference, Keys: c.keys}
+		t.mu.Unlock()
+		for _, id := range v.witnesses {
+			a, err := t.set.ask(ctx, id, q)
+			if err != nil || !a.Matches || len(a.Partitions) != len(c.to) {
+				continue
+			}
+			if n := CountMoved(a.Partitions, c.to); n > 0 {
+				return false, t.refuse(c.Process, fmt.Errorf("%w: %d of %d get other partitions than at broker %d", errMoves, n, len(c.to), id))
+			}
+			return true, nil
+		}
+		if err = t.unproven(v); again || err == nil && len(v.witnesses) == 0 {
+			return false, err
+		}
+		if v, err = t.judge(ctx, c.until, c.Process, true); err != nil || v.trusted {
+			return v.trusted, err
+		}
+	}
+}
+
+// unproven returns errUnproven if there is no sample.
+func (t *Topic) unproven(v verdict) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch away := slices.Concat(v.silent, v.witnesses); {
+	case len(t.sample.entries) > 0:
+		return nil
+	case len(away) > 0:
+		return fmt.Errorf("%w without the brokers %v", errUnproven, away)
+	case t.damaged:
+		return fmt.Errorf("%w, because the stored sample is damaged", errUnproven)
+	}
+	return fmt.Errorf("%w until the metadata store has its digests", errUnproven)
+}
+
+// storeReference replaces the digests of the topic, unless another broker was faster. A failure is retried by Set.Run.
+func (t *Topic) storeReference(ctx context.Context, from, to catalog.Digests) {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	store, err := t.set.host.Metadata(ctx)
+	for err == nil {
+		var meta catalog.Topic
+		if meta, err = catalog.Get(ctx, store, t.Name); err != nil || LineageOf(&meta) != t.Lineage {
+			break
+		}
+		if meta.Reference.Digests == from && meta.State == catalog.Live && meta.Grow == nil {
+			meta.Reference.Digests = to
+			if err = catalog.Update(ctx, store, &meta); errors.Is(err, catalog.ErrUnknown) { // it has changed meanwhile
+				err = nil
+				continue
+			} else if err != nil {
+				break
+			}
+			t.set.log.Info("the topic has taken the digests of this broker's partitioner", "topic", t.Name, "partitioner", t.Partitioner, "sha256", to.File)
+		}
+		t.follow(&meta)
+		return
+	}
+	t.set.log.Debug("the digests of a partitioner were not stored", "topic", t.Name, "err", err)
+}
+
+// Agrees reports whether a process has the reference's digests and has given the answers of the sample.
+func (t *Topic) Agrees(ctx context.Context, p *pluginpool.Process) bool {
+	v, _ := t.judge(ctx, time.Now().Add(askTime), p, false)
+	return v.trusted
+}

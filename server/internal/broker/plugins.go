@@ -1,0 +1,274 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/timestamp"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// Plugins returns all plugins of this broker, running or not, ordered by kind and name.
+func (b *Broker) Plugins() (all []answer.Plugin) {
+	for _, p := range b.plugins.Plugins() {
+		d := answer.Plugin{
+			Kind: p.Kind, Name: p.Name, Version: p.Version, Protocol: p.Protocol, State: p.State, PID: p.PID, Restarts: p.Restarts, Reloads: p.Reloads,
+			RSS: p.RSS, LastError: p.LastError, SHA256: p.SHA256, Shipped: p.Shipped, Path: p.Path, Interpreter: p.Interpreter,
+		}
+		if !p.Since.IsZero() {
+			d.Since = timestamp.Milli(p.Since.UnixMilli()).String()
+		}
+		if !p.ErrorAt.IsZero() {
+			d.LastErrorAt = timestamp.Milli(p.ErrorAt.UnixMilli()).String()
+		}
+		if b.InCluster() { // otherwise the key is no secret
+			d.ConfigDigest = b.plugins.Digest(p.Config)
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+// PluginsOf is Plugins for any broker, or for this one if id is request.AnyBroker.
+func (b *Broker) PluginsOf(ctx context.Context, id int32) (all []answer.Plugin, _ error) {
+	if b.isThis(id) {
+		return b.Plugins(), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, applyTime)
+	defer cancel()
+	err := b.askAbout(ctx, id, Command{Name: commandPlugins}, &all)
+	return all, err
+}
+
+// ReloadPlugin replaces a plugin's process at any broker, or at this one if id is request.AnyBroker.
+func (b *Broker) ReloadPlugin(ctx context.Context, id int32, p request.Plugin) error {
+	if !b.isThis(id) {
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout+metadataTimeout)
+		defer cancel()
+		return b.askAbout(ctx, id, Command{Name: commandReload, Plugin: p}, nil)
+	}
+	fault := b.plugins.Reload(ctx, p.Kind, p.Name)
+	if b.opt.Cluster != nil { // also after a failure, because the configuration was read again
+		b.opt.Cluster.Announce(ctx)
+	}
+	if fault != nil {
+		return fault
+	}
+	if p.Kind == pluginpool.KindPartitioner {
+		b.called.Review(ctx, p.Name)
+	}
+	return nil
+}
+
+func (b *Broker) isThis(id int32) bool {
+	return id == request.AnyBroker || int(id) == b.opt.Plugins.Data.BrokerID
+}
+
+// askAbout passes an operator's request about plugins to another broker.
+func (b *Broker) askAbout(ctx context.Context, id int32, c Command, result any) error {
+	view, _ := b.View()
+	at := slices.IndexFunc(view.Members, func(m Member) bool { return m.ID == id })
+	if at < 0 {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", id), "CLUSTER INFO shows the brokers")
+	}
+	err := view.Members[at].Down
+	if err == nil {
+		err = b.opt.Cluster.Ask(ctx, id, c, result)
+	}
+	if _, answered := errors.AsType[*errcode.Error](err); err == nil || answered {
+		return err
+	}
+	return errcode.Wrap(errcode.BrokerAway, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "a broker reads its plugins when it starts; CLUSTER INFO shows its state")
+}
+
+// PluginChanges compares the configuration of third-party plugins with the one in use.
+func (b *Broker) PluginChanges(next pluginpool.ThirdParty) []pluginpool.Change {
+	return b.plugins.Changes(next)
+}
+
+// UsablePlugins returns the plugins that the broker announces.
+func (b *Broker) UsablePlugins() []string { return b.plugins.Usable() }
+
+// HasStore reports whether a broker may get partitions on a store. Earlier versions announce nothing, and so may. Of a
+// broker that is not registered, only the included stores are known.
+func (m Member) HasStore(name string) bool {
+	return pluginpool.IsShipped(pluginpool.KindStorage, name) || m.Registered && (m.Plugins == nil || slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name))
+}
+
+// lackingStore returns the brokers of a roster that may not get partitions on a store.
+func (b *Broker) lackingStore(ctx context.Context, roster []catalog.Broker, name string) (lacking []int32, _ error) {
+	if pluginpool.IsShipped(pluginpool.KindStorage, name) {
+		return nil, nil
+	}
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	live, _, err := catalog.LiveBrokers(ctx, store)                                        // the view lags after a reload
+	live = append([]catalog.LiveBroker{{ID: b.ID(), Plugins: b.UsablePlugins()}}, live...) // this one may not be registered yet
+	for _, one := range roster {
+		if i := slices.IndexFunc(live, func(l catalog.LiveBroker) bool { return l.ID == one.ID }); i < 0 || !(Member{LiveBroker: live[i], Registered: true}).HasStore(name) {
+			lacking = append(lacking, one.ID)
+		}
+	}
+	return lacking, err
+}
+
+// describeStore returns the description of a store, from another broker if this one cannot run it.
+func (b *Broker) describeStore(ctx context.Context, name string) (d storage.Description, _ error) {
+	d, err := b.ownStore(ctx, name)
+	if err == nil {
+		return d, nil
+	}
+	view, _ := b.View()
+	for _, m := range view.Members {
+		if m.ID == b.ID() || !m.Runs() {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+		failed := b.opt.Cluster.Ask(ctx, m.ID, Command{Name: commandStart, Plugin: request.Plugin{Kind: pluginpool.KindStorage, Name: name}}, &d)
+		if cancel(); failed == nil {
+			return d, nil
+		}
+	}
+	return d, err
+}
+
+// ownStore returns the description of a store of this broker, under the name that topics use.
+func (b *Broker) ownStore(ctx context.Context, name string) (d storage.Description, _ error) {
+	e, err := b.plugins.Engine(ctx, name)
+	if err == nil {
+		d = e.Description()
+		d.Name, d.Canary = name, nil
+	}
+	return d, err
+}
+
+// startPlugin starts a store or partitioner for another broker. A partitioner that is still starting is no error.
+func (b *Broker) startPlugin(ctx context.Context, p request.Plugin) (any, error) {
+	if p.Kind == pluginpool.KindStorage {
+		return b.ownStore(ctx, p.Name)
+	}
+	plugin, fault := b.plugins.Partitioner(p.Name)
+	if fault != nil {
+		return nil, errcode.New(errcode.UnknownPlugin, "it is not configured", "")
+	}
+	err := plugin.Call(ctx, time.Now().Add(startWait), func(*pluginpool.Process) error { return nil })
+	if err != nil && !errors.Is(err, partitionerrpc.ErrDeadline) {
+		return nil, errcode.New(errcode.UnknownPlugin, err.Error(), "")
+	}
+	return nil, nil
+}
+
+// startWait is how long a broker waits for a partitioner that a topic is to get. A start that hangs fails before.
+const startWait = 6 * time.Second
+
+// requirePartitioner starts a partitioner on all running brokers, and returns an error if some lack it. Brokers of
+// earlier versions cannot be asked. Those that do not answer count by what they have announced.
+func (b *Broker) requirePartitioner(ctx context.Context, name string) error {
+	if pluginpool.IsShipped(pluginpool.KindPartitioner, name) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, startWait+askTime)
+	defer cancel()
+	view, _ := b.View()
+	plugin, lacking := request.Plugin{Kind: pluginpool.KindPartitioner, Name: name}, make(map[int32]string)
+	var mu sync.Mutex
+	var asks sync.WaitGroup
+	for _, m := range view.Members {
+		if m.ID == b.ID() || m.Down != nil {
+			continue
+		}
+		asks.Go(func() {
+			fault, answered := errors.AsType[*errcode.Error](b.opt.Cluster.Ask(ctx, m.ID, Command{Name: commandStart, Plugin: plugin}, nil))
+			mu.Lock()
+			defer mu.Unlock()
+			if answered && fault.Code == errcode.UnknownPlugin {
+				lacking[m.ID] = fault.What
+			} else if ctx.Err() != nil && m.Plugins != nil && !slices.Contains(m.Plugins, plugin.String()) {
+				lacking[m.ID] = "it is not announced"
+			}
+		})
+	}
+	if asks.Wait(); len(lacking) == 0 {
+		return nil
+	}
+	var names []string
+	ids := slices.Sorted(maps.Keys(lacking))
+	for _, id := range ids {
+		names = append(names, fmt.Sprint("broker ", id))
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s is missing on %s: %s", plugin, strings.Join(names, " and "), lacking[ids[0]]),
+		fmt.Sprintf("nothing was changed; install and configure it on every broker, then run trunkline plugin reload %s --all", plugin))
+}
+
+// missingStores describes the stores of topics that this broker cannot run.
+func (b *Broker) missingStores() (all []string) {
+	usable := b.UsablePlugins()
+	for _, t := range b.Topics() {
+		if name := pluginpool.KindStorage + "/" + t.Meta.Store(); !slices.Contains(usable, name) {
+			all = append(all, fmt.Sprintf("%s of topic %s is missing or does not start", name, t.Meta.Name))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// secret returns the key for the digests of configurations. Those of a lone server do not leave its data directory.
+func (b *Broker) secret() []byte {
+	if b.opt.Cluster == nil {
+		return []byte(b.opt.Plugins.Data.ClusterID)
+	}
+	return b.opt.Cluster.Secret()
+}
+
+// calledHost is a broker as a called.Host.
+type calledHost struct{ *Broker }
+
+func (h calledHost) Name() string {
+	if !h.InCluster() {
+		return "the server"
+	}
+	return fmt.Sprint("broker ", h.ID())
+}
+
+func (h calledHost) Partitioner(name string) (called.Plugin, bool) {
+	p, fault := h.plugins.Partitioner(name)
+	return p, fault == nil
+}
+
+func (h calledHost) Others() map[int32]int64 {
+	others := make(map[int32]int64)
+	view, joined := h.View()
+	if joined && len(view.Members) == 0 { // they are not known yet
+		others[catalog.NoBroker] = 0
+	}
+	for _, m := range view.Members {
+		if others[m.ID] = 0; m.Down == nil {
+			others[m.ID] = max(m.Incarnation, 1) // it may answer a moment before it is registered
+		}
+	}
+	delete(others, int32(h.opt.Plugins.Data.BrokerID))
+	return others
+}
+
+func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
+	err = h.opt.Cluster.Ask(ctx, broker, Command{Name: commandKeys, Keys: &q}, &a)
+	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
+		return a, nil
+	}
+	return a, err
+}
