@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -164,7 +165,15 @@ type Description struct {
 	// caller forms smaller ones. 0: only TxnBytesMax counts. Otherwise it is at least OperationsMin.
 	OperationsMax int
 	// Warnings are what the store last found in its backend. A broker of a cluster reads them about once per second.
-	Warnings []Warning
+	Warnings Warnings
+}
+
+// Warnings are the most urgent findings; unused elements are zero. It is an array, so that descriptions are comparable.
+type Warnings [4]Warning
+
+// All returns the used elements.
+func (w Warnings) All() []Warning {
+	return slices.DeleteFunc(w[:], func(one Warning) bool { return one == Warning{} })
 }
 
 // Warning describes a state of the backend that needs an operator, such as a nearly full database.

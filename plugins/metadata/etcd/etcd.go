@@ -106,7 +106,7 @@ type Store struct {
 	link *link
 
 	granted  atomic.Int64 // seconds of the newest lease
-	warnings atomic.Pointer[[]metadata.Warning]
+	warnings atomic.Pointer[metadata.Warnings]
 
 	life   context.Context // ends with Close
 	cancel context.CancelFunc
@@ -121,7 +121,7 @@ func Open(opt Options) (*Store, error) {
 		return nil, fmt.Errorf("%w: %w", ErrOptions, err)
 	}
 	s := &Store{opt: opt, keys: opt.Prefix + "/keys", link: newLink(opt)}
-	s.warnings.Store(new([]metadata.Warning))
+	s.warnings.Store(new(metadata.Warnings))
 	s.life, s.cancel = context.WithCancel(context.Background())
 	s.tasks.Go(func() { s.link.keep(s.life) })
 	s.tasks.Go(s.tend)

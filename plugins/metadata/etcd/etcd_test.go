@@ -111,7 +111,7 @@ func awaitWarning(t *testing.T, s *Store, text string, want bool) {
 	t.Helper()
 	etcdtest.Eventually(t, fmt.Sprintf("a warning with %q is %t", text, want), func() bool {
 		d, _ := s.Describe(t.Context())
-		return slices.ContainsFunc(d.Warnings, func(w metadata.Warning) bool { return strings.Contains(w.What, text) }) == want
+		return slices.ContainsFunc(d.Warnings.All(), func(w metadata.Warning) bool { return strings.Contains(w.What, text) }) == want
 	})
 }
 

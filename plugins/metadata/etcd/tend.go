@@ -50,7 +50,8 @@ func (s *Store) tend() {
 	var surveyed, compacted time.Time
 	var unexamined, uncompacted error
 	publish := func() {
-		all := warnings(found, unexamined, uncompacted)
+		var all metadata.Warnings
+		copy(all[:], warnings(found, unexamined, uncompacted))
 		s.warnings.Store(&all)
 	}
 	for pause := time.Duration(0); sleep(s.life, pause); pause = examineEvery {

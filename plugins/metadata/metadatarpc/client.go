@@ -27,9 +27,6 @@ const listFactor = 5
 // textBytesMax limits the texts in a plugin's description.
 const textBytesMax = 80
 
-// warningsMax limits the warnings that are taken from a description.
-const warningsMax = 16
-
 var (
 	// ErrUnavailable says that the plugin could not be reached, or went away during the call.
 	ErrUnavailable = errors.New("metadata plugin is not available")
@@ -74,9 +71,9 @@ func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
 	if operations != 0 && operations < metadata.OperationsMin {
 		return metadata.Description{}, fmt.Errorf("%w: describe: a limit of %d operations; the server needs %d", ErrBadAnswer, operations, metadata.OperationsMin)
 	}
-	var warnings []metadata.Warning
-	for _, w := range resp.GetWarnings()[:min(len(resp.GetWarnings()), warningsMax)] {
-		warnings = append(warnings, metadata.Warning{What: bounded(w.GetWhat()), Fix: bounded(w.GetFix())})
+	var warnings metadata.Warnings
+	for i, w := range resp.GetWarnings()[:min(len(resp.GetWarnings()), len(warnings))] {
+		warnings[i] = metadata.Warning{What: bounded(w.GetWhat()), Fix: bounded(w.GetFix())}
 	}
 	return metadata.Description{
 		Name: resp.GetName(), Version: resp.GetVersion(), Shared: resp.GetShared(), Successors: resp.GetSuccessors(),

@@ -3,7 +3,6 @@ package metadatarpc
 import (
 	"context"
 	"errors"
-	"slices"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -24,9 +23,8 @@ func TestDescribeChecksLimitAndWarnings(t *testing.T) {
 		c, _ := connect(t, func(s *grpc.Server) { Register(s, described{d: d}) })
 		return c.Describe(t.Context())
 	}
-	many := slices.Repeat([]metadata.Warning{{What: "nearly\nfull", Fix: "make room"}}, warningsMax+1)
-	d, err := describe(metadata.Description{Name: "n", OperationsMax: 128, Warnings: many})
-	if err != nil || d.OperationsMax != 128 || len(d.Warnings) != warningsMax || d.Warnings[0] != (metadata.Warning{What: "nearly?full", Fix: "make room"}) {
+	d, err := describe(metadata.Description{Name: "n", OperationsMax: 128, Warnings: metadata.Warnings{1: {What: "nearly\nfull", Fix: "make room"}}})
+	if err != nil || d.OperationsMax != 128 || d.Warnings != (metadata.Warnings{{What: "nearly?full", Fix: "make room"}}) {
 		t.Errorf("%+v, %v", d, err)
 	}
 	for _, limit := range []int{-1, metadata.OperationsMin - 1} {

@@ -48,7 +48,7 @@ func (s *service) Describe(ctx context.Context, _ *metadatapb.DescribeRequest) (
 		Name: d.Name, Version: d.Version, Shared: d.Shared, Successors: d.Successors, SessionTimeoutMs: d.SessionTimeout.Milliseconds(),
 		OperationsMax: int32(min(d.OperationsMax, math.MaxInt32)),
 	}
-	for _, w := range d.Warnings {
+	for _, w := range d.Warnings.All() {
 		resp.Warnings = append(resp.Warnings, &metadatapb.Warning{What: bounded(w.What), Fix: bounded(w.Fix)})
 	}
 	return resp, nil

@@ -63,7 +63,7 @@ func metadataWarnings(ctx context.Context, b *broker.Broker) []metadata.Warning 
 		return nil
 	}
 	d, _ := s.Describe(ctx) // the same
-	return d.Warnings
+	return d.Warnings.All()
 }
 
 // rises remembers when counters have last risen.
