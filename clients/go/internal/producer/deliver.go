@@ -113,8 +113,9 @@ func (q *queue) follow(inFlight []*delivery) *batch {
 		if l := q.chain.link; l != nil && len(inFlight) < q.inFlightMax() && l.Unsent() < unsentBytesMax && !q.isMoved() {
 			return q.dequeueNext(size)
 		}
-	case len(inFlight) < unplacedBatchesMax && size < unplacedBytesMax && records < unplacedRecordsMax && !q.topic.isMissing():
-		// The first record creates a missing topic. Later ones wait for the topic's plan.
+	case len(inFlight) < unplacedBatchesMax && size < unplacedBytesMax && records < unplacedRecordsMax && !q.topic.isMissing() && !q.topic.producer.locator.isOffered():
+		// The first record creates a missing topic. Later ones wait for the topic's plan. The servers may also have been
+		// updated meanwhile.
 		b, _ := q.dequeue()
 		return b
 	}

@@ -25,6 +25,15 @@ type locator struct {
 	retryAt atomic.Int64              // in Unix nanoseconds; until then the servers count as earlier versions
 }
 
+func (l *locator) isOffered() bool { return time.Now().UnixNano() >= l.retryAt.Load() }
+
+const (
+	// locateTime is how long the first attempt waits for one of several brokers. Each further one waits that much longer.
+	locateTime = 3 * time.Second
+	// outdatedMax is how many answers in a row may have another plan because the topic is being altered.
+	outdatedMax = 3
+)
+
 // errNoLocate means that the server does not know LOCATE.
 var errNoLocate = errors.New("the server cannot locate keys")
 
@@ -38,37 +47,54 @@ type located struct {
 // There they get sequence numbers like any others. It returns false if they must be sent singly instead.
 func (q *queue) locate(ctx context.Context, b *batch) bool {
 	t, p := q.topic, q.topic.producer
-	if t.isMissing() || time.Now().UnixNano() < p.locator.retryAt.Load() {
-		return false
+	if t.isMissing() || !p.locator.isOffered() {
+		return q.parkAfterLocated(b)
 	}
 	ctx, cancel := q.limit(ctx, b)
 	defer cancel()
 	b.buf = b.builder.Finish(0, -1)
 	keys := encodeKeys(b)
+	var last error
 	for try := 1; ; try++ {
-		found, err := p.locate(ctx, t.name, keys)
+		found, err := p.locate(ctx, t.name, keys, try)
 		switch {
 		case errors.Is(err, errNoLocate):
 			p.locator.retryAt.Store(time.Now().Add(p.opt.MetadataAge).UnixNano())
-			return false
+			return q.parkAfterLocated(b)
 		case err == nil && q.distribute(b, &found):
-			q.outdated = 0
+			q.outdated, q.hasLocated = 0, true
 			return true
 		case err == nil, fault.HasCode(err, errcode.UnknownTopic):
 			t.startReplan()
-			if q.outdated++; q.outdated > 2 { // the broker may lag behind the one that has sent the plan
-				_ = p.link.Backoff.Wait(ctx, q.outdated-2)
+			if q.outdated++; q.outdated > outdatedMax { // the broker lags behind the one that has sent the plan
+				p.leaveLocator(p.locator.offers.Load())
+				_ = p.link.Backoff.Wait(ctx, q.outdated-outdatedMax)
 			}
 			q.park(b)
 			return true
+		case last != nil && ctx.Err() != nil:
+			err = last // the reason for the retry is more useful
 		}
 		if b.tries++; q.isFinal(ctx, false, err) {
 			q.completeInOrder(b, &sent{}, withCause(ctx, err))
 			return true
 		}
+		last = err
 		q.reportRetry(&delivery{batch: b}, false, err)
 		_ = p.link.Backoff.Wait(ctx, try) // if the delivery time is over, the next attempt fails
 	}
+}
+
+// parkAfterLocated parks a batch that would be sent singly, if earlier records with its keys may still wait in the queues
+// of partitions. The new plan brings these back to this queue, before it.
+func (q *queue) parkAfterLocated(b *batch) bool {
+	if !q.hasLocated {
+		return false
+	}
+	q.hasLocated = false
+	q.topic.startReplan()
+	q.park(b)
+	return true
 }
 
 // encodeKeys returns the payload of a LOCATE for the records of a batch.
@@ -99,8 +125,9 @@ func (q *queue) distribute(b *batch, found *located) bool {
 	return fits
 }
 
-// locate makes one attempt. Its error is definite. After a refusal of the partitioner, the next goes to another broker.
-func (p *Producer) locate(ctx context.Context, topic string, keys []byte) (found located, err error) {
+// locate makes one attempt. Its error is definite. After a refusal of the partitioner or silence, the next goes to
+// another broker.
+func (p *Producer) locate(ctx context.Context, topic string, keys []byte, try int) (found located, err error) {
 	if limit := p.host.MaxPayload(); len(keys) > limit {
 		return found, fault.TooLarge(len(keys), limit)
 	}
@@ -110,6 +137,11 @@ func (p *Producer) locate(ctx context.Context, topic string, keys []byte) (found
 	l, err := p.locator.session.Get(ctx)
 	if err != nil {
 		return found, err
+	}
+	if p.routes.clustered.Load() && !p.link.Once {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(try)*locateTime)
+		defer cancel()
 	}
 	ask := func(keys []byte) (link.Answer, error) {
 		return l.CallBody(ctx, "LOCATE "+topic+" "+strconv.Itoa(len(keys)), keys)
@@ -122,16 +154,23 @@ func (p *Producer) locate(ctx context.Context, topic string, keys []byte) (found
 		p.locator.offers.Store(l)
 		a, err = ask(keys)
 	}
+	if fault.HasCode(err, errcode.PartitionerUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+		p.leaveLocator(l)
+	}
 	switch {
 	case fault.HasCode(err, errcode.BadVerb) || fault.HasCode(err, errcode.NotSupported):
 		return found, errNoLocate
-	case fault.HasCode(err, errcode.PartitionerUnavailable) && p.routes.clustered.Load() && !p.link.Once:
-		p.locator.session.Leave(l)
-		return found, err
 	case err != nil && !fault.IsServer(err): // not wrapped, because an unknown outcome of this request is not one of a record
 		return found, p.link.Errors.Link(false, fmt.Errorf("request the partitions of keys: %s", err.Error()))
 	case err == nil && json.Unmarshal(a.Data, &found) != nil:
 		return found, fault.Violation("LOCATE answered with %.80q", a.Data)
 	}
 	return found, err
+}
+
+// leaveLocator makes the next LOCATE go to another broker, if there is one.
+func (p *Producer) leaveLocator(l *link.Link) {
+	if l != nil && p.routes.clustered.Load() && !p.link.Once {
+		p.locator.session.Leave(l)
+	}
 }

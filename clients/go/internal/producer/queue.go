@@ -69,10 +69,11 @@ type queue struct {
 	progress   progress
 
 	// Used by the queue's goroutine.
-	acked     ackedBatch
-	chain     chain
-	numbering numbering
-	outdated  int // answers to LOCATE in a row with another plan
+	acked      ackedBatch
+	chain      chain
+	numbering  numbering
+	hasLocated bool // records have gone to the queues of partitions since the last were sent singly
+	outdated   int  // answers to LOCATE in a row with another plan
 }
 
 // ackedBatch is an acknowledged batch whose callbacks have not run yet. The next batch is sent first, so that the
