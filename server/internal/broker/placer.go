@@ -50,9 +50,11 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	if err != nil {
 		return nil, err
 	}
-	if p.lacking, err = b.lackingStore(ctx, roster, meta.Store()); err != nil {
+	lacking, down, err := b.lackingStore(ctx, roster, meta.Store())
+	if err != nil {
 		return nil, err
 	}
+	p.lacking = append(lacking, down...)
 	seen := b.opt.Cluster.Brokers()
 	for _, one := range roster {
 		next := placement.Broker{ID: one.ID, Rack: one.Rack}

@@ -12,11 +12,9 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -108,23 +106,26 @@ func (m Member) HasStore(name string) bool {
 	return pluginpool.IsShipped(pluginpool.KindStorage, name) || m.Registered && (m.Plugins == nil || slices.Contains(m.Plugins, pluginpool.KindStorage+"/"+name))
 }
 
-// lackingStore returns the brokers of a roster that may not get partitions on a store.
-func (b *Broker) lackingStore(ctx context.Context, roster []catalog.Broker, name string) (lacking []int32, _ error) {
+// lackingStore returns the brokers of a roster that may not get partitions on a store: those that run without it, and
+// those that are down.
+func (b *Broker) lackingStore(ctx context.Context, roster []catalog.Broker, name string) (lacking, down []int32, _ error) {
 	if pluginpool.IsShipped(pluginpool.KindStorage, name) {
-		return nil, nil
+		return nil, nil, nil
 	}
 	store, err := b.Metadata(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	live, _, err := catalog.LiveBrokers(ctx, store)                                        // the view lags after a reload
 	live = append([]catalog.LiveBroker{{ID: b.ID(), Plugins: b.UsablePlugins()}}, live...) // this one may not be registered yet
 	for _, one := range roster {
-		if i := slices.IndexFunc(live, func(l catalog.LiveBroker) bool { return l.ID == one.ID }); i < 0 || !(Member{LiveBroker: live[i], Registered: true}).HasStore(name) {
+		if i := slices.IndexFunc(live, func(l catalog.LiveBroker) bool { return l.ID == one.ID }); i < 0 {
+			down = append(down, one.ID)
+		} else if !(Member{LiveBroker: live[i], Registered: true}).HasStore(name) {
 			lacking = append(lacking, one.ID)
 		}
 	}
-	return lacking, err
+	return lacking, down, err
 }
 
 // describeStore returns the description of a store, from another broker if this one cannot run it.
@@ -167,7 +168,7 @@ func (b *Broker) startPlugin(ctx context.Context, p request.Plugin) (any, error)
 		return nil, errcode.New(errcode.UnknownPlugin, "it is not configured", "")
 	}
 	err := plugin.Call(ctx, time.Now().Add(startWait), func(*pluginpool.Process) error { return nil })
-	if err != nil && !errors.Is(err, partitionerrpc.ErrDeadline) {
+	if err != nil && !errors.Is(err, pluginpool.ErrNotUpYet) {
 		return nil, errcode.New(errcode.UnknownPlugin, err.Error(), "")
 	}
 	return nil, nil
@@ -233,42 +234,4 @@ func (b *Broker) secret() []byte {
 		return []byte(b.opt.Plugins.Data.ClusterID)
 	}
 	return b.opt.Cluster.Secret()
-}
-
-// calledHost is a broker as a called.Host.
-type calledHost struct{ *Broker }
-
-func (h calledHost) Name() string {
-	if !h.InCluster() {
-		return "the server"
-	}
-	return fmt.Sprint("broker ", h.ID())
-}
-
-func (h calledHost) Partitioner(name string) (called.Plugin, bool) {
-	p, fault := h.plugins.Partitioner(name)
-	return p, fault == nil
-}
-
-func (h calledHost) Others() map[int32]int64 {
-	others := make(map[int32]int64)
-	view, joined := h.View()
-	if joined && len(view.Members) == 0 { // they are not known yet
-		others[catalog.NoBroker] = 0
-	}
-	for _, m := range view.Members {
-		if others[m.ID] = 0; m.Down == nil {
-			others[m.ID] = max(m.Incarnation, 1) // it may answer a moment before it is registered
-		}
-	}
-	delete(others, int32(h.opt.Plugins.Data.BrokerID))
-	return others
-}
-
-func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
-	err = h.opt.Cluster.Ask(ctx, broker, Command{Name: commandKeys, Keys: &q}, &a)
-	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
-		return a, nil
-	}
-	return a, err
 }

@@ -43,7 +43,7 @@ func (b *Broker) reconcile(ctx context.Context) error {
 		if err := b.opt.Snapshots.Retain(ids); err != nil {
 			b.log.Warn("snapshots of deleted topics remain until the next start", "err", err)
 		}
-		b.called.Retain(ids)
+		b.called.Retain(contents.Topics)
 		b.buryLocked(ctx, store, contents.Tombstones)
 		b.serveAllLocked(ctx, store, contents.Topics)
 		return context.Cause(ctx) // if ctx has ended, the comparison is incomplete

@@ -42,14 +42,14 @@ func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storag
 	brokers = slices.DeleteFunc(brokers, catalog.Broker.IsLeaving)
 	var lacking []int32
 	if err == nil {
-		lacking, err = b.lackingStore(ctx, brokers, d.Name)
+		lacking, _, err = b.lackingStore(ctx, brokers, d.Name)
 	}
 	if err != nil {
 		return 0, nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the brokers could not be read from metadata"+because(err), "nothing was changed; try again")
 	}
 	if most := len(brokers) - len(lacking); len(lacking) > 0 {
-		return most, errcode.New(errcode.BadSetting, fmt.Sprintf("the brokers %v are down or lack the store %s, so it has room for %d replicas", lacking, d.Name, most),
-			"choose fewer, or start those brokers with that store"), nil
+		return most, errcode.New(errcode.BadSetting, fmt.Sprintf("the brokers %v lack the store %s, so a partition has at most %d replicas", lacking, d.Name, most),
+			"choose fewer, or install the store there and reload it"), nil
 	}
 	return len(brokers), setting.TooFewBrokers(len(brokers)), nil
 }

@@ -81,7 +81,7 @@ func (n *Node) Announce(ctx context.Context) {
 	select {
 	case n.announcements <- done:
 		<-done // updateEntry has a time limit
-	case <-time.After(time.Second):
+	case <-time.After(renewTime):
 	case <-ctx.Done():
 	}
 }

@@ -92,7 +92,9 @@ func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 	wantDoctor(t, b[1].Server, "")
 
 	first := pipeline(b[1].Dial(), 20)
-	wantRefusal(t, b[0].ask("TOPIC ALTER t partitioner=crc32"), "BAD_SETTING", " of 21 recent keys")
+	harness.Eventually(t, "the keys of broker 2 count", func() bool {
+		return strings.Contains(b[0].ask("TOPIC ALTER t partitioner=crc32"), " of 21 recent keys")
+	})
 	same := func(m *member) {
 		t.Helper()
 		if got := pipeline(m.Dial(), 20); !slices.EqualFunc(got, first, func(a, b string) bool { return where(a) == where(b) }) {
@@ -196,13 +198,13 @@ func TestPartitionsGoOnlyWhereTheirStoreIs(t *testing.T) {
 		if s.rest = "cluster: {balance: off}\n"; id == 1 {
 			s.put("storage", "onefile", built("onefile"), "")
 		}
-		if id < 3 {
-			s.put("storage", "moody", built("moody"), mood)
+		if e := s.put("storage", "moody", built("moody"), mood); id == 3 {
+			e.sha256 = strings.Repeat("0", 64)
 		}
 	})
 	b[2].ok("TOPIC CREATE one partitions=4 storage=onefile")
 	b[2].ok("TOPIC ALTER one partitions=6 retention.time=1d accept_reorder=true")
-	wantRefusal(t, b[0].ask("TOPIC CREATE two storage=moody replicas=3"), "BAD_SETTING", "[3] are down or lack the store moody")
+	wantRefusal(t, b[0].ask("TOPIC CREATE two storage=moody replicas=3"), "BAD_SETTING", "[3] lack the store moody")
 	b[2].ok("TOPIC CREATE two partitions=6 storage=moody")
 	want := func(topic string, brokers ...int) {
 		t.Helper()
@@ -219,13 +221,16 @@ func TestPartitionsGoOnlyWhereTheirStoreIs(t *testing.T) {
 	if got := b[0].replicas("two"); slices.Contains(got, 3) {
 		t.Errorf("two has moved to the brokers %v", got)
 	}
-	b[2].put("storage", "moody", built("moody"), mood)
+	b[2].byName["moody"].sha256 = b[0].byName["moody"].sha256
 	b[2].save()
 	b[2].ok("PLUGIN RELOAD storage/moody")
+	harness.Eventually(t, "it is announced", func() bool { return !strings.HasPrefix(b[0].ask("CLUSTER MOVE two/0 to=3 dry_run=true"), "-ERR") })
 	b[0].ok("TOPIC CREATE three storage=moody partitions=6")
 	want("three", 1, 2, 3)
 	b[2].ok("TOPIC DELETE one")
 	wantDoctor(t, b[0].Server, "")
+	b[2].Term()
+	b[0].ok("TOPIC CREATE four storage=moody replicas=3") // a broker that is down may have the store
 }
 
 func TestDigestOfAConfigurationDependsOnTheCluster(t *testing.T) {

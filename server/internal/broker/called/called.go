@@ -21,7 +21,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -39,6 +38,8 @@ type Host interface {
 	Others() map[int32]int64
 	// Ask has another broker call Set.Answer.
 	Ask(ctx context.Context, broker int32, q Question) (Answer, error)
+	// StoredKeys returns some keys of a topic's newest records. ok is false if it has found none, and cannot read all logs.
+	StoredKeys(ctx context.Context, topic string) (keys *partition.Keys, ok bool)
 	Metadata(ctx context.Context) (metadata.Store, error)
 }
 
@@ -90,12 +91,14 @@ func (s *Set) Serve(meta *catalog.Topic) *Topic {
 	l := LineageOf(meta)
 	t := s.find(l)
 	if t == nil {
-		t = &Topic{Lineage: l, set: s, judging: make(chan struct{}, 1), told: make(map[int32]told)}
+		t = &Topic{Lineage: l, set: s, merges: 1, told: make(map[int32]told)}
 		t.spare.New = func() any { return new([]partition.ID) }
 		stored, err := s.files.load(l)
 		if t.sample.merge(stored, l.Partitions); err != nil {
 			t.damaged = true
 			s.log.Warn("the sample of keys cannot be read, and begins again", "topic", l.Name, "file", s.files.path(l.ID), "err", err)
+		} else if len(stored) == 0 {
+			s.files.removeLater(l.ID) // that of an earlier lineage
 		}
 		_, _ = t.findPlugin() // so that it starts before the first publish
 	}
@@ -132,11 +135,15 @@ func (s *Set) Drop(id string) {
 	}
 }
 
-// Retain removes the samples of the topics that were deleted while the broker was down.
-func (s *Set) Retain(ids map[string]bool) {
+// Retain removes the samples of topics that were deleted, or got a stated plan, while the broker was down.
+func (s *Set) Retain(topics []catalog.Topic) {
+	ids := make(map[string]bool)
+	for _, meta := range topics {
+		ids[meta.ID] = meta.Plan.Kind == partition.KindCalled
+	}
 	names, _ := os.ReadDir(s.files.path("")) // there is none before the first sample
 	for _, e := range names {
-		if id, _, _ := strings.Cut(e.Name(), "."); !ids[id] {
+		if id := strings.TrimSuffix(e.Name(), ".new"); !ids[id] && len(id) == 32 && strings.Trim(id, "0123456789abcdef") == "" {
 			s.files.removeLater(e.Name())
 		}
 	}
@@ -187,7 +194,7 @@ func (s *Set) Answer(ctx context.Context, q Question) (a Answer, _ error) {
 		a.Partitions = make([]partition.ID, q.Keys.Len())
 		return p.Assign(ctx, until, q.request(q.Keys), a.Partitions)
 	})
-	if a.Unsure = a.Unsure || errors.Is(err, partitionerrpc.ErrDeadline); q.Keys == nil {
+	if a.Unsure = a.Unsure || errors.Is(err, pluginpool.ErrNotUpYet); q.Keys == nil {
 		return a, nil
 	}
 	return a, err
@@ -264,16 +271,7 @@ func (s *Set) each(partitioner string, f func(*Topic) error) error {
 // Review judges the running process of a partitioner, or those of all, and gives topics of earlier versions a reference.
 func (s *Set) Review(ctx context.Context, partitioner string) {
 	_ = s.each(partitioner, func(t *Topic) error {
-		return t.withRunning(ctx, func(p *pluginpool.Process) error {
-			v, err := t.judge(ctx, time.Now().Add(askTime), p, partitioner != "")
-			t.mu.Lock()
-			reference := t.reference
-			t.mu.Unlock()
-			if v.trusted && reference == (catalog.Digests{}) {
-				t.storeReference(ctx, reference, p.Digests)
-			}
-			return err
-		})
+		return t.withRunning(ctx, func(p *pluginpool.Process) error { return t.review(ctx, p, partitioner != "") })
 	}) // Problems reports the results
 }
 
@@ -287,8 +285,8 @@ func (t *Topic) withRunning(ctx context.Context, f func(*pluginpool.Process) err
 }
 
 // Vet returns an error unless the new process of a reload matches the samples of all brokers. It passes over a topic
-// whose sample is worthless, because the old process has contradicted itself.
-func (s *Set) Vet(ctx context.Context, partitioner string, next *pluginpool.Process) error {
+// whose sample is worthless, because the old process has contradicted itself. old is nil if none was running.
+func (s *Set) Vet(ctx context.Context, partitioner string, old, next *pluginpool.Process) error {
 	return s.each(partitioner, func(t *Topic) error {
 		t.mu.Lock()
 		same, unsteady := t.reference == next.Digests, errors.Is(t.verdict.refusal, errUnsteady)
@@ -301,6 +299,11 @@ func (s *Set) Vet(ctx context.Context, partitioner string, next *pluginpool.Proc
 		}
 		err := t.compare(ctx, time.Now().Add(askTime), next)
 		if err == nil {
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			if old != nil && old.Digests == t.reference {
+				t.successor = next.Digests
+			}
 			return nil
 		}
 		return errcode.Wrap(errcode.PluginNotReplaced, err, fmt.Sprintf("the new process of partitioner/%s is not used for topic %s: %v", partitioner, t.Name, err),
@@ -330,7 +333,7 @@ func (s *Set) Problems() (missing, refusing []string) {
 		}
 		if refusal != nil {
 			refusing = append(refusing, describe(refusal))
-		} else if err != nil && !errors.Is(err, partitionerrpc.ErrDeadline) { // otherwise it is starting
+		} else if err != nil && !errors.Is(err, pluginpool.ErrNotUpYet) { // otherwise it is starting
 			missing = append(missing, describe(err))
 		}
 	}

@@ -52,6 +52,7 @@ type cluster struct {
 	t       *testing.T
 	store   metadata.Store
 	brokers []*broker
+	stored  partition.Keys // in the logs
 }
 
 type broker struct {
@@ -112,6 +113,8 @@ func (b *broker) Partitioner(string) (Plugin, bool)                { return b, b
 func (b *broker) Metadata(context.Context) (metadata.Store, error) { return b.store, nil }
 func (*broker) Blame(error)                                        {}
 
+func (b *broker) StoredKeys(context.Context, string) (*partition.Keys, bool) { return &b.stored, true }
+
 func (b *broker) Call(_ context.Context, _ time.Time, f func(*pluginpool.Process) error) error {
 	return f(b.process)
 }
@@ -166,6 +169,7 @@ func TestRestartWithOtherAnswersIsRefusedAndOneWithTheSameBecomesTheReference(t 
 	b.want("plain", errMoves)
 	b.restart(process("v2", upTo(":")))
 	b.want("bob:cart", nil)
+	b.set.Review(t.Context(), "")
 	if got := c.meta().Reference.File; got != "v2" {
 		t.Errorf("the reference is %s", got)
 	}
@@ -187,6 +191,7 @@ func TestDifferingProcessNeedsASampleOrAllBrokers(t *testing.T) {
 	second.want("anna:cart", errUnproven)
 	first.restart(nil) // without the plugin, but with its sample
 	second.want("anna:cart", nil)
+	second.set.Review(t.Context(), "")
 	if got := c.meta().Reference.File; got != "v2" {
 		t.Errorf("the reference is %s", got)
 	}
@@ -205,8 +210,9 @@ func TestSampleOfAnotherBrokerCountsWhileThatIsDown(t *testing.T) {
 	second.want("bob", errMoves)
 	second.restart(process("v2", upTo(":")))
 	second.want("bob", nil)
+	second.set.Review(t.Context(), "")
 	if got := c.meta().Reference.File; got != "v1" || len(second.topic.entries()) != 1 {
-		t.Errorf("without an answer of all brokers, the reference has become %s, and the sample %v", got, second.topic.entries())
+		t.Errorf("without an answer of most brokers, the reference has become %s, and the sample %v", got, second.topic.entries())
 	}
 }
 
@@ -225,12 +231,43 @@ func TestEqualFilesWithOtherAnswersAreFoundByTheExchange(t *testing.T) {
 	c.brokers[1].want("k", errMoves)
 }
 
-func TestTopicOfAnEarlierVersionGetsAReference(t *testing.T) {
+func TestTopicOfAnEarlierVersionGetsAReferenceAndASampleFromItsLogs(t *testing.T) {
 	c := newCluster(t, "", process("v1", upTo(":")))
-	c.brokers[0].want("anna:cart", nil)
-	c.brokers[0].set.Review(t.Context(), "")
-	if got := c.meta().Reference.File; got != "v1" || c.brokers[0].set.Serve(c.meta()) != c.brokers[0].topic {
+	b := c.brokers[0]
+	c.stored.Append([]byte("anna:cart"))
+	b.set.Review(t.Context(), "")
+	if got := c.meta().Reference.File; got != "v1" || b.set.Serve(c.meta()) != b.topic {
 		t.Errorf("the reference is %q, or the sample has ended", got)
+	}
+	b.restart(process("slash", upTo("/")))
+	b.want("plain", errMoves)
+}
+
+func TestReloadsUpgradeMostBrokersBeforeTheFirstKey(t *testing.T) {
+	c := newCluster(t, "v1", process("v1", upTo(":")), process("v1", upTo(":")), process("v1", upTo(":")))
+	c.brokers[2].stop()
+	for _, b := range c.brokers[:2] {
+		next := process("v2", upTo(":"))
+		if err := b.set.Vet(t.Context(), "p", b.process, next); err != nil {
+			t.Fatal(err)
+		}
+		b.process = next
+	}
+	c.brokers[0].want("anna:cart", nil)
+	c.brokers[1].want("bob:cart", nil)
+	if got := c.meta().Reference.File; got != "v2" {
+		t.Errorf("the reference is %s", got)
+	}
+}
+
+func TestRepeatedKeysDoNotHideOthersFromTheSample(t *testing.T) {
+	b := newCluster(t, "v1", process("v1", upTo(":"))).brokers[0]
+	var keys partition.Keys
+	for i := range 200 {
+		keys.Append(fmt.Appendf(nil, "u%d", i/10))
+	}
+	if err := b.topic.Assign(t.Context(), time.Now(), &keys, make([]partition.ID, 200)); err != nil || len(b.topic.entries()) != 20 {
+		t.Errorf("the sample has %d keys: %v", len(b.topic.entries()), err)
 	}
 }
 
@@ -261,20 +298,23 @@ func TestSampleIsSavedWhenTheDiskWorksAgain(t *testing.T) {
 	}
 	b.restart(process("slash", upTo("/")))
 	b.want("bob", errMoves)
+	if err := os.WriteFile(filepath.Join(folder, "foreign.txt"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	b.set.Retain(nil)
 	b.stop()
-	if left, _ := os.ReadDir(folder); len(left) > 0 {
-		t.Errorf("%v is left of a deleted topic", left)
+	if left, _ := os.ReadDir(folder); len(left) != 1 || left[0].Name() != "foreign.txt" {
+		t.Errorf("%v is left after the topic's deletion", left)
 	}
 }
 
 func TestVetComparesWithTheKeysOfAllBrokers(t *testing.T) {
 	c := newCluster(t, "v1", process("v1", upTo(":")), process("v1", upTo(":")))
 	c.brokers[0].want("anna:cart", nil)
-	if err := c.brokers[1].set.Vet(t.Context(), "p", process("slash", upTo("/"))); !errors.Is(err, errMoves) {
+	if err := c.brokers[1].set.Vet(t.Context(), "p", nil, process("slash", upTo("/"))); !errors.Is(err, errMoves) {
 		t.Errorf("other answers: %v", err)
 	}
-	if err := c.brokers[1].set.Vet(t.Context(), "p", process("v2", upTo(":"))); err != nil {
+	if err := c.brokers[1].set.Vet(t.Context(), "p", nil, process("v2", upTo(":"))); err != nil {
 		t.Errorf("the same answers: %v", err)
 	}
 }

@@ -24,9 +24,9 @@ var (
 // verdict is what is known about one process, for the present reference.
 type verdict struct {
 	process *pluginpool.Process
-	refusal error // it has given a wrong answer; this is final
-	matched bool  // it has given the answers of the present sample
-	trusted bool  // only in results of judge
+	refusal error  // it has given a wrong answer; this is final
+	matched uint64 // the value of Topic.merges for which it has given the answers of the sample
+	trusted bool   // only in results of judge
 	survey
 }
 
@@ -36,78 +36,79 @@ type survey struct {
 	at        time.Time
 	witnesses []int32 // their processes have the reference's digests
 	silent    []int32 // they may have such a process, or unknown keys
+	brokers   int     // of the cluster
 }
 
 const (
-	// surveyAge is how long a survey counts.
+	// surveyAge is the time after which Review repeats a survey.
 	surveyAge = 2 * time.Second
 	// askTime limits a question to another broker, which waits half as long for its plugin.
 	askTime = 3 * time.Second
 )
 
 // judge compares a process with the sample, unless that was done. A process with other digests than the reference first
-// gets the samples of the other brokers. If all answer, and none has the reference's digests, its own become the
-// reference. With again, they are asked even if they were a moment ago.
-func (t *Topic) judge(ctx context.Context, until time.Time, p *pluginpool.Process, again bool) (v verdict, _ error) {
-	if t.trusted.Load() == p {
-		return verdict{trusted: true}, nil
-	}
-	select {
-	case t.judging <- struct{}{}:
-		defer func() { <-t.judging }()
-	case <-ctx.Done():
-		return v, context.Cause(ctx)
-	}
-	for surveyed, stored := false, false; ; {
+// gets the samples of the other brokers; with again, even if it has got them before. Concurrent calls may repeat that.
+func (t *Topic) judge(ctx context.Context, until time.Time, p *pluginpool.Process, again bool) (verdict, error) {
+	for t.trusted.Load() != p {
 		t.mu.Lock()
 		if t.verdict.process != p {
 			t.verdict = verdict{process: p}
 		}
-		v, reference, damaged := t.verdict, t.reference, t.damaged
+		v, reference, merges := t.verdict, t.reference, t.merges
 		differs := reference != p.Digests && reference != catalog.Digests{} // topics of earlier versions have none
-		if v.trusted = !differs && v.matched && v.refusal == nil; v.trusted {
+		if !differs && v.matched == merges && v.refusal == nil {
 			t.trusted.Store(p)
 			t.damaged = false
 		}
 		t.mu.Unlock()
 		switch {
-		case v.refusal != nil || v.trusted:
+		case v.refusal != nil:
 			return v, v.refusal
-		case differs && (v.of != reference || !surveyed && (again || time.Since(v.at) > surveyAge)):
+		case differs && (again || v.of != reference):
 			s := t.survey(ctx, reference)
-			t.mu.Lock()
-			t.verdict.survey, surveyed = s, true
-			t.mu.Unlock()
-		case !v.matched:
-			if err := t.match(ctx, until, p, differs); err != nil {
+			t.amend(p, func(v *verdict) { v.survey, again = s, false })
+		case v.matched != merges:
+			err := t.compare(ctx, until, p)
+			if errors.Is(err, errMoves) && !differs {
+				err = fmt.Errorf("%w, with the same file and configuration; its answers must not depend on the process, the time or the machine", err)
+			}
+			if errors.Is(err, errMoves) {
+				err = t.refuse(p, err)
+			}
+			if err != nil {
 				return v, err
 			}
-		case surveyed && !stored && len(v.witnesses)+len(v.silent) == 0 && !damaged:
-			t.storeReference(ctx, reference, p.Digests)
-			stored = true
-		default:
+			t.amend(p, func(v *verdict) { v.matched = merges })
+		case differs:
 			return v, nil
 		}
+		if ctx.Err() != nil {
+			return v, context.Cause(ctx)
+		}
+	}
+	return verdict{trusted: true}, nil
+}
+
+// amend changes the verdict, unless it is about another process by now.
+func (t *Topic) amend(p *pluginpool.Process, change func(*verdict)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.verdict.process == p {
+		change(&t.verdict)
 	}
 }
 
-// match compares a process with the sample, and notes the result.
-func (t *Topic) match(ctx context.Context, until time.Time, p *pluginpool.Process, differs bool) error {
+// takeOver makes the digests of a process the reference, if it has matched the sample and no broker has the present
+// ones. A minority of the brokers may be silent if there is a sample, or if a reload has replaced the reference's process.
+func (t *Topic) takeOver(ctx context.Context, p *pluginpool.Process, v verdict) (tried bool) {
 	t.mu.Lock()
-	t.verdict.matched = true // a merge during the call takes that back
+	likely := 2*len(v.silent) < v.brokers && (len(t.sample.entries) > 0 || t.successor == p.Digests)
+	due := !v.trusted && len(v.witnesses) == 0 && !t.damaged && (len(v.silent) == 0 || likely)
 	t.mu.Unlock()
-	err := t.compare(ctx, until, p)
-	switch {
-	case errors.Is(err, errMoves) && !differs:
-		return t.refuse(p, fmt.Errorf("%w, with the same file and configuration; its answers must not depend on the process, the time or the machine", err))
-	case errors.Is(err, errMoves):
-		return t.refuse(p, err)
-	case err != nil:
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.verdict.matched = false
+	if due {
+		t.storeReference(ctx, v.of, p.Digests)
 	}
-	return err
+	return due
 }
 
 // compare returns errMoves unless a process gives the answers of the sample.
@@ -160,7 +161,8 @@ func (t *Topic) survey(ctx context.Context, reference catalog.Digests) (s survey
 	q := Question{Lineage: t.Lineage, Sample: t.entries(), Digests: reference}
 	var mu sync.Mutex
 	var asks sync.WaitGroup
-	for id, incarnation := range t.set.host.Others() {
+	others := t.set.host.Others()
+	for id, incarnation := range others {
 		asks.Go(func() {
 			a, err := Answer{Unsure: true}, error(nil)
 			if incarnation > 0 {
@@ -178,7 +180,7 @@ func (t *Topic) survey(ctx context.Context, reference catalog.Digests) (s survey
 	}
 	asks.Wait()
 	slices.Sort(s.silent)
-	s.of, s.at = reference, time.Now()
+	s.of, s.at, s.brokers = reference, time.Now(), len(others)+1
 	return s
 }
 
@@ -202,7 +204,11 @@ func (t *Topic) confirm(ctx context.Context, c call, v verdict) (confirmed bool,
 		if err = t.unproven(v); again || err == nil && len(v.witnesses) == 0 {
 			return false, err
 		}
-		if v, err = t.judge(ctx, c.until, c.Process, true); err != nil || v.trusted {
+		v, err = t.judge(ctx, c.until, c.Process, true)
+		if err == nil && t.unproven(v) != nil && t.takeOver(ctx, c.Process, v) {
+			v, err = t.judge(ctx, c.until, c.Process, false)
+		}
+		if err != nil || v.trusted {
 			return v.trusted, err
 		}
 	}
@@ -253,4 +259,25 @@ func (t *Topic) storeReference(ctx context.Context, from, to catalog.Digests) {
 func (t *Topic) Agrees(ctx context.Context, p *pluginpool.Process) bool {
 	v, _ := t.judge(ctx, time.Now().Add(askTime), p, false)
 	return v.trusted
+}
+
+// review judges a process without a publish, and stores its digests if that is due. With again it asks the other brokers.
+func (t *Topic) review(ctx context.Context, p *pluginpool.Process, again bool) error {
+	t.mu.Lock()
+	reference, old := t.reference, time.Since(t.verdict.at) > surveyAge
+	t.mu.Unlock()
+	until := time.Now().Add(askTime)
+	v, err := t.judge(ctx, until, p, again || old)
+	if err != nil || t.takeOver(ctx, p, v) || reference != (catalog.Digests{}) {
+		return err
+	}
+	// The topic is from an earlier version, whose keys are in no sample.
+	keys, ok := t.set.host.StoredKeys(ctx, t.Name)
+	if keys.Len() > 0 {
+		err = t.assign(ctx, call{p, until, keys, make([]partition.ID, keys.Len())})
+	}
+	if ok && !isAbsence(err) {
+		t.storeReference(ctx, reference, p.Digests)
+	}
+	return err
 }

@@ -27,7 +27,6 @@ type Topic struct {
 	set     *Set
 	plugin  atomic.Pointer[Plugin]             // nil: this broker has lacked it so far
 	trusted atomic.Pointer[pluginpool.Process] // it has the reference's digests, and has matched the sample
-	judging chan struct{}                      // holds a token during judge
 	spare   sync.Pool                          // holds *[]partition.ID
 	told    map[int32]told                     // by broker; used only by Set.Run
 
@@ -35,9 +34,11 @@ type Topic struct {
 	reference catalog.Digests
 	version   metadata.Version // of the topic, for reference
 	sample    sample
-	damaged   bool   // the stored sample could not be read, and no process has been trusted since
-	added     uint64 // counts the changes of the sample by this broker
-	calls     uint64 // selects the keys to repeat
+	damaged   bool            // the stored sample could not be read, and no process has been trusted since
+	added     uint64          // counts the changes of the sample by this broker
+	merges    uint64          // counts those by other brokers, from 1
+	successor catalog.Digests // of the process with which a reload has replaced one of the reference
+	calls     uint64          // selects the keys to repeat
 	verdict   verdict
 }
 
@@ -157,18 +158,18 @@ func (l Lineage) request(keys *partition.Keys) partitioner.AssignRequest {
 }
 
 const (
-	// missesMax is the number of keys of a call that leave the sample as it is, after which the others are not looked at.
+	// missesMax is the number of keys of a call that leave a full sample as it is, after which the others are passed over.
 	missesMax = 8
 	// urgentKeys is the size of a sample below which a publish waits for its file, at most for saveWait.
 	urgentKeys = 16
 	saveWait   = 250 * time.Millisecond
 )
 
-// remember offers placed keys to the sample. It begins at another key with each call.
+// remember offers placed keys to the sample. For a full one, it begins at another key with each call.
 func (t *Topic) remember(ctx context.Context, keys *partition.Keys, to []partition.ID) {
 	t.mu.Lock()
 	first, before, urgent := int(t.calls%uint64(len(to))), t.added, len(t.sample.entries) < urgentKeys
-	if urgent {
+	if !t.sample.full {
 		first = 0
 	}
 	misses := 0
@@ -178,7 +179,7 @@ func (t *Topic) remember(ctx context.Context, keys *partition.Keys, to []partiti
 		}
 		if t.sample.add(key, to[i]) {
 			t.added++
-		} else if misses++; misses == missesMax {
+		} else if misses++; misses >= missesMax && t.sample.full {
 			break
 		}
 	}
@@ -210,7 +211,7 @@ func (t *Topic) merge(entries []Entry) {
 	t.mu.Lock()
 	changed := t.sample.merge(entries, t.Partitions)
 	if changed {
-		t.verdict.matched = false
+		t.merges++
 		t.trusted.Store(nil)
 	}
 	t.mu.Unlock()

@@ -34,6 +34,7 @@ type Partitioner struct {
 	name    string
 	pool    *Pool
 	current current[*partitionerInstance]
+	failure atomic.Pointer[error] // why the last start has failed; nil: it has not
 
 	instancesMu sync.Mutex
 	instances   []*partitionerInstance // processes in use: one, and two during a reload
@@ -75,7 +76,7 @@ func (p *Pool) newPartitionerLocked(name string) *Partitioner {
 	one := &Partitioner{name: name, pool: p}
 	one.runner = runner{
 		log: p.log.With("kind", KindPartitioner, "name", name), newSupervisor: one.newSupervisor, reloads: make(chan chan<- error),
-		setFault:  one.current.setFault,
+		setFault:  one.setFault,
 		supervise: func(ctx context.Context, sup *host.Supervisor) error { return sup.Run(ctx) },
 	}
 	one.renew()
@@ -93,8 +94,8 @@ func (p *Partitioner) newSupervisor() *host.Supervisor {
 				up.Digests = catalog.Digests{File: exe.SHA256, Config: p.pool.Digest(exe.Config)}
 			}
 			_, err := up.client.Describe(ctx)
-			if _, replaces := p.current.now(); replaces && err == nil {
-				err = p.pool.opt.Vet(ctx, p.name, &up.Process)
+			if old, replaces := p.current.now(); replaces && err == nil {
+				err = p.pool.opt.Vet(ctx, p.name, &old.Process, &up.Process)
 			}
 			if err != nil {
 				return errors.Join(err, up.client.Close())
@@ -102,13 +103,22 @@ func (p *Partitioner) newSupervisor() *host.Supervisor {
 			p.instancesMu.Lock()
 			p.instances = append(p.instances, up)
 			p.instancesMu.Unlock()
+			p.failure.Store(nil)
 			p.current.set(up)
 			return nil
 		},
 		Overlap: true,
 		OnDown:  p.down,
-		OnFault: p.current.setFault,
+		OnFault: p.setFault,
 	})
+}
+
+// setFault makes calls fail at once. With nil they wait for the next attempt.
+func (p *Partitioner) setFault(fault error) {
+	if fault != nil {
+		p.failure.Store(&fault)
+	}
+	p.current.setFault(fault)
 }
 
 // down closes the client of an instance that has ended or was replaced. Its pending calls are repeated at the
@@ -166,17 +176,24 @@ func (p *Partitioner) call(ctx context.Context, until time.Time, f func(*partiti
 	}
 }
 
-// ErrNoPartitioner means that a partitioner does not run.
-var ErrNoPartitioner = errors.New("its plugin does not run")
+var (
+	// ErrNoPartitioner means that a partitioner does not run.
+	ErrNoPartitioner = errors.New("its plugin does not run")
+	// ErrNotUpYet accompanies it if a start is under way, and the last one has not failed.
+	ErrNotUpYet = errors.New("it is starting, and did not answer in time")
+)
 
-// await returns the running process. If the time ends before a start, the error is also partitionerrpc.ErrDeadline.
+// await returns the running process.
 func (p *Partitioner) await(ctx context.Context, until time.Time) (*partitionerInstance, error) {
 	if up, ok := p.current.now(); ok {
 		return up, nil
 	}
-	ctx, cancel := context.WithDeadlineCause(ctx, until, partitionerrpc.ErrDeadline)
+	ctx, cancel := context.WithDeadlineCause(ctx, until, ErrNotUpYet)
 	defer cancel()
 	up, err := p.current.get(ctx)
+	if last := p.failure.Load(); last != nil && errors.Is(err, ErrNotUpYet) {
+		err = *last
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoPartitioner, err)
 	}
@@ -229,7 +246,7 @@ func (p *Partitioner) replace(ctx context.Context, first bool) error {
 			return err
 		}
 	}
-	return p.Call(ctx, time.Now().Add(reloadTimeout), func(next *Process) error { return p.pool.opt.Vet(ctx, p.name, next) })
+	return p.Call(ctx, time.Now().Add(reloadTimeout), func(next *Process) error { return p.pool.opt.Vet(ctx, p.name, nil, next) })
 }
 
 // planTime limits the wait for a partitioner's start and its plan.

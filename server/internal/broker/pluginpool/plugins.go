@@ -75,17 +75,24 @@ func (p *Pool) state(kind, name string) Plugin {
 	configured, ok := p.thirdParty.inUse(kind, name)
 	if one.Config = configured.Config; !ok {
 		one.Shipped, one.SHA256 = true, p.thirdParty.ownHash()
-	} else if one.SHA256 == "" && len(configured.SHA256) == 1 {
-		one.SHA256 = strings.ToLower(configured.SHA256[0])
+	} else if one.SHA256 == "" {
+		one.SHA256, _ = p.thirdParty.inspect(pluginID{kind, name})
 	}
 	return one
 }
 
-// Usable returns the stores and partitioners as KIND/NAME, without those whose first start has failed.
+// Usable returns the stores and partitioners as KIND/NAME. It leaves out those whose first start has failed, or would
+// because of their files.
 func (p *Pool) Usable() (all []string) {
 	for _, kind := range []string{KindStorage, KindPartitioner} {
 		for _, name := range p.names(kind) {
-			if r := p.runner(kind, name); r == nil || !r.failed.Load() {
+			usable := IsShipped(kind, name)
+			if r := p.runner(kind, name); r != nil {
+				usable = !r.failed.Load()
+			} else if !usable {
+				_, usable = p.thirdParty.inspect(pluginID{kind, name})
+			}
+			if usable {
 				all = append(all, kind+"/"+name)
 			}
 		}

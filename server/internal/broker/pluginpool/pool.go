@@ -50,8 +50,8 @@ type Options struct {
 type Hooks struct {
 	// Secret returns the key for the digests of configurations. It is called only after Start.
 	Secret func() []byte
-	// Vet returns why a reload must not use the new process of a partitioner.
-	Vet func(ctx context.Context, name string, next *Process) error
+	// Vet returns why a reload must not use the new process of a partitioner. old is nil if none was running.
+	Vet func(ctx context.Context, name string, old, next *Process) error
 	// These are called when a plugin has started, or has replaced one that ended. They must not block.
 	StoreUp    func(name string)
 	MetadataUp func()
@@ -96,6 +96,7 @@ func New(o Options) (*Pool, error) {
 		stores: make(map[string]*store), partitioners: make(map[string]*Partitioner),
 	}
 	p.thirdParty.read, p.thirdParty.ownHash = o.ThirdParty, sync.OnceValue(hashOwn)
+	p.thirdParty.files = make(map[pluginID]file)
 	if err := p.thirdParty.refresh(); err != nil {
 		return nil, err
 	}

@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -35,6 +37,7 @@ type thirdParty struct {
 	mu      sync.Mutex
 	config  ThirdParty
 	running map[pluginID]running // the running plugins
+	files   map[pluginID]file    // of the plugins, as they were found last
 }
 
 type pluginID struct{ kind, name string }
@@ -99,6 +102,35 @@ func (t *thirdParty) open(id pluginID) (*host.Executable, ThirdPartyPlugin, erro
 	}
 	exe.Config = p.Config
 	return exe, p, nil
+}
+
+// file is the executable of a plugin at one time.
+type file struct {
+	info   os.FileInfo
+	sha256 string // empty: it cannot be run
+}
+
+// inspect returns the hash of a plugin's file, or "", and whether that is a configured one. It reads the file only if
+// that has changed.
+func (t *thirdParty) inspect(id pluginID) (sha256 string, pinned bool) {
+	t.mu.Lock()
+	path, pins, known := filepath.Join(t.config.Dir, host.ExecutableName(id.kind, id.name)), t.config.Named[id.kind][id.name].SHA256, t.files[id]
+	t.mu.Unlock()
+	info, err := os.Stat(path)
+	if err != nil {
+		return "", false
+	}
+	if known.sha256 == "" || !os.SameFile(info, known.info) || !info.ModTime().Equal(known.info.ModTime()) || info.Size() != known.info.Size() {
+		known = file{info: info}
+		if exe, err := host.OpenExecutable(path); err == nil {
+			known.sha256 = exe.SHA256
+			_ = exe.Close() // only its hash was needed
+		}
+		t.mu.Lock()
+		t.files[id] = known
+		t.mu.Unlock()
+	}
+	return known.sha256, slices.ContainsFunc(pins, func(pin string) bool { return strings.EqualFold(pin, known.sha256) })
 }
 
 // up records a process that is ready.

@@ -26,6 +26,7 @@ type publisher struct {
 	runVerb   line.Verb
 
 	runRecords int
+	waitedMS   int64 // when a publish last ended its wait for a partitioner in vain; later timeouts count from then
 
 	chains map[string]*chain // newest chain of PRODUCE requests, by address
 }
@@ -114,6 +115,8 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 	to, refusal := route.Place(c.ctx, addr, m)
 	if refusal == nil {
 		c.queueRecord(cmd, to)
+	} else if refusal.Err.Code == errcode.PartitionerUnavailable {
+		c.pub.waitedMS = time.Now().UnixMilli()
 	}
 	return refusal
 }
@@ -147,7 +150,7 @@ func (c *conn) due(timeout time.Duration) int64 {
 	if timeout == 0 {
 		return 0
 	}
-	return c.pub.message.NowMS + timeout.Milliseconds()
+	return max(c.pub.message.NowMS, c.pub.waitedMS) + timeout.Milliseconds()
 }
 
 // WillPublish implements service.Hooks. Without echo, the feeds of a topic must exist before the connection publishes to

@@ -1,0 +1,82 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+// calledHost is a broker as a called.Host.
+type calledHost struct{ *Broker }
+
+func (h calledHost) Name() string {
+	if !h.InCluster() {
+		return "the server"
+	}
+	return fmt.Sprint("broker ", h.ID())
+}
+
+func (h calledHost) Partitioner(name string) (called.Plugin, bool) {
+	p, fault := h.plugins.Partitioner(name)
+	return p, fault == nil
+}
+
+func (h calledHost) Others() map[int32]int64 {
+	others := make(map[int32]int64)
+	view, joined := h.View()
+	if joined && len(view.Members) == 0 { // they are not known yet
+		others[catalog.NoBroker] = 0
+	}
+	for _, m := range view.Members {
+		if others[m.ID] = 0; m.Down == nil {
+			others[m.ID] = max(m.Incarnation, 1) // it may answer a moment before it is registered
+		}
+	}
+	delete(others, int32(h.opt.Plugins.Data.BrokerID))
+	return others
+}
+
+func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
+	err = h.opt.Cluster.Ask(ctx, broker, Command{Name: commandKeys, Keys: &q}, &a)
+	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
+		return a, nil
+	}
+	return a, err
+}
+
+// storedPerPartition is the number of records at the end of each log whose keys StoredKeys takes.
+const storedPerPartition = 32
+
+func (h calledHost) StoredKeys(ctx context.Context, topic string) (_ *partition.Keys, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	keys, t := &partition.Keys{}, h.Lookup([]byte(topic))
+	ok = t != nil
+	for id := 0; t != nil && id < len(t.partitions) && keys.Len()+storedPerPartition <= KeyBatchMax; id++ {
+		p := t.at(id)
+		if p == nil || p.NeedsRefresh() && p.Refresh(ctx) != nil {
+			ok = false
+			continue
+		}
+		end := p.HighWatermark()
+		from := cursor.New(p, max(p.Log().Stats().LogStart, end-storedPerPartition))
+		for r := (record.Record{}); ; {
+			_, more, err := from.Record(ctx, end, &r)
+			if ok = ok && err == nil; !more {
+				break
+			}
+			if r.Key != nil {
+				keys.Append(r.Key)
+			}
+		}
+		from.Release()
+	}
+	return keys, ok || keys.Len() > 0
+}
