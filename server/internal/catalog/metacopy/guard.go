@@ -132,6 +132,10 @@ func (g guarded) List(ctx context.Context, prefix string) (metadata.Snapshot, er
 
 // Commit implements metadata.Store.
 func (g guarded) Commit(ctx context.Context, t metadata.Txn) (metadata.Revision, error) {
+	if err := g.keeper.commits.Acquire(ctx, 1); err != nil {
+		return 0, awayError{err}
+	}
+	defer g.keeper.commits.Release(1)
 	revision, _, err := g.commit(ctx, t)
 	return revision, err
 }

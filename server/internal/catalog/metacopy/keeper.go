@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -33,6 +36,9 @@ type Keeper struct {
 	key     string          // of the mark
 	changed chan struct{}   // one slot; the store may differ from the copy
 	urgent  chan struct{}   // one slot; Save is waiting
+	// commits has a place for each commit, and advance takes all. Otherwise the new mark would fail the commits in
+	// flight, and under many changes the store would spend most of its time on repetitions.
+	commits *semaphore.Weighted
 
 	mu      sync.Mutex
 	store   metadata.Store   // the client of the newest plugin process, without the guard
@@ -56,7 +62,8 @@ func Open(o Options) (*Keeper, error) {
 	if saved != nil && saved.Cluster != o.Data.ClusterID { // the directory has joined another cluster since
 		saved = nil
 	}
-	return &Keeper{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})}}, err
+	return &Keeper{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})},
+		commits: semaphore.NewWeighted(math.MaxInt32)}, err
 }
 
 // HasCopy reports whether the directory has a copy.
@@ -151,6 +158,10 @@ func (k *Keeper) Seal(ctx context.Context) error {
 
 // advance raises the version of the mark and returns it.
 func (k *Keeper) advance(ctx context.Context) (metadata.Version, error) {
+	if err := k.commits.Acquire(ctx, math.MaxInt32); err != nil {
+		return 0, awayError{err}
+	}
+	defer k.commits.Release(math.MaxInt32)
 	k.mu.Lock()
 	s, mark := k.store, catalog.Mark{Saved: k.savedMark(k.cluster), Process: k.process}
 	k.mu.Unlock()
