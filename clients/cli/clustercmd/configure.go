@@ -32,7 +32,7 @@ func (p *plan) configure(env func(string) string) error {
 	}
 	text, err := os.ReadFile(p.config)
 	if errors.Is(err, fs.ErrNotExist) {
-		text = fmt.Appendf(nil, configText, folder)
+		text = fmt.Appendf(nil, configText, cmp.Or(p.plugins, folder))
 		err = os.WriteFile(p.config, text, 0o600)
 	}
 	// After an edit, or a move of the directory, the file may name another folder.

@@ -67,6 +67,7 @@ type pluginFlags struct {
 	file, dir                 string
 	target                    string        // the configuration file that install edits
 	pinned                    config.Plugin // the plugin's entry in target, before the edit
+	addsDir                   bool          // that file has no plugins.dir yet
 	command                   string
 	stderr                    io.Writer
 }

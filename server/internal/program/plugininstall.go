@@ -53,8 +53,11 @@ func installPlugin(args []string, stdout, stderr io.Writer) int {
 	}
 	if f.target != "" && !f.json {
 		done.warn(stderr)
-		_, _ = fmt.Fprintf(stderr, "%[1]s/%[2]s %[3]s is installed, and entered in %[4]s; now run trunkline plugin reload %[1]s/%[2]s, in a cluster with --all\n",
-			f.kind, f.name, done.Version, f.target)
+		next := fmt.Sprintf("run trunkline plugin reload %s/%s, in a cluster with --all", f.kind, f.name)
+		if f.addsDir {
+			next = "restart the server, which reads plugins.dir only at its start"
+		}
+		_, _ = fmt.Fprintf(stderr, "%s/%s %s is installed, and entered in %s; now %s\n", f.kind, f.name, done.Version, f.target, next)
 		return exitOK
 	}
 	done.print(stdout, stderr, f.json)

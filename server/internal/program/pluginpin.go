@@ -17,14 +17,17 @@ import (
 
 // readTarget reads the file of --write-config, and takes from it what the command line leaves out.
 func (f *pluginFlags) readTarget() error {
-	if f.config != "" && (!strings.HasPrefix(strings.TrimSpace(f.config), "{") || strings.Contains(f.config, "${CASE}") || strings.Contains(f.config, "${DATA}")) {
-		return errors.New("--config is written into the file, so it must be a JSON object without ${CASE} and ${DATA}")
+	if f.config != "" && !strings.HasPrefix(strings.TrimSpace(f.config), "{") {
+		return errors.New("--config is written into the file, so it must be a JSON object")
+	}
+	if isShipped(f.kind, f.name) && f.kind+"/"+f.name != "metadata/etcd" { // a third party's etcd takes precedence
+		return fmt.Errorf("the server includes %s/%s, and would not start with another of that name; choose another name", f.kind, f.name)
 	}
 	plugins, err := config.ReadPlugins(f.target)
 	if err != nil {
 		return err
 	}
-	f.pinned = plugins.Named[f.kind][f.name]
+	f.pinned, f.addsDir = plugins.Named[f.kind][f.name], plugins.Dir == ""
 	switch {
 	case !filepath.IsAbs(plugins.Dir): // empty, or relative to the server's working directory, which is unknown
 		if f.dir == "" {
@@ -61,6 +64,9 @@ func (f *pluginFlags) pin(l looked) error {
 		pins = []string{l.Replaces, l.SHA256}
 	}
 	entry := config.Pin{Kind: l.Kind, Name: l.Name, Dir: filepath.Dir(l.Path), Plugin: config.Plugin{SHA256: pins, Config: []byte(f.config)}}
+	if strings.Contains(f.config, "${CASE}") || strings.Contains(f.config, "${DATA}") { // it is only for the trial
+		entry.Config = nil
+	}
 	text, err := entry.Enter(f.target)
 	if err == nil {
 		err = replaceFile(f.target, text)

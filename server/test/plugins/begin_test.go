@@ -2,6 +2,7 @@ package plugins
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -209,4 +210,19 @@ func TestWhatIsNoPluginIsNotInstalled(t *testing.T) {
 			t.Errorf("%s has %v, %v", d, entries, err)
 		}
 	}
+}
+
+func TestInstallWritesTheConfiguration(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile("testdata/install.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	console := harness.NewConsole(t, "")
+	console.Set("PREFIX", built("prefix"))
+	steps := harness.Steps(t, string(text))
+	for i := range steps {
+		steps[i].Code = cmp.Or(steps[i].Code, "0")
+	}
+	console.Play(t, steps, strings.NewReplacer())
 }
