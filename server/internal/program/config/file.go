@@ -168,7 +168,9 @@ func (r *fileReader) value(name string, line int, n *yaml.Node) {
 		r.faultAt(line, "%s cannot be read: %s", name, strings.TrimPrefix(err.Error(), "yaml: "))
 		return
 	}
-	if warning := octalWarning(name, n, value); warning != "" {
+	if n.Kind == yaml.ScalarNode && value != nil && (name == "etcd.user" || name == "etcd.password") { // even if it looks like a number
+		value = n.Value
+	} else if warning := octalWarning(name, n, value); warning != "" {
 		r.warnings = append(r.warnings, fmt.Sprintf("%s:%d: %s", r.path, line, warning))
 	}
 	if n.Tag == "!!timestamp" || n.Tag == "!!float" {
