@@ -180,6 +180,8 @@ func (w Warnings) All() []Warning {
 type Warning struct {
 	What string // names the backend
 	Fix  string // what the operator can do
+	// ReadOnly: the backend refuses changes, although sessions go on. The broker then counts it as away.
+	ReadOnly bool
 }
 
 // ConflictError says which key was not as the transaction demands. It keeps its shape across the wire.

@@ -99,11 +99,12 @@ func (l *link) awaitFailure(ctx context.Context, m *member) {
 }
 
 // search returns the connection that answers first: the old one, which may be nil, or a new one to any server. A
-// server that is only slow keeps its connection, so that the commits in flight get their answers.
+// server that is only slow keeps its connection for a while, so that the commits in flight get their answers. That
+// connection may also be dead, so the server then gets a new one too.
 func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (*member, error) {
 	ctx, cancel := context.WithTimeout(ctx, searchTime)
 	defer cancel()
-	found, failed := make(chan *member), make(chan error, len(l.opt.Servers))
+	found, failed := make(chan *member), make(chan error, len(l.opt.Servers)+1)
 	offer := func(m *member, err error) {
 		if err == nil {
 			select {
@@ -117,17 +118,31 @@ func (l *link) search(ctx context.Context, tasks *sync.WaitGroup, old *member) (
 		}
 		failed <- err
 	}
+	attempts, oldFailed := len(l.opt.Servers), make(chan struct{})
+	if old != nil {
+		attempts++
+		tasks.Go(func() {
+			err := old.probe(ctx, l.opt.Prefix)
+			if err != nil {
+				close(oldFailed)
+			}
+			offer(old, err)
+		})
+	}
 	for _, address := range l.opt.Servers {
 		tasks.Go(func() {
-			if old != nil && old.address == address && old.probe(ctx, l.opt.Prefix) == nil {
-				offer(old, nil)
-			} else {
-				offer(l.opt.dial(ctx, address))
+			if old != nil && old.address == address {
+				select {
+				case <-oldFailed:
+				case <-time.After(min(probeEvery, l.opt.Session/6)):
+				case <-ctx.Done():
+				}
 			}
+			offer(l.opt.dial(ctx, address))
 		})
 	}
 	var last error
-	for range l.opt.Servers {
+	for range attempts {
 		select {
 		case m := <-found:
 			return m, nil

@@ -151,8 +151,8 @@ func warnings(found map[string]status, unexamined, uncompacted error) (all []met
 	for _, address := range slices.Sorted(maps.Keys(found)) {
 		st := found[address]
 		if st.full {
-			add(makeRoom+", then run etcdctl alarm disarm; see docs/etcd.md",
-				"etcd has reached its quota (alarm NOSPACE), so topics cannot be changed, leaders are not replaced, and brokers cannot start")
+			all = slices.Compact(slices.Insert(all, 0, metadata.Warning{Fix: makeRoom + ", then run etcdctl alarm disarm; see docs/etcd.md", ReadOnly: true,
+				What: "etcd has reached its quota (alarm NOSPACE), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
 		} else if st.quota > 0 && st.bytes >= st.quota/100*quotaPercent {
 			add(makeRoom+"; see docs/etcd.md", "etcd's database has more than %d%% of its quota of %d MiB, at which it refuses changes", quotaPercent, st.quota>>20)
 		}

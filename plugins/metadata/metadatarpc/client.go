@@ -73,7 +73,7 @@ func (c *Client) Describe(ctx context.Context) (metadata.Description, error) {
 	}
 	var warnings metadata.Warnings
 	for i, w := range resp.GetWarnings()[:min(len(resp.GetWarnings()), len(warnings))] {
-		warnings[i] = metadata.Warning{What: bounded(w.GetWhat()), Fix: bounded(w.GetFix())}
+		warnings[i] = metadata.Warning{What: bounded(w.GetWhat()), Fix: bounded(w.GetFix()), ReadOnly: w.GetReadOnly()}
 	}
 	return metadata.Description{
 		Name: resp.GetName(), Version: resp.GetVersion(), Shared: resp.GetShared(), Successors: resp.GetSuccessors(),

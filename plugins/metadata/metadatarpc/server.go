@@ -49,7 +49,7 @@ func (s *service) Describe(ctx context.Context, _ *metadatapb.DescribeRequest) (
 		OperationsMax: int32(min(d.OperationsMax, math.MaxInt32)),
 	}
 	for _, w := range d.Warnings.All() {
-		resp.Warnings = append(resp.Warnings, &metadatapb.Warning{What: bounded(w.What), Fix: bounded(w.Fix)})
+		resp.Warnings = append(resp.Warnings, &metadatapb.Warning{What: bounded(w.What), Fix: bounded(w.Fix), ReadOnly: w.ReadOnly})
 	}
 	return resp, nil
 }

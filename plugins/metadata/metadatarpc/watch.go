@@ -99,6 +99,9 @@ func (w *watcher) Next(ctx context.Context) ([]metadata.Event, error) {
 		if !ok {
 			return nil, w.err
 		}
+		for range len(w.events) { // the caller has costs for each call
+			events = append(events, <-w.events...)
+		}
 		return events, nil
 	case <-w.closed:
 		return nil, ErrWatchClosed

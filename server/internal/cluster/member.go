@@ -57,8 +57,11 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 		lease, err := s.Renew(short)
 		cancel()
 		pause := retryPause
-		if n.setAway(err); err == nil {
+		if err != nil {
+			n.setAway(err)
+		} else {
 			n.replicas.Registered(incarnation, lease)
+			n.setAway(n.whyReadOnly(ctx))
 			pause = min(renewEvery, time.Until(lease)/4)
 			n.updateEntry(ctx, &entry)
 		}
@@ -73,6 +76,23 @@ func (n *Node) watchSession(ctx context.Context, s metadata.Session, entry catal
 			return
 		}
 	}
+}
+
+// whyReadOnly returns why the metadata store refuses changes although it renews sessions, or nil.
+func (n *Node) whyReadOnly(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	s, err := n.store(ctx)
+	if err != nil { // the next renewal shows that
+		return nil
+	}
+	d, _ := s.Describe(ctx) // the same
+	for _, w := range d.Warnings {
+		if w.ReadOnly {
+			return errors.New(w.What)
+		}
+	}
+	return nil
 }
 
 // Announce implements broker.Cluster.

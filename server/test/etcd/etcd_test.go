@@ -267,6 +267,7 @@ func TestFullEtcdIsAWarning(t *testing.T) {
 	})
 	awaitOutput(t, s.Client, "trunkline doctor", "NOSPACE", "etcdctl alarm disarm")
 	awaitOutput(t, s.Client, "trunkline topic create more", "quota")
+	awaitOutput(t, s.Client, "trunkline cluster restart-check 1", "no broker can start", "NOSPACE")
 	awaitOutput(t, s.Client, "trunkline pub t/0 full", "t/0@")
 	for path, text := range map[string]string{"/readyz": "", "/metrics": `trunkline_problems{kind="metadata_warning"}`} {
 		resp, err := (&http.Client{Timeout: harness.Patience}).Get("http://" + s.HTTP + path)

@@ -164,7 +164,9 @@ type Warning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	What  string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
 	// What the operator can do.
-	Fix           string `protobuf:"bytes,2,opt,name=fix,proto3" json:"fix,omitempty"`
+	Fix string `protobuf:"bytes,2,opt,name=fix,proto3" json:"fix,omitempty"`
+	// The backend refuses changes.
+	ReadOnly      bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -211,6 +213,13 @@ func (x *Warning) GetFix() string {
 		return x.Fix
 	}
 	return ""
+}
+
+func (x *Warning) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
 }
 
 // Entry is a key with its value.
@@ -1039,10 +1048,11 @@ const file_protocol_pluginpb_metadata_v1_metadata_proto_rawDesc = "" +
 	"successors\x12,\n" +
 	"\x12session_timeout_ms\x18\x05 \x01(\x03R\x10sessionTimeoutMs\x12%\n" +
 	"\x0eoperations_max\x18\x06 \x01(\x05R\roperationsMax\x12:\n" +
-	"\bwarnings\x18\a \x03(\v2\x1e.trunkline.metadata.v1.WarningR\bwarnings\"/\n" +
+	"\bwarnings\x18\a \x03(\v2\x1e.trunkline.metadata.v1.WarningR\bwarnings\"L\n" +
 	"\aWarning\x12\x12\n" +
 	"\x04what\x18\x01 \x01(\tR\x04what\x12\x10\n" +
-	"\x03fix\x18\x02 \x01(\tR\x03fix\"\x7f\n" +
+	"\x03fix\x18\x02 \x01(\tR\x03fix\x12\x1b\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\"\x7f\n" +
 	"\x05Entry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
