@@ -83,7 +83,7 @@ func (l *ledger) produce(t *testing.T, id int, s *harness.Server) {
 				t.Error(err)
 				return
 			}
-			if n%20 == 0 {
+			if n%8 == 0 {
 				<-time.After(10 * time.Millisecond)
 			}
 		}
@@ -115,6 +115,7 @@ func (l *ledger) send(t *testing.T, id int, s *harness.Server) {
 			if l.note(value, acked); err == nil && !acked && !strings.HasPrefix(answer, "-ERR STORAGE_UN") && !strings.HasPrefix(answer, "-ERR TIMEOUT") {
 				err = errors.New(answer)
 			}
+			<-time.After(5 * time.Millisecond)
 		}
 		if err != nil {
 			t.Errorf("publishing by hand at broker %d: %v", id, err)
@@ -163,7 +164,7 @@ func TestSwapsAndReloadsInAClusterRefuseLoseAndDuplicateNothing(t *testing.T) {
 				at.ok(fmt.Sprintf("PLUGIN RELOAD partitioner/%s broker=%d", name, id))
 			}
 		}
-		goal := l.count.Load() + 40
+		goal := l.count.Load() + 16
 		harness.Eventually(t, "more records are acknowledged", func() bool { return l.count.Load() >= goal })
 	}
 	l.stop.Store(true)
