@@ -3,6 +3,7 @@ package request
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -146,14 +147,14 @@ func (c subcommand) plugin() (PluginInfo, *errcode.Error) {
 	return PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin", fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
 }
 
-// cutBroker removes a last argument broker=<id>. Without one it returns AnyBroker.
+// cutBroker removes an argument broker=<id>. Without one it returns AnyBroker.
 func (c *subcommand) cutBroker() (int32, *errcode.Error) {
-	last := len(c.args) - 1
-	if last < 0 || !strings.HasPrefix(c.args[last], "broker=") {
+	at := slices.IndexFunc(c.args, func(arg string) bool { return strings.HasPrefix(arg, "broker=") })
+	if at < 0 {
 		return AnyBroker, nil
 	}
-	text := strings.TrimPrefix(c.args[last], "broker=")
-	c.args = c.args[:last]
+	text := strings.TrimPrefix(c.args[at], "broker=")
+	c.args = slices.Delete(c.args, at, at+1)
 	id, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
 		return AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no id of a broker", Clip(text)), "CLUSTER INFO shows the brokers")

@@ -169,7 +169,7 @@ func compare(ctx context.Context, c *trunkline.Client, name string) (found compa
 // printComparison prints nothing for a server that is alone.
 func (s *Shell) printComparison(found comparison) {
 	if len(found.brokers) > 0 && len(found.Differences)+len(found.Unknown) == 0 {
-		fmt.Fprintf(s.Out, "all %d brokers have the same files and configurations\n", len(found.brokers))
+		fmt.Fprintf(s.Out, "all %d brokers use the same files and configurations\n", len(found.brokers))
 	}
 	for _, d := range found.Differences {
 		fmt.Fprintln(s.Out, d)

@@ -206,6 +206,11 @@ func (s *Shell) reloadAll(ctx context.Context, c *trunkline.Client, name string,
 		default:
 			if err := c.ReloadPluginAt(ctx, b.ID, name); err != nil {
 				outcome, result.Failed, failure = "failed", &b.ID, fmt.Errorf("stopped at broker %d: %w", b.ID, err)
+				if ctx.Err() != nil {
+					outcome = "interrupted, but may still reload; run the command again"
+				} else if errors.Is(err, trunkline.ErrNotFound) {
+					outcome = "failed; check the name, or install and configure the plugin there"
+				}
 			} else {
 				result.Reloaded = append(result.Reloaded, b.ID)
 			}

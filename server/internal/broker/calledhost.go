@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,13 @@ func (h calledHost) Name() string {
 		return "the server"
 	}
 	return fmt.Sprint("broker ", h.ID())
+}
+
+func (h calledHost) Flag() string {
+	if !h.InCluster() || h.AddressOf(h.ID()) == "" {
+		return ""
+	}
+	return " -s " + h.AddressOf(h.ID())
 }
 
 func (h calledHost) Partitioner(name string) (called.Plugin, bool) {
@@ -54,12 +62,12 @@ func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a
 // storedPerPartition is the number of records at the end of each log whose keys StoredKeys takes.
 const storedPerPartition = 32
 
-func (h calledHost) StoredKeys(ctx context.Context, topic string) (_ *partition.Keys, ok bool) {
+func (h calledHost) StoredKeys(ctx context.Context, topic string) (keys []called.Entry, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	keys, t := &partition.Keys{}, h.Lookup([]byte(topic))
+	t := h.Lookup([]byte(topic))
 	ok = t != nil
-	for id := 0; t != nil && id < len(t.partitions) && keys.Len()+storedPerPartition <= KeyBatchMax; id++ {
+	for id := 0; t != nil && id < len(t.partitions) && len(keys)+storedPerPartition <= KeyBatchMax; id++ {
 		p := t.at(id)
 		if p == nil || p.NeedsRefresh() && p.Refresh(ctx) != nil {
 			ok = false
@@ -73,10 +81,10 @@ func (h calledHost) StoredKeys(ctx context.Context, topic string) (_ *partition.
 				break
 			}
 			if r.Key != nil {
-				keys.Append(r.Key)
+				keys = append(keys, called.Entry{Key: bytes.Clone(r.Key), Partition: partition.ID(id)})
 			}
 		}
 		from.Release()
 	}
-	return keys, ok || keys.Len() > 0
+	return keys, ok || len(keys) > 0
 }

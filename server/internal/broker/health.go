@@ -43,13 +43,14 @@ const (
 	problemPartitioner  = "missing_partitioners"
 	problemMovedKeys    = "disagreeing_partitioners"
 	problemStore        = "missing_stores"
+	problemOutdated     = "outdated_plugins"
 )
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated}
 }
 
 // Health is what only a broker itself can see.
@@ -97,6 +98,7 @@ func (b *Broker) Health() (h Health) {
 		add(problemMissingFiles, true, b.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
 		add(problemQuarantine, false, describe(b.opt.Plugins.Data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
+		add(problemOutdated, false, b.plugins.Outdated(), "run trunkline plugin reload with --all, or undo the change; the next start of the broker takes it")
 		withoutTopic, movedAway := b.strayLogs()
 		add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old copy of a partition that is on other brokers"),
 			"delete it if the partition works and has its records")
@@ -113,7 +115,8 @@ func (b *Broker) Health() (h Health) {
 	}
 	missing, disagreeing := b.called.Problems()
 	add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
-	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there and run trunkline plugin reload, or alter the topic at that broker with accept_reorder=true")
+	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
+		"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+calledHost{b}.Flag())
 	view, joined := b.View()
 	if !joined {
 		return h

@@ -59,7 +59,7 @@ func (n *Node) compare(ctx context.Context, s metadata.Store) (c catalog.Cluster
 	case err != nil && !isLost:
 		return c, false, err
 	case isLost && n.recovery == nil && n.opt.Recover && !lost.Foreign:
-		return c, false, fmt.Errorf("%w: %w; a second recovery needs a start without that flag in between", ErrRefused, err)
+		return c, false, fmt.Errorf("%w: %w; a second recovery needs a start without that flag in between, which counts even if it is refused", ErrRefused, err)
 	case isLost && (n.recovery == nil || lost.Foreign):
 		return c, false, fmt.Errorf("%w: %w", ErrRefused, err)
 	case n.recovery == nil:

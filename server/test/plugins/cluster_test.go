@@ -124,7 +124,7 @@ func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 		same(m)
 	}
 	wantDoctor(t, b[0].Server, "")
-	b[0].run("plugin ls", 0, "all 3 brokers have the same files and configurations")
+	b[0].run("plugin ls", 0, "all 3 brokers use the same files and configurations")
 }
 
 func TestEveryRunningBrokerNeedsACalledPartitioner(t *testing.T) {

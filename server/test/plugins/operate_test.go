@@ -157,6 +157,18 @@ func TestAnswersThatChangeWithAReloadAreRefused(t *testing.T) {
 	if now := info(t, l, "partitioner/prefix"); now.PID != before.PID || where(send(t, l, "SEND t#a/1 x")) != at {
 		t.Errorf("%+v became %+v, or the key has moved", before, now)
 	}
+	wantDoctor(t, s, "partitioner/prefix runs with another configuration")
+	if err := syscall.Kill(before.PID, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	if got := send(t, l, "SEND t#a/1 x"); where(got) != at { // the restart has the configuration that was accepted
+		t.Errorf("%q, want %s", got, at)
+	}
+	shelf.put("partitioner", "liar", built("liar"), "{}")
+	shelf.save()
+	wantRefusal(t, l.Ask("TOPIC CREATE u partitioner=liar"), "BAD_SETTING", "plugin reload partitioner/liar")
+	e.write(t, "#!/bin/sh\n")
+	wantDoctor(t, s, "partitioner/prefix runs another file")
 }
 
 func TestTheBreakerOpensAndReloadClosesIt(t *testing.T) {

@@ -32,14 +32,17 @@ import (
 type Host interface {
 	// Name names it in messages.
 	Name() string
+	// Flag returns the arguments with which the command line client asks this broker, or "".
+	Flag() string
 	// Partitioner starts a plugin if necessary. It returns false if the broker lacks it.
 	Partitioner(name string) (Plugin, bool)
 	// Others returns the incarnations of all other brokers by their ids, and 0 for those that cannot be reached.
 	Others() map[int32]int64
 	// Ask has another broker call Set.Answer.
 	Ask(ctx context.Context, broker int32, q Question) (Answer, error)
-	// StoredKeys returns some keys of a topic's newest records. ok is false if it has found none, and cannot read all logs.
-	StoredKeys(ctx context.Context, topic string) (keys *partition.Keys, ok bool)
+	// StoredKeys returns some keys of a topic's newest records, with their partitions. ok is false if it has found none,
+	// and cannot read all logs.
+	StoredKeys(ctx context.Context, topic string) (keys []Entry, ok bool)
 	Metadata(ctx context.Context) (metadata.Store, error)
 }
 
@@ -297,7 +300,7 @@ func (s *Set) Vet(ctx context.Context, partitioner string, old, next *pluginpool
 		if !same {
 			t.survey(ctx, catalog.Digests{})
 		}
-		err := t.compare(ctx, time.Now().Add(askTime), next)
+		err := t.compare(ctx, time.Now().Add(askTime), next, t.entries())
 		if err == nil {
 			t.mu.Lock()
 			defer t.mu.Unlock()

@@ -52,7 +52,7 @@ type cluster struct {
 	t       *testing.T
 	store   metadata.Store
 	brokers []*broker
-	stored  partition.Keys // in the logs
+	stored  []Entry // in the logs
 }
 
 type broker struct {
@@ -113,7 +113,8 @@ func (b *broker) Partitioner(string) (Plugin, bool)                { return b, b
 func (b *broker) Metadata(context.Context) (metadata.Store, error) { return b.store, nil }
 func (*broker) Blame(error)                                        {}
 
-func (b *broker) StoredKeys(context.Context, string) (*partition.Keys, bool) { return &b.stored, true }
+func (b *broker) StoredKeys(context.Context, string) ([]Entry, bool) { return b.stored, true }
+func (*broker) Flag() string                                         { return "" }
 
 func (b *broker) Call(_ context.Context, _ time.Time, f func(*pluginpool.Process) error) error {
 	return f(b.process)
@@ -234,7 +235,7 @@ func TestEqualFilesWithOtherAnswersAreFoundByTheExchange(t *testing.T) {
 func TestTopicOfAnEarlierVersionGetsAReferenceAndASampleFromItsLogs(t *testing.T) {
 	c := newCluster(t, "", process("v1", upTo(":")))
 	b := c.brokers[0]
-	c.stored.Append([]byte("anna:cart"))
+	c.stored = []Entry{{Key: []byte("anna:cart")}}
 	b.set.Review(t.Context(), "")
 	if got := c.meta().Reference.File; got != "v1" || b.set.Serve(c.meta()) != b.topic {
 		t.Errorf("the reference is %q, or the sample has ended", got)
@@ -269,6 +270,15 @@ func TestRepeatedKeysDoNotHideOthersFromTheSample(t *testing.T) {
 	if err := b.topic.Assign(t.Context(), time.Now(), &keys, make([]partition.ID, 200)); err != nil || len(b.topic.entries()) != 20 {
 		t.Errorf("the sample has %d keys: %v", len(b.topic.entries()), err)
 	}
+}
+
+func TestLogsCountWhenAllSamplesAreLost(t *testing.T) {
+	c := newCluster(t, "v1", process("slash", upTo("/")))
+	key := []byte("anna:cart")
+	c.stored = []Entry{{Key: key, Partition: partition.ID(upTo(":")(key) % partitions)}}
+	c.brokers[0].want("plain", errMoves)
+	c.brokers[0].restart(process("v2", upTo(":")))
+	c.brokers[0].want("plain", nil)
 }
 
 func TestDamagedSampleProvesNothing(t *testing.T) {

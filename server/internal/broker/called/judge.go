@@ -68,7 +68,7 @@ func (t *Topic) judge(ctx context.Context, until time.Time, p *pluginpool.Proces
 			s := t.survey(ctx, reference)
 			t.amend(p, func(v *verdict) { v.survey, again = s, false })
 		case v.matched != merges:
-			err := t.compare(ctx, until, p)
+			err := t.compare(ctx, until, p, t.entries())
 			if errors.Is(err, errMoves) && !differs {
 				err = fmt.Errorf("%w, with the same file and configuration; its answers must not depend on the process, the time or the machine", err)
 			}
@@ -102,23 +102,36 @@ func (t *Topic) amend(p *pluginpool.Process, change func(*verdict)) {
 // ones. A minority of the brokers may be silent if there is a sample, or if a reload has replaced the reference's process.
 func (t *Topic) takeOver(ctx context.Context, p *pluginpool.Process, v verdict) (tried bool) {
 	t.mu.Lock()
-	likely := 2*len(v.silent) < v.brokers && (len(t.sample.entries) > 0 || t.successor == p.Digests)
-	due := !v.trusted && len(v.witnesses) == 0 && !t.damaged && (len(v.silent) == 0 || likely)
+	sampled, reloaded := len(t.sample.entries) > 0, t.successor == p.Digests
+	due := !v.trusted && len(v.witnesses) == 0 && !t.damaged && (len(v.silent) == 0 || 2*len(v.silent) < v.brokers && (sampled || reloaded))
 	t.mu.Unlock()
+	if due && !sampled && t.Since == 0 { // all samples may be lost; the logs have only records of this lineage
+		stored, ok := t.set.host.StoredKeys(ctx, t.Name)
+		err := t.compare(ctx, time.Now().Add(askTime), p, stored)
+		if errors.Is(err, errMoves) {
+			_ = t.refuse(p, err) // the next judge returns it
+			return true
+		}
+		due = err == nil && (ok || reloaded)
+	}
 	if due {
 		t.storeReference(ctx, v.of, p.Digests)
 	}
 	return due
 }
 
-// compare returns errMoves unless a process gives the answers of the sample.
-func (t *Topic) compare(ctx context.Context, until time.Time, p *pluginpool.Process) error {
-	var keys partition.Keys
-	var want []partition.ID
-	for _, e := range t.entries() {
+// split returns the keys and the partitions of entries.
+func split(entries []Entry) (keys partition.Keys, at []partition.ID) {
+	for _, e := range entries {
 		keys.Append(e.Key)
-		want = append(want, e.Partition)
+		at = append(at, e.Partition)
 	}
+	return keys, at
+}
+
+// compare returns errMoves unless a process gives some answers.
+func (t *Topic) compare(ctx context.Context, until time.Time, p *pluginpool.Process, answers []Entry) error {
+	keys, want := split(answers)
 	got := make([]partition.ID, len(want))
 	if len(want) > 0 {
 		if err := p.Assign(ctx, until, t.request(&keys), got); err != nil {
@@ -226,7 +239,7 @@ func (t *Topic) unproven(v verdict) error {
 	case t.damaged:
 		return fmt.Errorf("%w, because the stored sample is damaged", errUnproven)
 	}
-	return fmt.Errorf("%w until the metadata store has its digests", errUnproven)
+	return fmt.Errorf("%w until its logs can be read and the metadata store has the new digests", errUnproven)
 }
 
 // storeReference replaces the digests of the topic, unless another broker was faster. A failure is retried by Set.Run.
@@ -272,9 +285,9 @@ func (t *Topic) review(ctx context.Context, p *pluginpool.Process, again bool) e
 		return err
 	}
 	// The topic is from an earlier version, whose keys are in no sample.
-	keys, ok := t.set.host.StoredKeys(ctx, t.Name)
-	if keys.Len() > 0 {
-		err = t.assign(ctx, call{p, until, keys, make([]partition.ID, keys.Len())})
+	stored, ok := t.set.host.StoredKeys(ctx, t.Name)
+	if keys, to := split(stored); len(to) > 0 { // an earlier plan may have placed them
+		err = t.assign(ctx, call{p, until, &keys, to})
 	}
 	if ok && !isAbsence(err) {
 		t.storeReference(ctx, reference, p.Digests)

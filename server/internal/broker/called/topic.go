@@ -60,7 +60,7 @@ func (t *Topic) Assign(ctx context.Context, until time.Time, keys *partition.Key
 	case plugin == nil:
 		hint = t.remedy("to another partitioner")
 	case errors.Is(err, errMoves) || errors.Is(err, errUnsteady) || errors.Is(err, errUnproven):
-		hint = t.remedy("here")
+		hint = t.remedy("at this broker" + t.set.host.Flag())
 	case ctx.Err() == nil && !isAbsence(err):
 		plugin.Blame(fmt.Errorf("topic %s: %w", t.Name, err))
 	}
@@ -69,7 +69,7 @@ func (t *Topic) Assign(ctx context.Context, until time.Time, keys *partition.Key
 
 // remedy names the two ways out for a broker without a process that may place keys.
 func (t *Topic) remedy(how string) string {
-	return fmt.Sprintf("restore file and configuration of partitioner/%s on this broker and reload it, or alter the topic %s with accept_reorder=true", t.Partitioner, how)
+	return fmt.Sprintf("restore file and configuration of partitioner/%s on this broker, as they were or as others have them, and reload it, or alter the topic %s with accept_reorder=true", t.Partitioner, how)
 }
 
 // isAbsence reports whether err means a plugin that is down or slow, not an invalid answer.

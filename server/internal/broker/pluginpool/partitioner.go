@@ -256,6 +256,9 @@ const planTime = 7 * time.Second
 func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (plan partition.Plan, from *Process, _ error) {
 	one, fault := p.Partitioner(by)
 	if fault != nil {
+		if p.thirdParty.awaitsReload(KindPartitioner, by) {
+			fault.Hint = fmt.Sprintf("it was configured after the start, so run trunkline plugin reload partitioner/%s --all", by)
+		}
 		return plan, nil, fault
 	}
 	err := one.call(ctx, time.Now().Add(planTime), func(up *partitionerInstance) (err error) {

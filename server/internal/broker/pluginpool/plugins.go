@@ -215,6 +215,7 @@ func (p *Pool) Reload(ctx context.Context, kind, name string) *errcode.Error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
+	defer p.thirdParty.offer(pluginID{kind, name})()
 	if err := p.reload(ctx, kind, name); err != nil {
 		if refusal, ok := errors.AsType[*errcode.Error](err); ok && refusal.Code == errcode.PluginNotReplaced { // of Vet
 			return refusal

@@ -96,7 +96,7 @@ func New(o Options) (*Pool, error) {
 		stores: make(map[string]*store), partitioners: make(map[string]*Partitioner),
 	}
 	p.thirdParty.read, p.thirdParty.ownHash = o.ThirdParty, sync.OnceValue(hashOwn)
-	p.thirdParty.files = make(map[pluginID]file)
+	p.thirdParty.files, p.thirdParty.accepted = make(map[pluginID]file), make(map[pluginID]ThirdPartyPlugin)
 	if err := p.thirdParty.refresh(); err != nil {
 		return nil, err
 	}

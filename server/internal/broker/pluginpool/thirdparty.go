@@ -37,7 +37,9 @@ type thirdParty struct {
 	mu      sync.Mutex
 	config  ThirdParty
 	running map[pluginID]running // the running plugins
-	files   map[pluginID]file    // of the plugins, as they were found last
+	// accepted has the configuration of the last process of each partitioner, for its restarts. A reload removes it for a time.
+	accepted map[pluginID]ThirdPartyPlugin
+	files    map[pluginID]file // of the plugins, as they were found last
 }
 
 type pluginID struct{ kind, name string }
@@ -92,6 +94,9 @@ func (t *thirdParty) inUse(kind, name string) (ThirdPartyPlugin, bool) {
 func (t *thirdParty) open(id pluginID) (*host.Executable, ThirdPartyPlugin, error) {
 	t.mu.Lock()
 	dir, p := t.config.Dir, t.config.Named[id.kind][id.name]
+	if last, ok := t.accepted[id]; ok && len(p.SHA256) > 0 {
+		p.Config = last.Config
+	}
 	t.mu.Unlock()
 	exe, err := host.OpenExecutable(filepath.Join(dir, host.ExecutableName(id.kind, id.name)))
 	if err != nil {
@@ -140,7 +145,56 @@ func (t *thirdParty) up(id pluginID, r running) {
 	if t.running == nil {
 		t.running = make(map[pluginID]running)
 	}
-	t.running[id] = r
+	if t.running[id] = r; id.kind == KindPartitioner {
+		t.accepted[id] = r.config
+	}
+}
+
+// offer makes the next starts of a plugin use the newest configuration. After the returned function they use the last
+// accepted one again, which may be that.
+func (t *thirdParty) offer(id pluginID) (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	last, ok := t.accepted[id]
+	delete(t.accepted, id)
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if _, replaced := t.accepted[id]; ok && !replaced {
+			t.accepted[id] = last
+		}
+	}
+}
+
+// Outdated describes the running plugins whose file or configuration has changed since their start.
+func (p *Pool) Outdated() (all []string) {
+	t := &p.thirdParty
+	t.mu.Lock()
+	running := maps.Clone(t.running)
+	t.mu.Unlock()
+	if len(running) == 0 {
+		return nil
+	}
+	next, err := t.read()
+	for id, r := range running {
+		if hash, _ := t.inspect(id); hash != r.inst.Executable().SHA256 {
+			all = append(all, fmt.Sprintf("%s/%s runs another file than the one in its directory", id.kind, id.name))
+		} else if now, ok := next.Named[id.kind][id.name]; err == nil && (!ok || !bytes.Equal(now.Config, r.config.Config)) {
+			all = append(all, fmt.Sprintf("%s/%s runs with another configuration than the one in the broker's file", id.kind, id.name))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// awaitsReload reports whether the configuration file has a plugin now.
+func (t *thirdParty) awaitsReload(kind, name string) bool {
+	if t.read == nil {
+		return false
+	}
+	next, _ := t.read() // a reload reports its faults
+	_, ok := next.Named[kind][name]
+	return ok
 }
 
 // down records that inst has ended. Another instance may already have replaced it.

@@ -87,7 +87,7 @@ func (k *Keeper) Lost(c catalog.Cluster) *LostError {
 	own, recovery := k.opt.Data.ClusterID, "or start all brokers with --recover-metadata, which rebuilds it from their data directories"
 	switch {
 	case c.ID == own:
-		return &LostError{older: true, text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore; bring its newest data back, %s", k.opt.Store, recovery)}
+		return &LostError{older: true, text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore or a move to another store; correct the address, or bring its newest data back, %s", k.opt.Store, recovery)}
 	case c.ID == "" && c.Copying == own:
 		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", k.opt.Store)}
 	case c.ID == "" && c.Copying == "":
