@@ -346,9 +346,12 @@ func wantDoctor(t *testing.T, s *harness.Server, text string) {
 	}()
 	harness.Eventually(t, fmt.Sprintf("doctor says %q", text), func() bool {
 		out, _, _ = cli(t, s, "doctor")
-		if text == "" {
-			return !strings.Contains(out, "partitioner/") && !strings.Contains(out, "storage/")
+		has := func(text string) bool {
+			return slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return !strings.HasPrefix(line, "ok") && strings.Contains(line, text) })
 		}
-		return slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return !strings.HasPrefix(line, "ok") && strings.Contains(line, text) })
+		if text == "" {
+			return !has("partitioner/") && !has("storage/")
+		}
+		return has(text)
 	})
 }

@@ -179,3 +179,21 @@ func TestSwapsAndReloadsInAClusterRefuseLoseAndDuplicateNothing(t *testing.T) {
 	}
 	t.Logf("%d swaps and reloads, %d records; %d publishes by hand failed for want of a leader", *swapsFlag, len(there), unknown)
 }
+
+func TestProducerLeavesASilentBrokerForThePartitionsOfKeys(t *testing.T) {
+	t.Parallel()
+	b := startCluster(t, func(int, *shelf) {})
+	b[0].ok("TOPIC CREATE t partitions=1 partitioner=jump replicas=1")
+	silent := b[b[0].replicas("t")[0]%len(b)] // another one than the leader
+	p := newProducer(t, dial(t, silent.Client))
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	defer cancel()
+	for i := range 2 {
+		if i == 1 {
+			defer silent.Freeze()()
+		}
+		if ack, err := p.ProduceSync(ctx, "t#k", &trunkline.Message{}); err != nil || int(ack.Offset) != i {
+			t.Fatalf("record %d: %+v, %v", i, ack, err)
+		}
+	}
+}
