@@ -281,6 +281,9 @@ func (d *doctor) plugins(ctx context.Context, c *trunkline.Client) {
 		case p.State == "ready" && p.Restarts > p.Reloads:
 			ready++
 			d.warn("plugins", "the server's log says when and why; trunkline plugin info "+name, "%s is ready, restarts: %d%s", name, p.Restarts-p.Reloads, why)
+		case p.State == "ready" && p.Reloads > 0:
+			ready++
+			d.findings = append(d.findings, finding{"plugins", fine, fmt.Sprintf("%s is ready, reloads: %d", name, p.Reloads), "nothing; they were requested"})
 		case p.State == "ready":
 			ready++
 		case p.State == "stopped" && p.LastError == "": // not needed yet
