@@ -11,6 +11,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // runningCommands returns the commands that ask a server about its plugins.
@@ -205,12 +206,7 @@ func (s *Shell) reloadAll(ctx context.Context, c *trunkline.Client, name string,
 			outcome, result.LeftOut = "left out, because it is down; it reads its plugins when it starts", append(result.LeftOut, b.ID)
 		default:
 			if err := c.ReloadPluginAt(ctx, b.ID, name); err != nil {
-				outcome, result.Failed, failure = "failed", &b.ID, fmt.Errorf("stopped at broker %d: %w", b.ID, err)
-				if ctx.Err() != nil {
-					outcome = "interrupted, but may still reload; run the command again"
-				} else if errors.Is(err, trunkline.ErrNotFound) {
-					outcome = "failed; check the name, or install and configure the plugin there"
-				}
+				outcome, result.Failed, failure = describeFailure(ctx, err), &b.ID, fmt.Errorf("stopped at broker %d: %w", b.ID, err)
 			} else {
 				result.Reloaded = append(result.Reloaded, b.ID)
 			}
@@ -223,4 +219,18 @@ func (s *Shell) reloadAll(ctx context.Context, c *trunkline.Client, name string,
 		return errors.Join(failure, s.PrintJSON(result))
 	}
 	return failure
+}
+
+// describeFailure returns the outcome of a reload at one of several brokers.
+func describeFailure(ctx context.Context, err error) string {
+	answer, answered := errors.AsType[*trunkline.ServerError](err)
+	switch {
+	case ctx.Err() != nil:
+		return "interrupted, but may still reload; run the command again"
+	case errors.Is(err, trunkline.ErrNotFound):
+		return "failed; check the name, or install and configure the plugin there"
+	case answered && (answer.Code == errcode.BadArgs || answer.Code == errcode.NotSupported):
+		return "failed; while brokers have an earlier version, reload at each of them with -s"
+	}
+	return "failed"
 }
