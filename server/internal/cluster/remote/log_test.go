@@ -229,7 +229,12 @@ func TestReadContinuesAfterGap(t *testing.T) {
 	if err := p.connected(); err != nil {
 		t.Fatal(err)
 	}
-	to.leader.Moved(6)
+	moved := make(chan struct{}, 1)
+	to.leader.Watch(moved)
+	defer to.leader.Unwatch(moved)
+	for to.leader.Reopened(); to.leader.HighWatermark() < 6; {
+		<-moved
+	}
 	r, err := to.log.Reader(t.Context(), 0)
 	if err != nil {
 		t.Fatal(err)

@@ -96,10 +96,11 @@ func (p *Partition) IsKnown() bool {
 // remoteCloseTime is how long a partition that is being closed waits for the answers of its leader.
 const remoteCloseTime = 2 * time.Second
 
-// Moved reports the high watermark of the leader.
+// Moved reports the high watermark of the leader. It has no effect while readers get this broker's log: a later leader
+// has other records at the offsets that are not committed here.
 func (p *Partition) Moved(end record.Offset) {
 	p.truncations.mu.Lock()
-	moved := end > p.HighWatermark()
+	moved := p.IsRemote() && end > p.HighWatermark()
 	if moved {
 		p.hw.Store(int64(end))
 	}

@@ -106,13 +106,19 @@ func (otherBrokers) Written()                                   {}
 func (otherBrokers) Bind(*Partition)                            {}
 func (otherBrokers) Follow(bool)                                {}
 func (otherBrokers) SetLeader(Leader)                           {}
+func (otherBrokers) End() record.Offset                         { return 0 }
 func (otherBrokers) Away() error                                { return nil }
 func (o otherBrokers) Forward(g Forwarded, answer func(Answer)) { answer(o.forward(g)) }
 
 // leadOneFollower makes p the leader of two replicas, with a lease of a minute. confirm reports the follower's end.
 func leadOneFollower(t *testing.T, l *memoryLog) (p *publisher, r *Replica, confirm func(record.Offset)) {
+	return leadOneFollowerVia(t, l, otherBrokers{})
+}
+
+// leadOneFollowerVia is leadOneFollower with the way to later leaders.
+func leadOneFollowerVia(t *testing.T, l *memoryLog, later Remote) (p *publisher, r *Replica, confirm func(record.Offset)) {
 	p = openOn(t, l, time.Hour)
-	p.part.Replicate(func() Remote { return otherBrokers{} }, func() bool { return true })
+	p.part.Replicate(func() Remote { return later }, func() bool { return true })
 	self, other := replica.Incarnation{Broker: 1, Number: 1}, replica.Incarnation{Broker: 2, Number: 1}
 	r, err := p.part.Attach(t.Context(), Attachment{
 		Log: cuttableLog{memoryLog: l}, Driver: otherBrokers{}, Self: self, Settings: replica.Settings{MinInSync: 2, LagMax: time.Hour}, Epoch: -1,

@@ -138,6 +138,7 @@ func (p *Partition) SetLeader(l Leader) {
 	p.route.Load().remote.SetLeader(l)
 	p.inFlight.mu.Lock()
 	next := *p.route.Load()
+	succeeded := next.role == roleLeading && l.Broker != NoLeader
 	switch next.epoch = l.Epoch; {
 	case !l.Here:
 		next.role = roleForwarding
@@ -146,6 +147,9 @@ func (p *Partition) SetLeader(l Leader) {
 	}
 	p.rerouteLocked(next)
 	p.inFlight.mu.Unlock()
+	if succeeded { // the new leader may have reported already
+		p.Moved(next.remote.End())
+	}
 	p.refuseFenced()
 	p.watch.wake()
 }
