@@ -63,10 +63,14 @@ func (d *Disk) tryMount() error {
 	return nil
 }
 
-// unmount waits for processes that were killed and still close their files.
+// unmount waits for processes that were killed and still close their files. Mount namespaces of other tests may have
+// copies of the mount, which would keep a stopped file system for the next mount. Removing the directory ends them.
 func (d *Disk) unmount() {
 	d.t.Helper()
 	Eventually(d.t, d.At+" is no longer in use", func() bool { return exec.Command("umount", d.At).Run() == nil })
+	if err := errors.Join(os.RemoveAll(d.At), os.Mkdir(d.At, 0o700)); err != nil {
+		d.t.Fatal(err)
+	}
 }
 
 // Remount is what a boot does after a power loss: the journal is replayed.
