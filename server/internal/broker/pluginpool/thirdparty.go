@@ -37,8 +37,9 @@ type thirdParty struct {
 	mu      sync.Mutex
 	config  ThirdParty
 	running map[pluginID]running // the running plugins
-	// accepted has the configuration of the last process of each partitioner, for its restarts. A reload removes it for a time.
+	// accepted has the configuration of the last process of each partitioner, for its restarts.
 	accepted map[pluginID]ThirdPartyPlugin
+	offers   []pluginID        // of the reloads that are under way
 	files    map[pluginID]file // of the plugins, as they were found last
 }
 
@@ -94,7 +95,7 @@ func (t *thirdParty) inUse(kind, name string) (ThirdPartyPlugin, bool) {
 func (t *thirdParty) open(id pluginID) (*host.Executable, ThirdPartyPlugin, error) {
 	t.mu.Lock()
 	dir, p := t.config.Dir, t.config.Named[id.kind][id.name]
-	if last, ok := t.accepted[id]; ok && len(p.SHA256) > 0 {
+	if last, ok := t.accepted[id]; ok && len(p.SHA256) > 0 && !slices.Contains(t.offers, id) {
 		p.Config = last.Config
 	}
 	t.mu.Unlock()
@@ -155,14 +156,12 @@ func (t *thirdParty) up(id pluginID, r running) {
 func (t *thirdParty) offer(id pluginID) (end func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	last, ok := t.accepted[id]
-	delete(t.accepted, id)
+	t.offers = append(t.offers, id)
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if _, replaced := t.accepted[id]; ok && !replaced {
-			t.accepted[id] = last
-		}
+		i := slices.Index(t.offers, id)
+		t.offers = slices.Delete(t.offers, i, i+1)
 	}
 }
 
