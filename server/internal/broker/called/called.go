@@ -225,7 +225,7 @@ func (s *Set) Run(ctx context.Context) error {
 	}
 }
 
-// told says which sample a run of another broker has got.
+// told identifies the sample that was last sent to one incarnation of another broker.
 type told struct {
 	incarnation int64
 	added       uint64

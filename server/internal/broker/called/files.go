@@ -109,7 +109,7 @@ func (f *files) flush() (failure error) {
 	defer close(saved)
 	for id, t := range pending {
 		if t == nil {
-			_ = os.Remove(f.path(id)) // Retain removes what is left
+			_ = os.Remove(f.path(id)) // if this fails, Retain deletes the file later
 		} else if err := f.save(t); err != nil {
 			failure = err
 			f.saveLater(t, false)

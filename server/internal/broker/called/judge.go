@@ -21,7 +21,7 @@ var (
 	errUnproven = errors.New("its file or configuration has changed, and there are no answers to compare")
 )
 
-// verdict is what is known about one process, for the present reference.
+// verdict holds the result of checking one process against the current reference.
 type verdict struct {
 	process *pluginpool.Process
 	refusal error  // it has given a wrong answer; this is final
