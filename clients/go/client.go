@@ -37,6 +37,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -108,13 +109,14 @@ type closer interface{ close() }
 // A silent server gets its share of that time, at most 5 seconds, and the rest if all others fail.
 // When a connection ends later, the client tries these servers and the other brokers of their cluster in turn. Errors
 // match ErrConnect, ErrProtocol if the other side is not a Trunkline server, or ErrInvalid if url is not valid.
+//
+// "unix:PATH" names the local socket of a broker. The client then connects to nothing else, and that broker forwards
+// requests to the others.
 func Dial(ctx context.Context, url string, opts ...Option) (*Client, error) {
-	servers, err := serverList(url)
-	if err != nil {
+	c := &Client{opt: newOptions(opts), open: make(map[closer]struct{})}
+	if err := c.opt.readURL(url); err != nil {
 		return nil, err
 	}
-	c := &Client{opt: newOptions(opts), open: make(map[closer]struct{})}
-	c.opt.Servers = servers
 	c.opt.Connect = c.connect
 	c.main = link.NewSession(link.NewDialer(&c.opt.Options, "client", false), &publisherLink{c, false})
 	if _, err := c.main.Get(ctx); err != nil {
@@ -190,7 +192,11 @@ type connectJSON struct {
 // connect opens one connection and exchanges INFO and CONNECT. If to has no cluster, it may be any server.
 func (c *Client) connect(ctx context.Context, to link.Broker) (net.Conn, *line.FrameParser, error) {
 	address := to.Address
-	conn, err := c.opt.dial(ctx, "tcp", address)
+	network, at := "tcp", address
+	if c.opt.Local {
+		network, at = "unix", strings.TrimPrefix(address, localScheme)
+	}
+	conn, err := c.opt.dial(ctx, network, at)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w to %s: %w", ErrConnect, address, err)
 	}
@@ -251,7 +257,7 @@ func (c *Client) greet(conn net.Conn, parser *line.FrameParser, to link.Broker) 
 			c.mu.Lock()
 			c.info = info.ServerInfo
 			c.mu.Unlock()
-			if len(info.URLs) > 1 {
+			if len(info.URLs) > 1 && !c.opt.Local {
 				c.clustered.Store(true)
 				c.opt.Known.Set(info.Trunkline.Cluster, info.URLs)
 			}

@@ -254,7 +254,7 @@ func (h fetchHost) topic(m *Metadata, t *Topic) fetch.Topic {
 	for i := range t.Partitions {
 		out.Partitions = append(out.Partitions, t.Partitions[i].Partition)
 	}
-	_, out.Leaders = m.placement(t, h.Clustered())
+	_, out.Leaders = h.c.placement(m, t)
 	return out
 }
 

@@ -48,6 +48,9 @@ func (c *Client) Metadata(ctx context.Context, topics ...string) (*Metadata, err
 	if len(topics) > 0 && len(m.Topics) != len(topics) {
 		return nil, violation("asked for %d topics, told of %d", len(topics), len(m.Topics))
 	}
+	if c.opt.Local {
+		return m, nil
+	}
 	if len(m.Brokers) > 1 {
 		c.clustered.Store(true)
 	}
@@ -75,14 +78,17 @@ func (m *Metadata) addresses() (all []string) {
 }
 
 // placement returns the running brokers of a cluster and the leader of each partition of a topic. The zero value stands
-// for a leader that is not running. If there is only one broker and clustered is false, placement returns nil.
-func (m *Metadata) placement(t *Topic, clustered bool) (brokers, leaders []link.Broker) {
+// for a leader that is not running. If the client uses only one broker, placement returns nil.
+func (c *Client) placement(m *Metadata, t *Topic) (brokers, leaders []link.Broker) {
+	if c.opt.Local {
+		return nil, nil
+	}
 	for _, b := range m.Brokers {
 		if b.Port > 0 { // otherwise clients use another broker
 			brokers = append(brokers, link.Broker{Cluster: m.Cluster, ID: b.ID, Address: net.JoinHostPort(b.Host, strconv.Itoa(b.Port))})
 		}
 	}
-	several := clustered || len(m.Brokers) > 1
+	several := c.clustered.Load() || len(m.Brokers) > 1
 	for i := range t.Partitions {
 		at := slices.IndexFunc(brokers, func(b link.Broker) bool { return b.ID == t.Partitions[i].Leader })
 		if at < 0 {

@@ -130,6 +130,20 @@ func WithHooks(h Hooks) Option { return func(o *options) { o.hooks = h } }
 // DefaultPort is the server's default port.
 const DefaultPort = 8765
 
+// localScheme begins the address of a broker's local socket.
+const localScheme = "unix:"
+
+// readURL applies the url of Dial.
+func (o *options) readURL(url string) (err error) {
+	path, local := strings.CutPrefix(url, localScheme)
+	if port, _, _ := strings.Cut(path, ","); local && strings.Trim(port, "0123456789") != "" { // unix:8765 is HOST:PORT
+		o.Local, o.Servers = true, []string{localScheme + strings.TrimPrefix(path, "//")}
+		return nil
+	}
+	o.Servers, err = serverList(url)
+	return err
+}
+
 // serverList converts a comma-separated list of URLs into addresses for net.Dial.
 func serverList(urls string) ([]string, error) {
 	var list []string

@@ -393,7 +393,7 @@ func (h producerHost) Survey(ctx context.Context, topics []string, apply func(st
 }
 
 func (h producerHost) placement(m *Metadata, t *Topic) *producer.Placement {
-	brokers, leaders := m.placement(t, h.p.client.clustered.Load())
+	brokers, leaders := h.p.client.placement(m, t)
 	return &producer.Placement{Brokers: brokers, Leaders: leaders, Terms: t.terms()}
 }
 

@@ -73,3 +73,31 @@ func TestClientAvoidsAddressOfAnotherCluster(t *testing.T) {
 	eventually(t, "the client tries broker 2", func() bool { return foreign.Load() > 0 })
 	s.Refuse(false)
 }
+
+func TestClientOfLocalSocketConnectsToNothingElse(t *testing.T) {
+	s, _ := fake(t, []tlfake.Option{tlfake.WithBrokers(3)})
+	ctx := longContext(t)
+	c, err := Dial(ctx, "unix:/run/a,b@c", WithDialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if network != "unix" || address != "/run/a,b@c" {
+			t.Errorf("the client connects to %s %s", network, address)
+		}
+		return new(net.Dialer).DialContext(ctx, "tcp", s.Address())
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := c.CreateTopic(ctx, "t", TopicConfig{Partitions: 3}); err != nil {
+		t.Fatal(err)
+	}
+	p := newTestProducer(t, c)
+	for _, to := range []string{"t/0", "t/1", "t/2"} {
+		if _, err := p.ProduceSync(ctx, to, &Message{Value: []byte("x")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.Disconnect()
+	if all := readAll(t, c, "t@earliest"); len(all) != 3 {
+		t.Errorf("a consumer got %d records", len(all))
+	}
+}

@@ -31,6 +31,7 @@ type Options struct {
 	Connect func(ctx context.Context, b Broker) (net.Conn, *line.FrameParser, error)
 
 	Servers []string // HOST:PORT; named by the user
+	Local   bool     // the server is a Unix socket, and no other broker is used
 	Known   Known    // updated while the links are used
 	Once    bool     // no retries
 	Backoff backoff.Backoff
@@ -229,7 +230,9 @@ func (l *Link) handle(f *line.Frame) (freed int, notice, err error) {
 		l.pong()
 		return 0, nil, nil
 	case line.FrameInfo: // an update of the server's first INFO
-		l.opt.Known.Read(f.Detail)
+		if !l.opt.Local {
+			l.opt.Known.Read(f.Detail)
+		}
 		return 0, nil, nil
 	case line.FrameAsyncErr:
 		return 0, l.async(f), nil
