@@ -134,4 +134,12 @@ var advice = map[Code]Advice{
 		"Stop the producer if it was replaced. Otherwise get a new id with PRODUCERID."},
 	BrokerAway: {"The request is about the plugins of another broker, which is down or cannot be reached. A reload may still have happened.",
 		"trunkline cluster info shows the brokers. A broker reads its plugins when it starts."},
+	NotAuthenticated: {"The server has users. The client has sent no credentials or wrong ones, or its user or credential was removed.",
+		"Log in with AUTH, or with credentials in CONNECT or in the URL. The server's audit log has the reason of a failed login."},
+	NotAllowed: {"No rule allows the action on the resource that the error names, or a rule denies it.",
+		"trunkline acl test names the deciding rule. An administrator adds one with trunkline acl add."},
+	UnknownUser: {"The request names a user that was never added, or was removed.",
+		"trunkline user ls lists the users, and trunkline user add adds one."},
+	UserExists: {"USER ADD names a user that the server has already.",
+		"Choose another name, or change the user with trunkline user passwd or trunkline user alter."},
 }

@@ -56,6 +56,10 @@ const (
 	SequenceUnknown        Code = "SEQUENCE_UNKNOWN"
 	ProducerFenced         Code = "PRODUCER_FENCED"
 	BrokerAway             Code = "BROKER_AWAY"
+	NotAuthenticated       Code = "NOT_AUTHENTICATED"
+	NotAllowed             Code = "NOT_ALLOWED"
+	UnknownUser            Code = "UNKNOWN_USER"
+	UserExists             Code = "USER_EXISTS"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -123,6 +127,10 @@ var Table = []Info{
 	{Code: SequenceUnknown, Text: "the partition cannot determine whether it has the batch already", Outcome: Unknown, HTTP: 409, JetStream: 10077},
 	{Code: ProducerFenced, Text: "the producer id has a newer epoch", HTTP: 409, JetStream: 10077},
 	{Code: BrokerAway, Text: "the broker that a request names does not answer", HTTP: 503, JetStream: 10008},
+	{Code: NotAuthenticated, Text: "the client has not logged in, or its login has failed or ended", Closes: true, HTTP: 401, JetStream: 10003},
+	{Code: NotAllowed, Text: "the user lacks a permission", HTTP: 403, JetStream: 10003},
+	{Code: UnknownUser, Text: "there is no such user", HTTP: 404, JetStream: 10003},
+	{Code: UserExists, Text: "a user of this name exists", HTTP: 400, JetStream: 10003},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.

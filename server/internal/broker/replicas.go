@@ -25,6 +25,9 @@ const ReplicasLevel = 2
 // consumer groups are spread over the brokers.
 const GrowthLevel = 3
 
+// SecurityLevel is the level of a cluster from which it can have users, and its brokers trust only each other.
+const SecurityLevel = 4
+
 // replicasDefault is the number of replicas in a cluster with that many brokers.
 const replicasDefault = 3
 

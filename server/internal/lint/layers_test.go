@@ -84,6 +84,7 @@ var layers = map[string][]string{
 	"plugins/sdk/plugintest":       {"plugins", "protocol"},
 
 	// Every package may import these.
+	"internal/access":         {"protocol"},
 	"internal/backoff":        {},
 	"internal/buildinfo":      {},
 	"internal/group":          {"protocol"},

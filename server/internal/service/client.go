@@ -1,6 +1,8 @@
 package service
 
 import (
+	"sync/atomic"
+
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
@@ -11,8 +13,8 @@ import (
 type Client struct {
 	svc    *Service
 	broker *broker.Broker
-	user   string // empty: anonymous
-	hooks  Hooks  // may be nil
+	user   atomic.Pointer[string] // empty: anonymous
+	hooks  Hooks                  // may be nil
 
 	dialect  Dialect
 	routes   routeCache
@@ -41,7 +43,18 @@ type Dialect struct {
 
 // NewClient returns a client, which needs no closing. An empty user is anonymous, and hooks may be nil.
 func (s *Service) NewClient(user string, hooks Hooks) *Client {
-	return &Client{svc: s, broker: s.opt.Broker, user: user, hooks: hooks}
+	c := &Client{svc: s, broker: s.opt.Broker, hooks: hooks}
+	c.user.Store(&user)
+	return c
+}
+
+// User returns the name of the client's user, which is empty if it is anonymous.
+func (c *Client) User() string { return *c.user.Load() }
+
+// SetUser makes later requests those of a user.
+func (c *Client) SetUser(name string) {
+	c.user.Store(&name)
+	c.routes = routeCache{}
 }
 
 // SetDialect applies a dialect to later requests.

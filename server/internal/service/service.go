@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -52,6 +53,7 @@ type Tuning struct {
 type Service struct {
 	opt          Options
 	tuned        atomic.Pointer[Tuning]
+	users        atomic.Pointer[access.Set]
 	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
 	waitlist     waitlist.List // wakes subscriptions that wait for new records
 	watchers     watchers

@@ -1,0 +1,167 @@
+package access
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Action is what a request does with a resource.
+type Action string
+
+// The actions.
+const (
+	Produce  Action = "produce" // write records, or publish live messages
+	Consume  Action = "consume" // read records, receive live messages, or be a member of a group
+	Describe Action = "describe"
+	Create   Action = "create"
+	Alter    Action = "alter"
+	Delete   Action = "delete" // also records, by a trim or a purge
+)
+
+// ActionNames lists all actions.
+var ActionNames = []string{string(Produce), string(Consume), string(Describe), string(Create), string(Alter), string(Delete)}
+
+// ParseActions parses a list with commas.
+func ParseActions(list string) (all []Action, _ *errcode.Error) {
+	for name := range strings.SplitSeq(list, ",") {
+		if !slices.Contains(ActionNames, name) {
+			hint := "use " + strings.Join(ActionNames, ", ")
+			if meant := typo.Nearest(name, ActionNames, 2); meant != "" {
+				hint = "did you mean " + meant + "?"
+			}
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no action", name), hint)
+		}
+		all = append(all, Action(name))
+	}
+	return all, nil
+}
+
+// Resource is what a request acts on.
+type Resource struct {
+	Kind string `json:"kind"`           // "topic", "group" or "cluster"
+	Name string `json:"name,omitempty"` // empty for the cluster
+}
+
+// Topic returns the resource of a topic, a subject, or a pattern of them. Topics and subjects are one namespace.
+func Topic(name string) Resource { return Resource{"topic", name} }
+
+// Group returns the resource of a consumer group.
+func Group(name string) Resource { return Resource{"group", name} }
+
+// Cluster returns the resource of the brokers, their plugins and their bridges.
+func Cluster() Resource { return Resource{Kind: "cluster"} }
+
+func (r Resource) String() string {
+	if r == Cluster() {
+		return r.Kind
+	}
+	return r.Kind + ":" + r.Name
+}
+
+// resourceBytesMax limits the name in a rule.
+const resourceBytesMax = 512
+
+// allGroups is the name in a rule that stands for every group.
+const allGroups = ">"
+
+// ParseResource parses what String returns.
+func ParseResource(text string) (Resource, *errcode.Error) {
+	kind, name, _ := strings.Cut(text, ":")
+	switch {
+	case text == "cluster":
+		return Cluster(), nil
+	case len(name) > resourceBytesMax:
+	case kind == "topic" && address.ValidSubject(name), kind == "group" && (name == allGroups || group.CheckName(name) == nil):
+		return Resource{kind, name}, nil
+	}
+	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text), "use topic:orders, topic:orders.>, group:NAME, group:> or cluster")
+}
+
+// Rule allows or denies one action of a user.
+type Rule struct {
+	Action Action   `json:"action"`
+	On     Resource `json:"on"`
+	Deny   bool     `json:"deny,omitempty"`
+}
+
+// Decision is the result of a check.
+type Decision struct {
+	Allowed bool
+	Rule    *Rule  // the deciding one, or nil
+	Reason  string // without a rule: why
+}
+
+// Decide reports whether a user may act on a resource. A pattern is allowed only if all names that match it are. Every
+// allowed action includes Describe.
+func (s *Set) Decide(user string, action Action, on Resource) Decision {
+	u := s.User(user)
+	switch {
+	case s.IsEmpty():
+		return Decision{Allowed: true, Reason: "the server has no users"}
+	case u == nil:
+		return Decision{Reason: "there is no such user"}
+	case u.Admin:
+		return Decision{Allowed: true, Reason: "the user is an administrator"}
+	}
+	d := Decision{Reason: "no rule allows it"}
+	for i := range u.Rules {
+		switch r := &u.Rules[i]; {
+		case r.On.Kind != on.Kind:
+		case r.Deny && r.Action == action && r.On.overlaps(on):
+			return Decision{Rule: r}
+		case !r.Deny && !d.Allowed && (r.Action == action || action == Describe) && r.On.covers(on):
+			d = Decision{Allowed: true, Rule: r}
+		}
+	}
+	return d
+}
+
+// overlaps reports whether a name matches both resources, which are of one kind.
+func (r Resource) overlaps(on Resource) bool {
+	if r.Kind == "topic" {
+		return address.Overlap(r.Name, on.Name)
+	}
+	return r.covers(on)
+}
+
+// covers reports whether all names that match on match r, which is of the same kind.
+func (r Resource) covers(on Resource) bool {
+	if r.Kind != "topic" {
+		return r.Name == on.Name || r.Name == allGroups
+	}
+	for wide, narrow := r.Name, on.Name; ; {
+		w, wideRest, moreWide := strings.Cut(wide, ".")
+		n, narrowRest, moreNarrow := strings.Cut(narrow, ".")
+		switch {
+		case w == ">" && !moreWide:
+			return true
+		case n == ">" && !moreNarrow, w != n && w != "*", moreWide != moreNarrow:
+			return false
+		case !moreWide:
+			return true
+		}
+		wide, narrow = wideRest, narrowRest
+	}
+}
+
+// Refusal returns the error for a user that may not act on a resource, or nil.
+func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
+	d := s.Decide(user, action, on)
+	if d.Allowed {
+		return nil
+	}
+	if user == "" {
+		return ErrNoLogin
+	}
+	what := fmt.Sprintf("user %s lacks the permission %s on %.256s", user, action, on)
+	if d.Rule != nil {
+		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", user))
+	}
+	return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("an administrator allows it with: trunkline acl add %s %s %.256s", user, action, on))
+}
