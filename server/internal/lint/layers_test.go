@@ -96,6 +96,7 @@ var layers = map[string][]string{
 	"internal/request":        {"protocol"},
 	"internal/request/answer": {"protocol"},
 	"internal/replica":        {"protocol"},
+	"internal/testcert":       {},
 	"internal/testenv":        {},
 	"internal/setting":        {"protocol"},
 	"internal/typo":           {},
