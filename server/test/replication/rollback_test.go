@@ -187,12 +187,19 @@ func TestRecoveryWithoutABrokerPausesRetention(t *testing.T) {
 	c.awaitOutput(c.leader, "trunkline topic info short --json", "0", `"log_start":1`)
 }
 
+// alterWithoutThird gives two brokers copies that are newer than an earlier backup. Each is asked, because the others
+// save their copies later.
+func (c *trouble) alterWithoutThird() {
+	c.must(c.follower, "TOPIC ALTER t retention.time=364d")
+	c.must(c.leader, "TOPIC ALTER t retention.time=365d")
+}
+
 func TestBrokerThatWasDownLearnsOfAnOlderStore(t *testing.T) {
 	c := startTrouble(t, proxied.Options{})
 	c.third.Stop()
 	c.publish(c.leader)
 	older := proxied.Backup(t, c.ZooKeepers[0].Data())
-	c.must(c.leader, "TOPIC ALTER t retention.time=365d")
+	c.alterWithoutThird()
 	c.ReplaceZooKeeper(older)
 	for _, b := range c.Others(c.third) {
 		c.awaitPage(b, "/metrics", 200, `trunkline_problems{kind="metadata_lost"} 1`)
@@ -214,7 +221,7 @@ func TestRecoveryFromDivergedCopiesTakesThatOfMostBrokers(t *testing.T) {
 	c.third.Stop()
 	c.publish(c.leader)
 	older := proxied.Backup(t, c.ZooKeepers[0].Data())
-	c.must(c.leader, "TOPIC ALTER t retention.time=365d")
+	c.alterWithoutThird()
 	proxied.Kill(c.Brokers...)
 	c.ReplaceZooKeeper(older)
 	for range 4 { // each start and stop advances its mark

@@ -208,10 +208,9 @@ func (k *Keeper) update(ctx context.Context, always bool) error {
 	}
 	k.setLost(nil)
 	if now := newCopy(k.cluster, snap); always || now.differsFrom(seen) {
-		if now.Mark, err = k.advance(ctx); err != nil {
+		if seen, err = k.cover(ctx, s, now); err != nil {
 			return err
 		}
-		seen = now
 	} else if unsaved == nil {
 		return nil
 	}
@@ -227,6 +226,24 @@ func (k *Keeper) update(ctx context.Context, always bool) error {
 		k.saved = seen
 	}
 	return nil
+}
+
+// cover advances the mark after the read first, and returns a later read with the mark that covers it. Only that read has
+// a version of the mark from after the changes. So its position is ahead of every store that lacks them.
+func (k *Keeper) cover(ctx context.Context, s metadata.Store, first *Copy) (*Copy, error) {
+	mark, err := k.advance(ctx)
+	if err != nil {
+		return nil, err
+	}
+	snap, err := guarded{s, k}.List(ctx, "/")
+	if err != nil {
+		return nil, err
+	}
+	now := newCopy(k.cluster, snap)
+	if now.Mark = mark; now.differsFrom(first) {
+		now.Mark, err = k.advance(ctx)
+	}
+	return now, err
 }
 
 const (
