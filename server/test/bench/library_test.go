@@ -94,7 +94,7 @@ func publishAsync(addr, subject string, records int) (float64, error) {
 	var last jetstream.PubAckFuture
 	start := time.Now()
 	for range records {
-		if last, err = js.PublishAsync(subject, body); err != nil {
+		if last, err = js.PublishAsync(subject, body, jetstream.WithStallWait(harness.Patience)); err != nil {
 			return 0, err
 		}
 	}

@@ -55,7 +55,7 @@ func fillStream(b *testing.B, address string, records int) filledStream {
 	}
 	value, begin := make([]byte, 100), time.Now()
 	for range records {
-		if _, err := js.PublishAsync("t", value); err != nil {
+		if _, err := js.PublishAsync("t", value, jetstream.WithStallWait(harness.Patience)); err != nil {
 			b.Fatal(err)
 		}
 	}

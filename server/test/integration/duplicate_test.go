@@ -27,7 +27,7 @@ func publishIDs(t *testing.T, s *harness.Server, topic string, first, n int) (at
 	futures := make([]jetstream.PubAckFuture, n)
 	for i := range futures {
 		id := fmt.Sprint("id-", first+i)
-		if futures[i], err = js.PublishAsync(topic, []byte(id), jetstream.WithMsgID(id)); err != nil {
+		if futures[i], err = js.PublishAsync(topic, []byte(id), jetstream.WithMsgID(id), jetstream.WithStallWait(harness.Patience)); err != nil {
 			t.Fatal(err)
 		}
 	}

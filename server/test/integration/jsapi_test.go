@@ -21,7 +21,7 @@ import (
 // stream creates a stream and returns the client with it.
 func stream(t *testing.T, s *harness.Server, c jetstream.StreamConfig) (jetstream.JetStream, jetstream.Stream) {
 	t.Helper()
-	js, err := jetstream.New(connectNATS(t, s))
+	js, err := jetstream.New(connectNATS(t, s), jetstream.WithDefaultTimeout(harness.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func stream(t *testing.T, s *harness.Server, c jetstream.StreamConfig) (jetstrea
 // reopen returns a stream and a consumer after a restart of the server.
 func reopen(t *testing.T, s *harness.Server, name, consumer string) (jetstream.Stream, jetstream.Consumer) {
 	t.Helper()
-	js, err := jetstream.New(connectNATS(t, s))
+	js, err := jetstream.New(connectNATS(t, s), jetstream.WithDefaultTimeout(harness.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestOlderJetStreamAPI(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
-	js, err := nc.JetStream()
+	js, err := nc.JetStream(nats.MaxWait(harness.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -261,7 +261,7 @@ func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {
 	const n = 20_000
 	futures := make([]jetstream.PubAckFuture, n)
 	for i := range futures {
-		if futures[i], err = js.PublishAsync("orders", []byte(itoa(i))); err != nil {
+		if futures[i], err = js.PublishAsync("orders", []byte(itoa(i)), jetstream.WithStallWait(harness.Patience)); err != nil {
 			t.Fatal(err)
 		}
 	}
