@@ -53,6 +53,9 @@ const (
 // no new memory each, and idle parsers hold none.
 var bodies = sync.Pool{New: func() any { return new([]byte) }}
 
+// ErrPlain is the cause of the refusal of a client without TLS.
+var ErrPlain = errors.New("the client does not use TLS")
+
 // A TLS client starts with these two bytes, and no verb does. It gets an error at once, because its greeting may
 // contain no line end, and then both sides would wait for each other.
 const tlsHandshake, tlsMajor = 0x16, 0x03

@@ -30,6 +30,7 @@ const (
 	MaxControlLine        = "maximum control line exceeded"
 	MaxPayload            = "Maximum Payload Violation"
 	StaleConnection       = "Stale Connection"
+	TLSRequired           = "Secure Connection - TLS Required"
 	UnknownOperation      = "Unknown Protocol Operation"
 )
 
@@ -81,6 +82,8 @@ func ConnectionEnded(e *errcode.Error) string {
 	switch {
 	case errors.Is(e, errcode.Of(errcode.LineTooLong)):
 		return MaxControlLine
+	case errors.Is(e, line.ErrPlain):
+		return TLSRequired
 	case errors.Is(e, line.ErrPayload):
 		return MaxPayload
 	case errors.Is(e, errcode.Of(errcode.LimitExceeded)):

@@ -171,6 +171,9 @@ func (e *Extent) SendTo(nc syscall.Conn, progress func() error) error {
 	})
 }
 
+// Reader reads the extent from its file. It is valid until Release.
+func (e *Extent) Reader() io.Reader { return io.NewSectionReader(e.file, e.position, e.Size) }
+
 // sendPiece is the number of bytes after which progress is called again, so that the deadline of a slow peer is
 // extended.
 const sendPiece = 1 << 20

@@ -1,9 +1,11 @@
 package stream
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"syscall"
 
@@ -280,6 +282,9 @@ func (e *Extent) Place() (record.Offset, int64) { return e.base, int64(len(e.byt
 
 // Release does nothing; the garbage collector frees the memory.
 func (e *Extent) Release() {}
+
+// Reader reads the extent.
+func (e *Extent) Reader() io.Reader { return bytes.NewReader(e.bytes) }
 
 // SendTo writes the extent to a connection. logdir.Send describes the parameters and errors.
 func (e *Extent) SendTo(nc syscall.Conn, progress func() error) error {

@@ -44,13 +44,14 @@ const (
 	problemMovedKeys    = "disagreeing_partitioners"
 	problemStore        = "missing_stores"
 	problemOutdated     = "outdated_plugins"
+	problemCertificate  = "expiring_certificates"
 )
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate}
 }
 
 // Health is what only a broker itself can see.
@@ -62,6 +63,7 @@ type Health struct {
 // Reported describes the problems that other parts of the server have found.
 type Reported struct {
 	StalledBridges, GivenUp []string
+	Expiring, Expired       []string // files with certificates
 	Metadata                []metadata.Warning
 }
 
@@ -109,6 +111,7 @@ func (b *Broker) Health() (h Health) {
 	if r := b.reported.Load(); r != nil {
 		add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
 		add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
+		add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file and send the server HUP; see docs/tls.md")
 		for _, w := range r.Metadata {
 			add(problemBackend, false, []string{w.What}, w.Fix)
 		}

@@ -99,6 +99,7 @@ var layers = map[string][]string{
 	"internal/testcert":       {},
 	"internal/testenv":        {},
 	"internal/setting":        {"protocol"},
+	"internal/tlsconf":        {},
 	"internal/typo":           {},
 
 	"clients/internal/scripted":    {},
@@ -142,12 +143,12 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "peer", "live", "datadir", "taskset", "lint",
+	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "peer", "live", "datadir", "transport", "taskset", "lint",
 }
 
 // frontMay is what front ends may import of the server. The packages after the service only have the types of its handles:
 // with them, nothing can be found by its name.
-var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor"}
+var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor", "transport"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"os/signal"
@@ -75,6 +76,15 @@ func run(args, env []string, stderr io.Writer) int {
 	}
 	if w := secretWarning(cfg.Cluster.SecretFile, secret); w != "" {
 		cfg.Warnings = append(cfg.Warnings, w)
+	}
+	if cfg.Test {
+		warnings, err := checkCertificates(cfg)
+		if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
+			_, _ = fmt.Fprintf(stderr, "the certificates are not checked, because this machine has no %s\n", serviceDir)
+		} else if err != nil {
+			return refuse(err, stderr)
+		}
+		cfg.Warnings = append(cfg.Warnings, warnings...)
 	}
 	for _, w := range cfg.Warnings {
 		_, _ = fmt.Fprintf(stderr, "trunkline-server: warning: %s\n", w)

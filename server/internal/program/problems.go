@@ -12,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 )
 
 const (
@@ -21,9 +20,9 @@ const (
 	givenUpFor = time.Hour
 )
 
-// reportProblems passes stalled bridges, given-up records and the metadata plugin's warnings to the broker until ctx
-// ends. So a request for its health waits neither for another process nor for a group.
-func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consumers *roster.Roster) {
+// reportProblems passes stalled bridges, given-up records, expiring certificates and the metadata plugin's warnings to
+// the broker until ctx ends. So a request for its health waits neither for another process nor for a group.
+func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *servers) {
 	recent := rises{}
 	for tick := time.Tick(problemsPause); ; {
 		select {
@@ -33,7 +32,7 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consu
 		}
 		var stalled []string
 		counts := make(map[string]int64)
-		for name, n := range consumers.GivenUp() {
+		for name, n := range s.groups.GivenUp() {
 			counts["group "+name] = n
 		}
 		for _, link := range links.status(ctx) {
@@ -47,7 +46,9 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, consu
 		for i, name := range givenUp {
 			givenUp[i] = fmt.Sprintf("%s has given up records, %d so far", name, counts[name])
 		}
-		b.Report(broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b)})
+		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b)}
+		found.Expiring, found.Expired = s.certs.problems(time.Now())
+		b.Report(found)
 	}
 }
 

@@ -52,26 +52,18 @@ func (p *program) serve() (err error) {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
-	listener, err := listenAfter(cfg.Data, "clients", "listen", cfg.Listen)
-	if err != nil {
+	s := &servers{lameDuck: cfg.Limits.LameDuck, failed: make(chan error, 1)}
+	defer func() { err = errors.Join(err, closeListener(s.web), closeListener(s.listener)) }()
+	if err := s.openPorts(cfg); err != nil {
 		return err
-	}
-	defer func() { err = errors.Join(err, closeListener(listener)) }()
-	web, err := listenAfter(cfg.Data, "HTTP", "http", cfg.HTTP)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, closeListener(web)) }()
-	s := servers{listener: listener, web: web, lameDuck: cfg.Limits.LameDuck, failed: make(chan error, 1)}
-	s.health.isNot("starting")
-	s.serveHTTP()
-	httpAddr := "-"
-	if web != nil {
-		httpAddr = web.Addr().String()
 	}
 	defer func() { err = errors.Join(err, s.endHTTP(log)) }()
+	listener, certs, httpAddr := s.listener, s.certs, "-"
+	if s.web != nil {
+		httpAddr = s.web.Addr().String()
+	}
 
-	data, err := p.openData(ctx, signals, &s, httpAddr)
+	data, err := p.openData(ctx, signals, s, httpAddr)
 	if err != nil {
 		return p.ignoreInterrupt(err)
 	}
@@ -79,7 +71,7 @@ func (p *program) serve() (err error) {
 	s.health.isNot("starting: plugins are started and topics opened")
 	writes, begin := monitor.NewWrites(), time.Now()
 	settings := brokerOptions(cfg, data, log)
-	node, err := newNode(cfg, data, cluster.Options{Addresses: clusterAddresses(cfg, listener, web), Listener: listener.Addr(), Fail: s.fail, Logger: log})
+	node, err := newNode(cfg, data, cluster.Options{Addresses: clusterAddresses(cfg, listener, s.web), Listener: listener.Addr(), Fail: s.fail, Logger: log})
 	if err != nil {
 		return err
 	}
@@ -102,7 +94,7 @@ func (p *program) serve() (err error) {
 	}
 	links := &bridges{log: log, runDir: b.RunDir(), server: reachable(listener)}
 	options := connOptions(cfg, data, log)
-	options.Identity.HTTP = strings.TrimPrefix(httpAddr, "-")
+	options.Identity.HTTP, options.TLS = strings.TrimPrefix(httpAddr, "-"), certs.tls
 	if node != nil {
 		options.Peers = node
 	}
@@ -114,8 +106,9 @@ func (p *program) serve() (err error) {
 	defer s.layers.close()
 	s.addPages(monitor.Source{
 		Service: s.service, JetStream: s.jetStream, Clients: s.clients, Identity: options.Identity, Address: listener.Addr().String(), Start: begin, Writes: writes, Logger: log,
+		Certificates: certs.validities,
 	})
-	s.reload, s.settle = func() { p.reload(&s, b); links.apply(p.cfg.Bridges) }, b.EndChanges
+	s.reload, s.settle = func() { p.reload(s, b); p.reloadCertificates(certs); links.apply(p.cfg.Bridges) }, b.EndChanges
 	if node != nil {
 		node.Start(b, clusterClients{s.clients, s.jetStream}, s.router)
 		s.handOver = func(ctx context.Context) { s.groups.SaveDeliveries(); node.Replicas().Leave(ctx) }
@@ -132,7 +125,7 @@ func (p *program) serve() (err error) {
 	var tasks sync.WaitGroup
 	calm, stop := context.WithCancel(ctx)
 	tasks.Go(func() { trimHeap(calm) })
-	tasks.Go(func() { reportProblems(calm, b, links, s.groups) })
+	tasks.Go(func() { reportProblems(calm, b, links, s) })
 	defer tasks.Wait()
 	defer stop()
 	s.health.is(func() error { return readiness(b) })

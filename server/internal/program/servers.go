@@ -101,6 +101,7 @@ type servers struct {
 	listener net.Listener
 	web      net.Listener // nil: no HTTP
 	http     *web.Server
+	certs    *certificates
 	health   health
 	lameDuck config.LameDuck
 	reload   func()                    // reads the configuration again
@@ -119,13 +120,30 @@ func (s *servers) fail(why error) {
 	}
 }
 
+// openPorts opens the listeners, reads their certificates, and starts HTTP. The caller closes the listeners, also after
+// an error.
+func (s *servers) openPorts(cfg config.Config) (err error) {
+	if s.listener, err = listenAfter(cfg.Data, "clients", "listen", cfg.Listen); err != nil {
+		return err
+	}
+	if s.web, err = listenAfter(cfg.Data, "HTTP", "http", cfg.HTTP); err != nil {
+		return err
+	}
+	if s.certs, err = loadCertificates(cfg, clusterAddresses(cfg, s.listener, nil).Peers); err != nil {
+		return err
+	}
+	s.health.isNot("starting")
+	s.serveHTTP()
+	return nil
+}
+
 // serveHTTP starts HTTP before the other steps of the start, which may have to wait. /readyz tells for what.
 func (s *servers) serveHTTP() {
 	if s.web == nil {
 		return
 	}
 	s.http = web.New(s.health.now)
-	s.tasks.Go(func() error { s.fail(s.http.Serve(s.web)); return nil })
+	s.tasks.Go(func() error { s.fail(s.http.ServeTLS(s.web, s.certs.tls)); return nil })
 }
 
 // addPages adds the pages for monitoring.

@@ -5,6 +5,7 @@ package harness
 import (
 	"bufio"
 	"bytes"
+	"crypto/tls"
 	"fmt"
 	"net"
 	"os"
@@ -347,6 +348,15 @@ func (s *Server) DialRaw() *Line {
 	}
 	s.t.Cleanup(func() { _ = nc.Close() })
 	return &Line{t: s.t, nc: nc, r: bufio.NewReaderSize(nc, 1<<20)}
+}
+
+// StartTLS makes the handshake. Afterwards the line is encrypted.
+func (l *Line) StartTLS(config *tls.Config) error {
+	_ = l.nc.SetDeadline(time.Now().Add(Patience))
+	secured := tls.Client(l.nc, config)
+	l.nc = secured
+	l.r.Reset(secured)
+	return secured.Handshake()
 }
 
 // Conn is the connection itself.

@@ -35,8 +35,8 @@ type conn struct {
 	lifetime
 	poll chan struct{} // closed to end the long poll of the newest FETCH; may be nil
 	quit bool          // QUIT was read
-	peer []byte        // arguments of PEER: another broker has connected; nil: it is a client
 	down atomic.Bool   // the server is shutting down
+	origin
 
 	live      livePublishers // publishes to live subjects
 	keepalive keepalive
@@ -47,6 +47,12 @@ type conn struct {
 	groups    memberships
 	tasks     sync.WaitGroup // writer and subscriptions
 	writerErr error          // set by the writer before it ends
+}
+
+// origin says whether another broker has connected.
+type origin struct {
+	peer       []byte // arguments of PEER, after which the connection leaves this package; nil: none was sent
+	fromBroker bool   // immutable; the connection is a relay, and has passed the handshake of brokers
 }
 
 // lifetime ends everything that waits for something when the connection ends.
@@ -115,8 +121,8 @@ func (c *conn) serve(read func() error) {
 			_ = c.nc.SetReadDeadline(time.Now()) // wake the reader
 		}
 	})
-	reason := c.greet()
-	if reason == nil {
+	reason := c.open()
+	if reason == nil && c.peer == nil {
 		reason = read()
 	}
 	c.halt()

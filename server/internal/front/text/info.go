@@ -47,10 +47,7 @@ func (c *conn) greet() error {
 		}
 		patience = firstLineTime
 	}
-	_ = c.nc.SetReadDeadline(time.Time{})
-	if c.down.Load() || c.ctx.Err() != nil { // the line above has cleared the deadline that stops the reader
-		_ = c.nc.SetReadDeadline(time.Now())
-	}
+	c.readUntil(time.Time{})
 	c.box.Send(c.appendInfo)
 	return nil
 }
@@ -68,9 +65,11 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	}
 	host, number := c.reached()
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
+	offersTLS, requiresTLS := c.tlsOffer() != nil, c.srv.opt.TLS.IsRequired()
 	return answer.AppendInfo(dst, answer.Info{
 		ServerID: id.ServerID, ServerName: id.Name, Host: host, Port: number, MaxPayload: c.srv.opt.Limits.Payload, JetStream: true,
 		ClientID: c.seen.id, ClientIP: peer, URLs: urls, Connected: reason == connected, LameDuck: reason == leaving,
+		TLSRequired: offersTLS && requiresTLS, TLSAvailable: offersTLS && !requiresTLS,
 		Trunkline: answer.Extension{Version: id.Version, Broker: id.Broker, Cluster: id.Cluster, HTTP: id.HTTP},
 	})
 }

@@ -16,12 +16,15 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
 // Options configure a Server.
@@ -34,7 +37,8 @@ type Options struct {
 	Publish      time.Duration // how long a publish may wait for its outcome; 0: for ever
 	PingInterval time.Duration // silence after which a client gets a PING; 0: never
 	Identity     Identity
-	Peers        Peers // nil: there are no other brokers
+	Peers        Peers          // nil: there are no other brokers
+	TLS          *transport.TLS // nil: there is none
 	Logger       *slog.Logger
 }
 
@@ -75,7 +79,8 @@ type Server struct {
 	tuned  atomic.Pointer[Tuning] // current values; opt.Tuning has only the initial ones
 	lastID atomic.Uint64
 
-	slowConsumers atomic.Int64
+	slowConsumers    atomic.Int64
+	failedHandshakes rate.Sometimes // limits their log lines
 
 	mu      sync.Mutex
 	conns   map[*conn]struct{}
@@ -86,7 +91,7 @@ type Server struct {
 
 // NewServer returns a server that is not listening yet.
 func NewServer(o Options) *Server {
-	s := &Server{opt: o, conns: make(map[*conn]struct{})}
+	s := &Server{opt: o, conns: make(map[*conn]struct{}), failedHandshakes: rate.Sometimes{Interval: time.Second}}
 	s.Tune(o.Tuning)
 	return s
 }
@@ -129,7 +134,7 @@ func (s *Server) Serve(l net.Listener) error {
 // serve runs one connection from its first byte to its last. A refused connection is greeted too, because the form of
 // the refusal depends on what the client sends in CONNECT.
 func (s *Server) serve(nc net.Conn) {
-	c := newConn(s, nc)
+	c := newConn(s, s.offerTLS(nc))
 	if err := s.add(c); err != nil {
 		c.run(func() error { return c.awaitConnect(err) })
 		return

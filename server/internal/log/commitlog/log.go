@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"context"
+	"io"
 	"syscall"
 	"time"
 
@@ -108,6 +109,8 @@ type Extent interface {
 	Place() (record.Offset, int64)
 	// SendTo sends the bytes to a connection. progress is called before each piece.
 	SendTo(nc syscall.Conn, progress func() error) error
+	// Reader returns the bytes for a connection that SendTo cannot use. It is valid until Release.
+	Reader() io.Reader
 	// Release frees the extent's resources. Call it once.
 	Release()
 }

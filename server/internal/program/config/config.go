@@ -27,11 +27,16 @@ type Recovery struct {
 	LostBrokers []int32 // for which it does not wait
 }
 
-// Config is a checked configuration.
-type Config struct {
+// Invocation is what only the command line can say.
+type Invocation struct {
 	File     string // the file that was read; empty without one
 	Test     bool   // check the configuration and exit
 	Recovery Recovery
+}
+
+// Config is a checked configuration.
+type Config struct {
+	Invocation
 
 	Data      string
 	Listen    string
@@ -42,6 +47,7 @@ type Config struct {
 	Zookeeper Zookeeper // has servers only if it is the metadata store
 	Etcd      Etcd      // the same
 	Cluster   Cluster
+	TLS       TLS
 
 	Topics       Topics
 	LiveSubjects []string
@@ -72,6 +78,7 @@ type Zookeeper struct {
 // Cluster configures how brokers reach each other, and how replicas move.
 type Cluster struct {
 	SecretFile   string // empty: the secret is in the metadata
+	CAFile       string // absolute; empty: TLS.CAFile
 	Rack         string
 	Balance      bool
 	ReplaceAfter time.Duration
@@ -187,7 +194,7 @@ func loadAll(args, env []string) (Config, *loader, error) {
 			l.origin[name] = "--nats" // until another source sets the key
 		}
 	}
-	c := Config{File: *opt.file, Test: *opt.test, Recovery: Recovery{*opt.recover, *opt.lost}}
+	c := Config{Invocation: Invocation{File: *opt.file, Test: *opt.test, Recovery: Recovery{*opt.recover, *opt.lost}}}
 	if len(*opt.lost) > 0 && !*opt.recover {
 		l.fault("--lost-brokers needs --recover-metadata; to replace a broker of a working cluster, start a server with its --broker-id and an empty directory")
 	}
@@ -286,6 +293,7 @@ func (l *loader) apply(c *Config) {
 		l.applyMetadata(c)
 	}
 	l.applyEtcd(&c.Etcd)
+	l.applyTLS(c)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)
 	}

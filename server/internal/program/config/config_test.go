@@ -40,6 +40,7 @@ func defaults() Config {
 		Data: "./trunkline-data", Listen: "127.0.0.1:8765", HTTP: "127.0.0.1:8766", BrokerID: -1, Metadata: "embedded",
 		Zookeeper: Zookeeper{Chroot: "/trunkline", Session: 6 * time.Second}, Etcd: Etcd{Prefix: "/trunkline", CompactAfter: time.Hour, OperationsMax: 128},
 		Cluster: Cluster{Balance: true, ReplaceAfter: 30 * time.Minute, MoveRate: 50 << 20, Session: 6 * time.Second, ReplicaLagMax: 4 * time.Second},
+		TLS:     TLS{HandshakeFirst: "false", HandshakeTimeout: 10 * time.Second},
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
@@ -157,7 +158,8 @@ metadata: zookeeper
 zookeeper: {servers: ["zk1:2181", "zk2:2181"], chroot: /a/b, session: 3s, digest: "user:pass:word"}
 etcd: {prefix: /e, compact_after: 2h, max_txn_ops: 256, user: u, password: p, ca_file: /ca, cert_file: /c, key_file: /k}
 rack: r1
-cluster: {secret_file: /s, balance: off, replace_after: 1m, move_rate: 1MiB/s}
+tls: {cert_file: /tc, key_file: /tk, ca_file: /ta, handshake_first: true, allow_plain: true, handshake_timeout: 2s}
+cluster: {secret_file: /s, ca_file: /ba, balance: off, replace_after: 1m, move_rate: 1MiB/s}
 replica: {lag: {max: 7s}}
 topics: {auto_create: false, auto_create_max: 5, defaults: {partitions: 6}}
 subjects: {live: ["live.>", "a.*"]}
@@ -170,7 +172,8 @@ log: {level: debug, format: json}
 	want := Config{
 		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word"},
-		Cluster:   Cluster{SecretFile: "/s", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
+		Cluster:   Cluster{SecretFile: "/s", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
+		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
 		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
 		Topics:    Topics{AutoCreateMax: 5, Partitions: 6}, LiveSubjects: []string{"live.>", "a.*"},
 		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
@@ -179,7 +182,7 @@ log: {level: debug, format: json}
 		Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 		Log:     Log{Level: slog.LevelDebug, Format: "json"},
 	}
-	ignore := cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "File" }, cmp.Ignore())
+	ignore := cmp.FilterPath(func(p cmp.Path) bool { return p.String() == "Invocation.File" }, cmp.Ignore())
 	got, err := load(t, file, nil, nil)
 	if diff := cmp.Diff(want, got, ignore); diff != "" || err != nil {
 		t.Errorf("file: %v\n%s", err, diff)
@@ -188,6 +191,8 @@ log: {level: debug, format: json}
 		"TRUNKLINE_METADATA=zookeeper", "TRUNKLINE_ZOOKEEPER_SERVERS=zk1:2181, zk2:2181", "TRUNKLINE_ZOOKEEPER_CHROOT=/a/b", "TRUNKLINE_ZOOKEEPER_SESSION=3s", "TRUNKLINE_REPLICA_LAG_MAX=7s",
 		"TRUNKLINE_ETCD_SERVERS=", "TRUNKLINE_ETCD_PREFIX=/e", "TRUNKLINE_ETCD_COMPACT_AFTER=2h", "TRUNKLINE_ETCD_MAX_TXN_OPS=256", "TRUNKLINE_ETCD_USER=u", "TRUNKLINE_ETCD_PASSWORD=p",
 		"TRUNKLINE_ETCD_CA_FILE=/ca", "TRUNKLINE_ETCD_CERT_FILE=/c", "TRUNKLINE_ETCD_KEY_FILE=/k", "TRUNKLINE_CLUSTER_SESSION=3s",
+		"TRUNKLINE_TLS_CERT_FILE=/tc", "TRUNKLINE_TLS_KEY_FILE=/tk", "TRUNKLINE_TLS_CA_FILE=/ta", "TRUNKLINE_TLS_HANDSHAKE_FIRST=true", "TRUNKLINE_TLS_ALLOW_PLAIN=true",
+		"TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2s", "TRUNKLINE_CLUSTER_CA_FILE=/ba",
 		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",
 		"TRUNKLINE_ZOOKEEPER_DIGEST=user:pass:word", "TRUNKLINE_CLUSTER_SECRET_FILE=/s", "TRUNKLINE_TOPICS_AUTO_CREATE=false", "TRUNKLINE_TOPICS_AUTO_CREATE_MAX=5", "TRUNKLINE_TOPICS_DEFAULTS_PARTITIONS=6",
 		"TRUNKLINE_SUBJECTS_LIVE=live.>, a.*", "TRUNKLINE_LIMITS_CONNECTIONS=10", "TRUNKLINE_LIMITS_CONTROL_LINE=8KiB", "TRUNKLINE_LIMITS_PAYLOAD=64KiB",
@@ -221,6 +226,9 @@ func TestFaults(t *testing.T) {
 		{"a group as a value", "limits: 5\n", nil, nil, "limits is a group of keys"},
 		{"a value as a group", "data:\n  dir: /x\n", nil, nil, "unknown key data.dir"},
 		{"a key that is not built", "zookeeper: {tls: true}\n", nil, nil, "unknown key zookeeper.tls"},
+		{"a certificate without a key", "tls: {cert_file: /c}\n", nil, nil, "need each other"},
+		{"authorities without a certificate", "tls: {ca_file: /c}\n", nil, nil, "does nothing without tls.cert_file"},
+		{"no boolean", "tls: {allow_plain: maybe}\n", nil, nil, "neither true nor false"},
 		{"no value", "data:\n", nil, nil, "data has no value"},
 		{"no YAML", "listen: [1\n", nil, nil, ":1: not valid YAML: a list or group in brackets is not closed"},
 		{"indented with a tab", "log:\n\tlevel: info\n", nil, nil, ":2: the line is indented with a tab"},

@@ -50,7 +50,7 @@ func keys() []key {
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
 		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
-
+	}, tlsKeys(), []key{
 		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.",
 			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
 		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
@@ -62,6 +62,8 @@ func keys() []key {
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},
 		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in the metadata store, so that everybody who can read the keys there can pass for a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
+		{"cluster.ca_file", "", "", "PEM file with the authorities of the certificates of other brokers. Empty: tls.ca_file, or without it the authorities of the system.",
+			file(func(c *Config) *string { return &c.Cluster.CAFile })},
 		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",
 			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
 		{"cluster.replace_after", "30m", "", "Time after which the replicas of a dead broker are rebuilt on others.",

@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"path/filepath"
 	"time"
 )
 
@@ -99,21 +98,7 @@ func (l *loader) applyEtcd(e *Etcd) {
 	if (e.User == "") != (e.Password == "") {
 		l.fault("etcd.user%s and etcd.password%s need each other; set both or neither", l.from("etcd.user"), l.from("etcd.password"))
 	}
-	if (e.CertFile == "") != (e.KeyFile == "") {
-		l.fault("etcd.cert_file%s and etcd.key_file%s need each other; set both or neither", l.from("etcd.cert_file"), l.from("etcd.key_file"))
-	}
-	absolute := func(name string, file *string) {
-		if *file == "" {
-			return
-		}
-		var err error
-		if *file, err = filepath.Abs(l.home.path(name, *file, l.fault)); err != nil {
-			l.fault("%s%s: %v", name, l.from(name), err)
-		}
-	}
-	absolute("etcd.ca_file", &e.CAFile)
-	absolute("etcd.cert_file", &e.CertFile)
-	absolute("etcd.key_file", &e.KeyFile)
+	l.applyFiles("etcd", &e.CertFile, &e.KeyFile, &e.CAFile)
 }
 
 // applySession gives both names of the session timeout one value. A variable takes precedence over the file. Within one

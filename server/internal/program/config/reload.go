@@ -8,6 +8,7 @@ import (
 // reloadable lists the keys that a running server takes over when it is sent HUP. All others need a restart.
 func reloadable() []string {
 	return []string{
+		"tls.cert_file", "tls.key_file", "tls.ca_file", "cluster.ca_file",
 		"cluster.balance", "cluster.replace_after", "cluster.move_rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline",
@@ -58,7 +59,8 @@ func (s *Source) Read() (Reading, error) {
 	for _, k := range l.keys {
 		old, now := s.said[k.name], r.said[k.name]
 		if old != now {
-			r.Changes = append(r.Changes, Change{k.name, k.shown(old), k.shown(now), !slices.Contains(reloadable(), k.name)})
+			turnsTLS := k.name == "tls.cert_file" && (old == "" || now == "")
+			r.Changes = append(r.Changes, Change{k.name, k.shown(old), k.shown(now), turnsTLS || !slices.Contains(reloadable(), k.name)})
 		}
 	}
 	return r, nil

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -99,6 +100,8 @@ type countedExtent struct {
 }
 
 func (h countedExtent) Place() (record.Offset, int64) { return 0, 1 }
+
+func (h countedExtent) Reader() io.Reader { return strings.NewReader("") }
 
 func (h countedExtent) Release() { h.count.Add(-1) }
 

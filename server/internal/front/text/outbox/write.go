@@ -3,8 +3,10 @@ package outbox
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
+	"sync"
 	"syscall"
 	"time"
 
@@ -199,7 +201,6 @@ func (b *Outbox) writePiecesLocked(nc net.Conn) error {
 
 // sendPieces releases each extent as soon as it is sent, because other requests may wait for its descriptor.
 func (b *Outbox) sendPieces(nc net.Conn, pieces []Piece) error {
-	progress := func() error { return nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)) }
 	for i, p := range pieces {
 		if _, err := b.send(nc, p.Head); err != nil {
 			return err
@@ -207,12 +208,7 @@ func (b *Outbox) sendPieces(nc net.Conn, pieces []Piece) error {
 		if p.Extent == nil {
 			continue
 		}
-		file, ok := nc.(syscall.Conn)
-		if !ok {
-			return errors.New("connection takes no files")
-		}
-		// A failure in the middle leaves the peer with a part: the connection ends.
-		err := p.Extent.SendTo(file, progress)
+		err := b.sendExtent(nc, p.Extent) // a failure in the middle leaves the peer with a part, so the connection ends
 		p.Extent.Release()
 		pieces[i].Extent = nil
 		if err != nil {
@@ -221,6 +217,32 @@ func (b *Outbox) sendPieces(nc net.Conn, pieces []Piece) error {
 		if _, err := b.send(nc, []byte("\r\n")); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// copyBuffers hold parts of extents on their way to a connection with TLS.
+var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
+
+// sendExtent lets the kernel send the bytes if the connection gives access to its socket, and otherwise copies them.
+func (b *Outbox) sendExtent(nc net.Conn, e commitlog.Extent) error {
+	if socket, ok := nc.(syscall.Conn); ok {
+		if _, err := socket.SyscallConn(); err == nil {
+			return e.SendTo(socket, func() error { return nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)) })
+		}
+	}
+	buf := copyBuffers.Get().(*[64 << 10]byte)
+	defer copyBuffers.Put(buf)
+	from := e.Reader()
+	for _, left := e.Place(); left > 0; {
+		n, err := io.ReadFull(from, buf[:min(left, int64(len(buf)))])
+		if err == nil {
+			_, err = b.send(nc, buf[:n])
+		}
+		if err != nil {
+			return err
+		}
+		left -= int64(n)
 	}
 	return nil
 }

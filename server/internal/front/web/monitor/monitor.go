@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -28,6 +29,8 @@ type Source struct {
 	Start     time.Time
 	Writes    *Writes
 	Logger    *slog.Logger
+
+	Certificates func() []tlsconf.Validity // nil: there are none
 }
 
 // Pages returns the handlers by their paths.

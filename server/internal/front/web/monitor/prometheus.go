@@ -92,6 +92,7 @@ var (
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
+	certificateEnd  = desc("certificate_expiry_timestamp_seconds", "When the first certificate expires in the file of this configuration key.", "key")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
 	groupMembers    = desc("group_members", "Connected members of the consumer group.", "group")
@@ -128,6 +129,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(buildInfo, 1, c.Identity.Version)
 	gauge(up, number(c.Service.Ready() == nil))
+	if c.Certificates != nil {
+		for _, v := range c.Certificates() {
+			gauge(certificateEnd, float64(v.To.Unix()), v.Key)
+		}
+	}
 
 	s := c.Clients.Stats()
 	subs, pending := 0, 0

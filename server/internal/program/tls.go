@@ -1,0 +1,109 @@
+//go:build linux
+
+package program
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/tlsconf"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
+)
+
+// certificates are the files for TLS that the configuration names. They are safe for concurrent use, but only one
+// goroutine reloads them.
+type certificates struct {
+	tls   *transport.TLS                     // nil: the server's ports have no TLS
+	host  string                             // under which other brokers connect; empty: there are none
+	store atomic.Pointer[[]tlsconf.Validity] // of the files for the metadata store, which its plugin reads itself
+}
+
+// loadCertificates reads the files. address is where other brokers connect; empty: it is not known.
+func loadCertificates(cfg config.Config, address string) (c *certificates, err error) {
+	c = &certificates{}
+	if cfg.Metadata != config.MetadataEmbedded {
+		c.host, _, _ = net.SplitHostPort(address) // without an address there is no host
+	}
+	if t := cfg.TLS; t.CertFile != "" {
+		order := map[string]transport.Order{"true": transport.HandshakeFirst, "auto": transport.EitherFirst}[t.HandshakeFirst]
+		if c.tls, err = transport.New(transport.Options{Order: order, AllowPlain: t.AllowPlain, Timeout: t.HandshakeTimeout}, c.files(cfg)); err != nil {
+			return nil, err
+		}
+	}
+	return c, c.loadStore(cfg)
+}
+
+func (c *certificates) files(cfg config.Config) transport.Files {
+	return transport.Files{Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, ClientCA: cfg.TLS.CAFile, BrokerCA: cfg.Cluster.CAFile, Host: c.host}
+}
+
+func (c *certificates) loadStore(cfg config.Config) error {
+	_, valid, err := storeFiles(cfg).Load()
+	if err == nil {
+		c.store.Store(&valid)
+	}
+	return err
+}
+
+// storeFiles returns the files for the connections to the metadata store.
+func storeFiles(cfg config.Config) tlsconf.Files {
+	if e := cfg.Etcd; len(e.Servers) > 0 {
+		return tlsconf.Files{Section: "etcd", Cert: e.CertFile, Key: e.KeyFile, CA: e.CAFile}
+	}
+	return tlsconf.Files{}
+}
+
+// checkCertificates reads the files for --test.
+func checkCertificates(cfg config.Config) (warnings []string, _ error) {
+	c, err := loadCertificates(cfg, cfg.Advertise)
+	if err != nil {
+		return nil, err
+	}
+	ending, ended := c.problems(time.Now())
+	return append(ended, ending...), nil
+}
+
+// reloadCertificates reads the files again. A fault elsewhere in the configuration must not prevent a renewal, so this
+// does not depend on its reload.
+func (p *program) reloadCertificates(c *certificates) {
+	if err := c.loadStore(p.cfg); err != nil {
+		p.log.Error("new connections to the metadata store will fail", "err", err)
+	}
+	if c.tls == nil {
+		return
+	}
+	if err := c.tls.Reload(c.files(p.cfg)); err != nil {
+		p.log.Error("certificates not reloaded; the earlier ones stay in use", "err", err)
+		return
+	}
+	p.log.Info("certificates reloaded", "expires", c.tls.Validities()[0].To.Format(time.RFC3339))
+}
+
+// validities describe all files in use.
+func (c *certificates) validities() []tlsconf.Validity {
+	if c.tls == nil {
+		return *c.store.Load()
+	}
+	return slices.Concat(c.tls.Validities(), *c.store.Load())
+}
+
+// problems describes the files that need a renewal soon, and those that do not work any more.
+func (c *certificates) problems(now time.Time) (ending, ended []string) {
+	for _, v := range c.validities() {
+		verb := "expires"
+		if now.After(v.To) {
+			verb = "has expired"
+		}
+		switch what := fmt.Sprintf("a certificate in %s %s %s at %s", v.Key, v.File, verb, v.To.Format(time.RFC3339)); {
+		case v.HasEnded(now):
+			ended = append(ended, what)
+		case v.IsEnding(now):
+			ending = append(ending, what)
+		}
+	}
+	return ending, ended
+}
