@@ -35,12 +35,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
@@ -71,19 +67,18 @@ type ServerInfo struct {
 	// MaxPayload is the largest size of a record's value and header block, in bytes.
 	MaxPayload int  `json:"max_payload"`
 	Headers    bool `json:"headers"`
-	Trunkline  struct {
+	// AuthRequired is true if the server has users and requires a login.
+	AuthRequired bool `json:"auth_required,omitempty"`
+	// TLSRequired is true if the server accepts only TLS. TLSAvailable is true if it accepts both.
+	TLSRequired  bool `json:"tls_required,omitempty"`
+	TLSAvailable bool `json:"tls_available,omitempty"`
+	Trunkline    struct {
 		Version  string          `json:"version"`
 		Protocol int             `json:"protocol"`
 		Broker   json.RawMessage `json:"broker"`
 		Cluster  string          `json:"cluster"`
 		HTTP     string          `json:"http"` // HOST:PORT of the health endpoints; empty if there are none or the server does not report it
 	} `json:"trunkline"`
-}
-
-// serverGreeting is the JSON of INFO.
-type serverGreeting struct {
-	ServerInfo
-	URLs []string `json:"connect_urls"` // addresses of all brokers in the cluster
 }
 
 // Client publishes records, and opens producers, consumers and subscriptions. It has a connection of its own.
@@ -110,11 +105,14 @@ type closer interface{ close() }
 // When a connection ends later, the client tries these servers and the other brokers of their cluster in turn. Errors
 // match ErrConnect, ErrProtocol if the other side is not a Trunkline server, or ErrInvalid if url is not valid.
 //
-// "unix:PATH" names the local socket of a broker. The client then connects to nothing else, and that broker forwards
-// requests to the others.
+// The scheme "tls://" demands TLS. "USER:PASSWORD@" or "TOKEN@" before the first host is a login, percent-encoded; options
+// replace it. Both apply to all servers. A refused login matches ErrNotAuthenticated, and a failure of TLS is a *TLSError.
+//
+// "unix:PATH" names the local socket of a broker, which has neither TLS nor logins. The client then connects to nothing
+// else, and that broker forwards requests to the others.
 func Dial(ctx context.Context, url string, opts ...Option) (*Client, error) {
 	c := &Client{opt: newOptions(opts), open: make(map[closer]struct{})}
-	if err := c.opt.readURL(url); err != nil {
+	if err := errors.Join(c.opt.err, c.opt.readURL(url)); err != nil {
 		return nil, err
 	}
 	c.opt.Connect = c.connect
@@ -175,125 +173,6 @@ func (c *Client) drop(s closer) {
 	delete(c.open, s)
 }
 
-// connectJSON is the argument of CONNECT. With Verbose, each publish has its own final answer.
-type connectJSON struct {
-	Verbose    bool   `json:"verbose"`
-	Pedantic   bool   `json:"pedantic"`
-	Lang       string `json:"lang"`
-	Version    string `json:"version"`
-	Name       string `json:"name,omitempty"`
-	Protocol   int    `json:"protocol"`
-	Echo       bool   `json:"echo"`
-	Headers    bool   `json:"headers"`
-	Timestamps bool   `json:"timestamps"`
-	Addresses  bool   `json:"addresses"`
-}
-
-// connect opens one connection and exchanges INFO and CONNECT. If to has no cluster, it may be any server.
-func (c *Client) connect(ctx context.Context, to link.Broker) (net.Conn, *line.FrameParser, error) {
-	address := to.Address
-	network, at := "tcp", address
-	if c.opt.Local {
-		network, at = "unix", strings.TrimPrefix(address, localScheme)
-	}
-	conn, err := c.opt.dial(ctx, network, at)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w to %s: %w", ErrConnect, address, err)
-	}
-	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
-	parser := line.NewFrameParser(line.Limits{ControlLine: frameLineBytesMax, Payload: frameBodyBytesMax})
-	err = c.greet(conn, parser, to)
-	if !stop() && ctx.Err() != nil {
-		err = fmt.Errorf("%w to %s: %w", ErrConnect, address, context.Cause(ctx))
-	}
-	if err != nil {
-		conn.Close()
-		return nil, nil, err
-	}
-	return conn, parser, nil
-}
-
-func (c *Client) greet(conn net.Conn, parser *line.FrameParser, to link.Broker) error {
-	address := to.Address
-	var f line.Frame
-	if err := readFrame(conn, parser, &f, address); err != nil {
-		return err
-	}
-	if f.Kind != line.FrameInfo {
-		return violation("%s does not begin with INFO", address)
-	}
-	var info serverGreeting
-	if err := json.Unmarshal(f.Detail, &info); err != nil {
-		return violation("INFO of %s cannot be read: %v", address, err)
-	}
-	// An address in METADATA may mean another server in the client's network, also one of another cluster.
-	at := &info.Trunkline
-	switch {
-	case to.Cluster == "":
-	case at.Cluster != to.Cluster:
-		return fmt.Errorf("%w to %s: it belongs to cluster %s, not to %s", ErrConnect, address, at.Cluster, to.Cluster)
-	case to.ID != link.AnyBroker && string(at.Broker) != strconv.Itoa(int(to.ID)):
-		return fmt.Errorf("%w to %s: it is broker %s, not broker %d", ErrConnect, address, at.Broker, to.ID)
-	}
-	if info.Trunkline.Protocol < ProtocolVersion {
-		return violation("%s is not a Trunkline server but a NATS server (version %q); use the address of the Trunkline server", address, info.Version)
-	}
-	hello, err := json.Marshal(connectJSON{
-		Verbose: true, Lang: "trunkline-go", Version: Version, Name: c.opt.name, Protocol: 1,
-		Echo: true, Headers: true, Timestamps: true, Addresses: true,
-	})
-	if err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintf(conn, "CONNECT %s\r\n", hello); err != nil {
-		return fmt.Errorf("%w to %s: %w", ErrConnect, address, err)
-	}
-	for {
-		if err := readFrame(conn, parser, &f, address); err != nil {
-			return err
-		}
-		switch f.Kind {
-		case line.FrameOK:
-			c.mu.Lock()
-			c.info = info.ServerInfo
-			c.mu.Unlock()
-			if len(info.URLs) > 1 && !c.opt.Local {
-				c.clustered.Store(true)
-				c.opt.Known.Set(info.Trunkline.Cluster, info.URLs)
-			}
-			c.maxPayload.Store(int64(info.MaxPayload))
-			return nil
-		case line.FramePing:
-			if _, err := conn.Write([]byte("PONG\r\n")); err != nil {
-				return fmt.Errorf("%w to %s: %w", ErrConnect, address, err)
-			}
-		case line.FrameInfo:
-		case line.FrameErr, line.FrameAsyncErr:
-			return fmt.Errorf("connect to %s: %w", address, link.ServerError(&f, c.opt.Errors))
-		default:
-			return violation("%s answers CONNECT with something else", address)
-		}
-	}
-}
-
-// readFrame reads one frame.
-func readFrame(conn net.Conn, parser *line.FrameParser, f *line.Frame, address string) error {
-	for {
-		ok, err := parser.Next(f)
-		if err != nil {
-			return fmt.Errorf("%w: %s: %w", ErrProtocol, address, err)
-		}
-		if ok {
-			return nil
-		}
-		n, err := conn.Read(parser.Buffer())
-		parser.Advance(n)
-		if n == 0 && err != nil {
-			return fmt.Errorf("%w to %s: no greeting: %w", ErrConnect, address, err)
-		}
-	}
-}
-
 // publisherLink is the handler of links that only publish. They have no subscriptions.
 type publisherLink struct {
 	client   *Client
@@ -339,7 +218,7 @@ func (c *Client) askWhile(ctx context.Context, text string, repeatable func(erro
 			return a, repeated, err
 		}
 		repeated = repeated || errors.Is(err, ErrOutcomeUnknown)
-		c.opt.Log.Debug("asking again", "component", "client", "request", text, "err", err)
+		c.opt.Log.Debug("asking again", "component", "client", "request", withoutPassword(text), "err", err)
 		if ended := c.opt.Backoff.Wait(ctx, try); ended != nil {
 			return a, repeated, fmt.Errorf("%w: %w", ended, err)
 		}
@@ -359,7 +238,7 @@ func decode(text string, data []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	if err := d.Decode(into); err != nil {
-		return violation("%s is answered with JSON that cannot be read: %v", text, err)
+		return violation("%s is answered with JSON that cannot be read: %v", withoutPassword(text), err)
 	}
 	return nil
 }

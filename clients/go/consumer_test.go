@@ -531,7 +531,7 @@ func readThrough(t testing.TB, c *Client, topic string) []Offset {
 	return all
 }
 
-// TestDependencies keeps the client small: who imports it gets the protocol and the codecs, and nothing of a server.
+// TestDependencies keeps the client small: who imports it gets the protocol, the codecs and nkeys, and nothing of a server.
 func TestDependencies(t *testing.T) {
 	out, err := exec.CommandContext(longContext(t), "go", "list", "-deps", ".", "./tlfake").CombinedOutput()
 	if err != nil {
@@ -545,6 +545,7 @@ func TestDependencies(t *testing.T) {
 		case mine && (strings.HasPrefix(dep, ours+"internal/") || strings.HasPrefix(dep, ours+"protocol/") && dep != ours+"protocol/pluginpb" || strings.HasPrefix(dep, ours+"clients/")):
 		case mine, strings.Contains(dep, "grpc"), strings.Contains(dep, "viper"), strings.Contains(dep, "go-plugin"), strings.Contains(dep, "protobuf"):
 			t.Errorf("it depends on %s", dep)
+		case dep == "github.com/nats-io/nkeys", strings.HasPrefix(dep, "golang.org/x/crypto/"), dep == "golang.org/x/sys/cpu": // and its imports
 		case strings.Contains(first, ".") && !strings.HasPrefix(dep, "github.com/klauspost/compress") && !strings.HasPrefix(dep, "github.com/pierrec/lz4/"):
 			t.Errorf("it depends on %s, which is not among what it may", dep)
 		}

@@ -20,8 +20,10 @@ var (
 	ErrExists = errors.New("exists already")
 	// ErrNotSupported means that this server lacks the feature.
 	ErrNotSupported = errors.New("not supported by this server")
-	// ErrNotAllowed means that this client lacks the permission.
+	// ErrNotAllowed means that this client lacks the permission, or a valid login.
 	ErrNotAllowed = fault.ErrNotAllowed
+	// ErrNotAuthenticated means that the login is missing, wrong or revoked. Such an error also matches ErrNotAllowed.
+	ErrNotAuthenticated = errors.New("not logged in")
 	// ErrTooLarge is the error for a record above a limit.
 	ErrTooLarge = fault.ErrTooLarge
 	// ErrOffsetOutOfRange is the error for an offset that is not in the log.
@@ -109,6 +111,9 @@ func (e *ServerError) Is(target error) bool {
 	if target == ErrOutcomeUnknown {
 		return e.OutcomeUnknown()
 	}
+	if target == ErrNotAuthenticated {
+		return e.Code == errcode.NotAuthenticated
+	}
 	if code, ok := target.(*errcode.Error); ok {
 		return code.Code == e.Code && code.What == "" && code.Err == nil
 	}
@@ -136,7 +141,7 @@ func (e *ServerError) family() error {
 		return ErrCorrupt
 	case errcode.LineTooLong:
 		return ErrInvalid
-	case "NOT_ALLOWED", "NOT_AUTHENTICATED": // announced for a later version of the protocol
+	case errcode.NotAllowed, errcode.NotAuthenticated:
 		return ErrNotAllowed
 	}
 	switch {

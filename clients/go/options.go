@@ -2,13 +2,8 @@ package trunkline
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
@@ -26,6 +21,8 @@ type options struct {
 	onAsync     func(error)
 	hooks       Hooks
 	metadataAge time.Duration
+	login       login
+	err         error // of an option whose argument is not valid
 }
 
 const (
@@ -68,6 +65,7 @@ func newOptions(opts []Option) *options {
 			hook(Disconnected{Purpose: purpose, Address: address, Err: err})
 		}
 	}
+	o.Refused = func(err error) { o.onAsync(err) }
 	for _, opt := range opts {
 		opt(o)
 	}
@@ -116,8 +114,9 @@ func WithMetadataAge(d time.Duration) Option {
 }
 
 // WithErrorHandler sets a function for errors that belong to no request. These are *ServerErrors with Async set, and
-// the error that ended the client's own link, unless the client closed it. f runs on the link's reader and must not
-// block. Subscriptions report their errors through their iterator.
+// the error that ended the client's own link, unless the client closed it. They also include a limit or a TLS failure
+// because of which the client keeps retrying to connect. f runs on the link's reader and must not block. Subscriptions
+// report their errors through their iterator.
 func WithErrorHandler(f func(error)) Option { return func(o *options) { o.onAsync = f } }
 
 // WithLogger logs connections that end and return, at levels Info and Warn, and retries at level Debug. By default, the
@@ -126,85 +125,3 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.Log = l } }
 
 // WithHooks sets functions that the client calls at certain events, for metrics and traces.
 func WithHooks(h Hooks) Option { return func(o *options) { o.hooks = h } }
-
-// DefaultPort is the server's default port.
-const DefaultPort = 8765
-
-// localScheme begins the address of a broker's local socket.
-const localScheme = "unix:"
-
-// readURL applies the url of Dial.
-func (o *options) readURL(url string) (err error) {
-	path, local := strings.CutPrefix(url, localScheme)
-	if port, _, _ := strings.Cut(path, ","); local && strings.Trim(port, "0123456789") != "" { // unix:8765 is HOST:PORT
-		o.Local, o.Servers = true, []string{localScheme + strings.TrimPrefix(path, "//")}
-		return nil
-	}
-	o.Servers, err = serverList(url)
-	return err
-}
-
-// serverList converts a comma-separated list of URLs into addresses for net.Dial.
-func serverList(urls string) ([]string, error) {
-	var list []string
-	for url := range strings.SplitSeq(urls, ",") {
-		address, err := hostPort(strings.TrimSpace(url))
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, address)
-	}
-	return list, nil
-}
-
-// hostPort converts a URL with an optional scheme and port into an address for net.Dial.
-func hostPort(url string) (string, error) {
-	rest := url
-	if scheme, after, ok := strings.Cut(url, "://"); ok {
-		switch strings.ToLower(scheme) {
-		case "trunkline", "nats", "tcp":
-		default:
-			return "", invalid("URL %q has the scheme %q; use trunkline://HOST:PORT", url, scheme)
-		}
-		rest = after
-	}
-	rest = strings.TrimSuffix(rest, "/")
-	if strings.ContainsAny(rest, "/@?#= \t\r\n,\"'") {
-		return "", invalid("URL %q is more than HOST:PORT", url)
-	}
-	if rest == "" {
-		rest = "127.0.0.1"
-	}
-	host, port, err := net.SplitHostPort(rest)
-	if err != nil {
-		if host, port, err = hostAlone(rest); err != nil {
-			return "", invalid("URL %q %v", url, err)
-		}
-	}
-	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
-		return "", invalid("URL %q has the port %q; a port is 1 to 65535", url, port)
-	}
-	if host == "" {
-		host = "127.0.0.1"
-	}
-	return net.JoinHostPort(host, port), nil
-}
-
-// hostAlone parses a host without a port. An IPv6 address may be in brackets.
-func hostAlone(text string) (host, port string, _ error) {
-	port = strconv.Itoa(DefaultPort)
-	inner, opened := strings.CutPrefix(text, "[")
-	host, closed := strings.CutSuffix(inner, "]")
-	_, err := netip.ParseAddr(host)
-	switch {
-	case opened != closed || strings.ContainsAny(host, "[]"):
-		return "", "", errors.New("has a bracket without its counterpart; write an IPv6 address as [::1]:8765")
-	case strings.Contains(host, ":") && err != nil:
-		return "", "", errors.New("is not HOST:PORT")
-	}
-	before, ported := strings.CutSuffix(host, ":"+port)
-	if _, err := netip.ParseAddr(before); ported && !opened && err == nil { // the text has two possible meanings
-		return "", "", fmt.Errorf("may mean port %s of %s or a host of that address; write [%s]:%s or [%s]", port, before, before, port, host)
-	}
-	return host, port, nil
-}

@@ -338,7 +338,7 @@ func TestDialErrors(t *testing.T) {
 		"refused":          {free.Addr().String(), ErrConnect},
 		"scheme":           {"http://127.0.0.1", ErrInvalid},
 		"port":             {"127.0.0.1:99999", ErrInvalid},
-		"user":             {"nats://u:p@127.0.0.1", ErrInvalid},
+		"user":             {"nats://u:@127.0.0.1:1", ErrInvalid},
 		"list":             {"127.0.0.1:1,b/2", ErrInvalid},
 		"hangs up":         {scripted.Start(t, "cut"), ErrConnect},
 		"no INFO":          {scripted.Start(t, "< +OK\n"), ErrProtocol},

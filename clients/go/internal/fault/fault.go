@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// Kinds of errors. Package trunkline exports and documents all of them except ErrLink.
+// Kinds of errors. Package trunkline exports and documents all of them except ErrLink and ErrTLS.
 var (
 	ErrInvalid        = errors.New("invalid request")
 	ErrNotAllowed     = errors.New("not allowed")
@@ -24,6 +24,8 @@ var (
 
 	// ErrLink is matched by every error of Maker.Link.
 	ErrLink = errors.New("link ended")
+	// ErrTLS is matched by failures of TLS that remain until a certificate or a setting is changed.
+	ErrTLS = errors.New("TLS failed")
 )
 
 // Maker makes errors of the types that package trunkline exports.
@@ -74,7 +76,7 @@ func IsRetriable(err error) bool {
 	if server, ok := errors.AsType[serverError](err); ok {
 		return server.Retriable()
 	}
-	return errors.Is(err, ErrLink) && !errors.Is(err, ErrClosed) && !errors.Is(err, ErrNotAllowed)
+	return errors.Is(err, ErrLink) && !errors.Is(err, ErrClosed) && !errors.Is(err, ErrNotAllowed) && !errors.Is(err, ErrTLS)
 }
 
 // Text returns a text for an error code that arrived without one. The text contains the parameter about, which names

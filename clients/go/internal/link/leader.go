@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -32,7 +33,11 @@ func (o *Options) DialBroker(ctx context.Context, purpose string, b Broker) (net
 	defer cancel()
 	conn, parser, err := o.Connect(ctx, b)
 	if err != nil {
-		o.Log.Debug("cannot connect to a leader; other brokers forward the requests", "component", purpose, "server", b.Address, "broker", b.ID, "err", err)
+		level := slog.LevelDebug
+		if isRefusal(err) || errors.Is(err, fault.ErrNotAllowed) {
+			level = slog.LevelWarn
+		}
+		o.Log.Log(ctx, level, "cannot connect to a leader; other brokers forward the requests", "component", purpose, "server", b.Address, "broker", b.ID, "err", err)
 		return nil, nil, err
 	}
 	o.Log.Info("connected", "component", purpose, "server", b.Address, "broker", b.ID)

@@ -39,6 +39,8 @@ type Options struct {
 	// Connected and Disconnected are called after a connection was opened or has ended, unless this side closed it.
 	Connected    func(purpose, address string, tries int)
 	Disconnected func(purpose, address string, err error)
+	// Refused is called if a limit or a failure of TLS prevents a connection, and the attempts continue.
+	Refused func(err error)
 }
 
 // Handler receives frames that answer no request. The link's reader makes one call at a time.

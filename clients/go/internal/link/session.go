@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
@@ -169,7 +170,7 @@ const knownConnectTime = 5 * time.Second
 
 // Connect tries the servers in turn until one accepts the connection or ctx ends. It pauses after each round. If
 // retries are turned off, it tries each server only once. The servers are those that the user has named, and the other
-// brokers that they have reported.
+// brokers that they have reported. A refused login ends the attempts, and so does a failure of TLS at every server.
 func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, string, error) {
 	o := d.opt
 	if !d.made {
@@ -178,6 +179,7 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 	once := !d.retries && !d.made || o.Once
 	slow := -1 // index of the first server that has used up its share of the time
 	var last error
+	untrusted, reported := 0, false // failures of TLS in a row; Refused was called
 	for try := 1; ; try++ {
 		all := o.servers()
 		left := len(all)
@@ -200,15 +202,23 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 			return conn, parser, address, nil
 		}
 		d.server++
-		if ctx.Err() == nil || last == nil { // an error after the end of ctx would hide the reason of the earlier failures
-			last = err
+		if last == nil || ctx.Err() == nil && (!isRefusal(last) || isRefusal(err) || errors.Is(err, fault.ErrNotAllowed)) {
+			last = err // the end of ctx, or a server that is down, would hide the reason of the earlier failures
+		}
+		if untrusted++; !errors.Is(err, fault.ErrTLS) {
+			untrusted = 0
 		}
 		if once && try == len(all) && slow >= 0 && ctx.Err() == nil && len(all) == len(o.Servers) {
 			d.server = slow // the others have failed, so it gets the rest of the time
 			continue
 		}
-		if once && try >= len(all) || errors.Is(err, fault.ErrNotAllowed) {
+		if once && try >= len(all) || errors.Is(err, fault.ErrNotAllowed) || untrusted >= len(all) {
 			return nil, nil, "", last
+		}
+		if isRefusal(err) && !once && !reported {
+			reported = true
+			o.Log.Warn("connection refused; will retry", "component", d.purpose, "server", address, "err", err)
+			o.Refused(err)
 		}
 		o.Log.Debug("cannot connect", "component", d.purpose, "server", address, "tries", try, "err", err)
 		if try%len(all) == 0 {
@@ -219,6 +229,11 @@ func (d *Dialer) Connect(ctx context.Context) (net.Conn, *line.FrameParser, stri
 			return nil, nil, "", fmt.Errorf("%w: %w", last, context.Cause(ctx))
 		}
 	}
+}
+
+// isRefusal reports whether a running server has refused a connection for a reason that may last.
+func isRefusal(err error) bool {
+	return errors.Is(err, fault.ErrTLS) || fault.HasCode(err, errcode.LimitExceeded)
 }
 
 // connectOne tries to connect to the first of some servers that are left to try. If there are others, it uses only its
