@@ -67,7 +67,7 @@ func (r Resource) String() string {
 // resourceBytesMax limits the name in a rule.
 const resourceBytesMax = 512
 
-// allGroups is the name in a rule that stands for every group.
+// allGroups is the name in a rule that stands for every group. After a topic and a colon it stands for the topic's groups.
 const allGroups = ">"
 
 // ParseResource parses what String returns.
@@ -77,10 +77,17 @@ func ParseResource(text string) (Resource, *errcode.Error) {
 	case text == "cluster":
 		return Cluster(), nil
 	case len(name) > resourceBytesMax:
-	case kind == "topic" && address.ValidSubject(name), kind == "group" && (name == allGroups || group.CheckName(name) == nil):
+	case kind == "topic" && address.ValidSubject(name), kind == "group" && isGroupPattern(name):
 		return Resource{kind, name}, nil
 	}
-	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text), "use topic:orders, topic:orders.>, group:NAME, group:> or cluster")
+	return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q is no resource", text), "use topic:orders, topic:orders.>, group:NAME, group:orders:>, group:> or cluster")
+}
+
+func isGroupPattern(name string) bool {
+	if topic, all := strings.CutSuffix(name, ":"+allGroups); all {
+		name = group.QueueName(topic, "any")
+	}
+	return name == allGroups || group.CheckName(name) == nil
 }
 
 // Rule allows or denies one action of a user.
@@ -109,17 +116,62 @@ func (s *Set) Decide(user string, action Action, on Resource) Decision {
 	case u.Admin:
 		return Decision{Allowed: true, Reason: "the user is an administrator"}
 	}
-	d := Decision{Reason: "no rule allows it"}
+	if stream, ok := Advised(on); ok && action == Consume {
+		on = Topic(stream)
+	}
+	if on.isReserved() {
+		return decideReserved(action, on.Name)
+	}
+	d := u.decide(action, on)
+	if action == Describe && d.Rule == nil {
+		for _, other := range [...]Action{Produce, Consume, Create, Alter, Delete} {
+			if included := u.decide(other, on); included.Allowed {
+				return included
+			}
+		}
+	}
+	return d
+}
+
+// noRule is the reason for the default.
+const noRule = "no rule allows it"
+
+func (u *User) decide(action Action, on Resource) Decision {
+	d := Decision{Reason: noRule}
 	for i := range u.Rules {
 		switch r := &u.Rules[i]; {
-		case r.On.Kind != on.Kind:
-		case r.Deny && r.Action == action && r.On.overlaps(on):
+		case r.On.Kind != on.Kind || r.Action != action:
+		case r.Deny && r.On.overlaps(on):
 			return Decision{Rule: r}
-		case !r.Deny && !d.Allowed && (r.Action == action || action == Describe) && r.On.covers(on):
+		case !r.Deny && !d.Allowed && r.On.covers(on):
 			d = Decision{Allowed: true, Rule: r}
 		}
 	}
 	return d
+}
+
+// ConsumesSome reports whether a user may consume some of the names that match a pattern. If in doubt it returns true.
+func (s *Set) ConsumesSome(user, pattern string) bool {
+	u, on := s.User(user), Topic(pattern)
+	if allowed := s.Decide(user, Consume, on).Allowed; allowed || u == nil {
+		return allowed
+	}
+	if stream, ok := Advised(on); ok {
+		on = Topic(stream)
+	} else if strings.HasPrefix(pattern, eventPrefix) {
+		on = Topic(">")
+	}
+	some := false
+	for _, r := range u.Rules {
+		switch {
+		case r.On.Kind != on.Kind || r.Action != Consume:
+		case r.Deny && r.On.covers(on):
+			return false
+		case !r.Deny:
+			some = some || r.On.overlaps(on)
+		}
+	}
+	return some && !on.isReserved()
 }
 
 // overlaps reports whether a name matches both resources, which are of one kind.
@@ -133,7 +185,8 @@ func (r Resource) overlaps(on Resource) bool {
 // covers reports whether all names that match on match r, which is of the same kind.
 func (r Resource) covers(on Resource) bool {
 	if r.Kind != "topic" {
-		return r.Name == on.Name || r.Name == allGroups
+		prefix, all := strings.CutSuffix(r.Name, allGroups)
+		return r.Name == on.Name || all && strings.HasPrefix(on.Name, prefix)
 	}
 	for wide, narrow := r.Name, on.Name; ; {
 		w, wideRest, moreWide := strings.Cut(wide, ".")
@@ -160,8 +213,18 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 		return ErrNoLogin
 	}
 	what := fmt.Sprintf("user %s lacks the permission %s on %.256s", user, action, on)
-	if d.Rule != nil {
+	switch {
+	case d.Rule != nil:
 		return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("a rule denies it, which trunkline acl ls %s shows", user))
+	case d.Reason != noRule:
+		return errcode.New(errcode.NotAllowed, what, d.Reason)
 	}
-	return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("an administrator allows it with: trunkline acl add %s %s %.256s", user, action, on))
+	if stream, ok := Advised(on); ok {
+		on = Topic(stream)
+	}
+	word := fmt.Sprintf("%.256s", on)
+	if strings.ContainsAny(word, "*>") { // for a shell
+		word = `"` + word + `"`
+	}
+	return errcode.New(errcode.NotAllowed, what, fmt.Sprintf("an administrator allows it with: trunkline acl add %s %s %s", user, action, word))
 }

@@ -16,6 +16,7 @@ import (
 // Join adds a member, or connects a static one again. The partitions follow with the next Tick.
 type Join struct {
 	Member   string
+	User     string   // empty: the server has no users
 	Static   bool     // Member was chosen by the client, which may return with it
 	Patterns []string // topics to read; with the wildcards of SUB
 	Session  time.Duration
@@ -25,7 +26,7 @@ func (e Join) apply(g *Group, _ time.Time) error {
 	m := g.members[e.Member]
 	if m == nil {
 		g.members[e.Member] = &member{
-			id: e.Member, static: e.Static, patterns: e.Patterns, session: e.Session, connected: true, owned: make(map[Partition]bool),
+			id: e.Member, user: e.User, static: e.Static, patterns: e.Patterns, session: e.Session, connected: true, owned: make(map[Partition]bool),
 		}
 		g.stale = true
 		return nil
@@ -36,6 +37,7 @@ func (e Join) apply(g *Group, _ time.Time) error {
 	}
 	g.stale = g.stale || !slices.Equal(m.patterns, e.Patterns)
 	m.patterns, m.session, m.connected, m.returned, m.expires = e.Patterns, e.Session, true, true, time.Time{}
+	m.user = e.User
 	g.generation++ // commits of the earlier client are outdated
 	for p := range m.owned {
 		o := g.partitions[p]

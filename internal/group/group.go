@@ -107,6 +107,7 @@ func (Save) effect()   {}
 // member is a consumer.
 type member struct {
 	id        string
+	user      string
 	static    bool // the client chose the id and can return with it
 	patterns  []string
 	session   time.Duration
@@ -212,9 +213,18 @@ func (g *Group) Positions() []StoredPosition {
 	return all
 }
 
+// UserOf returns the user of a member. It is empty if there is no such member, or if it has joined a server without users.
+func (g *Group) UserOf(id string) string {
+	if m := g.members[id]; m != nil {
+		return m.user
+	}
+	return ""
+}
+
 // StoredMember is what is stored of a member that may return.
 type StoredMember struct {
 	ID         string
+	User       string
 	Patterns   []string
 	Session    time.Duration
 	Partitions []Partition
@@ -226,7 +236,7 @@ func (g *Group) StaticMembers() []StoredMember {
 	for _, id := range slices.Sorted(maps.Keys(g.members)) {
 		if m := g.members[id]; m.static {
 			owned := slices.SortedFunc(maps.Keys(m.owned), comparePartitions)
-			all = append(all, StoredMember{ID: id, Patterns: m.patterns, Session: m.session, Partitions: owned})
+			all = append(all, StoredMember{ID: id, User: m.user, Patterns: m.patterns, Session: m.session, Partitions: owned})
 		}
 	}
 	return all
@@ -242,7 +252,7 @@ func (g *Group) Restore(now time.Time, generation Generation, positions []Stored
 		}
 	}
 	for _, s := range members {
-		m := &member{id: s.ID, static: true, patterns: s.Patterns, session: s.Session, expires: now.Add(s.Session), owned: make(map[Partition]bool)}
+		m := &member{id: s.ID, user: s.User, static: true, patterns: s.Patterns, session: s.Session, expires: now.Add(s.Session), owned: make(map[Partition]bool)}
 		for _, p := range s.Partitions {
 			if g.partitions[p] == nil {
 				g.partitions[p] = &ownership{owner: s.ID, since: generation, target: s.ID}

@@ -6,6 +6,8 @@
 package sequence
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"math"
 	"strconv"
@@ -41,7 +43,36 @@ func (n Number) isBefore(m Number) bool { return (n-m)&math.MaxInt32 > math.MaxI
 // Ids are random, so brokers need neither shared nor stored state for them. All are at least 2^62. Kafka counts its ids
 // from 0, so the producers in an adopted log have other ones.
 func Grant(args [][]byte, random uint64) (string, *errcode.Error) {
+	return GrantTo("", args, random)
+}
+
+// The id of a user is at least 2^61 and below 2^62. Its last tagBits are a hash of the user and the other bits.
+const (
+	ownedBit = 1 << 61
+	tagBits  = 20
+)
+
+// tagged returns an id with the tag of a user.
+func tagged(user string, id int64) int64 {
+	id = id >> tagBits << tagBits
+	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, uint64(id)), user...))
+	return id | int64(binary.BigEndian.Uint32(sum[:])>>(32-tagBits))
+}
+
+// CheckOwner refuses an id that GrantTo has made for another user. The user is empty if the server has none.
+func CheckOwner(user string, id int64) *errcode.Error {
+	if user == "" || id/ownedBit != 1 || tagged(user, id) == id {
+		return nil
+	}
+	return errcode.New(errcode.NotAllowed, fmt.Sprintf("producer id %d belongs to another user", id), "get an id with PRODUCERID")
+}
+
+// GrantTo works like Grant, but the id belongs to a user unless that is empty.
+func GrantTo(user string, args [][]byte, random uint64) (string, *errcode.Error) {
 	fresh := fmt.Sprintf("%d 0", random>>2|1<<62)
+	if user != "" {
+		fresh = fmt.Sprintf("%d 0", tagged(user, int64(random>>3|ownedBit)))
+	}
 	if len(args) == 0 {
 		return fresh, nil
 	}
@@ -53,7 +84,7 @@ func Grant(args [][]byte, random uint64) (string, *errcode.Error) {
 		case epoch == EpochMax:
 			return fresh, nil
 		default:
-			return fmt.Sprintf("%d %d", id, epoch+1), nil
+			return fmt.Sprintf("%d %d", id, epoch+1), CheckOwner(user, int64(id))
 		}
 	}
 	return "", errcode.New(errcode.BadArgs, "PRODUCERID takes no argument, or a producer id and its epoch from 0 to 32767", "use "+line.ProducerID.Usage())

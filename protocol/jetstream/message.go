@@ -5,4 +5,5 @@ type Message struct {
 	Subject []byte
 	Reply   []byte // subject for the answer; empty: none is expected
 	Payload []byte
+	User    string // of the client, for another broker; empty: there are no users
 }

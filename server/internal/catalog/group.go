@@ -22,6 +22,7 @@ type Group struct {
 	ID       string            `json:"id"` // 32 hex digits; differs after the group was deleted and created again
 	Settings map[string]string `json:"settings,omitempty"`
 	Consumer json.RawMessage   `json:"consumer,omitempty"` // configuration that JetStream's API has got; nil: the API did not create the group
+	Owner    string            `json:"owner,omitempty"`    // the user whose rights dead letters need; empty: there were no users
 	Version  metadata.Version  `json:"-"`
 }
 

@@ -334,7 +334,7 @@ func (n *Node) serve(r *peer.Request) {
 		n.own.Serve(r)
 	case peer.KindLive, peer.KindInterest:
 		n.subjects.Serve(r)
-	case peer.KindJetStream:
+	case peer.KindJetStream, peer.KindJetStreamUser:
 		n.serveJetStream(r)
 	default: // of a later version
 		if r.ID != 0 {

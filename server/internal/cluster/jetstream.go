@@ -22,6 +22,7 @@ type Clients interface {
 }
 
 // The body of KindJetStream has the lengths of subject and reply in two bytes each, then these and the payload.
+// That of KindJetStreamUser begins with the length of the user's name in two bytes and the name, and continues alike.
 
 // jetStreamQueueMax is the number of bytes that may wait on a connection before requests are refused.
 const jetStreamQueueMax = 8 << 20
@@ -32,8 +33,12 @@ func (n *Node) PassToGroups(broker int32, m *jetstream.Message) bool {
 		return false
 	}
 	to := n.link(broker)
-	head := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, uint16(len(m.Subject))), uint16(len(m.Reply)))
-	return to != nil && to.Post(peer.KindJetStream, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
+	kind, head := peer.KindJetStream, []byte(nil)
+	if m.User != "" {
+		kind, head = peer.KindJetStreamUser, append(binary.BigEndian.AppendUint16(make([]byte, 0, 6+len(m.User)), uint16(len(m.User))), m.User...)
+	}
+	head = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(head, uint16(len(m.Subject))), uint16(len(m.Reply)))
+	return to != nil && to.Post(kind, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
 }
 
 // FlushToGroups implements text.Peers. Messages are handled in their order, and every version refuses an empty command.
@@ -47,7 +52,7 @@ func (n *Node) FlushToGroups(ctx context.Context, broker int32) {
 
 // serveJetStream handles a message of PassToGroups. Requests may block, so each has a goroutine.
 func (n *Node) serveJetStream(r *peer.Request) {
-	m, ok := parseMessage(r.Body)
+	m, ok := parseMessage(r.Kind, r.Body)
 	if !ok {
 		r.Free()
 		return
@@ -81,7 +86,15 @@ func (n *Node) awaitInterest(broker int32) {
 	}
 }
 
-func parseMessage(b []byte) (*jetstream.Message, bool) {
+func parseMessage(kind peer.Kind, b []byte) (*jetstream.Message, bool) {
+	var user []byte
+	if kind == peer.KindJetStreamUser {
+		if len(b) < 2 || len(b) < 2+int(binary.BigEndian.Uint16(b)) {
+			return nil, false
+		}
+		end := 2 + int(binary.BigEndian.Uint16(b))
+		user, b = b[2:end], b[end:]
+	}
 	if len(b) < 4 {
 		return nil, false
 	}
@@ -89,5 +102,5 @@ func parseMessage(b []byte) (*jetstream.Message, bool) {
 	if b = b[4:]; len(b) < subject+reply {
 		return nil, false
 	}
-	return &jetstream.Message{Subject: b[:subject], Reply: b[subject : subject+reply], Payload: b[subject+reply:]}, true
+	return &jetstream.Message{Subject: b[:subject], Reply: b[subject : subject+reply], Payload: b[subject+reply:], User: string(user)}, true
 }

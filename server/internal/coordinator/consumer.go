@@ -73,6 +73,12 @@ func (c *Coordinator) keepFailed(name string, set *group.Settings) {
 	}
 }
 
+// DeadLetterTopic returns the topic for the dead letters of a consumer with these settings, or "".
+func (c *Coordinator) DeadLetterTopic(name string, set group.Settings) string {
+	c.keepFailed(name, &set)
+	return set.Records.DeadLetter
+}
+
 // nextLocked works like the method of p, within the limits of a consumer.
 func (s *sharing) nextLocked(p *sharedPartition) (from *source, at record.Offset, ok bool) {
 	from, at, ok = p.nextLocked()

@@ -5,8 +5,8 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -56,6 +56,8 @@ type Home interface {
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
 	// ReadersChange calls the method of the coordinator that runs the topic's stream.
 	ReadersChange(ctx context.Context, topic string) *errcode.Error
+	// CheckLetters returns an error if the owner of a group may not store its dead letters in a topic.
+	CheckLetters(owner, group, topic string) *errcode.Error
 }
 
 // Coordinator runs the groups of one home, for one term. It is safe for concurrent use.
@@ -301,15 +303,15 @@ func (c *Coordinator) lookup(ctx context.Context, name string) (*Group, *errcode
 	return nil, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
 }
 
-// Create creates a group. It returns GROUP_EXISTS if one of that name exists.
-func (c *Coordinator) Create(ctx context.Context, name string, set group.Settings) *errcode.Error {
+// Create creates a group. It returns GROUP_EXISTS if one of that name exists. Its dead letters need the rights of owner.
+func (c *Coordinator) Create(ctx context.Context, name, owner string, set group.Settings) *errcode.Error {
 	if err := group.CheckName(name); err != nil {
 		return err
 	}
 	if err := set.CheckFor(name); err != nil {
 		return err
 	}
-	_, created, err := c.ensure(ctx, name, set)
+	_, created, err := c.ensureGroup(ctx, catalog.Group{Name: name, Settings: set.Text(), Owner: owner})
 	if err == nil && !created {
 		err = errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
 	}
@@ -409,13 +411,14 @@ func metadataFailed(name, what string, err error) *errcode.Error {
 	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("group %s could not be %s: %v", name, what, err), "look with GROUP INFO, then try again")
 }
 
-// Alter changes settings of a group.
-func (c *Coordinator) Alter(ctx context.Context, name string, change func(*group.Settings) *errcode.Error) *errcode.Error {
-	return c.alter(ctx, name, nil, change)
+// Alter changes settings of a group, and its owner unless that is empty.
+func (c *Coordinator) Alter(ctx context.Context, name, owner string, change func(*group.Settings) *errcode.Error) *errcode.Error {
+	return c.alter(ctx, catalog.Group{Name: name, Owner: owner}, change)
 }
 
-// alter also replaces what JetStream's API has stored, unless consumer is nil.
-func (c *Coordinator) alter(ctx context.Context, name string, consumer json.RawMessage, change func(*group.Settings) *errcode.Error) *errcode.Error {
+// alter also replaces what JetStream's API has stored, unless next.Consumer is nil.
+func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func(*group.Settings) *errcode.Error) *errcode.Error {
+	name, consumer := next.Name, next.Consumer
 	g, fault := c.find(ctx, name)
 	if fault != nil {
 		return fault
@@ -445,7 +448,7 @@ func (c *Coordinator) alter(ctx context.Context, name string, consumer json.RawM
 	if fault != nil {
 		return fault
 	}
-	meta.Settings = set.Text()
+	meta.Settings, meta.Owner = set.Text(), cmp.Or(next.Owner, meta.Owner)
 	if consumer != nil {
 		meta.Consumer = consumer
 	}
@@ -455,7 +458,7 @@ func (c *Coordinator) alter(ctx context.Context, name string, consumer json.RawM
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.set.Records.Rules
-	g.meta.Settings, g.meta.Consumer, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Version, set
+	g.meta.Settings, g.meta.Consumer, g.meta.Owner, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Owner, meta.Version, set
 	if g.share != nil {
 		g.share.alterLocked(before)
 	}

@@ -124,6 +124,8 @@ func (s *sharing) takeLetters() (all []deadLetter, failures []deadletter.Failed,
 func (s *sharing) boxLocked() deadletter.Box {
 	g := s.group
 	box := deadletter.Box{Broker: g.coordinator.broker, Logger: g.coordinator.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter}
+	owner := g.meta.Owner
+	box.Check = func() *errcode.Error { return g.coordinator.home.CheckLetters(owner, box.Group, box.Topic) }
 	for _, p := range s.list {
 		if p.at.ID == 0 {
 			box.Sources = append(box.Sources, p.at.Topic)

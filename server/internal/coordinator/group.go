@@ -61,7 +61,8 @@ type Group struct {
 type session struct {
 	client            answer.Client
 	timeout           time.Duration
-	joined, committed time.Time // committed is zero before the first commit
+	joined, committed time.Time             // committed is zero before the first commit
+	refusal           func() *errcode.Error // see Joiner; nil for a queue subscription
 }
 
 // checkpointed compares the group with its last checkpoint.
@@ -134,8 +135,16 @@ type Membership struct {
 	ID     string
 }
 
+// Joiner is the client that joins a group.
+type Joiner struct {
+	answer.Client
+	User string // empty: there are no users
+	// Refusal returns an error if the client may not be a member. It is called with the group locked.
+	Refusal func() *errcode.Error
+}
+
 // Join adds a client to a group, which is created if necessary. The client gets its first partitions after Start.
-func (c *Coordinator) Join(ctx context.Context, r request.Join, from answer.Client, m Member) (*Membership, group.Generation, *errcode.Error) {
+func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m Member) (*Membership, group.Generation, *errcode.Error) {
 	name := r.Group
 	if err := r.Check(); err != nil {
 		return nil, 0, err
@@ -160,6 +169,12 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from answer.Clie
 	case len(g.members) >= membersMax:
 		return nil, 0, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", name, len(g.members)), "use another group")
 	}
+	if err := from.Refusal(); err != nil { // Expel may have passed the group just now
+		return nil, 0, err
+	}
+	if user := g.state.UserOf(r.Member); user != "" && from.User != "" && user != from.User {
+		return nil, 0, errcode.New(errcode.NotAllowed, fmt.Sprintf("member %s of group %s belongs to another user", r.Member, name), "choose another member id")
+	}
 	static := r.Member != ""
 	if !static {
 		r.Member = "m-" + datadir.RandomID()[:12]
@@ -171,11 +186,35 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from answer.Clie
 	if old := g.members[r.Member]; old != nil {
 		old.Fence(name, "another client has joined with the member id "+r.Member)
 	}
-	effects, _ := g.state.Step(time.Now(), group.Join{Member: r.Member, Static: static, Patterns: r.Patterns, Session: r.Session}) // cannot fail
-	g.members[r.Member], g.sessions[r.Member], g.patterns[r.Member], g.stale = nil, &session{from, r.Session, time.Now(), time.Time{}}, r.Patterns, true
+	effects, _ := g.state.Step(time.Now(), group.Join{Member: r.Member, User: from.User, Static: static, Patterns: r.Patterns, Session: r.Session}) // cannot fail
+	g.members[r.Member], g.sessions[r.Member], g.patterns[r.Member], g.stale = nil, &session{from.Client, r.Session, time.Now(), time.Time{}, from.Refusal}, r.Patterns, true
 	g.runLocked(effects)
 	g.members[r.Member] = m
 	return &Membership{group: g, member: m, ID: r.Member}, g.state.Generation(), nil
+}
+
+// Expel ends the memberships of clients that have lost the permission since their Join.
+func (c *Coordinator) Expel() {
+	for _, g := range c.all() {
+		g.mu.Lock()
+		for id, s := range g.sessions {
+			if m := g.members[id]; m != nil && s.refusal != nil && c.Runs() {
+				if err := s.refusal(); err != nil {
+					g.expelLocked(id, time.Now(), string(err.Code)+": "+err.What)
+					g.scheduleLocked(0)
+				}
+			}
+		}
+		g.mu.Unlock()
+	}
+}
+
+// expelLocked ends a membership, and reports the reason to the client.
+func (g *Group) expelLocked(id string, now time.Time, reason string) {
+	g.members[id].Fence(g.meta.Name, reason)
+	effects, _ := g.state.Step(now, group.Leave{Member: id})
+	g.removeLocked(id)
+	g.runLocked(effects)
 }
 
 // forgetPatternsLocked forgets the topics of members that have left. They were kept until the next member joins.

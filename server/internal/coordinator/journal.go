@@ -400,7 +400,7 @@ func (g *Group) entryLocked(positions []group.Position, members bool) entry.Entr
 	if members {
 		list := []entry.Member{}
 		for _, m := range g.state.StaticMembers() {
-			one := entry.Member{ID: m.ID, Topics: m.Patterns, SessionMS: m.Session.Milliseconds(), Partitions: []entry.Place{}}
+			one := entry.Member{ID: m.ID, User: m.User, Topics: m.Patterns, SessionMS: m.Session.Milliseconds(), Partitions: []entry.Place{}}
 			for _, p := range m.Partitions {
 				one.Partitions = append(one.Partitions, entry.Place{Topic: p.Topic, Partition: p.ID})
 			}

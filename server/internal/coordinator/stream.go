@@ -23,6 +23,7 @@ type StreamConsumer struct {
 	Name      string // without the topic
 	Settings  group.Settings
 	Config    json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
+	Owner     string          // dead letters need its rights; only for CreateConsumer and AlterConsumer
 	Members   int
 	Inherited bool // it was created in an earlier term
 
@@ -48,7 +49,7 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if err := s.Settings.Check(); err != nil {
 		return err
 	}
-	_, created, err := c.ensureGroup(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config})
+	_, created, err := c.ensureGroup(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config, Owner: s.Owner})
 	if err != nil {
 		return err
 	}
@@ -63,7 +64,7 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 
 // AlterConsumer changes the settings of a consumer, except for those that JetStream does not have.
 func (c *Coordinator) AlterConsumer(ctx context.Context, s StreamConsumer) *errcode.Error {
-	return c.alter(ctx, group.QueueName(s.Topic, s.Name), s.Config, func(set *group.Settings) *errcode.Error {
+	return c.alter(ctx, catalog.Group{Name: group.QueueName(s.Topic, s.Name), Consumer: s.Config, Owner: s.Owner}, func(set *group.Settings) *errcode.Error {
 		letters, order := set.Records.DeadLetter, set.Records.KeyOrder
 		*set = s.Settings
 		set.Records.DeadLetter, set.Records.KeyOrder = letters, order

@@ -100,10 +100,7 @@ func (g *Group) checkMembersLocked(now time.Time) {
 		m, session := g.members[id], g.sessions[id].timeout
 		switch idle := m.Idle(now); {
 		case idle >= session:
-			m.Fence(g.meta.Name, "the client was silent for longer than its session of "+address.FormatDuration(session))
-			effects, _ := g.state.Step(now, group.Leave{Member: id})
-			g.removeLocked(id)
-			g.runLocked(effects)
+			g.expelLocked(id, now, "the client was silent for longer than its session of "+address.FormatDuration(session))
 		case idle >= session/checksPerSession:
 			m.Ping()
 		}

@@ -33,6 +33,7 @@ type matches struct {
 	queueGroups []span
 	remote      []*Sub // subscriptions of other brokers; see sortRemote
 	chosen      []*Sub // those of them that get the current message
+	filtered    bool   // a Filter was called
 }
 
 // span is the half-open range of one queue group in matches.members.
@@ -43,6 +44,7 @@ type span struct {
 
 func (m *matches) reset() {
 	m.plain, m.members, m.queueGroups, m.remote = m.plain[:0], m.members[:0], m.queueGroups[:0], m.remote[:0]
+	m.filtered = false
 }
 
 // release removes the pointers to subscriptions, which may have ended.

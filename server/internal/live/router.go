@@ -76,6 +76,7 @@ type Sub struct {
 	// subscriber is nil after the subscription was removed, so that publishers' caches do not keep it in memory.
 	subscriber atomic.Pointer[Subscriber]
 	answers    atomic.Bool // the subscription has received a message with a reply subject
+	filter     atomic.Pointer[Filter]
 
 	router *Router // set by Add
 
@@ -90,6 +91,20 @@ func NewSub(o Options) *Sub {
 	subscriber := o.Subscriber // a copy, so that o is not kept in memory
 	s.subscriber.Store(&subscriber)
 	return s
+}
+
+// Filter reports whether a subscription gets the messages of a subject that matches its pattern. It must not block.
+type Filter func(subject []byte) bool
+
+// SetFilter replaces the filter of a subscription; nil removes it. Publishers cache its results until the next call.
+func (r *Router) SetFilter(s *Sub, f Filter) {
+	var next *Filter
+	if f != nil {
+		next = &f
+	}
+	if s.filter.Swap(next) != nil || next != nil {
+		r.version.Add(1)
+	}
 }
 
 // Router finds the subscriptions of a subject. Its methods are safe for concurrent use.
@@ -165,6 +180,7 @@ func (r *Router) Remove(s *Sub) {
 	if s.subscriber.Swap(nil) == nil {
 		return
 	}
+	s.filter.Store(nil) // it refers to the subscriber
 	r.mu.Lock()
 	var changed func()
 	if s.at != nil {
@@ -217,7 +233,7 @@ func (r *Router) lookup(c *Cache, subject []byte) *matches {
 	e := c.known[string(subject)]
 	if e == nil {
 		r.find(subject, &c.once)
-		if len(c.once.plain)+len(c.once.queueGroups)+len(c.once.remote) == 0 {
+		if len(c.once.plain)+len(c.once.queueGroups)+len(c.once.remote) == 0 && !c.once.filtered {
 			return nil // not cached, because the lookup is fast
 		}
 		if len(subject) > cacheBytesMax {
@@ -301,8 +317,14 @@ func (r *Router) match(subject []byte, m *matches) {
 		return
 	}
 	r.mu.RLock()
-	defer r.mu.RUnlock()
 	r.root.match(subject, m)
+	r.mu.RUnlock()
+	refuses := func(s *Sub) bool {
+		f := s.filter.Load()
+		m.filtered = m.filtered || f != nil
+		return f != nil && !(*f)(subject)
+	}
+	m.plain, m.members = slices.DeleteFunc(m.plain, refuses), slices.DeleteFunc(m.members, refuses)
 }
 
 // reaches reports whether a subscription may match subjects that begin with these tokens, which end with a dot.

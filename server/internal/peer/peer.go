@@ -45,6 +45,8 @@ const (
 	// KindJetStream is a message on a subject of JetStream's API, for the broker that runs the consumer groups. It has
 	// no answer.
 	KindJetStream Kind = 4
+	// KindJetStreamUser is the same from a client that has logged in. Only brokers of level 4 get it.
+	KindJetStreamUser Kind = 7
 	// KindAppend is a group of records for a partition.
 	KindAppend Kind = 8
 	// KindRead asks for records of a partition.

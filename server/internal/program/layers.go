@@ -48,8 +48,8 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front te
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
 	l.service = service.New(o)
-	l.streams = streams.NewRole(streams.Options{Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
-	l.jetStream = jsapi.New(l.service, l.streams, log)
+	l.streams = streams.NewRole(streams.Options{Service: l.service, Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
+	l.jetStream = jsapi.New(l.service, l.streams, front.Peers, log)
 	front.Service, front.JetStream, front.Budget = l.service, l.jetStream, l.budget
 	l.clients = text.NewServer(front)
 	l.tune(cfg, log)

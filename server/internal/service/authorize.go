@@ -1,8 +1,15 @@
 package service
 
 import (
+	"cmp"
+	"fmt"
+	"strings"
+
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
 // Action is what a request does with a resource.
@@ -30,30 +37,123 @@ func Group(name string) Resource { return access.Group(name) }
 // Cluster returns the resource of the brokers, their plugins and their bridges.
 func Cluster() Resource { return access.Cluster() }
 
-// Policy returns the error for a user that may not act on a resource, or nil. It allows a pattern only if it allows all
-// names that match. It must not block.
-type Policy func(user string, action Action, on Resource) *errcode.Error
-
-// SetAccess applies changed users and rules.
-func (s *Service) SetAccess(users *access.Set) { s.users.Store(users) }
-
 // Authorize is the check that refuses a request. A method calls it before it reads or changes anything, and before it
-// reports that a name is unknown.
+// reports that a name is unknown. It allows a pattern only if it allows all names that match.
 func (c *Client) Authorize(action Action, on ...Resource) *errcode.Error {
+	return c.svc.Refusal(c.User(), action, on...)
+}
+
+// May is the check for lists and guesses, which refuse no request.
+func (c *Client) May(action Action, on Resource) bool {
+	return c.svc.users.Load().Decide(c.User(), action, c.svc.deciding(action, on)).Allowed
+}
+
+// IsDenied reports whether a rule denies an action.
+func (c *Client) IsDenied(action Action, on Resource) bool {
+	d := c.svc.users.Load().Decide(c.User(), action, on)
+	return !d.Allowed && d.Rule != nil
+}
+
+// Refusal is the check for what the server does for a user without a request. It returns nil if the user may act.
+func (s *Service) Refusal(user string, action Action, on ...Resource) *errcode.Error {
 	for _, resource := range on {
-		if policy := c.svc.opt.Policy; policy != nil {
-			if err := policy(c.User(), action, resource); err != nil {
-				return err
-			}
-		}
-		if err := c.svc.users.Load().Refusal(c.User(), action, resource); err != nil {
+		if err := s.users.Load().Refusal(user, action, s.deciding(action, resource)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// May is the check for lists and guesses, which refuse no request.
-func (c *Client) May(action Action, on Resource) bool {
-	return c.svc.users.Load().Decide(c.User(), action, on).Allowed
+// deciding returns the resource whose rules apply. For an advisory that is the topic of its stream.
+func (s *Service) deciding(action Action, on Resource) Resource {
+	if stream, ok := access.Advised(on); ok && action == Consume {
+		return Topic(s.topicName(stream))
+	}
+	return on
+}
+
+// topicName returns the name of a stream's topic, which need not exist.
+func (s *Service) topicName(stream string) string {
+	if t := s.StreamTopic(stream); t != nil {
+		return t.Meta.Name
+	}
+	return stream
+}
+
+// StreamTopic returns the topic of a stream, or nil. It also accepts the topic's own name.
+func (s *Service) StreamTopic(stream string) *broker.Topic {
+	if t := s.opt.Broker.Lookup([]byte(stream)); t != nil || !strings.Contains(stream, "_") {
+		return t
+	}
+	for _, t := range s.opt.Broker.Topics() {
+		if address.Fold(t.Meta.Name) == stream {
+			return t
+		}
+	}
+	return nil
+}
+
+// AuthorizeFound checks an action on the topic that was found for another name: a stream, or a subject that it records.
+// The refusal names the topic only if the client may describe it.
+func (c *Client) AuthorizeFound(action Action, asked string, t *broker.Topic) *errcode.Error {
+	return c.conceal(c.Authorize(action, Topic(t.Meta.Name)), action, asked, t)
+}
+
+func (c *Client) conceal(err *errcode.Error, action Action, asked string, t *broker.Topic) *errcode.Error {
+	if err == nil || c.May(Describe, Topic(t.Meta.Name)) {
+		return err
+	}
+	return cmp.Or(c.svc.Refusal(c.User(), action, Topic(asked)), errcode.New(errcode.NotAllowed,
+		fmt.Sprintf("user %s lacks the permission %s on the topic that stores %s", c.User(), action, request.Clip(asked)), "ask an administrator for it"))
+}
+
+// mention returns the name of a topic for an error about another name.
+func (c *Client) mention(t *broker.Topic) string {
+	if c.May(Describe, Topic(t.Meta.Name)) {
+		return t.Meta.Name
+	}
+	return hiddenName
+}
+
+// hiddenName stands for a topic that the client may not describe.
+const hiddenName = "(hidden)"
+
+// concealCollision removes the other topic from a NAME_COLLISION, unless the client may describe all topics.
+func (c *Client) concealCollision(err *errcode.Error, name string) *errcode.Error {
+	if err == nil || err.Code != errcode.NameCollision || c.May(Describe, Topic(">")) {
+		return err
+	}
+	return errcode.New(err.Code, fmt.Sprintf("the name or a subject of %s belongs to another topic", name), "choose another name, or other subjects")
+}
+
+// Owner returns the user whose rights apply at other brokers, and to what this one does later. It is empty while
+// there are no users.
+func (c *Client) Owner() string {
+	if c.svc.users.Load().IsEmpty() {
+		return ""
+	}
+	return c.User()
+}
+
+// ActingUser returns the user whose rights apply to what an Owner has set up. What is older than the first user has no
+// owner, and continues without limits.
+func ActingUser(owner string) string { return cmp.Or(owner, access.Local) }
+
+// written returns what a write to a topic's name reaches. Its records may carry any subject that the topic records.
+func written(name string, t *broker.Topic) []Resource {
+	all := []Resource{Topic(name)}
+	if t != nil {
+		for _, p := range t.Set.Patterns() {
+			all = append(all, Topic(p))
+		}
+	}
+	return all
+}
+
+// groupAndTopics returns a group, and the topics that its name stands for if it is the group of a queue or consumer.
+func groupAndTopics(name string) []Resource {
+	if pattern, _, scoped := strings.Cut(name, ":"); scoped {
+		return []Resource{Topic(pattern), Group(name)}
+	}
+	return []Resource{Group(name)}
 }

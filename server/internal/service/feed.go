@@ -22,6 +22,8 @@ type Feed interface {
 	// Deliver sends the committed records of one partition, and returns false if the subscription has ended. It passes an
 	// error of the cursor to Subscription.Skip.
 	Deliver(cur *cursor.Cursor) bool
+	// Stop makes Deliver return false before it reads another record. Another goroutine calls it.
+	Stop()
 	// Close is called once, when no more records follow.
 	Close()
 }
@@ -34,19 +36,19 @@ type feed struct {
 	topic *broker.Topic
 	done  chan struct{} // closed when the feed has ended
 
+	revoked chan struct{} // closed when the client may not consume the topic
+	granted bool          // the client has got the permission while it was subscribed
+
 	cursor *topiccursor.Cursor // used by the feed's goroutine; nil until the start position is resolved
 	fault  *errcode.Error      // why Open has not resolved it
 }
 
 func (s *Subscription) newFeed(t *broker.Topic) *feed {
-	return &feed{of: s, to: s.to.NewFeed(t.Meta.ID), topic: t, done: make(chan struct{})}
+	return &feed{of: s, to: s.to.NewFeed(t.Meta.ID), topic: t, done: make(chan struct{}), revoked: make(chan struct{})}
 }
 
 // find resolves the start position in a topic. fallback stands for a missing position.
 func (s *Subscription) find(ctx context.Context, t *broker.Topic, fallback address.PositionKind, nowMS int64) (*topiccursor.Cursor, *errcode.Error) {
-	if err := s.client.Authorize(Consume, Topic(t.Meta.Name)); err != nil {
-		return nil, err
-	}
 	start := topiccursor.Start{Address: &s.ask.From, Default: fallback, NowMS: nowMS}
 	if s.readsSubjects(t) {
 		start.Filter = source{t, s.name, s.client.svc.opt.Subjects}.filter
@@ -55,7 +57,7 @@ func (s *Subscription) find(ctx context.Context, t *broker.Topic, fallback addre
 }
 
 // start runs f in the background. If previous is not nil, f waits until previous has ended. That is the feed of a
-// deleted topic with the same name.
+// deleted topic with the same name, or one that was revoked, whose cursor f continues.
 func (s *Subscription) start(f, previous *feed) {
 	started := s.Go(func(ctx context.Context) {
 		waits := false
@@ -69,6 +71,9 @@ func (s *Subscription) start(f, previous *feed) {
 			case <-previous.done:
 			case <-s.stop:
 				return
+			}
+			if f.granted {
+				f.cursor = previous.cursor
 			}
 		}
 		waits = s.run(ctx, f)
@@ -94,11 +99,16 @@ func (f *feed) end() {
 }
 
 // run delivers a topic until the topic or the subscription ends. It returns true if the feed is on the waitlist now. A
-// feed without a start position begins at the address's position, or else at the first record.
+// feed without a start position begins at the address's position, or else at the first record. After a new
+// permission it begins at the end instead.
 func (s *Subscription) run(ctx context.Context, f *feed) (waits bool) {
 	if f.cursor == nil {
 		var err *errcode.Error
-		if f.cursor, err = s.find(ctx, f.topic, address.Earliest, time.Now().UnixMilli()); err != nil {
+		fallback := address.Earliest
+		if f.granted {
+			fallback = address.Latest
+		}
+		if f.cursor, err = s.find(ctx, f.topic, fallback, time.Now().UnixMilli()); err != nil {
 			s.to.Refuse(err)
 			return false
 		}
@@ -134,7 +144,7 @@ func (s *Subscription) enqueue(ctx context.Context, f *feed) (waits, missed bool
 	t := r.Topic()
 	at := waitlist.Topic{ID: t.Meta.ID, Partitions: r.Partitions(), Altered: t.Altered(), Gone: t.Gone()}
 	waits = s.client.svc.waitlist.Add(at, f, func() bool {
-		return r.Behind() || isClosed(at.Altered) || isClosed(at.Gone) || isClosed(s.stop) || isClosed(s.draining) || ctx.Err() != nil
+		return r.Behind() || isClosed(at.Altered) || isClosed(at.Gone) || isClosed(s.stop) || isClosed(s.draining) || isClosed(f.revoked) || ctx.Err() != nil
 	})
 	if !waits {
 		r.Watch()
@@ -195,6 +205,8 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 				again = nil
 			case <-r.Topic().Gone():
 				return feedGone
+			case <-f.revoked:
+				return feedOver
 			case <-s.stop:
 				return feedOver
 			case <-ctx.Done():

@@ -25,6 +25,9 @@ type Fetch struct {
 	request.Fetch
 	Parts []Part // the results of Run, one for each item
 	nowMS int64
+
+	client *Client
+	access uint64 // the changes of the rules that Parts reflect
 }
 
 // Part is the result for one partition. It has batches, a fault, or neither.
@@ -41,7 +44,7 @@ type Part struct {
 
 // Fetch resolves the names in a request. Relative positions refer to nowMS.
 func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
-	f := &Fetch{Fetch: r, Parts: make([]Part, len(r.Items)), nowMS: nowMS}
+	f := &Fetch{Fetch: r, Parts: make([]Part, len(r.Items)), nowMS: nowMS, client: c, access: c.svc.changes.count.Load()}
 	for i := range r.Items {
 		f.Parts[i].topic, f.Parts[i].Fault = c.fetchFrom(&r.Items[i])
 	}
@@ -86,6 +89,8 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 	timer := time.NewTimer(f.Wait)
 	defer timer.Stop()
 	for over := f.Wait == 0; ; {
+		changed := f.client.svc.AccessChanged()
+		f.review()
 		size, after := f.gather(ctx)
 		if over || after == gatherAnswer || size >= f.Min {
 			return
@@ -98,6 +103,7 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 		}
 		select {
 		case <-again:
+		case <-changed:
 		case <-wake: // new records, or a partition was closed
 		case <-timer.C:
 			over = true

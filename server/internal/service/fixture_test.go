@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -51,18 +51,17 @@ type world struct {
 	svc     *service.Service
 	streams *streams.Role
 	client  *service.Client // may do everything
-
-	allows atomic.Pointer[func(service.Action, service.Resource) bool] // for anonymous clients; nil: nothing
-	checks atomic.Int64                                                // calls of the policy
 }
 
-var (
-	quiet     = slog.New(slog.DiscardHandler)
-	errDenied = errcode.New("NOT_ALLOWED", "this is not allowed", "ask an administrator")
-)
+var quiet = slog.New(slog.DiscardHandler)
 
 func start(t *testing.T) *world {
 	t.Parallel()
+	return startAlone(t)
+}
+
+// startAlone is start for a test that runs beside no other.
+func startAlone(t *testing.T) *world {
 	data, err := datadir.Open(t.Context(), t.TempDir(), 1, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -82,11 +81,11 @@ func start(t *testing.T) *world {
 	w, router, subjects := &world{T: t}, live.NewRouter(), subjectindex.NewSet(t.TempDir(), quiet)
 	groups := roster.New(coordinator.Options{Broker: b, Subjects: subjects, WriteTimeout: patience, Logger: quiet})
 	w.svc = service.New(service.Options{
-		Broker: b, Groups: groups, Subjects: subjects, Router: router, Policy: w.policy, BrokerID: 1, LiveSubjects: []string{"live.>"}, PayloadMax: 1 << 20, Logger: quiet,
+		Broker: b, Groups: groups, Subjects: subjects, Router: router, BrokerID: 1, LiveSubjects: []string{"live.>"}, PayloadMax: 1 << 20, Logger: quiet,
 	})
 	w.svc.Tune(service.Tuning{AutoCreate: true})
-	w.streams = streams.NewRole(streams.Options{Broker: b, Groups: groups, Subjects: subjects, Router: router, Logger: quiet})
-	w.client = w.svc.NewClient("admin", nil)
+	w.streams = streams.NewRole(streams.Options{Service: w.svc, Broker: b, Groups: groups, Subjects: subjects, Router: router, Logger: quiet})
+	w.client = w.svc.NewClient(access.Local, nil)
 	var tasks sync.WaitGroup
 	running, stop := context.WithCancel(context.Background())
 	tasks.Go(func() { w.svc.Run(running) })
@@ -103,18 +102,17 @@ func start(t *testing.T) *world {
 	return w
 }
 
-func (w *world) policy(user string, action service.Action, on service.Resource) *errcode.Error {
-	w.checks.Add(1)
-	if allows := w.allows.Load(); user == "admin" || allows != nil && (*allows)(action, on) {
-		return nil
+// allow makes alice the only user, with rules such as "produce topic:a", and returns a new client of hers.
+func (w *world) allow(rules ...string) (*service.Client, *access.User) {
+	alice := &access.User{Name: "alice"}
+	for _, text := range rules {
+		action, name, _ := strings.Cut(text, " ")
+		on, err := access.ParseResource(name)
+		w.must(err)
+		alice.Rules = append(alice.Rules, access.Rule{Action: access.Action(action), On: on})
 	}
-	return errDenied
-}
-
-// allow sets what anonymous clients may do, and returns a new one.
-func (w *world) allow(allows func(service.Action, service.Resource) bool) *service.Client {
-	w.allows.Store(&allows)
-	return w.svc.NewClient("", nil)
+	w.svc.SetAccess(access.NewSet(alice))
+	return w.svc.NewClient(alice.Name, nil), alice
 }
 
 // must ends the test at an error.
@@ -275,10 +273,12 @@ func (in *inbox) Go(f func(context.Context))  { in.tasks.Go(func() { f(in.Contex
 func (in *inbox) NewFeed(string) service.Feed { return feed{in} }
 func (in *inbox) Report(e *errcode.Error)     { in.events <- event{text: string(e.Code)} }
 func (in *inbox) Refuse(e *errcode.Error)     { in.Report(e) }
+func (in *inbox) Revoke(e *errcode.Error)     { in.Report(e) }
 func (in *inbox) JoinQueue()                  {}
 
 type feed struct{ *inbox }
 
+func (f feed) Stop()  {}
 func (f feed) Close() {}
 
 func (f feed) Deliver(cur *cursor.Cursor) bool {

@@ -3,7 +3,9 @@ package service
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -22,7 +24,7 @@ func (c *Client) OwnGroups(ctx context.Context) (answer.Groups, *errcode.Error) 
 }
 
 func (c *Client) describable(all []answer.Summary, err *errcode.Error) (answer.Groups, *errcode.Error) {
-	return answer.Groups{Groups: slices.DeleteFunc(all, func(g answer.Summary) bool { return c.Authorize(Describe, Group(g.Name)) != nil })}, err
+	return answer.Groups{Groups: slices.DeleteFunc(all, func(g answer.Summary) bool { return !c.May(Describe, Group(g.Name)) })}, err
 }
 
 // Group returns the settings and members of a group.
@@ -30,7 +32,24 @@ func (c *Client) Group(ctx context.Context, name string) (answer.Group, *errcode
 	if err := c.Authorize(Describe, Group(name)); err != nil {
 		return answer.Group{}, err
 	}
-	return c.coordinatorOf(name).Info(ctx, name)
+	info, err := c.coordinatorOf(name).Info(ctx, name)
+	c.concealTopics(info.Details)
+	if topic := info.Settings[deadLetterKey]; topic != "" && c.isHidden(topic) {
+		info.Settings[deadLetterKey] = hiddenName
+		if info.Records != nil && info.Records.DeadLetterError != "" {
+			info.Records.DeadLetterError = hiddenName
+		}
+	}
+	return info, err
+}
+
+func (c *Client) isHidden(topic string) bool { return !c.May(Describe, Topic(topic)) }
+
+// concealTopics removes the topics of members that the client may not describe.
+func (c *Client) concealTopics(members []answer.MemberInfo) {
+	for i := range members {
+		members[i].Topics = slices.DeleteFunc(slices.Clone(members[i].Topics), c.isHidden)
+	}
 }
 
 // Lag returns how far a group is behind.
@@ -38,7 +57,10 @@ func (c *Client) Lag(ctx context.Context, name string) (answer.Lag, *errcode.Err
 	if err := c.Authorize(Describe, Group(name)); err != nil {
 		return answer.Lag{}, err
 	}
-	return c.coordinatorOf(name).Lag(ctx, name)
+	lag, err := c.coordinatorOf(name).Lag(ctx, name)
+	c.concealTopics(lag.Members)
+	lag.Partitions = slices.DeleteFunc(lag.Partitions, func(p answer.PartitionLag) bool { return c.isHidden(p.Topic) })
+	return lag, err
 }
 
 // Committed returns the positions of a group.
@@ -46,7 +68,9 @@ func (c *Client) Committed(ctx context.Context, r request.Committed) (answer.Pos
 	if err := c.Authorize(Describe, Group(r.Name)); err != nil {
 		return answer.Positions{}, err
 	}
-	return c.coordinatorOf(r.Name).Positions(ctx, r.Name, r.Topic)
+	all, err := c.coordinatorOf(r.Name).Positions(ctx, r.Name, r.Topic)
+	all.Partitions = slices.DeleteFunc(all.Partitions, func(p answer.PartitionPosition) bool { return c.isHidden(p.Topic) })
+	return all, err
 }
 
 // CreateGroup creates a group.
@@ -54,7 +78,47 @@ func (c *Client) CreateGroup(ctx context.Context, r request.CreateGroup) *errcod
 	if err := c.Authorize(Create, Group(r.Name)); err != nil {
 		return err
 	}
-	return c.coordinatorOf(r.Name).Create(ctx, r.Name, r.Set)
+	if err := cmp.Or(c.authorizeReading(r.Name), c.AuthorizeLetters(r.Name, r.Set.Records.DeadLetter)); err != nil {
+		return err
+	}
+	return c.coordinatorOf(r.Name).Create(ctx, r.Name, c.Owner(), r.Set)
+}
+
+// authorizeReading checks the topics in the name of a queue's group. The positions of such a group decide which records
+// a work queue deletes.
+func (c *Client) authorizeReading(name string) *errcode.Error {
+	if pattern, _, scoped := strings.Cut(name, ":"); scoped {
+		return c.Authorize(Consume, Topic(pattern))
+	}
+	return nil
+}
+
+const deadLetterKey = "dead_letter"
+
+// AuthorizeLetters checks the topic for the dead letters of a group, which may be empty.
+func (c *Client) AuthorizeLetters(group, topic string) *errcode.Error {
+	return c.svc.checkLetters(c.Authorize, group, topic)
+}
+
+// letterRefusal returns the error for dead letters that the server may not store for an owner any more.
+func (s *Service) letterRefusal(owner, group, topic string) *errcode.Error {
+	return s.checkLetters(s.NewClient(ActingUser(owner), nil).refusal, group, topic)
+}
+
+func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, group, topic string) *errcode.Error {
+	if topic == "" {
+		return nil
+	}
+	pattern, _, _ := strings.Cut(group, ":")
+	t := s.opt.Broker.Lookup([]byte(topic))
+	err := check(Consume, Topic(pattern))
+	if err == nil {
+		err = check(Produce, written(topic, t)...)
+	}
+	if err == nil && t == nil {
+		err = check(Create, Topic(topic))
+	}
+	return err
 }
 
 // AlterGroup changes the settings of a group.
@@ -62,27 +126,58 @@ func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 	if err := c.Authorize(Alter, Group(r.Name)); err != nil {
 		return err
 	}
-	return c.coordinatorOf(r.Name).Alter(ctx, r.Name, func(s *group.Settings) *errcode.Error { return r.Settings.Apply(s.Set) })
+	owner := "" // as before
+	err := cmp.Or(c.authorizeReading(r.Name), r.Settings.Apply(func(key, value string) *errcode.Error {
+		if key != deadLetterKey {
+			return nil
+		}
+		owner = c.Owner()
+		return c.AuthorizeLetters(r.Name, value)
+	}))
+	if err != nil {
+		return err
+	}
+	return c.coordinatorOf(r.Name).Alter(ctx, r.Name, owner, func(s *group.Settings) *errcode.Error { return r.Settings.Apply(s.Set) })
 }
 
 // Seek moves positions of a group. Relative positions refer to nowMS.
 func (c *Client) Seek(ctx context.Context, r request.Seek, nowMS int64) (answer.Moves, *errcode.Error) {
-	var shown []Resource // the answer has their offsets
-	if r.From != "" {
-		shown = append(shown, Group(r.From))
+	err := c.Authorize(Alter, Group(r.Name))
+	for i := 0; i < len(r.To) && err == nil; i++ { // a work queue deletes the records that are skipped
+		err = c.Authorize(Consume, Topic(string(r.To[i].Topic)))
 	}
-	for _, to := range r.To {
-		shown = append(shown, Topic(string(to.Topic)))
+	if err == nil && r.From != "" {
+		err = c.authorizeCopy(ctx, r, nowMS)
 	}
-	if err := cmp.Or(c.Authorize(Alter, Group(r.Name)), c.Authorize(Describe, shown...)); err != nil {
+	if err != nil {
 		return answer.Moves{}, err
 	}
 	return c.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
 }
 
+// authorizeCopy checks the group from which a seek copies positions, and their topics.
+func (c *Client) authorizeCopy(ctx context.Context, r request.Seek, nowMS int64) *errcode.Error {
+	if err := c.Authorize(Describe, Group(r.From)); err != nil || c.May(Consume, Topic(">")) {
+		return err
+	}
+	r.DryRun = true
+	planned, err := c.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
+	for _, m := range planned.Moves {
+		if refusal := c.Authorize(Consume, Topic(m.Topic)); refusal != nil && c.isHidden(m.Topic) {
+			return errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s lacks the permission consume on a topic of group %s", c.User(), r.From), "ask an administrator for it")
+		} else if refusal != nil {
+			return refusal
+		}
+	}
+	return err
+}
+
 // Redrive makes a group receive its dead letters again.
 func (c *Client) Redrive(ctx context.Context, r request.Redrive) (answer.Redriven, *errcode.Error) {
 	if err := c.Authorize(Alter, Group(r.Name)); err != nil {
+		return answer.Redriven{}, err
+	}
+	if err := c.authorizeReading(r.Name); err != nil {
 		return answer.Redriven{}, err
 	}
 	return c.coordinatorOf(r.Name).Redrive(ctx, r.Name, r.DryRun)
@@ -99,6 +194,9 @@ func (c *Client) DeleteGroup(ctx context.Context, r request.DeleteGroup) *errcod
 // DeletePositions deletes the positions of a group in one topic.
 func (c *Client) DeletePositions(ctx context.Context, r request.DeletePositions) *errcode.Error {
 	if err := c.Authorize(Alter, Group(r.Name)); err != nil {
+		return err
+	}
+	if err := c.Authorize(Consume, Topic(r.Topic)); err != nil {
 		return err
 	}
 	return c.coordinatorOf(r.Name).DeletePositions(ctx, r.Name, r.Topic)

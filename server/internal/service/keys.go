@@ -39,11 +39,11 @@ func (k *Keys) Reset() {
 func (c *Client) NewKeyReader(start func(call func(context.Context))) *KeyReader {
 	var last []byte
 	var topic *broker.Topic
-	var version uint64
-	topicOf := func(name []byte) *broker.Topic { // takes the broker's lock only if the name or the topics have changed
-		if v := c.broker.Version(); v != version || !bytes.Equal(name, last) {
-			last, version = append(last[:0], name...), v
-			if topic = c.broker.Lookup(name); topic != nil && (!topic.HasRemotePartitioner() || c.Authorize(Produce, Topic(topic.Meta.Name)) != nil) {
+	var version, rules uint64
+	topicOf := func(name []byte) *broker.Topic { // takes the broker's lock only if the name, the topics or the rules have changed
+		if v, now := c.broker.Version(), c.svc.changes.count.Load(); v != version || now != rules || !bytes.Equal(name, last) {
+			last, version, rules = append(last[:0], name...), v, now
+			if topic = c.broker.Lookup(name); topic != nil && (!topic.HasRemotePartitioner() || !c.May(Produce, Topic(topic.Meta.Name))) {
 				topic = nil
 			}
 		}

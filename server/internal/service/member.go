@@ -46,14 +46,21 @@ var ErrMoved = coordinator.ErrMoved
 
 // Join makes the client a member of a group, and creates the group if necessary. Events follow after Membership.Start.
 func (c *Client) Join(ctx context.Context, r request.Join, from answer.Client, m Member) (*Membership, group.Generation, *errcode.Error) {
-	needed := []Resource{Group(r.Group)}
-	for _, pattern := range r.Patterns {
-		needed = append(needed, Topic(pattern))
-	}
+	needed := joined(r.Group, r.Patterns)
 	if err := c.Authorize(Consume, needed...); err != nil {
 		return nil, 0, err
 	}
-	return c.coordinatorOf(r.Group).Join(ctx, r, from, m)
+	who := coordinator.Joiner{Client: from, User: c.Owner(), Refusal: func() *errcode.Error { return c.refusal(Consume, needed...) }}
+	return c.coordinatorOf(r.Group).Join(ctx, r, who, m)
+}
+
+// joined returns what a member consumes.
+func joined(name string, patterns []string) []Resource {
+	all := []Resource{Group(name)}
+	for _, pattern := range patterns {
+		all = append(all, Topic(pattern))
+	}
+	return all
 }
 
 // JoinQueue makes a queue subscription a member of its group. Records follow after Consumer.Start.
@@ -79,13 +86,41 @@ type pendingAcks struct {
 	unheard live.Unheard // of their subjects
 }
 
+// AuthorizeAck refuses an acknowledgement at the client's own broker, from where the error reaches the client. The
+// coordinator checks again, because only it can tell for certain which group is meant. Call ResolveAPI first.
+func (c *Client) AuthorizeAck(subject []byte) *errcode.Error {
+	k, names := &c.routes, jetstream.DeliveryNames(subject)
+	if c.svc.users.Load().IsEmpty() || k.acked[string(names)] {
+		return nil
+	}
+	d, ok := jetstream.ParseDelivery(subject)
+	if !ok {
+		return nil
+	}
+	name := group.QueueName(d.Stream, d.Group)
+	if t := c.svc.StreamTopic(d.Stream); t != nil && c.May(Describe, Topic(t.Meta.Name)) {
+		name = group.QueueName(t.Meta.Name, d.Group)
+	}
+	if strings.Contains(d.Group, ":") && !c.May(Consume, Group(name)) {
+		name = d.Group
+	}
+	err := c.Authorize(Consume, groupAndTopics(name)...)
+	if err == nil && len(names) <= routeBytesMax {
+		if k.acked == nil || len(k.acked) >= routesMax {
+			k.acked = make(map[string]bool)
+		}
+		k.acked[string(names)] = true
+	}
+	return err
+}
+
 // Ack applies an acknowledgement. One that comes too late has no effect.
 func (c *Client) Ack(ctx context.Context, a *Ack) *errcode.Error {
 	return c.ackAt(ctx, c.coordinatorOf(AckGroups(&a.Of)), a)
 }
 
 func (c *Client) ackAt(ctx context.Context, all *coordinator.Coordinator, a *Ack) *errcode.Error {
-	if err := c.Authorize(Consume, Group(a.Of.Group)); err != nil {
+	if err := c.Authorize(Consume, groupAndTopics(a.Of.Group)...); err != nil {
 		return err
 	}
 	return all.Acknowledge(ctx, a)
@@ -98,15 +133,15 @@ func (c *Client) StartAcks(ctx context.Context, subject []byte, a *Ack) *errcode
 	err := c.ackAt(ctx, all, a)
 	if err == nil {
 		c.acks.Start(all, subject, a)
-		c.acks.unheard = live.Unheard{}
+		c.acks.unheard, c.routes.batchesAcks = live.Unheard{}, true
 	}
 	return err
 }
 
 // AddAck keeps a plain acknowledgement until FlushAcks. It returns false if the subject needs StartAcks.
-// hasSubscribers is false if no subscription can match the subject.
+// Call ResolveAPI first. hasSubscribers is false if no subscription can match the subject.
 func (c *Client) AddAck(subject []byte) (added, hasSubscribers bool) {
-	if !c.acks.Add(subject) {
+	if !c.routes.batchesAcks || !c.acks.Add(subject) {
 		return false, true
 	}
 	return true, !c.acks.unheard.Is(c.svc.opt.Router, c.acks.Names())

@@ -1,9 +1,12 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -32,7 +35,7 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog
 	}
 	n, err := request.CheckBatches(r.Batches, t.Set.MessageBytes)
 	if err == nil && sequence.IsNumbered(r.Batches) {
-		err = c.broker.CheckIdempotence()
+		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(record.Batch(r.Batches).ProducerID()))
 	}
 	if err != nil {
 		return err
@@ -51,8 +54,8 @@ func (c *Client) produceTo(ctx context.Context, r *request.Produce) (*broker.Top
 	switch {
 	case err != nil:
 	case route.recorded:
-		err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", request.Clip(r.Topic), route.topic.Meta.Name),
-			"publish to it with PUB, or send batches to "+route.topic.Meta.Name)
+		err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a subject that topic %s records", request.Clip(r.Topic), c.mention(route.topic)),
+			"publish to it with PUB, or send batches to "+c.mention(route.topic))
 	case route.topic == nil: // a refused request must not create a topic
 		_, err = request.CheckBatches(r.Batches, setting.Defaults().MessageBytes)
 	}
@@ -67,9 +70,26 @@ func (c *Client) produceTo(ctx context.Context, r *request.Produce) (*broker.Top
 	return t, to, err
 }
 
-// CheckIdempotence returns the error for a client that may not get a producer id. An id alone gives access to nothing,
-// so it needs no permission.
-func (c *Client) CheckIdempotence() *errcode.Error { return c.broker.CheckIdempotence() }
+// ProducerID returns the answer to PRODUCERID. An id alone gives access to nothing, so every user gets one.
+func (c *Client) ProducerID(args [][]byte) (string, *errcode.Error) {
+	if !c.May(Produce, Topic(access.InboxPrefix+">")) {
+		return "", access.ErrNoLogin
+	}
+	granted, err := sequence.GrantTo(c.Owner(), args, rand.Uint64()) // the generator is seeded by the operating system
+	return granted, cmp.Or(err, c.broker.CheckIdempotence())
+}
+
+// checkProducer refuses the producer id of another user. With it, a client could fence that producer, or make its
+// batches look like duplicates.
+func (c *Client) checkProducer(id int64) *errcode.Error {
+	if id != c.routes.producerID {
+		if err := sequence.CheckOwner(c.Owner(), id); err != nil {
+			return err
+		}
+		c.routes.producerID = id
+	}
+	return nil
+}
 
 // keysNoted is the number of records in a PRODUCE whose keys are sampled.
 const keysNoted = 8

@@ -57,9 +57,9 @@ func (c *Client) source(action Action, name []byte) (source, *errcode.Error) {
 	found := c.broker.Recorders(string(name))
 	switch {
 	case len(found) == 1:
-		return source{found[0], string(name), c.svc.opt.Subjects}, c.Authorize(action, Topic(found[0].Meta.Name))
+		return source{found[0], string(name), c.svc.opt.Subjects}, c.AuthorizeFound(action, string(name), found[0])
 	case len(found) > 1:
-		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), found[0].Meta.Name, found[1].Meta.Name),
+		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("%s matches subjects of the topics %s and %s", request.Clip(name), c.mention(found[0]), c.mention(found[1])),
 			"name subjects of one topic")
 	case address.HasWildcard(name):
 		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")

@@ -3,7 +3,6 @@
 package service_test
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 func batchOf(values ...string) []byte {
@@ -88,8 +86,8 @@ func TestRefusedRequestsCreateNoTopic(t *testing.T) {
 	w.refuses(w.produce("a", []byte("no batch")).Err, errcode.BadBatch)
 	w.refuses(w.tryPublish(w.client, "b", "x", "Nats-Expected-Stream", "b").Err, errcode.UnknownTopic)
 	w.refuses(w.tryPublish(w.client, "live.c", "x").Err, errcode.BadName)
-	mayOnlyProduce := w.allow(func(action service.Action, _ service.Resource) bool { return action == service.Produce })
-	w.refuses(w.tryPublish(mayOnlyProduce, "d", "x").Err, errDenied.Code)
+	mayOnlyProduce, _ := w.allow("produce topic:>")
+	w.refuses(w.tryPublish(mayOnlyProduce, "d", "x").Err, errcode.NotAllowed)
 	for name, settings := range map[string][]string{"live.e": nil, "f": {"message.bytes=2MiB"}, "g": {"subjects=live.g"}} {
 		r, err := request.ParseCreateTopic(name, settings)
 		if w.must(err); w.client.CreateTopic(t.Context(), r, nil) == nil {
@@ -139,30 +137,4 @@ func TestSubscriptionFollowsTopicsThatAreCreatedAndDeleted(t *testing.T) {
 	in.expect(string(errcode.TopicDeleted))
 	w.publish("shop.new", "again")
 	in.expect("again")
-}
-
-func TestNoCheckRunsPerRecord(t *testing.T) {
-	w := start(t)
-	w.createTopic("orders")
-	w.createTopic("sensors", "subjects=sensor.*")
-	in := w.subscribe("orders")
-	round := func(i int) {
-		w.publish("orders", "a")
-		in.expect("a")
-		w.publish(fmt.Sprint("sensor.", i), "b")
-		for _, subject := range []string{"live.a", fmt.Sprint("_INBOX.", i)} {
-			_, err := w.client.Resolve([]byte(subject))
-			w.must(err)
-		}
-		_, err := w.client.ResolveAPI(fmt.Append(nil, "$JS.ACK.", i))
-		w.must(err)
-	}
-	round(0)
-	before := w.checks.Load()
-	for i := range 20 {
-		round(i)
-	}
-	if n := w.checks.Load() - before; n != 0 {
-		t.Errorf("%d checks for names that were resolved before", n)
-	}
 }

@@ -1,9 +1,11 @@
 package service
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -19,6 +21,7 @@ type Route struct {
 	topic    *broker.Topic // nil: no topic of that name
 	live     bool          // the subject is always live, so no topic can have this name
 	recorded bool          // the subject is live, and topic records it
+	noCreate bool          // there is no topic, and the client may not create it
 }
 
 // IsRecorded reports whether a topic records the subject.
@@ -32,15 +35,21 @@ func (r Route) Broadcast(m *live.Message) int {
 // routeCache holds the routes of a client, so that a record needs neither a permission check nor a lock of the broker.
 type routeCache struct {
 	version uint64 // of the broker's topics, for which the routes are valid
+	access  uint64 // the same for the rules
 	byName  map[string]Route
 	topic   *broker.Topic // of the last record
 	// recorder records the subjects that match pattern, and the client may publish to all of them.
 	recorder *broker.Topic
 	pattern  string
 
-	allInboxes, allAPI bool // the client may publish to all such subjects
-	subscribers        live.Cache
-	served             live.Served
+	isUser      bool            // the client has logged in or need not, so it may publish to inboxes
+	replies     []byte          // ends with a dot; the client may publish to this and one more token
+	producerID  int64           // of the last numbered batch, which the client may use
+	acked       map[string]bool // the beginnings of reply subjects that the client may acknowledge
+	batchesAcks bool            // StartAcks has authorised the group of the pending acknowledgements
+
+	subscribers live.Cache
+	served      live.Served
 }
 
 const (
@@ -48,17 +57,25 @@ const (
 	routesMax = 1024
 	// routeBytesMax is the length of the longest subject that is remembered. The names of topics are shorter.
 	routeBytesMax = 256
-	// inboxPrefix is the start of the reply subjects of NATS libraries. Each of these subjects is used once and is
-	// never a topic.
-	inboxPrefix = "_INBOX."
 )
 
 func (k *routeCache) reset() {
 	clear(k.byName)
-	k.topic, k.recorder = nil, nil
+	clear(k.acked)
+	k.topic, k.recorder, k.replies, k.producerID, k.isUser, k.batchesAcks = nil, nil, nil, 0, false, false
 }
 
-// remember caches the route of a subject until the topics change.
+// cache returns the client's routes, without those from before a change of the rules.
+func (c *Client) cache() *routeCache {
+	k := &c.routes
+	if v := c.svc.changes.count.Load(); k.access != v {
+		k.reset()
+		k.access = v
+	}
+	return k
+}
+
+// remember caches the route of a subject until the topics or the rules change.
 func (k *routeCache) remember(subject string, r Route) Route {
 	if subject == "" || len(subject) > routeBytesMax {
 		return r
@@ -75,7 +92,7 @@ func (k *routeCache) remember(subject string, r Route) Route {
 
 // Resolve returns the route of a subject or topic.
 func (c *Client) Resolve(subject []byte) (Route, *errcode.Error) {
-	k := &c.routes
+	k := c.cache()
 	if v := c.broker.Version(); k.version != v {
 		k.reset()
 		k.version = v
@@ -89,8 +106,8 @@ func (c *Client) Resolve(subject []byte) (Route, *errcode.Error) {
 	if r, ok := k.byName[string(subject)]; ok {
 		return r, nil
 	}
-	if len(subject) > len(inboxPrefix) && string(subject[:len(inboxPrefix)]) == inboxPrefix {
-		return c.resolveOnce(subject, inboxPrefix+">", &k.allInboxes)
+	if access.IsInbox(subject) { // it is used once, and is never a topic
+		return c.resolveReserved(subject)
 	}
 	return c.lookup(subject)
 }
@@ -98,30 +115,55 @@ func (c *Client) Resolve(subject []byte) (Route, *errcode.Error) {
 // ResolveAPI returns the route to the subscribers of a subject below $JS: a request or an acknowledgement. It does not
 // cover what the message asks for.
 func (c *Client) ResolveAPI(subject []byte) (Route, *errcode.Error) {
-	return c.resolveOnce(subject, "$JS.>", &c.routes.allAPI)
+	c.cache()
+	return c.resolveReserved(subject)
 }
 
-// resolveOnce returns the route of a live subject that is not worth caching. It caches in all whether the client may
-// publish to the whole pattern.
-func (c *Client) resolveOnce(subject []byte, pattern string, all *bool) (Route, *errcode.Error) {
-	if *all = *all || c.Authorize(Produce, Topic(pattern)) == nil; !*all {
-		if err := c.Authorize(Produce, Topic(string(subject))); err != nil {
-			return Route{}, err
+// resolveReserved returns the route of a subject to which every user may publish.
+func (c *Client) resolveReserved(subject []byte) (Route, *errcode.Error) {
+	if k := &c.routes; !k.isUser {
+		if k.isUser = c.May(Produce, Topic(access.InboxPrefix+">")); !k.isUser {
+			return Route{}, c.Authorize(Produce, Topic(string(subject)))
 		}
 	}
 	return Route{client: c, live: true}, nil
+}
+
+// AuthorizeReply checks the reply subject of a message. The server and other clients publish to it for this client.
+func (c *Client) AuthorizeReply(reply []byte) *errcode.Error {
+	k := c.cache()
+	if access.IsInbox(reply) || c.svc.users.Load().IsEmpty() {
+		_, err := c.resolveReserved(reply)
+		return err
+	}
+	prefix := reply[:bytes.LastIndexByte(reply, '.')+1]
+	if _, known := k.byName[string(reply)]; known || len(prefix) > 0 && bytes.Equal(prefix, k.replies) {
+		return nil
+	}
+	if len(prefix) > 0 && c.May(Produce, Topic(string(prefix)+"*")) { // only the last token differs between requests
+		k.replies = bytes.Clone(prefix)
+		return nil
+	}
+	return c.Authorize(Produce, Topic(string(reply)))
+}
+
+// IsStored reports whether a topic stores the messages of a subject. Otherwise a message with a reply subject is a
+// request for another client.
+func (c *Client) IsStored(subject []byte) bool {
+	recorder, _ := c.broker.Recorder(subject)
+	return recorder != nil || c.broker.Lookup(subject) != nil
 }
 
 // lookup finds and caches a route.
 func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	recorder, pattern := c.broker.Recorder(subject)
 	r := Route{client: c, topic: recorder, recorded: recorder != nil}
-	if r.recorded && c.Authorize(Produce, Topic(pattern)) == nil {
+	if r.recorded && c.May(Produce, Topic(pattern)) {
 		c.routes.recorder, c.routes.pattern = recorder, pattern
 		return r, nil
 	}
-	name := "" // a subject that is too long for the cache is copied only for a policy
-	if len(subject) <= routeBytesMax || c.svc.opt.Policy != nil {
+	name := "" // a subject that is too long for the cache is copied only for the rules
+	if len(subject) <= routeBytesMax || !c.svc.users.Load().IsEmpty() {
 		name = string(subject)
 	}
 	if err := c.Authorize(Produce, Topic(name)); err != nil {
@@ -136,6 +178,10 @@ func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	if r.topic != nil && r.topic.IsRecording() && c.dialect.SubjectsOnly {
 		r.topic, r.live = nil, true
 	}
+	if err := c.Authorize(Produce, written(name, r.topic)[1:]...); err != nil {
+		return Route{}, err
+	}
+	r.noCreate = r.topic == nil && !r.live && !c.May(Create, Topic(name))
 	if r.topic != nil && c.hooks != nil {
 		c.hooks.WillPublish(name)
 	}
@@ -152,7 +198,7 @@ func (r Route) IsLive(addr *address.Address, hasReply bool) (bool, *errcode.Erro
 			"publish to the bare subject, or to a topic")
 	case r.topic != nil || r.live:
 		return r.live, nil
-	case bare && (hasReply || r.client.staysLive(addr.Topic)):
+	case bare && (hasReply || r.noCreate && r.client.dialect.Library || r.client.staysLive(addr.Topic)):
 		return true, nil
 	case hasReply:
 		return false, request.UnknownTopic(addr.Topic)
@@ -197,7 +243,7 @@ func (c *Client) createOnDemand(ctx context.Context, name string, id partition.I
 	}
 	t, err := c.broker.EnsureTopic(ctx, name, id)
 	if err != nil {
-		return nil, errcode.From(err, errcode.MetadataUnavailable)
+		return nil, c.concealCollision(metadataError(err), name)
 	}
 	if c.dialect.Library {
 		c.svc.libraryTopic.Do(func() {

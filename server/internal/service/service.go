@@ -31,10 +31,9 @@ import (
 type Options struct {
 	Broker       *broker.Broker
 	Balancer     *balance.Balancer // nil: there is no cluster
-	Groups       *roster.Roster
+	Groups       *roster.Roster    // nil: clients only publish and subscribe
 	Subjects     *subjectindex.Set // finds the records of recorded subjects
 	Router       *live.Router      // delivers messages on live subjects
-	Policy       Policy            // nil: every client may do everything
 	BrokerID     int
 	Cluster      string
 	LiveSubjects []string                              // patterns of subjects that are never topics
@@ -54,6 +53,7 @@ type Service struct {
 	opt          Options
 	tuned        atomic.Pointer[Tuning]
 	users        atomic.Pointer[access.Set]
+	changes      accessChanges
 	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
 	waitlist     waitlist.List // wakes subscriptions that wait for new records
 	watchers     watchers
@@ -61,7 +61,10 @@ type Service struct {
 
 // New returns a service. Its subscriptions notice new topics while Run runs.
 func New(o Options) *Service {
-	s := &Service{opt: o, watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{})}}
+	s := &Service{opt: o, watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(map[*Subscription]struct{})}}
+	if o.Groups != nil {
+		o.Groups.SetLetterCheck(s.letterRefusal)
+	}
 	s.Tune(Tuning{})
 	return s
 }
@@ -93,11 +96,18 @@ func (s *Service) Addresses(withOwn bool) (all []string) {
 // subject is used only once.
 func (s *Service) Reply(scratch *live.Cache, m *live.Message) { s.opt.Router.PublishOnce(scratch, m) }
 
+// Listen subscribes the server to the reply subject of its own request, until stop is called.
+func (s *Service) Listen(inbox string, to live.Subscriber) (stop func()) {
+	sub := live.NewSub(live.Options{Pattern: inbox, Subscriber: to})
+	s.opt.Router.Add(sub)
+	return func() { s.opt.Router.Remove(sub) }
+}
+
 // HasQueue reports whether a queue subscription receives the messages of a subject.
 func (s *Service) HasQueue(subject []byte) bool { return s.opt.Router.HasQueue(subject) }
 
 // Home says which broker runs some of the consumer groups. A front end passes requests about them on to that broker. Its
-// service authorises them as those of an anonymous client.
+// service authorises them as those of the same user.
 type Home = roster.Home
 
 // Remote is the broker of a Home, if that is another one.
@@ -121,9 +131,9 @@ func (c *Client) Locate(ctx context.Context, group string, create bool) (*Home, 
 func (c *Client) mayPlace(group string) bool {
 	on := Group(group)
 	if stream, ok := strings.CutSuffix(group, StreamGroups("")); ok {
-		on = Topic(stream)
+		on = Topic(c.svc.topicName(stream))
 	}
-	return c.Authorize(Consume, on) == nil || c.Authorize(Create, on) == nil || c.Authorize(Alter, on) == nil
+	return c.May(Consume, on) || c.May(Create, on) || c.May(Alter, on)
 }
 
 // StreamGroups returns the name by which Groups finds a stream and its consumers.

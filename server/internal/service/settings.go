@@ -19,26 +19,33 @@ func (c *Client) CreateTopic(ctx context.Context, r request.CreateTopic, stream 
 	if err := c.Authorize(Create, Topic(r.Name)); err != nil {
 		return err
 	}
+	if r.Adopt { // the directories may be those of any topic
+		if err := c.Authorize(Alter, Cluster()); err != nil {
+			return err
+		}
+	}
 	if address.IsLive([]byte(r.Name), c.svc.opt.LiveSubjects) {
 		return errcode.New(errcode.BadName, fmt.Sprintf("%s is a live subject by subjects.live", r.Name), "choose another name, or change subjects.live")
 	}
-	if err := c.check(&r.Set); err != nil {
+	if err := c.check(&r.Set, nil); err != nil {
 		return err
 	}
 	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Adopt: r.Adopt, Stream: stream}
 	if _, err := c.broker.CreateTopic(ctx, r.Name, topic); err != nil {
-		return errcode.From(err, errcode.StorageUnavailable)
+		return c.concealCollision(errcode.From(err, errcode.StorageUnavailable), r.Name)
 	}
 	return nil
 }
 
-// check refuses settings that this server's configuration contradicts. A topic may record only subjects that the client
-// may consume.
-func (c *Client) check(t *setting.Topic) *errcode.Error {
+// check refuses settings that this server's configuration contradicts. The client must be allowed to consume the
+// subjects, except for those that the topic has recorded before.
+func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 	s := c.svc
 	for _, p := range t.Patterns() {
-		if err := c.Authorize(Consume, Topic(p)); err != nil {
-			return err
+		if !slices.Contains(recorded, p) {
+			if err := c.Authorize(Consume, Topic(p)); err != nil {
+				return err
+			}
 		}
 		for _, l := range s.opt.LiveSubjects {
 			if address.Overlap(p, l) {
@@ -60,10 +67,20 @@ func (c *Client) AlterTopic(ctx context.Context, r request.AlterTopic, stream js
 	}
 	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: stream}
 	if len(r.Settings) > 0 {
-		change.Settings = func(t *setting.Topic) *errcode.Error { return cmp.Or(r.Settings.Apply(t.Set), c.check(t)) }
+		change.Settings = func(t *setting.Topic) *errcode.Error {
+			before := *t
+			err := cmp.Or(r.Settings.Apply(t.Set), c.check(t, before.Patterns()))
+			if err == nil && (IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1)) {
+				err = c.Authorize(Delete, Topic(r.Name))
+			}
+			return err
+		}
 	}
-	return metadataError(c.broker.AlterTopic(ctx, r.Name, change))
+	return c.concealCollision(metadataError(c.broker.AlterTopic(ctx, r.Name, change)), r.Name)
 }
+
+// IsLower reports whether a limit was lowered, which deletes records. Only positive numbers are limits.
+func IsLower[T ~int64](limit, before T) bool { return limit > 0 && (before <= 0 || limit < before) }
 
 // alterGroupsTopic changes min.insync, so that consumer groups can continue after brokers are lost.
 func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {

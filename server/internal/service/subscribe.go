@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -27,6 +26,8 @@ type Subscriber interface {
 	// Refuse passes on an error that a retry cannot cure. It may close the subscription, which otherwise waits for a new
 	// topic with the same name.
 	Refuse(*errcode.Error)
+	// Revoke ends the subscription, because the client has lost the permission for it. It must not block.
+	Revoke(*errcode.Error)
 	// JoinQueue is called when a topic matches a queue subscription, whose group reads it. It must not block.
 	JoinQueue()
 }
@@ -34,7 +35,7 @@ type Subscriber interface {
 // SubscribeOptions limit the live messages of a subscription.
 type SubscribeOptions struct {
 	NotFrom     live.Publisher // whose messages are left out; may be nil
-	RecordsOnly bool           // the subscription gets no live messages
+	RecordsOnly bool           // another broker subscribes for its client, and has the live subscription
 }
 
 // Subscription delivers the live messages and the records that match an address. For each topic a feed delivers records
@@ -54,6 +55,10 @@ type Subscription struct {
 	matched []*broker.Topic // from Match to Open
 	opened  []*feed         // from Open to Start
 
+	access    uint64     // the changes of the rules before Subscribe
+	relayed   bool       // the client's own broker applies changes of the rules
+	reviewing sync.Mutex // held while a feed is permitted, or its permission is changed; precedes mu
+
 	mu    sync.Mutex
 	feeds map[string]*feed // the newest of each topic, by its name
 }
@@ -61,10 +66,11 @@ type Subscription struct {
 // Subscribe checks a request and returns a subscription that has no effect yet. r must not change afterwards.
 func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*Subscription, *errcode.Error) {
 	name := string(r.From.Topic)
-	err := c.Authorize(Consume, Topic(name))
-	if err == nil && r.Queue != "" {
-		err = c.Authorize(Consume, Group(group.QueueName(name, r.Queue)))
+	s := &Subscription{
+		client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}), feeds: make(map[string]*feed),
+		access: c.svc.changes.count.Load(), relayed: o.RecordsOnly,
 	}
+	err := s.refusal(c.Authorize)
 	never := neverTopic(name, c.svc.opt.LiveSubjects)
 	if err == nil && !r.IsBare() {
 		err = r.CheckPosition(!never || len(c.broker.Recorders(name)) > 0)
@@ -72,7 +78,6 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 	if err != nil {
 		return nil, err
 	}
-	s := &Subscription{client: c, to: to, ask: r, name: name, dialect: c.dialect, stop: make(chan struct{}), draining: make(chan struct{}), feeds: make(map[string]*feed)}
 	if !never {
 		s.topicSub = live.NewSub(live.Options{Pattern: name, Subscriber: (*watcher)(s)})
 	}
@@ -121,7 +126,18 @@ func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
 	if s.matched = nil; s.ask.Queue != "" { // the group reads them
 		return nil
 	}
+	if s.isWhole() { // but it may read subjects of a topic that is not allowed
+		for _, t := range topics {
+			if err := s.topicRefusal(t, s.client.Authorize); err != nil {
+				return err
+			}
+		}
+	}
 	for _, t := range topics {
+		if s.topicRefusal(t, s.client.refusal) != nil {
+			s.feeds[t.Meta.Name] = s.withheldFeed(t)
+			continue
+		}
 		found, err := s.find(ctx, t, address.Latest, nowMS)
 		if !address.HasWildcard(s.name) {
 			if err == nil && !s.dialect.Library {
@@ -148,6 +164,7 @@ func (s *Subscription) Start(confirm func()) {
 		}
 	}
 	if s.liveSub != nil {
+		s.filterLive()
 		svc.opt.Router.Add(s.liveSub)
 	}
 	confirm()
@@ -159,7 +176,13 @@ func (s *Subscription) Start(confirm func()) {
 			s.start(f, nil)
 		}
 	}
-	s.opened = nil
+	if s.opened = nil; s.relayed {
+		return
+	}
+	svc.watchers.addStarted(s)
+	if svc.changes.count.Load() != s.access {
+		s.review()
+	}
 }
 
 // matching returns the topics that the subscription is for and that exist now, by name.
@@ -224,10 +247,20 @@ func (s *Subscription) addTopic(t *broker.Topic) {
 		s.to.JoinQueue()
 		return
 	}
+	s.reviewing.Lock()
+	defer s.reviewing.Unlock()
+	err := s.topicRefusal(t, s.client.refusal)
 	s.mu.Lock()
 	before := s.feeds[t.Meta.Name]
 	if before != nil && before.topic.Meta.ID == t.Meta.ID {
 		s.mu.Unlock()
+		return
+	}
+	if err != nil {
+		s.feeds[t.Meta.Name] = s.withheldFeed(t)
+		if s.mu.Unlock(); s.isWhole() {
+			s.to.Report(err)
+		}
 		return
 	}
 	f := s.newFeed(t)

@@ -73,7 +73,7 @@ func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Erro
 		return t, nil
 	}
 	if t, _ := c.broker.Recorder([]byte(name)); t != nil {
-		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", request.Clip(name), t.Meta.Name),
+		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", request.Clip(name), c.mention(t)),
 			"name the topic; GET and SUB also read single subjects")
 	}
 	return nil, request.UnknownTopic(name)
@@ -81,7 +81,7 @@ func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Erro
 
 // visibleTopics returns the topics that the client may describe, ordered by name.
 func (c *Client) visibleTopics() []*broker.Topic {
-	all := slices.DeleteFunc(c.broker.Topics(), func(t *broker.Topic) bool { return c.Authorize(Describe, Topic(t.Meta.Name)) != nil })
+	all := slices.DeleteFunc(c.broker.Topics(), func(t *broker.Topic) bool { return !c.May(Describe, Topic(t.Meta.Name)) })
 	slices.SortFunc(all, compareNames)
 	return all
 }

@@ -17,6 +17,7 @@ type watchers struct {
 
 	mu         sync.Mutex
 	positioned map[*Subscription]struct{} // with a partition or a position: they also read recorded subjects
+	started    map[*Subscription]struct{} // all, for changes of the rules
 }
 
 // watcher is a subscription as an entry of watchers.byName, to which no message is published.
@@ -40,11 +41,25 @@ func (w *watchers) remove(s *Subscription) {
 	if s.topicSub != nil {
 		w.byName.Remove(s.topicSub)
 	}
-	if !s.ask.IsBare() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		delete(w.positioned, s)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.positioned, s)
+	delete(w.started, s)
+}
+
+// addStarted makes list return a subscription, unless it is closed.
+func (w *watchers) addStarted(s *Subscription) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !isClosed(s.stop) {
+		w.started[s] = struct{}{}
 	}
+}
+
+func (w *watchers) list() []*Subscription {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Collect(maps.Keys(w.started))
 }
 
 // reportSubjects starts feeds of a new topic for the subscriptions that read some of its subjects.

@@ -24,6 +24,8 @@ type Box struct {
 	Group   string
 	Topic   string
 	Sources []string // topics that the group reads
+	// Check returns an error if the letters may not be stored. They wait then, and their records stay in flight.
+	Check func() *errcode.Error
 }
 
 // Failed is a record that a group has given up.
@@ -140,6 +142,9 @@ func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record
 
 // ensure returns the topic, which it creates if necessary.
 func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
+	if err := b.Check(); err != nil {
+		return nil, err
+	}
 	if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
 		b.Keep(ctx)
 		return t, nil
@@ -168,7 +173,7 @@ func (b Box) retention(d time.Duration) time.Duration {
 // Keep raises the topic's retention.time to that of the sources. It logs a failure.
 func (b Box) Keep(ctx context.Context) {
 	t := b.Broker.Lookup([]byte(b.Topic))
-	if t == nil || b.retention(t.Set.RetentionTime) == t.Set.RetentionTime {
+	if t == nil || b.retention(t.Set.RetentionTime) == t.Set.RetentionTime || b.Check() != nil {
 		return
 	}
 	err := b.Broker.AlterTopic(ctx, b.Topic, broker.Alteration{Settings: func(s *setting.Topic) *errcode.Error {

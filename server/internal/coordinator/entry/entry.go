@@ -37,6 +37,7 @@ type Entry struct {
 // Member is a member that has chosen its id.
 type Member struct {
 	ID         string   `json:"id"`
+	User       string   `json:"user,omitempty"`
 	Topics     []string `json:"topics"`
 	SessionMS  int64    `json:"session_ms"`
 	Partitions []Place  `json:"partitions"`

@@ -74,7 +74,7 @@ func (s *State) change(e Entry) {
 	if e.Members != nil {
 		s.Members, s.Topics = nil, e.Topics
 		for _, m := range *e.Members {
-			one := group.StoredMember{ID: m.ID, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond}
+			one := group.StoredMember{ID: m.ID, User: m.User, Patterns: m.Topics, Session: time.Duration(m.SessionMS) * time.Millisecond}
 			for _, p := range m.Partitions {
 				one.Partitions = append(one.Partitions, group.Partition{Topic: p.Topic, ID: p.Partition})
 			}

@@ -22,14 +22,15 @@ import (
 
 // Roster has the homes of all groups. It is safe for concurrent use.
 type Roster struct {
-	opt    coordinator.Options
-	broker *broker.Broker
-	log    *slog.Logger
-	slots  slots
-	stamps stamps
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
-	tasks  taskset.Set
+	opt     coordinator.Options
+	broker  *broker.Broker
+	log     *slog.Logger
+	slots   slots
+	stamps  stamps
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	tasks   taskset.Set
+	letters atomic.Pointer[LetterCheck] // nil: SetLetterCheck was not called
 
 	adding sync.Mutex
 	homes  atomic.Pointer[[]*Home] // by partition; replaced with adding held
@@ -50,6 +51,20 @@ func New(o coordinator.Options) *Roster {
 		r.tasks.Go(r.followSlots)
 	}
 	return r
+}
+
+// LetterCheck works like Home.CheckLetters.
+type LetterCheck func(owner, group, topic string) *errcode.Error
+
+// SetLetterCheck lets the groups store the dead letters that check allows.
+func (r *Roster) SetLetterCheck(check LetterCheck) { r.letters.Store(&check) }
+
+// CheckLetters implements coordinator.Home.
+func (h *Home) CheckLetters(owner, group, topic string) *errcode.Error {
+	if check := h.roster.letters.Load(); check != nil {
+		return (*check)(owner, group, topic)
+	}
+	return errcode.New(errcode.StorageUnavailable, "the server is starting", "try again")
 }
 
 // Close stops the background work. Members must have left before.

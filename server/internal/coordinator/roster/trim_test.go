@@ -69,7 +69,7 @@ func TestPrepareTrimRefusesAfterAChangeBetweenTheRounds(t *testing.T) {
 		change func(*roster.Readers)
 	}{
 		{"a new reader", func(*roster.Readers) {
-			if err := r.Known("jobs:late").Current().Create(t.Context(), "jobs:late", group.QueueSettings()); err != nil {
+			if err := r.Known("jobs:late").Current().Create(t.Context(), "jobs:late", "", group.QueueSettings()); err != nil {
 				t.Fatal(err)
 			}
 		}},

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -21,13 +22,14 @@ type API struct {
 	service          *service.Service
 	streams          *streams.Role
 	log              *slog.Logger
-	remote           *service.Client // stands for the clients of other brokers
+	peers            Peers    // nil: there is no cluster
+	remote           sync.Map // by user: the *service.Client that stands for its clients at other brokers
 	requests, errors atomic.Int64
 }
 
 // New returns an API, which needs no closing.
-func New(svc *service.Service, all *streams.Role, log *slog.Logger) *API {
-	return &API{service: svc, streams: all, log: log, remote: svc.NewClient("", nil)}
+func New(svc *service.Service, all *streams.Role, peers Peers, log *slog.Logger) *API {
+	return &API{service: svc, streams: all, log: log, peers: peers}
 }
 
 // Request is a message to a subject of the API. Its slices are valid during Handle.

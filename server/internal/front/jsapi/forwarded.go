@@ -103,7 +103,11 @@ func (remoteClient) WaitCaughtUp(<-chan struct{}, <-chan time.Time) {}
 // acknowledgement does not. Those that arrive before the groups are loaded have no effect, so their records are
 // delivered again.
 func (s *API) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message) {
-	c, groups := s.remote, s.service.Groups()
+	known, ok := s.remote.Load(m.User)
+	if !ok {
+		known, _ = s.remote.LoadOrStore(m.User, s.service.NewClient(m.User, nil))
+	}
+	c, groups := known.(*service.Client), s.service.Groups()
 	name, _ := GroupsOf(m.Subject)
 	if !jetstream.IsAck(m.Subject) {
 		_, _ = c.Locate(ctx, name, false) // the sender may have stored the home just now; the request reports a failure

@@ -73,8 +73,7 @@ const accountName = "$G"
 func (s *API) Overview(ctx context.Context, c *service.Client, d Details, configs bool) (Overview, error) {
 	o := Overview{Now: time.Now().UTC(), stats: stats{Accounts: 1, API: s.calls()}}
 	var all []streamDetail
-	var elsewhere coordinators
-	defer elsewhere.close()
+	elsewhere := coordinators{api: s, client: c}
 	for _, name := range s.streams.For("").Topics(c, "") {
 		info, consumers, err := s.streams.For(name).StreamWithConsumers(ctx, c, name, elsewhere.consumers)
 		if errors.Is(err, streams.ErrNoStream) { // it was deleted in the meantime

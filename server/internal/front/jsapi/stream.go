@@ -103,8 +103,7 @@ func (c call) streamNames(context.Context) (any, *streams.Fault) {
 func (c call) streamList(ctx context.Context) (any, *streams.Fault) {
 	part, names, fault := c.topics(listLimit)
 	all := make([]streams.StreamInfo, 0, len(names))
-	var elsewhere coordinators
-	defer elsewhere.close()
+	elsewhere := coordinators{api: c.api, client: c.Client}
 	for _, name := range names {
 		if info, gone := c.api.streams.For(name).Stream(ctx, c.Client, name, elsewhere.consumers); gone == nil {
 			all = append(all, info)

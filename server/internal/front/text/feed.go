@@ -1,6 +1,8 @@
 package text
 
 import (
+	"sync/atomic"
+
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/echo"
@@ -14,6 +16,8 @@ import (
 type feed struct {
 	of  *subscription
 	own *echo.Reader // skips the records that this connection publishes; nil: no record is skipped
+
+	stopped atomic.Bool
 }
 
 // NewFeed implements service.Subscriber. After CONNECT {"echo":false}, the feed skips the records that this connection
@@ -26,6 +30,9 @@ func (s *subscription) NewFeed(topicID string) service.Feed {
 	return f
 }
 
+// Stop implements service.Feed.
+func (f *feed) Stop() { f.stopped.Store(true) }
+
 // Close implements service.Feed.
 func (f *feed) Close() { f.own.Close() }
 
@@ -34,7 +41,7 @@ func (f *feed) Deliver(cur *cursor.Cursor) bool {
 	s, end := f.of, cur.Partition().HighWatermark()
 	var r record.Record
 	for {
-		if !s.conn.waitFeedRoom(s.core.Done(), cur, &r) {
+		if !s.conn.waitFeedRoom(s.core.Done(), cur, &r) || f.stopped.Load() {
 			return false
 		}
 		off, ok, err := cur.Record(s.conn.ctx, end, &r)

@@ -28,6 +28,11 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	if isAck && c.addAck(cmd, route, subject) {
 		return true, nil
 	}
+	if isAck {
+		if err := c.client.AuthorizeAck(subject); err != nil {
+			return true, err
+		}
+	}
 	if c.srv.opt.Peers != nil {
 		if taken, err := c.passToGroups(cmd, route, subject); taken {
 			return true, err
@@ -76,7 +81,7 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	}
 	c.awaitAnswersBeforeNak(cmd)
 	c.ok()
-	if c.srv.opt.Peers.PassToGroups(at.Broker, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload}) {
+	if c.srv.opt.Peers.PassToGroups(at.Broker, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}) {
 		return true, nil
 	}
 	c.groups.pulls.NoteUnsent(subject)

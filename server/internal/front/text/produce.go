@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -43,8 +41,8 @@ func (c *conn) handleLocate(cmd *line.Command) {
 
 // handleProducerID returns a new producer id, or the next epoch of one.
 func (c *conn) handleProducerID(cmd *line.Command) {
-	granted, err := sequence.Grant(cmd.Args, rand.Uint64()) // the generator is seeded by the operating system
-	c.reply(cmd, granted, cmp.Or(err, c.client.CheckIdempotence()))
+	granted, err := c.client.ProducerID(cmd.Args)
+	c.reply(cmd, granted, err)
 }
 
 // awaitProduce returns the receiver for the outcome of a PRODUCE. It answers one with acks=0 at once.

@@ -53,6 +53,11 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 	if err := request.CheckReplyTo(reply, &c.opt); err != nil {
 		return err
 	}
+	if len(reply) > 0 {
+		if err := c.client.AuthorizeReply(reply); err != nil {
+			return err
+		}
+	}
 	if !isSend && (jetstream.IsAck(addr.Topic) || jsapi.IsAPI(addr.Topic)) {
 		if taken, err := c.publishJetStream(cmd, addr.Topic); taken {
 			return err
@@ -84,7 +89,8 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 		route.KeepLive(addr.Topic)
 		return c.publishLive(cmd, route, addr.Topic)
 	}
-	if len(reply) > 0 {
+	// A client that expects the answer of a service would take the refusal for it.
+	if len(reply) > 0 && (refusal.Err.Code != errcode.NotAllowed || c.client.IsStored(addr.Topic)) {
 		c.refuseReply(reply, *refusal)
 		if !c.opt.Verbose {
 			c.pub.run = nil

@@ -239,3 +239,18 @@ func (s *subscription) Refuse(e *errcode.Error) {
 		s.conn.box.Send(func(dst []byte) []byte { return line.AppendNATSErr(dst, text) })
 	}
 }
+
+// Revoke implements service.Subscriber.
+func (s *subscription) Revoke(e *errcode.Error) {
+	if !s.out.End() {
+		return
+	}
+	s.core.Close()
+	s.conn.srv.serving.Go(func() { s.conn.guard(s.unregister) }) // it may write to another broker
+	s.conn.box.Send(func(dst []byte) []byte {
+		if s.f.Opt.Library {
+			return line.AppendNATSErr(dst, natslib.SubscriptionEnded(s.Text, s.Queue, e))
+		}
+		return line.AppendAsyncErr(dst, e, "SUB "+s.Text)
+	})
+}

@@ -44,7 +44,7 @@ type sequences struct {
 	Stream   uint64 `json:"stream_seq"`
 }
 
-func (s *Service) describeConsumer(t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
+func (s *Service) describeConsumer(client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
 	stored := storedOf(g)
 	info := ConsumerInfo{
 		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(g.Delivered), AckFloor: sequences(g.AckFloor),
@@ -54,8 +54,12 @@ func (s *Service) describeConsumer(t *broker.Topic, g *coordinator.StreamConsume
 		info.AckPending, info.AckFloor = 0, info.Delivered
 	}
 	info.PushBound = stored.Config.DeliverSubject != "" && s.isBound(stored.Config.pushConfig)
-	if c := s.courier(consumerID{t.Meta.Name, g.Name}); c != nil {
+	id := consumerID{t.Meta.Name, g.Name}
+	if c := s.courier(id); c != nil {
 		info.Waiting = c.waiting()
+	}
+	if !client.May(service.Consume, service.Topic(id.topic)) || !client.May(service.Consume, id.group()) {
+		info.Config.DeliverSubject = "" // every subscriber of an inbox gets the messages
 	}
 	return info
 }
@@ -122,9 +126,9 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		return info, fault
 	}
 	if at < 0 {
-		fault = s.makeConsumer(ctx, t, c)
-	} else if before := storedOf(&all[at]); !sameConsumer(before.Config, c) {
-		fault = s.changeConsumer(ctx, t, before, c)
+		fault = s.makeConsumer(ctx, client, t, c)
+	} else if before := storedOf(&all[at]); !sameConsumer(before.Config, c) || s.takesOver(client, id, &before) {
+		fault = s.changeConsumer(ctx, client, &all[at], c)
 	}
 	if fault != nil {
 		return info, fault
@@ -132,7 +136,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	if c.DeliverSubject != "" {
 		s.startPush(id, c)
 	}
-	return s.consumerInfo(ctx, t, id)
+	return s.consumerInfo(ctx, client, t, id)
 }
 
 // nameBytesMax is JetStream's limit for the name of a consumer.
@@ -155,16 +159,19 @@ func sameConsumer(a, b ConsumerConfig) bool {
 	return string(storedConsumer{Config: a}.encode()) == string(storedConsumer{Config: b}.encode())
 }
 
-func (s *Service) makeConsumer(ctx context.Context, t *broker.Topic, c ConsumerConfig) *Fault {
+func (s *Service) makeConsumer(ctx context.Context, client *service.Client, t *broker.Topic, c ConsumerConfig) *Fault {
+	if fault := s.authorizeOutput(client, consumerID{t.Meta.Name, c.Name}, &c, ""); fault != nil {
+		return fault
+	}
 	start, fault := s.startOf(ctx, t, &c)
 	if fault != nil {
 		return fault
 	}
-	stored := storedConsumer{Created: time.Now().UTC(), Config: c}
+	stored := storedConsumer{Created: time.Now().UTC(), Config: c, Owner: client.Owner()}
 	if first := start[0].Position.N; c.DeliverPolicy == deliverSequence && first < c.start().N {
 		stored.Skip = group.Range{From: record.Offset(first), To: record.Offset(c.start().N)}
 	}
-	g := coordinator.StreamConsumer{Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: stored.encode()}
+	g := coordinator.StreamConsumer{Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: stored.encode(), Owner: stored.Owner}
 	err := s.groups.CreateConsumer(ctx, g, start)
 	switch {
 	case err == nil:
@@ -230,15 +237,21 @@ func checkChange(before, c ConsumerConfig) *Fault {
 }
 
 // changeConsumer applies another configuration.
-func (s *Service) changeConsumer(ctx context.Context, t *broker.Topic, before storedConsumer, c ConsumerConfig) *Fault {
-	g := coordinator.StreamConsumer{
-		Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: storedConsumer{before.Created, c, before.Skip}.encode(),
+func (s *Service) changeConsumer(ctx context.Context, client *service.Client, old *coordinator.StreamConsumer, c ConsumerConfig) *Fault {
+	id, stored := consumerID{old.Topic, c.Name}, storedOf(old)
+	if fault := s.authorizeChange(client, service.Alter, id, &stored); fault != nil {
+		return fault
 	}
+	if fault := s.authorizeOutput(client, id, &c, old.Settings.Records.DeadLetter); fault != nil {
+		return fault
+	}
+	stored.Config, stored.Owner = c, client.Owner()
+	g := coordinator.StreamConsumer{Topic: id.topic, Name: c.Name, Settings: c.settings(), Config: stored.encode(), Owner: stored.Owner}
 	if err := s.groups.AlterConsumer(ctx, g); err != nil {
 		return faultOf(err)
 	}
-	if d := s.courier(consumerID{t.Meta.Name, c.Name}); d != nil {
-		d.configure(c)
+	if d := s.courier(id); d != nil {
+		d.configure(stored)
 	}
 	return nil
 }
@@ -251,15 +264,15 @@ func (s *Service) Consumer(ctx context.Context, c *service.Client, stream, name 
 	if fault != nil {
 		return ConsumerInfo{}, fault
 	}
-	return s.consumerInfo(ctx, t, id)
+	return s.consumerInfo(ctx, c, t, id)
 }
 
-func (s *Service) consumerInfo(ctx context.Context, t *broker.Topic, id consumerID) (ConsumerInfo, *Fault) {
+func (s *Service) consumerInfo(ctx context.Context, c *service.Client, t *broker.Topic, id consumerID) (ConsumerInfo, *Fault) {
 	g, fault := s.consumer(ctx, id)
 	if fault != nil {
 		return ConsumerInfo{}, fault
 	}
-	return s.describeConsumer(t, &g), nil
+	return s.describeConsumer(c, t, &g), nil
 }
 
 // Consumers describes the consumers of a stream that the client may describe.
@@ -270,8 +283,8 @@ func (s *Service) Consumers(ctx context.Context, c *service.Client, stream strin
 	}
 	all, err := s.groups.Consumers(ctx, t.Meta.Name)
 	for i := range all {
-		if (consumerID{t.Meta.Name, all[i].Name}).authorize(c, service.Describe) == nil {
-			found = append(found, s.describeConsumer(t, &all[i]))
+		if c.May(service.Describe, consumerID{t.Meta.Name, all[i].Name}.group()) {
+			found = append(found, s.describeConsumer(c, t, &all[i]))
 		}
 	}
 	return found, faultOf(err)
@@ -284,8 +297,18 @@ func (s *Service) DeleteConsumer(ctx context.Context, c *service.Client, stream,
 		return fault
 	}
 	id := consumerID{t.Meta.Name, name}
-	if fault := id.authorize(c, service.Delete); fault != nil {
-		return fault
+	if !c.May(service.Delete, id.group()) {
+		var stored storedConsumer
+		if c.May(service.Consume, id.group()) {
+			g, fault := s.consumer(ctx, id)
+			if fault != nil {
+				return fault
+			}
+			stored = storedOf(&g)
+		}
+		if fault := s.authorizeChange(c, service.Delete, id, &stored); fault != nil {
+			return fault
+		}
 	}
 	return s.removeConsumer(ctx, id)
 }

@@ -312,7 +312,8 @@ func since(t time.Time) address.Position {
 type storedConsumer struct {
 	Created time.Time      `json:"created"`
 	Config  ConsumerConfig `json:"config"`
-	Skip    group.Range    `json:"skip,omitzero"` // from the end of the log to a later opt_start_seq; package coordinator reads it
+	Skip    group.Range    `json:"skip,omitzero"`   // from the end of the log to a later opt_start_seq; package coordinator reads it
+	Owner   string         `json:"owner,omitempty"` // the user that has set Config; empty: there were no users
 }
 
 func (s storedConsumer) encode() json.RawMessage {

@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // courier is the member of a consumer's group through which its messages leave: in answer to requests (pull.go), or to
@@ -24,7 +23,6 @@ import (
 type courier struct {
 	service *Service
 	id      consumerID
-	reads   [2]service.Resource // its topic and its group
 	batch   live.Batch
 
 	mu     sync.Mutex
@@ -64,23 +62,23 @@ func (s *Service) courierOf(ctx context.Context, t *broker.Topic, id consumerID)
 	if fault != nil {
 		return nil, fault
 	}
-	return s.join(ctx, id, t.Meta.ID, storedOf(&g).Config)
+	return s.join(ctx, id, t.Meta.ID, storedOf(&g))
 }
 
 // join makes a courier a member of its group.
-func (s *Service) join(ctx context.Context, id consumerID, topicID string, cfg ConsumerConfig) (*courier, *Fault) {
+func (s *Service) join(ctx context.Context, id consumerID, topicID string, stored storedConsumer) (*courier, *Fault) {
+	cfg := stored.Config
 	s.joining.Lock()
 	defer s.joining.Unlock()
 	if c := s.courier(id); c != nil {
 		return c, nil
 	}
 	c := &courier{service: s, id: id, cfg: cfg, batch: live.Batch{Publisher: s.role.lastCourier.Add(1)<<2 | 3, Number: 1}, calmAt: time.Now(), paused: make(map[live.Receiver]bool)}
-	c.reads = [2]service.Resource{service.Topic(id.topic), id.group()}
 	member, err := s.groups.Subscribe(ctx, coordinator.QueueRequest{Pattern: id.topic, Queue: id.name, Existing: []string{topicID}, MustExist: true, Volatile: cfg.isVolatile()}, c)
 	if err != nil {
 		return nil, faultOf(err)
 	}
-	c.member = member
+	c.member, c.push.owner = member, stored.Owner
 	s.mu.Lock()
 	s.couriers[id] = c
 	s.mu.Unlock()
@@ -94,7 +92,7 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, cfg C
 		return nil, ErrNoConsumer
 	}
 	now := time.Now()
-	if cfg.DeliverSubject != "" {
+	if c.reviewLocked(); cfg.DeliverSubject != "" {
 		c.tickPushLocked(now)
 	}
 	c.wakeLocked(now)
@@ -102,10 +100,11 @@ func (s *Service) join(ctx context.Context, id consumerID, topicID string, cfg C
 }
 
 // configure changes the configuration.
-func (c *courier) configure(cfg ConsumerConfig) {
+func (c *courier) configure(stored storedConsumer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.cfg = cfg
+	c.cfg, c.push.owner = stored.Config, stored.Owner
+	c.reviewLocked()
 }
 
 // waiting returns the number of requests that wait.

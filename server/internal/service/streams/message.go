@@ -64,7 +64,7 @@ func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask
 		return s.following(ctx, t, ask.Next, max(ask.Seq, 1))
 	case ask.Seq > 0 && ask.Last == "":
 		m, fault := s.read(ctx, t, jetstream.PartitionOf(ask.Seq), jetstream.OffsetOf(ask.Seq))
-		if fault == ErrNoMessage && t.Meta.IsQueue() {
+		if fault == ErrNoMessage && t.Meta.IsQueue() && c.May(service.Consume, service.Topic(t.Meta.Name+coordinator.FailedSuffix)) {
 			return s.failed(ctx, t, ask.Seq)
 		}
 		return m, fault

@@ -11,6 +11,7 @@ import (
 
 // pull is a request for messages.
 type pull struct {
+	client    *service.Client
 	reply     string
 	left      int // messages
 	bytes     int // that may still be sent; 0: no limit
@@ -68,8 +69,8 @@ const StatusMoved = "409 Leadership Change"
 // Pull makes a consumer send messages, or a status, to the reply subject of a request. After a fault it sends nothing.
 func (s *Service) Pull(ctx context.Context, client *service.Client, stream, name string, q PullRequest) *Fault {
 	if c := s.courier(consumerID{stream, name}); c != nil { // the usual case needs no lookup of the topic
-		if err := client.Authorize(service.Consume, c.reads[:]...); err != nil || c.request(q) {
-			return faultOf(err)
+		if client.May(service.Consume, service.Topic(stream)) && client.May(service.Consume, c.id.group()) && c.request(client, q) {
+			return nil
 		}
 	}
 	t, id, fault := s.openConsumer(client, service.Consume, stream, name)
@@ -80,18 +81,22 @@ func (s *Service) Pull(ctx context.Context, client *service.Client, stream, name
 		switch c, fault := s.courierOf(ctx, t, id); {
 		case fault != nil && s.broker.InCluster() && !s.groups.Runs():
 			return ErrMoved
-		case fault != nil || c.request(q):
+		case fault != nil || c.request(client, q):
 			return fault
 		}
 	}
 }
 
 // request adds a request. It returns false if the courier has left the group.
-func (c *courier) request(q PullRequest) bool {
+func (c *courier) request(client *service.Client, q PullRequest) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.over {
 		return false
+	}
+	if err := c.service.deliveryRefusal(client.User(), c.id, q.Reply); err != nil { // reviewLocked may have run just now
+		c.service.reply(q.Reply, refusedStatus(conflict, err), nil)
+		return true
 	}
 	if refusal := q.check(&c.cfg); refusal != "" {
 		c.service.reply(q.Reply, Status(refusal), nil)
@@ -107,7 +112,7 @@ func (c *courier) request(q PullRequest) bool {
 		return true
 	}
 	now := time.Now()
-	p := &pull{reply: q.Reply, from: q.From, left: q.Batch, bytes: q.MaxBytes, noWait: q.NoWait, heartbeat: q.Heartbeat}
+	p := &pull{client: client, reply: q.Reply, from: q.From, left: q.Batch, bytes: q.MaxBytes, noWait: q.NoWait, heartbeat: q.Heartbeat}
 	if q.Remote {
 		p.keepUntil = now.Add(interestTime)
 	}

@@ -13,7 +13,9 @@ import (
 
 // push is the state of a consumer that sends messages without requests.
 type push struct {
-	bound   bool // there are subscriptions
+	owner   string // whose rights the deliveries need
+	refused bool   // the owner lacks them
+	bound   bool   // there are subscriptions, and they may get messages
 	check   live.Bound
 	beatAt  time.Time
 	unread  int // bytes since the client has answered a flow control request
@@ -92,6 +94,9 @@ func (c *courier) askLocked() {
 func (c *courier) tickPushLocked(now time.Time) bool {
 	p := &c.push
 	bound := c.isBoundLocked()
+	if p.refused {
+		return bound
+	}
 	if bound && !p.bound {
 		p.bound, p.unread, p.asked, p.beatAt = true, 0, false, now.Add(time.Duration(c.cfg.Heartbeat))
 		c.member.Progress(0)
@@ -170,7 +175,7 @@ func (s *Service) runPushes() {
 			if fault != nil {
 				continue
 			}
-			if _, fault := s.join(s.ctx, id, t.Meta.ID, storedOf(&g).Config); fault != nil { // also if it was deleted and created again just now
+			if _, fault := s.join(s.ctx, id, t.Meta.ID, storedOf(&g)); fault != nil { // also if it was deleted and created again just now
 				s.log.Warn("a push consumer cannot deliver; will retry", "stream", id.topic, "consumer", id.name, "err", fault.Description)
 			}
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -27,26 +26,19 @@ func streamName(t *broker.Topic) string { return address.Fold(t.Meta.Name) }
 // open returns the topic of a stream on which the client may act.
 func (s *Service) open(c *service.Client, action service.Action, stream string) (*broker.Topic, *Fault) {
 	t, fault := s.topic(stream)
-	if t != nil {
-		stream = t.Meta.Name
+	if t == nil {
+		return nil, cmp.Or(faultOf(c.Authorize(action, service.Topic(stream))), fault)
 	}
-	if err := c.Authorize(action, service.Topic(stream)); err != nil {
+	if err := c.AuthorizeFound(action, stream, t); err != nil {
 		return nil, faultOf(err)
 	}
-	return t, fault
+	return t, nil
 }
 
 // topic returns the topic of a stream. It also accepts the topic's own name.
 func (s *Service) topic(stream string) (*broker.Topic, *Fault) {
-	if t := s.broker.Lookup([]byte(stream)); t != nil {
+	if t := s.role.opt.Service.StreamTopic(stream); t != nil {
 		return t, nil
-	}
-	if strings.Contains(stream, "_") {
-		for _, t := range s.broker.Topics() {
-			if streamName(t) == stream {
-				return t, nil
-			}
-		}
 	}
 	return nil, ErrNoStream
 }
@@ -222,6 +214,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		return info, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
 	}
 	r, err := request.ParseAlterTopic(t.Meta.Name, c.settings())
+	if err == nil && service.IsLower(c.MaxMsgs, configOf(t).MaxMsgs) { // AlterTopic checks the other limits
+		err = client.Authorize(service.Delete, service.Topic(t.Meta.Name))
+	}
 	if err == nil {
 		err = s.home.Claim(ctx, catalog.StreamGroups(c.Name))
 	}
@@ -267,8 +262,8 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 	return info, fault
 }
 
-// AskCoordinator returns the consumers of a stream from the broker at an address, which is empty if that broker is down.
-type AskCoordinator func(ctx context.Context, address, stream string) ([]ConsumerInfo, error)
+// AskCoordinator returns the consumers of a stream from the broker that runs them.
+type AskCoordinator func(ctx context.Context, broker int32, stream string) ([]ConsumerInfo, error)
 
 // StreamWithConsumers describes a stream and its consumers, whichever broker runs them.
 func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, err error) {
@@ -278,7 +273,7 @@ func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, st
 	case !s.broker.InCluster() || s.groups.Runs() || leader == s.broker.ID():
 		all, fault = s.Consumers(ctx, c, t.Meta.Name)
 	case s.broker.LookupGroups() != nil: // otherwise no group was created yet
-		all, err = ask(ctx, s.broker.AddressOf(leader), streamName(t))
+		all, err = ask(ctx, leader, streamName(t))
 	}
 	if fault != nil {
 		err = fault
@@ -311,7 +306,7 @@ func (s *Service) Topics(c *service.Client, subject string) (names []string) {
 
 // visible returns the topics that the client may describe.
 func (s *Service) visible(c *service.Client) []*broker.Topic {
-	return slices.DeleteFunc(s.broker.Topics(), func(t *broker.Topic) bool { return c.Authorize(service.Describe, service.Topic(t.Meta.Name)) != nil })
+	return slices.DeleteFunc(s.broker.Topics(), func(t *broker.Topic) bool { return !c.May(service.Describe, service.Topic(t.Meta.Name)) })
 }
 
 // records reports whether a topic stores records of a subject or pattern.

@@ -27,6 +27,7 @@ import (
 
 // Options are what the streams work with.
 type Options struct {
+	Service  *service.Service
 	Broker   *broker.Broker
 	Groups   *roster.Roster
 	Subjects *subjectindex.Set
@@ -145,7 +146,7 @@ func newService(r *Role, h *roster.Home) *Service {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.advisories.wake = make(chan struct{}, 1)
 	s.groups.SetStreams(s)
-	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories} {
+	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories, s.followAccess} {
 		s.tasks.Go(func() {
 			select {
 			case <-s.groups.Loaded(): // this broker leads the home

@@ -1,0 +1,76 @@
+package access
+
+import (
+	"strings"
+	"testing"
+)
+
+// setOf returns a set with the administrator root, and alice with rules such as "produce topic:a" and "!consume cluster".
+func setOf(rules string) *Set {
+	alice := &User{Name: "alice"}
+	for text := range strings.SplitSeq(rules, ", ") {
+		text, deny := strings.CutPrefix(text, "!")
+		action, on := requestOf(text)
+		alice.Rules = append(alice.Rules, Rule{action, on, deny})
+	}
+	return NewSet(alice, &User{Name: "root", Admin: true})
+}
+
+func requestOf(text string) (Action, Resource) {
+	action, name, _ := strings.Cut(text, " ")
+	kind, name, _ := strings.Cut(name, ":")
+	return Action(action), Resource{kind, name}
+}
+
+const advisories = "topic:$JS.EVENT.ADVISORY.CONSUMER.*."
+
+func TestDecide(t *testing.T) {
+	for _, test := range []struct{ rules, allowed, refused string }{
+		{"produce topic:a", "produce topic:a, describe topic:a", "consume topic:a, produce topic:a.b, produce topic:*, produce group:a, describe cluster"},
+		{"consume topic:a.*", "consume topic:a.b, consume topic:a.*", "consume topic:a, consume topic:a.b.c, consume topic:a.>"},
+		{"consume topic:a.>, !consume topic:a.x", "consume topic:a.b.c, consume topic:a.b.>, describe topic:a.b", "consume topic:a.x, consume topic:a.*, describe topic:a.x"},
+		{"!consume topic:a, consume topic:a, produce topic:a", "produce topic:a, describe topic:a", "consume topic:a"},
+		{"produce topic:a, !describe topic:>", "produce topic:a", "describe topic:a"},
+		{"consume group:a.*:q", "consume group:a.*:q", "consume group:a.b:q"},
+		{"consume group:a:>, !consume group:a:x", "consume group:a:q", "consume group:a:x, consume group:a, consume group:ab:q"},
+		{"alter group:>, alter cluster", "alter group:a, alter group:a:q, describe cluster", "delete group:a, alter topic:a"},
+		{"!produce topic:>, !consume topic:>", "produce topic:_INBOX.a.1, consume topic:_INBOX.a, consume topic:_INBOX.a.>", "produce topic:a"},
+		{
+			"produce topic:>, consume topic:>, consume topic:_INBOX.>, consume topic:$JS.>", "consume topic:>, consume " + advisories + "S.*",
+			"consume topic:_INBOX.>, consume topic:_INBOX.*.1, consume topic:$JS.>, consume topic:$JS.API.INFO, produce " + advisories + "S.c, consume " + advisories + ">",
+		},
+		{"consume topic:S", "consume " + advisories + "S.>", "consume " + advisories + "T.c"},
+	} {
+		s := setOf(test.rules)
+		for list, want := range map[string]bool{test.allowed: true, test.refused: false} {
+			for text := range strings.SplitSeq(list, ", ") {
+				action, on := requestOf(text)
+				if s.Decide("alice", action, on).Allowed != want || (s.Refusal("alice", action, on) == nil) != want {
+					t.Errorf("with %s, %s: want %v", test.rules, text, want)
+				}
+				if !s.Decide("root", action, on).Allowed || s.Decide("", action, on).Allowed || s.Decide("bob", action, on).Allowed {
+					t.Errorf("%s is not for administrators only", text)
+				}
+			}
+		}
+	}
+}
+
+func TestConsumesSome(t *testing.T) {
+	s := setOf("consume topic:a.>, !consume topic:a.x.>, consume topic:*.b, produce topic:c.>")
+	for pattern, want := range map[string]bool{
+		">": true, "a.>": true, "a.*.y": true, "$JS.EVENT.>": true, "a.x.*": false, "c.*.*": false, "_INBOX.>": false, "$JS.>": false, "$JS.API.>": false,
+	} {
+		if s.ConsumesSome("alice", pattern) != want || s.ConsumesSome("bob", pattern) {
+			t.Errorf("%s: want %v", pattern, want)
+		}
+	}
+}
+
+func TestParseResourceAcceptsTheGroupsOfATopic(t *testing.T) {
+	for text, want := range map[string]bool{"group:>": true, "group:a.b:>": true, "group:a.*:q": true, "group:a>": false, "group::>": false, "group:a:*": false} {
+		if _, err := ParseResource(text); (err == nil) != want {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

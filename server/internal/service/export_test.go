@@ -1,0 +1,3 @@
+package service
+
+func (c *Client) MayPlace(group string) bool { return c.mayPlace(group) }

@@ -1,0 +1,156 @@
+package service
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+)
+
+// This file applies changed rules to the handles that exist. A handle is registered first and checked again afterwards,
+// so that it cannot miss a change. Routes notice a change themselves.
+
+// accessChanges reports calls of SetAccess.
+type accessChanges struct {
+	count atomic.Uint64
+
+	mu   sync.Mutex
+	next chan struct{} // closed by the next call; may be nil
+}
+
+// AccessChanged returns a channel that is closed when the users or rules have changed.
+func (s *Service) AccessChanged() <-chan struct{} {
+	s.changes.mu.Lock()
+	defer s.changes.mu.Unlock()
+	if s.changes.next == nil {
+		s.changes.next = make(chan struct{})
+	}
+	return s.changes.next
+}
+
+// SetAccess applies changed users and rules, also to subscriptions, waiting fetches and memberships.
+func (s *Service) SetAccess(users *access.Set) {
+	s.users.Store(users)
+	s.changes.count.Add(1)
+	s.changes.mu.Lock()
+	if s.changes.next != nil {
+		close(s.changes.next)
+		s.changes.next = nil
+	}
+	s.changes.mu.Unlock()
+	for _, sub := range s.watchers.list() {
+		sub.review()
+	}
+	if s.opt.Groups != nil {
+		for _, home := range s.opt.Groups.Homes() {
+			home.Current().Expel()
+		}
+	}
+}
+
+// refusal returns the error for a subscription that may receive nothing. A group reads for all its members, so a queue
+// subscription needs every name that its pattern matches.
+func (s *Subscription) refusal(check func(Action, ...Resource) *errcode.Error) *errcode.Error {
+	switch c := s.client; {
+	case s.ask.Queue != "":
+		return check(Consume, groupAndTopics(group.QueueName(s.name, s.ask.Queue))...)
+	case address.HasWildcard(s.name) && c.svc.users.Load().ConsumesSome(c.User(), s.name):
+		return nil
+	}
+	return check(Consume, Topic(s.name))
+}
+
+// refusal works like Authorize outside a request.
+func (c *Client) refusal(action Action, on ...Resource) *errcode.Error {
+	return c.svc.Refusal(c.User(), action, on...)
+}
+
+// isWhole reports whether the client may consume every name that the subscription's pattern matches.
+func (s *Subscription) isWhole() bool { return s.client.May(Consume, Topic(s.name)) }
+
+// topicRefusal returns the error for a subscription that may not read a topic.
+func (s *Subscription) topicRefusal(t *broker.Topic, check func(Action, ...Resource) *errcode.Error) *errcode.Error {
+	if !s.readsSubjects(t) {
+		return check(Consume, Topic(t.Meta.Name))
+	}
+	return s.client.conceal(check(Consume, Topic(s.name), Topic(t.Meta.Name)), Consume, s.name, t)
+}
+
+// filterLive makes the router leave out the subjects that the client may not consume. Publishers cache the results.
+func (s *Subscription) filterLive() {
+	if s.liveSub == nil {
+		return
+	}
+	c := s.client
+	var filter live.Filter
+	switch first, _, _ := strings.Cut(s.name, "."); {
+	case c.svc.users.Load().IsAdmin(c.User()):
+	case address.HasWildcard(first):
+		filter = func(subject []byte) bool {
+			return !access.IsReserved(subject) && c.May(Consume, Topic(string(subject)))
+		}
+	case first == "$JS" || !s.isWhole(): // the topic of a stream's name can change
+		filter = func(subject []byte) bool { return c.May(Consume, Topic(string(subject))) }
+	}
+	c.svc.opt.Router.SetFilter(s.liveSub, filter)
+}
+
+// review applies the present rules to a subscription that has started.
+func (s *Subscription) review() {
+	if err := s.refusal(s.client.refusal); err != nil {
+		s.to.Revoke(err)
+		return
+	}
+	s.reviewing.Lock()
+	defer s.reviewing.Unlock()
+	s.filterLive()
+	s.mu.Lock()
+	feeds := slices.Collect(maps.Values(s.feeds))
+	s.mu.Unlock()
+	for _, f := range feeds {
+		switch err := s.topicRefusal(f.topic, s.client.refusal); {
+		case isClosed(f.topic.Gone()):
+		case err != nil && !isClosed(f.revoked):
+			close(f.revoked)
+			f.to.Stop()
+			f.wake()
+			s.to.Report(err)
+		case err == nil && isClosed(f.revoked):
+			next := s.newFeed(f.topic.Current())
+			next.granted = true
+			s.mu.Lock()
+			s.feeds[f.topic.Meta.Name] = next
+			s.mu.Unlock()
+			s.start(next, f)
+		}
+	}
+}
+
+// withheldFeed returns a feed that delivers nothing. It stands for a topic until the client may consume it.
+func (s *Subscription) withheldFeed(t *broker.Topic) *feed {
+	closed := make(chan struct{})
+	close(closed)
+	return &feed{of: s, topic: t, done: closed, revoked: closed}
+}
+
+// review ends the parts of a fetch whose topic the client may not consume any more. They report no offsets.
+func (f *Fetch) review() {
+	count := f.client.svc.changes.count.Load()
+	if count == f.access {
+		return
+	}
+	f.access = count
+	for i := range f.Parts {
+		if err := f.client.refusal(Consume, Topic(f.Items[i].Topic)); err != nil {
+			f.Parts[i] = Part{Fault: err.Code, HighWatermark: -1, LogStart: -1}
+		}
+	}
+}
