@@ -19,7 +19,7 @@ var ErrRefused = errors.New("the data directory does not fit the cluster")
 
 // admission is the state of Admit, which does not change afterwards.
 type admission struct {
-	secret   []byte
+	secrets  [][]byte           // the current one first
 	recovery *metacopy.Recovery // nil: it is not permitted
 	waiting  time.Time          // since when Admit waits for the end of a predecessor
 }
@@ -49,9 +49,7 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 			return err
 		}
 	}
-	if n.secret = n.opt.Secret; n.secret == nil {
-		n.secret = c.Secret
-	}
+	n.secrets = n.opt.Secrets.list(c.Secret)
 	n.setLevel(c.Level)
 	me, err := n.enter(ctx, s, c.ID, restored)
 	if err == nil && restored {

@@ -35,6 +35,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
 // Level is the highest level that this version supports. A new kind of metadata, or a request that earlier versions do
@@ -45,8 +46,9 @@ const Level = broker.SecurityLevel
 type Options struct {
 	Data      *datadir.Dir
 	Local     Local
-	Secret    []byte // nil: the one in the metadata
-	Software  string // version of the server
+	Secrets   Secrets
+	TLS       *transport.TLS // nil: there is none
+	Software  string         // version of the server
 	Addresses Addresses
 	Listener  net.Addr // at which this process accepts clients
 	Timing    replication.Timing
@@ -210,14 +212,14 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 		return err
 	}
 	n.fetches = peer.New(peer.Options{
-		Self:   func() peer.Identity { return n.identity(true) },
-		Secret: n.secret, Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
+		Self:  func() peer.Identity { return n.identity(true) },
+		Trust: n.trust(), Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
 		Gone:   func(*peer.Peer) { n.replicas.Disconnected() },
 		Vacant: func(l *peer.Link) { n.replicas.Suspect(l.Broker()) },
 	})
 	n.mesh = peer.New(peer.Options{
-		Self:   func() peer.Identity { return n.identity(false) },
-		Secret: n.secret, Logger: n.log, Serve: n.serve, Event: n.event,
+		Self:  func() peer.Identity { return n.identity(false) },
+		Trust: n.trust(), Logger: n.log, Serve: n.serve, Event: n.event,
 		Up: func(l *peer.Link) {
 			n.logs.Connected(l.Broker())
 			n.clients.BrokerConnected(l.Broker())
@@ -287,15 +289,6 @@ func (n *Node) Guard(s metadata.Store) metadata.Store { return n.copies.Guard(s)
 
 // Copies implements broker.Cluster.
 func (n *Node) Copies() *metacopy.Keeper { return n.copies }
-
-// Adopt serves a connection from another broker, see peer.Mesh.
-func (n *Node) Adopt(nc net.Conn, args []byte) {
-	if peer.IsForReplication(args) {
-		n.fetches.Adopt(nc, args)
-	} else {
-		n.mesh.Adopt(nc, args)
-	}
-}
 
 func (n *Node) link(id int32) *peer.Link { return n.mesh.Link(id) }
 

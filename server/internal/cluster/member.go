@@ -107,7 +107,7 @@ func (n *Node) Announce(ctx context.Context) {
 }
 
 // Secret implements broker.Cluster.
-func (n *Node) Secret() []byte { return n.secret }
+func (n *Node) Secret() []byte { return n.secrets[0] }
 
 // updateEntry stores in the broker's entry whether its disk is nearly full, and which plugins it has.
 func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {

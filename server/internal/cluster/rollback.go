@@ -1,21 +1,19 @@
 package cluster
 
 import (
-	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
 // recoveredName is an empty file that exists from a recovery until the next start without --recover-metadata.
@@ -146,22 +144,12 @@ func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 	if own, ok := n.opt.Listener.(*net.TCPAddr); ok && own.Port == to.Port && (own.IP.Equal(to.IP) || own.IP.IsUnspecified() && from.IP.Equal(to.IP)) {
 		return errOtherServer // it is this process, which does not greet yet
 	}
-	_ = nc.SetReadDeadline(time.Now().Add(answerTime))
-	greeting, err := bufio.NewReader(nc).ReadSlice('\n')
-	if err != nil {
-		return err
-	}
-	var info struct {
-		Trunkline struct {
-			Broker  int32
-			Cluster string
-		}
-	}
-	err = json.Unmarshal([]byte(strings.TrimPrefix(string(greeting), "INFO ")), &info)
-	if err != nil || info.Trunkline.Broker != broker || info.Trunkline.Cluster != n.opt.Data.ClusterID {
+	_ = nc.SetDeadline(time.Now().Add(answerTime))
+	other, err := peer.Identify(nc)
+	if err == nil && (other.Broker != broker || other.Cluster != n.opt.Data.ClusterID) {
 		return errOtherServer
 	}
-	return nil
+	return err
 }
 
 // withdrawAll stores that none of this broker's logs counts as in sync, because its directory is an older copy.

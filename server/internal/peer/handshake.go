@@ -2,6 +2,9 @@ package peer
 
 import (
 	"bufio"
+	"bytes"
+	"cmp"
+	"context"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
@@ -11,116 +14,150 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"strings"
+	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
-// The handshake has three lines after the server's INFO. The broker that dials sends the first:
+// The handshake has four lines. The broker that dials sends the first, without waiting for INFO:
 //
-//	PEER {"cluster":…,"broker":…,"incarnation":…,"level":…,"nonce":…}
-//	PEER {"cluster":…,"broker":…,"incarnation":…,"level":…,"nonce":…,"proof":…}
-//	PEER {"proof":…}
+//	PEER {"cluster":…,"broker":…,"incarnation":…,"level":…,"version":2,"nonce":…,"tls":…}
+//	PEER {"cluster":…,"broker":…,"incarnation":…,"level":…,"version":2,"nonce":…,"tls":…}
+//	    the handshake of TLS, if both sides have it
+//	PEER {"proofs":[…]}
+//	PEER {"proofs":[…]}
 //
-// Then both sides send messages. A proof is made of both nonces, so a recorded one has no use. The secret itself is
-// never sent. The connection is not encrypted.
+// The dialer proves first, so a stranger who connects gets nothing that depends on the secret. A proof covers the first
+// two lines and the TLS session. So it has no use on another connection, and nobody can remove the offer of TLS.
+//
+// A line without a version is from a broker with the earlier handshake, see released.go.
 type hello struct {
 	Identity
-	Nonce string `json:"nonce,omitempty"`
-	Proof string `json:"proof,omitempty"`
+	Version int      `json:"version,omitempty"`
+	Nonce   string   `json:"nonce,omitempty"`
+	TLS     bool     `json:"tls,omitempty"`
+	Relay   bool     `json:"relay,omitempty"`  // the text protocol follows, on behalf of a client
+	Probe   bool     `json:"probe,omitempty"`  // the dialer only asks who listens
+	Proofs  []string `json:"proofs,omitempty"` // one for each secret of the dialer; one of the listener
+	Proof   string   `json:"proof,omitempty"`  // of the earlier handshake
+
+	text []byte // as it was sent
 }
 
-// Verb begins each line of the handshake.
-const Verb = "PEER"
+const (
+	// Verb begins each line of the handshake.
+	Verb = "PEER"
+	// version is that of the handshake.
+	version = 2
+	// lineMax limits a line of the handshake and INFO.
+	lineMax = 16 << 10
+	// secretsMax limits the guesses of one connection.
+	secretsMax = 2
+)
 
-// lineMax limits a line of the handshake and INFO.
-const lineMax = 16 << 10
+// Trust decides who counts as a broker.
+type Trust struct {
+	Secrets [][]byte       // the current one, and during a change the old one
+	TLS     *transport.TLS // nil: this broker has none
+	// Released reports whether the cluster may still have brokers with the earlier handshake. nil: it has none.
+	Released func() bool
+}
+
+// Reasons for a refusal.
+const (
+	otherSecret = "it has another secret; use the same cluster.secret_file for all brokers, and cluster.old_secret_file to change it"
+	needsTLS    = "one broker requires TLS and the other has none; give both a tls.cert_file, or set tls.allow_plain until they have"
+)
 
 // IsForReplication reports whether the first line of a handshake has Identity.Replication.
 func IsForReplication(args []byte) bool {
-	var first hello
-	return json.Unmarshal(args, &first) == nil && first.Replication
+	first, err := parseHello(args)
+	return err == nil && first.Replication
 }
 
-func newNonce() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails, by its contract
-	return hex.EncodeToString(b[:])
-}
-
-// prove returns the proof of one side that it knows the secret.
-func prove(secret []byte, side string, dialer, listener *hello) string {
-	mac := hmac.New(sha256.New, secret)
-	for _, h := range []*hello{dialer, listener} {
-		_, _ = fmt.Fprintf(mac, "%s %s %d %d %s\n", side, h.Cluster, h.Broker, h.Incarnation, h.Nonce)
+func parseHello(text []byte) (h hello, _ error) {
+	if err := json.Unmarshal(text, &h); err != nil {
+		return hello{}, fmt.Errorf("%w: %.200s", errMessage, err.Error())
 	}
-	return hex.EncodeToString(mac.Sum(nil))
+	h.text = bytes.Clone(text)
+	return h, nil
 }
 
-func isProof(proof, wanted string) bool { return hmac.Equal([]byte(proof), []byte(wanted)) }
-
-func writeHello(nc net.Conn, h *hello) error {
-	text, err := json.Marshal(h)
-	if err != nil {
-		return err
+func writeHello(nc net.Conn, h *hello) (err error) {
+	if h.text, err = json.Marshal(h); err == nil {
+		_, err = fmt.Fprintf(nc, "%s %s\r\n", Verb, h.text)
 	}
-	_, err = fmt.Fprintf(nc, "%s %s\r\n", Verb, text)
 	return err
 }
 
 // readHello reads the next line of the handshake and skips INFO.
 func readHello(in *bufio.Reader) (hello, error) {
 	for {
-		text, err := in.ReadSlice('\n')
-		if errors.Is(err, bufio.ErrBufferFull) {
-			return hello{}, fmt.Errorf("%w: the line is too long", errMessage)
-		}
-		if err != nil {
+		verb, rest, err := readLine(in)
+		switch {
+		case err != nil:
 			return hello{}, err
+		case verb == Verb:
+			return parseHello(rest)
+		case verb == "-ERR":
+			return hello{}, fmt.Errorf("%w: %.300s", ErrRefused, rest)
+		case verb != "INFO":
+			return hello{}, fmt.Errorf("%w: %.80q is not of a broker", errMessage, verb)
 		}
-		verb, rest, _ := strings.Cut(strings.TrimSpace(string(text)), " ")
-		switch verb {
-		case "INFO":
-			continue
-		case Verb:
-			var h hello
-			if err := json.Unmarshal([]byte(rest), &h); err != nil {
-				return hello{}, fmt.Errorf("%w: %w", errMessage, err)
-			}
-			return h, nil
-		case "-ERR":
-			return hello{}, fmt.Errorf("%w: %s", ErrRefused, rest)
-		}
-		return hello{}, fmt.Errorf("%w: %.80q is not of a broker", errMessage, text)
 	}
+}
+
+// readLine returns the first word of a line and the rest, which is valid until the next read.
+func readLine(in *bufio.Reader) (verb string, rest []byte, _ error) {
+	text, err := in.ReadSlice('\n')
+	if errors.Is(err, bufio.ErrBufferFull) {
+		err = fmt.Errorf("%w: the line is too long", errMessage)
+	}
+	word, rest, _ := bytes.Cut(bytes.TrimSpace(text), []byte(" "))
+	return string(word), rest, err
 }
 
 // handshake is one side of a handshake.
 type handshake struct {
-	nc     net.Conn
-	in     *bufio.Reader
-	own    Identity
-	secret []byte
+	Trust
+	nc      net.Conn // changes when TLS starts
+	in      *bufio.Reader
+	me      hello
+	binding []byte // identifies the TLS session; nil: there is none
+}
+
+func newHandshake(nc net.Conn, own Identity, t Trust) *handshake {
+	_ = nc.SetDeadline(time.Now().Add(dialTime)) // on a closed connection the next call fails too
+	return &handshake{Trust: t, nc: nc, in: bufio.NewReaderSize(nc, lineMax), me: hello{Identity: own, Version: version, Nonce: rand.Text(), TLS: t.TLS != nil}}
+}
+
+// target is the broker to dial.
+type target struct {
+	broker  int32
+	address string
+	relay   bool
 }
 
 // dial connects to a broker. Both sides prove that they belong to the cluster.
-func dial(address string, own Identity, broker int32, secret []byte) (*wire, error) {
-	nc, err := net.DialTimeout("tcp", address, dialTime)
+func dial(ctx context.Context, to target, own Identity, t Trust) (*handshake, error) {
+	nc, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", to.address)
 	if err != nil {
 		return nil, markVacant(err)
 	}
-	in := bufio.NewReaderSize(nc, lineMax)
-	if err := (&handshake{nc, in, own, secret}).greet(broker); err != nil {
+	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
+	h := newHandshake(nc, own, t)
+	if err := h.greet(to); err != nil {
 		_ = nc.Close()
 		return nil, err
 	}
-	return newWire(nc, in), nil
+	return h, nil
 }
 
-// greet sends the first line to a broker with this id.
-func (h *handshake) greet(broker int32) error {
-	_ = h.nc.SetDeadline(time.Now().Add(dialTime))
-	me := hello{Identity: h.own, Nonce: newNonce()}
-	err := writeHello(h.nc, &me)
+// greet is the side of the dialer.
+func (h *handshake) greet(to target) error {
+	h.me.Relay = to.relay
+	err := writeHello(h.nc, &h.me)
 	if err == nil {
 		_, err = h.in.Peek(1)
 	}
@@ -131,35 +168,118 @@ func (h *handshake) greet(broker int32) error {
 	switch {
 	case err != nil:
 		return err
-	case other.Cluster != h.own.Cluster || other.Broker != broker:
+	case other.Cluster != h.me.Cluster || other.Broker != to.broker:
 		return fmt.Errorf("%w: there is broker %d of cluster %.40s", ErrRefused, other.Broker, other.Cluster)
-	case !isProof(other.Proof, prove(h.secret, "listener", &me, &other)):
-		return fmt.Errorf("%w: it has another secret; use the same cluster.secret_file for all brokers", ErrRefused)
+	case h.TLS.IsRequired() && !other.TLS:
+		return fmt.Errorf("%w: %s", ErrRefused, needsTLS)
+	case other.Version == 0:
+		return h.greetReleased(&other)
 	}
-	return writeHello(h.nc, &hello{Proof: prove(h.secret, "dialer", &me, &other)})
-}
-
-// accept answers the first line of the handshake.
-func (h *handshake) accept(first hello) error {
-	me := hello{Identity: h.own, Nonce: newNonce()}
-	if first.Cluster != h.own.Cluster {
-		return refuse(h.nc, fmt.Sprintf("this broker belongs to cluster %.40s", h.own.Cluster))
+	host, _, _ := net.SplitHostPort(to.address) // it was dialled
+	if err := h.startTLS(&other, func(c *transport.Conn) error { return c.Connect(h.TLS.ForBroker(host)) }); err != nil {
+		return err
 	}
-	me.Proof = prove(h.secret, "listener", &first, &me)
-	if err := writeHello(h.nc, &me); err != nil {
+	if err := writeHello(h.nc, &hello{Proofs: h.prove("dialer", &h.me, &other)}); err != nil {
 		return err
 	}
 	last, err := readHello(h.in)
+	if err == nil && match(last.Proofs, h.prove("listener", &h.me, &other)) < 0 {
+		err = fmt.Errorf("%w: %s", ErrRefused, otherSecret)
+	}
+	return err
+}
+
+// errProbed ends the connection of a probe.
+var errProbed = errors.New("it has only asked for the id of this broker")
+
+// accept is the side of the listener. It returns the first line, of which args is the text after the verb.
+func (h *handshake) accept(args []byte) (first hello, _ error) {
+	first, err := parseHello(args)
+	switch {
+	case err != nil:
+		return first, h.refuse("the greeting of a broker cannot be read")
+	case first.Probe:
+		return first, errors.Join(errProbed, writeHello(h.nc, &h.me))
+	case first.Cluster != h.me.Cluster:
+		return first, h.refuse(fmt.Sprintf("this broker belongs to cluster %.40s", h.me.Cluster))
+	case h.TLS.IsRequired() && (!first.TLS || first.Version == 0):
+		return first, h.refuse(needsTLS)
+	case first.Version == 0:
+		return first, h.acceptReleased(&first)
+	}
+	if err := writeHello(h.nc, &h.me); err != nil {
+		return first, err
+	}
+	if err := h.startTLS(&first, func(c *transport.Conn) error { return c.Accept(h.TLS.ForBroker("")) }); err != nil {
+		return first, err
+	}
+	third, err := readHello(h.in)
 	if err != nil {
-		return fmt.Errorf("broker %d has not finished the handshake; does it have another cluster.secret_file? %w", first.Broker, err)
+		return first, fmt.Errorf("the handshake was not finished: %w", err)
 	}
-	if !isProof(last.Proof, prove(h.secret, "dialer", &first, &me)) {
-		return refuse(h.nc, "the secret is another one; use the same cluster.secret_file for all brokers")
+	shared := match(third.Proofs, h.prove("dialer", &first, &h.me))
+	if shared < 0 {
+		return first, h.refuse(otherSecret)
 	}
+	return first, writeHello(h.nc, &hello{Proofs: h.prove("listener", &first, &h.me)[shared : shared+1]})
+}
+
+// startTLS encrypts the rest of the connection if both sides have TLS.
+func (h *handshake) startTLS(other *hello, begin func(*transport.Conn) error) error {
+	if !h.me.TLS || !other.TLS {
+		return nil
+	}
+	secured := transport.NewConn(h.nc)
+	err := begin(secured)
+	if err == nil {
+		state := secured.ConnectionState()
+		h.binding, err = state.ExportKeyingMaterial("EXPORTER-Channel-Binding", nil, sha256.Size) // RFC 9266
+	}
+	if err != nil {
+		return fmt.Errorf("TLS between brokers: %w", err)
+	}
+	h.nc = secured
+	h.in.Reset(secured) // drops plain text that was sent ahead
 	return nil
 }
 
-func refuse(nc net.Conn, why string) error {
-	_, err := io.WriteString(nc, "-ERR NOT_SUPPORTED '"+why+"'\r\n")
+// prove returns the proofs of one side, in the order of the secrets.
+func (h *handshake) prove(side string, dialer, listener *hello) (proofs []string) {
+	for _, secret := range h.Secrets {
+		mac := hmac.New(sha256.New, secret)
+		_, _ = fmt.Fprintf(mac, "version %d %s %x\n%s\n%s\n", version, side, h.binding, dialer.text, listener.text)
+		proofs = append(proofs, hex.EncodeToString(mac.Sum(nil)))
+	}
+	return proofs
+}
+
+// match returns the index of the first valid proof that the other side has sent, or -1.
+func match(sent, valid []string) int {
+	return slices.IndexFunc(valid, func(wanted string) bool {
+		return len(sent) <= secretsMax && slices.ContainsFunc(sent, func(proof string) bool { return isProof(proof, wanted) })
+	})
+}
+
+func isProof(proof, wanted string) bool { return hmac.Equal([]byte(proof), []byte(wanted)) }
+
+func (h *handshake) refuse(why string) error {
+	_, err := io.WriteString(h.nc, "-ERR NOT_SUPPORTED '"+why+"'\r\n")
 	return errors.Join(fmt.Errorf("%w: %s", ErrRefused, why), err)
+}
+
+// Identify returns the cluster and id that the server at the other end claims. Both are zero if it is no broker. It needs
+// neither the secret nor TLS.
+func Identify(nc net.Conn) (Identity, error) {
+	if err := writeHello(nc, &hello{Probe: true}); err != nil { // a server that expects TLS first sends no INFO
+		return Identity{}, err
+	}
+	_, rest, err := readLine(bufio.NewReaderSize(nc, lineMax))
+	var answer struct {
+		Identity           // of PEER
+		Trunkline Identity // of INFO
+	}
+	if err != nil || json.Unmarshal(rest, &answer) != nil {
+		return Identity{}, err
+	}
+	return cmp.Or(answer.Trunkline, answer.Identity), nil
 }

@@ -67,10 +67,10 @@ func (l *Link) run() {
 	defer tried()
 	failures, broken := 0, false
 	for reported := ""; l.ctx.Err() == nil; {
-		w, err := dial(l.address, l.opt.Self(), l.broker, l.opt.Secret)
+		h, err := dial(l.ctx, target{broker: l.broker, address: l.address}, l.opt.Self(), l.opt.Trust)
 		if err == nil {
-			l.log.Info("connected to broker")
-			err = l.serve(w, tried)
+			l.log.Info("connected to broker", "tls", h.binding != nil)
+			err = l.serve(newWire(h.nc, h.in), tried)
 			failures, reported, broken = 0, "", true
 		}
 		if l.ctx.Err() != nil {

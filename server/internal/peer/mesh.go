@@ -3,6 +3,7 @@ package peer
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net"
@@ -14,7 +15,7 @@ import (
 // Options configure a Mesh. The callbacks must not block.
 type Options struct {
 	Self   func() Identity
-	Secret []byte
+	Trust  Trust
 	Logger *slog.Logger
 	// Serve carries out a request of another broker, or handles its message without an id. The calls for one connection
 	// are made one after the other.
@@ -168,7 +169,7 @@ func (m *Mesh) Adopt(nc net.Conn, args []byte) {
 func (m *Mesh) report(from net.Addr, err error) {
 	m.mu.Lock()
 	level := slog.LevelWarn
-	if m.fault == err.Error() {
+	if m.fault == err.Error() || errors.Is(err, errProbed) {
 		level = slog.LevelDebug
 	}
 	m.fault = err.Error()

@@ -1,9 +1,9 @@
 // Package peer connects brokers. Each broker dials every other one and sends its requests on that connection. The other
 // broker answers in any order, so that a slow partition does not delay the rest.
 //
-// A connection starts as text on the client port, so that brokers need no other port: both sides prove that they know
-// the cluster's secret, see handshake.go. Then it carries messages, see message.go. What the messages mean is up to the
-// callers.
+// A connection starts as text on the client port, so that brokers need no other port: both sides start TLS if they
+// have it, and prove that they know the cluster's secret, see handshake.go. Then it carries messages, see message.go.
+// What the messages mean is up to the callers.
 package peer
 
 import (

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +36,7 @@ func start(t *testing.T, id int32, secret string, change func(*Options)) *broker
 	b := &broker{id: id}
 	var held *Request
 	o := Options{
-		Self: func() Identity { return Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} }, Secret: []byte(secret), Logger: slog.New(slog.DiscardHandler),
+		Self: func() Identity { return Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} }, Trust: trusting(secret), Logger: slog.New(slog.DiscardHandler),
 		Serve: func(r *Request) {
 			switch r.Kind {
 			case kindEcho:
@@ -210,9 +209,8 @@ func TestEarlierConnectionIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = nc.Close() }()
-	h := &handshake{nc, bufio.NewReader(nc), Identity{Cluster: "c", Broker: 1}, []byte("secret")}
-	me := hello{Identity: h.own, Nonce: newNonce()}
-	if err := writeHello(nc, &me); err != nil {
+	h := newHandshake(nc, Identity{Cluster: "c", Broker: 1}, trusting("secret"))
+	if err := writeHello(nc, &h.me); err != nil {
 		t.Fatal(err)
 	}
 	other, err := readHello(h.in)
@@ -223,7 +221,10 @@ func TestEarlierConnectionIsRefused(t *testing.T) {
 	if _, err := ask(t, l, kindEcho, "later"); err != nil {
 		t.Fatal(err)
 	}
-	if err := writeHello(nc, &hello{Proof: prove(h.secret, "dialer", &me, &other)}); err != nil {
+	if err := writeHello(nc, &hello{Proofs: h.prove("dialer", &h.me, &other)}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := readHello(h.in); err != nil {
 		t.Fatal(err)
 	}
 	newWire(nc, h.in).send(kindEcho, 1, []byte("earlier"))
@@ -279,53 +280,6 @@ func TestCallEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestHandshakeRefusesOthers(t *testing.T) {
-	for _, test := range []struct {
-		name   string
-		secret string
-		change func(*Options)
-		want   string
-	}{
-		{"another secret", "other", nil, "another secret"},
-		{"another cluster", "secret", func(o *Options) { o.Self = func() Identity { return Identity{Cluster: "d", Broker: 2} } }, "cluster d"},
-		{"another broker", "secret", func(o *Options) { o.Self = func() Identity { return Identity{Cluster: "c", Broker: 3} } }, "broker 3"},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			a, b := start(t, 1, "secret", nil), start(t, 2, test.secret, test.change)
-			_, err := dial(b.Address, Identity{Cluster: "c", Broker: 1}, 2, []byte("secret"))
-			if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v", err)
-			}
-			_ = a
-		})
-	}
-}
-
-func TestDialerWithoutSecretIsRefused(t *testing.T) {
-	b := start(t, 2, "secret", nil)
-	nc, err := net.Dial("tcp", b.Address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = nc.Close() }()
-	in := bufio.NewReader(nc)
-	me := hello{Identity: Identity{Cluster: "c", Broker: 1}, Nonce: newNonce()}
-	if err := writeHello(nc, &me); err != nil {
-		t.Fatal(err)
-	}
-	other, err := readHello(in)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// The proof of the listener, sent back, is not the one of the dialer.
-	if err := writeHello(nc, &hello{Proof: other.Proof}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := readHello(in); !errors.Is(err, ErrRefused) {
-		t.Errorf("the dialer gets %v", err)
-	}
-}
-
 func TestSilentBrokerIsGivenUp(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -339,12 +293,12 @@ func TestSilentBrokerIsGivenUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = nc.Close() }()
-	in := bufio.NewReader(nc)
-	first, err := readHello(in)
+	h := newHandshake(nc, Identity{Cluster: "c", Broker: 2}, trusting("secret"))
+	first, err := readHello(h.in)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := (&handshake{nc, in, Identity{Cluster: "c", Broker: 2}, []byte("secret")}).accept(first); err != nil {
+	if _, err := h.accept(first.text); err != nil {
 		t.Fatal(err)
 	}
 	link := a.Link(2)

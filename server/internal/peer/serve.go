@@ -1,12 +1,9 @@
 package peer
 
 import (
-	"bufio"
-	"encoding/json"
 	"fmt"
 	"net"
 	"sync"
-	"time"
 )
 
 // Peer is the connection from another broker.
@@ -37,18 +34,12 @@ func (p *Peer) Gone() <-chan struct{} { return p.gone }
 func (p *Peer) Post(kind Kind, parts ...[]byte) bool { return p.wire.send(kind, 0, parts...) }
 
 func (m *Mesh) accept(nc net.Conn, args []byte) (*Peer, error) {
-	if err := nc.SetDeadline(time.Now().Add(dialTime)); err != nil {
+	h := newHandshake(nc, m.opt.Self(), m.opt.Trust)
+	first, err := h.accept(args)
+	if err != nil {
 		return nil, err
 	}
-	var first hello
-	if err := json.Unmarshal(args, &first); err != nil {
-		return nil, refuse(nc, "the greeting of a broker cannot be read")
-	}
-	in := bufio.NewReaderSize(nc, lineMax)
-	if err := (&handshake{nc, in, m.opt.Self(), m.opt.Secret}).accept(first); err != nil {
-		return nil, err
-	}
-	return &Peer{Identity: first.Identity, mesh: m, wire: newWire(nc, in), gone: make(chan struct{}), over: make(chan struct{})}, nil
+	return &Peer{Identity: first.Identity, mesh: m, wire: newWire(h.nc, h.in), gone: make(chan struct{}), over: make(chan struct{})}, nil
 }
 
 // serve carries out the requests until the connection ends.

@@ -37,11 +37,11 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 	if o.Addresses.Clients == "" {
 		return nil, fmt.Errorf("listen is %s, but no address of this machine was found at which other brokers reach it; set advertise to HOST:PORT", cfg.Listen)
 	}
-	secret, err := readSecret(cfg.Cluster.SecretFile)
+	secrets, err := readSecrets(cfg.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	o.Data, o.Local, o.Secret, o.Software = data, local(data, o.Logger), secret, version
+	o.Data, o.Local, o.Secrets, o.Software = data, local(data, o.Logger), secrets, version
 	o.Rack = cfg.Cluster.Rack
 	o.Timing = replication.Timing{LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session, Publish: cfg.Limits.PublishTimeout}
 	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, storeNames(cfg)

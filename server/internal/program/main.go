@@ -66,7 +66,7 @@ func run(args, env []string, stderr io.Writer) int {
 	if err != nil {
 		return refuse(err, stderr)
 	}
-	secret, err := readSecret(cfg.Cluster.SecretFile)
+	secrets, err := readSecrets(cfg.Cluster)
 	switch {
 	case err == nil || !cfg.Test: // a start reports it when it needs the secret
 	case isForAnotherMachine(cfg.Cluster.SecretFile):
@@ -74,8 +74,14 @@ func run(args, env []string, stderr io.Writer) int {
 	default:
 		return refuse(err, stderr)
 	}
-	if w := secretWarning(cfg.Cluster.SecretFile, secret); w != "" {
+	if w := secretWarning(cfg.Cluster.SecretFile, secrets.Current); w != "" {
 		cfg.Warnings = append(cfg.Warnings, w)
+	}
+	if secrets.Changing {
+		cfg.Warnings = append(cfg.Warnings, "the secret of cluster.old_secret_file is still accepted; remove that key when all brokers run with the new secret")
+	}
+	if cfg.TLS.AllowPlain && cfg.TLS.CertFile != "" {
+		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")
 	}
 	if cfg.Test {
 		warnings, err := checkCertificates(cfg)

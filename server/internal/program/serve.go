@@ -71,7 +71,7 @@ func (p *program) serve() (err error) {
 	s.health.isNot("starting: plugins are started and topics opened")
 	writes, begin := monitor.NewWrites(), time.Now()
 	settings := brokerOptions(cfg, data, log)
-	node, err := newNode(cfg, data, cluster.Options{Addresses: clusterAddresses(cfg, listener, s.web), Listener: listener.Addr(), Fail: s.fail, Logger: log})
+	node, err := newNode(cfg, data, cluster.Options{Addresses: clusterAddresses(cfg, listener, s.web), Listener: listener.Addr(), TLS: certs.tls, Fail: s.fail, Logger: log})
 	if err != nil {
 		return err
 	}

@@ -55,8 +55,8 @@ func start(t testing.TB, id int32) *broker {
 	b := &broker{Router: live.NewRouter(), id: id}
 	b.x = New(b.Router, func() []*peer.Link { return b.mesh.Links() }, starts.Add(1), slog.New(slog.NewTextHandler(&b.log, nil)))
 	b.mesh = peer.New(peer.Options{
-		Self:   func() peer.Identity { return peer.Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} },
-		Secret: []byte("secret"), Logger: slog.New(slog.DiscardHandler),
+		Self:  func() peer.Identity { return peer.Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} },
+		Trust: peer.Trust{Secrets: [][]byte{[]byte("secret")}}, Logger: slog.New(slog.DiscardHandler),
 		Serve: func(r *peer.Request) {
 			b.hold.RLock()
 			defer b.hold.RUnlock()

@@ -124,8 +124,8 @@ func newPair(t *testing.T, serve func(*peer.Request)) *pair {
 	p := &pair{ended: make(chan error, 1), parts: make(map[string]*commitlog.Partition)}
 	options := func(id int32) peer.Options {
 		return peer.Options{
-			Self:   func() peer.Identity { return peer.Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} },
-			Secret: []byte("secret"), Logger: quiet, Event: func(int32, peer.Message) {},
+			Self:  func() peer.Identity { return peer.Identity{Cluster: "c", Broker: id, Incarnation: 1, Level: 1} },
+			Trust: peer.Trust{Secrets: [][]byte{[]byte("secret")}}, Logger: quiet, Event: func(int32, peer.Message) {},
 		}
 	}
 	p.server = NewServer(

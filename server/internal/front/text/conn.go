@@ -133,7 +133,7 @@ func (c *conn) serve(read func() error) {
 	c.tasks.Wait()
 	c.leaveQueues()
 	if c.peer != nil && c.writerErr == nil {
-		c.srv.opt.Peers.Adopt(c.nc, c.peer)
+		c.handOver()
 		return
 	}
 	if c.writerErr == nil {

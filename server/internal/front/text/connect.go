@@ -8,6 +8,9 @@ import (
 
 func (c *conn) handleConnect(cmd *line.Command) {
 	ask, err := request.ParseConnect(cmd.Args)
+	if err == nil && ask.Relay && !c.mayRelay() {
+		err = errNoBroker
+	}
 	if err != nil {
 		c.fail(cmd, err)
 		return

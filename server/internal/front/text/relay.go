@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -66,6 +67,27 @@ func (c *conn) relayed(cmd *line.Command) bool {
 // dropRelay ends the connection of another broker that acts for a client, because the groups are not here. That broker
 // then finds the coordinator. The caller may hold the lock of a group.
 func (c *conn) dropRelay() { c.srv.serving.Go(c.abort) }
+
+// handOver passes on a connection that began with PEER. A relay returns as a new connection.
+func (c *conn) handOver() {
+	if nc := c.srv.opt.Peers.Adopt(c.nc, c.peer); nc != nil {
+		next := newConn(c.srv, nc)
+		next.fromBroker = true
+		c.srv.serving.Go(func() { c.srv.serveConn(next) })
+	}
+}
+
+var errNoBroker = errcode.New(errcode.NotAllowed, "only the brokers of a cluster may connect as a relay", `leave "relay" out of CONNECT`)
+
+// mayRelay reports whether the connection may act for the client of another broker.
+func (c *conn) mayRelay() bool {
+	return c.fromBroker || c.srv.opt.Peers != nil && c.srv.opt.Peers.AllowsReleased()
+}
+
+// Dial implements relay.Owner.
+func (c *conn) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
+	return c.srv.opt.Peers.DialRelay(ctx, to.Broker, to.Address)
+}
 
 // Connect implements relay.Owner.
 func (c *conn) Connect() []byte {

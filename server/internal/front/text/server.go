@@ -44,8 +44,13 @@ type Options struct {
 
 // Peers serves the connections of other brokers.
 type Peers interface {
-	// Adopt serves a connection that began with PEER and args, and closes it.
-	Adopt(nc net.Conn, args []byte)
+	// Adopt serves a connection that began with PEER and args, and closes it. Only a relay is returned instead, after its
+	// handshake.
+	Adopt(nc net.Conn, args []byte) (relay net.Conn)
+	// DialRelay returns a connection to another broker for the commands of a client.
+	DialRelay(ctx context.Context, broker int32, address string) (net.Conn, error)
+	// AllowsReleased reports whether relays may come without the handshake, from brokers of earlier versions.
+	AllowsReleased() bool
 	// PassToGroups passes a message for JetStream's API on to the broker that runs its stream. It returns false if that
 	// broker cannot be reached.
 	PassToGroups(broker int32, m *jetstream.Message) bool
@@ -131,10 +136,11 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 }
 
-// serve runs one connection from its first byte to its last. A refused connection is greeted too, because the form of
-// the refusal depends on what the client sends in CONNECT.
-func (s *Server) serve(nc net.Conn) {
-	c := newConn(s, s.offerTLS(nc))
+func (s *Server) serve(nc net.Conn) { s.serveConn(newConn(s, s.offerTLS(nc))) }
+
+// serveConn runs one connection from its first byte to its last. A refused connection is greeted too, because the
+// form of the refusal depends on what the client sends in CONNECT.
+func (s *Server) serveConn(c *conn) {
 	if err := s.add(c); err != nil {
 		c.run(func() error { return c.awaitConnect(err) })
 		return

@@ -77,16 +77,20 @@ type Zookeeper struct {
 
 // Cluster configures how brokers reach each other, and how replicas move.
 type Cluster struct {
-	SecretFile   string // empty: the secret is in the metadata
-	CAFile       string // absolute; empty: TLS.CAFile
-	Rack         string
-	Balance      bool
-	ReplaceAfter time.Duration
-	MoveRate     int64 // bytes per second; 0: no limit
+	SecretFile    string // empty: the secret is in the metadata
+	OldSecretFile string // SecretInMetadata or a file; empty: the secret does not change
+	CAFile        string // absolute; empty: TLS.CAFile
+	Rack          string
+	Balance       bool
+	ReplaceAfter  time.Duration
+	MoveRate      int64 // bytes per second; 0: no limit
 
 	Session       time.Duration
 	ReplicaLagMax time.Duration
 }
+
+// SecretInMetadata is the value of cluster.old_secret_file for a cluster that had no file.
+const SecretInMetadata = "metadata"
 
 // Topics holds the settings of topics that are created without their own.
 type Topics struct {

@@ -62,6 +62,8 @@ func keys() []key {
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},
 		{"cluster.secret_file", "", "", "File with a secret of at least 16 bytes, the same for all brokers of a cluster, which they prove to each other. Empty: they use one that is in the metadata store, so that everybody who can read the keys there can pass for a broker.",
 			parsed("a file or empty", func(c *Config, s string) error { c.Cluster.SecretFile = s; return nil })},
+		{"cluster.old_secret_file", "", "", "File with the secret that is being replaced, which is accepted too. metadata: the one in the metadata store. See docs/tls.md.",
+			parsed("a file, "+SecretInMetadata+" or empty", func(c *Config, s string) error { c.Cluster.OldSecretFile = s; return nil })},
 		{"cluster.ca_file", "", "", "PEM file with the authorities of the certificates of other brokers. Empty: tls.ca_file, or without it the authorities of the system.",
 			file(func(c *Config) *string { return &c.Cluster.CAFile })},
 		{"cluster.balance", "on", "", "Whether the cluster evens out its brokers, and replaces the replicas of dead ones, without a command. The value of the controller counts, so use the same for all brokers.",

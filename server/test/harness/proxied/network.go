@@ -171,12 +171,16 @@ func (n *Network) serve(l *link) {
 	n.forward(l, l.far, requests)
 }
 
-// identify reads the first line, which names the dialer if it is a broker. It returns all bytes of the dialer.
+// identify reads the first line, which names the dialer if it is the link of a broker. It returns all bytes of the
+// dialer.
 func (n *Network) identify(l *link) io.Reader {
 	in := bufio.NewReader(l.near)
 	first, _ := in.ReadBytes('\n') // the next read fails too
-	var hello struct{ Broker int }
-	if text, ok := bytes.CutPrefix(first, []byte("PEER ")); ok && json.Unmarshal(text, &hello) == nil {
+	var hello struct {
+		Broker       int
+		Relay, Probe bool
+	}
+	if text, ok := bytes.CutPrefix(first, []byte("PEER ")); ok && json.Unmarshal(text, &hello) == nil && !hello.Relay && !hello.Probe {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		l.dialer = hello.Broker

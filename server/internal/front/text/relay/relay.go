@@ -73,10 +73,37 @@ func (t Target) hasMoved() bool {
 	}
 }
 
-// Dial connects to a broker. connect is the JSON with which the client has sent CONNECT.
-func Dial(ctx context.Context, to Target, connect []byte, c Client) (*Relay, error) {
-	d := net.Dialer{Timeout: dialTime}
-	nc, err := d.DialContext(ctx, "tcp", to.Address)
+// open returns the connection of a relay. It gives up when the broker loses its role, because it may be paused.
+func open(ctx context.Context, to Target, o Owner) (net.Conn, error) {
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	ctx, cancel := context.WithTimeout(ctx, dialTime)
+	defer cancel()
+	watch.Go(func() {
+		select {
+		case <-to.Moved:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	nc, err := o.Dial(ctx, to)
+	switch {
+	case err != nil && to.hasMoved():
+		err = errMoved
+	case err != nil && ctx.Err() != nil:
+		err = errSilent
+	}
+	return nc, err
+}
+
+var (
+	errMoved  = errors.New("it has lost this role")
+	errSilent = errors.New("it does not answer")
+)
+
+// Dial connects to a broker on behalf of the owner.
+func Dial(ctx context.Context, to Target, o Owner, c Client) (*Relay, error) {
+	nc, err := open(ctx, to, o)
 	if err != nil {
 		return nil, reasonOf(err)
 	}
@@ -94,7 +121,7 @@ func Dial(ctx context.Context, to Target, connect []byte, c Client) (*Relay, err
 		}
 	})
 	failed := make(chan error, 1)
-	r.Ask(fmt.Appendf(nil, "CONNECT %s\r\n", connect), func(frame []byte, err error) {
+	r.Ask(fmt.Appendf(nil, "CONNECT %s\r\n", o.Connect()), func(frame []byte, err error) {
 		if err == nil && len(frame) > 0 && frame[0] == '-' {
 			err = fmt.Errorf("it refuses the connection: %s", bytes.TrimSpace(frame))
 		}
@@ -103,7 +130,7 @@ func Dial(ctx context.Context, to Target, connect []byte, c Client) (*Relay, err
 	select {
 	case err = <-failed:
 	case <-time.After(dialTime):
-		err = errors.New("it does not answer")
+		err = errSilent
 	}
 	if err != nil {
 		r.Close()
@@ -161,7 +188,7 @@ func (r *Relay) Close() {
 func (r *Relay) read() {
 	reason := r.readFrames()
 	if r.to.hasMoved() {
-		reason = errors.New("it has lost this role")
+		reason = errMoved
 	}
 	_ = r.nc.Close()
 	r.mu.Lock()

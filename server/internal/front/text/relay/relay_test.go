@@ -68,6 +68,10 @@ func accepting(text string) func(string) string {
 // owner is a client that is a program.
 type owner struct{}
 
+func (owner) Dial(ctx context.Context, to Target) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", to.Address)
+}
+
 func (owner) Connect() []byte                  { return []byte("{}") }
 func (owner) FlushAcks(context.Context, int32) {}
 func (owner) Ping(func(int64)) (ok bool)       { return false }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,8 @@ import (
 
 // Owner is the client's connection to this broker.
 type Owner interface {
+	// Dial returns a connection that the other broker accepts as a relay.
+	Dial(ctx context.Context, to Target) (net.Conn, error)
 	// Connect returns the JSON for CONNECT.
 	Connect() []byte
 	// Ping sends the client a PING, and calls queued with its number while the outbox is locked. It returns false if
@@ -65,7 +68,7 @@ func (s *Session) open(ctx context.Context, at Target) (*Relay, error) {
 		}
 		r.Close() // returns after Ended, which would otherwise end the use of the new connection
 	}
-	r, err := Dial(ctx, at, s.Owner.Connect(), s)
+	r, err := Dial(ctx, at, s.Owner, s)
 	if err != nil {
 		return nil, err
 	}

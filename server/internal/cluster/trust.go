@@ -1,0 +1,67 @@
+package cluster
+
+import (
+	"context"
+	"net"
+
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// Secrets are those that brokers prove to each other.
+type Secrets struct {
+	Current  []byte // nil: the one in the metadata
+	Changing bool   // Old is accepted too
+	Old      []byte // nil: the one in the metadata
+}
+
+// list returns the accepted secrets, the current one first.
+func (s Secrets) list(stored []byte) [][]byte {
+	all := [][]byte{s.Current}
+	if s.Changing {
+		all = append(all, s.Old)
+	}
+	for i := range all {
+		if all[i] == nil {
+			all[i] = stored
+		}
+	}
+	return all
+}
+
+func (n *Node) trust() peer.Trust {
+	return peer.Trust{Secrets: n.secrets, TLS: n.opt.TLS, Released: n.AllowsReleased}
+}
+
+// AllowsReleased reports whether the cluster may have brokers with the earlier handshake, and with relays that have none.
+// Brokers of this version never use these with each other, so it does not matter which of them sees the level rise first.
+func (n *Node) AllowsReleased() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.level < broker.SecurityLevel
+}
+
+// Adopt serves a connection from another broker, see peer.Mesh. It returns a relay that has passed the handshake, which
+// the caller serves, and otherwise nil.
+func (n *Node) Adopt(nc net.Conn, args []byte) (relay net.Conn) {
+	switch {
+	case peer.IsForRelay(args):
+		return n.mesh.AcceptRelay(nc, args)
+	case peer.IsForReplication(args):
+		n.fetches.Adopt(nc, args)
+	default:
+		n.mesh.Adopt(nc, args)
+	}
+	return nil
+}
+
+// DialRelay returns a connection to another broker for the commands of a client.
+func (n *Node) DialRelay(ctx context.Context, id int32, address string) (net.Conn, error) {
+	n.mu.Lock()
+	other, runs := n.live[id]
+	n.mu.Unlock()
+	if runs && other.Level < broker.SecurityLevel && n.AllowsReleased() && !n.opt.TLS.IsRequired() {
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}
+	return n.mesh.DialRelay(ctx, id, address)
+}
