@@ -28,8 +28,8 @@ import (
 //	PEER {"proofs":[…]}
 //	PEER {"proofs":[…]}
 //
-// The dialer proves first, so a stranger who connects gets nothing that depends on the secret. A proof covers the first
-// two lines and the TLS session. So it has no use on another connection, and nobody can remove the offer of TLS.
+// The dialer proves first, so a connecting stranger gets nothing that depends on the secret. A proof covers the first
+// two lines and the TLS session. So it has no use on another connection, and the offer of TLS cannot be removed.
 //
 // A line without a version is from a broker with the earlier handshake, see released.go.
 type hello struct {
@@ -38,7 +38,7 @@ type hello struct {
 	Nonce   string   `json:"nonce,omitempty"`
 	TLS     bool     `json:"tls,omitempty"`
 	Relay   bool     `json:"relay,omitempty"`  // the text protocol follows, on behalf of a client
-	Probe   bool     `json:"probe,omitempty"`  // the dialer only asks who listens
+	Probe   bool     `json:"probe,omitempty"`  // the dialer only asks for the id of the listener
 	Proofs  []string `json:"proofs,omitempty"` // one for each secret of the dialer; one of the listener
 	Proof   string   `json:"proof,omitempty"`  // of the earlier handshake
 
@@ -56,7 +56,7 @@ const (
 	secretsMax = 2
 )
 
-// Trust decides who counts as a broker.
+// Trust decides which connections count as those of brokers.
 type Trust struct {
 	Secrets [][]byte       // the current one, and during a change the old one
 	TLS     *transport.TLS // nil: this broker has none
