@@ -14,6 +14,9 @@ const Local = "$local"
 
 var local = &User{Name: Local, Admin: true}
 
+// OnlyLocal is a set that admits only Local.
+var OnlyLocal = NewSet(local)
+
 // ErrNoLogin refuses a request of a client that has not logged in.
 var ErrNoLogin = errcode.New(errcode.NotAuthenticated, "this server needs a login", "send AUTH <user> <password> first, or credentials in CONNECT")
 

@@ -1,5 +1,14 @@
 package access
 
+import (
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/typo"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
 // User is the stored form of a user.
 type User struct {
 	Name        string    `json:"name"`
@@ -16,38 +25,65 @@ type User struct {
 type Quota struct {
 	BytesIn     int64 `json:"bytes_in,omitempty"` // per second
 	BytesOut    int64 `json:"bytes_out,omitempty"`
-	Connections int   `json:"connections,omitempty"`
+	Connections int64 `json:"connections,omitempty"`
 }
 
-// Password has the SCRAM verifiers of a password, as in RFC 5802.
-type Password struct {
-	Salt       []byte   `json:"salt"`
-	Iterations int      `json:"iterations"`
-	SHA256     Verifier `json:"sha256"`
-	SHA512     Verifier `json:"sha512"`
-}
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
 
-// Verifier is what a server keeps of a password for one hash function.
-type Verifier struct {
-	StoredKey []byte `json:"stored_key"`
-	ServerKey []byte `json:"server_key"`
-}
-
-// Credential identifies one way in which a user logs in. It changes when the secret is replaced.
-type Credential struct {
-	Method string // "password", "token", "nkey" or "certificate"
-	ID     string
-}
-
-// Credentials returns the ways in which the user can log in.
-func (u *User) Credentials() (all []Credential) {
-	if u.Password != nil {
-		all = append(all, Credential{"password", string(u.Password.Salt)})
+// CheckName refuses a name that no user can have.
+func CheckName(name string) *errcode.Error {
+	if namePattern.MatchString(name) {
+		return nil
 	}
-	for _, c := range []Credential{{"token", u.Token}, {"nkey", u.NKey}, {"certificate", u.Certificate}} {
-		if c.ID != "" {
-			all = append(all, c)
+	return errcode.New(errcode.BadName, fmt.Sprintf("user name %.64q is not allowed", name), "use 1 to 64 of A-Z a-z 0-9 . _ -, and begin with a letter or digit")
+}
+
+// Copy returns a copy of a user that may be changed.
+func (s *Set) Copy(name string) (*User, *errcode.Error) {
+	if u := s.User(name); u != nil && name != Local {
+		own := *u
+		own.Rules = slices.Clone(u.Rules)
+		return &own, nil
+	}
+	var names []string
+	for _, u := range s.Users() {
+		names = append(names, u.Name)
+	}
+	hint := "trunkline user ls lists the users"
+	if meant := typo.Nearest(name, names, 2); meant != "" {
+		hint = "did you mean " + meant + "?"
+	}
+	return nil, errcode.New(errcode.UnknownUser, fmt.Sprintf("user %.64s does not exist", name), hint)
+}
+
+// String describes a rule for an error.
+func (r Rule) String() string {
+	if r.Deny {
+		return fmt.Sprintf("deny %s on %s", r.Action, r.On)
+	}
+	return fmt.Sprintf("allow %s on %s", r.Action, r.On)
+}
+
+// RulesMax limits the rules of one user, so that they fit into one value of the metadata store.
+const RulesMax = 800
+
+// CheckChange refuses to store u as the user of a name. nil removes the user.
+func (s *Set) CheckChange(name string, u *User) *errcode.Error {
+	otherAdmin := slices.ContainsFunc(s.Users(), func(o *User) bool { return o.Name != name && o.Admin && len(o.Credentials()) > 0 })
+	switch keeps := otherAdmin || u != nil && u.Admin && len(u.Credentials()) > 0; {
+	case !keeps && s.IsEmpty():
+		return errcode.New(errcode.BadArgs, "the first user must be an administrator who can log in", "add it with --admin and a password")
+	case !keeps:
+		return errcode.New(errcode.BadArgs, name+" is the last administrator who can log in", "add another one first")
+	case u == nil:
+		return nil
+	case len(u.Rules) > RulesMax:
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s would have more than %d rules", name, RulesMax), "use patterns, such as topic:orders.>")
+	}
+	for _, c := range u.Credentials() {
+		if other := s.owner(c); other != nil && other.Name != name {
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s has this %s", other.Name, c.Method), "give each user its own")
 		}
 	}
-	return all
+	return nil
 }

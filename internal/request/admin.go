@@ -40,8 +40,8 @@ type Plugin struct{ Kind, Name string }
 
 func (p Plugin) String() string { return p.Kind + "/" + p.Name }
 
-// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, CLUSTER, PLUGIN and BRIDGE. It returns one of the
-// requests in admin.go, move.go, topic.go and group.go.
+// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, USER, ACL, CLUSTER, PLUGIN and BRIDGE. It returns one of
+// the requests in admin.go, move.go, topic.go, group.go and user.go.
 func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
 	args := make([]string, len(cmd.Args))
 	for i, arg := range cmd.Args {
@@ -69,6 +69,10 @@ func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
 		return c.parseTopic()
 	case line.Group:
 		return c.parseGroup()
+	case line.User:
+		return c.parseUser()
+	case line.ACL:
+		return c.parseACL()
 	}
 	return c.parseServer()
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strconv"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
 )
@@ -24,6 +25,20 @@ type Connect struct {
 	NoReply    bool   `json:"no_responders"`
 	Relay      bool   `json:"relay,omitempty"`          // the client is another broker, on behalf of a client there
 	Address    string `json:"client_address,omitempty"` // with Relay: where the other broker's client is
+	RelayUser  string `json:"relay_user,omitempty"`     // with Relay: its user there
+}
+
+// ParseProof returns the credentials in the JSON of CONNECT. Connect does not have them, so that they are neither kept
+// nor passed on.
+func ParseProof(args [][]byte) access.Proof {
+	var sent struct {
+		User, Pass, NKey, Sig string
+		Token                 string `json:"auth_token"`
+	}
+	if len(args) > 0 {
+		_ = json.Unmarshal(args[0], &sent) // a field of another type is absent
+	}
+	return access.Proof{User: sent.User, Password: sent.Pass, NKey: sent.NKey, Signature: sent.Sig, Token: sent.Token}
 }
 
 // ParseConnect parses the JSON of CONNECT. Without JSON, all fields have their defaults.

@@ -36,6 +36,9 @@ var helpTexts = []struct {
 	{line.Fetch, "reads record batches as they are stored; for programs. With wait it is a long poll.\n  FETCH orders/0@0 max=1MiB wait=500ms min=1"},
 	{line.Ping, "answers PONG when all your earlier publishes have their outcome.\n  PING"},
 	{line.Connect, "sets options of this connection. A client that has sent it is sent PING when it is idle,\n  and must answer.\n  CONNECT {\"verbose\":false}"},
+	{line.Auth, "logs in. A server with users takes no other command before it.\n  AUTH alice correct horse"},
+	{line.User, "adds, shows, changes and deletes users. Passwords are percent-encoded.\n  USER ADD root admin=true password=correct%20horse\n  USER ADD shop token=true bytes_in=1MiB connections=10\n  USER LIST\n  USER INFO                      (the user of this connection)"},
+	{line.ACL, "adds, shows, tests and deletes the rules that allow or deny what users do.\n  ACL ADD shop produce,consume topic:orders.>\n  ACL ADD shop consume topic:orders.cards deny=true\n  ACL TEST shop consume topic:orders.eu\n  ACL LIST shop"},
 	{line.Help, "shows this list, or one verb.\n  HELP SEND"},
 	{line.Quit, "closes the connection.\n  QUIT"},
 }

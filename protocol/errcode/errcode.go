@@ -167,6 +167,9 @@ type Error struct {
 	Err  error  // the cause, for logs; not sent to clients
 }
 
+// ErrRevoked is the cause of a NOT_AUTHENTICATED that ends a login which was valid.
+var ErrRevoked = errors.New("the login has ended")
+
 // New returns an Error that says what happened and what to do about it.
 func New(c Code, what, hint string) *Error { return &Error{Code: c, What: what, Hint: hint} }
 

@@ -43,6 +43,9 @@ const (
 	Bridge
 	Peer // between brokers only: not offered to clients
 	Locate
+	Auth
+	User
+	ACL
 	verbCount
 )
 
@@ -96,6 +99,9 @@ var verbs = [verbCount]struct {
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
 	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
 	Locate:     {"LOCATE", payload, 1, 1, "LOCATE <topic> <#bytes>", true},
+	Auth:       {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
+	User:       {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO …", true},
+	ACL:        {"ACL", fields, 0, 0, "ACL ADD|DELETE|LIST|TEST …", true},
 	Peer:       {name: "PEER", shape: rest},
 }
 

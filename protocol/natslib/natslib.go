@@ -23,6 +23,8 @@ func Is(lang string) bool { return lang != "" && !strings.HasPrefix(lang, ownLan
 
 // The texts that nats-server uses, for which libraries have reactions of their own.
 const (
+	AuthViolation         = "Authorization Violation"
+	AuthRevoked           = "User Authentication Revoked"
 	InvalidSubject        = "Invalid Subject"
 	InvalidPublishSubject = "Invalid Publish Subject"
 	MaxConnections        = "maximum connections exceeded"
@@ -80,6 +82,10 @@ func Refused(cmd *line.Command, e *errcode.Error) string {
 // libraries reconnect.
 func ConnectionEnded(e *errcode.Error) string {
 	switch {
+	case errors.Is(e, errcode.ErrRevoked):
+		return AuthRevoked
+	case errors.Is(e, errcode.Of(errcode.NotAuthenticated)):
+		return AuthViolation
 	case errors.Is(e, errcode.Of(errcode.LineTooLong)):
 		return MaxControlLine
 	case errors.Is(e, line.ErrPlain):

@@ -31,6 +31,8 @@ type Info struct {
 	URLs         []string  `json:"connect_urls,omitempty"`
 	Connected    bool      `json:"connect_info,omitempty"` // this INFO is the answer to CONNECT
 	LameDuck     bool      `json:"ldm,omitempty"`
+	AuthRequired bool      `json:"auth_required,omitempty"`
+	Nonce        string    `json:"nonce,omitempty"` // for a login by nkey
 	TLSRequired  bool      `json:"tls_required,omitempty"`
 	TLSAvailable bool      `json:"tls_available,omitempty"` // clients may use TLS, and need not
 	Trunkline    Extension `json:"trunkline"`

@@ -9,7 +9,7 @@ type User struct {
 	Certificate string   `json:"certificate,omitempty"`
 	BytesIn     int64    `json:"bytes_in,omitempty"` // per second and broker
 	BytesOut    int64    `json:"bytes_out,omitempty"`
-	Connections int      `json:"connections,omitempty"`
+	Connections int64    `json:"connections,omitempty"`
 	Rules       int      `json:"rules"` // their number
 	NewToken    string   `json:"new_token,omitempty"`
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
@@ -66,6 +67,7 @@ type Broker struct {
 	idempotent   atomic.Bool                   // all brokers check sequence numbers
 	groups       atomic.Pointer[GroupsHandler] // nil: ServeGroups was not called
 	reported     atomic.Pointer[Reported]
+	users        atomic.Pointer[catalog.Users] // the newest that were read
 	mu           sync.RWMutex
 	topics       map[string]*Topic
 	ids          map[string]*topicState // by topic id; also topics whose files are being deleted
@@ -114,6 +116,9 @@ func (b *Broker) Start(ctx context.Context) error {
 	b.run()
 	if err == nil {
 		err = b.plugins.RetryStart(ctx, b.reconcile)
+	}
+	if err == nil {
+		err = b.plugins.RetryStart(ctx, func(ctx context.Context) error { _, _, err := b.readUsers(ctx); return err })
 	}
 	if err != nil {
 		return errors.Join(err, b.Close())

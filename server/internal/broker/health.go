@@ -45,13 +45,14 @@ const (
 	problemStore        = "missing_stores"
 	problemOutdated     = "outdated_plugins"
 	problemCertificate  = "expiring_certificates"
+	problemAccess       = "access"
 )
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -65,6 +66,7 @@ type Reported struct {
 	StalledBridges, GivenUp []string
 	Expiring, Expired       []string // files with certificates
 	Metadata                []metadata.Warning
+	Access                  []metadata.Warning // about logins
 }
 
 // Report replaces them.
@@ -114,6 +116,9 @@ func (b *Broker) Health() (h Health) {
 		add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file and send the server HUP; see docs/tls.md")
 		for _, w := range r.Metadata {
 			add(problemBackend, false, []string{w.What}, w.Fix)
+		}
+		for _, w := range r.Access {
+			add(problemAccess, false, []string{w.What}, w.Fix)
 		}
 	}
 	missing, disagreeing := b.called.Problems()

@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -23,10 +25,12 @@ import (
 )
 
 // Formats of the directory. Joining a cluster changes it to FormatCluster, so that earlier versions, which know no
-// other brokers, refuse the directory.
+// other brokers, refuse the directory. With the first user it becomes FormatUsers, alone or in a cluster, because earlier
+// versions would admit everybody.
 const (
 	FormatAlone   = 1
 	FormatCluster = 2
+	FormatUsers   = 3
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -50,6 +54,9 @@ type Dir struct {
 	ID        string
 	anyNumber bool // see TakesAnyNumber
 	lock      *os.File
+
+	hasUsers atomic.Bool
+	marking  sync.Mutex // held while MarkUsers writes
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -210,7 +217,7 @@ func (d *Dir) identify() error {
 		if err := d.refuseForeign(); err != nil {
 			return err
 		}
-		return d.found(path)
+		return d.found()
 	}
 	if err != nil {
 		return explain(d.Path, err)
@@ -229,9 +236,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > FormatCluster {
+	if format > FormatUsers {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, FormatCluster)
+			d.Path, format, FormatUsers)
 	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
@@ -239,12 +246,13 @@ func (d *Dir) identify() error {
 	}
 	if d.BrokerID != id && d.BrokerID != AnyBroker {
 		if logs, err := d.Logs(); format == FormatAlone && err == nil && len(logs) == 0 && !d.HasMetadata() {
-			return d.found(path) // all earlier starts were refused, and have fixed no number
+			return d.found() // all earlier starts were refused, and have fixed no number
 		}
 		return fmt.Errorf("data directory %s belongs to broker %d, not %d: start with --broker-id %d, or choose another with --data",
 			d.Path, id, d.BrokerID, id)
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
+	d.hasUsers.Store(format == FormatUsers)
 	if format == FormatCluster && d.ID == "" {
 		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data", path)
 	}
@@ -289,11 +297,37 @@ func holdsPID(f *os.File) bool {
 }
 
 // found writes the identity of a new directory.
-func (d *Dir) found(path string) error {
+func (d *Dir) found() error {
 	if d.ClusterID = RandomID(); d.BrokerID == AnyBroker {
 		d.BrokerID = 1
 	}
-	return d.write(path, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n", FormatAlone, d.ClusterID, d.BrokerID))
+	return d.writeIdentity(false)
+}
+
+func (d *Dir) writeIdentity(hasUsers bool) error {
+	format, id := FormatAlone, ""
+	if d.ID != "" {
+		format, id = FormatCluster, "directory.id="+d.ID+"\n"
+	}
+	if hasUsers {
+		format = FormatUsers
+	}
+	return d.WriteFile(propertiesName, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n%s", format, d.ClusterID, d.BrokerID, id))
+}
+
+// HasUsers reports whether MarkUsers was ever called for the directory.
+func (d *Dir) HasUsers() bool { return d.hasUsers.Load() }
+
+// MarkUsers changes the format to FormatUsers.
+func (d *Dir) MarkUsers() error {
+	d.marking.Lock()
+	defer d.marking.Unlock()
+	if d.HasUsers() {
+		return nil
+	}
+	err := d.writeIdentity(true)
+	d.hasUsers.Store(err == nil)
+	return err
 }
 
 // Join makes the directory that of a broker in a cluster. It gets an ID if it has none.
@@ -305,8 +339,7 @@ func (d *Dir) Join(clusterID string, brokerID int) error {
 		d.ID = RandomID()
 	}
 	d.ClusterID, d.BrokerID = clusterID, brokerID
-	return d.write(filepath.Join(d.Path, propertiesName),
-		fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\ndirectory.id=%s\n", FormatCluster, clusterID, brokerID, d.ID))
+	return d.writeIdentity(d.HasUsers())
 }
 
 // WriteFile replaces a small file in the directory durably.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -34,7 +33,7 @@ var bridgePauses = backoff.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.S
 type bridges struct {
 	log    *slog.Logger
 	runDir string // directory of their sockets
-	server string // HOST:PORT of this server for them
+	server string // address of this server for them
 
 	mu      sync.Mutex
 	running []*bridgeProcess // guarded by mu; in the order of the configuration
@@ -51,15 +50,6 @@ type bridgeProcess struct {
 	supervisor *host.Supervisor                             // guarded by mu; the newest one
 	ask        func(context.Context) (bridge.Status, error) // guarded by mu; nil while the process is not ready
 	last       bridge.Status                                // guarded by mu; the newest answer of the process
-}
-
-// reachable returns the address at which a process on this machine reaches a listener.
-func reachable(l net.Listener) string {
-	address, ok := l.Addr().(*net.TCPAddr)
-	if !ok || !address.IP.IsUnspecified() {
-		return l.Addr().String()
-	}
-	return (&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: address.Port}).String()
 }
 
 // apply starts new bridges, stops removed ones, and restarts changed ones.

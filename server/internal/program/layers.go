@@ -65,9 +65,10 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 		l.balancer.Tune(balance.Settings{Automatic: c.Balance, ReplaceAfter: c.ReplaceAfter, Rate: c.MoveRate})
 	}
 	limits := cfg.Limits
-	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn})
+	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser})
 	l.budget.SetMax(int64(max(limits.PendingTotal, 2*limits.Pending))) // so that one connection alone cannot exceed the total
-	l.clients.Tune(text.Tuning{Connections: connections(cfg, log), Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions})
+	l.clients.Tune(text.Tuning{Connections: connections(cfg, log), Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions,
+		LoginTimeout: cfg.Auth.Timeout})
 }
 
 // close ends the background work. The clients must have left, and the streams must be closed.

@@ -46,7 +46,7 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *se
 		for i, name := range givenUp {
 			givenUp[i] = fmt.Sprintf("%s has given up records, %d so far", name, counts[name])
 		}
-		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b)}
+		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users())}
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
 		b.Report(found)
 	}

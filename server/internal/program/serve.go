@@ -68,6 +68,7 @@ func (p *program) serve() (err error) {
 		return p.ignoreInterrupt(err)
 	}
 	defer func() { err = errors.Join(err, data.Close()) }()
+	s.health.data.Store(data)
 	s.health.isNot("starting: plugins are started and topics opened")
 	writes, begin := monitor.NewWrites(), time.Now()
 	settings := brokerOptions(cfg, data, log)
@@ -92,9 +93,30 @@ func (p *program) serve() (err error) {
 	if node != nil && !node.Joined() {
 		node = nil
 	}
-	links := &bridges{log: log, runDir: b.RunDir(), server: reachable(listener)}
+	return p.serveStarted(ctx, s, started{b, node, data, httpAddr, begin, writes}, signals)
+}
+
+// started is a broker that has its metadata, and no clients yet.
+type started struct {
+	broker   *broker.Broker
+	node     *cluster.Node // nil: there is no cluster
+	data     *datadir.Dir
+	httpAddr string // "-": there is none
+	begin    time.Time
+	writes   *monitor.Writes
+}
+
+// serveStarted adds the layers above the broker, and serves until a signal ends it.
+func (p *program) serveStarted(ctx context.Context, s *servers, st started, signals <-chan os.Signal) (err error) {
+	cfg, log, b, node, data, httpAddr, listener, certs := p.cfg, p.log, st.broker, st.node, st.data, st.httpAddr, s.listener, s.certs
+	local, err := listenLocally(b.RunDir(), data, listener, log)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, local.Close()) }()
+	links := &bridges{log: log, runDir: b.RunDir(), server: "unix:" + local.Addr().String()}
 	options := connOptions(cfg, data, log)
-	options.Identity.HTTP, options.TLS = strings.TrimPrefix(httpAddr, "-"), certs.tls
+	options.Identity.HTTP, options.TLS, options.Local = strings.TrimPrefix(httpAddr, "-"), certs.tls, local
 	if node != nil {
 		options.Peers = node
 	}
@@ -104,8 +126,15 @@ func (p *program) serve() (err error) {
 	}
 	s.layers = newLayers(cfg, data, services, options)
 	defer s.layers.close()
+	if err := s.addFirstAdmin(ctx, cfg.Auth, b.Users()); err != nil {
+		s.streams.Close()
+		return err
+	}
+	for _, w := range s.accessWarnings(b.Users()) {
+		log.Warn(w.What, "do", w.Fix)
+	}
 	s.addPages(monitor.Source{
-		Service: s.service, JetStream: s.jetStream, Clients: s.clients, Identity: options.Identity, Address: listener.Addr().String(), Start: begin, Writes: writes, Logger: log,
+		Service: s.service, JetStream: s.jetStream, Clients: s.clients, Identity: options.Identity, Address: listener.Addr().String(), Start: st.begin, Writes: st.writes, Logger: log,
 		Certificates: certs.validities,
 	})
 	s.reload, s.settle = func() { p.reload(s, b); p.reloadCertificates(certs); links.apply(p.cfg.Bridges) }, b.EndChanges

@@ -70,7 +70,10 @@ func closeListener(l net.Listener) error {
 }
 
 // health holds the result of /readyz.
-type health struct{ ready atomic.Pointer[func() error] }
+type health struct {
+	ready atomic.Pointer[func() error]
+	data  atomic.Pointer[datadir.Dir] // nil: it is not open yet
+}
 
 // is has another ask why the server does not serve.
 func (h *health) is(ready func() error) { h.ready.Store(&ready) }
@@ -78,7 +81,17 @@ func (h *health) is(ready func() error) { h.ready.Store(&ready) }
 // isNot says why the server does not serve.
 func (h *health) isNot(why string) { h.is(func() error { return errors.New(why) }) }
 
-func (h *health) now() error { return (*h.ready.Load())() }
+// now leaves the reasons out once there are users, because they have names and addresses, and a probe needs no login.
+func (h *health) now() error {
+	err := (*h.ready.Load())()
+	if data := h.data.Load(); err == nil || data == nil || !data.HasUsers() {
+		return err
+	}
+	if _, serves := errors.AsType[web.Warnings](err); serves {
+		return web.Warnings{"there are problems, which trunkline doctor shows"}
+	}
+	return web.ErrNotReady
+}
 
 // readiness returns the result of /readyz for a broker that has started.
 func readiness(b *broker.Broker) error {

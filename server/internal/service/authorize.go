@@ -40,7 +40,10 @@ func Cluster() Resource { return access.Cluster() }
 // Authorize is the check that refuses a request. A method calls it before it reads or changes anything, and before it
 // reports that a name is unknown. It allows a pattern only if it allows all names that match.
 func (c *Client) Authorize(action Action, on ...Resource) *errcode.Error {
-	return c.svc.Refusal(c.User(), action, on...)
+	if err := c.svc.Refusal(c.User(), action, on...); err != nil {
+		return c.refuse(err)
+	}
+	return nil
 }
 
 // May is the check for lists and guesses, which refuse no request.

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -11,10 +12,11 @@ import (
 // Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
 // or set the dialect. The other methods are safe for concurrent use.
 type Client struct {
-	svc    *Service
-	broker *broker.Broker
-	user   atomic.Pointer[string] // empty: anonymous
-	hooks  Hooks                  // may be nil
+	svc     *Service
+	broker  *broker.Broker
+	user    atomic.Pointer[string] // empty: anonymous
+	address atomic.Pointer[string] // for the audit log; may be nil
+	hooks   Hooks                  // may be nil
 
 	dialect  Dialect
 	routes   routeCache
@@ -48,8 +50,14 @@ func (s *Service) NewClient(user string, hooks Hooks) *Client {
 	return c
 }
 
-// User returns the name of the client's user, which is empty if it is anonymous.
-func (c *Client) User() string { return *c.user.Load() }
+// User returns the name of the client's user, which is empty if it is anonymous and no setting names a user for that.
+func (c *Client) User() string { return cmp.Or(*c.user.Load(), c.svc.gate.Anonymous()) }
+
+// Address returns where the client is, or "".
+func (c *Client) Address() string { return *cmp.Or(c.address.Load(), new("")) }
+
+// SetAddress says where the client is.
+func (c *Client) SetAddress(address string) { c.address.Store(&address) }
 
 // SetUser makes later requests those of a user.
 func (c *Client) SetUser(name string) {

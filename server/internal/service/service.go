@@ -24,6 +24,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
 )
 
@@ -44,8 +45,9 @@ type Options struct {
 
 // Tuning holds the options that can change while the server runs.
 type Tuning struct {
-	AutoCreate    bool // a publish without reply-to creates a missing topic
-	AutoCreateOwn bool // exception: publishes by NATS libraries create no topics
+	AutoCreate    bool   // a publish without reply-to creates a missing topic
+	AutoCreateOwn bool   // exception: publishes by NATS libraries create no topics
+	Anonymous     string // the user of clients without a login; may be empty
 }
 
 // Service is what the clients of one broker share. It is safe for concurrent use.
@@ -54,6 +56,8 @@ type Service struct {
 	tuned        atomic.Pointer[Tuning]
 	users        atomic.Pointer[access.Set]
 	changes      accessChanges
+	applying     sync.Mutex // held while changed users are applied
+	gate         *gate.Gate
 	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
 	waitlist     waitlist.List // wakes subscriptions that wait for new records
 	watchers     watchers
@@ -61,22 +65,29 @@ type Service struct {
 
 // New returns a service. Its subscriptions notice new topics while Run runs.
 func New(o Options) *Service {
-	s := &Service{opt: o, watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(map[*Subscription]struct{})}}
+	s := &Service{opt: o, gate: gate.New(o.Logger), watchers: watchers{byName: live.NewRouter(), positioned: make(map[*Subscription]struct{}), started: make(map[*Subscription]struct{})}}
 	if o.Groups != nil {
 		o.Groups.SetLetterCheck(s.letterRefusal)
 	}
-	s.Tune(Tuning{})
+	s.tuned.Store(&Tuning{})
 	return s
 }
 
-// Run reports new topics to subscriptions. ctx must not end before all subscriptions are closed.
+// Run reports new topics to subscriptions, and applies changes of users. ctx must not end before all subscriptions are
+// closed.
 func (s *Service) Run(ctx context.Context) {
+	var users sync.WaitGroup
+	defer users.Wait()
+	users.Go(func() { s.opt.Broker.FollowUsers(ctx, s.applyUsers) })
 	s.watchTopics(ctx)
 	s.waitlist.Wait()
 }
 
-// Tune applies changed options.
-func (s *Service) Tune(t Tuning) { s.tuned.Store(&t) }
+// Tune applies changed options, and the broker's users. Call it before the first client is served.
+func (s *Service) Tune(t Tuning) {
+	s.tuned.Store(&t)
+	s.applyUsers()
+}
 
 // Ready returns why the broker does not serve, or nil.
 func (s *Service) Ready() error { return s.opt.Broker.Ready() }

@@ -56,11 +56,11 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	props := filepath.Join(dir, "meta.properties")
-	if err := os.WriteFile(props, []byte("format=3\ncluster.id=c\nbroker.id=1\n"), 0o600); err != nil {
+	if err := os.WriteFile(props, []byte("format=99\ncluster.id=c\nbroker.id=1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	out := refused(t, 1, "--data", dir, "--listen", "127.0.0.1:0", "--http", "-")
-	wants(t, out, "format 3", "newer version")
+	wants(t, out, "format 99", "newer version")
 }
 
 func TestOtherBrokersDirectoryIsRefused(t *testing.T) {

@@ -1,7 +1,9 @@
 package text
 
 import (
+	"bytes"
 	"fmt"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -9,8 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// handleAdmin handles the verbs that show or change topics, groups, brokers, plugins and bridges. Those about topics and
-// groups first wait until this connection's earlier requests have their outcome.
+// handleAdmin handles the verbs that show or change topics, groups, users, brokers, plugins and bridges. Those about
+// topics, groups and users first wait until this connection's earlier requests have their outcome.
 func (c *conn) handleAdmin(cmd *line.Command) {
 	if cmd.Verb != line.Cluster && cmd.Verb != line.Plugin && cmd.Verb != line.Bridge && !c.box.WaitAnswered(c.stop) {
 		return
@@ -19,6 +21,7 @@ func (c *conn) handleAdmin(cmd *line.Command) {
 	var result any
 	if err == nil {
 		result, err = c.administer(r)
+		c.audit(cmd, r, err)
 	}
 	c.reply(cmd, result, err)
 }
@@ -69,6 +72,21 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 	case request.RestoreGroups:
 		return client.RestoreGroups(ctx)
 
+	case request.PutUser:
+		return client.PutUser(ctx, r)
+	case request.ListUsers:
+		return client.Users()
+	case request.UserInfo:
+		return client.UserInfo(r.Name)
+	case request.DeleteUser:
+		return r.Name, client.DeleteUser(ctx, r.Name)
+	case request.ChangeRules:
+		return r.User, client.ChangeRules(ctx, r)
+	case request.ListRules:
+		return client.Rules(r.User)
+	case request.TestRule:
+		return client.TestRule(r)
+
 	case request.ClusterInfo:
 		host, port := c.reached()
 		return client.ClusterInfo(ctx, host, port)
@@ -92,6 +110,26 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 		return client.Bridge(ctx, r.Name)
 	}
 	panic(fmt.Sprintf("request %T has no handler", r))
+}
+
+// audit records a request that changes something. Passwords are left out.
+func (c *conn) audit(cmd *line.Command, r any, err *errcode.Error) {
+	switch r.(type) {
+	case request.ListTopics, request.TopicInfo, request.Metadata, request.Offsets, request.ListGroups, request.GroupInfo, request.GroupLag, request.Committed,
+		request.ClusterInfo, request.RestartCheck, request.ListPlugins, request.PluginInfo, request.ListBridges, request.BridgeInfo,
+		request.ListUsers, request.UserInfo, request.ListRules, request.TestRule:
+		return
+	}
+	text := cmd.Verb.String()
+	for _, arg := range cmd.Args {
+		if bytes.HasPrefix(arg, []byte("password=")) && len(arg) > len("password=") {
+			arg = []byte("password=(hidden)")
+		}
+		text += " " + string(arg)
+	}
+	if !strings.EqualFold(text, "CLUSTER MOVES") {
+		c.client.Audit(text, err)
+	}
 }
 
 // handleHelp answers HELP and HELP <verb>.

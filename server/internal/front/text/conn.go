@@ -49,10 +49,11 @@ type conn struct {
 	writerErr error          // set by the writer before it ends
 }
 
-// origin says whether another broker has connected.
+// origin says which user or broker has connected.
 type origin struct {
 	peer       []byte // arguments of PEER, after which the connection leaves this package; nil: none was sent
 	fromBroker bool   // immutable; the connection is a relay, and has passed the handshake of brokers
+	login      login
 }
 
 // lifetime ends everything that waits for something when the connection ends.
@@ -70,11 +71,13 @@ func newConn(s *Server, nc net.Conn) *conn {
 		opt:    request.DefaultOptions(),
 	}
 	c.client, c.seen.id, c.seen.start = s.opt.Service.NewClient("", c), s.lastID.Add(1), time.Now()
+	c.client.SetAddress(nc.RemoteAddr().String())
+	c.login.nonce = newNonce(s.gate)
 	c.log = s.opt.Logger.With("client", nc.RemoteAddr().String())
 	c.ctx, c.halt = context.WithCancel(context.Background())
 	c.stop = c.ctx.Done()
 	c.box = outbox.New(outbox.Options{
-		Limit: tuned.Pending, WriteDeadline: tuned.WriteDeadline, Budget: s.opt.Budget, Acknowledge: c.publishAcks, Own: c.subs.echo.Hide,
+		Limit: tuned.Pending, WriteDeadline: tuned.WriteDeadline, Budget: s.opt.Budget, Acknowledge: c.publishAcks, Own: c.subs.echo.Hide, Pacer: c,
 	})
 	c.subs.echo.Pauser = c.box
 	c.groups.elsewhere = relay.Sessions{Box: c.box, Stop: c.stop, Owner: c}
@@ -151,7 +154,9 @@ func (c *conn) sendReason(reason error) {
 		c.log.Warn("refused an HTTP request on the client port; a web page may have sent it", "err", e)
 		c.box.Answer(func(dst []byte) []byte { return line.AppendHTTPErr(dst, e) })
 	case errors.As(reason, &e) && c.opt.Library:
-		c.log.Warn("connection of a NATS client ended by an error", "err", e)
+		if c.login.session.Load() != nil || !c.srv.gate.HasUsers() { // the audit log has failed logins, at a limited rate
+			c.log.Warn("connection of a NATS client ended by an error", "err", e)
+		}
 		if text := natslib.ConnectionEnded(e); text != "" {
 			c.box.Answer(func(dst []byte) []byte { return line.AppendNATSErr(dst, text) })
 		}

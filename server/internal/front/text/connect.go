@@ -8,6 +8,9 @@ import (
 
 func (c *conn) handleConnect(cmd *line.Command) {
 	ask, err := request.ParseConnect(cmd.Args)
+	if other := c.checkSameUser(cmd); err == nil {
+		err = other
+	}
 	if err == nil && ask.Relay && !c.mayRelay() {
 		err = errNoBroker
 	}

@@ -14,6 +14,7 @@ import (
 type keepalive struct {
 	active     atomic.Bool  // input has arrived since the last tick of PingInterval
 	lastInput  atomic.Int64 // time of the last command, in milliseconds since 1970
+	excused    atomic.Int64 // time at which a quota has last slowed the client down, in the same unit
 	unanswered atomic.Int32 // PINGs sent since the last input
 	kind       atomic.Int32 // kind of client, as CONNECT names it; read by other goroutines too
 	informed   atomic.Bool  // the client has INFO in answer to CONNECT, and follows later ones

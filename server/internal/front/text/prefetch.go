@@ -2,7 +2,6 @@ package text
 
 import (
 	"context"
-	"net"
 	"sync/atomic"
 	"time"
 
@@ -23,12 +22,11 @@ type chunk struct {
 // prefetcher reads from a connection while earlier input is being handled. It requests the partitions for the keys in
 // the new input.
 type prefetcher struct {
-	nc       net.Conn
-	active   *atomic.Bool
-	received *atomic.Int64  // bytes
-	box      *outbox.Outbox // counts the bytes of an incomplete command
-	literal  bool           // options.literal when reading ahead began; after a change, the prefetched partitions are useless but harmless
-	limits   line.Limits
+	receive func([]byte) (int, error)
+	active  *atomic.Bool
+	box     *outbox.Outbox // counts the bytes of an incomplete command
+	literal bool           // options.literal when reading ahead began; after a change, the prefetched partitions are useless but harmless
+	limits  line.Limits
 
 	addKey     func(k *service.Keys, topic, key []byte) // see service.KeyReader; both block while asksMax calls are in progress
 	finishKeys func(k *service.Keys)
@@ -60,7 +58,7 @@ const (
 // answers before they are checked. Larger or more requests would delay those of other connections.
 func (c *conn) readAhead(cmd *line.Command) error {
 	s := &prefetcher{
-		nc: c.nc, active: &c.keepalive.active, received: &c.seen.bytes, box: c.box, literal: c.opt.Literal, limits: c.srv.opt.Limits, parser: c.parser,
+		receive: c.receive, active: &c.keepalive.active, box: c.box, literal: c.opt.Literal, limits: c.srv.opt.Limits, parser: c.parser,
 		chunks: make(chan *chunk, chunksAhead), free: make(chan *chunk, 1), stop: c.stop,
 	}
 	slots := make(chan struct{}, asksMax)
@@ -102,8 +100,7 @@ func (s *prefetcher) run() {
 			input = rest
 			s.box.SetInput(input)
 		}
-		n, err := s.nc.Read(s.parser.Buffer())
-		s.received.Add(int64(n))
+		n, err := s.receive(s.parser.Buffer())
 		s.parser.Advance(n)
 		if n > 0 {
 			s.active.Store(true)

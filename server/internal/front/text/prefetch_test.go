@@ -26,7 +26,7 @@ func startPrefetcher(t *testing.T) *testPrefetcher {
 	s := &testPrefetcher{peer: peer, asked: make(chan string, 100)}
 	var keys []string
 	s.prefetcher = &prefetcher{
-		nc: nc, received: new(atomic.Int64), active: new(atomic.Bool), limits: limits, parser: line.NewParser(limits),
+		receive: nc.Read, active: new(atomic.Bool), limits: limits, parser: line.NewParser(limits),
 		addKey:     func(_ *service.Keys, topic, key []byte) { keys = append(keys, fmt.Sprintf("%s#%s", topic, key)) },
 		finishKeys: func(*service.Keys) { s.asked <- strings.Join(keys, " "); keys = nil },
 		chunks:     make(chan *chunk, chunksAhead), free: make(chan *chunk, 1), stop: t.Context().Done(),

@@ -271,7 +271,7 @@ func (q *queueMember) Silent(now time.Time) bool {
 		return false
 	}
 	if !q.answered() {
-		return now.Sub(q.pinged) > silentMax
+		return now.Sub(c.keepalive.silentSince(q.pinged)) > silentMax
 	}
 	if q.accepted.Load() > q.confirmed {
 		q.pinged = now

@@ -34,8 +34,7 @@ func (c *conn) read() error {
 			input = rest
 			c.box.SetInput(input)
 		}
-		n, err = c.nc.Read(c.parser.Buffer())
-		c.seen.bytes.Add(int64(n))
+		n, err = c.receive(c.parser.Buffer())
 		c.parser.Advance(n)
 	}
 }
@@ -152,8 +151,12 @@ func (c *conn) handle(cmd *line.Command) {
 	case line.Pong:
 		c.keepalive.handlePong()
 		c.groups.elsewhere.Ponged(c.keepalive.pongs.Load())
-	case line.OK, line.Err, line.Info:
-		// ignored, as by NATS servers
+	case line.OK, line.Err, line.Info: // ignored, as by NATS servers
+		if c.fromBroker {
+			c.keepalive.excuse() // see slowDown
+		}
+	case line.Auth:
+		c.handleAuth(cmd)
 	case line.Connect:
 		c.handleConnect(cmd)
 	case line.Sub:
@@ -162,7 +165,7 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleUnsub(cmd)
 	case line.Get:
 		c.handleGet(cmd)
-	case line.Topic, line.Metadata, line.Offsets, line.Group, line.Committed, line.Cluster, line.Plugin, line.Bridge:
+	case line.Topic, line.Metadata, line.Offsets, line.Group, line.Committed, line.Cluster, line.Plugin, line.Bridge, line.User, line.ACL:
 		c.handleAdmin(cmd)
 	case line.Produce:
 		c.handleProduce(cmd)

@@ -95,7 +95,7 @@ func (c *conn) Connect() []byte {
 	if known := c.seen.client.Load(); known != nil {
 		ask = *known
 	}
-	ask.Relay, ask.Address = true, c.nc.RemoteAddr().String()
+	ask.Relay, ask.Address, ask.RelayUser = true, c.nc.RemoteAddr().String(), c.client.User()
 	text, _ := json.Marshal(ask) // texts and numbers: this cannot fail
 	return text
 }

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -24,6 +25,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
@@ -39,6 +41,7 @@ type Options struct {
 	Identity     Identity
 	Peers        Peers          // nil: there are no other brokers
 	TLS          *transport.TLS // nil: there is none
+	Local        net.Listener   // a Unix socket, whose clients are administrators; may be nil
 	Logger       *slog.Logger
 }
 
@@ -64,7 +67,8 @@ type Tuning struct {
 	Connections   int           // limit for open connections
 	Pending       int           // limit for the pending bytes of one connection
 	WriteDeadline time.Duration // longest time for which a peer may accept no bytes
-	Subscriptions int           // limit for one connection; 0: no limit
+	LoginTimeout  time.Duration
+	Subscriptions int // limit for one connection; 0: no limit
 }
 
 // Identity is what INFO reports about the server.
@@ -81,6 +85,7 @@ type Identity struct {
 // Server accepts connections until it is shut down.
 type Server struct {
 	opt    Options
+	gate   *gate.Gate
 	tuned  atomic.Pointer[Tuning] // current values; opt.Tuning has only the initial ones
 	lastID atomic.Uint64
 
@@ -96,7 +101,7 @@ type Server struct {
 
 // NewServer returns a server that is not listening yet.
 func NewServer(o Options) *Server {
-	s := &Server{opt: o, conns: make(map[*conn]struct{}), failedHandshakes: rate.Sometimes{Interval: time.Second}}
+	s := &Server{opt: o, gate: o.Service.Gate(), conns: make(map[*conn]struct{}), failedHandshakes: rate.Sometimes{Interval: time.Second}}
 	s.Tune(o.Tuning)
 	return s
 }
@@ -107,7 +112,7 @@ func (s *Server) Tune(t Tuning) { s.tuned.Store(&t) }
 // acceptRetry is the pause after an accept that failed because the process has too many open files.
 const acceptRetry = 50 * time.Millisecond
 
-// Serve accepts connections from l until l is closed; then it returns nil.
+// Serve accepts connections from l until l is closed; then it returns nil. It also serves and closes Options.Local.
 func (s *Server) Serve(l net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
 	var watches sync.WaitGroup
@@ -120,6 +125,16 @@ func (s *Server) Serve(l net.Listener) error {
 		stop()
 		watches.Wait()
 	}()
+	local := s.opt.Local
+	if local == nil {
+		return s.accept(l)
+	}
+	var other errgroup.Group
+	other.Go(func() error { return s.accept(local) })
+	return errors.Join(s.accept(l), local.Close(), other.Wait())
+}
+
+func (s *Server) accept(l net.Listener) error {
 	for {
 		nc, err := l.Accept()
 		switch {
@@ -146,7 +161,8 @@ func (s *Server) serveConn(c *conn) {
 		return
 	}
 	defer s.remove(c)
-	c.run(c.read)
+	c.run(c.session)
+	c.login.session.Load().Close()
 }
 
 func (s *Server) add(c *conn) *errcode.Error {
@@ -155,7 +171,7 @@ func (s *Server) add(c *conn) *errcode.Error {
 	if s.closing {
 		return errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later")
 	}
-	if len(s.conns) >= s.tuned.Load().Connections {
+	if len(s.conns) >= s.tuned.Load().Connections && !c.isLocal() && !s.makeRoomLocked() {
 		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d connections", len(s.conns)),
 			"close one, or raise limits.connections")
 	}

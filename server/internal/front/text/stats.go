@@ -36,6 +36,7 @@ type seen struct {
 type ConnStats struct {
 	ID                uint64
 	Address           string
+	User              string
 	Name, Lang        string // from CONNECT
 	ClientVersion     string
 	Start, LastActive time.Time
@@ -69,7 +70,7 @@ func (s *Server) Stats() Stats {
 func (c *conn) stats() ConnStats {
 	sent := c.box.Sent()
 	one := ConnStats{
-		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), Start: c.seen.start, LastActive: time.UnixMilli(c.keepalive.lastInput.Load()), Pending: sent.Pending,
+		ID: c.seen.id, Address: c.nc.RemoteAddr().String(), User: c.client.User(), Start: c.seen.start, LastActive: time.UnixMilli(c.keepalive.lastInput.Load()), Pending: sent.Pending,
 		Traffic: Traffic{
 			MessagesIn: c.seen.messages.Load(), ContentIn: c.seen.content.Load(), BytesIn: c.seen.bytes.Load(),
 			MessagesOut: sent.Messages, ContentOut: sent.Content, BytesOut: sent.Bytes,

@@ -24,7 +24,7 @@ var (
 
 // offerTLS returns the connection of a new client. The local socket needs no TLS.
 func (s *Server) offerTLS(nc net.Conn) net.Conn {
-	if s.opt.TLS == nil || nc.LocalAddr().Network() != "tcp" {
+	if s.opt.TLS == nil || nc.RemoteAddr().Network() != "tcp" {
 		return nc
 	}
 	return transport.NewConn(nc)

@@ -49,6 +49,7 @@ type Config struct {
 	Cluster   Cluster
 	TLS       TLS
 
+	Auth         Auth
 	Topics       Topics
 	LiveSubjects []string
 	Limits       Limits
@@ -298,6 +299,7 @@ func (l *loader) apply(c *Config) {
 	}
 	l.applyEtcd(&c.Etcd)
 	l.applyTLS(c)
+	l.checkAuth(c)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)
 	}

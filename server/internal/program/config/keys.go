@@ -50,7 +50,7 @@ func keys() []key {
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
 		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, tlsKeys(), []key{
+	}, tlsKeys(), authKeys(), []key{
 		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.",
 			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
 		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},

@@ -12,7 +12,7 @@ func reloadable() []string {
 		"cluster.balance", "cluster.replace_after", "cluster.move_rate",
 		"topics.auto_create", "topics.auto_create_max", "topics.defaults.partitions",
 		"limits.connections", "limits.subscriptions", "limits.pending", "limits.pending_total", "limits.write_deadline",
-		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, "log.level",
+		"limits.lame_duck_grace", "limits.lame_duck_spread", bridgesKey, "log.level", "auth.anonymous_user", "auth.timeout",
 	}
 }
 
@@ -83,7 +83,7 @@ const hidden = "(hidden)"
 
 // shown is a value as it may be printed and logged.
 func (k *key) shown(value string) string {
-	if (k.name == "zookeeper.digest" || k.name == "etcd.password") && value != "" || k.name == bridgesKey && value != "[]" {
+	if (k.name == "zookeeper.digest" || k.name == "etcd.password" || k.name == "auth.admin_password") && value != "" || k.name == bridgesKey && value != "[]" {
 		return hidden
 	}
 	return value

@@ -24,6 +24,16 @@ type Options struct {
 	Acknowledge func(acks []Ack)
 	// Own gets the offsets of the records of every Request with Own set, before readers can see them.
 	Own func(p *commitlog.Partition, base record.Offset, n int32)
+	// Pacer slows the output down; nil: nothing does.
+	Pacer Pacer
+}
+
+// Pacer keeps a rate. The writer's goroutine calls it.
+type Pacer interface {
+	// Slice returns how many of n bytes to write at once.
+	Slice(n int) int
+	// Pace returns when n bytes may be written.
+	Pace(n int)
 }
 
 // Outbox is safe for concurrent use.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"sync"
@@ -101,13 +102,18 @@ func (b *Outbox) dueLocked() bool {
 // length of the deadline.
 func (b *Outbox) send(nc net.Conn, p []byte) (sent int, _ error) {
 	for len(p) > 0 {
+		size := min(len(p), writeBytes)
+		if pacer := b.opt.Pacer; pacer != nil {
+			size = pacer.Slice(size)
+			pacer.Pace(size)
+		}
 		if err := nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)); err != nil {
 			return sent, err
 		}
-		n, err := nc.Write(p[:min(len(p), writeBytes)])
+		n, err := nc.Write(p[:size])
 		p = p[n:]
 		sent += n
-		if n == writeBytes && len(p) > 0 {
+		if n == size && len(p) > 0 {
 			b.setSending(len(p))
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) && n > 0 {
@@ -224,9 +230,10 @@ func (b *Outbox) sendPieces(nc net.Conn, pieces []Piece) error {
 // copyBuffers hold parts of extents on their way to a connection with TLS.
 var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
-// sendExtent lets the kernel send the bytes if the connection gives access to its socket, and otherwise copies them.
+// sendExtent lets the kernel send the bytes if the connection gives access to its socket and has no quota. Otherwise
+// it copies them.
 func (b *Outbox) sendExtent(nc net.Conn, e commitlog.Extent) error {
-	if socket, ok := nc.(syscall.Conn); ok {
+	if socket, ok := nc.(syscall.Conn); ok && (b.opt.Pacer == nil || b.opt.Pacer.Slice(math.MaxInt) == math.MaxInt) {
 		if _, err := socket.SyscallConn(); err == nil {
 			return e.SendTo(socket, func() error { return nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)) })
 		}

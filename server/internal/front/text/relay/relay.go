@@ -170,11 +170,11 @@ func (r *Relay) hasEnded() bool {
 	return r.ended != nil || r.to.hasMoved()
 }
 
-// Pong answers the oldest PING.
-func (r *Relay) Pong() {
+// Signal sends a line that has no answer, such as PONG.
+func (r *Relay) Signal(text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ended == nil && r.write([]byte("PONG\r\n")) != nil {
+	if r.ended == nil && r.write([]byte(text)) != nil {
 		_ = r.nc.Close()
 	}
 }

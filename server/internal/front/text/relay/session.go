@@ -304,7 +304,7 @@ func (s *Session) Ping() {
 		s.pings = append(s.pings, number)
 	})
 	if !asked {
-		s.pong(1)
+		s.signal(pong, 1)
 	}
 }
 
@@ -317,15 +317,18 @@ func (s *Session) Ponged(number int64) {
 		n++
 	}
 	s.mu.Unlock()
-	s.pong(n)
+	s.signal(pong, n)
 }
 
-func (s *Session) pong(n int) {
+const pong = "PONG\r\n"
+
+// signal sends a line n times.
+func (s *Session) signal(text string, n int) {
 	s.mu.Lock()
 	r := s.relay
 	s.mu.Unlock()
 	for ; n > 0 && r != nil; n-- {
-		r.Pong()
+		r.Signal(text)
 	}
 }
 

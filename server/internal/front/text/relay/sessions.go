@@ -46,6 +46,13 @@ func (s *Sessions) Ponged(number int64) {
 	}
 }
 
+// Excuse tells the other brokers that the client is silent because this one slows it down.
+func (s *Sessions) Excuse() {
+	for _, one := range s.all() {
+		one.signal("+OK\r\n", 1)
+	}
+}
+
 // Close calls the method of all sessions. Later ones do not connect.
 func (s *Sessions) Close(byClient bool) {
 	s.mu.Lock()

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -36,31 +37,35 @@ type Source struct {
 // Pages returns the handlers by their paths.
 func (s Source) Pages() map[string]http.HandlerFunc {
 	return map[string]http.HandlerFunc{
-		"/metrics": s.guard(s.metrics().ServeHTTP), "/varz": s.guard(s.varz), "/connz": s.guard(s.connz), "/subsz": s.guard(s.subsz), "/jsz": s.guard(s.jsz),
+		"/metrics": s.guard(s.metrics), "/varz": s.guard(s.varz), "/connz": s.guard(s.connz), "/subsz": s.guard(s.subsz), "/jsz": s.guard(s.jsz),
 		"/healthz": s.healthz, "/restartz": s.guard(s.restartz),
 	}
 }
 
 // guard refuses a page to a client that may not describe the cluster.
-func (s Source) guard(page http.HandlerFunc) http.HandlerFunc {
+func (s Source) guard(page func(http.ResponseWriter, *http.Request, *service.Client)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if err := s.Service.NewClient("", nil).Authorize(service.Describe, service.Cluster()); err != nil {
-			http.Error(w, err.Text(), http.StatusForbidden)
+		client, err := web.LogIn(s.Service, r)
+		if err == nil {
+			err = client.Authorize(service.Describe, service.Cluster())
+		}
+		if err != nil {
+			web.Refuse(w, err)
 			return
 		}
-		page(w, r)
+		page(w, r, client)
 	}
 }
 
 // restartz answers 200 if this broker may stop now, and otherwise 503.
-func (s Source) restartz(w http.ResponseWriter, r *http.Request) {
+func (s Source) restartz(w http.ResponseWriter, r *http.Request, client *service.Client) {
 	allowOffline, bad := strconv.ParseBool(cmp.Or(r.FormValue("allow_offline"), "false"))
 	if bad != nil {
 		http.Error(w, "allow_offline is true or false", http.StatusBadRequest)
 		return
 	}
 	q := request.RestartCheck{Broker: request.AnyBroker, AllowOffline: allowOffline}
-	switch check, err := s.Service.NewClient("", nil).RestartCheck(r.Context(), q); {
+	switch check, err := client.RestartCheck(r.Context(), q); {
 	case err != nil:
 		http.Error(w, err.Text(), http.StatusServiceUnavailable)
 	case !check.Safe:

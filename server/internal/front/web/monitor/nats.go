@@ -17,6 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // varz is the part of a NATS server's /varz that monitoring tools read.
@@ -80,6 +82,7 @@ type connInfo struct {
 	Name          string    `json:"name,omitempty"`
 	Lang          string    `json:"lang,omitempty"`
 	Version       string    `json:"version,omitempty"`
+	User          string    `json:"authorized_user,omitempty"`
 	traffic
 }
 
@@ -94,7 +97,7 @@ type subsz struct {
 const connzLimit = 1024
 
 // varz answers /varz.
-func (s Source) varz(w http.ResponseWriter, _ *http.Request) {
+func (s Source) varz(w http.ResponseWriter, _ *http.Request, _ *service.Client) {
 	stats, now := s.Clients.Stats(), time.Now()
 	v := varz{
 		ServerID: s.Identity.ServerID, ServerName: s.Identity.Name, Version: answer.NATSLevel, Go: runtime.Version(), Start: s.Start, Now: now,
@@ -114,7 +117,7 @@ func (s Source) varz(w http.ResponseWriter, _ *http.Request) {
 }
 
 // connz answers /connz?sort=KEY&limit=N&offset=N.
-func (s Source) connz(w http.ResponseWriter, r *http.Request) {
+func (s Source) connz(w http.ResponseWriter, r *http.Request, _ *service.Client) {
 	stats, now := s.Clients.Stats(), time.Now()
 	page := connz{ServerID: s.Identity.ServerID, Now: now, Total: len(stats.Open), Limit: connzLimit, Connections: []connInfo{}}
 	if n, err := strconv.Atoi(r.FormValue("limit")); err == nil && n > 0 {
@@ -135,7 +138,7 @@ func (s Source) connz(w http.ResponseWriter, r *http.Request) {
 		page.Connections = append(page.Connections, connInfo{
 			CID: c.ID, Kind: "Client", IP: ip, Port: port, Start: c.Start, LastActivity: c.LastActive, Uptime: uptime(now.Sub(c.Start)),
 			Idle: uptime(now.Sub(c.LastActive)), PendingBytes: c.Pending, Subscriptions: c.Subscriptions, Name: c.Name, Lang: c.Lang,
-			Version: c.ClientVersion, traffic: trafficOf(c.Traffic),
+			Version: c.ClientVersion, User: c.User, traffic: trafficOf(c.Traffic),
 		})
 	}
 	page.NumConnections = len(page.Connections)
@@ -158,7 +161,7 @@ var connOrders = map[string]func(a, b text.ConnStats) int{
 }
 
 // subsz answers /subsz.
-func (s Source) subsz(w http.ResponseWriter, _ *http.Request) {
+func (s Source) subsz(w http.ResponseWriter, _ *http.Request, _ *service.Client) {
 	page := subsz{ServerID: s.Identity.ServerID, Now: time.Now()}
 	for _, c := range s.Clients.Stats().Open {
 		page.NumSubscriptions += c.Subscriptions
@@ -167,7 +170,7 @@ func (s Source) subsz(w http.ResponseWriter, _ *http.Request) {
 }
 
 // jsz answers /jsz. As on a NATS server, accounts, streams, consumers and config ask for more details.
-func (s Source) jsz(w http.ResponseWriter, r *http.Request) {
+func (s Source) jsz(w http.ResponseWriter, r *http.Request, client *service.Client) {
 	asks := func(name string) bool { yes, _ := strconv.ParseBool(r.FormValue(name)); return yes }
 	details := jsapi.NoDetails
 	for level, name := range map[jsapi.Details]string{jsapi.AccountDetails: "accounts", jsapi.StreamDetails: "streams", jsapi.ConsumerDetails: "consumers"} {
@@ -177,7 +180,7 @@ func (s Source) jsz(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), groupsTime)
 	defer cancel()
-	page, err := s.JetStream.Overview(ctx, s.Service.NewClient("", nil), details, asks("config"))
+	page, err := s.JetStream.Overview(ctx, client, details, asks("config"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -189,6 +192,9 @@ func (s Source) jsz(w http.ResponseWriter, r *http.Request) {
 // healthz answers /healthz, in the same cases as /readyz.
 func (s Source) healthz(w http.ResponseWriter, _ *http.Request) {
 	if err := s.Service.Ready(); err != nil {
+		if s.Service.Gate().HasUsers() { // a probe needs no login
+			err = web.ErrNotReady
+		}
 		w.WriteHeader(http.StatusServiceUnavailable)
 		sendJSON(w, map[string]string{"status": "unavailable", "error": err.Error()})
 		return

@@ -77,6 +77,9 @@ var (
 	subscriptions   = desc("subscriptions", "Subscriptions of all clients.")
 	pendingBytes    = desc("pending_bytes", "Bytes that wait to be sent to clients.")
 	slowConsumers   = desc("slow_consumers_total", "Clients that were disconnected because they did not read live messages.")
+	failedLogins    = desc("failed_logins_total", "Logins that have failed.")
+	refusals        = desc("refused_requests_total", "Requests that lacked a permission, and connections above the quota of their user.")
+	quotaWaits      = desc("quota_wait_seconds_total", "Time that the connections of a user have waited for its quota.", "user")
 	messagesIn      = desc("received_messages_total", "Records and messages that clients have published one by one.")
 	bytesIn         = desc("received_bytes_total", "Bytes received from clients.")
 	messagesOut     = desc("sent_messages_total", "Records and messages delivered to subscriptions.")
@@ -146,6 +149,12 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(subscriptions, float64(subs))
 	gauge(pendingBytes, float64(pending))
 	counter(slowConsumers, s.SlowConsumers)
+	counts := c.Service.Gate().Counts()
+	counter(failedLogins, counts.FailedLogins)
+	counter(refusals, counts.Refusals)
+	for user, waited := range counts.Waited {
+		counter(quotaWaits, int64(waited/time.Second), user)
+	}
 	counter(messagesIn, s.Sum.MessagesIn)
 	counter(bytesIn, s.Sum.BytesIn)
 	counter(messagesOut, s.Sum.MessagesOut)
@@ -248,9 +257,9 @@ func number(yes bool) float64 {
 }
 
 // metrics returns the page for Prometheus.
-func (s Source) metrics() http.Handler {
-	r := prometheus.NewRegistry()
-	r.MustRegister(collector{s, s.Service.NewClient("", nil)}, s.Writes.seconds, s.Writes.syncs, s.Writes.bytes, s.Writes.records, s.Writes.failed,
+func (s Source) metrics(w http.ResponseWriter, r *http.Request, client *service.Client) {
+	all := prometheus.NewRegistry()
+	all.MustRegister(collector{s, client}, s.Writes.seconds, s.Writes.syncs, s.Writes.bytes, s.Writes.records, s.Writes.failed,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{PidFn: func() (int, error) { return os.Getpid(), nil }}))
-	return promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn)})
+	promhttp.HandlerFor(all, promhttp.HandlerOpts{ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn)}).ServeHTTP(w, r)
 }

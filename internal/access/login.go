@@ -1,0 +1,183 @@
+package access
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+
+	"github.com/nats-io/nkeys"
+	"github.com/xdg-go/scram"
+)
+
+// Password has the SCRAM verifiers of a password, as in RFC 5802. The password's bytes are used without SASLprep, as
+// Kafka does.
+type Password struct {
+	Salt       []byte   `json:"salt"`
+	Iterations int      `json:"iterations"`
+	SHA256     Verifier `json:"sha256"`
+	SHA512     Verifier `json:"sha512"`
+}
+
+// Verifier is what a server keeps of a password for one hash function.
+type Verifier struct {
+	StoredKey []byte `json:"stored_key"`
+	ServerKey []byte `json:"server_key"`
+}
+
+// iterations is the least number that RFC 7677 allows. The server derives the key at each login, and a thousand clients
+// must be able to reconnect within seconds.
+const iterations = 4096
+
+// PasswordBytesMax limits a password, so that it fits into a control line however it is escaped.
+const PasswordBytesMax = 512
+
+// NewPassword returns the verifiers of a password, with a new salt.
+func NewPassword(text string) *Password {
+	p := &Password{Salt: []byte(rand.Text()), Iterations: iterations}
+	p.SHA256, p.SHA512 = p.derive(scram.SHA256, text), p.derive(scram.SHA512, text)
+	return p
+}
+
+// derive returns an empty verifier if the stored salt or iterations are invalid.
+func (p *Password) derive(hash scram.HashGeneratorFcn, text string) Verifier {
+	client, _ := hash.NewClientUnprepped("", text, "") // only SASLprep fails
+	keys, _ := client.GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(p.Salt), Iters: p.Iterations})
+	return Verifier{keys.StoredKey, keys.ServerKey}
+}
+
+func (p *Password) matches(text string) bool {
+	key := p.derive(scram.SHA256, text).StoredKey
+	return len(key) > 0 && subtle.ConstantTimeCompare(key, p.SHA256.StoredKey) == 1
+}
+
+// decoy is checked for a user without a password, so that the time of a login does not show which users exist.
+var decoy = &Password{Salt: []byte("decoy"), Iterations: iterations}
+
+// NewToken returns a random token, and its stored form.
+func NewToken() (token, stored string) {
+	token = "tl_" + rand.Text() + rand.Text()
+	return token, hashToken(token)
+}
+
+func hashToken(token string) string {
+	sum := sha256.Sum256([]byte(token))
+	return hex.EncodeToString(sum[:])
+}
+
+// IsNKey reports whether a text is the public nkey of a user.
+func IsNKey(text string) bool {
+	key, err := nkeys.Decode(nkeys.PrefixByteUser, []byte(text))
+	return err == nil && len(key) == 32
+}
+
+// Credential identifies one way in which a user logs in. It changes when the secret is replaced.
+type Credential struct {
+	Method string // "password", "token", "nkey" or "certificate"; empty: the client is anonymous
+	ID     string
+}
+
+// Credentials returns the ways in which the user can log in.
+func (u *User) Credentials() (all []Credential) {
+	if u.Password != nil {
+		all = append(all, Credential{"password", string(u.Password.Salt)})
+	}
+	for _, c := range []Credential{{"token", u.Token}, {"nkey", u.NKey}, {"certificate", u.Certificate}} {
+		if c.ID != "" {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// Proof is what a client presents. The first of nkey, token, user and certificate counts.
+type Proof struct {
+	NKey, Signature, Nonce string // the signature of the nonce, in base64
+	Token                  string
+	User, Password         string
+	Certificate            *x509.Certificate // verified by TLS; may be nil
+}
+
+// HasSecret reports whether the client has sent credentials, apart from its certificate.
+func (p Proof) HasSecret() bool {
+	return p.NKey != "" || p.Token != "" || p.User != "" || p.Password != ""
+}
+
+// Verify returns the user that a proof belongs to. The error is for the audit log, and has no text of the client. With
+// it, the user is the one that the client has named, or nil.
+func (s *Set) Verify(p Proof) (*User, Credential, error) {
+	var c Credential
+	switch {
+	case p.NKey != "":
+		c = Credential{"nkey", p.NKey}
+		if u := s.owner(c); u != nil && !isSigned(p) {
+			return u, c, errors.New("wrong signature")
+		}
+	case p.Token != "":
+		c = Credential{"token", hashToken(p.Token)}
+	case p.HasSecret():
+		return s.verifyPassword(p)
+	case p.Certificate != nil:
+		for _, name := range certificateNames(p.Certificate) {
+			if c = (Credential{"certificate", name}); s.owner(c) != nil {
+				break
+			}
+		}
+	default:
+		return nil, c, errors.New("no credentials")
+	}
+	if u := s.owner(c); u != nil {
+		return u, c, nil
+	}
+	return nil, c, errors.New("no user has this " + c.Method)
+}
+
+func (s *Set) verifyPassword(p Proof) (*User, Credential, error) {
+	u, stored, why := s.User(p.User), decoy, "wrong password"
+	switch {
+	case u == nil:
+		why = "no such user"
+	case u.Password == nil:
+		why = "the user has no password"
+	default:
+		stored = u.Password
+	}
+	if !stored.matches(p.Password) {
+		return u, Credential{}, errors.New(why)
+	}
+	return u, Credential{"password", string(stored.Salt)}, nil
+}
+
+// isSigned accepts both forms of base64, as nats-server does.
+func isSigned(p Proof) bool {
+	signature, err := base64.RawURLEncoding.DecodeString(p.Signature)
+	if err != nil {
+		signature, _ = base64.StdEncoding.DecodeString(p.Signature) // a part of it does not verify
+	}
+	key, err := nkeys.FromPublicKey(p.NKey)
+	return err == nil && IsNKey(p.NKey) && p.Nonce != "" && key.Verify([]byte(p.Nonce), signature) == nil
+}
+
+// certificateNames returns the names by which a certificate finds its user, in the order in which they are tried.
+func certificateNames(c *x509.Certificate) (names []string) {
+	for _, uri := range c.URIs {
+		names = append(names, uri.String())
+	}
+	return append(append(append(names, c.EmailAddresses...), c.DNSNames...), c.Subject.CommonName)
+}
+
+func (s *Set) owner(c Credential) *User {
+	if s == nil {
+		return nil
+	}
+	return s.byKey[c]
+}
+
+// Has reports whether a user still has a credential.
+func (s *Set) Has(user string, c Credential) bool {
+	u := s.owner(c)
+	return u != nil && u.Name == user
+}

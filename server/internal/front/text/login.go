@@ -1,0 +1,195 @@
+package text
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
+)
+
+// login is the state of a connection's login.
+type login struct {
+	nonce   string                        // immutable; empty: there were no users when the client connected
+	session atomic.Pointer[gate.Session]  // nil: the client has not logged in
+	ended   atomic.Pointer[errcode.Error] // why the session is no longer valid, or nil
+	as      gate.Login
+	checked bool // the next command has the credentials of the login
+}
+
+// loginBytesMax limits the input before a login.
+const loginBytesMax = 16 << 10
+
+func newNonce(g *gate.Gate) string {
+	if !g.HasUsers() {
+		return ""
+	}
+	return rand.Text()
+}
+
+// isLocal reports whether the client is at the socket that only the server's own account reaches.
+func (c *conn) isLocal() bool { return c.nc.RemoteAddr().Network() == "unix" }
+
+// needsLogin reports whether the client has to send credentials.
+func (c *conn) needsLogin() bool { return !c.isLocal() && c.srv.gate.NeedsLogin() }
+
+// session logs the client in, and handles its commands. It returns the reason for the end.
+func (c *conn) session() error {
+	var err error
+	switch {
+	case c.isLocal():
+		err = c.enter(gate.Trusted(access.Local))
+	case !c.fromBroker && !c.srv.gate.HasUsers():
+		err = c.enter(gate.Login{})
+	default:
+		err = c.awaitLogin()
+	}
+	if err == nil && c.login.session.Load() != nil {
+		err = c.read()
+	}
+	if ended := c.login.ended.Load(); ended != nil {
+		return ended
+	}
+	return err
+}
+
+// awaitLogin reads until a command decides the client's user, and leaves that command unread. It returns nil without a
+// session if the connection has ended, or is that of another broker.
+func (c *conn) awaitLogin() error {
+	c.readUntil(time.Now().Add(c.srv.tuned.Load().LoginTimeout))
+	defer c.readUntil(time.Time{})
+	var cmd line.Command
+	for received := c.parser.Buffered(); ; {
+		ahead := *c.parser
+		ok, fatal := ahead.Next(&cmd)
+		switch {
+		case errors.Is(fatal, line.ErrHTTP):
+			return fatal
+		case ok && (c.isPeer(&cmd) || cmd.Verb == line.Quit):
+			return nil
+		case ok && cmd.Verb == line.Help && c.box.Sent().Pending < loginBytesMax:
+			*c.parser = ahead
+			c.handleHelp(&cmd)
+			continue
+		case ok:
+			return c.logIn(&cmd)
+		case fatal != nil, received > loginBytesMax, ahead.Buffered() > 0 && !ahead.OpenLine(): // no payload is read before the login
+			return c.logIn(new(line.Command))
+		}
+		*c.parser = ahead // without empty lines
+		n, err := c.nc.Read(c.parser.Buffer())
+		c.parser.Advance(n)
+		received += n
+		switch {
+		case !errors.Is(err, os.ErrDeadlineExceeded) || c.down.Load() || c.ctx.Err() != nil:
+			if err != nil && n == 0 {
+				return nil
+			}
+		case c.proof(new(line.Command)).Certificate != nil || !c.needsLogin():
+			return c.logIn(new(line.Command))
+		default:
+			return errcode.New(errcode.NotAuthenticated, "no login has arrived within auth.timeout", access.ErrNoLogin.Hint)
+		}
+	}
+}
+
+// logIn begins the session of a client whose first command is cmd.
+func (c *conn) logIn(cmd *line.Command) error {
+	if cmd.Verb == line.Connect {
+		ask, err := request.ParseConnect(cmd.Args)
+		if err != nil && c.needsLogin() {
+			return errcode.New(errcode.NotAuthenticated, err.What, err.Hint)
+		}
+		c.opt.Library = ask.IsLibrary() // for the form of a refusal
+		if c.fromBroker {
+			c.client.SetAddress(ask.Address)
+			return c.enter(gate.Trusted(ask.RelayUser))
+		}
+	}
+	as, err := c.srv.gate.LogIn(c.ctx, c.client.Address(), c.proof(cmd))
+	if err != nil {
+		return err
+	}
+	c.login.checked = cmd.Verb == line.Connect || cmd.Verb == line.Auth
+	return c.enter(as)
+}
+
+// proof returns the credentials of a command and of the connection.
+func (c *conn) proof(cmd *line.Command) (p access.Proof) {
+	switch cmd.Verb {
+	case line.Connect:
+		p = request.ParseProof(cmd.Args)
+	case line.Auth:
+		p = request.ParseAuth(cmd)
+	}
+	if nc, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
+		if chains := nc.ConnectionState().VerifiedChains; len(chains) > 0 {
+			p.Certificate = chains[0][0]
+		}
+	}
+	p.Nonce = c.login.nonce
+	return p
+}
+
+func (c *conn) enter(as gate.Login) error {
+	s, err := c.srv.gate.Open(as, c.fromBroker, func(why *errcode.Error) {
+		c.login.ended.Store(why)
+		c.stopReading()
+	})
+	if err != nil {
+		c.srv.gate.Refused(as.User, c.client.Address(), err)
+		return err
+	}
+	c.login.as = as
+	c.client.SetUser(as.User)
+	c.login.session.Store(s)
+	return nil
+}
+
+// checkSameUser refuses a CONNECT or AUTH with the credentials of another user, because subscriptions, memberships and
+// relays would keep the first one.
+func (c *conn) checkSameUser(cmd *line.Command) *errcode.Error {
+	p, checked := c.proof(cmd), c.login.checked
+	if c.login.checked = false; checked || !p.HasSecret() || c.isLocal() {
+		return nil
+	}
+	if as, err := c.srv.gate.LogIn(c.ctx, c.client.Address(), p); err != nil || as.User != c.login.as.User {
+		return errcode.New(errcode.BadArgs, "these are not the credentials of this connection, which cannot change its user", "connect again, and log in with the first command")
+	}
+	return nil
+}
+
+// handleAuth answers AUTH, which awaitLogin has usually checked.
+func (c *conn) handleAuth(cmd *line.Command) {
+	err := c.checkSameUser(cmd)
+	if !c.srv.gate.HasUsers() {
+		err = errcode.New(errcode.NotSupported, "this server has no users, and needs no login", "go on without AUTH")
+	}
+	c.reply(cmd, c.client.User(), err)
+}
+
+// makeRoomLocked ends the oldest connection that has not logged in, so that strangers cannot fill the server. It reports
+// whether there was one.
+func (s *Server) makeRoomLocked() bool {
+	if !s.gate.NeedsLogin() {
+		return false
+	}
+	var oldest *conn
+	for c := range s.conns {
+		if c.login.session.Load() == nil && c.ctx.Err() == nil && (oldest == nil || c.seen.id < oldest.seen.id) {
+			oldest = c
+		}
+	}
+	if oldest != nil {
+		oldest.halt()
+		s.serving.Go(oldest.abort)
+	}
+	return oldest != nil
+}

@@ -1,0 +1,138 @@
+//go:build linux
+
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+)
+
+// adminPassword returns the password of auth.admin.
+func adminPassword(a config.Auth) (string, error) {
+	if a.AdminPasswordFile == "" {
+		return a.AdminPassword, nil
+	}
+	text, err := os.ReadFile(a.AdminPasswordFile)
+	if err != nil {
+		return "", fmt.Errorf("auth.admin_password_file: %w", err)
+	}
+	first, _, _ := strings.Cut(strings.TrimPrefix(string(text), "\ufeff"), "\n")
+	if first = strings.TrimSuffix(first, "\r"); first == "" || len(first) > access.PasswordBytesMax || strings.ContainsRune(first, 0) {
+		return "", fmt.Errorf("auth.admin_password_file %s must have a password of 1 to %d bytes in its first line, in UTF-8", a.AdminPasswordFile, access.PasswordBytesMax)
+	}
+	return first, nil
+}
+
+// addFirstAdmin adds auth.admin if there are no users. After an error the server must not serve, because it would be open.
+func (s *servers) addFirstAdmin(ctx context.Context, a config.Auth, users *access.Set) error {
+	if a.Admin == "" || !users.IsEmpty() && users != access.OnlyLocal {
+		return nil
+	}
+	password, err := adminPassword(a)
+	if err != nil {
+		return err
+	}
+	if err := s.service.AddFirstAdmin(ctx, a.Admin, password); err != nil {
+		return fmt.Errorf("auth.admin cannot be added: %s; or start without that key", err.Text())
+	}
+	return nil
+}
+
+// accessWarnings returns what an operator should know about the logins at this server.
+func (s *servers) accessWarnings(users *access.Set) (all []metadata.Warning) {
+	at, _ := s.listener.Addr().(*net.TCPAddr)
+	switch anonymous := s.service.Gate().Anonymous(); {
+	case users.IsEmpty() && !at.IP.IsLoopback():
+		return []metadata.Warning{{What: fmt.Sprintf("there are no users, so everybody who reaches %s may read and delete everything", at),
+			Fix: "add an administrator with trunkline user add NAME --admin; see docs/security.md"}}
+	case users.IsEmpty():
+		return nil
+	case users == access.OnlyLocal:
+		return []metadata.Warning{{What: "the metadata have lost their users, so nobody is admitted",
+			Fix: "restore the metadata, or add an administrator with trunkline user add NAME --admin --data DIR"}}
+	case anonymous != "" && users.User(anonymous) == nil:
+		all = append(all, metadata.Warning{What: fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so clients without a login are refused", anonymous),
+			Fix: "add that user, or remove the setting"})
+	case anonymous != "":
+		all = append(all, metadata.Warning{What: "clients without a login have the rights of user " + anonymous,
+			Fix: "remove auth.anonymous_user when all clients log in; /connz shows their users"})
+	}
+	if !at.IP.IsLoopback() && !s.certs.tls.IsRequired() {
+		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s may send passwords and tokens without TLS", at), Fix: "see docs/tls.md"})
+	}
+	return all
+}
+
+// localFile is in the data directory while the server runs, and has the path of the local socket.
+const localFile = "local-socket"
+
+// localListener is the Unix socket for bridges, and for an operator without a password. Only the server's own account can
+// enter its directory.
+type localListener struct {
+	*net.UnixListener
+	clients net.Addr // of the listener for other clients
+	file    string
+}
+
+func listenLocally(runDir string, data *datadir.Dir, clients net.Listener, log *slog.Logger) (*localListener, error) {
+	at := &net.UnixAddr{Net: "unix", Name: filepath.Join(runDir, "local")}
+	_ = os.Remove(at.Name) // of a killed server
+	socket, err := net.ListenUnix(at.Net, at)
+	if err != nil {
+		return nil, fmt.Errorf("listen for bridges and local commands: %w", err)
+	}
+	l := &localListener{socket, reachable(clients), filepath.Join(data.Path, localFile)}
+	if err := os.WriteFile(l.file, []byte(at.Name+"\n"), 0o600); err != nil { // a server must start on a full disk
+		log.Warn("trunkline --data will not find the server", "err", err, "do", "use trunkline -s unix:"+at.Name)
+	}
+	return l, nil
+}
+
+// Accept implements net.Listener.
+func (l *localListener) Accept() (net.Conn, error) {
+	nc, err := l.AcceptUnix()
+	if err != nil {
+		return nil, err
+	}
+	return localConn{nc, l.clients}, nil
+}
+
+// Close implements net.Listener. It may be called more than once.
+func (l *localListener) Close() error {
+	_ = os.Remove(l.file) // it may not exist
+	if err := l.UnixListener.Close(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}
+
+// localConn has addresses that INFO and the audit log can show.
+type localConn struct {
+	*net.UnixConn
+	server net.Addr
+}
+
+// LocalAddr implements net.Conn.
+func (c localConn) LocalAddr() net.Addr { return c.server }
+
+// RemoteAddr implements net.Conn.
+func (localConn) RemoteAddr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "local"} }
+
+// reachable returns the address at which a process on this machine reaches a listener.
+func reachable(l net.Listener) net.Addr {
+	if at, ok := l.Addr().(*net.TCPAddr); ok && at.IP.IsUnspecified() {
+		return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: at.Port}
+	}
+	return l.Addr()
+}

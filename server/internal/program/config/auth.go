@@ -1,0 +1,55 @@
+package config
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+)
+
+// Auth configures logins. The users themselves are metadata.
+type Auth struct {
+	Admin             string // the first administrator; empty: a command adds it
+	AdminPassword     string
+	AdminPasswordFile string
+	AnonymousUser     string // empty: all clients log in once there are users
+	Timeout           time.Duration
+}
+
+func authKeys() []key {
+	return []key{
+		{"auth.admin", "", "", "Name of an administrator that is added if there are no users. Later changes of this key and its password have no effect. See docs/security.md.",
+			userName(func(c *Config) *string { return &c.Auth.Admin })},
+		{"auth.admin_password", "", "", "Password of auth.admin.",
+			parsed("a text or empty", func(c *Config, s string) error { c.Auth.AdminPassword = s; return nil })},
+		{"auth.admin_password_file", "", "", "File whose first line is the password of auth.admin.", file(func(c *Config) *string { return &c.Auth.AdminPasswordFile })},
+		{"auth.anonymous_user", "", "", "User whose rights clients without a login have, during a migration. Use the same for all brokers.",
+			userName(func(c *Config) *string { return &c.Auth.AnonymousUser })},
+		{"auth.timeout", "20s", "", "Time after which a client that has not logged in is disconnected.",
+			span(func(c *Config) *time.Duration { return &c.Auth.Timeout }, 100*time.Millisecond, 10*time.Minute)},
+	}
+}
+
+func userName(at func(*Config) *string) kind {
+	return parsed("a user or empty", func(c *Config, s string) error {
+		if err := access.CheckName(s); err != nil && s != "" {
+			return plain(err)
+		}
+		*at(c) = s
+		return nil
+	})
+}
+
+// checkAuth refuses half of an administrator, because the operator would take the server for protected.
+func (l *loader) checkAuth(c *Config) {
+	a := &c.Auth
+	a.AdminPasswordFile = l.home.path("auth.admin_password_file", a.AdminPasswordFile, l.fault)
+	switch hasText, hasFile := a.AdminPassword != "", a.AdminPasswordFile != ""; {
+	case l.bad["auth.admin"]:
+	case a.Admin == "" && (hasText || hasFile):
+		l.fault("auth.admin is missing: name the administrator that the password is for")
+	case a.Admin != "" && hasText == hasFile:
+		l.fault("auth.admin needs either auth.admin_password or auth.admin_password_file")
+	case len(a.AdminPassword) > access.PasswordBytesMax:
+		l.fault("auth.admin_password has more than %d bytes", access.PasswordBytesMax)
+	}
+}

@@ -1,0 +1,65 @@
+package gate
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Audit writes the lines of the server's log whose message is "audit". The handlers of the log escape all values.
+type Audit struct {
+	log *slog.Logger
+	// Each kind has its own limit, so that a flood of failed logins hides no change.
+	changes, refusals, logins *kind
+}
+
+type kind struct {
+	event   string
+	limit   *rate.Limiter
+	total   atomic.Int64
+	leftOut atomic.Int64 // since the last report
+}
+
+// Lines per second, and at once.
+const (
+	changeRate, changeBurst   = 100, 10_000
+	failureRate, failureBurst = 5, 50
+)
+
+func newAudit(log *slog.Logger) Audit {
+	return Audit{
+		log:      log,
+		changes:  &kind{event: "request", limit: rate.NewLimiter(changeRate, changeBurst)},
+		refusals: &kind{event: "refused", limit: rate.NewLimiter(failureRate, failureBurst)},
+		logins:   &kind{event: "login failed", limit: rate.NewLimiter(failureRate, failureBurst)},
+	}
+}
+
+// Changed records an administrative request, whose text must have no secret. err may be nil.
+func (a Audit) Changed(user, address, request string, err *errcode.Error) {
+	outcome := "OK"
+	if err != nil {
+		outcome = string(err.Code)
+	}
+	a.record(a.changes, user, address, "request", errcode.Clean(request), "outcome", outcome)
+}
+
+// Refused records a request that lacks a permission.
+func (a Audit) Refused(user, address string, err *errcode.Error) {
+	a.record(a.refusals, user, address, "reason", errcode.Clean(err.What))
+}
+
+// reportPause is how long after the first line that is left out their number is logged.
+const reportPause = time.Second
+
+func (a Audit) record(k *kind, user, address string, details ...any) {
+	if k.total.Add(1); k.limit.Allow() {
+		a.log.Info("audit", append([]any{"event", k.event, "user", user, "address", address}, details...)...)
+	} else if k.leftOut.Add(1) == 1 {
+		time.AfterFunc(reportPause, func() { a.log.Warn("audit", "event", "left out", "kind", k.event, "count", k.leftOut.Swap(0)) })
+	}
+}

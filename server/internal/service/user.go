@@ -1,0 +1,268 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
+)
+
+// Gate returns what front ends log their clients in with.
+func (s *Service) Gate() *gate.Gate { return s.gate }
+
+// applyUsers makes the broker's newest users count.
+func (s *Service) applyUsers() {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	users, anonymous := s.opt.Broker.Users(), s.tuned.Load().Anonymous
+	if anonymous == s.gate.Anonymous() && (users.IsEmpty() || users == s.users.Load()) {
+		return
+	}
+	s.gate.Update(users, anonymous) // first, so that a client learns that its login has ended, and not only its rights
+	s.SetAccess(users)
+}
+
+// Audit records an administrative request and its outcome, once there are users. The text must have no secret.
+func (c *Client) Audit(request string, err *errcode.Error) {
+	if c.svc.gate.HasUsers() && (err == nil || err.Code != errcode.NotAllowed) { // that is recorded as a refusal
+		c.svc.gate.Changed(c.User(), c.Address(), request, err)
+	}
+}
+
+// refuse records a refusal, and returns it.
+func (c *Client) refuse(err *errcode.Error) *errcode.Error {
+	c.svc.gate.Refused(c.User(), c.Address(), err)
+	return err
+}
+
+// needAdmin refuses a client that is neither an administrator among users, nor the user self.
+func (c *Client) needAdmin(users *access.Set, self string) *errcode.Error {
+	switch name := c.User(); {
+	case users.IsAdmin(name), name != "" && name == self:
+		return nil
+	case name == "":
+		return c.refuse(access.ErrNoLogin)
+	default:
+		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is no administrator, and may not see or change users and rules", name), "ask an administrator"))
+	}
+}
+
+// Users lists the users.
+func (c *Client) Users() ([]answer.User, *errcode.Error) {
+	users, all := c.svc.users.Load(), []answer.User{}
+	if err := c.needAdmin(users, ""); err != nil {
+		return nil, err
+	}
+	for _, u := range users.Users() {
+		all = append(all, describeUser(u))
+	}
+	return all, nil
+}
+
+// UserInfo describes a user, by default the client's own.
+func (c *Client) UserInfo(name string) (answer.User, *errcode.Error) {
+	users := c.svc.users.Load()
+	switch {
+	case name == "" && users.IsEmpty():
+		return describeUser(&access.User{Admin: true}), nil
+	case name == "" && c.User() == access.Local:
+		return describeUser(users.User(access.Local)), nil
+	}
+	u, err := c.visibleUser(users, cmp.Or(name, c.User()))
+	if err != nil {
+		return answer.User{}, err
+	}
+	return describeUser(u), nil
+}
+
+// visibleUser returns a user to itself, or to an administrator.
+func (c *Client) visibleUser(users *access.Set, name string) (*access.User, *errcode.Error) {
+	if err := c.needAdmin(users, name); err != nil {
+		return nil, err
+	}
+	return users.Copy(name)
+}
+
+func describeUser(u *access.User) answer.User {
+	d := answer.User{
+		Name: u.Name, Admin: u.Admin, Logins: []string{}, NKey: u.NKey, Certificate: u.Certificate,
+		BytesIn: u.Quota.BytesIn, BytesOut: u.Quota.BytesOut, Connections: u.Quota.Connections, Rules: len(u.Rules),
+	}
+	for _, c := range u.Credentials() {
+		d.Logins = append(d.Logins, c.Method)
+	}
+	return d
+}
+
+// changeUser stores what change returns, if the client is an administrator or the user self.
+func (c *Client) changeUser(ctx context.Context, name, self string, change func(*access.Set) (*access.User, *errcode.Error)) *errcode.Error {
+	if err := c.needAdmin(c.svc.users.Load(), self); err != nil {
+		return err
+	}
+	defer c.svc.applyUsers()
+	return c.broker.ChangeUser(ctx, name, func(newest *access.Set) (*access.User, *errcode.Error) {
+		if err := c.needAdmin(newest, self); err != nil { // such as the second of two clients that add the first user
+			return nil, err
+		}
+		return change(newest)
+	})
+}
+
+// PutUser adds or changes a user. A user that has logged in may replace its own password.
+func (c *Client) PutUser(ctx context.Context, r request.PutUser) (d answer.User, _ *errcode.Error) {
+	self := ""
+	if r == (request.PutUser{Name: *c.user.Load(), Password: r.Password}) && r.Password != nil && *r.Password != "" {
+		self = r.Name
+	}
+	err := c.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
+		u, err := users.Copy(r.Name)
+		switch {
+		case r.Add && err == nil:
+			err = errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter")
+		case r.Add:
+			u, err = &access.User{Name: r.Name}, c.checkFirstUser(users, r.Name)
+		case err == nil && u.Password == nil: // a stolen token must not lead to a password
+			err = c.needAdmin(users, "")
+		}
+		if err != nil {
+			return nil, err
+		}
+		token := applyToUser(u, r)
+		d = describeUser(u)
+		d.NewToken = token
+		return u, nil
+	})
+	return d, err
+}
+
+// checkFirstUser refuses a first user that a stranger adds, or that would lock out the clients of a migration.
+func (c *Client) checkFirstUser(users *access.Set, name string) *errcode.Error {
+	if !users.IsEmpty() || c.User() == access.Local {
+		return nil
+	}
+	if from, _ := netip.ParseAddrPort(c.Address()); !from.Addr().Unmap().IsLoopback() {
+		return c.refuse(errcode.New(errcode.NotAllowed, "the first user is added on a broker's machine", "connect there over loopback, or name the data directory with --data, or set auth.admin"))
+	}
+	if anonymous := c.svc.gate.Anonymous(); anonymous != "" && anonymous != name {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("auth.anonymous_user is %s, which does not exist, so clients without a login would be locked out", anonymous),
+			fmt.Sprintf("first add the user %s with --admin", anonymous))
+	}
+	return nil
+}
+
+// applyToUser returns the new token, if the request makes one.
+func applyToUser(u *access.User, r request.PutUser) (token string) {
+	setIfGiven(&u.Admin, r.Admin)
+	setIfGiven(&u.NKey, r.NKey)
+	setIfGiven(&u.Certificate, r.Certificate)
+	setIfGiven(&u.Quota.BytesIn, r.BytesIn)
+	setIfGiven(&u.Quota.BytesOut, r.BytesOut)
+	setIfGiven(&u.Quota.Connections, r.Connections)
+	if r.Password != nil {
+		if u.Password = nil; *r.Password != "" {
+			u.Password = access.NewPassword(*r.Password)
+		}
+	}
+	if r.Token != nil {
+		if u.Token = ""; *r.Token {
+			token, u.Token = access.NewToken()
+		}
+	}
+	return token
+}
+
+func setIfGiven[T any](field, value *T) {
+	if value != nil {
+		*field = *value
+	}
+}
+
+// DeleteUser deletes a user and its rules.
+func (c *Client) DeleteUser(ctx context.Context, name string) *errcode.Error {
+	return c.changeUser(ctx, name, "", func(users *access.Set) (*access.User, *errcode.Error) {
+		_, err := users.Copy(name)
+		return nil, err
+	})
+}
+
+// AddFirstAdmin adds an administrator if there are no users.
+func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *errcode.Error {
+	defer s.applyUsers()
+	err := s.opt.Broker.ChangeUser(ctx, name, func(users *access.Set) (*access.User, *errcode.Error) {
+		if !users.IsEmpty() {
+			return nil, errcode.New(errcode.UserExists, "there are users", "")
+		}
+		return &access.User{Name: name, Admin: true, Password: access.NewPassword(password)}, nil
+	})
+	if err == nil {
+		s.gate.Changed(access.Local, "configuration", "USER ADD "+name+" admin=true", nil)
+	} else if err.Code == errcode.UserExists {
+		return nil
+	}
+	return err
+}
+
+// ChangeRules adds or deletes rules. Adding a rule twice changes nothing, but deleting one that does not exist is an
+// error, because the access that it should end would remain.
+func (c *Client) ChangeRules(ctx context.Context, r request.ChangeRules) *errcode.Error {
+	return c.changeUser(ctx, r.User, "", func(users *access.Set) (*access.User, *errcode.Error) {
+		u, err := users.Copy(r.User)
+		if err != nil {
+			return nil, err
+		}
+		for _, rule := range r.Rules {
+			switch at := slices.Index(u.Rules, rule); {
+			case r.Delete && at < 0:
+				return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("user %s has no rule to %s", r.User, rule), "nothing was changed; trunkline acl ls lists the rules")
+			case r.Delete:
+				u.Rules = slices.Delete(u.Rules, at, at+1)
+			case rule.Deny && u.Admin:
+				return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("user %s is an administrator, whom no rule denies anything", r.User), "change that first with trunkline user alter")
+			case at < 0:
+				u.Rules = append(u.Rules, rule)
+			}
+		}
+		return u, nil
+	})
+}
+
+// Rules lists the rules of a user, or of all if the name is empty.
+func (c *Client) Rules(name string) ([]answer.Rule, *errcode.Error) {
+	users, all := c.svc.users.Load(), []answer.Rule{}
+	if _, err := c.visibleUser(users, name); err != nil && (name != "" || err.Code != errcode.UnknownUser) {
+		return nil, err
+	}
+	for _, u := range users.Users() {
+		for _, rule := range u.Rules {
+			if name == "" || name == u.Name {
+				all = append(all, describeRule(u.Name, rule))
+			}
+		}
+	}
+	return all, nil
+}
+
+func describeRule(user string, r access.Rule) answer.Rule {
+	return answer.Rule{User: user, Action: string(r.Action), Resource: r.On.String(), Deny: r.Deny}
+}
+
+// TestRule says whether a user may do something, and why.
+func (c *Client) TestRule(r request.TestRule) (answer.Decision, *errcode.Error) {
+	users := c.svc.users.Load()
+	if _, err := c.visibleUser(users, r.User); err != nil {
+		return answer.Decision{}, err
+	}
+	d := users.Decide(r.User, r.Action, r.On)
+	result := answer.Decision{Allowed: d.Allowed, Reason: d.Reason}
+	if d.Rule != nil {
+		result.Rule = new(describeRule(r.User, *d.Rule))
+	}
+	return result, nil
+}
