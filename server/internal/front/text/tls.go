@@ -61,10 +61,7 @@ func (c *conn) open() error {
 	if err := c.greet(); err != nil || nc.IsTLS() {
 		return err
 	}
-	if t.AllowPlain { // a person may take any time for the first command
-		end = time.Time{}
-	}
-	if c.parser.Buffered() == 0 {
+	if c.parser.Buffered() == 0 { // a client that is silent until the end counts as one without TLS
 		if err := c.awaitHandshake(nc, end, end); err != nil {
 			return err
 		}
@@ -75,21 +72,16 @@ func (c *conn) open() error {
 	return nil
 }
 
-// awaitHandshake makes the handshake if the client begins one before until. It must be complete at end, or within the
-// configured time if end is zero.
+// awaitHandshake makes the handshake if the client begins one before until. It must be complete at end.
 func (c *conn) awaitHandshake(nc *transport.Conn, until, end time.Time) error {
 	defer c.readUntil(time.Time{})
 	c.readUntil(until)
 	if begins, _ := nc.BeginsTLS(); !begins { // the next read finds the end of the connection too
 		return nil
 	}
-	t := c.srv.opt.TLS
-	if end.IsZero() {
-		end = time.Now().Add(t.Timeout)
-	}
 	c.readUntil(end)
 	_ = nc.SetWriteDeadline(end) // the handshake fails on a closed connection
-	err := nc.Accept(t.ForClients())
+	err := nc.Accept(c.srv.opt.TLS.ForClients())
 	if err == nil {
 		return nil
 	}
