@@ -28,6 +28,8 @@ type Cluster struct {
 	Damaged []DamagedReplica `json:"damaged,omitempty"`
 	// Problems are those of all brokers that the answering one reaches.
 	Problems []Problem `json:"problems,omitempty"`
+	// Notes are findings of the answering broker that need no action yet.
+	Notes []Problem `json:"notes,omitempty"`
 	// Moving counts the partitions with a pending move.
 	Moving int `json:"moving,omitempty"`
 }

@@ -339,6 +339,9 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 			d.warn("cluster", f.Fix, "%s", f.What)
 		}
 	}
+	for _, n := range info.Notes {
+		d.remark("security", n.Fix, "%s", n.What)
+	}
 	d.comparePlugins(ctx, c)
 	if info.Level > 0 && len(found) == 0 {
 		if len(info.Brokers) == 1 {

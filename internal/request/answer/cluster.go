@@ -24,6 +24,7 @@ type Cluster struct {
 	BelowMinInSync  []PartitionReplicas `json:"below_min_insync,omitempty"`
 	Damaged         []DamagedReplica    `json:"damaged,omitempty"`  // of this broker only
 	Problems        []Problem           `json:"problems,omitempty"` // of all brokers that answer
+	Notes           []Problem           `json:"notes,omitempty"`    // of this broker; they need no action yet
 	Moving          int                 `json:"moving,omitempty"`   // partitions with a pending move
 	Counts          ReplicaCounts       `json:"-"`
 }

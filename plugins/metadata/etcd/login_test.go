@@ -26,6 +26,12 @@ func TestUserNeedsOnlyItsPrefix(t *testing.T) {
 	t.Parallel()
 	server := etcdtest.Start(t, "--bcrypt-cost", "4")
 	anonymous := open(t, options(server))
+	as := func(password, prefix string) *Store {
+		opt := options(server)
+		opt.User, opt.Password, opt.Prefix = "broker", password, prefix
+		return open(t, opt)
+	}
+	awaitWarning(t, as("secret", "/test"), "its authentication is off", true)
 	administer(t, anonymous, func(ctx context.Context, m *member) error {
 		c := m.client // after a repetition, some of these exist; the last two show whether all do
 		_, _ = c.UserAdd(ctx, "root", "other")
@@ -42,11 +48,6 @@ func TestUserNeedsOnlyItsPrefix(t *testing.T) {
 		}
 		return err
 	})
-	as := func(password, prefix string) *Store {
-		opt := options(server)
-		opt.User, opt.Password, opt.Prefix = "broker", password, prefix
-		return open(t, opt)
-	}
 	for name, s := range map[string]*Store{"no user": anonymous, "a wrong password": as("wrong", "/test"), "another prefix": as("secret", "/other")} {
 		_, err := retry(t, func() (metadata.Entry, error) { return s.Get(t.Context(), "/k") })
 		if !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), "etcd.user") {

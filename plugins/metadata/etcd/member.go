@@ -28,6 +28,7 @@ type member struct {
 	kv      clientv3.KV
 	tls     *tls.Config // nil: no TLS
 	token   string      // empty: etcd needs none
+	isOpen  bool        // a user is configured, but etcd checks none
 }
 
 // readTLS returns nil if the options name no files.
@@ -74,7 +75,7 @@ func (o *Options) dial(ctx context.Context, address string) (_ *member, err erro
 		var resp *pb.AuthenticateResponse
 		resp, err = pb.NewAuthClient(m.conn).Authenticate(m.context(ctx), &pb.AuthenticateRequest{Name: o.User, Password: o.Password})
 		if m.token = resp.GetToken(); is(err, rpctypes.ErrAuthNotEnabled) {
-			err = nil
+			err, m.isOpen = nil, true
 		}
 	}
 	if err == nil {

@@ -42,6 +42,7 @@ type status struct {
 	version      string
 	bytes, quota int64
 	full         bool // etcd has raised its alarm NOSPACE
+	open         bool // see member.isOpen
 }
 
 // tend compacts etcd's history and keeps the warnings up to date, until the store is closed.
@@ -99,7 +100,7 @@ func (m *member) examine(ctx context.Context, found map[string]status) error {
 	if err != nil {
 		return err
 	}
-	now := status{member: m, version: resp.Version, bytes: resp.DbSize, quota: resp.DbSizeQuota}
+	now := status{member: m, version: resp.Version, bytes: resp.DbSize, quota: resp.DbSizeQuota, open: m.isOpen}
 	now.full = slices.ContainsFunc(resp.Errors, func(alarm string) bool { return strings.Contains(alarm, pb.AlarmType_NOSPACE.String()) })
 	switch before := found[m.address]; {
 	case now.quota != 0:
@@ -155,6 +156,9 @@ func warnings(found map[string]status, unexamined, uncompacted error) (all []met
 				What: "etcd has reached its quota (alarm NOSPACE), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
 		} else if st.quota > 0 && st.bytes >= st.quota/100*quotaPercent {
 			add(makeRoom+"; see docs/etcd.md", "etcd's database has more than %d%% of its quota of %d MiB, at which it refuses changes", quotaPercent, st.quota>>20)
+		}
+		if st.open {
+			add("run etcdctl auth enable; see docs/tls.md", "etcd ignores etcd.user, because its authentication is off; its other clients can change the metadata")
 		}
 		if revokesRenewedLeases(st.version) {
 			add("upgrade etcd to 3.4.31, 3.5.13 or later",

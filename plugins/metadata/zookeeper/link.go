@@ -106,6 +106,9 @@ func (q quiet) Printf(format string, args ...any) {
 func (l *link) dial(c *client, network, address string, timeout time.Duration) (net.Conn, error) {
 	timeout = min(timeout, dialTimeoutMax, l.opt.Session/4)
 	nc, err := l.opt.names.dial(network, address, timeout)
+	if err == nil {
+		nc, err = l.secure(nc, address)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.refusal = err; err != nil {

@@ -72,6 +72,8 @@ type Options struct {
 	// RequireRenew ends a session when Renew was not called for its timeout. Otherwise this process would keep the
 	// session of a broker alive that hangs or is paused.
 	RequireRenew bool
+	// With CAFile or CertFile, connections use TLS. Each connection reads the PEM files again.
+	CAFile, CertFile, KeyFile string
 
 	names *names // set by Open
 }
@@ -95,6 +97,9 @@ func (o *Options) check() error {
 	}
 	if o.Session < sessionMin {
 		return fmt.Errorf("%w: a session of %s; at least %s", ErrOptions, o.Session, sessionMin)
+	}
+	if _, err := o.readTLS(); err != nil {
+		return fmt.Errorf("%w: %w", ErrOptions, err)
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()

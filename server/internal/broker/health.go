@@ -44,6 +44,7 @@ const (
 	problemMovedKeys    = "disagreeing_partitioners"
 	problemStore        = "missing_stores"
 	problemOutdated     = "outdated_plugins"
+	problemOpenStore    = "metadata_open"
 	problemCertificate  = "expiring_certificates"
 	problemAccess       = "access"
 )
@@ -52,12 +53,13 @@ const (
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemAccess}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemAccess}
 }
 
 // Health is what only a broker itself can see.
 type Health struct {
 	Problems []Problem         `json:"problems"`
+	Notes    []Problem         `json:"-"`       // need no action yet
 	Lagging  []replication.Lag `json:"lagging"` // of the partitions that it leads
 }
 
@@ -67,6 +69,8 @@ type Reported struct {
 	Expiring, Expired       []string // files with certificates
 	Metadata                []metadata.Warning
 	Access                  []metadata.Warning // about logins
+	OpenStore               metadata.Warning   // zero: the metadata store needs credentials
+	OpenStoreIsNote         bool               // it endangers no users yet
 }
 
 // Report replaces them.
@@ -114,6 +118,11 @@ func (b *Broker) Health() (h Health) {
 		add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
 		add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
 		add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file and send the server HUP; see docs/tls.md")
+		if w := r.OpenStore; r.OpenStoreIsNote {
+			h.Notes = append(h.Notes, Problem{Kind: problemOpenStore, Broker: int32(b.opt.Plugins.Data.BrokerID), Count: 1, What: w.What, Fix: w.Fix})
+		} else if w.What != "" {
+			add(problemOpenStore, false, []string{w.What}, w.Fix)
+		}
 		for _, w := range r.Metadata {
 			add(problemBackend, false, []string{w.What}, w.Fix)
 		}

@@ -41,7 +41,9 @@ func metadataOptions(cfg config.Config) pluginpool.Metadata {
 	switch z, e := cfg.Zookeeper, cfg.Etcd; {
 	case len(z.Servers) > 0:
 		m.Advice = "start ZooKeeper there, or name other servers with --zookeeper"
-		plugin.Zookeeper = zookeeperConfig{Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest}
+		plugin.Zookeeper = zookeeperConfig{
+			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest, CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile,
+		}
 	case len(e.Servers) > 0:
 		m.Advice = "start etcd there, or name other servers with --etcd"
 		plugin.Etcd = etcd.Options{

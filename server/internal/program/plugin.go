@@ -41,6 +41,10 @@ type zookeeperConfig struct {
 	Chroot  string        `json:"chroot"`
 	Session time.Duration `json:"session"`
 	Digest  string        `json:"digest,omitempty"`
+
+	CAFile   string `json:"ca_file,omitempty"`
+	CertFile string `json:"cert_file,omitempty"`
+	KeyFile  string `json:"key_file,omitempty"`
 }
 
 // foreign returns a function with which the broker reads the list of third-party plugins from the configuration file.
@@ -124,6 +128,7 @@ func compose(p *sdk.Plugin, cfg pluginConfig) (err error) {
 		p.Metadata, err = zookeeper.Open(zookeeper.Options{
 			RequireRenew: true,
 			Servers:      z.Servers, Chroot: z.Chroot, Session: z.Session, Digest: z.Digest, Logger: sdk.Logger(),
+			CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile,
 		})
 	case "metadata/etcd":
 		cfg.Etcd.Logger = sdk.Logger()

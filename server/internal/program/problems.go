@@ -6,12 +6,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 const (
@@ -22,7 +24,7 @@ const (
 
 // reportProblems passes stalled bridges, given-up records, expiring certificates and the metadata plugin's warnings to
 // the broker until ctx ends. So a request for its health waits neither for another process nor for a group.
-func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *servers) {
+func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *servers, store exposure) {
 	recent := rises{}
 	for tick := time.Tick(problemsPause); ; {
 		select {
@@ -48,6 +50,7 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *se
 		}
 		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users())}
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
+		found.OpenStore, found.OpenStoreIsNote = store.Warning, store.isNote(s.service.Gate().HasUsers())
 		b.Report(found)
 	}
 }
@@ -66,6 +69,35 @@ func metadataWarnings(ctx context.Context, b *broker.Broker) []metadata.Warning 
 	d, _ := s.Describe(ctx) // the same
 	return d.Warnings.All()
 }
+
+// exposure describes a metadata store that the broker uses without credentials, so that others can too. The zero value
+// stands for a store with credentials, and for that of a third party.
+type exposure struct {
+	metadata.Warning
+	loopback bool
+}
+
+func exposureOf(cfg config.Config) exposure {
+	const effect = " can be changed by everybody who reaches it, including users, permissions and leaders"
+	at := func(servers []string, what, fix string) exposure {
+		return exposure{metadata.Warning{What: what + effect, Fix: fix + "; see docs/tls.md"}, !slices.ContainsFunc(servers, isRemote)}
+	}
+	switch z, e := cfg.Zookeeper, cfg.Etcd; {
+	case len(z.Servers) > 0 && z.Digest == "":
+		return at(z.Servers, "the metadata in ZooKeeper", "set zookeeper.digest on all brokers")
+	case len(e.Servers) > 0 && e.User == "" && e.CertFile == "":
+		return at(e.Servers, "the metadata in etcd", "turn etcd's authentication on, and set etcd.user or etcd.cert_file")
+	}
+	return exposure{}
+}
+
+func isRemote(address string) bool {
+	host, _, _ := net.SplitHostPort(address) // it was checked with the configuration
+	return host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+// isNote reports whether there is an exposure that needs no action yet. Without users, the broker is as open as its store.
+func (e exposure) isNote(hasUsers bool) bool { return e.What != "" && (e.loopback || !hasUsers) }
 
 // rises remembers when counters have last risen.
 type rises map[string]rise

@@ -154,7 +154,7 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 	var tasks sync.WaitGroup
 	calm, stop := context.WithCancel(ctx)
 	tasks.Go(func() { trimHeap(calm) })
-	tasks.Go(func() { reportProblems(calm, b, links, s) })
+	tasks.Go(func() { reportProblems(calm, b, links, s, exposureOf(cfg)) })
 	defer tasks.Wait()
 	defer stop()
 	s.health.is(func() error { return readiness(b) })

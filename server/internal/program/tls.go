@@ -54,6 +54,9 @@ func storeFiles(cfg config.Config) tlsconf.Files {
 	if e := cfg.Etcd; len(e.Servers) > 0 {
 		return tlsconf.Files{Section: "etcd", Cert: e.CertFile, Key: e.KeyFile, CA: e.CAFile}
 	}
+	if z := cfg.Zookeeper; len(z.Servers) > 0 {
+		return tlsconf.Files{Section: "zookeeper", Cert: z.CertFile, Key: z.KeyFile, CA: z.CAFile}
+	}
 	return tlsconf.Files{}
 }
 

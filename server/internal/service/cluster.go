@@ -47,7 +47,7 @@ func (c *Client) ClusterInfo(ctx context.Context, host string, port int) (answer
 
 func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {
 	health := s.opt.Broker.ClusterHealth(ctx)
-	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems}
+	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
 	view, joined := s.opt.Broker.View()
 	if c.Level = view.Level; joined && view.Controller >= 0 {
 		id := int(view.Controller)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -290,4 +291,18 @@ func TestStartWithoutZooKeeperTellsWhatToDo(t *testing.T) {
 	if took := time.Since(began); took < 20*time.Second || took > 2*time.Minute {
 		t.Errorf("it waited %s", took)
 	}
+}
+
+func TestBrokerUsesTLSAndNotesTheOpenStore(t *testing.T) {
+	t.Parallel()
+	ca := testcert.NewCA(t)
+	own := ca.Client(t, "broker")
+	s := harness.StartIn(t, []string{"TRUNKLINE_ZOOKEEPER_CA_FILE=" + ca.File, "TRUNKLINE_ZOOKEEPER_CERT_FILE=" + own.CertFile, "TRUNKLINE_ZOOKEEPER_KEY_FILE=" + own.KeyFile,
+		"TRUNKLINE_CLUSTER_SESSION=20s"}, "--zookeeper", zookeepertest.StartTLS(t, ca))
+	ask(t, s, "TOPIC CREATE orders", "+OK orders")
+	console := harness.NewConsole(t, s.Client)
+	harness.Eventually(t, "doctor succeeds with a note", func() bool {
+		out, code := console.Run(t, "trunkline doctor")
+		return code == "0" && harness.Matches("…note  security    the metadata in ZooKeeper can be changed by everybody…zookeeper.digest…", out)
+	})
 }

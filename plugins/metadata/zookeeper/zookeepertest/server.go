@@ -147,7 +147,8 @@ const keep = `"$@" </dev/null >"$DIR/log" 2>&1 & echo $!; read -r stay; kill -9 
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.end()
-	classpath := strings.Join([]string{s.dir, jars + "/zookeeper.jar", jars + "/slf4j-log4j12.jar", jars + "/log4j-1.2.jar"}, ":")
+	classpath := strings.Join([]string{s.dir, jars + "/zookeeper.jar", jars + "/slf4j-log4j12.jar", jars + "/log4j-1.2.jar",
+		jars + "/netty-codec.jar"}, ":") // TLS needs the last one, which Debian's manifest lacks
 	s.keeper = exec.Command("sh", "-c", keep, "sh", "java", "-Xms16m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
 		"-XX:-UsePerfData", "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", // a cheaper start
 		"-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.preAllocSize=1024", "-Dzookeeper.commitLogCount=20", "-Dzookeeper.forceSync=no",

@@ -74,6 +74,8 @@ type Zookeeper struct {
 	Chroot  string
 	Session time.Duration // equal to Cluster.Session
 	Digest  string        // "user:password"; empty: everybody may read and write
+
+	CAFile, CertFile, KeyFile string // absolute or empty
 }
 
 // Cluster configures how brokers reach each other, and how replicas move.

@@ -57,6 +57,10 @@ func keys() []key {
 		{zookeeperSessionKey, sessionDefault.String(), "", "Another name for cluster.session.",
 			span(func(c *Config) *time.Duration { return &c.Zookeeper.Session }, time.Second, time.Minute)},
 		{"zookeeper.digest", "", "", "User and password that protect the keys in ZooKeeper. Empty: everybody who can connect may read and change them.", digest()},
+		{"zookeeper.ca_file", "", "", "PEM file with the authorities of ZooKeeper's certificates. With it or zookeeper.cert_file, the broker uses TLS.",
+			file(func(c *Config) *string { return &c.Zookeeper.CAFile })},
+		{"zookeeper.cert_file", "", "", "PEM file with the broker's certificate, for a ZooKeeper that requires one.", file(func(c *Config) *string { return &c.Zookeeper.CertFile })},
+		{"zookeeper.key_file", "", "", "PEM file with the key of zookeeper.cert_file.", file(func(c *Config) *string { return &c.Zookeeper.KeyFile })},
 	}, etcdKeys(), []key{
 		{sessionKey, sessionDefault.String(), "", "Time after which a silent broker counts as dead, and its partitions get other leaders. The metadata store may enforce other limits. A third party's plugin needs the same time in its own configuration.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.Session }, time.Second, time.Minute)},

@@ -48,6 +48,7 @@ func boolean(at func(*Config) *bool) kind {
 func (l *loader) applyTLS(c *Config) {
 	t := &c.TLS
 	l.applyFiles("tls", &t.CertFile, &t.KeyFile, &t.CAFile)
+	l.applyFiles("zookeeper", &c.Zookeeper.CertFile, &c.Zookeeper.KeyFile, &c.Zookeeper.CAFile)
 	l.absolute("cluster.ca_file", &c.Cluster.CAFile)
 	needsCert := func(name string, set bool) {
 		if set && t.CertFile == "" && t.KeyFile == "" && l.sound(name) {
