@@ -533,7 +533,14 @@ func readThrough(t testing.TB, c *Client, topic string) []Offset {
 
 // TestDependencies keeps the client small: who imports it gets the protocol, the codecs and nkeys, and nothing of a server.
 func TestDependencies(t *testing.T) {
-	out, err := exec.CommandContext(longContext(t), "go", "list", "-deps", ".", "./tlfake").CombinedOutput()
+	// tlfake shares the server's parser of requests, whose package for users checks passwords.
+	for pkg, more := range map[string][]string{".": nil, "./tlfake": {"github.com/xdg-go/", "golang.org/x/text/"}} {
+		t.Run(pkg, func(t *testing.T) { checkDependencies(t, pkg, more) })
+	}
+}
+
+func checkDependencies(t *testing.T, pkg string, more []string) {
+	out, err := exec.CommandContext(longContext(t), "go", "list", "-deps", pkg).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -545,6 +552,7 @@ func TestDependencies(t *testing.T) {
 		case mine && (strings.HasPrefix(dep, ours+"internal/") || strings.HasPrefix(dep, ours+"protocol/") && dep != ours+"protocol/pluginpb" || strings.HasPrefix(dep, ours+"clients/")):
 		case mine, strings.Contains(dep, "grpc"), strings.Contains(dep, "viper"), strings.Contains(dep, "go-plugin"), strings.Contains(dep, "protobuf"):
 			t.Errorf("it depends on %s", dep)
+		case slices.ContainsFunc(more, func(prefix string) bool { return strings.HasPrefix(dep, prefix) }):
 		case dep == "github.com/nats-io/nkeys", strings.HasPrefix(dep, "golang.org/x/crypto/"), dep == "golang.org/x/sys/cpu": // and its imports
 		case strings.Contains(first, ".") && !strings.HasPrefix(dep, "github.com/klauspost/compress") && !strings.HasPrefix(dep, "github.com/pierrec/lz4/"):
 			t.Errorf("it depends on %s, which is not among what it may", dep)

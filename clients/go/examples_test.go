@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -394,4 +395,15 @@ func ExampleWithHooks() {
 	}
 	fmt.Println(<-written, "record written")
 	// Output: 1 record written
+}
+
+func ExampleWithToken() {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	client, err := trunkline.Dial(ctx, "tls://mq.example.com",
+		trunkline.WithCAFile("ca.pem"), trunkline.WithToken(os.Getenv("TOKEN")))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
 }

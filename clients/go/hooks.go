@@ -11,6 +11,9 @@ type Hooks struct {
 	Connected func(Connected)
 	// Disconnected is called after a connection has ended, unless this client closed it.
 	Disconnected func(Disconnected)
+	// Refused is called if a limit of a server or a failure of TLS prevents a connection, and the client keeps trying. It
+	// is called once for each series of attempts.
+	Refused func(error)
 	// Produced is called when a batch of a Producer has its outcome.
 	Produced func(Produced)
 	// Retried is called before a Producer sends a batch again.

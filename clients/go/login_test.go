@@ -19,7 +19,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 	"github.com/trunkline-mq/trunkline/internal/testcert"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // infoWith and connectWith return the lines of a handshake with more fields.
@@ -115,11 +114,7 @@ func TestReconnectRetriesLimitAndEndsAtRefusedLogin(t *testing.T) {
 	at := scripted.Start(t, begin+"< +OK\n> USER LIST\ncut", "< -ERR LIMIT_EXCEEDED 'busy; retry'\ncut", begin+"< -ERR LIMIT_EXCEEDED 'busy; retry'\ncut",
 		begin+"< -ERR NOT_AUTHENTICATED 'wrong; check it'\ncut")
 	limits := 0
-	c, err := Dial(testContext(t), "s3cret@"+at, WithBackoff(0, 0), WithErrorHandler(func(err error) {
-		if errors.Is(err, errcode.Of(errcode.LimitExceeded)) {
-			limits++
-		}
-	}))
+	c, err := Dial(testContext(t), "s3cret@"+at, WithBackoff(0, 0), WithHooks(Hooks{Refused: func(error) { limits++ }}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,11 @@ func newOptions(opts []Option) *options {
 			hook(Disconnected{Purpose: purpose, Address: address, Err: err})
 		}
 	}
-	o.Refused = func(err error) { o.onAsync(err) }
+	o.Refused = func(err error) {
+		if hook := o.hooks.Refused; hook != nil {
+			hook(err)
+		}
+	}
 	for _, opt := range opts {
 		opt(o)
 	}
@@ -114,9 +118,8 @@ func WithMetadataAge(d time.Duration) Option {
 }
 
 // WithErrorHandler sets a function for errors that belong to no request. These are *ServerErrors with Async set, and
-// the error that ended the client's own link, unless the client closed it. They also include a limit or a TLS failure
-// because of which the client keeps retrying to connect. f runs on the link's reader and must not block. Subscriptions
-// report their errors through their iterator.
+// the error that ended the client's own link, unless the client closed it. f runs on the link's reader and must not
+// block. Subscriptions report their errors through their iterator.
 func WithErrorHandler(f func(error)) Option { return func(o *options) { o.onAsync = f } }
 
 // WithLogger logs connections that end and return, at levels Info and Warn, and retries at level Debug. By default, the

@@ -51,10 +51,10 @@ func UserNKey(public string) UserOption { return userOption("nkey", public) }
 func UserCertificate(name string) UserOption { return userOption("certificate", name) }
 
 // UserBytesIn limits the bytes per second that each broker receives from the user. 0 means no limit.
-func UserBytesIn(n int64) UserOption { return userOption("bytes_in", n) }
+func UserBytesIn(n int64) UserOption { return userOption("bytes_in", fmt.Sprint(n, "B")) }
 
 // UserBytesOut limits the bytes per second that each broker sends to the user. 0 means no limit.
-func UserBytesOut(n int64) UserOption { return userOption("bytes_out", n) }
+func UserBytesOut(n int64) UserOption { return userOption("bytes_out", fmt.Sprint(n, "B")) }
 
 // UserConnections limits the user's connections to each broker. 0 means no limit. A client, and each of its producers,
 // consumers and subscriptions, has its own.
