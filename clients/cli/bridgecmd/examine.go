@@ -41,7 +41,7 @@ func Examine(ctx context.Context, c *trunkline.Client, own []trunkline.Bridge, b
 	for i, b := range brokers {
 		places[i] = fmt.Sprintf(" on broker %d", b.ID)
 		if lists[i] = own; strconv.Itoa(int(b.ID)) != string(c.Info().Trunkline.Broker) {
-			tasks.Go(func() { lists[i] = bridgesOf(ctx, &b) })
+			tasks.Go(func() { lists[i] = bridgesOf(ctx, c, &b) })
 		}
 	}
 	tasks.Wait()
@@ -63,8 +63,8 @@ func Examine(ctx context.Context, c *trunkline.Client, own []trunkline.Bridge, b
 }
 
 // bridgesOf returns the bridges of a broker, or none if it cannot be reached. The check of the cluster reports that.
-func bridgesOf(ctx context.Context, b *trunkline.ClusterBroker) []trunkline.Bridge {
-	c, err := trunkline.Dial(ctx, net.JoinHostPort(b.Host, strconv.Itoa(b.Port)), trunkline.WithName("trunkline-cli"), trunkline.WithoutRetry())
+func bridgesOf(ctx context.Context, first *trunkline.Client, b *trunkline.ClusterBroker) []trunkline.Bridge {
+	c, err := trunkline.Dial(ctx, net.JoinHostPort(b.Host, strconv.Itoa(b.Port)), trunkline.WithLoginOf(first), trunkline.WithName("trunkline-cli"), trunkline.WithoutRetry())
 	if err != nil {
 		return nil
 	}

@@ -159,7 +159,7 @@ func (c *cluster) stop() {
 // be used all the same.
 func (c *cluster) meet(ctx context.Context) error {
 	err := c.await(ctx, meetPatience, func() bool {
-		return !slices.ContainsFunc(c.running(), func(i int) bool { return !sees(ctx, c.clients(i), len(c.running())) })
+		return !slices.ContainsFunc(c.running(), func(i int) bool { return !sees(ctx, c.inside(i), len(c.running())) })
 	})
 	if errors.Is(err, errSlow) {
 		return nil

@@ -14,7 +14,7 @@ const levelReplicas = 2
 
 // ExamineDamage reports damage that could not be repaired. Each broker lists only its own, so all running brokers are
 // asked, until ctx ends. Those that this machine cannot reach are left out.
-func ExamineDamage(ctx context.Context, c *trunkline.Cluster) []Finding {
+func ExamineDamage(ctx context.Context, first *trunkline.Client, c *trunkline.Cluster) []Finding {
 	if c.Level < levelReplicas {
 		return nil
 	}
@@ -24,7 +24,7 @@ func ExamineDamage(ctx context.Context, c *trunkline.Cluster) []Finding {
 		if len(c.Damaged) > 0 && c.Damaged[0].Broker == b.ID {
 			lists[i] = c.Damaged
 		} else if b.State == stateRunning && b.Port != 0 {
-			calls.Go(func() { lists[i] = damageAt(ctx, addressOf(b), c.ID) })
+			calls.Go(func() { lists[i] = damageAt(ctx, first, addressOf(b), c.ID) })
 		}
 	}
 	calls.Wait()
@@ -38,8 +38,8 @@ func ExamineDamage(ctx context.Context, c *trunkline.Cluster) []Finding {
 			"readers get CORRUPT, and no replica can be added or replaced until trunkline topic trim has deleted them"}}
 }
 
-func damageAt(ctx context.Context, address, cluster string) []trunkline.DamagedReplica {
-	c, err := trunkline.Dial(ctx, address, trunkline.WithName("trunkline-cli"), trunkline.WithoutRetry())
+func damageAt(ctx context.Context, first *trunkline.Client, address, cluster string) []trunkline.DamagedReplica {
+	c, err := trunkline.Dial(ctx, address, trunkline.WithLoginOf(first), trunkline.WithName("trunkline-cli"), trunkline.WithoutRetry())
 	if err != nil {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -14,6 +15,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
 )
 
 const (
@@ -47,6 +50,21 @@ func local(port int) string { return net.JoinHostPort(loopback, strconv.Itoa(por
 
 // clients returns the address of a broker for clients. Brokers count from 1.
 func (p *plan) clients(broker int) string { return local(p.Port + 2*(broker-1)) }
+
+func (p *plan) data(broker int) string { return filepath.Join(p.dir, fmt.Sprintf("broker-%d", broker)) }
+
+// inside returns the address at which this program asks one of some brokers. That is a local socket, which needs no
+// login, unless the server's version has none.
+func (p *plan) inside(brokers ...int) string {
+	var all []string
+	for _, b := range brokers {
+		if url, err := target.LocalURL(p.data(b)); err == nil {
+			return url
+		}
+		all = append(all, p.clients(b))
+	}
+	return cmp.Or(strings.Join(all, ","), p.url())
+}
 
 func (p *plan) http(broker int) string { return local(p.Port + 2*(broker-1) + 1) }
 
@@ -183,7 +201,7 @@ func (p *plan) broker(server string, number int, env func(string) string) *progr
 	}
 	return &program{
 		broker: number, env: settings, log: filepath.Join(p.dir, name+".log"),
-		argv: []string{server, "--" + store, p.ensemble(), "--data", filepath.Join(p.dir, name), "--broker-id", strconv.Itoa(number),
+		argv: []string{server, "--" + store, p.ensemble(), "--data", p.data(number), "--broker-id", strconv.Itoa(number),
 			"--listen", p.clients(number), "--http", p.http(number)},
 	}
 }

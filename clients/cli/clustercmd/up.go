@@ -303,7 +303,7 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if *s.JSON {
 		err = s.PrintJSON(out)
 	} else {
-		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.url(), exampleTopic)), c.places())
+		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.inside(c.running()...), exampleTopic)), c.places())
 	}
 	end := "Ctrl-C ends the cluster and deletes its data."
 	if o.data != "" {

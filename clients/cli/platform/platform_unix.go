@@ -17,6 +17,17 @@ func IsTerminal(f *os.File) bool {
 	return err == nil
 }
 
+// HideInput keeps a terminal from showing what is typed, until restore is called.
+func HideInput(f *os.File) (restore func(), _ error) {
+	before, err := unix.IoctlGetTermios(int(f.Fd()), getTermios)
+	if err != nil {
+		return nil, err
+	}
+	hidden := *before
+	hidden.Lflag &^= unix.ECHO
+	return func() { _ = unix.IoctlSetTermios(int(f.Fd()), setTermios, before) }, unix.IoctlSetTermios(int(f.Fd()), setTermios, &hidden)
+}
+
 // TakesColour reports whether a file is a terminal that understands escape sequences.
 func TakesColour(f *os.File) bool { return IsTerminal(f) }
 

@@ -15,6 +15,16 @@ func IsTerminal(f *os.File) bool {
 	return windows.GetConsoleMode(windows.Handle(f.Fd()), &mode) == nil
 }
 
+// HideInput keeps a console from showing what is typed, until restore is called.
+func HideInput(f *os.File) (restore func(), _ error) {
+	var mode uint32
+	h := windows.Handle(f.Fd())
+	if err := windows.GetConsoleMode(h, &mode); err != nil {
+		return nil, err
+	}
+	return func() { _ = windows.SetConsoleMode(h, mode) }, windows.SetConsoleMode(h, mode&^windows.ENABLE_ECHO_INPUT)
+}
+
 // TakesColour reports whether a file is a console that understands escape sequences, which have to be switched on.
 func TakesColour(f *os.File) bool {
 	var mode uint32

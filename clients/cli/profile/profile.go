@@ -13,9 +13,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
 // ErrUnknown is the error for a context that does not exist.
@@ -28,6 +31,41 @@ var ErrExists = errors.New("exists already")
 type Context struct {
 	URL         string `yaml:"url" json:"url"`
 	Description string `yaml:"description,omitempty" json:"description"`
+	Login       `yaml:",inline"`
+}
+
+// Login has credentials and the settings of TLS.
+type Login struct {
+	User         string `yaml:"user,omitempty" json:"user,omitempty"`
+	Password     string `yaml:"password,omitempty" json:"password,omitempty"`
+	PasswordFile string `yaml:"password_file,omitempty" json:"password_file,omitempty"`
+	Token        string `yaml:"token,omitempty" json:"token,omitempty"`
+	TokenFile    string `yaml:"token_file,omitempty" json:"token_file,omitempty"`
+	NKeyFile     string `yaml:"nkey_file,omitempty" json:"nkey_file,omitempty"`
+	CAFile       string `yaml:"ca_file,omitempty" json:"ca_file,omitempty"`
+	CertFile     string `yaml:"cert_file,omitempty" json:"cert_file,omitempty"`
+	KeyFile      string `yaml:"key_file,omitempty" json:"key_file,omitempty"`
+	TLSFirst     bool   `yaml:"tls_first,omitempty" json:"tls_first,omitempty"`
+}
+
+// Redacted returns the context with *** instead of each secret.
+func (c Context) Redacted() Context {
+	c.URL = trunkline.RedactURL(c.URL)
+	for _, secret := range []*string{&c.Password, &c.Token} {
+		if *secret != "" {
+			*secret = "***"
+		}
+	}
+	return c
+}
+
+// String returns the fields that are set, one on each line and without secrets.
+func (l Login) String() string {
+	if l == (Login{}) {
+		return ""
+	}
+	text, _ := yaml.Marshal(Context{Login: l}.Redacted().Login) // it has only strings and a boolean
+	return strings.ReplaceAll(string(text), "'***'", "***")
 }
 
 // Store is the directory that holds the contexts.
@@ -105,13 +143,16 @@ func (s Store) Get(name string) (Context, error) {
 	if c.URL == "" {
 		return Context{}, fmt.Errorf("context file %s has no url; mend it, or make the context again", s.file(name))
 	}
+	if info, err := os.Stat(s.file(name)); err == nil && info.Mode()&0o077 != 0 && c != c.Redacted() && runtime.GOOS != "windows" {
+		return Context{}, fmt.Errorf("context file %s has a secret, and other users have access to it; run chmod 600 on it", s.file(name))
+	}
 	return c, nil
 }
 
-// plain puts the parser's message on one line and removes Go's type names.
+// plain puts the parser's message on one line, and removes Go's type names and the values, which may be secrets.
 func plain(err error) string {
 	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "yaml: "), "unmarshal errors:\n")
-	text = regexp.MustCompile(` (in|into) (type )?\S*profile\.\w+`).ReplaceAllString(text, "")
+	text = regexp.MustCompile(` (in|into) (type )?\S*profile\.\w+|'[^ ]+' referenced| \x60.*\x60`).ReplaceAllString(text, "")
 	return strings.Join(strings.Fields(text), " ")
 }
 

@@ -35,7 +35,7 @@ func TestContextsAreKeptForTheirOwner(t *testing.T) {
 	if names, err := s.Names(); strings.Join(names, " ") != "dev.1 prod" || err != nil {
 		t.Error(names, err)
 	}
-	if c, err := s.Get("prod"); c != (Context{"prod:8765", "the prod"}) || err != nil {
+	if c, err := s.Get("prod"); c != (Context{URL: "prod:8765", Description: "the prod"}) || err != nil {
 		t.Error(c, err)
 	}
 	if err := s.Add("prod", Context{URL: "x"}); !errors.Is(err, ErrExists) {
@@ -105,5 +105,17 @@ func TestOpenFindsAHomeOnEverySystem(t *testing.T) {
 	}
 	if _, err := Open(func(string) string { return "" }); err == nil {
 		t.Error("there is a place without any of them")
+	}
+}
+
+func TestBrokenContextShowsNoSecret(t *testing.T) {
+	s := Store{t.TempDir()}
+	for _, text := range []string{"password: *s3cret", "tls_first: s3cret", "password: [s3cret", "password: @s3cret", "password: !!int s3cret"} {
+		if err := s.write(s.file("x"), []byte("url: h\n"+text)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Get("x"); err == nil || strings.Contains(err.Error(), "s3cret") {
+			t.Errorf("%s: %v", text, err)
+		}
 	}
 }

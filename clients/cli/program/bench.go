@@ -17,6 +17,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/bulk"
 	"github.com/trunkline-mq/trunkline/clients/cli/measure"
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -190,7 +191,7 @@ func (a *app) bench(ctx context.Context, c *trunkline.Client, to address.Address
 func (a *app) benchProduce(ctx context.Context, c *trunkline.Client, to address.Address, f *benchFlags) (measure.Result, error) {
 	opts := []trunkline.ProducerOption{trunkline.RetryUnknown(false)}
 	if !f.pub && isReplicated(ctx, c, string(to.Topic)) { // a failover is part of the measurement
-		retrying, err := dial(ctx, c.Address())
+		retrying, err := dial(ctx, target.Beside(c))
 		if err != nil {
 			return measure.Result{}, err
 		}

@@ -110,13 +110,13 @@ func (a *app) completeNames(cmd *cobra.Command, list func(context.Context, *trun
 }
 
 func (a *app) askNames(ctx context.Context, list func(context.Context, *trunkline.Client) ([]string, error)) ([]string, error) {
-	url, err := a.server.url(a.env)
+	to, err := a.server.Resolve(a.env, nil)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionPatience)
 	defer cancel()
-	c, err := trunkline.Dial(ctx, url, trunkline.WithName("trunkline-cli"))
+	c, err := to.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}

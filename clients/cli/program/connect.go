@@ -11,7 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // connected wraps a command that needs a client. It connects before the command and closes the client after it. The
@@ -23,12 +25,10 @@ func (a *app) connected(do func(ctx context.Context, c *trunkline.Client, args [
 // dialled is connected with options of the client's.
 func (a *app) dialled(do func(ctx context.Context, c *trunkline.Client, args []string) error, opts ...trunkline.Option) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		url, err := a.server.url(a.env)
-		if err != nil {
+		if err := a.resolve(cmd.Context()); err != nil {
 			return err
 		}
-		a.started = true
-		c, err := dial(cmd.Context(), url, opts...)
+		c, err := dial(cmd.Context(), a.target, append([]trunkline.Option{trunkline.WithHooks(trunkline.Hooks{Refused: a.reportRefusal})}, opts...)...)
 		if err != nil {
 			return err
 		}
@@ -37,21 +37,42 @@ func (a *app) dialled(do func(ctx context.Context, c *trunkline.Client, args []s
 	}
 }
 
-// dial tries for connectPatience: the server may be starting.
-func dial(ctx context.Context, url string, opts ...trunkline.Option) (*trunkline.Client, error) {
+// resolve sets the target and starts the command. It may ask for a password.
+func (a *app) resolve(ctx context.Context) (err error) {
+	if a.target, err = a.server.Resolve(a.env, a.prompt(ctx)); err != nil {
+		return &usageError{err}
+	}
+	a.started = true
+	return nil
+}
+
+// reportRefusal prints why the client cannot open a further connection. The client keeps trying.
+func (a *app) reportRefusal(err error) { a.complain(fmt.Errorf("%w; trying again", err), 0) }
+
+// silentAdvice returns more advice for a server that has accepted the connection but sent no greeting, or else "".
+func silentAdvice(err error) string {
+	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
+		return ""
+	}
+	return "; a server with tls.handshake_first needs --tls-first"
+}
+
+// dial tries for connectPatience: the server may be starting, or busy with logins.
+func dial(ctx context.Context, to *target.Target, opts ...trunkline.Option) (*trunkline.Client, error) {
 	limit, cancel := context.WithTimeout(ctx, connectPatience)
 	defer cancel()
 	var first error
 	for patience := greetingPatience; ; patience = connectPatience {
 		try, end := context.WithTimeout(limit, patience)
-		c, err := trunkline.Dial(try, url, append(opts, trunkline.WithName("trunkline-cli"))...)
+		c, err := to.Dial(try, opts...)
 		silent := try.Err() != nil && limit.Err() == nil
 		end()
+		_, untrusted := errors.AsType[*trunkline.TLSError](err)
 		switch {
 		case err == nil:
 			return c, nil
 		case silent:
-			if at := httpPort(limit, url); at != "" {
+			if at := httpPort(limit, to); at != "" {
 				return nil, &connectError{fmt.Errorf("%s is a server's HTTP port; %s", at, clientPort(at))}
 			}
 			continue
@@ -59,7 +80,8 @@ func dial(ctx context.Context, url string, opts ...trunkline.Option) (*trunkline
 			return nil, &usageError{err}
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case !errors.Is(err, trunkline.ErrConnect) && limit.Err() == nil:
+		case errors.Is(err, errcode.Of(errcode.LimitExceeded)):
+		case untrusted, !errors.Is(err, trunkline.ErrConnect) && limit.Err() == nil:
 			return nil, &connectError{err}
 		case !errors.Is(err, trunkline.ErrConnect): // our own deadline
 			err = fmt.Errorf("%w within %v", trunkline.ErrConnect, connectPatience)
@@ -73,7 +95,10 @@ func dial(ctx context.Context, url string, opts ...trunkline.Option) (*trunkline
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			return nil, &connectError{fmt.Errorf("%w; start a server, or name another with -s", first)}
+			if errors.Is(first, errcode.Of(errcode.LimitExceeded)) {
+				return nil, &connectError{first}
+			}
+			return nil, &connectError{fmt.Errorf("%w; start a server, or name another with -s%s", first, silentAdvice(first))}
 		}
 	}
 }
@@ -86,6 +111,7 @@ const behindLast = "behind the last record"
 func (a *app) connectionHooks(word, where string) trunkline.Hooks {
 	var lost atomic.Bool
 	return trunkline.Hooks{
+		Refused: a.reportRefusal,
 		Disconnected: func(d trunkline.Disconnected) {
 			if strings.HasPrefix(d.Purpose, word) && (!lost.Swap(true) || word != "") {
 				a.complain(fmt.Errorf("connection to %s ended: %w; connecting again", d.Address, d.Err), 0)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,70 +11,22 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
-// serverFlags say which server is meant.
-type serverFlags struct{ named, context string }
-
-func (f *serverFlags) declare(cmd *cobra.Command) {
-	cmd.PersistentFlags().StringVarP(&f.named, "server", "s", "", "server's `URL`, HOST[:PORT]; default $TRUNKLINE_URL, the selected context, or 127.0.0.1:8765")
-	cmd.PersistentFlags().StringVar(&f.context, "context", "", "use the server of the context `NAME`; default $TRUNKLINE_CONTEXT")
-}
-
-// url returns the server to use: from the command line, or else from the environment, or else from the selected
-// context. Empty means the client's default.
-func (f *serverFlags) url(env func(string) string) (string, error) {
-	switch {
-	case f.named != "" && f.context != "":
-		return "", usage("-s and --context both name a server; leave one of them out")
-	case strings.Contains(f.named, "="):
-		return "", usage("-s %s names no server; a topic's settings are given with --set, as in --set %s", f.named, f.named)
-	case f.named != "":
-		return f.named, nil
-	case f.context == "" && env("TRUNKLINE_URL") != "":
-		return env("TRUNKLINE_URL"), nil
-	}
-	store, err := profile.Open(env)
-	name := f.context
-	if name == "" {
-		name = env("TRUNKLINE_CONTEXT")
-	}
-	if name == "" {
-		if err != nil { // without a configuration directory no context is selected
-			return "", nil
-		}
-		if name, err = store.Selected(); err != nil || name == "" {
-			return "", err
-		}
-	}
-	if err != nil {
-		return "", &usageError{err}
-	}
-	c, err := store.Get(name)
-	if err != nil {
-		return "", &usageError{err}
-	}
-	return c.URL, nil
-}
-
-// text returns the flags as they are typed behind a command, with a blank before them.
-func (f *serverFlags) text() string {
-	switch {
-	case f.named != "":
-		return " -s " + f.named
-	case f.context != "":
-		return " --context " + f.context
-	}
-	return ""
-}
-
 func (a *app) contextCommand() *cobra.Command {
 	cmd := a.group("context", "Save servers under names, and select one")
 	cmd.Long = "Save servers under names. A command uses the first of: -s, --context, TRUNKLINE_URL, TRUNKLINE_CONTEXT, the\n" +
 		"selected context, 127.0.0.1:8765. Contexts are stored in $XDG_CONFIG_HOME/trunkline/context or\n" +
-		"~/.config/trunkline/context, readable only by you."
+		"~/.config/trunkline/context, readable only by you.\n\n" +
+		"A context also has the flags for a login and for TLS that add was given; trunkline help login lists them."
 	var description string
 	add := &cobra.Command{
 		Use: "add NAME URL [--description TEXT]", Short: "Save a server under a name", Args: argCount(2, 2), DisableFlagsInUseLine: true,
-		RunE: a.withContexts(func(s profile.Store, args []string) error { return a.addContext(s, args, description) }),
+		Long: "Save a server under a name, with the flags for a login and for TLS. Files are stored by their paths. A password or\n" +
+			"token file - is read from standard input, and the secret itself is stored.",
+		Example: "  trunkline context add test 10.0.0.7\n  trunkline context add prod tls://mq.example.com --ca-file ca.pem --user alice\n" +
+			"  trunkline user add shop --token | trunkline context add shop 10.0.0.7 --token-file -",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.withContexts(func(s profile.Store, args []string) error { return a.addContext(cmd.Context(), s, args, description) })(cmd, args)
+		},
 	}
 	add.Flags().StringVar(&description, "description", "", "a `TEXT` that ls shows")
 	var yes bool
@@ -142,41 +92,24 @@ func (a *app) overriding(selected string) string {
 // noteOverriding says that the selected context is not used, and why.
 func (a *app) noteOverriding(selected string) {
 	if name := a.overriding(selected); name != "" {
-		a.note("commands use %s=%s instead, as long as it is set in this shell; unset %s to use the context", name, a.env(name), name)
+		a.note("commands use %s=%s instead, as long as it is set in this shell; unset %s to use the context", name, trunkline.RedactURL(a.env(name)), name)
 	}
 }
 
-func (a *app) addContext(s profile.Store, args []string, description string) error {
-	if err := checkURL(args[1]); err != nil {
+func (a *app) addContext(ctx context.Context, s profile.Store, args []string, description string) error {
+	login, err := a.server.ToSave(args[1], waiting(ctx, a.in), a.prompt(ctx))
+	if err != nil {
 		return &usageError{err}
 	}
-	added := profile.Context{URL: args[1], Description: description}
+	added := profile.Context{URL: args[1], Description: description, Login: login}
 	if err := s.Add(args[0], added); err != nil {
 		return err
 	}
 	if a.json {
-		return a.printJSON(contextJSON{Name: args[0], Context: added})
+		return a.printJSON(contextJSON{Name: args[0], Context: added.Redacted()})
 	}
-	_, err := fmt.Fprintf(a.out, "context %s is %s\n", args[0], args[1])
+	_, err = fmt.Fprintf(a.out, "context %s is %s\n", args[0], added.Redacted().URL)
 	return err
-}
-
-// errNotDialled keeps checkURL from the network.
-var errNotDialled = errors.New("not dialled")
-
-// checkURL asks the client whether it would take a URL.
-func checkURL(url string) error {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	nowhere := func(context.Context, string, string) (net.Conn, error) { return nil, errNotDialled }
-	c, err := trunkline.Dial(ctx, url, trunkline.WithDialer(nowhere))
-	if err == nil {
-		return c.Close()
-	}
-	if errors.Is(err, trunkline.ErrInvalid) {
-		return err
-	}
-	return nil
 }
 
 func (a *app) removeContext(s profile.Store, name string) error {
@@ -210,7 +143,7 @@ func (a *app) listContexts(s profile.Store, _ []string) error {
 			faults = errors.Join(faults, err)
 			continue
 		}
-		all = append(all, contextJSON{Name: name, Context: c, Selected: name == selected})
+		all = append(all, contextJSON{Name: name, Context: c.Redacted(), Selected: name == selected})
 	}
 	if a.json {
 		return errors.Join(a.printJSON(map[string]any{"contexts": all}), faults)
@@ -243,7 +176,7 @@ func (a *app) showContext(s profile.Store, args []string) error {
 	if err != nil {
 		return err
 	}
-	if a.json {
+	if c = c.Redacted(); a.json {
 		shown := contextJSON{Name: name, Context: c, Selected: name == selected}
 		if shown.Selected {
 			shown.OverriddenBy = a.overriding(selected)
@@ -254,6 +187,7 @@ func (a *app) showContext(s profile.Store, args []string) error {
 	if c.Description != "" {
 		fmt.Fprintln(a.out, c.Description)
 	}
+	fmt.Fprint(a.out, c.Login)
 	if len(args) == 0 {
 		a.noteOverriding(selected)
 	}
@@ -269,7 +203,7 @@ func (a *app) selectContext(s profile.Store, args []string) error {
 		if err != nil {
 			return err
 		}
-		return a.printJSON(contextJSON{Name: args[0], Context: c, Selected: true, OverriddenBy: a.overriding(args[0])})
+		return a.printJSON(contextJSON{Name: args[0], Context: c.Redacted(), Selected: true, OverriddenBy: a.overriding(args[0])})
 	}
 	if a.overriding(args[0]) != "" {
 		fmt.Fprintf(a.out, "context %s is selected\n", args[0])

@@ -23,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -46,12 +47,12 @@ type finding struct {
 // doctor looks at a server from outside, and at its data directory where it is on this machine.
 type doctor struct {
 	*app
-	url, http, data string
-	findings        []finding
-	brokers         int                       // in the cluster; 0: the server is alone
-	members         []trunkline.ClusterBroker // nil without a cluster
-	offline         map[string]bool           // partitions that the check of the cluster has reported, by address
-	largest         struct {                  // the partition on disk that has the most bytes
+	http, data string
+	findings   []finding
+	brokers    int                       // in the cluster; 0: the server is alone
+	members    []trunkline.ClusterBroker // nil without a cluster
+	offline    map[string]bool           // partitions that the check of the cluster has reported, by address
+	largest    struct {                  // the partition on disk that has the most bytes
 		address string
 		bytes   int64
 	}
@@ -84,25 +85,26 @@ func (a *app) doctorCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor [--http HOST:PORT] [--data DIR]",
 		Short: "Check a server and suggest fixes",
-		Long: "Check the connection, version, health, plugins, cluster, topics, consumer groups and bridges of a server. On the\n" +
+		Long: "Check the connection, login, version, health, plugins, cluster, topics, groups and bridges of a server. On the\n" +
 			"server's own machine, also check its data directory: free space, permissions, and the limit on open files. Exit\n" +
 			"code 0: no errors, perhaps warnings. Exit code 10: errors.\n" +
 			"\n" +
 			"Groups whose oldest record has waited for more than 10 s are looked at twice within 3 s. It warns of members that\n" +
 			"have committed nothing in between, and of a lag that grows. A group with lag and without members is only a note.\n" +
-			"It also warns of records that a group has given up, or that were deleted before it read them.",
+			"It also warns of records that a group has given up, or that were deleted before it read them.\n" +
+			"\n" +
+			"A check for which the user lacks the permission is a note.",
 		Args: argCount(0, 0), DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringVar(&d.http, "http", "", "the `HOST:PORT` where the server answers HTTP; default is what the server says; - does not ask")
 	cmd.Flags().StringVar(&d.data, "data", "", "the server's data `DIR`, on this machine; default is ./trunkline-data where it exists")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if d.url, err = a.server.url(a.env); err != nil {
+		if err = a.resolve(cmd.Context()); err != nil {
 			return err
 		}
-		if err = checkURL(d.url); err != nil {
+		if _, err = a.target.Addresses(); err != nil {
 			return &usageError{err}
 		}
-		a.started = true
 		d.examine(cmd.Context())
 		if err := cmd.Context().Err(); err != nil {
 			return err
@@ -119,6 +121,7 @@ func (d *doctor) examine(ctx context.Context) {
 		return
 	}
 	defer c.Close()
+	d.login(ctx, c)
 	d.versions(c)
 	if at := d.httpOf(c); at != "" {
 		d.health(ctx, at)
@@ -135,40 +138,39 @@ func (d *doctor) examine(ctx context.Context) {
 func (d *doctor) connect(ctx context.Context) *trunkline.Client {
 	limit, cancel := context.WithTimeout(ctx, doctorPatience)
 	defer cancel()
-	c, err := trunkline.Dial(limit, d.url, trunkline.WithName("trunkline-cli"), trunkline.WithoutRetry()) // to report each failure
+	c, err := d.target.Dial(limit, trunkline.WithoutRetry()) // to report each failure
 	if limit.Err() != nil {
-		if at := httpPort(ctx, d.url); at != "" {
+		if at := httpPort(ctx, d.target); at != "" {
 			d.fail("connection", clientPort(at), "%s is a server's HTTP port", at)
 			return nil
 		}
 	}
+	untrusted, _ := errors.AsType[*trunkline.TLSError](err)
+	refusal, _ := errors.AsType[*trunkline.ServerError](err)
 	switch {
+	case untrusted != nil:
+		d.fail("tls", untrusted.Fix, "%s: %s", untrusted.Address, untrusted.What)
+	case errors.Is(err, trunkline.ErrNotAuthenticated):
+		d.fail("login", refusal.Hint(), "%s", refusal.What())
 	case err == nil:
 		d.ok("connection", "%s answers as a Trunkline server", c.Address())
 		return c
 	case errors.Is(err, trunkline.ErrProtocol):
 		d.fail("connection", "name the port of a Trunkline server with -s; its ready line says which it is", "%v", err)
 	case errors.Is(err, trunkline.ErrConnect):
-		d.fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s", "%v", err)
+		d.fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s"+silentAdvice(err), "%v", err)
 	default:
 		d.fail("connection", "the server says why it refuses", "%v", err)
 	}
 	return nil
 }
 
-// httpPort returns the first address in url that answers HTTP, or "". An HTTP server waits for a request and sends no
+// httpPort returns the first address of a target that answers HTTP, or "". An HTTP server waits for a request and sends no
 // greeting.
-func httpPort(ctx context.Context, url string) string {
+func httpPort(ctx context.Context, to *target.Target) string {
 	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
 	defer cancel()
-	var all []string
-	note := func(_ context.Context, _, at string) (net.Conn, error) {
-		all = append(all, at)
-		return nil, errNotDialled
-	}
-	if c, err := trunkline.Dial(ctx, url, trunkline.WithDialer(note)); err == nil {
-		c.Close()
-	}
+	all, _ := to.Addresses() // the client has accepted them
 	for _, at := range all {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+at+"/livez", nil)
 		if err != nil {
@@ -192,6 +194,32 @@ func httpPort(ctx context.Context, url string) string {
 func clientPort(at string) string {
 	host, _, _ := net.SplitHostPort(at) // it was connected to
 	return "name the one for clients with -s, " + net.JoinHostPort(host, strconv.Itoa(trunkline.DefaultPort)) + " unless its ready line says otherwise"
+}
+
+// login reports the user, if the server has users.
+func (d *doctor) login(ctx context.Context, c *trunkline.Client) {
+	if !c.Info().AuthRequired {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
+	defer cancel()
+	switch u, err := c.UserInfo(ctx, ""); {
+	case err != nil:
+		d.fail("login", "try again; if it stays, the server's log says more", "%v", err)
+	case u.Admin:
+		d.ok("login", "%s, an administrator", u.Name)
+	default:
+		d.remark("login", "log in as an administrator to check everything", "%s is no administrator, so only the topics and groups that it may see are checked", u.Name)
+	}
+}
+
+// isForbidden reports whether err is a missing permission, and then notes that the check was left out.
+func (d *doctor) isForbidden(check string, err error) bool {
+	refusal, ok := errors.AsType[*trunkline.ServerError](err)
+	if ok = ok && refusal.Code == errcode.NotAllowed; ok {
+		d.remark(check, refusal.Hint(), "not checked: %s", refusal.What())
+	}
+	return ok
 }
 
 func (d *doctor) versions(c *trunkline.Client) {
@@ -264,6 +292,9 @@ func (d *doctor) plugins(ctx context.Context, c *trunkline.Client) {
 	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
 	defer cancel()
 	plugins, err := c.Plugins(ctx)
+	if d.isForbidden("plugins", err) {
+		return
+	}
 	if err != nil {
 		d.warn("plugins", "use a newer server", "the server does not tell of its plugins: %v", err)
 		return
@@ -313,7 +344,7 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
 	defer cancel()
 	info, err := c.ClusterInfo(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) { // an older server
+	if d.isForbidden("cluster", err) || errors.Is(err, trunkline.ErrNotSupported) { // an older server
 		return
 	}
 	if err != nil {
@@ -331,7 +362,7 @@ func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
 	info.Problems = slices.DeleteFunc(info.Problems, func(p trunkline.Problem) bool { // other checks report these
 		return p.Kind == "disk_full" && saidFull || p.Kind == "stalled_bridges" || p.Kind == "given_up_records"
 	})
-	found := append(clustercmd.Examine(info), clustercmd.ExamineDamage(ctx, info)...)
+	found := append(clustercmd.Examine(info), clustercmd.ExamineDamage(ctx, c, info)...)
 	for _, f := range found {
 		if f.Failed {
 			d.fail("cluster", f.Fix, "%s", f.What)
@@ -403,7 +434,7 @@ func (d *doctor) bridges(ctx context.Context, c *trunkline.Client) {
 	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
 	defer cancel()
 	bridges, err := c.Bridges(ctx)
-	if errors.Is(err, trunkline.ErrNotSupported) { // an older server
+	if d.isForbidden("bridges", err) || errors.Is(err, trunkline.ErrNotSupported) { // an older server
 		return
 	}
 	if err != nil {

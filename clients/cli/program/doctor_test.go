@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
+
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/clients/internal/scripted"
 )
@@ -55,7 +57,7 @@ func TestOnlyAServersOwnHTTPPortIsTakenForOne(t *testing.T) {
 	for text, want := range map[string]bool{"ok\n": true, "ok": false, "ok\nand more": false, "<html>": false} {
 		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }))
 		at := web.Listener.Addr().String()
-		if got := httpPort(t.Context(), "127.0.0.1:1, trunkline://"+at); (got == at) != want || got != "" && !want {
+		if got := httpPort(t.Context(), &target.Target{URL: "127.0.0.1:1, trunkline://" + at}); (got == at) != want || got != "" && !want {
 			t.Errorf("%q: %q", text, got)
 		}
 		web.Close()

@@ -48,7 +48,7 @@ func (d *doctor) groups(ctx context.Context, c *trunkline.Client) {
 	}
 	lagOf := func(name string) *trunkline.GroupLag {
 		lag, failure := c.GroupLag(ctx, name)
-		if failure != nil && !errors.Is(failure, trunkline.ErrNotFound) { // else it was deleted meanwhile
+		if failure != nil && !d.isForbidden("groups", failure) && !errors.Is(failure, trunkline.ErrNotFound) { // else it was deleted meanwhile
 			err = failure
 		}
 		return lag
@@ -114,7 +114,7 @@ func (d *doctor) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 			"%s has given up %s, and stores no dead letters", g.Name, countRecords(g.GivenUp))
 	default:
 		left, err := c.RedriveGroup(ctx, g.Name, true)
-		if err != nil || left.Records > 0 {
+		if !d.isForbidden("groups", err) && (err != nil || left.Records > 0) {
 			d.warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
 				"%s has given up %s; dead letters wait in %s", g.Name, countRecords(g.GivenUp), topic)
 		}

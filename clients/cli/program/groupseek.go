@@ -143,5 +143,5 @@ func (a *app) noteUndo(ctx context.Context, c *trunkline.Client, moves *trunklin
 	if force {
 		command += " --force"
 	}
-	a.note("undo: %s%s", command, a.server.text())
+	a.note("undo: %s%s", command, a.server.Text())
 }

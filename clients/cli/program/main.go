@@ -100,8 +100,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		Out: a.out, JSON: &a.json, Args: argCount, Connected: a.connected, PrintJSON: a.printJSON, Usage: usage, Begin: func() { a.started = true },
 		Note: a.note, FindServer: plugincmd.FindServer, Env: a.env, Complete: a.completeNames, Confirm: a.confirm,
 		Dial: func(ctx context.Context) (*trunkline.Client, error) {
-			url, _ := a.server.url(a.env) // the first connection has checked it
-			return dial(ctx, url, trunkline.WithoutRetry())
+			return dial(ctx, a.target, trunkline.WithoutRetry())
 		},
 		Terminal: func() io.Writer {
 			if a.out.Flush(); a.terminal(a.streams.err) {

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -31,7 +32,8 @@ type streams struct {
 type app struct {
 	streams
 	out     *bufio.Writer
-	server  serverFlags
+	server  target.Flags
+	target  *target.Target // set by resolve
 	json    bool
 	started bool // a command has started, so later errors are not usage errors
 
@@ -101,7 +103,7 @@ func (a *app) command() *cobra.Command {
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetFlagErrorFunc(flagError)
-	a.server.declare(root)
+	a.server.Declare(root)
 	showVersion := root.Flags().Bool("version", false, "print this program's version")
 	named := root.RunE
 	root.RunE = func(cmd *cobra.Command, args []string) error {
@@ -113,6 +115,7 @@ func (a *app) command() *cobra.Command {
 	root.PersistentFlags().BoolVar(&a.json, "json", false, "print JSON, one object a line for streams; errors too, on standard error")
 	root.AddCommand(a.topicCommand(), a.groupCommand(), a.pubCommand(), a.subCommand(), a.getCommand(), a.benchCommand(), a.logCommand(),
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
+	root.AddCommand(a.accessCommands()...)
 	completeNoFiles(root)
 	return root
 }
@@ -152,6 +155,9 @@ func flagError(cmd *cobra.Command, err error) error {
 	unknown, ok := strings.CutPrefix(err.Error(), "unknown flag: --")
 	if !ok {
 		return fmt.Errorf("%w; %s --help lists the flags", err, cmd.CommandPath())
+	}
+	if slices.Contains([]string{"password", "pass", "token"}, unknown) {
+		return fmt.Errorf("%w; a secret is given in a file or a variable, as trunkline help login and %s --help explain", err, cmd.CommandPath())
 	}
 	var names []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	"github.com/trunkline-mq/trunkline/clients/cli/topiccopy"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -104,12 +105,13 @@ func (a *app) trimCommand() *cobra.Command {
 }
 
 func (a *app) copyCommand() *cobra.Command {
-	var to string
+	var to, toContext string
 	cmd := &cobra.Command{
-		Use: "copy SRC DST [--to URL]", Short: "Copy a topic to a new name, or to another server", DisableFlagsInUseLine: true,
+		Use: "copy SRC DST [--to URL | --to-context NAME]", Short: "Copy a topic to a new name, or to another server", DisableFlagsInUseLine: true,
 		Long: "Create the topic DST with the settings and partitions of SRC, and copy the existing records in order, with key,\n" +
 			"headers, timestamp and value. With --to, DST is on another server. Offsets begin at 0 and have no gaps.\n" +
 			"In another cluster, DST has that cluster's defaults for replicas and min.insync; to choose them, create DST first.\n" +
+			"The other server gets the login of its URL, or else that of the flags and variables. A context has its own.\n" +
 			"\n" +
 			"DST must be empty or not exist, and nobody may publish to it meanwhile. If a server restarts, the copy waits for up\n" +
 			"to two minutes; no record is lost or duplicated. An interrupted copy cannot be resumed: delete DST and copy again.",
@@ -117,8 +119,15 @@ func (a *app) copyCommand() *cobra.Command {
 		Args:    argCount(2, 2), ValidArgsFunction: a.completeTopics,
 	}
 	cmd.Flags().StringVar(&to, "to", "", "`URL` of the server for DST; default is the server of SRC")
+	cmd.Flags().StringVar(&toContext, "to-context", "", "`NAME` of the context for DST")
+	_ = cmd.RegisterFlagCompletionFunc("to-context", func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		return a.completeContexts(cmd, nil, begun)
+	}) // it fails only for a flag that does not exist
 	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
-		if to == "" && args[0] == args[1] {
+		if to != "" && toContext != "" {
+			return usage("--to and --to-context both name a server; leave one of them out")
+		}
+		if to+toContext == "" && args[0] == args[1] {
 			return usage("%s cannot be copied to itself; choose another name, or another server with --to", args[0])
 		}
 		for _, name := range args {
@@ -130,19 +139,22 @@ func (a *app) copyCommand() *cobra.Command {
 	}
 	cmd.RunE = a.dialled(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		there := c
-		if to != "" {
-			var err error
-			if there, err = dial(ctx, to); err != nil {
-				return err
+		if to+toContext != "" {
+			other, err := a.server.Second(to, toContext, a.env, a.prompt(ctx))
+			if err != nil {
+				return &usageError{err}
+			}
+			if there, err = dial(ctx, other); err != nil {
+				return fmt.Errorf("server of %s: %w", args[1], err)
 			}
 			defer there.Close()
 		}
-		return a.copyTopic(ctx, &topiccopy.Copy{From: c, To: there, Source: args[0], Destination: args[1]}, to)
+		return a.copyTopic(ctx, &topiccopy.Copy{From: c, To: there, Source: args[0], Destination: args[1]}, (&target.Flags{Server: to, Context: toContext}).Text())
 	})
 	return cmd
 }
 
-func (a *app) copyTopic(ctx context.Context, c *topiccopy.Copy, to string) error {
+func (a *app) copyTopic(ctx context.Context, c *topiccopy.Copy, server string) error {
 	var f benchFlags // for its progress bar
 	end := func() {}
 	c.Begun = func(records int64) {
@@ -158,10 +170,6 @@ func (a *app) copyTopic(ctx context.Context, c *topiccopy.Copy, to string) error
 	r, err := c.Run(ctx)
 	end()
 	if _, incomplete := errors.AsType[*topiccopy.IncompleteError](err); incomplete {
-		server := ""
-		if to != "" {
-			server = " -s " + to
-		}
 		a.warn(fmt.Errorf("topic %s is incomplete, with %d records copied; delete it with trunkline topic rm %s%s, and copy again", c.Destination, r.Records, c.Destination, server))
 	}
 	if err != nil {

@@ -76,6 +76,16 @@ func jsonCases() []jsonCase {
 		{"context show", "context show here"},
 		{"context select", "context select here"},
 		{"context rm", "context rm here"},
+		{"user add", `user add root --admin --token --bytes-in 1MiB --bytes-out 1MiB --connections 9 --certificate root.example.com -s "$SECURED"`},
+		{"user alter", `user alter root --token --data "$SECURED_DATA"`},
+		{"user passwd", `user passwd root --data "$SECURED_DATA" <<< s3cret`},
+		{"user whoami", `user whoami -s "root:s3cret@$SECURED"`},
+		{"user ls", `user ls --data "$SECURED_DATA"`},
+		{"acl add", `user add al --data "$SECURED_DATA" <<< s3cret > /dev/null; trunkline acl add al produce topic:t --data "$SECURED_DATA"`},
+		{"acl ls", `acl ls --data "$SECURED_DATA"`},
+		{"acl test", `acl test al produce topic:t --data "$SECURED_DATA" --json; trunkline acl test al consume topic:t --data "$SECURED_DATA"`},
+		{"acl rm", `acl rm al produce topic:t --data "$SECURED_DATA"`},
+		{"user rm", `user rm al --data "$SECURED_DATA"`},
 		{"errors", "errors STORAGE_FULL --json; trunkline errors"},
 		{"version", "version"},
 		{"topic rm", "topic rm t --dry-run --json; trunkline topic rm t"},
@@ -119,6 +129,9 @@ func TestJSONKeepsItsKeys(t *testing.T) {
 	console.Run(t, `printf '#!/bin/sh\nexec trunkline-server plugin partitioner murmur2\n' > trunkline-plugin-partitioner-murmur2; mkdir -m 755 mine; printf '#!/bin/sh\n' > mine/trunkline-plugin-partitioner-mine; chmod 755 mine/*`)
 	console.Set("DENYING", denying(t))
 	console.Set("DAMAGED", withoutGroups(t))
+	secured := harness.Start(t)
+	console.Set("SECURED", secured.Client)
+	console.Set("SECURED_DATA", secured.Data)
 	s.Dial().Ask("JOIN joined t member=one") // a group with a member
 	left := commands(t, console)
 	shapes := map[string]shape{}

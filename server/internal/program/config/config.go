@@ -222,6 +222,9 @@ func loadAll(args, env []string) (Config, *loader, error) {
 	return c, l, nil
 }
 
+// clientVariables are the variables of the command line client, without envPrefix.
+var clientVariables = []string{"URL", "CONTEXT", "USER", "PASSWORD", "PASSWORD_FILE", "TOKEN", "TOKEN_FILE", "NKEY_FILE", "CA_FILE", "CERT_FILE", "KEY_FILE", "TLS_FIRST"}
+
 func (l *loader) readEnv(env []string) {
 	names := map[string]string{}
 	for _, k := range l.keys {
@@ -234,7 +237,7 @@ func (l *loader) readEnv(env []string) {
 		case known:
 			l.set(name, value, variable)
 		case variable == "TRUNKLINE_CONFIG": // names the file
-		case variable == "TRUNKLINE_URL", variable == "TRUNKLINE_CONTEXT", strings.HasPrefix(variable, "TRUNKLINE_TEST_"):
+		case slices.Contains(clientVariables, strings.TrimPrefix(variable, envPrefix)), strings.HasPrefix(variable, "TRUNKLINE_TEST_"):
 			// the client's, and the tests' own
 		default:
 			l.warnings = append(l.warnings, fmt.Sprintf("environment variable %s is not known and changes nothing%s", variable, l.nearestVariable(variable)))

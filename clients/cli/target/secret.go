@@ -1,0 +1,75 @@
+package target
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// secretBytesMax limits a file with a secret. It has room for an nkey seed with comments.
+const secretBytesMax = 16 << 10
+
+// ReadSecretFile returns the password or token in a file.
+func ReadSecretFile(path string) (string, error) {
+	text, err := readText(path)
+	if err != nil {
+		return "", err
+	}
+	return oneLine(path, text)
+}
+
+// ReadSecret returns the password or token that is all of an input. The name is for errors.
+func ReadSecret(name string, in io.Reader) (string, error) {
+	text, err := decode(name, in)
+	if err != nil {
+		return "", err
+	}
+	return oneLine(name, text)
+}
+
+// oneLine removes the line ends after a secret. Blanks are part of it.
+func oneLine(name, text string) (string, error) {
+	switch text = strings.TrimRight(text, "\r\n"); {
+	case text == "":
+		return "", fmt.Errorf("%s is empty; it must have the secret on one line", name)
+	case strings.ContainsAny(text, "\r\n"):
+		return "", fmt.Errorf("%s has several lines; it must have only the secret", name)
+	}
+	return text, nil
+}
+
+func readText(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	return decode(path, f)
+}
+
+// decode returns text in UTF-8 without a byte order mark. It also accepts UTF-16, which Windows PowerShell writes.
+func decode(name string, in io.Reader) (string, error) {
+	data, err := io.ReadAll(io.LimitReader(in, secretBytesMax+1))
+	if err != nil {
+		return "", fmt.Errorf("read %s: %w", name, err)
+	}
+	if len(data) > secretBytesMax {
+		return "", fmt.Errorf("%s is too long for a secret; name another file", name)
+	}
+	if bytes.HasPrefix(data, []byte{0xff, 0xfe}) {
+		units := make([]uint16, len(data)/2)
+		for i := range units {
+			units[i] = binary.LittleEndian.Uint16(data[2*i:])
+		}
+		data = []byte(string(utf16.Decode(units)))
+	}
+	if !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
+		return "", fmt.Errorf("%s is not text; save it as UTF-8", name)
+	}
+	return strings.TrimPrefix(string(data), "\ufeff"), nil
+}

@@ -1,0 +1,148 @@
+package usercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/access"
+)
+
+// RulesHelp explains the arguments of trunkline acl.
+const RulesHelp = "Actions: produce, consume, describe, create, alter, delete.\n" +
+	"Resources: topic:NAME, topic:PATTERN with * or >, group:NAME, group:> for all groups, cluster. Quote * and > for the shell.\n" +
+	"A rule that denies wins, and what no rule allows is denied. Administrators need no rules."
+
+// ACLCommands returns the commands of trunkline acl.
+func (s *Shell) ACLCommands() []*cobra.Command {
+	add := s.ruleCommand("add", "added", (*trunkline.Client).AddRule)
+	add.Short, add.SuggestFor = "Allow or deny actions of a user", []string{"allow", "deny", "grant"}
+	add.Example = "  trunkline acl add shop produce topic:orders\n  trunkline acl add billing consume 'topic:orders.>'\n" +
+		"  trunkline acl add billing consume group:billing\n  trunkline acl add billing consume topic:orders.secret --deny"
+	rm := s.ruleCommand("rm", "deleted", (*trunkline.Client).DeleteRule)
+	rm.Short, rm.SuggestFor = "Delete rules of a user", []string{"delete", "remove", "revoke"}
+	rm.Example = "  trunkline acl rm shop produce topic:orders\n  trunkline acl rm billing consume topic:orders.secret --deny"
+	return []*cobra.Command{add, rm, {
+		Use: "ls [USER]", Short: "List the rules of a user, or of all", Args: s.Args(0, 1), RunE: s.Connected(s.listRules),
+		Example: "  trunkline acl ls\n  trunkline acl ls shop", SuggestFor: []string{"list", "show"}, ValidArgsFunction: s.completeUser,
+	}, {
+		Use: "test USER ACTION RESOURCE", Short: "Show whether a user may do something, and the deciding rule", Args: s.Args(3, 3), RunE: s.Connected(s.test),
+		Long:    "Show whether a user may do something, and the deciding rule. Exit code 0: allowed. Exit code 10: denied.\n\n" + RulesHelp,
+		Example: "  trunkline acl test shop produce topic:orders", SuggestFor: []string{"check"}, ValidArgsFunction: s.completeRule,
+	}}
+}
+
+func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, context.Context, trunkline.Rule) error) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: name + " USER ACTION[,ACTION…] RESOURCE [--deny]", Args: s.Args(3, 3), DisableFlagsInUseLine: true, ValidArgsFunction: s.completeRule,
+		Long: "Change the rules of a user. The change also applies to open connections.\n\n" + RulesHelp,
+	}
+	deny := cmd.Flags().Bool("deny", false, "the rule denies the actions")
+	cmd.PreRunE = func(_ *cobra.Command, args []string) error {
+		if strings.HasSuffix(args[2], ".") || strings.HasSuffix(args[2], ":") {
+			return s.Usage("%s is not complete; if it ends with >, quote it, as in '%[1]s>'", args[2])
+		}
+		return nil
+	}
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		r := trunkline.Rule{User: args[0], Action: args[1], Resource: args[2], Deny: *deny}
+		if err := change(c, ctx, r); err != nil {
+			return err
+		}
+		if !*s.JSON {
+			_, err := fmt.Fprintf(s.Out, "%s rule: %s\n", done, describe(&r))
+			return err
+		}
+		var rules []trunkline.Rule
+		for r.Action = range strings.SplitSeq(args[1], ",") {
+			rules = append(rules, r)
+		}
+		return s.PrintJSON(map[string]any{"rules": rules})
+	})
+	return cmd
+}
+
+func effect(r *trunkline.Rule) string {
+	if r.Deny {
+		return "deny"
+	}
+	return "allow"
+}
+
+func describe(r *trunkline.Rule) string {
+	return strings.Join([]string{effect(r), r.User, r.Action, r.Resource}, " ")
+}
+
+func (s *Shell) listRules(ctx context.Context, c *trunkline.Client, args []string) error {
+	rules, err := c.Rules(ctx, strings.Join(args, ""))
+	if err != nil {
+		return err
+	}
+	if *s.JSON {
+		return s.PrintJSON(map[string]any{"rules": append([]trunkline.Rule{}, rules...)})
+	}
+	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "USER\tACTION\tRESOURCE\tEFFECT")
+	for _, r := range rules {
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", r.User, r.Action, r.Resource, effect(&r))
+	}
+	return t.Flush()
+}
+
+func (s *Shell) test(ctx context.Context, c *trunkline.Client, args []string) error {
+	d, err := c.TestAccess(ctx, args[0], args[1], args[2])
+	if err != nil {
+		return err
+	}
+	verdict, result := "allowed", error(nil)
+	if !d.Allowed {
+		verdict, result = "denied", s.Denied
+	}
+	switch {
+	case *s.JSON:
+		err = s.PrintJSON(d)
+	case d.Rule != nil:
+		_, err = fmt.Fprintf(s.Out, "%s by the rule: %s\n", verdict, describe(d.Rule))
+	default:
+		_, err = fmt.Fprintf(s.Out, "%s: %s\n", verdict, d.Reason)
+	}
+	return cmp.Or(err, result)
+}
+
+// completeRule completes a user, a list of actions, and a resource.
+func (s *Shell) completeRule(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	switch len(args) {
+	case 1:
+		var all []string
+		before := begun[:strings.LastIndex(begun, ",")+1]
+		for _, action := range access.ActionNames {
+			if strings.HasPrefix(before+action, begun) && !slices.Contains(strings.Split(before, ","), action) {
+				all = append(all, before+action)
+			}
+		}
+		return all, cobra.ShellCompDirectiveNoFileComp
+	case 2:
+		return s.Complete(cmd, resources, begun)
+	}
+	return s.completeUser(cmd, args, begun)
+}
+
+// resources returns the resources that exist. Those that cannot be listed are left out.
+func resources(ctx context.Context, c *trunkline.Client) ([]string, error) {
+	all := []string{access.Cluster().String()}
+	topics, _ := c.Topics(ctx)
+	for _, t := range topics {
+		all = append(all, access.Topic(t.Name).String())
+	}
+	groups, _ := c.Groups(ctx)
+	for _, g := range groups {
+		all = append(all, access.Group(g.Name).String())
+	}
+	return all, nil
+}

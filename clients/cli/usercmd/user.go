@@ -1,0 +1,183 @@
+package usercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+)
+
+// UserCommands returns the commands of trunkline user.
+func (s *Shell) UserCommands() []*cobra.Command {
+	return []*cobra.Command{s.addCommand(), s.alterCommand(), s.passwdCommand(), s.removeCommand(), {
+		Use: "ls", Short: "List the users", Args: s.Args(0, 0), RunE: s.Connected(s.list),
+		Example: "  trunkline user ls\n  trunkline user ls --data /var/lib/trunkline", SuggestFor: []string{"list", "info", "show"}, ValidArgsFunction: cobra.NoFileCompletions,
+	}, {
+		Use: "whoami", Short: "Show the user that this program logs in as", Args: s.Args(0, 0), RunE: s.Connected(s.whoami),
+		Example: "  trunkline user whoami\n  trunkline user whoami --token-file token.txt", ValidArgsFunction: cobra.NoFileCompletions,
+	}}
+}
+
+func (s *Shell) addCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "add NAME [flags]", Short: "Add a user", Args: s.Args(1, 1), SuggestFor: []string{"create", "new"}, ValidArgsFunction: cobra.NoFileCompletions,
+		Long: "Add a user. Unless a flag names a credential, the user gets a password, from the terminal or from standard input.\n" +
+			"A user that is no administrator may do nothing until trunkline acl add allows it.\n" +
+			"\n" +
+			"The first user must be an administrator, and be added on the server's machine. From then on, clients need a login.",
+		Example: "  trunkline user add root --admin\n  trunkline user add alice --password-file alice.txt\n" +
+			"  trunkline user add shop --token --bytes-in 10MiB > token.txt\n  trunkline user add billing --certificate billing.example.com",
+	}
+	p := s.declare(cmd)
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		p.askPassword = p.passwordFile == "" && !p.token && p.nkey == "" && p.certificate == ""
+		before, _ := c.UserInfo(ctx, "") // only for the note below
+		u, err := s.apply(ctx, p, args[0], "added", c.AddUser)
+		switch {
+		case err != nil || *s.JSON:
+		case before != nil && before.Name == "":
+			if now, _ := c.UserInfo(ctx, ""); now == nil || now.Name != u.Name { // otherwise auth.anonymous_user names it
+				s.Note("from now on, clients need a login; trunkline help login shows how to give it")
+			}
+		case !u.Admin:
+			s.Note("it may do nothing yet; allow it with: trunkline acl add %s ACTION RESOURCE", u.Name)
+		}
+		return err
+	})
+	return cmd
+}
+
+func (s *Shell) alterCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "alter NAME [flags]", Short: "Change the credentials, limits or role of a user", Args: s.Args(1, 1), ValidArgsFunction: s.completeUser,
+		Long: "Change what the flags name, and keep the rest. Connections that have logged in with a changed credential end.\n" +
+			"--no-password, --token=false, --nkey '' and --certificate '' remove a credential, and 0 removes a limit.",
+		Example:    "  trunkline user alter alice --admin=false\n  trunkline user alter shop --token > token.txt\n  trunkline user alter shop --bytes-in 0 --connections 50",
+		SuggestFor: []string{"edit", "update", "set"},
+	}
+	p := s.declare(cmd)
+	cmd.Flags().BoolVar(&p.noPassword, "no-password", false, "remove the password")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		err := p.check()
+		if err == nil && len(p.options) == 0 && p.passwordFile == "" {
+			return s.Usage("name a change with a flag; trunkline user alter --help lists them")
+		}
+		return err
+	}
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		_, err := s.apply(ctx, p, args[0], "changed", c.AlterUser)
+		return err
+	})
+	return cmd
+}
+
+func (s *Shell) passwdCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "passwd [NAME] [--password-file FILE]", Short: "Set the password of a user, or your own", Args: s.Args(0, 1), DisableFlagsInUseLine: true,
+		Long: "Set a password, from the terminal, from standard input or from a file. Connections that have logged in with the old\n" +
+			"one end. With --data it needs no login, so it also helps if the administrator's password is lost.",
+		Example:    "  trunkline user passwd --user alice\n  trunkline user passwd alice --password-file new.txt\n  trunkline user passwd root --data /var/lib/trunkline",
+		SuggestFor: []string{"password"}, ValidArgsFunction: s.completeUser,
+	}
+	p := new(properties)
+	cmd.Flags().StringVar(&p.passwordFile, "password-file", "", passwordFileHelp)
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		u, err := c.UserInfo(ctx, strings.Join(args, "")) // fails before the password is typed
+		if err != nil {
+			return err
+		}
+		if u.Name == "" || len(args) == 0 && cmd.Flags().Changed("data") {
+			return s.Usage("this connection has no login; name the user, as in trunkline user passwd NAME")
+		}
+		p.askPassword = p.passwordFile == ""
+		_, err = s.apply(ctx, p, u.Name, "changed the password of", c.AlterUser)
+		return err
+	})
+	return cmd
+}
+
+func (s *Shell) removeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rm NAME [--yes]", Short: "Delete a user and its rules, and end its connections", Args: s.Args(1, 1), DisableFlagsInUseLine: true,
+		Example: "  trunkline user rm alice", SuggestFor: []string{"delete", "remove"}, ValidArgsFunction: s.completeUser,
+	}
+	yes := cmd.Flags().Bool("yes", false, "do not ask")
+	cmd.RunE = s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		if err := s.Confirm(ctx, *yes, "Delete the user "+args[0]+" and its rules?"); err != nil {
+			return err
+		}
+		if err := c.DeleteUser(ctx, args[0]); err != nil {
+			return err
+		}
+		if *s.JSON {
+			return s.PrintJSON(map[string]string{"name": args[0]})
+		}
+		_, err := fmt.Fprintf(s.Out, "deleted user %s\n", args[0])
+		return err
+	})
+	return cmd
+}
+
+func (s *Shell) list(ctx context.Context, c *trunkline.Client, _ []string) error {
+	users, err := c.Users(ctx)
+	if err != nil {
+		return err
+	}
+	if *s.JSON {
+		return s.PrintJSON(map[string]any{"users": append([]trunkline.User{}, users...)})
+	}
+	if len(users) == 0 {
+		s.Note(noUsers)
+		return nil
+	}
+	t := tabwriter.NewWriter(s.Out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "USER\tADMIN\tLOGINS\tRULES\tLIMITS")
+	for _, u := range users {
+		admin := "no"
+		if u.Admin {
+			admin = "yes"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\n", u.Name, admin, cmp.Or(strings.Join(u.Logins, ","), "none"), u.Rules, cmp.Or(limits(&u), "none"))
+	}
+	return t.Flush()
+}
+
+const noUsers = "the server has no users, so every client may do everything; trunkline user add NAME --admin adds the first"
+
+// limits returns the limits of a user as text, or "".
+func limits(u *trunkline.User) string {
+	var all []string
+	if u.BytesIn > 0 {
+		all = append(all, address.FormatBytes(u.BytesIn)+"/s in")
+	}
+	if u.BytesOut > 0 {
+		all = append(all, address.FormatBytes(u.BytesOut)+"/s out")
+	}
+	if u.Connections > 0 {
+		all = append(all, "connections: "+strconv.Itoa(u.Connections))
+	}
+	return strings.Join(all, ", ")
+}
+
+func (s *Shell) whoami(ctx context.Context, c *trunkline.Client, _ []string) error {
+	u, err := c.UserInfo(ctx, "")
+	switch {
+	case err != nil:
+	case *s.JSON:
+		err = s.PrintJSON(u)
+	case u.Name == "":
+		s.Note(noUsers)
+	case u.Admin:
+		_, err = fmt.Fprintln(s.Out, u.Name, "(administrator)")
+	default:
+		_, err = fmt.Fprintln(s.Out, u.Name)
+	}
+	return err
+}
