@@ -1,5 +1,6 @@
 // Package npm drives a server with the NATS clients of npm, unmodified: connect, publish, queue groups, requests, headers,
-// acknowledgements, a restart of the server, drain, and JetStream. They are fetched once, at the versions of package-lock.json.
+// acknowledgements, a restart of the server, drain, JetStream, and logins over TLS. They are fetched once, at the versions of
+// package-lock.json.
 package npm
 
 import (
@@ -7,6 +8,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -85,20 +87,49 @@ func steps() []string {
 	return []string{"connect", "queue group", "request and reply", "topics and headers", "JetStream publish", "reconnect", "drain"}
 }
 
-func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
+// tools returns the path of node and the directory of the modules.
+func tools(t *testing.T) (node, dir string) {
+	t.Helper()
 	node, err := exec.LookPath("node")
 	if err != nil {
 		harness.Missing(t, "node is not installed; make test-tools installs it")
 	}
-	dir, err := modules(t)
+	dir, err = modules(t)
 	if err != nil {
 		harness.Missing(t, "%v", err)
 	}
+	return node, dir
+}
+
+func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
+	node, dir := tools(t)
 	s := harness.Start(t, "--listen", harness.FreeAddress(t)) // one to be started on again
 	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, node, "client.cjs", s.Client)
 	cmd.Env = append(os.Environ(), "NODE_PATH="+dir)
+	runSteps(t, cmd, s, steps(), func() { s.Kill(); s.Restart() })
+}
+
+func TestClientOfNPMLogsInOverTLSAndFollowsFailover(t *testing.T) {
+	node, dir := tools(t)
+	s := harness.StartSecured(t)
+	logins, err := json.Marshal(map[string]string{
+		"server": s.Leader.Client, "ca": s.CA.File, "password": s.Password, "token": s.Token, "seed": s.Seed, "cert": s.Certificate.CertFile, "key": s.Certificate.KeyFile,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, node, "login.cjs")
+	cmd.Env = append(os.Environ(), "NODE_PATH="+dir, "LOGINS="+string(logins))
+	runSteps(t, cmd, s.Leader, []string{"refusal", "login", "failover"}, s.Leader.Kill)
+}
+
+// runSteps runs a program that must report these steps.
+func runSteps(t *testing.T, cmd *exec.Cmd, s *harness.Server, want []string, restart func()) {
+	t.Helper()
 	var complaint bytes.Buffer
 	cmd.Stderr = &complaint
 	in, err := cmd.StdinPipe()
@@ -112,24 +143,17 @@ func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	done := follow(t, s, in, out)
+	done := follow(t, restart, in, out)
 	if err := cmd.Wait(); err != nil {
 		t.Fatalf("%v after %q\n%s\n%s", err, done, complaint.String(), s.Stderr())
 	}
-	if !slices.Equal(done, steps()) {
-		t.Errorf("done is %q, want %q", done, steps())
+	if !slices.Equal(done, want) {
+		t.Errorf("done is %q, want %q", done, want)
 	}
 }
 
 func TestJetStreamClientOfNPMWorksUnmodified(t *testing.T) {
-	node, err := exec.LookPath("node")
-	if err != nil {
-		harness.Missing(t, "node is not installed; make test-tools installs it")
-	}
-	dir, err := modules(t)
-	if err != nil {
-		harness.Missing(t, "%v", err)
-	}
+	node, dir := tools(t)
 	s := harness.Start(t)
 	ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 	defer cancel()
@@ -142,8 +166,8 @@ func TestJetStreamClientOfNPMWorksUnmodified(t *testing.T) {
 	}
 }
 
-// follow reads what the program says until it ends, and restarts the server when it is asked to.
-func follow(t *testing.T, s *harness.Server, in io.Writer, out io.Reader) (done []string) {
+// follow reads what the program says until it ends, and calls restart when it is asked to.
+func follow(t *testing.T, restart func(), in io.Writer, out io.Reader) (done []string) {
 	t.Helper()
 	lines := bufio.NewScanner(out)
 	for lines.Scan() {
@@ -152,8 +176,7 @@ func follow(t *testing.T, s *harness.Server, in io.Writer, out io.Reader) (done 
 		case ok:
 			done = append(done, step)
 		case lines.Text() == "restart":
-			s.Kill()
-			s.Restart()
+			restart()
 			if _, err := fmt.Fprintln(in, "restarted"); err != nil {
 				t.Error(err)
 			}
