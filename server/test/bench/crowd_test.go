@@ -108,14 +108,17 @@ func TestTenThousandIdleConnectionsAreHeldAndCheap(t *testing.T) {
 }
 
 // lone publishes records one by one, each acknowledged before the next, and returns the time that 99 of 100 stay below,
-// in milliseconds.
-func lone(s *harness.Server, topic string, records int) (float64, error) {
+// in milliseconds. login is a quiet CONNECT, or empty.
+func lone(s *harness.Server, login, topic string, records int) (float64, error) {
 	nc, r, err := tcp(s.Client)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = nc.Close() }()
 	if _, err := r.ReadSlice('\n'); err != nil { // INFO
+		return 0, err
+	}
+	if _, err := nc.Write([]byte(login)); err != nil {
 		return 0, err
 	}
 	var all []float64
@@ -145,7 +148,7 @@ func BenchmarkCrowd(b *testing.B) {
 		}
 		var alone, among, ratio []float64
 		for n := range 3 {
-			a, err := lone(s, "t", loneRecords)
+			a, err := lone(s, "", "t", loneRecords)
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -160,7 +163,7 @@ func BenchmarkCrowd(b *testing.B) {
 				}
 				b.ReportMetric((after-before)*1024/crowdSize, "KiB-each")
 			}
-			c, err := lone(s, "t", loneRecords)
+			c, err := lone(s, "", "t", loneRecords)
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -80,8 +80,8 @@ func untilPong(r *bufio.Reader) error {
 
 // publishAsync publishes with the unmodified library and waits for every acknowledgement. It returns thousand records a
 // second.
-func publishAsync(addr, subject string, records int) (float64, error) {
-	nc, err := nats.Connect("nats://"+addr, nats.Timeout(harness.Patience))
+func publishAsync(addr, subject string, records int, options ...nats.Option) (float64, error) {
+	nc, err := nats.Connect("nats://"+addr, append(options, nats.Timeout(harness.Patience))...)
 	if err != nil {
 		return 0, err
 	}
