@@ -3,7 +3,7 @@
 #   make dist && podman build -t trunkline .
 #   podman run -p 127.0.0.1:8765:8765 -v trunkline:/var/lib/trunkline trunkline
 #
-# There is no authentication: publish the port only where everyone may read and write.
+# Everyone may read and write, unless TRUNKLINE_AUTH_ADMIN and its password are set; see docs/security.md.
 FROM scratch
 ARG TARGETARCH
 COPY bin/dist/${TARGETARCH}/usr/bin/ /usr/bin/

@@ -21,6 +21,7 @@ TEST_PACKAGES = $(strip \
 	$(if $(shell command -v gcc 2>/dev/null),,gcc libc6-dev) \
 	$(if $(shell nc -h 2>&1 | grep OpenBSD),,netcat-openbsd) \
 	$(if $(shell command -v curl 2>/dev/null),,curl) \
+	$(if $(shell command -v openssl 2>/dev/null),,openssl) \
 	$(if $(shell command -v protoc 2>/dev/null),,protobuf-compiler) \
 	$(if $(shell command -v mkfs.ext4 2>/dev/null),,e2fsprogs) \
 	$(if $(shell command -v mkfs.xfs 2>/dev/null),,xfsprogs) \

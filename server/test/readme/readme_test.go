@@ -92,7 +92,10 @@ func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
 }
 
 // serviceLine is a command that ends or starts the service: the test's server takes its place.
-var serviceLine = regexp.MustCompile(`^systemctl (stop|start) trunkline$`)
+var serviceLine = regexp.MustCompile(`^systemctl (stop|start|restart) trunkline$`)
+
+// exportLine sets a variable for the later commands.
+var exportLine = regexp.MustCompile(`^export (TRUNKLINE_CONTEXT)=(\w+)$`)
 
 // serverLine is a command that runs as long as the server does: what it starts is running.
 var serverLine = regexp.MustCompile(`^(make run|bin/trunkline-server)\b`)
@@ -119,6 +122,9 @@ func TestCommands(t *testing.T) {
 				if err := exec.CommandContext(t.Context(), "python3", "-c", "import ensurepip").Run(); err != nil {
 					harness.Missing(t, "python3 with venv is not installed: %v", err)
 				}
+			}
+			if _, err := exec.LookPath("openssl"); err != nil && strings.Contains(text, "$ openssl ") {
+				harness.Missing(t, "openssl is not installed: %v", err)
 			}
 			playPage(t, page)
 		})
@@ -198,7 +204,7 @@ func playPage(t *testing.T, page string) {
 	here, started := s.Ports(), false
 	for _, b := range blocks(t, page) {
 		if b.file != "" {
-			if err := os.WriteFile(filepath.Join(console.Dir, b.file), []byte(b.text), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(console.Dir, b.file), []byte(strings.ReplaceAll(b.text, "/etc/trunkline", console.Dir)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -214,13 +220,22 @@ func playPage(t *testing.T, page string) {
 				continue
 			}
 			if m := serviceLine.FindStringSubmatch(step.Command); m != nil {
-				if m[1] == "start" {
+				if m[1] != "start" && s.Term() != 0 {
+					t.Errorf("the server has not ended well:\n%s", s.Stderr())
+				}
+				if m[1] == "restart" { // it follows a change of the configuration
+					s.Flags = []string{"-c", filepath.Join(console.Dir, "trunkline.yaml")}
+				}
+				if m[1] != "stop" {
 					s.Restart()
 					console.Set("TRUNKLINE_URL", s.Client)
 					here = s.Ports()
-				} else if code := s.Term(); code != 0 {
-					t.Errorf("the server ended with %d:\n%s", code, s.Stderr())
 				}
+				continue
+			}
+			if m := exportLine.FindStringSubmatch(step.Command); m != nil {
+				console.Set("TRUNKLINE_URL", "") // a reader has not set it
+				console.Set(m[1], m[2])
 				continue
 			}
 			if downloadLine.MatchString("$ " + step.Command) { // its output depends on caches
