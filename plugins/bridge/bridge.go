@@ -23,7 +23,7 @@ type Bridge interface {
 // Config configures a bridge.
 type Config struct {
 	Name   string `json:"name"`
-	Server string `json:"server,omitempty"` // HOST:PORT of the Trunkline server; empty: the one that runs the bridge
+	Server string `json:"server,omitempty"` // HOST:PORT or URL of the Trunkline server; empty: the one that runs the bridge
 	NATS   string `json:"nats"`             // URLs with commas between them
 	Domain string `json:"domain,omitempty"` // JetStream domain of the streams; empty: that of the NATS server
 

@@ -46,14 +46,16 @@ const (
 	problemOutdated     = "outdated_plugins"
 	problemOpenStore    = "metadata_open"
 	problemCertificate  = "expiring_certificates"
-	problemAccess       = "access"
 )
+
+// ProblemAccess is the kind of problems with logins.
+const ProblemAccess = "access"
 
 // ProblemKinds returns all kinds of problems.
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemAccess}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -127,7 +129,7 @@ func (b *Broker) Health() (h Health) {
 			add(problemBackend, false, []string{w.What}, w.Fix)
 		}
 		for _, w := range r.Access {
-			add(problemAccess, false, []string{w.What}, w.Fix)
+			add(ProblemAccess, false, []string{w.What}, w.Fix)
 		}
 	}
 	missing, disagreeing := b.called.Problems()

@@ -100,7 +100,9 @@ func readiness(b *broker.Broker) error {
 	}
 	var warnings web.Warnings
 	for _, p := range b.Health().Problems {
-		warnings = append(warnings, p.What)
+		if p.Kind != broker.ProblemAccess { // a stranger must not learn that
+			warnings = append(warnings, p.What)
+		}
 	}
 	if len(warnings) == 0 {
 		return nil

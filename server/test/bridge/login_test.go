@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -149,4 +150,18 @@ func TestBridgeLogsIn(t *testing.T) {
 			harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
 		})
 	}
+}
+
+func TestBridgeOutlastsTheFirstUser(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "import:\n  - {stream: ORDERS, to: orders}\n")
+	h.stream("ORDERS", "orders.>")
+	h.publish("orders.eu", 0, 5)
+	h.read(h.run(), "orders", 5)
+	if got := h.trunkline.Dial().Ask("USER ADD root admin=true password=x"); !strings.HasPrefix(got, "DATA") {
+		t.Fatal(got)
+	}
+	h.publish("orders.eu", 5, 10)
+	h.trunkline.Client = "nats://root:x@" + h.trunkline.Client
+	h.read(h.dial(), "orders", 10)
 }

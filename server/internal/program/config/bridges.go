@@ -84,7 +84,7 @@ func withoutSecrets(value any) any {
 			switch {
 			case slices.Contains(secrets(), strings.ToLower(key)):
 				group[key] = hidden
-			case strings.EqualFold(key, "nats") && isText && bridge.Redacted(text) != text:
+			case (strings.EqualFold(key, "nats") || strings.EqualFold(key, "server")) && isText && bridge.Redacted(text) != text:
 				group[key] = hidden
 			default:
 				group[key] = withoutSecrets(one)

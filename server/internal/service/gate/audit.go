@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"context"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -10,7 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// Audit writes the lines of the server's log whose message is "audit". The handlers of the log escape all values.
+// Audit writes the lines of the server's log whose message is "audit". The handlers of the log escape all values. The
+// level of the log hides none of these lines.
 type Audit struct {
 	log *slog.Logger
 	// Each kind has its own limit, so that a flood of failed logins hides no change.
@@ -58,8 +60,14 @@ const reportPause = time.Second
 
 func (a Audit) record(k *kind, user, address string, details ...any) {
 	if k.total.Add(1); k.limit.Allow() {
-		a.log.Info("audit", append([]any{"event", k.event, "user", user, "address", address}, details...)...)
+		a.write(slog.LevelInfo, append([]any{"event", k.event, "user", user, "address", address}, details...)...)
 	} else if k.leftOut.Add(1) == 1 {
-		time.AfterFunc(reportPause, func() { a.log.Warn("audit", "event", "left out", "kind", k.event, "count", k.leftOut.Swap(0)) })
+		time.AfterFunc(reportPause, func() { a.write(slog.LevelWarn, "event", "left out", "kind", k.event, "count", k.leftOut.Swap(0)) })
 	}
+}
+
+func (a Audit) write(level slog.Level, values ...any) {
+	line := slog.NewRecord(time.Now(), level, "audit", 0)
+	line.Add(values...)
+	_ = a.log.Handler().Handle(context.Background(), line) // there is no other place to report it
 }

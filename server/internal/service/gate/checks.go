@@ -39,7 +39,7 @@ func newChecks() *checks {
 func (c *checks) run(ctx context.Context, address string, verify func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, checkWait)
 	defer cancel()
-	lane := c.lanes[maphash.Comparable(c.seed, network(address))%uint64(len(c.lanes))]
+	lane := c.lane(address)
 	if err := lane.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -54,10 +54,10 @@ func (c *checks) run(ctx context.Context, address string, verify func() bool) er
 	return nil
 }
 
-// network returns what one client can vary its address in: nothing with IPv4, and 64 bits with IPv6.
-func network(address string) netip.Prefix {
+// lane gives all addresses of an IPv6 network one lane, because a client can choose among them.
+func (c *checks) lane(address string) *semaphore.Weighted {
 	at, _ := netip.ParseAddrPort(address) // all others share the zero value
 	ip := at.Addr().Unmap()
-	prefix, _ := ip.Prefix(min(ip.BitLen(), 64))
-	return prefix
+	network, _ := ip.Prefix(min(ip.BitLen(), 64))
+	return c.lanes[maphash.Comparable(c.seed, network)%uint64(len(c.lanes))]
 }

@@ -1,0 +1,245 @@
+package integration
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// alone keeps a server out of the cluster of the flag -brokers, and gives a slow machine time to log in.
+var alone = []string{"TRUNKLINE_METADATA=embedded", "TRUNKLINE_AUTH_TIMEOUT=5m"}
+
+// startWithRoot starts a server whose configuration adds the administrator root.
+func startWithRoot(t *testing.T, env ...string) *harness.Server {
+	t.Helper()
+	return harness.StartIn(t, slices.Concat(alone, []string{"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=root's hunter2"}, env))
+}
+
+func logIn(t *testing.T, s *harness.Server, credentials string) *harness.Line {
+	t.Helper()
+	l := s.Dial()
+	hears(t, l, "AUTH "+credentials, "+OK …")
+	return l
+}
+
+func asRoot(t *testing.T, s *harness.Server) *harness.Line {
+	t.Helper()
+	return logIn(t, s, "root root's hunter2")
+}
+
+// putUser sends USER ADD or ALTER.
+func putUser(t *testing.T, l *harness.Line, request string) (u answer.User) {
+	t.Helper()
+	hears(t, l, "USER "+request, "DATA …")
+	if err := json.Unmarshal([]byte(l.Read()), &u); err != nil {
+		t.Fatal(err)
+	}
+	return u
+}
+
+// endsWith checks the last line of a connection.
+func endsWith(t *testing.T, l *harness.Line, last string) {
+	t.Helper()
+	says(t, l, last)
+	if more, err := l.TryRead(); err == nil {
+		t.Errorf("after %q follows %q", last, more)
+	}
+	_ = l.Conn().Close()
+}
+
+func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
+	t.Parallel()
+	s := startWithRoot(t)
+	wantPart(t, s.DialRaw().Read(), `"auth_required":true,"nonce":"`)
+	inputs := []string{"FROB\n", "PUB t 1000000\n", "SEND t " + strings.Repeat("x", 20<<10), strings.Repeat("\n", 20<<10), strings.Repeat("HELP AUTH", 1000),
+		`CONNECT {"relay":true,"relay_user":"root"}` + "\n", "CONNECT {\n", "AUTH $local x\n", "AUTH root wrong\n", "AUTH root\n", "AUTH root \n"}
+	for v := line.Connect; v.String() != "?"; v++ {
+		if v != line.Help && v != line.Quit {
+			inputs = append(inputs, v.String()+" t 0\n\n")
+		}
+	}
+	for _, input := range inputs {
+		l := s.Dial()
+		l.Send(input)
+		endsWith(t, l, "-ERR NOT_AUTHENTICATED …")
+	}
+	l := s.Dial()
+	l.Send(`CONNECT {"lang":"go","user":"root","pass":"wrong"}` + "\r\nPING\r\n")
+	endsWith(t, l, "-ERR 'Authorization Violation'")
+
+	l = s.Dial()
+	hears(t, l, "\nHELP QUIT", "DATA …", "QUIT", "  closes…", "  QUIT", "")
+	hears(t, l, "auth root root's hunter2", "+OK root")
+	hears(t, l, "SEND t x", "+OK t/0@0 disk")
+}
+
+func TestStrangersDoNotKeepTheirPlaces(t *testing.T) {
+	t.Parallel()
+	endsWith(t, startWithRoot(t, "TRUNKLINE_AUTH_TIMEOUT=100ms").Dial(), "-ERR NOT_AUTHENTICATED 'no login has arrived…")
+
+	s := startWithRoot(t, "TRUNKLINE_LIMITS_CONNECTIONS=3")
+	root, oldest, _ := asRoot(t, s), s.Dial(), s.Dial()
+	asRoot(t, s)
+	if got, err := oldest.TryRead(); err == nil || os.IsTimeout(err) {
+		t.Errorf("the oldest stranger gets %q, %v", got, err)
+	}
+	hears(t, root, "PING", "PONG")
+}
+
+func TestLoginEndsWithItsCredential(t *testing.T) {
+	t.Parallel()
+	s := harness.StartIn(t, append(alone, "TRUNKLINE_LOG_LEVEL=warn")) // the audit log does not depend on it
+	before, first := s.Dial(), s.Dial()
+	hears(t, before, `CONNECT {"user":"ignored","pass":"ignored"}`, "+OK")
+	putUser(t, first, "ADD root admin=true password=root's%20hunter2")
+	endsWith(t, first, "-ERR NOT_AUTHENTICATED 'the server needs a login from now on…")
+	endsWith(t, before, "-ERR NOT_AUTHENTICATED 'the server needs a login from now on…")
+
+	root := asRoot(t, s)
+	token := putUser(t, root, "ADD shop password=hunter2 token=true").NewToken
+	putUser(t, root, "ADD bot token=true")
+	byPassword, byToken := logIn(t, s, "shop hunter2"), s.Dial()
+	hears(t, byToken, `CONNECT {"lang":"go","auth_token":"`+token+`"}`, "+OK")
+	hears(t, byPassword, "CONNECT {}", "+OK")
+	hears(t, byPassword, "AUTH shop hunter2", "+OK shop")
+	hears(t, byPassword, "AUTH root root's hunter2", "-ERR BAD_ARGS …")
+	hears(t, byPassword, `CONNECT {"user":"root","pass":"root's hunter2"}`, "-ERR BAD_ARGS …")
+	for _, request := range []string{"USER ALTER shop admin=true", "USER ALTER shop password=x connections=0", "USER ALTER bot password=x", "USER INFO root", "ACL LIST"} {
+		hears(t, byPassword, request, "-ERR NOT_ALLOWED …")
+	}
+	putUser(t, byPassword, "ALTER shop password=hunter22")
+	endsWith(t, byPassword, "-ERR NOT_AUTHENTICATED 'user shop was removed, or its credential was changed…")
+	hears(t, byToken, "PING", "PONG")
+	hears(t, root, "USER ADD shop", "-ERR USER_EXISTS …")
+	hears(t, root, "USER DELETE shp", "-ERR UNKNOWN_USER 'user shp does not exist; did you mean shop?'")
+	hears(t, root, "USER DELETE root", "-ERR BAD_ARGS 'root is the last administrator…")
+	hears(t, root, "ACL ADD root consume topic:t deny=true", "-ERR BAD_ARGS …")
+	hears(t, root, "ACL DELETE shop consume topic:t", "-ERR BAD_ARGS 'user shop has no rule to allow consume on topic:t…")
+	hears(t, root, "USER DELETE shop", "+OK shop")
+	endsWith(t, byToken, "-ERR 'User Authentication Revoked'")
+
+	stranger := s.Dial()
+	hears(t, stranger, "AUTH hunter2 root", "-ERR NOT_AUTHENTICATED …")
+	hears(t, root, "GROUP DELETE \x1b\"x", "-ERR …")
+	_ = stranger.Conn().Close()
+	_ = root.Conn().Close()
+	s.Term()
+	log := s.Stderr()
+	for _, want := range []string{`"request":"USER ADD shop password=(hidden) token=true","outcome":"OK"`, `"event":"refused","user":"shop","address":"127.0.0.1:`,
+		`"event":"login failed","user":"","address":"127.0.0.1:`, `"request":"GROUP DELETE ?\"x","outcome":"`} {
+		wantPart(t, log, want)
+	}
+	stored, _ := os.ReadFile(filepath.Join(s.Data, "meta", "embedded.db"))
+	if all := log + string(stored); !strings.Contains(all, "stored_key") || strings.Contains(all, "hunter2") || strings.Contains(all, token) {
+		t.Errorf("the metadata were not read, or they or the log have a secret:\n%s", log)
+	}
+}
+
+func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
+	t.Parallel()
+	s := startWithRoot(t)
+	root := asRoot(t, s)
+	putUser(t, root, "ADD heir admin=true password=x")
+	hears(t, root, "USER DELETE root", "+OK root")
+	s.Kill()
+	s.Restart()
+	hears(t, s.Dial(), "AUTH root root's hunter2", "-ERR NOT_AUTHENTICATED …") // the configuration still names it
+	logIn(t, s, "heir x")
+	identity, _ := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
+	wantPart(t, string(identity), "format=3\n")
+
+	s.Term()
+	if err := os.RemoveAll(filepath.Join(s.Data, "meta")); err != nil {
+		t.Fatal(err)
+	}
+	s.Setenv("TRUNKLINE_AUTH_ADMIN=", "TRUNKLINE_AUTH_ADMIN_PASSWORD=")
+	s.Restart()
+	wantPart(t, s.Stderr(), "the metadata have lost their users")
+	hears(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_AUTHENTICATED …")
+	console := harness.NewConsole(t, s.Client)
+	if out, code := console.Run(t, "echo y | trunkline user add again --admin --password-file - --data "+s.Data); code != "0" {
+		t.Fatal(out)
+	}
+	logIn(t, s, "again y")
+}
+
+func TestFirstUserIsNotAddedFromElsewhere(t *testing.T) {
+	t.Parallel()
+	addresses, _ := net.InterfaceAddrs()
+	at := slices.IndexFunc(addresses, func(a net.Addr) bool { ip := a.(*net.IPNet).IP; return ip.To4() != nil && !ip.IsLoopback() })
+	if at < 0 {
+		t.Skip("the machine has only loopback addresses")
+	}
+	s := harness.StartIn(t, alone, "--listen", addresses[at].(*net.IPNet).IP.String()+":0")
+	wantPart(t, s.Stderr(), "there are no users, so everybody who reaches")
+	hears(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_ALLOWED 'the first user is added on a broker…")
+}
+
+func TestRunningClientsMoveToLogins(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "trunkline.yaml")
+	configure := func(user string) {
+		if err := os.WriteFile(file, fmt.Appendf(nil, "auth: {anonymous_user: %q}\n", user), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	configure("")
+	s := harness.StartIn(t, alone, "-c", file)
+	reload := func(user string) {
+		configure(user)
+		_ = syscall.Kill(s.PID(), syscall.SIGHUP)
+		harness.Eventually(t, "the setting has changed", func() bool { return strings.Contains(s.Stderr(), fmt.Sprintf(`"new":%q`, user)) })
+	}
+	running := s.Dial()
+	hears(t, running, "SEND t one", "+OK t/0@0 disk")
+	reload("old")
+	hears(t, running, "USER ADD root admin=true password=x", "-ERR BAD_ARGS 'auth.anonymous_user is old, which does not exist…")
+	putUser(t, running, "ADD old admin=true token=true")
+	putUser(t, running, "ADD root admin=true password=root's%20hunter2")
+	root := asRoot(t, s)
+	hears(t, root, "ACL ADD old produce topic:t", "+OK old")
+	putUser(t, root, "ALTER old admin=false token=false")
+	hears(t, running, "SEND t two", "+OK t/0@1 disk")
+	hears(t, running, "GET t", "-ERR NOT_ALLOWED 'user old …")
+	hears(t, running, "USER ALTER old password=mine", "-ERR NOT_ALLOWED …")
+	hears(t, s.Dial(), "PUB t 1\nx", "+OK t/0@2 disk")
+	hears(t, s.Dial(), "AUTH root wrong", "-ERR NOT_AUTHENTICATED …")
+	page := func(path string) string { return getPage(t, nil, "http://root:root's%20hunter2@"+s.HTTP+path) }
+	wantPart(t, page("/connz"), `"authorized_user":"old"`)
+	harness.Eventually(t, "the setting is a problem", func() bool { return strings.Contains(page("/metrics"), `trunkline_problems{kind="access"} 1`) })
+
+	reload("")
+	endsWith(t, running, "-ERR NOT_AUTHENTICATED …")
+	hears(t, root, "PING", "PONG")
+	wantPart(t, getPage(t, nil, "http://"+s.HTTP+"/metrics"), "401")
+	wantPart(t, page("/metrics"), "trunkline_failed_logins_total 2")
+}
+
+func TestQuotasLimitConnectionsAndBytes(t *testing.T) {
+	t.Parallel()
+	s := startWithRoot(t)
+	root := asRoot(t, s)
+	putUser(t, root, "ADD slow admin=true password=x connections=1 bytes_in=16KiB bytes_out=16KiB")
+	slow, second := logIn(t, s, "slow x"), s.Dial()
+	second.Send("AUTH slow x\n")
+	endsWith(t, second, "-ERR LIMIT_EXCEEDED 'user slow has 1 connections…")
+
+	hears(t, slow, "SEND t "+strings.Repeat("x", 48<<10), "+OK t/0@0 disk")
+	hears(t, slow, "FETCH t/0@0", "BATCH…")
+	slow.ReadN(48 << 10)
+	if page := getPage(t, nil, "http://root:root's%20hunter2@"+s.HTTP+"/metrics"); !strings.Contains(page, `trunkline_quota_wait_seconds_total{user="slow"}`) {
+		t.Error("the client has not waited")
+	}
+	_ = slow.Conn().Close()
+	harness.Eventually(t, "the place is free", func() bool { return s.Dial().Ask("AUTH slow x") == "+OK slow" })
+}
