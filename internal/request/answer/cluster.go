@@ -16,6 +16,7 @@ type Cluster struct {
 	MetadataStore string `json:"metadata_store,omitempty"`
 	// GroupsMinInSync is set if the consumer groups have three replicas or more.
 	GroupsMinInSync int                `json:"groups_min_insync,omitempty"`
+	Notes           []Problem          `json:"notes,omitempty"` // of this broker; they need no action yet
 	Brokers         []ClusterBroker    `json:"brokers"`
 	Offline         []OfflinePartition `json:"offline"`
 	// UnderReplicated has the partitions of which a replica is down or not in sync. Those in BelowMinInSync also refuse
@@ -24,7 +25,6 @@ type Cluster struct {
 	BelowMinInSync  []PartitionReplicas `json:"below_min_insync,omitempty"`
 	Damaged         []DamagedReplica    `json:"damaged,omitempty"`  // of this broker only
 	Problems        []Problem           `json:"problems,omitempty"` // of all brokers that answer
-	Notes           []Problem           `json:"notes,omitempty"`    // of this broker; they need no action yet
 	Moving          int                 `json:"moving,omitempty"`   // partitions with a pending move
 	Counts          ReplicaCounts       `json:"-"`
 }

@@ -85,7 +85,9 @@ func (m *migration) roll(config *tls.Config, env ...string) {
 			for partition := range 3 {
 				harness.Eventually(m, "a publish succeeds", func() bool { return m.publish(l, partition) })
 			}
+			_ = l.Conn().Close() // a stop would wait for it
 		}
+		_ = witness.Conn().Close()
 	}
 }
 
@@ -102,7 +104,9 @@ func TestRunningClusterChangesToTLSAndAnotherSecret(t *testing.T) {
 	connected(t, m.brokers...)
 	first := m.brokers[0]
 	ask(t, first, "TOPIC CREATE t partitions=3 replicas=3", "+OK")
-	m.await(m.dial(first), "JOIN g t", "+OK", 1)
+	member := m.dial(first)
+	m.await(member, "JOIN g t", "+OK", 1)
+	_ = member.Conn().Close()
 	ask(t, first, `CONNECT {"relay":true}`, "-ERR NOT_ALLOWED")
 
 	m.roll(nil, append(ca.Env(ca.Server(t)), "TRUNKLINE_TLS_ALLOW_PLAIN=true", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m",
