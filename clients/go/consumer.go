@@ -188,7 +188,7 @@ func (c *Consumer) add(ctx context.Context, text string) error {
 		return err
 	}
 	if code := m.Topics[0].Error; code != "" {
-		return coded(code, "topic "+topic)
+		return topicError(code, "consume", topic)
 	}
 	list, err := c.client.Offsets(ctx, text)
 	if err != nil {

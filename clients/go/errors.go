@@ -65,6 +65,11 @@ func coded(code errcode.Code, about string) *ServerError {
 	return &ServerError{Code: code, Text: fault.Text(code, about)}
 }
 
+// topicError works like coded for a topic in METADATA, which is needed for an action.
+func topicError(code errcode.Code, action, topic string) *ServerError {
+	return &ServerError{Code: code, Text: fault.TopicText(code, "topic "+topic, action, topic)}
+}
+
 // What returns the description of the error without the server's advice.
 func (e *ServerError) What() string {
 	what, _ := e.cut()

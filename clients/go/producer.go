@@ -373,7 +373,7 @@ func (h producerHost) Describe(ctx context.Context, topic string) (*producer.Top
 	case t.Error == errcode.UnknownTopic:
 		return nil, nil
 	case t.Error != "":
-		return nil, coded(t.Error, "topic "+topic)
+		return nil, topicError(t.Error, "produce", topic)
 	case t.Plan == nil || len(t.Partitions) == 0:
 		return nil, violation("METADATA has no plan or no partitions of %s", topic)
 	}

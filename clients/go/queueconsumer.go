@@ -412,7 +412,7 @@ func (c *QueueConsumer) isFull() bool {
 
 // Async implements link.Handler.
 func (l *queueLink) Async(code errcode.Code, err error) {
-	if code == errcode.UnknownGroup {
+	if code == errcode.UnknownGroup || code == errcode.NotAllowed {
 		l.fence = err
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
@@ -106,6 +107,13 @@ func (r *resumer) Gap(topic string, id PartitionID, from, to Offset) {
 func (r *resumer) Deleted(topic string) {
 	r.stream.report(&ServerError{Code: errcode.TopicDeleted, Async: true, Text: "SUB " + r.tracker.Subject() + ": topic " + topic +
 		" was deleted meanwhile; the subscription goes on with the next one of that name"})
+}
+
+// isRevoked reports whether a NOT_ALLOWED ends the subscription. One with wildcards may lose only a topic. The error has no
+// field for that, but names the resource.
+func (r *resumer) isRevoked(err error) bool {
+	server, ok := errors.AsType[*ServerError](err)
+	return !strings.ContainsAny(r.tracker.Subject(), "*>") || ok && strings.HasSuffix(server.What(), " topic:"+r.tracker.Subject())
 }
 
 // finalError is an error after which the subscription is not resumed.

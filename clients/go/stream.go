@@ -1,6 +1,7 @@
 package trunkline
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -98,7 +99,7 @@ func (s *stream) open(conn net.Conn, parser *line.FrameParser, address string) e
 		conn.Close()
 		return ErrClosed
 	}
-	s.link = link.New(conn, parser, &streamLink{s, address}, &s.client.opt.Options)
+	s.link = link.New(conn, parser, &streamLink{stream: s, address: address}, &s.client.opt.Options)
 	return nil
 }
 
@@ -106,6 +107,7 @@ func (s *stream) open(conn net.Conn, parser *line.FrameParser, address string) e
 type streamLink struct {
 	stream  *stream
 	address string
+	revoked error // the server has ended the subscription; used by the link's reader
 }
 
 func (h *streamLink) Message(f *line.Frame) error {
@@ -115,11 +117,13 @@ func (h *streamLink) Message(f *line.Frame) error {
 	return h.stream.message(f)
 }
 
-func (h *streamLink) Drained() error { return h.stream.drained() }
+func (h *streamLink) Drained() error { return cmp.Or(h.stream.drained(), h.revoked) }
 
 func (h *streamLink) Async(code errcode.Code, err error) {
 	r := h.stream.resumer
-	if r == nil || code != errcode.TopicDeleted || r.tracker.TopicDeleted(err) {
+	if code == errcode.NotAllowed && (r == nil || r.isRevoked(err)) {
+		h.revoked = &finalError{err}
+	} else if r == nil || code != errcode.TopicDeleted || r.tracker.TopicDeleted(err) {
 		h.stream.report(err)
 	}
 }

@@ -76,11 +76,12 @@ func (c *Client) subscribe(ctx context.Context, address string) (*Subscription, 
 	return &Subscription{s}, nil
 }
 
-// Messages yields records in the order of arrival and waits for more. It ends when ctx ends, Stop is called or, without
-// retries, the link ends. The last error that it yields is the reason. After other errors it continues: a *ServerError
-// with Async set, such as CORRUPT or TOPIC_DELETED, or a *GapError. STORAGE_UNAVAILABLE means that partitions are
-// offline. The subscription delivers the others, and reads these when they return. The loop may continue or break.
-// After a break, a new call continues with the next record. Only one iteration may run at a time.
+// Messages yields records in the order of arrival and waits for more. It ends when ctx ends, Stop is called, the login
+// or the permission is revoked or, without retries, the link ends. The last error that it yields is the reason. After
+// other errors it continues: a *ServerError with Async set, such as CORRUPT or TOPIC_DELETED, or a *GapError.
+// STORAGE_UNAVAILABLE means that partitions are offline. The subscription delivers the others, and reads these when they
+// return. The loop may continue or break. After a break, a new call continues with the next record. Only one
+// iteration may run at a time.
 func (s *Subscription) Messages(ctx context.Context) iter.Seq2[*Record, error] {
 	return s.s.messages(ctx)
 }

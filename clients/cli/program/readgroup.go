@@ -122,6 +122,11 @@ func (g *groupReading) checkTopics(ctx context.Context, c *trunkline.Client) err
 		if slices.ContainsFunc(names, func(name string) bool { return covers(topic, name) }) {
 			continue
 		}
+		if c.Info().AuthRequired && !strings.ContainsAny(topic, "*>") {
+			if _, err := c.TopicInfo(ctx, topic); errors.Is(err, trunkline.ErrNotAllowed) {
+				continue // the list leaves it out, and the attempt to join names the permission
+			}
+		}
 		if g.exit {
 			return &trunkline.ServerError{Code: errcode.UnknownTopic, Text: fmt.Sprintf("no topic matches %s; trunkline topic ls lists them", topic)}
 		}

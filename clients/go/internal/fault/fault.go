@@ -79,6 +79,14 @@ func IsRetriable(err error) bool {
 	return errors.Is(err, ErrLink) && !errors.Is(err, ErrClosed) && !errors.Is(err, ErrNotAllowed) && !errors.Is(err, ErrTLS)
 }
 
+// TopicText works like Text for a request that needs a permission on a topic. It names that permission if it is missing.
+func TopicText(code errcode.Code, about, action, topic string) string {
+	if code != errcode.NotAllowed {
+		return Text(code, about)
+	}
+	return fmt.Sprintf("this user lacks the permission %s on topic:%s; an administrator allows it with: trunkline acl add USER %[1]s topic:%[2]s", action, topic)
+}
+
 // Text returns a text for an error code that arrived without one. The text contains the parameter about, which names
 // the object, and then the meaning of the code and the advice.
 func Text(code errcode.Code, about string) string {

@@ -515,7 +515,7 @@ func (r *requester) postpone(a *requested, code errcode.Code) {
 	if !a.isCurrentLocked() {
 		return
 	}
-	err := r.link.Errors.Server(code, fault.Text(code, p.topic+"/"+strconv.Itoa(int(p.id))), true)
+	err := r.link.Errors.Server(code, fault.TopicText(code, p.topic+"/"+strconv.Itoa(int(p.id)), "consume", p.topic), true)
 	p.failures++
 	p.retryAt = time.Now().Add(r.link.Backoff.Pause(p.failures))
 	level := slog.LevelDebug
