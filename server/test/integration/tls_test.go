@@ -165,6 +165,14 @@ func TestTLSHandshakeHasADeadline(t *testing.T) {
 	}
 }
 
+func TestOptionalTLSDoesNotSuspendTheLoginDeadline(t *testing.T) {
+	t.Parallel()
+	ca := testcert.NewCA(t)
+	s := startTLS(t, ca, ca.Server(t), "TRUNKLINE_TLS_ALLOW_PLAIN=true", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=100ms",
+		"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=a long password", "TRUNKLINE_AUTH_TIMEOUT=1s")
+	wantPart(t, s.Dial().Read(), "-ERR NOT_AUTHENTICATED")
+}
+
 func TestHUPReloadsCertificates(t *testing.T) {
 	t.Parallel()
 	ca, next := testcert.NewCA(t), testcert.NewCA(t)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,5 +86,22 @@ func TestShownConfigurationIsOneThatCanBeRead(t *testing.T) {
 	_, err = Show([]string{"--listen", "nowhere"}, nil, false)
 	if _, ok := errors.AsType[*Error](err); !ok {
 		t.Error(err)
+	}
+}
+
+func TestOnlyTurningTLSOnOrOffNeedsARestart(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "trunkline.yaml")
+	const off, first, second = "data: /d", "tls: {cert_file: /a, key_file: /k}", "tls: {cert_file: /b, key_file: /k}"
+	for texts, want := range map[[2]string]bool{{off, first}: true, {first, off}: true, {first, second}: false} {
+		if err := os.WriteFile(path, []byte(texts[0]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, source, err := Open([]string{"-c", path, "--data", "/d"}, nil)
+		if err = errors.Join(err, os.WriteFile(path, []byte(texts[1]), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if r, err := source.Read(); err != nil || slices.ContainsFunc(r.Changes, func(c Change) bool { return c.Restart }) != want {
+			t.Errorf("%q: %+v, %v", texts, r.Changes, err)
+		}
 	}
 }
