@@ -225,8 +225,8 @@ func TestClusterUpContinuesWithItsData(t *testing.T) {
 	zk := zookeepertest.Start(t)
 	data := filepath.Join(t.TempDir(), "data")
 	for _, tc := range []struct{ args, command, want string }{
-		{"--zookeeper " + zk.Address, "trunkline pub orders first", "orders/0@0 disk\n"},
-		{"", "trunkline get orders", "first\n"},
+		{"--zookeeper " + zk.Address, "trunkline pub orders first && echo s3cret | trunkline user add root --admin", "orders/0@0 disk\n"},
+		{"", "TRUNKLINE_PASSWORD=s3cret trunkline get orders --user root", "first\n"},
 	} {
 		l := up(t, t.TempDir(), append(strings.Fields(tc.args), "-n", "2", "--data", data, "--json")...)
 		var started struct{ URL string }
