@@ -57,17 +57,17 @@ func (u *Unheard) Is(r *Router, tokens []byte) bool {
 type Bound struct {
 	version             uint64 // the router's version + 1 at the last check
 	subject, queueGroup string
-	result              bool
+	exact, result       bool
 }
 
 // Is reports whether a subject has a subscription at any broker. If queueGroup is not empty, only its members count.
-// Patterns that begin with a wildcard do not count, see Served.
-func (b *Bound) Is(r *Router, subject, queueGroup string) bool {
-	if version := r.version.Load() + 1; b.version != version || b.subject != subject || b.queueGroup != queueGroup {
+// Patterns that begin with a wildcard do not count, see Served. With exact, no wildcard does.
+func (b *Bound) Is(r *Router, subject, queueGroup string, exact bool) bool {
+	if version := r.version.Load() + 1; b.version != version || b.subject != subject || b.queueGroup != queueGroup || b.exact != exact {
 		var m matches
 		r.match([]byte(subject), &m)
-		*b = Bound{version, subject, queueGroup, slices.ContainsFunc(slices.Concat(m.plain, m.members, m.remote), func(s *Sub) bool {
-			return (queueGroup == "" || s.queueGroup == queueGroup) && !s.isMonitor()
+		*b = Bound{version, subject, queueGroup, exact, slices.ContainsFunc(slices.Concat(m.plain, m.members, m.remote), func(s *Sub) bool {
+			return (queueGroup == "" || s.queueGroup == queueGroup) && !s.isMonitor() && (!exact || s.pattern == subject)
 		})}
 	}
 	return b.result

@@ -4,6 +4,7 @@ package service_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -63,6 +64,33 @@ func TestOnlyAClientThatMayUseAGroupGivesItAHome(t *testing.T) {
 	} {
 		if c.MayPlace(name) != want {
 			t.Errorf("%s: want %v", name, want)
+		}
+	}
+}
+
+func TestRecordsArriveOnceWhileThePermissionComesAndGoes(t *testing.T) {
+	w := start(t)
+	w.createTopic("shop.orders")
+	c, _ := w.allow("consume topic:shop.>")
+	in, err := w.trySubscribe(c, "shop.*@earliest")
+	w.must(err)
+	const records = 100
+	var changes sync.WaitGroup
+	changes.Go(func() {
+		for range records {
+			w.allow("consume topic:shop.other")
+			w.allow("consume topic:shop.>")
+		}
+	})
+	for i := range records {
+		w.publish("shop.orders", fmt.Sprint(i))
+	}
+	changes.Wait()
+	for i := 0; i < records; {
+		if e := in.next(); e.text == fmt.Sprint(i) {
+			i++
+		} else if e.text != string(errcode.NotAllowed) {
+			t.Fatalf("got %s, want %d", e.text, i)
 		}
 	}
 }

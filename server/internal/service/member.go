@@ -56,7 +56,7 @@ func (c *Client) Join(ctx context.Context, r request.Join, from answer.Client, m
 
 // joined returns what a member consumes.
 func joined(name string, patterns []string) []Resource {
-	all := []Resource{Group(name)}
+	all := groupAndTopics(name)
 	for _, pattern := range patterns {
 		all = append(all, Topic(pattern))
 	}

@@ -60,7 +60,7 @@ func (s *Service) SetAccess(users *access.Set) {
 // subscription needs every name that its pattern matches.
 func (s *Subscription) refusal(check func(Action, ...Resource) *errcode.Error) *errcode.Error {
 	switch c := s.client; {
-	case s.ask.Queue != "":
+	case s.ask.Queue != "" && !access.IsInbox(s.name): // the subscribers of a push consumer may share an inbox
 		return check(Consume, groupAndTopics(group.QueueName(s.name, s.ask.Queue))...)
 	case address.HasWildcard(s.name) && c.svc.users.Load().ConsumesSome(c.User(), s.name):
 		return nil
@@ -126,10 +126,7 @@ func (s *Subscription) review() {
 		case err == nil && isClosed(f.revoked):
 			next := s.newFeed(f.topic.Current())
 			next.granted = true
-			s.mu.Lock()
-			s.feeds[f.topic.Meta.Name] = next
-			s.mu.Unlock()
-			s.start(next, f)
+			s.start(s.putFeed(next), f)
 		}
 	}
 }

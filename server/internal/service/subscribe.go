@@ -57,7 +57,7 @@ type Subscription struct {
 
 	access    uint64     // the changes of the rules before Subscribe
 	relayed   bool       // the client's own broker applies changes of the rules
-	reviewing sync.Mutex // held while a feed is permitted, or its permission is changed; precedes mu
+	reviewing sync.Mutex // held while feeds are added or revoked
 
 	mu    sync.Mutex
 	feeds map[string]*feed // the newest of each topic, by its name
@@ -249,24 +249,25 @@ func (s *Subscription) addTopic(t *broker.Topic) {
 	}
 	s.reviewing.Lock()
 	defer s.reviewing.Unlock()
-	err := s.topicRefusal(t, s.client.refusal)
 	s.mu.Lock()
 	before := s.feeds[t.Meta.Name]
-	if before != nil && before.topic.Meta.ID == t.Meta.ID {
-		s.mu.Unlock()
-		return
-	}
-	if err != nil {
-		s.feeds[t.Meta.Name] = s.withheldFeed(t)
-		if s.mu.Unlock(); s.isWhole() {
-			s.to.Report(err)
-		}
-		return
-	}
-	f := s.newFeed(t)
-	s.feeds[t.Meta.Name] = f
 	s.mu.Unlock()
-	s.start(f, before)
+	if before != nil && before.topic.Meta.ID == t.Meta.ID {
+		return
+	}
+	if err := s.topicRefusal(t, s.client.refusal); err == nil {
+		s.start(s.putFeed(s.newFeed(t)), before)
+	} else if s.putFeed(s.withheldFeed(t)); s.isWhole() {
+		s.to.Report(err)
+	}
+}
+
+// putFeed makes a feed the newest of its topic, and returns it. The caller holds reviewing.
+func (s *Subscription) putFeed(f *feed) *feed {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.feeds[f.topic.Meta.Name] = f
+	return f
 }
 
 // Drain stops live messages at once, and delivers the records that were published before the call. If there can be

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -73,12 +74,17 @@ func (c *courier) pushLocked(size int) bool {
 }
 
 func (c *courier) isBoundLocked() bool {
-	return c.push.check.Is(c.service.router, c.cfg.DeliverSubject, c.cfg.DeliverGroup)
+	return c.service.checkBound(&c.push.check, &c.cfg.pushConfig)
 }
 
 // isBound reports whether a push consumer has subscribers. Others than its queue group must not use up its messages.
-func (s *Service) isBound(c pushConfig) bool {
-	return new(live.Bound).Is(s.router, c.DeliverSubject, c.DeliverGroup)
+func (s *Service) isBound(c pushConfig) bool { return s.checkBound(new(live.Bound), &c) }
+
+// checkBound works like isBound with a cache. With users, a wildcard subscription may lack the permission for the subject.
+// Only its own broker would notice that, and drop the messages. Those of queues and inboxes have all their subjects.
+func (s *Service) checkBound(b *live.Bound, c *pushConfig) bool {
+	exact := c.DeliverGroup == "" && !access.IsInbox(c.DeliverSubject) && s.role.opt.Service.Gate().HasUsers()
+	return b.Is(s.router, c.DeliverSubject, c.DeliverGroup, exact)
 }
 
 // askLocked sends a flow control request. The client answers it when it has read everything before it.
