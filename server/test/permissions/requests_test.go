@@ -1,0 +1,334 @@
+package permissions
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// row is a request with the permissions that it needs.
+type row struct {
+	request string // commands, or the path of a page
+	needs   string // rules, joined by "; ", or one of the constants below
+	want    string // is in the answer if the request is allowed
+}
+
+// Needs that are no rules.
+const (
+	nothing = "nothing" // not even a login
+	login   = "login"
+	admin   = "admin"
+)
+
+// shown precedes the want of a list. Without the permission, the list lacks it and is not refused.
+const shown = "shown:"
+
+const (
+	treasure    = "treasure" // the value of the records
+	ack         = "<ack>"    // the reply subject of a record that the consumer S:c has delivered
+	allActions  = "produce,consume,describe,create,alter,delete"
+	member      = "consume topic:orders; consume group:clerks"
+	puller      = "consume topic:S; consume group:S:c"
+	seesCluster = "describe cluster"
+	runsCluster = "alter cluster"
+)
+
+func produce(to string, producer int64) string {
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Value: []byte("x")})
+	batch := record.Batch(b.Finish(0, -1))
+	if producer >= 0 {
+		batch.SetProducer(producer, 0, 0)
+	}
+	return fmt.Sprintf("PRODUCE %s %d\r\n%s", to, len(batch), []byte(batch))
+}
+
+const fetchJSON = `{"partitions":[{"topic":"orders"}]}`
+
+// rows has every request. Those that create something precede those that delete it.
+var rows = []row{
+	{"HELP SEND", nothing, "DATA"}, {"QUIT", nothing, ""},
+	{"CONNECT {}", login, "+OK"}, {"PING", login, "PONG"}, {"PONG", login, ""}, {"+OK", login, ""}, {"-ERR", login, ""}, {"INFO {}", login, ""},
+	{"AUTH wrong", login, "BAD_ARGS"}, {"UNSUB 1", login, "+OK"}, {"PRODUCERID", login, "+OK"},
+	{"SUB _INBOX.mine.* 1", login, "+OK"}, {pub("_INBOX.theirs.1", "x"), login, "+OK"}, {"SUB _INBOX.> 1", admin, "+OK"}, {"SUB $JS.> 1", admin, "+OK"},
+
+	{"SEND orders x", "produce topic:orders", "+OK"},
+	{"SEND sent x", "produce topic:sent; create topic:sent", "+OK"},
+	{pub("orders", "x"), "produce topic:orders", "+OK"},
+	{pub("S.a "+inbox, "x"), "produce topic:S.a", `"stream":"S"`},
+	{pub("S", "x"), "produce topic:S; produce topic:S.*", "+OK"},
+	{pub("live.a answers.1", "x"), "produce topic:live.a; produce topic:answers.1", "+OK"},
+	{"HPUB orders 12 13\r\nNATS/1.0\r\n\r\nx", "produce topic:orders", "+OK"},
+	{produce("orders/0", -1), "produce topic:orders", "+OK"},
+	{produce("orders/0 acks=0", -1), "produce topic:orders", "+OK"},
+	{produce("produced/0", -1), "produce topic:produced; create topic:produced", "+OK"},
+	{"LOCATE orders 3\r\n1:k", "produce topic:orders", "DATA"},
+
+	{"SUB orders@earliest 1", "consume topic:orders", "+OK"},
+	{"SUB live.* 1", "consume topic:live.*", "+OK"},
+	{"SUB S.a@earliest 1", "consume topic:S.a; consume topic:S", "+OK"},
+	{"SUB orders workers 1", "consume topic:orders; consume group:orders:workers", "+OK"},
+	{"SUB $JS.EVENT.ADVISORY.CONSUMER.*.S.* 1", "consume topic:S", "+OK"},
+	{"GET orders", "consume topic:orders", treasure},
+	{"GET S.a", "consume topic:S.a; consume topic:S", treasure},
+	{"GET missing", "consume topic:missing", "UNKNOWN_TOPIC"},
+	{"FETCH orders/0@0", "consume topic:orders", treasure},
+	{fmt.Sprintf("FETCH %d\r\n%s", len(fetchJSON), fetchJSON), "consume topic:orders", treasure},
+	{"OFFSETS orders", "describe topic:orders", "high_watermark"},
+	{"OFFSETS S.a@earliest", "describe topic:S.a; describe topic:S", "high_watermark"},
+	{"METADATA", "describe topic:orders", shown + `"orders"`},
+	{"METADATA orders", "describe topic:orders", "partitions"},
+
+	{"JOIN clerks orders", member, "+OK"},
+	{"ACCEPT clerks 1", login, "STALE_GENERATION"}, {"COMMIT clerks 1 orders/0@1", login, "STALE_GENERATION"}, {"LEAVE clerks", login, "STALE_GENERATION"},
+	{"COMMITTED clerks", "describe group:clerks", "DATA"},
+
+	{"TOPIC LIST", "describe topic:orders", shown + `"orders"`},
+	{"TOPIC INFO orders", "describe topic:orders", "DATA"},
+	{"TOPIC CREATE new", "create topic:new", "+OK"},
+	{"TOPIC CREATE tap subjects=private.a", "create topic:tap; consume topic:private.a", "+OK"},
+	{"TOPIC CREATE adopted adopt=true", "create topic:adopted; alter cluster", ""},
+	{"TOPIC ALTER orders sync=never", "alter topic:orders", "+OK"},
+	{"TOPIC ALTER doomed retention.time=1h", "alter topic:doomed; delete topic:doomed", "+OK"},
+	{"TOPIC ALTER doomed retention.bytes=1GiB", "alter topic:doomed; delete topic:doomed", "+OK"},
+	{"TOPIC ALTER D subjects=D.*,private.b", "alter topic:D; consume topic:private.b", "+OK"},
+	{"TOPIC ALTER __groups min.insync=1", runsCluster, ""},
+	{"TOPIC TRIM doomed/0@1", "delete topic:doomed", "+OK"},
+	{"TOPIC DELETE doomed", "delete topic:doomed", "+OK"},
+
+	{"GROUP LIST", "describe group:clerks", shown + `"clerks"`},
+	{"GROUP INFO clerks", "describe group:clerks", "DATA"},
+	{"GROUP LAG clerks", "describe group:clerks", "DATA"},
+	{"GROUP CREATE new", "create group:new", "+OK"},
+	{
+		"GROUP CREATE orders:new share=records ack=explicit dead_letter=letters",
+		"create group:orders:new; consume topic:orders; produce topic:letters; create topic:letters", "+OK",
+	},
+	{"GROUP ALTER idle start=latest", "alter group:idle", "+OK"},
+	{"GROUP ALTER orders:idle dead_letter=mine", "alter group:orders:idle; consume topic:orders; produce topic:mine", "+OK"},
+	{"GROUP SEEK idle orders@1", "alter group:idle; consume topic:orders", "moves"},
+	{"GROUP SEEK idle from=clerks", "alter group:idle; describe group:clerks; consume topic:orders", "moves"},
+	{"GROUP REDRIVE orders:idle", "alter group:orders:idle; consume topic:orders", "records"},
+	{"GROUP DELETE idle topic=orders", "alter group:idle; consume topic:orders", "+OK"},
+	{"GROUP DELETE idle", "delete group:idle", "+OK"},
+	{"GROUP RESTORE", runsCluster, ""},
+
+	// Broker 9 and these plugins and bridges do not exist.
+	{"CLUSTER INFO", seesCluster, "brokers"}, {"CLUSTER MOVES", seesCluster, "moves"}, {"CLUSTER RESTART-CHECK 9", seesCluster, "BAD_ARGS"},
+	{"CLUSTER ELECT orders/0 unclean=true dry_run=true", "alter cluster; alter topic:orders", ""}, {"CLUSTER CONFIRM", runsCluster, ""},
+	{"CLUSTER CANCEL dry_run=true", runsCluster, ""}, {"CLUSTER REBALANCE dry_run=true", runsCluster, ""}, {"CLUSTER MOVE orders/0 to=9", runsCluster, ""},
+	{"CLUSTER DRAIN 9", runsCluster, ""}, {"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
+	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},
+	{"BRIDGE LIST", seesCluster, "bridges"}, {"BRIDGE INFO none", seesCluster, "UNKNOWN_BRIDGE"},
+
+	{"USER INFO", login, "rules"}, {"USER INFO root", admin, "rules"}, {"USER LIST", admin, "root"},
+	{"USER ADD new", admin, "DATA"}, {"USER ALTER new admin=false", admin, "DATA"},
+	{"ACL ADD new consume topic:>", admin, "+OK"}, {"ACL LIST", admin, "consume"}, {"ACL TEST new consume topic:a", admin, "allowed"},
+	{"ACL DELETE new consume topic:>", admin, "+OK"}, {"USER DELETE new", admin, "+OK"},
+
+	{api("INFO", ""), login, "account_info"},
+	{api("STREAM.NAMES", ""), "describe topic:S", shown + `"S"`},
+	{api("STREAM.LIST", ""), "describe topic:S", shown + `"S"`},
+	{api("STREAM.INFO.S", ""), "describe topic:S", "last_seq"},
+	{api("STREAM.INFO.shop_orders", ""), "describe topic:shop.orders", "last_seq"},
+	{api("STREAM.INFO.missing", ""), "describe topic:missing", "stream not found"},
+	{stream("N", ""), "create topic:N; consume topic:N.*", "did_create"},
+	{api("STREAM.UPDATE.D", `{"name":"D","subjects":["D.*"],"description":"new"}`), "alter topic:D", `"new"`},
+	{api("STREAM.UPDATE.D", `{"name":"D","subjects":["D.*"],"max_msgs":9}`), "alter topic:D; delete topic:D", `"max_msgs":9`},
+	{api("STREAM.MSG.GET.S", `{"seq":1}`), "consume topic:S", `"seq":1`},
+	{api("STREAM.MSG.DELETE.D", `{"seq":1}`), "delete topic:D", "not offered"},
+	{api("DIRECT.GET.S", `{"seq":1}`), "consume topic:S", treasure},
+	{api("DIRECT.GET.S.S.b", ""), "consume topic:S", treasure},
+	{consumer("D", "new", ""), "consume topic:D; consume group:D:new", "ack_floor"},
+	{consumer("D", "pushes", `,"deliver_subject":"live.b"`), "consume topic:D; consume group:D:pushes; produce topic:live.b", "live.b"},
+	{consumer("D", "d", `,"description":"new"`), "consume topic:D; consume group:D:d; alter group:D:d", `"new"`},
+	{api("CONSUMER.DURABLE.CREATE.D.old", `{"stream_name":"D","config":{"durable_name":"old"}}`), "consume topic:D; consume group:D:old", "ack_floor"},
+	{api("CONSUMER.INFO.S.c", ""), "describe topic:S; describe group:S:c", "ack_floor"},
+	{api("CONSUMER.NAMES.S", ""), "describe topic:S", "consumers"},
+	{api("CONSUMER.LIST.S", ""), "describe topic:S", "consumers"},
+	{api("CONSUMER.MSG.NEXT.S.c", "1"), puller, treasure},
+	{pub(ack, "+WPI"), puller, "+OK"}, {pub(ack+" "+inbox, "+NXT"), puller, treasure}, {pub(ack+" "+inbox, "+ACK"), puller, "MSG"},
+	{pub(ack, "+ACK"), puller, "+OK"}, {pub(ack, "+TERM"), puller, "+OK"}, {pub(ack, "-NAK"), puller, "+OK"},
+	{pub("$JS.FC.S.c.1", ""), login, "+OK"}, // it has no answer, and without the permissions no effect
+	{api("CONSUMER.DELETE.D.d", ""), "describe topic:D; delete group:D:d", "success"},
+	{api("STREAM.PURGE.D", ""), "delete topic:D", "purged"},
+	{api("STREAM.DELETE.D", ""), "delete topic:D", "success"},
+
+	{"/livez", nothing, "200"}, {"/readyz", nothing, "200"}, {"/healthz", nothing, "200"},
+	{"/metrics", seesCluster, "trunkline_"}, {"/varz", seesCluster, "server_id"}, {"/connz", seesCluster, "server_id"}, {"/subsz", seesCluster, "server_id"},
+	{"/jsz?consumers=true", seesCluster, "server_id"}, {"/restartz", seesCluster, ""},
+}
+
+func TestEveryRequestHasARow(t *testing.T) {
+	var all []string // the beginnings of requests
+	for verb := line.Connect; verb.String() != "?"; verb++ {
+		if second := regexp.MustCompile(`^[A-Z]+ ([A-Z|-]+) …`).FindStringSubmatch(verb.Usage()); second != nil {
+			for word := range strings.SplitSeq(second[1], "|") {
+				all = append(all, verb.String()+" "+word)
+			}
+		} else if verb.Offered() {
+			all = append(all, verb.String())
+		}
+	}
+	for _, table := range []struct{ file, pattern, prefix string }{ // these lists are private
+		{"jsapi/api.go", `(?m)^\t"([A-Z.]+)": +\{`, "PUB $JS.API."},
+		{"web/web.go", `"GET (/\w+)"`, ""},
+		{"web/monitor/monitor.go", `"(/\w+)": `, ""},
+	} {
+		source, err := os.ReadFile("../../internal/front/" + table.file)
+		found := regexp.MustCompile(table.pattern).FindAllSubmatch(source, -1)
+		if err != nil || len(found) == 0 {
+			t.Fatalf("no requests in %s: %v", table.file, err)
+		}
+		for _, name := range found {
+			all = append(all, table.prefix+string(name[1]))
+		}
+	}
+	for _, name := range all {
+		begins := regexp.MustCompile("^" + regexp.QuoteMeta(name) + `($|[ .?])`)
+		if !slices.ContainsFunc(rows, func(r row) bool { return begins.MatchString(r.request) }) {
+			t.Errorf("%s has no row", name)
+		}
+	}
+}
+
+// tryRequests tries all rows at each broker. In a cluster, that is once at the leader and once through another broker.
+func tryRequests(w *world) {
+	w.do("TOPIC CREATE orders", "SEND orders "+treasure, "TOPIC CREATE mine", "TOPIC CREATE shop.orders", "GROUP CREATE clerks", "GROUP SEEK clerks orders@0",
+		stream("S", ""), consumer("S", "c", ""), "SEND S.a "+treasure, strings.Repeat("SEND S.b "+treasure+"\r\n", 8))
+	for i, b := range w.brokers {
+		w.do("TOPIC CREATE doomed", "SEND doomed x", stream("D", ""), "SEND D.a x", consumer("D", "d", ""), "GROUP CREATE idle",
+			"GROUP CREATE orders:idle share=records ack=explicit")
+		reply, all := w.replyOf(w.do(api("CONSUMER.MSG.NEXT.S.c", "1"))), slices.Clone(rows)
+		for i := range all {
+			all[i].request = strings.ReplaceAll(all[i].request, ack, reply)
+		}
+		if i == 0 {
+			tryRefused(w, all)
+		}
+		w.at = b
+		for _, r := range all {
+			r.tryAllowed(w)
+			if r.want == "+OK" || r.want == "success" || r.want == "did_create" {
+				w.awaitTopic(r.request)
+			}
+		}
+		w.do("TOPIC DELETE new", "TOPIC DELETE tap", "TOPIC DELETE sent", "TOPIC DELETE produced", "TOPIC DELETE N",
+			"GROUP DELETE new", "GROUP DELETE orders:new", "GROUP DELETE orders:idle")
+	}
+}
+
+// snapshot describes the topics, the groups and the consumer S:c.
+func (w *world) snapshot() string {
+	var all string
+	w.eventually(w.brokers[0], w.root, "TOPIC LIST", func(got string) bool { all = got; return !strings.Contains(got, `"state":"down"`) })
+	all += w.do("GROUP LIST", "GROUP INFO idle", "GROUP INFO orders:idle", "COMMITTED idle", api("CONSUMER.INFO.S.c", ""), api("CONSUMER.INFO.D.d", ""))
+	lasting := regexp.MustCompile(`"(name|log_start|high_watermark|offset|num_ack_pending|description)":[^,]*|"settings":\{[^}]*`)
+	return strings.Join(lasting.FindAllString(all, -1), " ")
+}
+
+// rules returns what a request needs. In a cluster, where a change of users is slow, they are for all names.
+func (r row) rules(w *world) []string {
+	switch {
+	case !strings.Contains(r.needs, " "):
+		return nil
+	case len(w.brokers) == 1:
+		return strings.Split(r.needs, "; ")
+	}
+	return slices.Compact(strings.Split(widen(r.needs), "; "))
+}
+
+func widen(rules string) string { return regexp.MustCompile(`:[^;]*`).ReplaceAllString(rules, ":>") }
+
+// tryRefused tries requests without a login, without each of their permissions, and with each of them denied.
+func tryRefused(w *world, all []row) {
+	listener, before := w.dial(w.root), w.snapshot()
+	listener.ask("SUB live.> 1")
+	everything := w.add("everything", allActions+" topic:>", allActions+" group:>", "describe,alter cluster")
+	byRule := map[string][]row{}
+	for _, r := range all {
+		if r.needs != nothing {
+			r.tryRefused(w, user{}, "without a login")
+		}
+		if r.needs == admin {
+			r.tryRefused(w, everything, "with all rules")
+		}
+		for i, rule := range r.rules(w) {
+			others := slices.Delete(r.rules(w), i, i+1)
+			if on, ok := strings.CutPrefix(rule, "describe"); !ok || !strings.Contains(strings.Join(others, ""), on) { // each action includes describe
+				r.tryRefused(w, w.with(others...), "without "+rule)
+			}
+			byRule[widen(rule)] = append(byRule[widen(rule)], r)
+		}
+	}
+	for rule, some := range byRule {
+		w.acl("ADD", everything, rule+" deny=true")
+		for _, r := range some {
+			r.tryRefused(w, everything, "denied "+rule)
+		}
+		w.acl("DELETE", everything, rule+" deny=true")
+	}
+	if after := w.snapshot(); after != before {
+		w.Errorf("refused requests have changed\n%s to\n%s", before, after)
+	}
+	w.lacks(listener.ask(""), "MSG")
+}
+
+func (r row) tryRefused(w *world, u user, how string) {
+	for _, w.at = range w.brokers {
+		got := r.try(w, u)
+		refused := strings.Contains(got, notAllowed)
+		if hidden, isList := strings.CutPrefix(r.want, shown); u == (user{}) {
+			refused = strings.Contains(got, "NOT_AUTHENTICATED") && !strings.Contains(got, "PONG")
+		} else if isList {
+			refused = !refused && !strings.Contains(got, hidden)
+		}
+		if !refused || strings.Contains(got, treasure) {
+			w.Errorf("%q %s: %s", r.request, how, got)
+		}
+	}
+}
+
+// tryAllowed tries a request with its permissions and no others.
+func (r row) tryAllowed(w *world) {
+	u := w.with(r.rules(w)...)
+	switch r.needs {
+	case nothing:
+		u = user{}
+	case admin:
+		u = w.root
+	}
+	got := r.try(w, u)
+	if !strings.Contains(got, strings.TrimPrefix(r.want, shown)) || strings.Contains(got, notAllowed) || r.needs != nothing && strings.Contains(got, "NOT_AUTHENTICATED") {
+		w.Errorf("%q with %s: want %q, got %s", r.request, r.needs, r.want, got)
+	}
+}
+
+func (r row) try(w *world, u user) string {
+	if r.request[0] != '/' {
+		return w.ask(u, r.request)
+	}
+	q, _ := http.NewRequestWithContext(w.Context(), http.MethodGet, "http://"+w.at.HTTP+r.request, nil)
+	if u.token != "" {
+		q.Header.Set("Authorization", "Bearer "+u.token)
+	}
+	answer, err := (&http.Client{Timeout: harness.Patience}).Do(q)
+	if err != nil {
+		w.Fatal(err)
+	}
+	defer func() { _ = answer.Body.Close() }()
+	body, _ := io.ReadAll(answer.Body)
+	codes := map[int]string{http.StatusUnauthorized: "NOT_AUTHENTICATED", http.StatusForbidden: notAllowed}
+	return fmt.Sprint(answer.StatusCode, " ", codes[answer.StatusCode], " ", string(body))
+}
