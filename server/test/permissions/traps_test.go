@@ -18,6 +18,7 @@ func init() {
 		"producer ids and member ids have an owner":         ownedIDs,
 		"errors and groups name no hidden topic":            hiddenNames,
 		"only consumers see a delivery subject":             deliverySubjects,
+		"flow control needs the group":                      flowControl,
 		"advisories need the stream":                        advisories,
 		"a work queue needs its topic for failures":         failedTopic,
 	})
@@ -184,6 +185,18 @@ func deliverySubjects(w *world) {
 	w.acl("ADD", alice, "alter group:shown:own deny=true")
 	w.refused(alice, "a rule denies it", consumer("shown", "own", ""))
 	w.allowed(alice, "success", api("CONSUMER.DELETE.shown.own", ""))
+}
+
+func flowControl(w *world) {
+	w.do(stream("flow", ""), strings.Repeat(pub("flow.a", strings.Repeat("x", 1e6))+"\r\n", 5), "SEND flow.a last",
+		consumer("flow", "c", `,"deliver_subject":"_INBOX.flow","flow_control":true,"idle_heartbeat":3600000000000`))
+	w.avoid("flow:c")
+	u := w.with("consume topic:flow", "consume group:flow:c")
+	c := w.dial(u)
+	c.expect("SUB _INBOX.flow 1", "$JS.ACK.flow.c.1.5.")
+	answer := pub("$JS.FC.flow.c.1", "")
+	w.allowed(w.with("consume topic:flow", "describe group:flow:c"), `"num_pending":1`, answer, api("CONSUMER.INFO.flow.c", ""))
+	c.expect(answer, "last")
 }
 
 func advisories(w *world) {
