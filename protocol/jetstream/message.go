@@ -6,4 +6,5 @@ type Message struct {
 	Reply   []byte // subject for the answer; empty: none is expected
 	Payload []byte
 	User    string // of the client, for another broker; empty: there are no users
+	Address string // of the client, for the audit log of another broker; may be empty
 }

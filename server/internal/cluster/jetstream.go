@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -22,7 +23,8 @@ type Clients interface {
 }
 
 // The body of KindJetStream has the lengths of subject and reply in two bytes each, then these and the payload.
-// That of KindJetStreamUser begins with the length of the user's name in two bytes and the name, and continues alike.
+// That of KindJetStreamUser begins with a length in two bytes and a text, and continues alike. The text is the name of
+// the user, and perhaps a blank and the client's address.
 
 // jetStreamQueueMax is the number of bytes that may wait on a connection before requests are refused.
 const jetStreamQueueMax = 8 << 20
@@ -35,7 +37,11 @@ func (n *Node) PassToGroups(broker int32, m *jetstream.Message) bool {
 	to := n.link(broker)
 	kind, head := peer.KindJetStream, []byte(nil)
 	if m.User != "" {
-		kind, head = peer.KindJetStreamUser, append(binary.BigEndian.AppendUint16(make([]byte, 0, 6+len(m.User)), uint16(len(m.User))), m.User...)
+		from := m.User
+		if m.Address != "" {
+			from += " " + m.Address
+		}
+		kind, head = peer.KindJetStreamUser, append(binary.BigEndian.AppendUint16(make([]byte, 0, 6+len(from)), uint16(len(from))), from...)
 	}
 	head = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(head, uint16(len(m.Subject))), uint16(len(m.Reply)))
 	return to != nil && to.Post(kind, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
@@ -102,5 +108,6 @@ func parseMessage(kind peer.Kind, b []byte) (*jetstream.Message, bool) {
 	if b = b[4:]; len(b) < subject+reply {
 		return nil, false
 	}
-	return &jetstream.Message{Subject: b[:subject], Reply: b[subject : subject+reply], Payload: b[subject+reply:], User: string(user)}, true
+	name, address, _ := strings.Cut(string(user), " ")
+	return &jetstream.Message{Subject: b[:subject], Reply: b[subject : subject+reply], Payload: b[subject+reply:], User: name, Address: address}, true
 }

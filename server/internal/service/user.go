@@ -29,10 +29,11 @@ func (s *Service) applyUsers() {
 	s.SetAccess(users)
 }
 
-// Audit records an administrative request and its outcome, once there are users. The text must have no secret.
-func (c *Client) Audit(request string, err *errcode.Error) {
-	if c.svc.gate.HasUsers() && (err == nil || err.Code != errcode.NotAllowed) { // that is recorded as a refusal
-		c.svc.gate.Changed(c.User(), c.Address(), request, err)
+// Audit records an administrative request, once there are users. The text must have no secret. failure is empty after a
+// success.
+func (c *Client) Audit(request string, failure errcode.Code) {
+	if c.svc.gate.HasUsers() && failure != errcode.NotAllowed { // that is recorded as a refusal
+		c.svc.gate.Changed(c.User(), c.Address(), request, failure)
 	}
 }
 
@@ -202,7 +203,7 @@ func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *err
 		return &access.User{Name: name, Admin: true, Password: access.NewPassword(password)}, nil
 	})
 	if err == nil {
-		s.gate.Changed(access.Local, "configuration", "USER ADD "+name+" admin=true", nil)
+		s.gate.Changed(access.Local, "configuration", "USER ADD "+name+" admin=true", "")
 	} else if err.Code == errcode.UserExists {
 		return nil
 	}

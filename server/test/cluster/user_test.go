@@ -61,6 +61,15 @@ func TestUsersHoldAtAllBrokers(t *testing.T) {
 	}
 	members.Wait()
 
+	// One of the two requests is passed on.
+	for _, b := range brokers {
+		l := loggedIn(t, b, "root x")
+		l.Send("PUB $JS.API.STREAM.PURGE.t _INBOX.r 0\n\n")
+		harness.Eventually(t, "the purge is in an audit log", func() bool {
+			return strings.Contains(brokers[0].Stderr()+brokers[1].Stderr(), `"user":"root","address":"`+l.Conn().LocalAddr().String()+`","request":"$JS.API.STREAM.PURGE.t"`)
+		})
+	}
+
 	wantAnswer(t, root, "USER ADD shop password=x", `"name":"shop"`)
 	shop := loggedIn(t, brokers[0], "shop x")
 	wantAnswer(t, root, "USER DELETE shop", "+OK")

@@ -6,11 +6,13 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"net/http"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -164,10 +166,25 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 		return &answer{kind: h.kind, Error: streams.ErrBadRequest}
 	}
 	body, err := h.run(call{r, s, s.streams.For(stream), rest}, ctx)
+	switch h.kind {
+	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete", "consumer_create", "consumer_delete":
+		r.Client.Audit(r.Subject, outcome(err))
+	}
 	if err == nil && body == nil {
 		return nil
 	}
 	return &answer{kind: h.kind, Error: err, Body: body}
+}
+
+// outcome returns the result of a request for the audit log.
+func outcome(f *streams.Fault) errcode.Code {
+	switch {
+	case f == nil:
+		return ""
+	case f.Code == http.StatusForbidden:
+		return errcode.NotAllowed
+	}
+	return errcode.Code(strconv.Itoa(f.ErrCode))
 }
 
 // call is a request in progress.

@@ -108,6 +108,10 @@ func (s *API) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Mes
 		known, _ = s.remote.LoadOrStore(m.User, s.service.NewClient(m.User, nil))
 	}
 	c, groups := known.(*service.Client), s.service.Groups()
+	if m.Address != "" {
+		c = s.service.NewClient(m.User, nil)
+		c.SetAddress(m.Address)
+	}
 	name, _ := GroupsOf(m.Subject)
 	if !jetstream.IsAck(m.Subject) {
 		_, _ = c.Locate(ctx, name, false) // the sender may have stored the home just now; the request reports a failure

@@ -2,6 +2,7 @@ package text
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -128,7 +129,7 @@ func (c *conn) audit(cmd *line.Command, r any, err *errcode.Error) {
 		text += " " + string(arg)
 	}
 	if !strings.EqualFold(text, "CLUSTER MOVES") {
-		c.client.Audit(text, err)
+		c.client.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
 	}
 }
 

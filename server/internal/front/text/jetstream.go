@@ -81,7 +81,11 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	}
 	c.awaitAnswersBeforeNak(cmd)
 	c.ok()
-	if c.srv.opt.Peers.PassToGroups(at.Broker, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}) {
+	m := jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}
+	if !jetstream.IsAck(subject) { // this broker has authorised it
+		m.Address = c.client.Address()
+	}
+	if c.srv.opt.Peers.PassToGroups(at.Broker, &m) {
 		return true, nil
 	}
 	c.groups.pulls.NoteUnsent(subject)

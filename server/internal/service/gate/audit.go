@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -41,13 +42,9 @@ func newAudit(log *slog.Logger) Audit {
 	}
 }
 
-// Changed records an administrative request, whose text must have no secret. err may be nil.
-func (a Audit) Changed(user, address, request string, err *errcode.Error) {
-	outcome := "OK"
-	if err != nil {
-		outcome = string(err.Code)
-	}
-	a.record(a.changes, user, address, "request", errcode.Clean(request), "outcome", outcome)
+// Changed records an administrative request, whose text must have no secret. failure is empty after a success.
+func (a Audit) Changed(user, address, request string, failure errcode.Code) {
+	a.record(a.changes, user, address, "request", errcode.Clean(request), "outcome", cmp.Or(string(failure), "OK"))
 }
 
 // Refused records a request that lacks a permission.

@@ -62,7 +62,7 @@ func TestAuditCountsWhatItLeavesOut(t *testing.T) {
 		for range failureBurst + 7 {
 			g.Refused("a", "there", errcode.New(errcode.NotAllowed, "no\nline", ""))
 		}
-		g.Changed("a", "there", "TOPIC DELETE t", nil)
+		g.Changed("a", "there", "TOPIC DELETE t", "")
 		_ = backoff.Sleep(t.Context(), reportPause)
 		synctest.Wait()
 		got := log.String()
