@@ -2,6 +2,7 @@ package access
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -70,6 +71,10 @@ const resourceBytesMax = 512
 // allGroups is the name in a rule that stands for every group. After a topic and a colon it stands for the topic's groups.
 const allGroups = ">"
 
+// slips finds a list, a partition, or a wildcard within a token. These are valid in a subject, but a rule that denies one
+// would silently protect nothing.
+var slips = regexp.MustCompile(`,|/[0-9]+$|[^.][*>]|[*>][^.]`)
+
 // ParseResource parses what String returns.
 func ParseResource(text string) (Resource, *errcode.Error) {
 	kind, name, _ := strings.Cut(text, ":")
@@ -77,6 +82,9 @@ func ParseResource(text string) (Resource, *errcode.Error) {
 	case text == "cluster":
 		return Cluster(), nil
 	case len(name) > resourceBytesMax:
+	case kind == "topic" && slips.MatchString(name):
+		return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q would match only a subject with exactly these characters", text),
+			"add one rule for each topic, without a partition; * and > stand for whole tokens, as in topic:orders.>")
 	case kind == "topic" && address.ValidSubject(name), kind == "group" && isGroupPattern(name):
 		return Resource{kind, name}, nil
 	}

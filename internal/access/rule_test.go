@@ -67,8 +67,9 @@ func TestConsumesSome(t *testing.T) {
 	}
 }
 
-func TestParseResourceAcceptsTheGroupsOfATopic(t *testing.T) {
-	for text, want := range map[string]bool{"group:>": true, "group:a.b:>": true, "group:a.*:q": true, "group:a>": false, "group::>": false, "group:a:*": false} {
+func TestParseResource(t *testing.T) {
+	for text, want := range map[string]bool{"group:>": true, "group:a.b:>": true, "group:a.*:q": true, "group:a>": false, "group::>": false, "group:a:*": false,
+		"topic:>": true, "topic:*.a.>": true, "topic:$a/b": true, "topic:a,b": false, "topic:a*": false, "topic:*a": false, "topic:a>": false, "topic:a/0": false} {
 		if _, err := ParseResource(text); (err == nil) != want {
 			t.Errorf("%s: %v", text, err)
 		}

@@ -196,14 +196,16 @@ func clientPort(at string) string {
 	return "name the one for clients with -s, " + net.JoinHostPort(host, strconv.Itoa(trunkline.DefaultPort)) + " unless its ready line says otherwise"
 }
 
-// login reports the user, if the server has users.
+// login reports the user, if the server has users or a login was given.
 func (d *doctor) login(ctx context.Context, c *trunkline.Client) {
-	if !c.Info().AuthRequired {
+	if !c.Info().AuthRequired && !d.target.HasLogin() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
 	defer cancel()
 	switch u, err := c.UserInfo(ctx, ""); {
+	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // earlier versions do not know the request
+		d.warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/security.md", "the server has no users, so it ignores the login and admits everybody")
 	case err != nil:
 		d.fail("login", "try again; if it stays, the server's log says more", "%v", err)
 	case u.Admin:

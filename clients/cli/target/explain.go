@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strings"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
@@ -28,7 +29,9 @@ func (t *Target) Dial(ctx context.Context, opts ...trunkline.Option) (*trunkline
 	c, err := trunkline.Dial(ctx, t.URL, slices.Concat(t.Options, opts, []trunkline.Option{trunkline.WithName("trunkline-cli")})...)
 	if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok && errors.Is(err, trunkline.ErrNotAuthenticated) {
 		fix := "log in with --user NAME, TRUNKLINE_TOKEN or a context, as trunkline help login explains"
-		if t.origin != "" {
+		if strings.HasPrefix(t.origin, "the certificate") {
+			fix = "check " + t.origin + ": a user must have its name, and the server must have its authority in tls.ca_file"
+		} else if t.origin != "" {
 			fix = "check " + t.origin + ", or ask an administrator. On the server's machine, trunkline user passwd NAME --data DIR sets a new password"
 		}
 		return nil, &trunkline.ServerError{Code: refusal.Code, Text: refusal.What() + "; " + fix}

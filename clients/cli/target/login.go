@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/profile"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -22,7 +23,7 @@ TRUNKLINE_URL, the selected context. No flag takes a secret, because other users
   --login-password-file FILE   TRUNKLINE_PASSWORD_FILE   or the password itself in TRUNKLINE_PASSWORD
   --token-file FILE            TRUNKLINE_TOKEN_FILE      or the token itself in TRUNKLINE_TOKEN
   --nkey-file FILE             TRUNKLINE_NKEY_FILE       the seed, which begins with SU
-  --cert-file FILE             TRUNKLINE_CERT_FILE       a client certificate; it logs in if nothing else does
+  --cert-file FILE             TRUNKLINE_CERT_FILE       a client certificate; it logs in unless a secret comes with it
   --key-file FILE              TRUNKLINE_KEY_FILE        its key, unless that is in the same file
   --ca-file FILE               TRUNKLINE_CA_FILE         the authorities to trust instead of the system's
   --tls-first                  TRUNKLINE_TLS_FIRST       for a server that begins with the TLS handshake
@@ -34,6 +35,9 @@ Examples:
   trunkline topic ls --user alice
   TRUNKLINE_TOKEN_FILE=token.txt trunkline sub orders -s tls://mq.example.com
   trunkline context add prod tls://mq.example.com --ca-file ca.pem --user alice`
+
+// HasLogin reports whether credentials or a certificate were named.
+func (t *Target) HasLogin() bool { return t.origin != "" }
 
 // source is a place that may name a server, a login, or parts of a login.
 type source struct {
@@ -91,13 +95,13 @@ func combine(prompt Prompt, sources ...source) (*Target, error) {
 	return t, t.addCredentials(prompt, sources)
 }
 
-// addCredentials adds the credentials of the first source that has any. A user and a password may come from different
-// sources, unless these name different users.
+// addCredentials adds the credentials of the first source that has any, and none if an earlier one has a certificate. A
+// user and a password may come from different sources, unless these name different users.
 func (t *Target) addCredentials(prompt Prompt, sources []source) error {
 	first := slices.IndexFunc(sources, func(s source) bool {
 		return s.User != "" || len(s.secrets()) > 0 || trunkline.RedactURL(s.url) != s.url
 	})
-	if first < 0 {
+	if first < 0 || slices.ContainsFunc(sources[:first], func(s source) bool { return s.CertFile != "" }) {
 		return nil
 	}
 	s := sources[first]
@@ -129,7 +133,7 @@ func (s *source) credentials(prompt Prompt) (trunkline.Option, error) {
 		return trunkline.WithNKey(seed), err
 	case s.TokenFile != "":
 		s.Token, err = ReadSecretFile(s.TokenFile)
-		return trunkline.WithToken(s.Token), err
+		return trunkline.WithToken(strings.TrimSpace(s.Token)), err
 	case s.Token != "":
 		return trunkline.WithToken(s.Token), nil
 	case s.User == "":

@@ -3,9 +3,11 @@ package target
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -43,9 +45,14 @@ func oneLine(name, text string) (string, error) {
 	return text, nil
 }
 
+// looksSecret matches tokens and the seeds of nkeys.
+var looksSecret = regexp.MustCompile(`^(tl_|SU)[A-Z2-7]{50,}$`)
+
 func readText(path string) (string, error) {
 	f, err := os.Open(path)
-	if err != nil {
+	if err != nil && looksSecret.MatchString(path) {
+		return "", errors.New("a token or seed stands where the name of its file belongs; save it in a file, and name that")
+	} else if err != nil {
 		return "", err
 	}
 	defer f.Close()

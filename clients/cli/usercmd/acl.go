@@ -12,6 +12,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // RulesHelp explains the arguments of trunkline acl.
@@ -55,6 +56,9 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 		if err := change(c, ctx, r); err != nil {
 			return err
 		}
+		if pattern, ok := strings.CutPrefix(r.Resource, "topic:"); ok && r.Deny && name == "add" {
+			s.noteUnmatched(ctx, c, pattern)
+		}
 		if !*s.JSON {
 			_, err := fmt.Fprintf(s.Out, "%s rule: %s\n", done, describe(&r))
 			return err
@@ -66,6 +70,14 @@ func (s *Shell) ruleCommand(name, done string, change func(*trunkline.Client, co
 		return s.PrintJSON(map[string]any{"rules": rules})
 	})
 	return cmd
+}
+
+// noteUnmatched points out a denial that may have a typing error, because nothing else would show that.
+func (s *Shell) noteUnmatched(ctx context.Context, c *trunkline.Client, pattern string) {
+	topics, err := c.Topics(ctx)
+	if err == nil && !slices.ContainsFunc(topics, func(t trunkline.Topic) bool { return address.Match(pattern, t.Name) }) {
+		s.Note("no topic matches %s; the rule applies to subjects and to later topics", pattern)
+	}
 }
 
 func effect(r *trunkline.Rule) string {

@@ -51,6 +51,8 @@ func (p *properties) check() error {
 	switch {
 	case strings.HasPrefix(p.nkey, "S"):
 		return errors.New("--nkey has a seed, which must stay secret; name the public key, which begins with U")
+	case strings.HasPrefix(p.certificate, "CN="), strings.HasSuffix(p.certificate, ".pem"), strings.HasSuffix(p.certificate, ".crt"):
+		return errors.New("--certificate takes a name that the certificate has, such as shop for CN=shop, and no file")
 	case p.connections < 0:
 		return errors.New("--connections is negative; 0 means no limit")
 	case p.noPassword && p.passwordFile != "":
@@ -102,6 +104,9 @@ func (s *Shell) apply(ctx context.Context, p *properties, name, done string, set
 		password, err := s.newPassword(ctx, name, p.passwordFile)
 		if err != nil {
 			return nil, s.Usage("new password: %w", err)
+		}
+		if strings.TrimSpace(password) != password {
+			s.Note("the password begins or ends with white space, which is part of it")
 		}
 		p.options = append(p.options, trunkline.UserPassword(password))
 	}

@@ -68,8 +68,17 @@ func (s *servers) accessWarnings(users *access.Set) (all []metadata.Warning) {
 		all = append(all, metadata.Warning{What: "clients without a login have the rights of user " + anonymous,
 			Fix: "remove auth.anonymous_user when all clients log in; /connz shows their users"})
 	}
-	if !at.IP.IsLoopback() && !s.certs.tls.IsRequired() {
-		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s may send passwords and tokens without TLS", at), Fix: "see docs/tls.md"})
+	if t := s.certs.tls; t != nil && !t.IsRequired() {
+		all = append(all, metadata.Warning{What: "tls.allow_plain is on, so clients may send passwords and tokens without TLS", Fix: "remove it when all clients use TLS"})
+	} else if t == nil && !at.IP.IsLoopback() {
+		all = append(all, metadata.Warning{What: fmt.Sprintf("clients at %s send passwords and tokens without TLS", at), Fix: "see docs/tls.md"})
+	}
+	if t := s.certs.tls; t == nil || t.ForClients().ClientCAs == nil {
+		for _, u := range users.Users() {
+			if u.Certificate != "" {
+				return append(all, metadata.Warning{What: fmt.Sprintf("user %s has a certificate, but clients are not asked for one", u.Name), Fix: "set tls.ca_file"})
+			}
+		}
 	}
 	return all
 }

@@ -85,8 +85,11 @@ func run(args, env []string, stderr io.Writer) int {
 	}
 	if cfg.Test {
 		warnings, err := checkCertificates(cfg)
+		if err == nil {
+			_, err = adminPassword(cfg.Auth)
+		}
 		if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
-			_, _ = fmt.Fprintf(stderr, "the certificates are not checked, because this machine has no %s\n", serviceDir)
+			_, _ = fmt.Fprintf(stderr, "the certificates and passwords are not checked, because this machine has no %s\n", serviceDir)
 		} else if err != nil {
 			return refuse(err, stderr)
 		}

@@ -5,6 +5,7 @@ package program
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -17,9 +18,10 @@ import (
 // certificates are the files for TLS that the configuration names. They are safe for concurrent use, but only one
 // goroutine reloads them.
 type certificates struct {
-	tls   *transport.TLS                     // nil: the server's ports have no TLS
-	host  string                             // under which other brokers connect; empty: there are none
-	store atomic.Pointer[[]tlsconf.Validity] // of the files for the metadata store, which its plugin reads itself
+	tls     *transport.TLS                     // nil: the server's ports have no TLS
+	host    string                             // under which other brokers connect; empty: there are none
+	store   atomic.Pointer[[]tlsconf.Validity] // of the files for the metadata store, which its plugin reads itself
+	refused atomic.Pointer[error]              // why the last reload has failed, or nil
 }
 
 // loadCertificates reads the files. address is where other brokers connect; empty: it is not known.
@@ -62,7 +64,11 @@ func storeFiles(cfg config.Config) tlsconf.Files {
 
 // checkCertificates reads the files for --test.
 func checkCertificates(cfg config.Config) (warnings []string, _ error) {
-	c, err := loadCertificates(cfg, cfg.Advertise)
+	address := cfg.Advertise
+	if at, err := netip.ParseAddrPort(cfg.Listen); address == "" && err == nil && !at.Addr().IsUnspecified() {
+		address = cfg.Listen
+	}
+	c, err := loadCertificates(cfg, address)
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +87,10 @@ func (p *program) reloadCertificates(c *certificates) {
 	}
 	if err := c.tls.Reload(c.files(p.cfg)); err != nil {
 		p.log.Error("certificates not reloaded; the earlier ones stay in use", "err", err)
+		c.refused.Store(&err)
 		return
 	}
+	c.refused.Store(nil)
 	p.log.Info("certificates reloaded", "expires", c.tls.Validities()[0].To.Format(time.RFC3339))
 }
 
@@ -96,6 +104,9 @@ func (c *certificates) validities() []tlsconf.Validity {
 
 // problems describes the files that need a renewal soon, and those that do not work any more.
 func (c *certificates) problems(now time.Time) (ending, ended []string) {
+	if err := c.refused.Load(); err != nil {
+		ending = append(ending, fmt.Sprintf("the certificates were not reloaded: %v", *err))
+	}
 	for _, v := range c.validities() {
 		verb := "expires"
 		if now.After(v.To) {

@@ -126,7 +126,7 @@ func (c *Client) PutUser(ctx context.Context, r request.PutUser) (d answer.User,
 		u, err := users.Copy(r.Name)
 		switch {
 		case r.Add && err == nil:
-			err = errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter")
+			err = errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
 		case r.Add:
 			u, err = &access.User{Name: r.Name}, c.checkFirstUser(users, r.Name)
 		case err == nil && u.Password == nil: // a stolen token must not lead to a password

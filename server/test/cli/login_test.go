@@ -45,6 +45,8 @@ added user root
 [0]
 $ cp "$CA" ca.pem; cat "$CERT" "$KEY" > both.pem; trunkline context add mine tls://127.0.0.1:8765 --ca-file ca.pem --cert-file both.pem
 context mine is tls://127.0.0.1:8765
+$ TRUNKLINE_TOKEN=another trunkline user whoami --ca-file ca.pem --cert-file both.pem
+root (administrator)
 $ cd /; trunkline user whoami --context mine
 root (administrator)
 $ echo "$SEED" > seed; trunkline user whoami --ca-file ca.pem --nkey-file seed

@@ -27,10 +27,10 @@ func page(t *testing.T, s *harness.Server, path string) string {
 
 // metricNames never change: dashboards and alerts use them.
 var metricNames = []string{
-	"trunkline_build_info", "trunkline_connections", "trunkline_connections_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records",
+	"trunkline_build_info", "trunkline_connections", "trunkline_connections_total", "trunkline_failed_logins_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records",
 	"trunkline_group_lag_seconds", "trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes",
 	"trunkline_plugin_restarts_total", "trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total",
-	"trunkline_received_messages_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total",
+	"trunkline_received_messages_total", "trunkline_refused_requests_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total",
 	"trunkline_stored_bytes", "trunkline_subscriptions", "trunkline_sync_seconds", "trunkline_topics", "trunkline_write_errors_total", "trunkline_write_seconds",
 	"trunkline_written_bytes_total", "trunkline_written_records_total",
 }

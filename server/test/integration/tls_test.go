@@ -204,6 +204,7 @@ func TestHUPReloadsCertificates(t *testing.T) {
 	replace(cert.CertFile, renewed.CertFile, "is not the unencrypted key")
 	wantPart(t, check(), "exit status 2 trunkline-server: tls.key_file")
 	earlier := dialTLS(t, s, ca.Config())
+	harness.Eventually(t, "the refusal is a problem", func() bool { return strings.Contains(getPage(t, nil, "http://"+s.HTTP+"/readyz"), "were not reloaded") })
 
 	replace(cert.KeyFile, renewed.KeyFile, "certificates reloaded")
 	wantPart(t, earlier.Ask("PING"), "PONG")

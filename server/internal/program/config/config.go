@@ -239,6 +239,8 @@ func (l *loader) readEnv(env []string) {
 		case variable == "TRUNKLINE_CONFIG": // names the file
 		case slices.Contains(clientVariables, strings.TrimPrefix(variable, envPrefix)), strings.HasPrefix(variable, "TRUNKLINE_TEST_"):
 			// the client's, and the tests' own
+		case strings.HasPrefix(variable, envPrefix+"AUTH_"): // the server would be open
+			l.fault("environment variable %s is not known%s", variable, l.nearestVariable(variable))
 		default:
 			l.warnings = append(l.warnings, fmt.Sprintf("environment variable %s is not known and changes nothing%s", variable, l.nearestVariable(variable)))
 		}
