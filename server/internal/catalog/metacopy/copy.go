@@ -39,6 +39,8 @@ type Copy struct {
 	Position
 	Mark metadata.Version  `json:"mark"` // of the directory; the store had all these keys before the mark reached it
 	Keys map[string]string `json:"keys"`
+
+	provisional bool // it has a change that Position does not show yet, so the next update replaces it
 }
 
 // Position orders the copies of a cluster's brokers.
@@ -98,7 +100,7 @@ func (c *Copy) differsFrom(other *Copy) bool {
 		maps.DeleteFunc(keys, func(key, _ string) bool { return !catalog.IsDecision(key) })
 		return keys
 	}
-	return other == nil || !maps.Equal(decisions(c), decisions(other))
+	return other == nil || other.provisional || !maps.Equal(decisions(c), decisions(other))
 }
 
 // load returns the copy in a directory, or nil if there is none.

@@ -241,6 +241,7 @@ func (k *Keeper) cover(ctx context.Context, s metadata.Store, first *Copy) (*Cop
 	}
 	now := newCopy(k.cluster, snap)
 	if now.Mark = mark; now.differsFrom(first) {
+		now.provisional = true
 		now.Mark, err = k.advance(ctx)
 	}
 	return now, err
