@@ -128,7 +128,11 @@ func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 	}
 	owner := "" // as before
 	err := cmp.Or(c.authorizeReading(r.Name), r.Settings.Apply(func(key, value string) *errcode.Error {
-		if key != deadLetterKey {
+		if key == "max_deliver" && value != "0" {
+			if value = c.impliedLetters(ctx, r.Name); value == "" {
+				return nil
+			}
+		} else if key != deadLetterKey {
 			return nil
 		}
 		owner = c.Owner()
@@ -138,6 +142,21 @@ func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 		return err
 	}
 	return c.coordinatorOf(r.Name).Alter(ctx, r.Name, owner, func(s *group.Settings) *errcode.Error { return r.Settings.Apply(s.Set) })
+}
+
+// impliedLetters returns the topic for dead letters that a group without one gets with max_deliver, or "".
+func (c *Client) impliedLetters(ctx context.Context, name string) string {
+	at := c.coordinatorOf(name)
+	var limited group.Settings
+	limited.Records.Explicit, limited.Records.DeliverMax = true, 1
+	topic := at.DeadLetterTopic(name, limited)
+	if topic == "" || c.Owner() == "" {
+		return ""
+	}
+	if info, _ := at.Info(ctx, name); info.Settings[deadLetterKey] != "" { // the change reports a failure
+		return ""
+	}
+	return topic
 }
 
 // Seek moves positions of a group. Relative positions refer to nowMS.

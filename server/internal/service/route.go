@@ -136,6 +136,9 @@ func (c *Client) AuthorizeReply(reply []byte) *errcode.Error {
 		_, err := c.resolveReserved(reply)
 		return err
 	}
+	if end := bytes.IndexAny(reply, "/#"); end > 0 && c.IsDenied(Produce, Topic(string(reply[:end]))) { // a responder may read it as an address
+		return c.Authorize(Produce, Topic(string(reply[:end])))
+	}
 	prefix := reply[:bytes.LastIndexByte(reply, '.')+1]
 	if _, known := k.byName[string(reply)]; known || len(prefix) > 0 && bytes.Equal(prefix, k.replies) {
 		return nil

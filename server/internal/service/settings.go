@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -43,7 +45,11 @@ func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 	s := c.svc
 	for _, p := range t.Patterns() {
 		if !slices.Contains(recorded, p) {
-			if err := c.Authorize(Consume, Topic(p)); err != nil {
+			needed := p
+			if stream, ok := access.Advised(Topic(p)); ok && strings.Contains(stream, "_") && s.StreamTopic(stream) == nil {
+				needed = ">" // a later topic with . for _ would have these advisories
+			}
+			if err := c.Authorize(Consume, Topic(p), Topic(needed)); err != nil {
 				return err
 			}
 		}

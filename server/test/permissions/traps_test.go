@@ -83,6 +83,8 @@ func replies(w *world) {
 		return strings.Contains(c.ask(""), "noon")
 	})
 
+	w.refused(w.with("produce topic:ask.*", "produce topic:ask.log deny=true"), "produce on topic:ask.log", pub("ask.time ask.log/0", "when"))
+
 	// The server would publish its answers there.
 	w.do(stream("ask2", ""), "SEND ask2.a "+treasure, consumer("ask2", "c", ""))
 	w.avoid("ask2:c")
@@ -210,6 +212,7 @@ func advisories(w *world) {
 	}
 	got += c.until("MSG_TERMINATED.adv_mine.c 1") + c.ask("")
 	w.lacks(got, "theirs", "-ERR")
+	w.refused(w.with("consume,create topic:*"), "consume on topic:>", "TOPIC CREATE advspy subjects=$JS.EVENT.ADVISORY.CONSUMER.MSG_TERMINATED.adv_later.*")
 }
 
 func failedTopic(w *world) {
@@ -217,6 +220,9 @@ func failedTopic(w *world) {
 	u := w.add("jobs", "consume topic:jobs", "consume group:jobs:c")
 	create := consumer("jobs", "c", `,"max_deliver":1`)
 	w.refused(u, "produce on topic:jobs_failed", create)
+	w.do(stream("jobs2", `,"retention":"workqueue"`), consumer("jobs2", "c", ""))
+	w.refused(w.with("consume topic:jobs2", "alter group:jobs2:c"), "produce on topic:jobs2_failed", "GROUP ALTER jobs2:c max_deliver=1")
+	w.refused(w.with("describe topic:jobs2"), "consume on topic:jobs2", api("STREAM.INFO.jobs2", `{"subjects_filter":">"}`))
 	w.acl("ADD", u, "produce,create topic:jobs_failed")
 	w.allowed(u, "ack_floor", create)
 	w.allowed(u, "", pub(w.replyOf(w.allowed(u, treasure, api("CONSUMER.MSG.NEXT.jobs.c", "1"))), "-NAK"))

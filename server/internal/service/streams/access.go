@@ -2,6 +2,7 @@ package streams
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -12,7 +13,7 @@ import (
 // authorizeChange checks a change of a consumer that exists. Its owner needs no more rights than for creating it, because
 // libraries change and delete their consumers themselves.
 func (s *Service) authorizeChange(c *service.Client, action service.Action, id consumerID, stored *storedConsumer) *Fault {
-	if stored.Owner != "" && stored.Owner == c.User() && !c.IsDenied(action, id.group()) {
+	if stored.Owner != "" && stored.Owner == c.User() && c.May(service.Consume, service.Topic(id.topic)) && !c.IsDenied(action, id.group()) {
 		return nil
 	}
 	return id.authorize(c, action)
@@ -22,6 +23,9 @@ func (s *Service) authorizeChange(c *service.Client, action service.Action, id c
 func (s *Service) authorizeOutput(c *service.Client, id consumerID, cfg *ConsumerConfig, letters string) *Fault {
 	name := id.group().Name
 	err := c.AuthorizeLetters(name, cmp.Or(letters, s.groups.DeadLetterTopic(name, cfg.settings())))
+	if err != nil && letters != "" && !c.May(service.Describe, service.Topic(letters)) {
+		err = errcode.New(err.Code, fmt.Sprintf("user %s may not write to the topic for the dead letters of group %s", c.User(), name), "ask an administrator")
+	}
 	if err == nil && cfg.DeliverSubject != "" {
 		err = c.Authorize(service.Produce, service.Topic(cfg.DeliverSubject))
 	}

@@ -248,7 +248,11 @@ func (s *Service) Stream(ctx context.Context, c *service.Client, stream string, 
 
 // StreamWithSubjects also counts the subjects. With a filter, it lists those that match.
 func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, stream, filter string) (info StreamInfo, _ *Fault) {
-	t, fault := s.open(c, service.Describe, stream)
+	action := service.Describe
+	if filter != "" { // subjects are part of the records
+		action = service.Consume
+	}
+	t, fault := s.open(c, action, stream)
 	if fault != nil {
 		return info, fault
 	}
