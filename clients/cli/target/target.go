@@ -166,5 +166,10 @@ func LocalURL(dir string) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("no server runs on the data directory %s (%w); start it, or name the directory in its ready line", dir, cmp.Or(errors.Unwrap(err), err))
 	}
-	return "unix:" + strings.TrimRight(string(path), "\r\n"), nil
+	socket, original, _ := strings.Cut(strings.TrimSuffix(string(path), "\n"), "\n")
+	here, _ := os.Stat(dir) // its file was read
+	if there, err := os.Stat(original); err != nil || !os.SameFile(here, there) {
+		return "", fmt.Errorf("no server runs on the data directory %s, which is a copy of %s; start one, or name that directory", dir, original)
+	}
+	return "unix:" + socket, nil
 }

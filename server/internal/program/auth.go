@@ -83,7 +83,8 @@ func (s *servers) accessWarnings(users *access.Set) (all []metadata.Warning) {
 	return all
 }
 
-// localFile is in the data directory while the server runs, and has the path of the local socket.
+// localFile is in the data directory while the server runs, and has two lines: the paths of the local socket and of the
+// directory. The second shows that a copy of the directory has no server.
 const localFile = "local-socket"
 
 // localListener is the Unix socket for bridges, and for an operator without a password. Only the server's own account can
@@ -102,7 +103,7 @@ func listenLocally(runDir string, data *datadir.Dir, clients net.Listener, log *
 		return nil, fmt.Errorf("listen for bridges and local commands: %w", err)
 	}
 	l := &localListener{socket, reachable(clients), filepath.Join(data.Path, localFile)}
-	if err := os.WriteFile(l.file, []byte(at.Name+"\n"), 0o600); err != nil { // a server must start on a full disk
+	if err := os.WriteFile(l.file, []byte(at.Name+"\n"+data.Path+"\n"), 0o600); err != nil { // a server must start on a full disk
 		log.Warn("trunkline --data will not find the server", "err", err, "do", "use trunkline -s unix:"+at.Name)
 	}
 	return l, nil

@@ -7,16 +7,18 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
 // Client is one connection or HTTP request. One goroutine at a time may publish, batch acknowledgements, fetch, subscribe
 // or set the dialect. The other methods are safe for concurrent use.
 type Client struct {
-	svc     *Service
-	broker  *broker.Broker
-	user    atomic.Pointer[string] // empty: anonymous
-	address atomic.Pointer[string] // for the audit log; may be nil
-	hooks   Hooks                  // may be nil
+	svc        *Service
+	broker     *broker.Broker
+	user       atomic.Pointer[string] // empty: anonymous
+	address    atomic.Pointer[string] // for the audit log; may be nil
+	byPassword atomic.Bool            // it has logged in with the user's password
+	hooks      Hooks                  // may be nil
 
 	dialect  Dialect
 	routes   routeCache
@@ -59,9 +61,10 @@ func (c *Client) Address() string { return *cmp.Or(c.address.Load(), new("")) }
 // SetAddress says where the client is.
 func (c *Client) SetAddress(address string) { c.address.Store(&address) }
 
-// SetUser makes later requests those of a user.
-func (c *Client) SetUser(name string) {
-	c.user.Store(&name)
+// SetLogin makes later requests those of a user.
+func (c *Client) SetLogin(as gate.Login) {
+	c.user.Store(&as.User)
+	c.byPassword.Store(as.IsByPassword())
 	c.routes = routeCache{}
 }
 

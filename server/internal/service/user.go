@@ -116,10 +116,11 @@ func (c *Client) changeUser(ctx context.Context, name, self string, change func(
 	})
 }
 
-// PutUser adds or changes a user. A user that has logged in may replace its own password.
+// PutUser adds or changes a user. A user that has logged in with its password may replace it; a stolen token must not
+// lead to one.
 func (c *Client) PutUser(ctx context.Context, r request.PutUser) (d answer.User, _ *errcode.Error) {
 	self := ""
-	if r == (request.PutUser{Name: *c.user.Load(), Password: r.Password}) && r.Password != nil && *r.Password != "" {
+	if r == (request.PutUser{Name: c.User(), Password: r.Password}) && c.byPassword.Load() && r.Password != nil && *r.Password != "" {
 		self = r.Name
 	}
 	err := c.changeUser(ctx, r.Name, self, func(users *access.Set) (*access.User, *errcode.Error) {
@@ -129,8 +130,6 @@ func (c *Client) PutUser(ctx context.Context, r request.PutUser) (d answer.User,
 			err = errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
 		case r.Add:
 			u, err = &access.User{Name: r.Name}, c.checkFirstUser(users, r.Name)
-		case err == nil && u.Password == nil: // a stolen token must not lead to a password
-			err = c.needAdmin(users, "")
 		}
 		if err != nil {
 			return nil, err

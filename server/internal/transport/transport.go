@@ -82,6 +82,7 @@ func (f Files) load() (*loaded, error) {
 	l := &loaded{clients: base.Clone(), web: base.Clone(), brokers: base.Clone(), valid: valid}
 	if base.RootCAs != nil {
 		l.clients.ClientAuth, l.clients.ClientCAs = tls.VerifyClientCertIfGiven, base.RootCAs
+		l.web.ClientAuth, l.web.ClientCAs = l.clients.ClientAuth, l.clients.ClientCAs
 	}
 	if f.BrokerCA != "" {
 		own, valid, err := tlsconf.Files{Section: "cluster", CA: f.BrokerCA}.Load()

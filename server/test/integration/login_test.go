@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -94,6 +95,24 @@ func TestStrangersDoNotKeepTheirPlaces(t *testing.T) {
 		t.Errorf("the oldest stranger gets %q, %v", got, err)
 	}
 	hears(t, root, "PING", "PONG")
+
+	// A payload is not awaited, also where the connection is refused for another reason.
+	ca := testcert.NewCA(t)
+	s = startWithRoot(t, append(ca.Env(ca.Server(t)), "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m")...)
+	plain := s.Dial()
+	_, _ = plain.Conn().Write([]byte("SEND t " + strings.Repeat("x", 2<<20))) // the server may close first
+	says(t, plain, "-ERR NOT_SUPPORTED 'this server requires TLS…")
+}
+
+func TestCertificateLogsInAtHTTP(t *testing.T) {
+	t.Parallel()
+	ca := testcert.NewCA(t)
+	s := startWithRoot(t, append(ca.Env(ca.Server(t)), "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m")...)
+	root := dialTLS(t, s, ca.Config())
+	hears(t, root, "AUTH root root's hunter2", "+OK root")
+	putUser(t, root, "ALTER root certificate=prometheus")
+	wantPart(t, getPage(t, ca.Config(ca.Client(t, "prometheus")), "https://"+s.HTTP+"/varz"), "200 {")
+	wantPart(t, getPage(t, ca.Config(ca.Client(t, "root")), "https://"+s.HTTP+"/varz"), "401 NOT_AUTH")
 }
 
 func TestLoginEndsWithItsCredential(t *testing.T) {
@@ -117,6 +136,7 @@ func TestLoginEndsWithItsCredential(t *testing.T) {
 	for _, request := range []string{"USER ALTER shop admin=true", "USER ALTER shop password=x connections=0", "USER ALTER bot password=x", "USER INFO root", "ACL LIST"} {
 		hears(t, byPassword, request, "-ERR NOT_ALLOWED …")
 	}
+	hears(t, logIn(t, s, token), "USER ALTER shop password=thief", "-ERR NOT_ALLOWED …")
 	putUser(t, byPassword, "ALTER shop password=hunter22")
 	endsWith(t, byPassword, "-ERR NOT_AUTHENTICATED 'user shop was removed, or its credential was changed…")
 	hears(t, byToken, "PING", "PONG")
@@ -171,6 +191,8 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 		t.Fatal(out)
 	}
 	logIn(t, s, "again y")
+	out, _ := console.Run(t, "mkdir copy; cp "+s.Data+"/local-socket copy; trunkline user ls --data copy")
+	wantPart(t, out, "which is a copy of")
 }
 
 func TestFirstUserIsNotAddedFromElsewhere(t *testing.T) {

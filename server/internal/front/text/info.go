@@ -42,7 +42,7 @@ func (c *conn) greet() error {
 		if errors.Is(fatal, line.ErrHTTP) {
 			return fatal
 		}
-		if err != nil || fatal != nil || !c.parser.OpenLine() {
+		if err != nil || fatal != nil || !c.parser.OpenLine() || c.parser.Buffered() > loginBytesMax {
 			break
 		}
 		patience = firstLineTime

@@ -27,6 +27,11 @@ type login struct {
 // loginBytesMax limits the input before a login.
 const loginBytesMax = 16 << 10
 
+// exceedsLogin reports whether the incomplete command of a parser is too long for a stranger, or has a payload.
+func exceedsLogin(p *line.Parser) bool {
+	return p.Buffered() > loginBytesMax || p.Buffered() > 0 && !p.OpenLine()
+}
+
 func newNonce(g *gate.Gate) string {
 	if !g.HasUsers() {
 		return ""
@@ -80,7 +85,7 @@ func (c *conn) awaitLogin() error {
 			continue
 		case ok:
 			return c.logIn(&cmd)
-		case fatal != nil, received > loginBytesMax, ahead.Buffered() > 0 && !ahead.OpenLine(): // no payload is read before the login
+		case fatal != nil, received > loginBytesMax, exceedsLogin(&ahead):
 			return c.logIn(new(line.Command))
 		}
 		*c.parser = ahead // without empty lines
@@ -148,7 +153,7 @@ func (c *conn) enter(as gate.Login) error {
 		return err
 	}
 	c.login.as = as
-	c.client.SetUser(as.User)
+	c.client.SetLogin(as)
 	c.login.session.Store(s)
 	return nil
 }
@@ -183,12 +188,12 @@ func (s *Server) makeRoomLocked() bool {
 	}
 	var oldest *conn
 	for c := range s.conns {
-		if c.login.session.Load() == nil && c.ctx.Err() == nil && (oldest == nil || c.seen.id < oldest.seen.id) {
+		if c.login.session.Load() == nil && c.login.ended.Load() == nil && (oldest == nil || c.seen.id < oldest.seen.id) {
 			oldest = c
 		}
 	}
 	if oldest != nil {
-		oldest.halt()
+		oldest.login.ended.Store(access.ErrNoLogin)
 		s.serving.Go(oldest.abort)
 	}
 	return oldest != nil

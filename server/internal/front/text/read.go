@@ -56,7 +56,7 @@ func (c *conn) awaitConnect(refusal *errcode.Error) error {
 				c.opt = ask.Options()
 			}
 		}
-		if ok {
+		if ok || exceedsLogin(c.parser) {
 			return refusal
 		}
 		n, err := c.nc.Read(c.parser.Buffer())

@@ -61,7 +61,8 @@ func (c *conn) open() error {
 	if err := c.greet(); err != nil || nc.IsTLS() {
 		return err
 	}
-	if c.parser.Buffered() == 0 { // a client that is silent until the end counts as one without TLS
+	// The handshake must not overtake INFO. A client that is silent until the end counts as one without TLS.
+	if c.parser.Buffered() == 0 && c.box.WaitSent(c.stop) {
 		if err := c.awaitHandshake(nc, end, end); err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,8 +17,9 @@ import (
 // level of the log hides none of these lines.
 type Audit struct {
 	log *slog.Logger
-	// Each kind has its own limit, so that a flood of failed logins hides no change.
-	changes, refusals, logins *kind
+	// Each kind has its own limit, so that a flood of failures hides no change, and no user hides those of another.
+	refusals, logins *kind
+	changes          *sync.Map // of *kind, by user
 }
 
 type kind struct {
@@ -36,7 +38,7 @@ const (
 func newAudit(log *slog.Logger) Audit {
 	return Audit{
 		log:      log,
-		changes:  &kind{event: "request", limit: rate.NewLimiter(changeRate, changeBurst)},
+		changes:  new(sync.Map),
 		refusals: &kind{event: "refused", limit: rate.NewLimiter(failureRate, failureBurst)},
 		logins:   &kind{event: "login failed", limit: rate.NewLimiter(failureRate, failureBurst)},
 	}
@@ -44,7 +46,8 @@ func newAudit(log *slog.Logger) Audit {
 
 // Changed records an administrative request, whose text must have no secret. failure is empty after a success.
 func (a Audit) Changed(user, address, request string, failure errcode.Code) {
-	a.record(a.changes, user, address, "request", errcode.Clean(request), "outcome", cmp.Or(string(failure), "OK"))
+	k, _ := a.changes.LoadOrStore(user, &kind{event: "request", limit: rate.NewLimiter(changeRate, changeBurst)})
+	a.record(k.(*kind), user, address, "request", errcode.Clean(request), "outcome", cmp.Or(string(failure), "OK"))
 }
 
 // Refused records a request that lacks a permission.

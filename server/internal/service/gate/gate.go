@@ -75,6 +75,9 @@ type Login struct {
 	credential access.Credential // empty: another broker or the local socket vouches for the user
 }
 
+// IsByPassword reports whether the client has proved the user's password.
+func (l Login) IsByPassword() bool { return l.credential.Method == "password" }
+
 // Trusted returns the login of a user whose credentials this broker does not check.
 func Trusted(user string) Login { return Login{User: user} }
 

@@ -62,12 +62,15 @@ func TestAuditCountsWhatItLeavesOut(t *testing.T) {
 		for range failureBurst + 7 {
 			g.Refused("a", "there", errcode.New(errcode.NotAllowed, "no\nline", ""))
 		}
+		for range changeBurst + 1 {
+			g.Changed("b", "", "", errcode.TopicExists)
+		}
 		g.Changed("a", "there", "TOPIC DELETE t", "")
 		_ = backoff.Sleep(t.Context(), reportPause)
 		synctest.Wait()
 		got := log.String()
-		if strings.Count(got, "\n") != failureBurst+2 || !strings.Contains(got, "kind=refused count=7") || !strings.Contains(got, `request="TOPIC DELETE t" outcome=OK`) {
-			t.Errorf("the log is\n%s", got)
+		if strings.Count(got, "\n") != failureBurst+changeBurst+3 || !strings.Contains(got, "kind=refused count=7") || !strings.Contains(got, `request="TOPIC DELETE t" outcome=OK`) {
+			t.Errorf("the log ends with\n%s", got[len(got)-500:])
 		}
 	})
 }

@@ -248,6 +248,11 @@ func (b *Outbox) WaitAnswered(stop <-chan struct{}) bool {
 	return b.wait(stop, nil, func() bool { return b.head == nil && b.unanswered.open == 0 })
 }
 
+// WaitSent blocks until the socket has accepted all queued bytes. It reports false as WaitRoom does.
+func (b *Outbox) WaitSent(stop <-chan struct{}) bool {
+	return b.wait(stop, nil, func() bool { return len(b.buf) == 0 && b.pending.sending == 0 })
+}
+
 // WaitUnanswered blocks until every earlier Unanswered publish has its outcome. It reports false as WaitRoom does.
 func (b *Outbox) WaitUnanswered(stop <-chan struct{}) bool {
 	return b.wait(stop, nil, func() bool { return b.unanswered.open == 0 })
