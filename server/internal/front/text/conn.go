@@ -88,10 +88,11 @@ func newConn(s *Server, nc net.Conn) *conn {
 	return c
 }
 
-// run serves the connection until it ends. read handles its commands and returns the reason for the end. A panic ends
-// only this connection.
-func (c *conn) run(read func() error) {
-	if c.guard(func() { c.serve(read) }) {
+// run serves the connection until it ends. A refusal, which may be nil, ends it after its first command. A panic
+// ends only this connection.
+func (c *conn) run(refusal *errcode.Error) {
+	defer func() { c.login.session.Load().Close() }()
+	if c.guard(func() { c.serve(refusal) }) {
 		return
 	}
 	c.guard(c.subs.endAll) // stop its subscriptions
@@ -116,7 +117,8 @@ func (c *conn) task(f func()) {
 	c.tasks.Go(func() { c.guard(f) })
 }
 
-func (c *conn) serve(read func() error) {
+// serve calls read directly. With a few frames more, the runtime no longer shrinks the stack of an idle reader.
+func (c *conn) serve(refusal *errcode.Error) {
 	c.task(func() {
 		c.writerErr = c.box.Write(c.nc)
 		if c.writerErr != nil {
@@ -125,8 +127,17 @@ func (c *conn) serve(read func() error) {
 		}
 	})
 	reason := c.open()
-	if reason == nil && c.peer == nil {
-		reason = read()
+	switch {
+	case reason != nil || c.peer != nil:
+	case refusal != nil:
+		reason = c.awaitConnect(refusal)
+	default:
+		if reason = c.admit(); c.login.session.Load() != nil {
+			reason = c.read()
+		}
+	}
+	if ended := c.login.ended.Load(); ended != nil {
+		reason = ended
 	}
 	c.halt()
 	c.subs.endAll()

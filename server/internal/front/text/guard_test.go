@@ -68,7 +68,7 @@ func join(t *testing.T, s *Server) (net.Conn, *bufio.Reader) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = peer.Close(), l.Close() })
-	s.serving.Go(func() { s.serve(nc) })
+	s.serving.Go(func() { s.serve(newConn(s, nc)) })
 	_ = peer.SetDeadline(time.Now().Add(patience))
 	r := bufio.NewReader(peer)
 	expect(t, r, "INFO {")

@@ -45,24 +45,15 @@ func (c *conn) isLocal() bool { return c.nc.RemoteAddr().Network() == "unix" }
 // needsLogin reports whether the client has to send credentials.
 func (c *conn) needsLogin() bool { return !c.isLocal() && c.srv.gate.NeedsLogin() }
 
-// session logs the client in, and handles its commands. It returns the reason for the end.
-func (c *conn) session() error {
-	var err error
+// admit logs the client in. It returns nil without a session as awaitLogin does.
+func (c *conn) admit() error {
 	switch {
 	case c.isLocal():
-		err = c.enter(gate.Trusted(access.Local))
+		return c.enter(gate.Trusted(access.Local))
 	case !c.fromBroker && !c.srv.gate.HasUsers():
-		err = c.enter(gate.Login{})
-	default:
-		err = c.awaitLogin()
+		return c.enter(gate.Login{})
 	}
-	if err == nil && c.login.session.Load() != nil {
-		err = c.read()
-	}
-	if ended := c.login.ended.Load(); ended != nil {
-		return ended
-	}
-	return err
+	return c.awaitLogin()
 }
 
 // awaitLogin reads until a command decides the client's user, and leaves that command unread. It returns nil without a
@@ -161,8 +152,12 @@ func (c *conn) enter(as gate.Login) error {
 // checkSameUser refuses a CONNECT or AUTH with the credentials of another user, because subscriptions, memberships and
 // relays would keep the first one.
 func (c *conn) checkSameUser(cmd *line.Command) *errcode.Error {
-	p, checked := c.proof(cmd), c.login.checked
-	if c.login.checked = false; checked || !p.HasSecret() || c.isLocal() {
+	checked := c.login.checked
+	if c.login.checked = false; checked || !c.srv.gate.HasUsers() || c.isLocal() {
+		return nil
+	}
+	p := c.proof(cmd)
+	if !p.HasSecret() {
 		return nil
 	}
 	if as, err := c.srv.gate.LogIn(c.ctx, c.client.Address(), p); err != nil || as.User != c.login.as.User {

@@ -6,12 +6,19 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
-// receive reads from the socket within the quota of the client's user.
-func (c *conn) receive(p []byte) (int, error) {
-	s := c.login.session.Load()
-	n, err := c.nc.Read(p[:s.Slice(gate.In, len(p))])
+// allowed returns the part of a buffer that the next read may fill within the quota of the client's user.
+func (c *conn) allowed(p []byte) []byte { return p[:c.login.session.Load().Slice(gate.In, len(p))] }
+
+// received counts the bytes of a read, and waits for the quota.
+func (c *conn) received(n int) {
 	c.seen.bytes.Add(int64(n))
-	s.Pace(gate.In, n, c.slowDown)
+	c.login.session.Load().Pace(gate.In, n, c.slowDown)
+}
+
+// receive reads within the quota. conn.read does without this call, see conn.serve.
+func (c *conn) receive(p []byte) (int, error) {
+	n, err := c.nc.Read(c.allowed(p))
+	c.received(n)
 	return n, err
 }
 

@@ -34,7 +34,8 @@ func (c *conn) read() error {
 			input = rest
 			c.box.SetInput(input)
 		}
-		n, err = c.receive(c.parser.Buffer())
+		n, err = c.nc.Read(c.allowed(c.parser.Buffer()))
+		c.received(n)
 		c.parser.Advance(n)
 	}
 }

@@ -73,7 +73,7 @@ func (c *conn) handOver() {
 	if nc := c.srv.opt.Peers.Adopt(c.nc, c.peer); nc != nil {
 		next := newConn(c.srv, nc)
 		next.fromBroker = true
-		c.srv.serving.Go(func() { c.srv.serveConn(next) })
+		c.srv.serving.Go(func() { c.srv.serve(next) })
 	}
 }
 

@@ -139,7 +139,7 @@ func (s *Server) accept(l net.Listener) error {
 		nc, err := l.Accept()
 		switch {
 		case err == nil:
-			s.serving.Go(func() { s.serve(nc) })
+			s.serving.Go(func() { s.serve(newConn(s, s.offerTLS(nc))) })
 		case errors.Is(err, net.ErrClosed):
 			return nil
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ECONNABORTED):
@@ -151,18 +151,15 @@ func (s *Server) accept(l net.Listener) error {
 	}
 }
 
-func (s *Server) serve(nc net.Conn) { s.serveConn(newConn(s, s.offerTLS(nc))) }
-
-// serveConn runs one connection from its first byte to its last. A refused connection is greeted too, because the
+// serve runs one connection from its first byte to its last. A refused connection is greeted too, because the
 // form of the refusal depends on what the client sends in CONNECT.
-func (s *Server) serveConn(c *conn) {
+func (s *Server) serve(c *conn) {
 	if err := s.add(c); err != nil {
-		c.run(func() error { return c.awaitConnect(err) })
+		c.run(err)
 		return
 	}
 	defer s.remove(c)
-	c.run(c.session)
-	c.login.session.Load().Close()
+	c.run(nil)
 }
 
 func (s *Server) add(c *conn) *errcode.Error {

@@ -105,7 +105,7 @@ func (l Login) revoked() *errcode.Error {
 	return errcode.Wrap(errcode.NotAuthenticated, errcode.ErrRevoked, fmt.Sprintf("user %s was removed, or its credential was changed", l.User), "connect again with valid credentials")
 }
 
-// errWrong does not say what was wrong, because that would show which users exist.
+// errWrong has no reason, because that would show which users exist.
 var errWrong = errcode.New(errcode.NotAuthenticated, "the login has failed", "check the user and the password, token, nkey or certificate")
 
 // LogIn checks the credentials of a client at an address. Without users everybody is anonymous.

@@ -46,7 +46,7 @@ func (s *Sessions) Ponged(number int64) {
 	}
 }
 
-// Excuse tells the other brokers that the client is silent because this one slows it down.
+// Excuse reports to the other brokers that the client is silent because this one slows it down.
 func (s *Sessions) Excuse() {
 	for _, one := range s.all() {
 		one.signal("+OK\r\n", 1)
