@@ -91,28 +91,43 @@ func startSecured(t testing.TB) (open, checked, encrypted securedLoad) {
 }
 
 // run publishes to a new topic with batches of our client, or one by one with nats.go.
-func (l securedLoad) run(batches bool, records int) func(round int) (float64, error) {
-	return func(int) (float64, error) {
-		topic := fmt.Sprint("t.", time.Now().UnixNano())
-		if batches {
-			return produceAs(l.server, topic, 10*records, l.ours...)
-		}
-		if _, err := produceAs(l.server, topic, 1, l.ours...); err != nil {
-			return 0, err
-		}
-		return publishAsync(l.server.Client, topic, records, l.library...)
+func (l securedLoad) run(batches bool, records int) (float64, error) {
+	topic := fmt.Sprint("t.", time.Now().UnixNano())
+	if _, err := produceAs(l.server, topic, 1, l.ours...); err != nil {
+		return 0, err
 	}
+	if batches {
+		return produceAs(l.server, topic, 10*records, l.ours...)
+	}
+	return publishAsync(l.server.Client, topic, records, l.library...)
 }
 
-// BenchmarkSecured compares publishing with permissions, and with TLS too, with that to an open server.
+// securedRounds is high, because the goal is a difference of 3 %.
+const securedRounds = 41
+
+// BenchmarkSecured compares publishing with permissions, and with TLS too, with that to an open server. Each round has
+// the three in another order.
 func BenchmarkSecured(b *testing.B) {
 	describe()
 	for b.Loop() {
 		open, checked, encrypted := startSecured(b)
+		loads := []securedLoad{open, checked, encrypted}
 		ours := slices.Concat(pidsOf(open.server), pidsOf(checked.server)[1:], pidsOf(encrypted.server)[1:])
 		for name, batches := range map[string]bool{"batches": true, "async": false} {
-			ratios(b, name+"-permissions", ours, checked.run(batches, asyncRecords), open.run(batches, asyncRecords))
-			ratios(b, name+"-tls", ours, encrypted.run(batches, asyncRecords), open.run(batches, asyncRecords))
+			var rates, permissions, tls []float64
+			inPairs(b, securedRounds, ours, func(round int) (got [3]float64) {
+				for i := range loads {
+					var err error
+					at := (round + i) % len(loads)
+					if got[at], err = loads[at].run(batches, 50_000); err != nil {
+						b.Fatal(err)
+					}
+				}
+				return got
+			}, func(got [3]float64) {
+				rates, permissions, tls = append(rates, got[0]), append(permissions, got[1]/got[0]), append(tls, got[2]/got[0])
+			})
+			b.Logf("%s: open %s thousand records/s; ratio with permissions %s, with TLS too %s", name, spread(rates), spread(permissions), spread(tls))
 		}
 	}
 }
@@ -213,7 +228,7 @@ func TestSecurityIsMeasurable(t *testing.T) {
 	stop := besiege(t, checked.server, 10)
 	_, errLogins := logInAtOnce(checked.server, 10)
 	_, errLone := lone(checked.server, shopLogin, "t.lone", 10)
-	_, errAsync := encrypted.run(false, 10)(0)
+	_, errAsync := encrypted.run(false, 10)
 	if stop(); errors.Join(errLogins, errLone, errAsync) != nil {
 		t.Error(errLogins, errLone, errAsync)
 	}
