@@ -531,7 +531,7 @@ func readThrough(t testing.TB, c *Client, topic string) []Offset {
 	return all
 }
 
-// TestDependencies keeps the client small: who imports it gets the protocol, the codecs and nkeys, and nothing of a server.
+// TestDependencies keeps the client small: it imports the protocol, the codecs and nkeys, and no package of the server.
 func TestDependencies(t *testing.T) {
 	// tlfake shares the server's parser of requests, whose package for users checks passwords.
 	for pkg, more := range map[string][]string{".": nil, "./tlfake": {"github.com/xdg-go/", "golang.org/x/text/"}} {

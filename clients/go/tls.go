@@ -170,7 +170,7 @@ type TLSError struct {
 	Err     error // of crypto/tls; nil if the server does not offer TLS
 }
 
-// Error says what has failed and what to do.
+// Error returns the failure and its fix.
 func (e *TLSError) Error() string {
 	return fmt.Sprintf("%v to %s: %s; %s", ErrConnect, e.Address, e.What, e.Fix)
 }

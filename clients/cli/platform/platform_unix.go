@@ -17,7 +17,7 @@ func IsTerminal(f *os.File) bool {
 	return err == nil
 }
 
-// HideInput keeps a terminal from showing what is typed, until restore is called.
+// HideInput turns off the echo of a terminal until restore is called.
 func HideInput(f *os.File) (restore func(), _ error) {
 	before, err := unix.IoctlGetTermios(int(f.Fd()), getTermios)
 	if err != nil {

@@ -15,7 +15,7 @@ func IsTerminal(f *os.File) bool {
 	return windows.GetConsoleMode(windows.Handle(f.Fd()), &mode) == nil
 }
 
-// HideInput keeps a console from showing what is typed, until restore is called.
+// HideInput turns off the echo of a console until restore is called.
 func HideInput(f *os.File) (restore func(), _ error) {
 	var mode uint32
 	h := windows.Handle(f.Fd())

@@ -98,7 +98,7 @@ type userJSON struct {
 // setUser is AddUser or AlterUser of a client.
 type setUser func(context.Context, string, ...trunkline.UserOption) (*trunkline.User, string, error)
 
-// apply adds or changes a user, and prints what was done. A new token is all that it prints to standard output.
+// apply adds or changes a user, and prints the result. With a new token, standard output has only that token.
 func (s *Shell) apply(ctx context.Context, p *properties, name, done string, set setUser) (*trunkline.User, error) {
 	if p.askPassword || p.passwordFile != "" {
 		password, err := s.newPassword(ctx, name, p.passwordFile)

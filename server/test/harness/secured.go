@@ -80,7 +80,7 @@ func (s *Secured) createTopic(ctx context.Context, c *trunkline.Client) (bool, e
 	return len(topic.Partitions[0].ISR) == 3, nil
 }
 
-// addUsers adds what is missing.
+// addUsers adds the missing users and rules.
 func (s *Secured) addUsers(ctx context.Context, c *trunkline.Client) (bool, error) {
 	users, err := c.Users(ctx)
 	if err != nil {
