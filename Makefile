@@ -16,6 +16,12 @@ VENV := bin/tools/python
 
 VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
 
+# The Debian packages that Kafka and a cluster need.
+JAVA_PACKAGES = $(strip \
+	$(if $(shell command -v java 2>/dev/null),,openjdk-17-jre-headless) \
+	$(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java) \
+	$(if $(shell command -v mvn 2>/dev/null),,maven))
+
 # Programs that make test-all needs, and the Debian packages that have them.
 TEST_PACKAGES = $(strip \
 	$(if $(shell command -v gcc 2>/dev/null),,gcc libc6-dev) \
@@ -25,10 +31,8 @@ TEST_PACKAGES = $(strip \
 	$(if $(shell command -v protoc 2>/dev/null),,protobuf-compiler) \
 	$(if $(shell command -v mkfs.ext4 2>/dev/null),,e2fsprogs) \
 	$(if $(shell command -v mkfs.xfs 2>/dev/null),,xfsprogs) \
-	$(if $(shell command -v java 2>/dev/null),,openjdk-17-jre-headless) \
-	$(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java) \
+	$(JAVA_PACKAGES) \
 	$(if $(shell command -v etcd 2>/dev/null),,etcd-server) \
-	$(if $(shell command -v mvn 2>/dev/null),,maven) \
 	$(if $(shell command -v node 2>/dev/null),,nodejs) \
 	$(VENV_PACKAGES) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/grpc),,python3-grpcio) \
@@ -87,7 +91,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-python python-tools bench fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-python python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -234,6 +238,16 @@ lint-python: python-tools ## check the Python code with ruff and mypy
 
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...
+
+# ROWS=2,5,6a selects rows, and leaves the page as it is. ROUNDS and ROUND are the number and length of the rounds.
+bench-peers: ROUNDS := 5
+bench-peers: ROUND := 2s
+bench-peers: export CGO_ENABLED := 0
+bench-peers: export TRUNKLINE_TEST_REQUIRE := 1
+bench-peers: ## measure beside Kafka and JetStream, and rewrite docs/benchmarks.md; as root on Debian it installs what it needs
+	$(call apt-install,$(JAVA_PACKAGES))
+	$(GO) test -run '^$$' -bench 'Peers$$' -benchtime 1x -timeout 0 ./server/test/bench \
+		-rows '$(ROWS)' -rounds $(ROUNDS) -round $(ROUND) -page '$(CURDIR)/docs/benchmarks.md'
 
 # Each fuzz target for FUZZTIME; go test takes one at a time. FUZZTIME=10s is a quick look.
 fuzz: ## run each fuzz target for FUZZTIME

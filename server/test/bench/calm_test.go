@@ -23,10 +23,16 @@ var searchFlag = flag.Duration("search", 4*time.Minute, "how long rounds that ot
 // ticksPerSecond is the unit of /proc's times, which is the same on every Linux that Go runs on.
 const ticksPerSecond = 100
 
-// programTimes reads the processor time of every running program, in ticks. The kernel's own threads are left out: what
-// they do is write for the programs that are measured.
-func programTimes() map[int]int {
-	times := map[int]int{}
+// program is a running process.
+type program struct {
+	parent int
+	ticks  int // of processor time
+}
+
+// programs returns every running program by its process id. The kernel's own threads are left out, because they write
+// for the programs that are measured.
+func programs() map[int]program {
+	all := map[int]program{}
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
@@ -44,20 +50,21 @@ func programTimes() map[int]int {
 		}
 		u, _ := strconv.Atoi(fields[user])
 		s, _ := strconv.Atoi(fields[system])
-		times[pid] = u + s
+		p, _ := strconv.Atoi(fields[parent])
+		all[pid] = program{p, u + s}
 	}
-	return times
+	return all
 }
 
 // watchOthers begins to watch; what it returns tells the share of the machine that programs other than ours have taken
 // since. Of those that have ended meanwhile it knows nothing.
 func watchOthers(ours ...int) func() float64 {
-	before, start := programTimes(), time.Now()
+	before, start := programs(), time.Now()
 	return func() float64 {
 		took, ticks := time.Since(start), 0
-		for pid, now := range programTimes() {
+		for pid, now := range programs() {
 			if !slices.Contains(ours, pid) {
-				ticks += now - before[pid]
+				ticks += now.ticks - before[pid].ticks
 			}
 		}
 		return float64(ticks) / ticksPerSecond / took.Seconds() / float64(runtime.NumCPU())
@@ -98,8 +105,8 @@ func TestOthersAreNoticed(t *testing.T) {
 	}
 	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
 	all, rest := watchOthers(os.Getpid()), watchOthers(os.Getpid(), cmd.Process.Pid)
-	begun := programTimes()[cmd.Process.Pid]
-	for programTimes()[cmd.Process.Pid] < begun+20 { // it has run for 0.2 s
+	begun := programs()[cmd.Process.Pid].ticks
+	for programs()[cmd.Process.Pid].ticks < begun+20 { // it has run for 0.2 s
 	}
 	if a, r := all(), rest(); a <= r {
 		t.Errorf("with it %.3f, without it %.3f", a, r)

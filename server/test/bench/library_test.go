@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"strconv"
 	"testing"
 	"time"
 
@@ -16,10 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-const (
-	liveChunks   = 1000 // 512,000 messages of 100 bytes
-	asyncRecords = 100_000
-)
+const liveChunks = 1000 // 512,000 messages of 100 bytes
 
 // liveThrough publishes to a live subject on one connection and reads everything on another. It returns thousand
 // messages a second, from the first byte out to the last one in.
@@ -112,30 +108,6 @@ func publishAsync(addr, subject string, records int, options ...nats.Option) (fl
 	}
 }
 
-// withStream makes a stream of files for a subject on a nats-server.
-func withStream(addr, subject string) error {
-	nc, err := nats.Connect("nats://"+addr, nats.Timeout(harness.Patience))
-	if err != nil {
-		return err
-	}
-	defer nc.Close()
-	context, err := nc.JetStream()
-	if err != nil {
-		return err
-	}
-	_, err = context.AddStream(&nats.StreamConfig{Name: subject, Subjects: []string{subject}, Storage: nats.FileStorage})
-	return err
-}
-
-func withTopic(s *harness.Server, topic string) error {
-	control := s.Dial()
-	defer func() { _ = control.Conn().Close() }()
-	if got := control.Ask("TOPIC CREATE " + topic); got != "+OK "+topic {
-		return errors.New(got)
-	}
-	return nil
-}
-
 // BenchmarkLive compares what goes from one connection to another over a live subject with nats-server's: as a server is
 // started without arguments, and with nats-server's bound on what waits for a subscriber, which is eight times larger.
 func BenchmarkLive(b *testing.B) {
@@ -151,42 +123,12 @@ func BenchmarkLive(b *testing.B) {
 	}
 }
 
-// BenchmarkPublishAsync compares JetStream publishes of the unmodified Go library, every record on disk before it is
-// acknowledged, with the same to JetStream, which writes to files and syncs them later.
-func BenchmarkPublishAsync(b *testing.B) {
-	describe()
-	for b.Loop() {
-		s := harness.Start(b)
-		addr, peer := startPeerAs(b, peerJetStream+":"+b.TempDir())
-		ratios(b, "async", pidsOf(s, peer), func(n int) (float64, error) {
-			topic := "t" + strconv.Itoa(n)
-			if err := withTopic(s, topic); err != nil {
-				return 0, err
-			}
-			return publishAsync(s.Client, topic, asyncRecords)
-		}, func(n int) (float64, error) {
-			subject := "t" + strconv.Itoa(n)
-			if err := withStream(addr, subject); err != nil {
-				return 0, err
-			}
-			return publishAsync(addr, subject, asyncRecords)
-		})
-		s.Kill()
-	}
-}
-
-// TestLibrariesAreMeasurable runs a little of what the benchmarks run.
-func TestLibrariesAreMeasurable(t *testing.T) {
+// TestLiveIsMeasurable runs a little of what the benchmark runs.
+func TestLiveIsMeasurable(t *testing.T) {
 	s := harness.Start(t)
-	addr, _ := startPeerAs(t, peerJetStream+":"+t.TempDir())
-	if err := errors.Join(withTopic(s, "t"), withStream(addr, "t")); err != nil {
-		t.Fatal(err)
-	}
+	addr, _ := startPeer(t)
 	for name, at := range map[string]string{"trunkline": s.Client, "nats-server": addr} {
 		if got, err := liveThrough(at, 2); err != nil || got <= 0 {
-			t.Errorf("%s: %v thousand/s, %v", name, got, err)
-		}
-		if got, err := publishAsync(at, "t", 1000); err != nil || got <= 0 {
 			t.Errorf("%s: %v thousand/s, %v", name, got, err)
 		}
 	}

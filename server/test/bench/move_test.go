@@ -57,27 +57,23 @@ func latenciesUntil(tb testing.TB, p *trunkline.Producer, done func() bool) (all
 // BenchmarkMoves compares the latency of publishes while a fourth broker gets its share with that before.
 func BenchmarkMoves(b *testing.B) {
 	describe()
-	must := func(err error) {
-		if err != nil {
-			b.Fatal(err)
-		}
-	}
 	ctx, zk := b.Context(), zookeepertest.Start(b)
 	start := func() *harness.Server {
 		return harness.StartIn(b, []string{"TRUNKLINE_CLUSTER_BALANCE=off"}, "--zookeeper", zk.Address)
 	}
 	brokers := []*harness.Server{start(), start(), start()}
 	c, err := trunkline.Dial(ctx, brokers[0].Client)
-	must(err)
+	must(b, err)
 	defer func() { _ = c.Close() }()
-	createReplicated(b, c, brokers)
+	awaitCluster(b, brokers)
+	createInSync(b, c, "t", movePartitions, copies)
 	p, err := c.NewProducer()
-	must(err)
+	must(b, err)
 	large := &trunkline.Message{Value: make([]byte, 256<<10)}
 	for n := range movePartitions * *moveMiB << 20 / len(large.Value) {
-		must(p.Produce(ctx, fmt.Sprint("t/", n%movePartitions), large, func(trunkline.Ack, error) {}))
+		must(b, p.Produce(ctx, fmt.Sprint("t/", n%movePartitions), large, func(trunkline.Ack, error) {}))
 	}
-	must(p.Flush(ctx))
+	must(b, p.Flush(ctx))
 	start()
 	quiet := func() []time.Duration {
 		end := time.Now().Add(20 * time.Second)
@@ -86,7 +82,7 @@ func BenchmarkMoves(b *testing.B) {
 	quiet() // the disk is still busy with the records
 	before := quiet()
 	plan, err := c.Rebalance(ctx, trunkline.MoveOptions{})
-	must(err)
+	must(b, err)
 	during := latenciesUntil(b, p, func() bool {
 		left, err := c.Moves(ctx, "")
 		return err != nil || left.Count == 0

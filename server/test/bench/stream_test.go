@@ -2,107 +2,226 @@ package bench
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/natsd"
 )
 
-// BenchmarkStream compares the consumers of nats.go on this server with the same on nats-server, which does not sync.
-func BenchmarkStream(b *testing.B) {
-	const records = 200_000
-	s := harness.Start(b)
-	ours := fillStream(b, s.Client, records)
-	address, _ := startPeerAs(b, peerJetStream+":"+b.TempDir())
-	theirs := fillStream(b, address, records)
-	for b.Loop() {
-		explicit, ordered := ours.consume(b), ours.read(b)
-		b.ReportMetric(explicit/theirs.consume(b), "explicit/nats")
-		b.ReportMetric(ordered/theirs.read(b), "ordered/nats")
-		b.ReportMetric(explicit, "explicit/s")
-		b.ReportMetric(ordered, "ordered/s")
-	}
-	// A loop removes what was reported before it.
-	b.ReportMetric(ours.published/theirs.published, "published/nats")
-	b.ReportMetric(0, "ns/op")
+// streamRecords is the number of records for each second of a round, in the loads of nats.go that have a fixed size.
+const streamRecords = 100_000
+
+// streamServers are brokers of Trunkline or nats-servers, for the loads of nats.go. A stream has a replica on each.
+type streamServers struct {
+	processes
+	addresses []string
+	// runnerOf returns the index of the server that runs a consumer in a cluster.
+	runnerOf func(testing.TB, *jetstream.ConsumerInfo) int
 }
 
-// filledStream is a JetStream stream with records of 100 bytes.
-type filledStream struct {
-	jetstream.Stream
-	records   int
-	published float64 // per second
-}
-
-// fillStream creates a stream on the server at an address.
-func fillStream(b *testing.B, address string, records int) filledStream {
-	b.Helper()
-	nc, err := nats.Connect("nats://" + address)
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(nc.Close)
-	js, err := jetstream.New(nc, jetstream.WithPublishAsyncMaxPending(1000))
-	if err != nil {
-		b.Fatal(err)
-	}
-	stream, err := js.CreateStream(b.Context(), jetstream.StreamConfig{Name: "T", Subjects: []string{"t"}, Storage: jetstream.FileStorage})
-	if err != nil {
-		b.Fatal(err)
-	}
-	value, begin := make([]byte, 100), time.Now()
-	for range records {
-		if _, err := js.PublishAsync("t", value, jetstream.WithStallWait(harness.Patience)); err != nil {
-			b.Fatal(err)
-		}
-	}
-	<-js.PublishAsyncComplete()
-	return filledStream{stream, records, float64(records) / time.Since(begin).Seconds()}
-}
-
-// consume returns how many records per second a new pull consumer gets and acknowledges.
-func (s filledStream) consume(b *testing.B) float64 {
-	b.Helper()
-	c, err := s.CreateConsumer(b.Context(), jetstream.ConsumerConfig{AckPolicy: jetstream.AckExplicitPolicy})
-	if err != nil {
-		b.Fatal(err)
-	}
-	return s.run(b, c, true)
-}
-
-// read returns how many records per second an ordered consumer gets.
-func (s filledStream) read(b *testing.B) float64 {
-	b.Helper()
-	c, err := s.OrderedConsumer(b.Context(), jetstream.OrderedConsumerConfig{})
-	if err != nil {
-		b.Fatal(err)
-	}
-	return s.run(b, c, false)
-}
-
-func (s filledStream) run(b *testing.B, c jetstream.Consumer, acknowledge bool) float64 {
-	b.Helper()
-	finished, stop := context.WithTimeout(b.Context(), time.Minute)
-	defer stop()
-	done, begin := 0, time.Now()
-	consuming, err := c.Consume(func(m jetstream.Msg) {
-		if acknowledge {
-			_ = m.Ack()
-		}
-		if done++; done == s.records {
-			stop()
+func startJetStream(tb testing.TB, n int) (s streamServers) {
+	var servers []*natsd.Server
+	s.processes = started(func() {
+		if n == 1 {
+			servers = append(servers, natsd.Start(tb))
+		} else {
+			servers = natsd.StartCluster(tb, n)
 		}
 	})
+	for _, server := range servers {
+		s.addresses = append(s.addresses, strings.TrimPrefix(server.URL, "nats://"))
+	}
+	s.runnerOf = func(tb testing.TB, c *jetstream.ConsumerInfo) int {
+		i, err := strconv.Atoi(c.Cluster.Leader)
+		must(tb, err)
+		return i
+	}
+	return s
+}
+
+// address returns the address of server n, counted in a circle.
+func (s streamServers) address(n int) string { return s.addresses[n%len(s.addresses)] }
+
+// connect returns a connection to server n, which lasts until the end of the row.
+func (s streamServers) connect(tb testing.TB, n int, options ...jetstream.JetStreamOpt) jetstream.JetStream {
+	nc, err := nats.Connect("nats://"+s.address(n), nats.Timeout(harness.Patience), nats.NoReconnect())
+	must(tb, err)
+	tb.Cleanup(nc.Close)
+	js, err := jetstream.New(nc, append(options, jetstream.WithDefaultTimeout(harness.Patience))...)
+	must(tb, err)
+	return js
+}
+
+// create returns the names of new streams with files, when every server has accepted a record for each. The name of a
+// stream is also its subject.
+func (s streamServers) create(tb testing.TB, count int) []string {
+	all, js := make([]string, count), s.connect(tb, 0)
+	for i := range all {
+		all[i] = newName()
+		var err error
+		harness.Eventually(tb, "the servers have room for a stream", func() bool {
+			_, err = js.CreateStream(tb.Context(), jetstream.StreamConfig{Name: all[i], Subjects: all[i : i+1], Replicas: len(s.addresses)})
+			var refused *jetstream.APIError
+			const noPeers = 10005 // in a new cluster of nats-server
+			return !errors.As(err, &refused) || refused.ErrorCode != noPeers
+		})
+		must(tb, err)
+	}
+	for n := range s.addresses {
+		js := s.connect(tb, n)
+		for _, name := range all {
+			_, err := js.Publish(tb.Context(), name, make([]byte, recordBytes), jetstream.WithRetryAttempts(200))
+			must(tb, err)
+		}
+	}
+	return all
+}
+
+// waitingPublishers has one goroutine for each stream, which waits for every acknowledgement. All share a connection.
+func waitingPublishers(streams int) func(testing.TB, streamServers, time.Duration) turn {
+	return func(tb testing.TB, s streamServers, length time.Duration) turn {
+		subjects, value := s.create(tb, streams), make([]byte, recordBytes)
+		return func(round int, timed func(func() reading)) {
+			js, latencies := s.connect(tb, round), make([][]float64, streams)
+			ctx, _ := limited(tb, length)
+			timed(func() reading {
+				var publishers errgroup.Group
+				end := time.Now().Add(length)
+				for i, subject := range subjects {
+					publishers.Go(func() (err error) {
+						for begin := time.Now(); err == nil && (latencies[i] == nil || begin.Before(end)); begin = time.Now() {
+							_, err = js.Publish(ctx, subject, value)
+							latencies[i] = append(latencies[i], millisecondsSince(begin))
+						}
+						return err
+					})
+				}
+				must(tb, publishers.Wait())
+				all := slices.Concat(latencies...)
+				return reading{records: len(all), latencies: all}
+			})
+		}
+	}
+}
+
+// publishAhead is PublishAsync with the library's default of 4,000 pending records.
+func publishAhead(tb testing.TB, s streamServers, length time.Duration) turn {
+	subject, records := s.create(tb, 1)[0], perSecond(streamRecords, length)
+	return func(round int, timed func(func() reading)) {
+		timed(func() reading {
+			_, err := publishAsync(s.address(round), subject, records)
+			must(tb, err)
+			return reading{records: records}
+		})
+	}
+}
+
+// fill returns a new stream, and a number of records that it has at least.
+func (s streamServers) fill(tb testing.TB, length time.Duration) (stream string, records int) {
+	stream, records = s.create(tb, 1)[0], perSecond(streamRecords, length)
+	_, err := publishAsync(s.address(0), stream, records)
+	must(tb, err)
+	return stream, records
+}
+
+// receiveFrom passes the messages of a consumer to each, until that returns false.
+func receiveFrom(ctx context.Context, c jetstream.Consumer, each func(jetstream.Msg) bool) error {
+	messages, err := c.Messages()
 	if err != nil {
-		b.Fatal(err)
+		return err
 	}
-	defer consuming.Stop()
-	<-finished.Done()
-	if done < s.records {
-		b.Fatalf("only %d of %d records came", done, s.records)
+	defer messages.Stop()
+	defer context.AfterFunc(ctx, messages.Stop)()
+	for {
+		if m, err := messages.Next(); err != nil || !each(m) {
+			return err
+		}
 	}
-	return float64(s.records) / time.Since(begin).Seconds()
+}
+
+// pullWithAcks reads a stream with a new durable consumer. In a cluster, it connects to the servers that do not run the
+// consumer, in turn. The time ends when the last acknowledgement is confirmed.
+func pullWithAcks(tb testing.TB, s streamServers, length time.Duration) turn {
+	stream, records := s.fill(tb, length)
+	admin := s.connect(tb, 0)
+	return func(round int, timed func(func() reading)) {
+		ctx, check := limited(tb, length)
+		name, at := newName(), 0
+		c, err := admin.CreateConsumer(ctx, stream, jetstream.ConsumerConfig{Durable: name, AckPolicy: jetstream.AckExplicitPolicy})
+		must(tb, err)
+		if len(s.addresses) > 1 {
+			at = s.runnerOf(tb, c.CachedInfo()) + 1 + round%(len(s.addresses)-1)
+		}
+		c, err = s.connect(tb, at).Consumer(ctx, stream, name)
+		must(tb, err)
+		timed(func() (r reading) {
+			check(receiveFrom(ctx, c, func(m jetstream.Msg) bool {
+				if r.records++; r.records == records {
+					check(m.DoubleAck(ctx))
+					return false
+				}
+				check(m.Ack())
+				return true
+			}))
+			must(tb, ctx.Err())
+			return r
+		})
+		if len(s.addresses) > 1 {
+			info, err := c.Info(ctx)
+			must(tb, err)
+			if runner := s.runnerOf(tb, info); runner < 0 || s.address(runner) == s.address(at) {
+				tb.Fatalf("server %d runs the consumer, and the client is connected to %s", runner, s.address(at))
+			}
+		}
+		must(tb, admin.DeleteConsumer(ctx, stream, name))
+	}
+}
+
+func readInOrder(tb testing.TB, s streamServers, length time.Duration) turn {
+	stream, records := s.fill(tb, length)
+	return func(round int, timed func(func() reading)) {
+		ctx, _ := limited(tb, length)
+		c, err := s.connect(tb, round).OrderedConsumer(ctx, stream, jetstream.OrderedConsumerConfig{})
+		must(tb, err)
+		timed(func() (r reading) {
+			must(tb, receiveFrom(ctx, c, func(jetstream.Msg) bool { r.records++; return r.records < records }))
+			return r
+		})
+	}
+}
+
+// streamDelivery has PublishAsync and an ordered consumer, with a connection each.
+func streamDelivery(tb testing.TB, s streamServers, length time.Duration) turn {
+	stream := s.create(tb, 1)[0]
+	return func(round int, timed func(func() reading)) {
+		ctx, check := limited(tb, length)
+		js := s.connect(tb, round, jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) { check(err) }))
+		state, err := js.Stream(ctx, stream)
+		must(tb, err)
+		c, err := s.connect(tb, round).OrderedConsumer(ctx, stream, jetstream.OrderedConsumerConfig{
+			DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: state.CachedInfo().State.LastSeq + 1})
+		must(tb, err)
+		delivery{
+			send: func(value []byte) {
+				_, err := js.PublishAsync(stream, value, jetstream.WithStallWait(harness.Patience))
+				check(err)
+			},
+			receive: func(each func([]byte) bool) error {
+				return receiveFrom(ctx, c, func(m jetstream.Msg) bool { return each(m.Data()) })
+			},
+		}.measure(tb, length, timed)
+		select { // the end of the connection would fail the pending records
+		case <-js.PublishAsyncComplete():
+		case <-ctx.Done():
+		}
+	}
 }

@@ -116,8 +116,8 @@ func BenchmarkGroupDelivery(b *testing.B) {
 	const records = 200_000
 	s := harness.Start(b)
 	fillTopic(b, s, "t", records, 0)
-	address, _ := startPeerAs(b, peerJetStream+":"+b.TempDir())
-	js := fillStream(b, address, records)
+	nats := startJetStream(b, 1)
+	pulling := contender{nats.processes, pullWithAcks(b, nats, records*time.Second/streamRecords)}
 	for b.Loop() {
 		plain := receive(b, s, "SUB t@earliest 1", records)
 		createGroup(b, s, "t:none", "ack=none")
@@ -125,7 +125,7 @@ func BenchmarkGroupDelivery(b *testing.B) {
 		createGroup(b, s, "t:explicit", "ack=explicit")
 		explicit := work(b, s, crew{"t", "explicit", 1, 0}, records)
 		b.ReportMetric(none/plain, "queue/plain")
-		b.ReportMetric(explicit/js.consume(b), "explicit/jetstream")
+		b.ReportMetric(explicit/pulling.measure(b, 0, time.Second).rate, "explicit/jetstream")
 		b.ReportMetric(explicit, "explicit/s")
 	}
 	b.ReportMetric(0, "ns/op")

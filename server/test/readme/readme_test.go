@@ -74,7 +74,6 @@ func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
 			case b.kind == "console", b.file != "":
 			case b.kind == "nc": // package transcript replays it
 			case b.kind == "go" && page == goPage:
-			case b.kind == "sh" && page == "docs/benchmarks.md": // these take hours
 			default:
 				t.Errorf("%s: no test runs this block of kind %q:\n%s", page, b.kind, b.text)
 			}

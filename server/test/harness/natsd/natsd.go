@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -44,11 +45,35 @@ func Start(t testing.TB) *Server {
 // StartWith works like Start, with the text of a configuration file.
 func StartWith(t testing.TB, config string) *Server {
 	t.Helper()
+	s := launch(t, config)
+	s.await()
+	return s
+}
+
+// StartCluster starts a cluster of n servers, and waits until it is ready. The name of a server is its index.
+func StartCluster(t testing.TB, n int) []*Server {
+	t.Helper()
+	addresses, servers := make([]string, n), make([]*Server, n)
+	for i := range n {
+		addresses[i] = testenv.ReserveAddress(t)
+	}
+	routes := `"nats://` + strings.Join(addresses, `", "nats://`) + `"`
+	for i := range n {
+		servers[i] = launch(t, fmt.Sprintf("server_name: \"%d\"\ncluster { name: c, listen: %q, routes: [%s] }", i, addresses[i], routes))
+	}
+	for _, s := range servers {
+		s.await()
+	}
+	return servers
+}
+
+func launch(t testing.TB, config string) *Server {
+	t.Helper()
 	testenv.Long(t, "needs nats-server")
 	address := testenv.ReserveAddress(t)
-	s := &Server{URL: "nats://" + address, dir: t.TempDir(), t: t}
+	s := &Server{URL: "nats://" + address, dir: t.TempDir(), config: config, t: t}
 	_, s.port, _ = net.SplitHostPort(address) // cannot fail
-	s.Configure(config)
+	s.spawn()
 	t.Cleanup(s.Kill)
 	return s
 }
@@ -56,15 +81,19 @@ func StartWith(t testing.TB, config string) *Server {
 // Configure starts the server again with another configuration file.
 func (s *Server) Configure(config string) {
 	s.t.Helper()
-	if s.cmd != nil {
-		s.Kill()
-	}
+	s.Kill()
 	s.config = config
 	s.Restart()
 }
 
 // Restart starts the server again.
 func (s *Server) Restart() {
+	s.t.Helper()
+	s.spawn()
+	s.await()
+}
+
+func (s *Server) spawn() {
 	s.t.Helper()
 	s.cmd = exec.Command("/proc/self/exe", "-test.run=^$") // with the build tag short, it must not run the tests again
 	s.cmd.Env = append(os.Environ(), dirEnv+"="+s.dir, portEnv+"="+s.port, userEnv+"="+s.User, configEnv+"="+s.config)
@@ -73,13 +102,17 @@ func (s *Server) Restart() {
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
+}
+
+func (s *Server) await() {
+	s.t.Helper()
 	harness.Eventually(s.t, "NATS server is ready", func() bool {
 		nc, err := nats.Connect(s.URL, nats.UserInfo(s.User, s.User), nats.Timeout(time.Second))
 		if err != nil {
 			return false
 		}
 		defer nc.Close()
-		js, err := nc.JetStream()
+		js, err := nc.JetStream(nats.MaxWait(time.Second))
 		if err != nil {
 			return false
 		}

@@ -1,0 +1,221 @@
+package bench
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// logServers are the brokers of Trunkline or Kafka, with their client. A topic has a replica on each broker.
+type logServers interface {
+	running() processes
+	create(tb testing.TB, topic string, partitions int)
+	remove(tb testing.TB, topic string)
+	connect(ctx context.Context, tb testing.TB, o sending) sender
+	// consume reads a topic from its start until each returns false.
+	consume(ctx context.Context, topic string, each func(value []byte) bool) error
+}
+
+func (p processes) running() processes { return p }
+
+// sending configures a sender. Neither client compresses.
+type sending struct {
+	topic      string
+	partitions int // of the topic, if the load chooses them; 0: it sends to anyPartition
+	batchBytes int
+	linger     time.Duration
+	done       func(partition int, err error) // called for each record
+}
+
+const (
+	anyPartition = -1
+	largeBatch   = 1_000_000 // about the default of both clients
+)
+
+// sender is a producer for one goroutine.
+type sender struct {
+	send         func(partition int, value []byte)
+	flush, close func()
+}
+
+var names atomic.Int64
+
+// newName returns an unused name for a topic, stream or consumer.
+func newName() string { return fmt.Sprint("t", names.Add(1)) }
+
+// limited returns the context of a turn. It ends after a failure, which it reports, or if the turn is stuck.
+func limited(tb testing.TB, length time.Duration) (_ context.Context, check func(error)) {
+	ctx, cancel := context.WithTimeout(tb.Context(), 10*length+runPatience)
+	tb.Cleanup(cancel)
+	return ctx, func(err error) {
+		if err != nil && ctx.Err() == nil {
+			cancel()
+			tb.Error(err)
+		}
+	}
+}
+
+// producing is a load whose records have no key, so that the client chooses their partitions.
+type producing struct {
+	valueBytes, partitions int
+	inFlight               int // most records without an answer; 0: as many as the client accepts
+}
+
+func (p producing) prepare(tb testing.TB, s logServers, length time.Duration) turn {
+	value := bytes.Repeat([]byte("v"), p.valueBytes)
+	return func(_ int, timed func(func() reading)) {
+		topic, slots := newName(), make(chan struct{}, p.inFlight)
+		s.create(tb, topic, p.partitions)
+		ctx, check := limited(tb, length)
+		to := s.connect(ctx, tb, sending{topic: topic, batchBytes: largeBatch, done: func(_ int, err error) {
+			if check(err); p.inFlight > 0 {
+				<-slots
+			}
+		}})
+		run := func(length time.Duration) (r reading) {
+			for end := time.Now().Add(length); r.records == 0 || r.records%256 > 0 || time.Now().Before(end); r.records++ {
+				if p.inFlight > 0 {
+					slots <- struct{}{}
+				}
+				to.send(anyPartition, value)
+			}
+			to.flush()
+			return r
+		}
+		run(0) // connects
+		timed(func() reading { return run(length) })
+		to.close()
+		s.remove(tb, topic)
+	}
+}
+
+// smallBatches has the defaults of Kafka's Java producer: batches of 16 KiB, five in flight, and a linger of 5 ms. The
+// load enforces the five for each partition, because franz-go counts requests per broker.
+func smallBatches(tb testing.TB, s logServers, length time.Duration) turn {
+	const partitions, inFlight, batchBytes, batchRecords = 12, 5, 16 << 10, 15
+	value := bytes.Repeat([]byte("v"), 1<<10)
+	return func(_ int, timed func(func() reading)) {
+		topic, ready := newName(), make(chan int, partitions*inFlight) // a partition for each batch that may be sent
+		s.create(tb, topic, partitions)
+		ctx, check := limited(tb, length)
+		var answered [partitions]atomic.Int64
+		to := s.connect(ctx, tb, sending{topic, partitions, batchBytes, 5 * time.Millisecond, func(partition int, err error) {
+			if check(err); err == nil && answered[partition].Add(1)%batchRecords == 0 {
+				ready <- partition
+			}
+		}})
+		for i := range cap(ready) {
+			ready <- i % partitions
+		}
+		run := func(length time.Duration) (r reading) {
+			for end := time.Now().Add(length); r.records < partitions*batchRecords || time.Now().Before(end); r.records += batchRecords {
+				select {
+				case <-ctx.Done():
+					tb.Fatal(ctx.Err())
+				case partition := <-ready:
+					for range batchRecords {
+						to.send(partition, value)
+					}
+				}
+			}
+			to.flush()
+			return r
+		}
+		run(0) // connects to all leaders
+		timed(func() reading { return run(length) })
+		to.close()
+		s.remove(tb, topic)
+	}
+}
+
+// consuming reads 12 partitions from the page cache, which hold 256 MiB of values for each second of a round.
+func consuming(valueBytes int) func(testing.TB, logServers, time.Duration) turn {
+	return func(tb testing.TB, s logServers, length time.Duration) turn {
+		topic, value, records := newName(), bytes.Repeat([]byte("v"), valueBytes), perSecond(256<<20/valueBytes, length)
+		s.create(tb, topic, 12)
+		ctx, check := limited(tb, length)
+		to := s.connect(ctx, tb, sending{topic: topic, batchBytes: largeBatch, done: func(_ int, err error) { check(err) }})
+		for range records {
+			to.send(anyPartition, value)
+		}
+		to.flush()
+		to.close()
+		return func(_ int, timed func(func() reading)) {
+			ctx, _ := limited(tb, length)
+			timed(func() (r reading) {
+				must(tb, s.consume(ctx, topic, func(got []byte) bool {
+					if r.records++; len(got) != valueBytes {
+						tb.Fatalf("record %d has %d bytes", r.records, len(got))
+					}
+					return r.records < records
+				}))
+				return r
+			})
+		}
+	}
+}
+
+func logDelivery(tb testing.TB, s logServers, length time.Duration) turn {
+	return func(_ int, timed func(func() reading)) {
+		topic := newName()
+		s.create(tb, topic, 1)
+		ctx, check := limited(tb, length)
+		to := s.connect(ctx, tb, sending{topic: topic, batchBytes: largeBatch, done: func(_ int, err error) { check(err) }})
+		delivery{
+			send:    func(value []byte) { to.send(anyPartition, value) },
+			receive: func(each func([]byte) bool) error { return s.consume(ctx, topic, each) },
+		}.measure(tb, length, timed)
+		to.flush()
+		to.close()
+		s.remove(tb, topic)
+	}
+}
+
+// deliveryRate is the number of records per second whose delivery is timed.
+const deliveryRate = 1000
+
+// delivery is a publisher that does not wait for answers, and a consumer of its records.
+type delivery struct {
+	send    func(value []byte)
+	receive func(each func(value []byte) bool) error // until each returns false
+}
+
+// measure times each record from the moment at which it was due. So a stall also counts for the records that it delays.
+func (d delivery) measure(tb testing.TB, length time.Duration, timed func(func() reading)) {
+	r, origin := reading{records: perSecond(deliveryRate, length)}, time.Now()
+	listening := make(chan struct{}, 1) // signals the first record, which is not timed, or the consumer's end
+	var consumer errgroup.Group
+	consumer.Go(func() error {
+		defer close(listening)
+		return d.receive(func(value []byte) bool {
+			if due := time.Duration(binary.BigEndian.Uint64(value)); due > 0 {
+				r.latencies = append(r.latencies, millisecondsSince(origin.Add(due)))
+			} else {
+				listening <- struct{}{}
+			}
+			return len(r.latencies) < r.records
+		})
+	})
+	d.send(make([]byte, recordBytes))
+	<-listening
+	timed(func() reading {
+		for n, due := 0, time.Since(origin); n < r.records; n, due = n+1, due+time.Second/deliveryRate {
+			for time.Since(origin) < due { // Go's timers would be up to 1 ms late
+				rest := unix.NsecToTimespec(int64(due - time.Since(origin)))
+				_ = unix.Nanosleep(&rest, nil)
+			}
+			value := make([]byte, recordBytes)
+			binary.BigEndian.PutUint64(value, uint64(due))
+			d.send(value)
+		}
+		must(tb, consumer.Wait())
+		return r
+	})
+}

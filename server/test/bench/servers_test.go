@@ -1,0 +1,146 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// trunklineServers are the logServers of Trunkline: one broker, or a cluster with ZooKeeper.
+type trunklineServers struct {
+	processes
+	brokers []*harness.Server
+	client  *trunkline.Client
+}
+
+func startTrunkline(tb testing.TB, n int) *trunklineServers {
+	s := &trunklineServers{}
+	s.processes = started(func() {
+		var args []string
+		if n > 1 {
+			args = []string{"--zookeeper", zookeepertest.Start(tb).Address}
+		}
+		for range n {
+			s.brokers = append(s.brokers, harness.Start(tb, args...))
+		}
+	})
+	if n > 1 {
+		awaitCluster(tb, s.brokers)
+	}
+	var err error
+	s.client, err = trunkline.Dial(tb.Context(), s.brokers[0].Client)
+	must(tb, err)
+	tb.Cleanup(func() { _ = s.client.Close() })
+	return s
+}
+
+func awaitCluster(tb testing.TB, brokers []*harness.Server) {
+	for _, s := range brokers {
+		line := s.Dial()
+		harness.Eventually(tb, "the brokers are connected and offer idempotence", func() bool {
+			line.Ask("CLUSTER INFO")
+			return strings.Count(line.Read(), `"state":"running"`) == len(brokers) && strings.HasPrefix(line.Ask("PRODUCERID"), "+OK")
+		})
+	}
+}
+
+// createInSync creates a topic, and waits until all its replicas are in sync and the preferred ones lead.
+func createInSync(tb testing.TB, c *trunkline.Client, topic string, partitions, replicas int) {
+	settings := map[string]string{"replicas": strconv.Itoa(replicas), "min.insync": strconv.Itoa(replicas/2 + 1)}
+	must(tb, c.CreateTopic(tb.Context(), topic, trunkline.TopicConfig{Partitions: partitions, Settings: settings}))
+	harness.Eventually(tb, "all replicas are in sync", func() bool {
+		m, err := c.Metadata(tb.Context(), topic)
+		must(tb, err)
+		all := m.Topics[0].Partitions
+		return len(all) == partitions && (replicas == 1 || !slices.ContainsFunc(all, func(p trunkline.Partition) bool {
+			return len(p.ISR) < replicas || p.Leader != p.Replicas[0]
+		}))
+	})
+}
+
+// awaitRemoval waits until no file matches a pattern. Until then, syncs would wait for the deletion.
+func awaitRemoval(tb testing.TB, pattern string) {
+	harness.Eventually(tb, pattern+" is gone", func() bool {
+		left, _ := filepath.Glob(pattern) // the pattern is valid
+		return len(left) == 0
+	})
+}
+
+func (s *trunklineServers) create(tb testing.TB, topic string, partitions int) {
+	createInSync(tb, s.client, topic, partitions, len(s.brokers))
+}
+
+func (s *trunklineServers) remove(tb testing.TB, topic string) {
+	must(tb, s.client.DeleteTopic(tb.Context(), topic))
+	for _, b := range s.brokers {
+		awaitRemoval(tb, b.Data+"/logs/"+topic+"-*")
+		awaitRemoval(tb, b.Data+"/trash/*")
+	}
+}
+
+func (s *trunklineServers) connect(ctx context.Context, tb testing.TB, o sending) sender {
+	p, err := s.client.NewProducer(trunkline.WithBatchBytes(o.batchBytes), trunkline.WithLinger(o.linger))
+	must(tb, err)
+	addresses := []string{o.topic} // by partition, from anyPartition on
+	for id := range o.partitions {
+		addresses = append(addresses, fmt.Sprint(o.topic, "/", id))
+	}
+	done := func(a trunkline.Ack, err error) {
+		if err == nil && a.Durability != "disk" {
+			err = fmt.Errorf("acknowledged as %q", a.Durability)
+		}
+		o.done(int(a.Partition), err)
+	}
+	var m trunkline.Message
+	return sender{
+		send: func(partition int, value []byte) {
+			m.Value = value
+			if err := p.Produce(ctx, addresses[partition+1], &m, done); err != nil {
+				tb.Fatal(err)
+			}
+		},
+		flush: func() { must(tb, p.Flush(ctx)) },
+		close: func() { must(tb, p.Close(ctx)) },
+	}
+}
+
+func (s *trunklineServers) consume(ctx context.Context, topic string, each func(value []byte) bool) error {
+	c, err := s.client.NewConsumer(ctx, []string{topic + "@earliest"})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for r, err := range c.Records(ctx) {
+		if err != nil || !each(r.Value) {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// streams returns the same servers for the loads of nats.go.
+func (s *trunklineServers) streams() streamServers {
+	all := streamServers{processes: s.processes}
+	for _, b := range s.brokers {
+		all.addresses = append(all.addresses, b.Client)
+	}
+	all.runnerOf = func(tb testing.TB, c *jetstream.ConsumerInfo) int {
+		group, err := s.client.GroupInfo(tb.Context(), c.Stream+":"+c.Name)
+		must(tb, err)
+		m, err := s.client.Metadata(tb.Context())
+		must(tb, err)
+		b := m.Brokers[slices.IndexFunc(m.Brokers, func(b trunkline.Broker) bool { return int(b.ID) == *group.Broker })]
+		return slices.Index(all.addresses, fmt.Sprint(b.Host, ":", b.Port))
+	}
+	return all
+}
