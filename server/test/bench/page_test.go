@@ -177,7 +177,7 @@ func deliveryLine(id, system string, readings []reading) string {
 // chart draws the ratios as bars on a logarithmic scale. It has a background of its own, for light and dark pages.
 func chart(results []result) string {
 	results = slices.DeleteFunc(slices.Clone(results), func(r result) bool { return r.kind == byDelivery })
-	const width, top, step, one, doubling = 860, 50, 20, 570, 70
+	const width, top, step, one, doubling = 860, 50, 20, 570, 64
 	x := func(ratio float64) float64 { return one + doubling*min(max(math.Log2(ratio), -2), 3) }
 	bottom := top + step*len(results)
 	var b strings.Builder
@@ -199,7 +199,7 @@ func chart(results []result) string {
 			y+14, r.id, strings.ReplaceAll(r.load, "`", ""), r.beside())
 		add(`<rect x="%.1f" y="%d" width="%.1f" height="12" fill="%s"/>`, min(one, x(r.ratio())), y+4, math.Abs(x(r.ratio())-one), color)
 		add(`<rect x="%.1f" y="%d" width="2" height="16"/>`, x(needed)-1, y+2)
-		add(`<text x="%.0f" y="%d">%.2f%s</text>`, max(one, x(r.ratio()), x(needed))+6, y+14, r.ratio(), note)
+		add(`<text x="%.0f" y="%d">%.2f%s</text>`, x(8)+10, y+14, r.ratio(), note)
 	}
 	add(`</svg>`)
 	return b.String()

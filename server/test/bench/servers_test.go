@@ -28,7 +28,9 @@ func startTrunkline(tb testing.TB, n int) *trunklineServers {
 	s.processes = started(func() {
 		var args []string
 		if n > 1 {
-			args = []string{"--zookeeper", zookeepertest.Start(tb).Address}
+			zk := zookeepertest.Start(tb)
+			tb.Cleanup(zk.Kill) // if the next cluster reused it, it would not be among that cluster's processes
+			args = []string{"--zookeeper", zk.Address}
 		}
 		for range n {
 			s.brokers = append(s.brokers, harness.Start(tb, args...))
