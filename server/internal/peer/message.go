@@ -1,12 +1,14 @@
 package peer
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -78,20 +80,32 @@ func (m *Message) Reject(reason error) {
 
 // wire sends and receives messages on one connection.
 //
-// A message is written by the goroutine that sends it, as far as the socket accepts it at once. A goroutine of its own
-// writes the rest, and the messages that were queued meanwhile. So a single message needs no switch between goroutines.
+// A lone or large message is written by the goroutine that sends it, as far as the socket accepts it at once, so it needs
+// no switch between goroutines. The writer, a goroutine of its own, writes the rest. It also writes the small messages of
+// a burst, such as those of many partitions, which so share one system call and one wake-up of the other broker.
 type wire struct {
-	nc  net.Conn
-	raw syscall.RawConn // of nc; nil: it has none
-	in  io.Reader       // of nc, with the bytes that were read before the first message
+	nc   net.Conn
+	raw  syscall.RawConn // of nc; nil: it has none
+	in   io.Reader       // of nc, with the bytes that were read before the first message
+	head [headBytes]byte // of the message that is being read
 
-	mu   sync.Mutex
-	due  *sync.Cond // the writer waits here
-	busy bool       // a goroutine writes to the socket
-	rest []byte     // to be written next: what the socket has not accepted
-	buf  []byte     // to be written after that
-	end  error      // why nothing is sent any more; nil: it is open
+	mu     sync.Mutex
+	due    *sync.Cond // the writer waits here
+	busy   bool       // a goroutine writes to the socket
+	rest   []byte     // to be written next: what the socket has not accepted
+	buf    []byte     // to be written after that
+	sent   time.Time  // when the last message was sent or queued
+	queued int        // messages in buf
+	bursts bool       // the writer last had several messages
+	end    error      // why nothing is sent any more; nil: it is open
 }
+
+const (
+	// burstGap is the time between two messages below which they begin a burst.
+	burstGap = 40 * time.Microsecond
+	// gatherBytesMax is the size from which copying a message costs more than a write of its own.
+	gatherBytesMax = 8 << 10
+)
 
 func newWire(nc net.Conn, in io.Reader) *wire {
 	w := &wire{nc: nc, in: in}
@@ -120,14 +134,17 @@ func (w *wire) send(kind Kind, id uint64, parts ...[]byte) bool {
 	if w.end != nil {
 		return false
 	}
-	if w.busy || w.raw == nil || len(w.buf) > 0 {
+	now := time.Now()
+	gathers := n < gatherBytesMax && (w.bursts || now.Sub(w.sent) < burstGap)
+	if w.sent = now; gathers || w.busy || w.raw == nil || len(w.buf) > 0 {
+		w.queued++
 		w.buf = appendFrom(append(w.buf, head[:]...), parts, 0)
 		w.due.Signal()
 		return true
 	}
 	w.busy = true
 	w.mu.Unlock()
-	sent := w.tryWrite(head[:], parts)
+	sent := w.tryWrite(head, parts)
 	w.mu.Lock()
 	switch {
 	case sent < headBytes:
@@ -155,9 +172,9 @@ func appendFrom(dst []byte, parts [][]byte, skip int) []byte {
 }
 
 // tryWrite writes as much as the socket accepts at once, and returns how much that was. Errors are left to the writer.
-func (w *wire) tryWrite(head []byte, parts [][]byte) (sent int) {
+func (w *wire) tryWrite(head [headBytes]byte, parts [][]byte) (sent int) {
 	pieces := make([][]byte, 0, 8)
-	pieces = append(pieces, head)
+	pieces = append(pieces, head[:])
 	for _, p := range parts {
 		if len(p) > 0 {
 			pieces = append(pieces, p)
@@ -192,9 +209,14 @@ func (w *wire) writeAll() error {
 			defer w.mu.Unlock()
 			return w.end
 		}
+		if w.busy = true; len(w.rest) == 0 {
+			w.mu.Unlock()
+			runtime.Gosched() // the other goroutines of the burst add their messages
+			w.mu.Lock()
+		}
 		rest := w.rest
 		out, w.buf = w.buf, out[:0]
-		w.busy = true
+		w.bursts, w.queued = w.queued > 1, 0
 		w.mu.Unlock()
 		err := w.write(rest)
 		if err == nil {
@@ -263,7 +285,7 @@ func (w *wire) reason(err error) error {
 
 // read returns the next message that is not a beat.
 func (w *wire) read() (Message, error) {
-	var head [headBytes]byte
+	head := &w.head
 	for {
 		if err := w.readFull(head[:]); err != nil {
 			return Message{}, err
@@ -271,7 +293,7 @@ func (w *wire) read() (Message, error) {
 		m := Message{Kind: Kind(head[4]), ID: binary.BigEndian.Uint64(head[8:]), from: w}
 		n := int(binary.BigEndian.Uint32(head[:]))
 		if n > BodyMax || head[5]|head[6]|head[7] != 0 {
-			return Message{}, fmt.Errorf("%w: header % x", errMessage, head)
+			return Message{}, fmt.Errorf("%w: header % x", errMessage, *head)
 		}
 		if m.Kind == kindBeat && n == 0 {
 			continue
@@ -292,8 +314,10 @@ func (w *wire) read() (Message, error) {
 // readFull fills b. It fails when no byte arrives for SilenceMax, so a large message may take longer.
 func (w *wire) readFull(b []byte) error {
 	for len(b) > 0 {
-		if err := w.nc.SetReadDeadline(time.Now().Add(SilenceMax)); err != nil {
-			return err
+		if in, ok := w.in.(*bufio.Reader); !ok || in.Buffered() == 0 {
+			if err := w.nc.SetReadDeadline(time.Now().Add(SilenceMax)); err != nil {
+				return err
+			}
 		}
 		n, err := w.in.Read(b)
 		if b = b[n:]; err != nil && len(b) > 0 {
