@@ -92,6 +92,7 @@ func (d *driver) run() error {
 		select {
 		case a := <-d.following.answer:
 			err = d.receive(a)
+			d.part.wake.clear() // the next request has raised it, and this loop looks at everything now
 		case <-d.following.retry:
 			d.step(replica.Tick{})
 		case <-d.part.wake:
@@ -103,8 +104,9 @@ func (d *driver) run() error {
 
 func (d *driver) doEffects() error {
 	d.mu.Lock()
-	effects := d.effects
-	d.effects = nil
+	var room [2]replica.Effect
+	effects := append(room[:0], d.effects...)
+	d.effects = d.effects[:0]
 	d.mu.Unlock()
 	for _, effect := range effects {
 		var err error

@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -21,6 +21,7 @@ type following struct {
 	link      *peer.Link
 	id        uint64
 	answer    chan answer      // nil: no request is pending
+	inbox     *inbox           // of all requests until the next reset
 	retry     <-chan time.Time // after a failure or a pause
 	pause     *pause           // nil: the throttle permits the next request
 
@@ -69,15 +70,28 @@ func (d *driver) request(e replica.Fetch) error {
 	}
 	r.start = d.log.LogStart()
 	r.segment, _ = d.log.SegmentOf(e.Offset)
+	if f.inbox == nil || f.answer != nil { // an earlier request may still be answered
+		f.inbox = newInbox()
+	}
+	f.answer, f.id = f.inbox.answers, f.link.Start(peer.KindFetch, f.inbox.deliver, r.encode())
+	return nil
+}
+
+// inbox receives the answers to requests, of which one is pending at a time.
+type inbox struct {
+	answers chan answer
+	deliver peer.Answer
+}
+
+func newInbox() *inbox {
 	answers := make(chan answer, 1)
-	f.answer, f.id = answers, f.link.Start(peer.KindFetch, func(m peer.Message, err error) {
+	return &inbox{answers, func(m peer.Message, err error) {
 		if m.Kind == peer.KindInterim {
 			m.Reject(errCodec)
 			return
 		}
 		answers <- answer{m, err}
-	}, r.encode())
-	return nil
+	}}
 }
 
 // compareStart returns errRefetch if the log lacks the leader's first records. It precedes the first request, which can
@@ -193,8 +207,8 @@ const pluginTime = 30 * time.Second
 
 // append appends the leader's records. The log gets the leader's segments and start, so that the files are equal.
 func (d *driver) append(leader marks, g logdir.Group) error {
-	ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
-	defer cancel()
+	ctx := &commitlog.Deadline{Parent: d.part.work, Limit: pluginTime}
+	defer ctx.Cancel()
 	e := replica.Received{Fetch: d.following.fetch, First: g.Base, HighWatermark: leader.highWatermark}
 	if len(g.Bytes) > 0 {
 		e.Runs = []replica.Run{{Epoch: record.Batch(g.Bytes).Epoch(), Next: g.Next}}

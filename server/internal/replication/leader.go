@@ -181,7 +181,7 @@ var readBuffers = sync.Pool{New: func() any { return new([answerBytesMax]byte) }
 // send answers with the records below next. Followers that are in sync get them from memory.
 func (d *driver) send(f *fetch, own marks, next record.Offset) {
 	head := reply{marks: own}.encode()
-	if d.replica.Recent(f.Offset, next, func(batches [][]byte) { d.sendIfLeader(f, append([][]byte{head}, batches...)...) }) {
+	if d.replica.Recent(head, f.Offset, next, func(parts [][]byte) { d.sendIfLeader(f, parts...) }) {
 		return
 	}
 	if !d.spawn(func() { d.sendStored(f, own, next) }) {

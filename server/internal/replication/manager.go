@@ -128,6 +128,13 @@ func (s signal) raise() {
 	}
 }
 
+func (s signal) clear() {
+	select {
+	case <-s:
+	default:
+	}
+}
+
 // wait waits for the signal, at most for d. It returns false when ctx has ended. A nil signal only pauses.
 func (s signal) wait(ctx context.Context, d time.Duration) bool {
 	select {

@@ -166,8 +166,8 @@ func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*R
 // append appends g, which has its offsets.
 func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error {
 	// The deadline applies to the wait for a plugin, if the log has to roll, and not to the disk.
-	ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
-	defer cancel()
+	ctx := &Deadline{Parent: context.Background(), Limit: p.opt.PublishTimeout}
+	defer ctx.Cancel()
 	out := g.setOffsets(g.base, epoch, p.set.Load().AppendTime)
 	out.Written = r.written
 	begin := time.Now()

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,7 +124,7 @@ func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ erro
 	if _, renews := event.(replica.Lease); !renews {
 		r.wakeLocked()
 	}
-	effects, err := r.machine.Step(time.Now(), event)
+	effects, err := r.machine.Step(monotonicNow(), event)
 	var next replica.Event
 	for _, effect := range effects {
 		switch e := effect.(type) {
@@ -213,9 +214,9 @@ func (r *Replica) reportWritten() {
 	r.driver.Written()
 }
 
-// Recent calls send with the batches from an offset on if they are still in memory, and reports whether they are. They
-// end at or below next, which must be written, and are together no larger than one group.
-func (r *Replica) Recent(from, next record.Offset, send func(batches [][]byte)) bool {
+// Recent calls send with head and the batches from an offset on if they are still in memory, and reports whether they are.
+// They end at or below next, which must be written, and are together no larger than one group.
+func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts [][]byte)) bool {
 	var room [inFlightMax]*writeGroup
 	held, size := room[:0], 0
 	f := &r.part.inFlight
@@ -234,11 +235,11 @@ func (r *Replica) Recent(from, next record.Offset, send func(batches [][]byte)) 
 	if len(held) == 0 {
 		return false
 	}
-	batches := make([][]byte, len(held))
-	for i, g := range held {
-		batches[i] = g.buf
+	parts := append(make([][]byte, 0, 1+len(held)), head)
+	for _, g := range held {
+		parts = append(parts, g.buf)
 	}
-	send(batches)
+	send(parts)
 	for _, g := range held {
 		r.part.reuse(g)
 	}
@@ -289,10 +290,10 @@ func (r *Replica) Receive(ctx context.Context, e replica.Received, g logdir.Grou
 		r.appendFailed(err)
 		return err
 	}
-	if _, err = r.Step(replica.Appended{Next: g.Next}); err == nil {
-		_, err = r.Step(replica.Synced{Next: g.Next})
-	}
-	return err
+	r.part.inFlight.mu.Lock()
+	_, err = r.stepLocked(replica.Appended{Next: g.Next})
+	_, syncedErr := r.stepUnlock(replica.Synced{Next: g.Next})
+	return cmp.Or(err, syncedErr)
 }
 
 // Cut makes the log of a follower end at an offset, for the effects Truncate and Restart. After an error, the caller
