@@ -26,6 +26,30 @@ func (b *Budget) Exceeded() bool { return b.used.Load() > b.max.Load() }
 // Over gets an element when the maximum is exceeded.
 func (b *Budget) Over() <-chan struct{} { return b.over }
 
+// Borrow counts bytes that belong to no Share until Repay, and reports whether there was room. It uses only the lower
+// half of the budget, because closing a connection does not free these bytes. A nil budget always has room.
+func (b *Budget) Borrow(bytes int) bool {
+	if b == nil {
+		return true
+	}
+	for {
+		used := b.used.Load()
+		if used+int64(bytes) > b.max.Load()/2 {
+			return false
+		}
+		if b.used.CompareAndSwap(used, used+int64(bytes)) {
+			return true
+		}
+	}
+}
+
+// Repay ends the use of borrowed bytes.
+func (b *Budget) Repay(bytes int) {
+	if b != nil {
+		b.used.Add(-int64(bytes))
+	}
+}
+
 // Share is the memory use of one connection. The lock of the connection guards it. Without a budget it counts nothing.
 type Share struct {
 	Of      *Budget

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -50,11 +51,21 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 }
 
 // prepareRequest sends the copies for subscribers. A request that does not ask for messages then waits, so that it sees
-// everything that was published before. prepareRequest returns false if the connection has ended.
+// what was published before. prepareRequest returns false if the connection has ended.
 func (c *conn) prepareRequest(cmd *line.Command, route service.Route, subject []byte) bool {
 	route.Broadcast(c.liveMessage(cmd, subject))
 	c.flush()
-	return jetstream.IsAck(subject) || jsapi.IsNext(subject) || c.box.WaitAnswered(c.stop)
+	return jetstream.IsAck(subject) || jsapi.IsNext(subject) || c.awaitStream(subject)
+}
+
+// awaitStream waits for the earlier publishes to the stream of a request. It waits for all if the request names no
+// stream, or if the client gets +OK for it, which must precede the answer.
+func (c *conn) awaitStream(subject []byte) bool {
+	name, _ := jsapi.GroupsOf(subject)
+	if name == "" || c.opt.Verbose {
+		return c.box.WaitAnswered(c.stop)
+	}
+	return c.box.WaitTopics(c.stop, func(topic string) bool { return service.StreamGroups(address.Fold(topic)) == name })
 }
 
 // passToGroups passes a message on to the broker that runs its stream. It returns false if that is this one.

@@ -185,10 +185,11 @@ func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool)
 // next leader, because that broker may wait for their outcome.
 func (p *Partition) refuseFenced() {
 	var refused refusals
+	var empty []*writeGroup
 	isEmpty := func(g *writeGroup) bool {
 		refused = append(refused, p.removeRefused(g, p.route.Load(), false)...)
 		if len(g.waiters) == 0 {
-			g.free()
+			empty = append(empty, g)
 		}
 		return len(g.waiters) == 0
 	}
@@ -199,5 +200,8 @@ func (p *Partition) refuseFenced() {
 	}
 	p.wakePublishersLocked()
 	p.mu.Unlock()
+	for _, g := range empty {
+		g.free()
+	}
 	refused.complete()
 }

@@ -17,7 +17,7 @@ const (
 	// once. So a crash can damage at most this much at the end of the log.
 	groupBytesMax = 1 << 20
 	// queueGroupsMax is the number of full groups that may wait while another one is written. It keeps the disk busy
-	// and limits a partition to a few MiB.
+	// and limits a partition to a few MiB. Further groups need a Lender.
 	queueGroupsMax = 2
 	// spareGroupsMax is the number of groups that are kept for reuse.
 	spareGroupsMax = 2
@@ -63,6 +63,7 @@ type writeGroup struct {
 	buf     []byte
 	pooled  *[]byte // element of the pool that buf came from
 	owner   Owner   // owner of the memory of buf, if it is not from the pool
+	loan    Owner   // accounts for a group beyond queueGroupsMax; nil for others
 	waiters []waiter
 
 	conditions []conditional // in the order of their records
@@ -178,7 +179,7 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 	}
 	bound := record.EncodedBound(r)
 	fence := fenceOf(completion)
-	return p.offer(stop, fence, func() bool {
+	return p.offer(stop, completion, fence, func() bool {
 		g := p.groupLocked(groupKind{conditional: c != nil && p.route.Load().remote != nil, fence: fence}, bound)
 		if g == nil {
 			return false
@@ -214,7 +215,7 @@ const KeepBytesLeast = groupBytesMax / 2
 // is not written, it breaks b's link.
 func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completion) *errcode.Error {
 	kept := false
-	err := p.offer(stop, fenceOf(completion), func() (added bool) {
+	err := p.offer(stop, completion, fenceOf(completion), func() (added bool) {
 		added, kept = p.addBatchesLocked(&b, completion)
 		return added
 	})
@@ -274,11 +275,14 @@ func (g *writeGroup) free() {
 		*g.pooled = g.buf[:0]
 		buffers.Put(g.pooled)
 	}
-	g.buf, g.pooled, g.owner = nil, nil, nil
+	if g.loan != nil {
+		g.loan.Free()
+	}
+	g.buf, g.pooled, g.owner, g.loan = nil, nil, nil, nil
 }
 
 // offer calls addLocked until there was room, the publish timeout has passed or stop is closed.
-func (p *Partition) offer(stop <-chan struct{}, f fence, addLocked func() bool) *errcode.Error {
+func (p *Partition) offer(stop <-chan struct{}, completion Completion, f fence, addLocked func() bool) *errcode.Error {
 	var deadline <-chan time.Time // created only if a wait is needed
 	for {
 		p.mu.Lock()
@@ -290,18 +294,26 @@ func (p *Partition) offer(stop <-chan struct{}, f fence, addLocked func() bool) 
 			p.mu.Unlock()
 			return p.notLeader()
 		}
-		added, room := addLocked(), p.room
+		added, room, filled := addLocked(), p.room, p.filled
 		p.mu.Unlock()
 		if added {
 			return nil
 		}
+		var stalled <-chan time.Time
+		if lender, ok := completion.(Lender); ok {
+			if left := stallTime - time.Since(filled); left > 0 {
+				stalled = time.After(left)
+			} else if p.borrow(lender) {
+				continue
+			}
+		}
 		if deadline == nil {
-			t := time.NewTimer(p.opt.PublishTimeout)
-			defer t.Stop()
-			deadline = t.C
+			deadline = time.After(p.opt.PublishTimeout)
 		}
 		select {
 		case <-room:
+			continue
+		case <-stalled:
 			continue
 		case <-deadline:
 		case <-stop:
@@ -348,7 +360,7 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 		if g.groupKind == kind && g.owner == nil && g.size()+bytes <= p.set.Load().groupBytes() {
 			return g
 		}
-		if len(p.full) == queueGroupsMax {
+		if !p.hasQueueRoomLocked() {
 			return nil
 		}
 		p.full = append(p.full, g)

@@ -80,7 +80,8 @@ type Partition struct {
 // queue is the writer's work. Guarded by Partition.mu.
 type queue struct {
 	pending  *writeGroup    // collects new records; nil if there are none
-	full     []*writeGroup  // closed to further records, in order; at most queueGroupsMax
+	full     []*writeGroup  // closed to further records, in order; at most queueGroupsMax without a loan
+	filled   time.Time      // when a group first became full since the writer took one; zero: none has
 	spare    []*writeGroup  // groups to use again; at most spareGroupsMax
 	ticked   bool           // Tick was called
 	longer   bool           // the log was opened again and has records above the high watermark
@@ -237,7 +238,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 
 func (p *Partition) wakePublishersLocked() {
 	close(p.room)
-	p.room = make(chan struct{})
+	p.room, p.filled = make(chan struct{}), time.Time{}
 }
 
 // closedBy returns why the partition was closed, or nil.

@@ -14,11 +14,11 @@ import (
 // Answer is the place of one request, or of a run of publishes, in the order of answers. It is the commitlog.Completion
 // of the run.
 type Answer struct {
-	next *Answer
-	box  *Outbox
-	req  Request // does not change while the answer is queued
+	box *Outbox
+	req Request // does not change while the answer is queued
 
 	// Guarded by box.mu.
+	place
 	cost    int // bytes that this answer adds to held
 	settled bool
 	literal []byte  // the answer to a request other than a publish
@@ -67,6 +67,9 @@ func (b *Outbox) Reserve(r Request) *Answer {
 	r.Reply = append(a.req.Reply, r.Reply...)
 	a.req = r
 	a.records.Store(1)
+	if len(r.Reply) > 0 {
+		b.orderAck(a)
+	}
 	b.holdLocked(a)
 	return a
 }
@@ -79,13 +82,7 @@ func (b *Outbox) pushLocked() *Answer {
 		b.spare = spares{a.next, b.spare.n - 1}
 		*a = Answer{box: b, literal: a.literal[:0], req: Request{Reply: a.req.Reply[:0]}}
 	}
-	if b.tail == nil {
-		b.head = a
-	} else {
-		b.tail.next = a
-	}
-	b.tail = a
-	b.queue++
+	b.push(a)
 	return a
 }
 
@@ -146,69 +143,50 @@ func (a *Answer) Resolved(o commitlog.Outcome) {
 	if a.records.Load() >= recordsClosed {
 		return // it was answered as timed out
 	}
-	a.outcome, a.settled = o, true
+	a.outcome = o
 	if o.Err == nil && !a.req.Link.Holds() {
-		a.timeOutLocked() // an earlier request of the chain has timed out, although both were written
+		a.closeLocked() // an earlier request of the chain has timed out, although both were written
 	}
-	if b.head == a {
-		b.ready.Signal()
-	}
+	b.settleLocked(a)
 }
 
 // TimeOut answers a publish that has no outcome yet. Its records may still be written.
 func (a *Answer) TimeOut() {
 	a.box.mu.Lock()
 	defer a.box.mu.Unlock()
-	a.timeOutLocked()
-	a.box.ready.Signal()
+	if a.records.Load() < recordsClosed { // Expire may have come first
+		a.timeOutLocked()
+	}
 }
 
 func (a *Answer) timeOutLocked() {
+	a.closeLocked()
+	if a.req.Link.IsRefused() {
+		a.outcome.Err = commitlog.Broken(a.req.Partition.Address())
+	}
+	a.box.settleLocked(a)
+}
+
+// closeLocked makes TIMEOUT the outcome of a run.
+func (a *Answer) closeLocked() {
 	a.req.Link.Break() // break the chain before the client gets the error, so that no later publish of the chain is acknowledged
 	n := a.records.Add(recordsClosed) - recordsClosed
 	a.outcome = commitlog.Outcome{N: int(n), Err: errcode.New(errcode.Timeout,
 		fmt.Sprintf("%s has no outcome for the record yet", a.req.Partition.Address()), "it may or may not appear; read the log before sending it again")}
-	if !a.settled && a.req.Link.IsRefused() {
-		a.outcome.Err = commitlog.Broken(a.req.Partition.Address())
-	}
-	a.settled = true
 }
 
-// Expire answers the publishes that are due at nowMS and have no outcome.
+// Expire answers the publishes that are due at nowMS and have no outcome. Call it several times a second: it also
+// removes the finished publishes after a stalled one.
 func (b *Outbox) Expire(nowMS int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.expireUnansweredLocked(nowMS)
+	b.sweepLocked()
 	for a := b.head; a != nil; a = a.next {
 		if a.settled || a.req.Partition == nil || a.req.Due == 0 || nowMS < a.req.Due {
 			continue
 		}
 		a.timeOutLocked()
-		b.ready.Signal()
-	}
-}
-
-// collectLocked moves the answers that are due into buf.
-func (b *Outbox) collectLocked() {
-	moved := false
-	for !b.sealed && b.head != nil && b.head.settled && len(b.buf) <= b.opt.Limit && b.head.pieces == nil {
-		a := b.head
-		b.held -= a.cost
-		b.buf = a.append(b.buf)
-		if len(a.req.Reply) > 0 {
-			b.queueAckLocked(a)
-		}
-		b.head = a.next
-		if b.head == nil {
-			b.tail = nil
-		}
-		b.queue--
-		b.reuseLocked(a)
-		moved = true
-	}
-	if moved {
-		b.countLocked()
-		b.freeLocked()
 	}
 }
 

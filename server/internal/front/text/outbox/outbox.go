@@ -1,5 +1,6 @@
 // Package outbox holds the output of one connection: answers in the order of the requests, and frames that may be sent
-// between them. It limits the pending bytes, and one goroutine writes them to the socket.
+// between them. Acknowledgements on reply subjects have an order only within a partition. The outbox limits the pending
+// bytes, and one goroutine writes them to the socket.
 //
 // The encode functions that its methods take append to the buffer that is sent next. They run with the outbox locked, one
 // at a time, so they must not block or call the outbox.
@@ -44,9 +45,7 @@ type Outbox struct {
 	ready *sync.Cond    // the writer waits here
 	freed chan struct{} // closed and replaced when there is room or the queue is empty
 	buf   []byte        // to be written next
-	head  *Answer       // oldest request without an answer in buf
-	tail  *Answer
-	queue int // answers between head and tail
+	order
 	held  int // bytes of the answers in queue and acks
 	spare spares
 	acks  []Ack // due on reply subjects: the writer publishes them
@@ -90,11 +89,13 @@ type pending struct {
 	share   budget.Share
 	sending int // bytes that the writer took out of buf and has not sent
 	input   int // bytes of an incomplete command
+	lent    int // bytes of loans, which share does not count
 }
 
 const (
-	// answersMax is the number of unanswered requests per connection; Options.Limit limits their bytes.
-	answersMax = 1 << 14
+	// A connection may have answersMax unanswered requests, or Options.Limit/answersPart if that is more. Options.Limit
+	// also limits their bytes.
+	answersMax, answersPart = 1 << 14, 2 * answerBytes
 	// Data from the log may fill Options.Limit/logPart, and always logBytes, which is enough to keep the socket busy.
 	// The rest waits in the log. The same amount again can be on its way to the socket.
 	logPart, logBytes = 128, 64 << 10
@@ -207,7 +208,8 @@ func (b *Outbox) WaitRoom(stop <-chan struct{}) bool {
 
 func (b *Outbox) hasRoomLocked(limit int) bool {
 	waiting := b.queue + len(b.acks)
-	return len(b.buf) <= limit && waiting < answersMax && (b.held <= b.opt.Limit || waiting <= 1)
+	return len(b.buf) <= limit && waiting < max(answersMax, b.opt.Limit/answersPart) &&
+		(b.held+b.pending.lent <= b.opt.Limit || waiting <= 1)
 }
 
 // HasFeedRoom reports whether a feed may send data from the log now or within a short time. A peer that reads empties
@@ -246,6 +248,23 @@ func (b *Outbox) belowFeedLimitLocked() bool { return len(b.buf)+b.pending.sendi
 // sees its own records. PING does not wait: its PONG keeps its place in the order of answers.
 func (b *Outbox) WaitAnswered(stop <-chan struct{}) bool {
 	return b.wait(stop, nil, func() bool { return b.head == nil && b.unanswered.open == 0 })
+}
+
+// WaitTopics is WaitAnswered without the publishes to topics that a request does not concern. concerns runs like an
+// encode function.
+func (b *Outbox) WaitTopics(stop <-chan struct{}, concerns func(topic string) bool) bool {
+	return b.wait(stop, nil, func() bool {
+		var other *commitlog.Partition // the last one that is not concerned
+		for a := b.head; a != nil; a = a.next {
+			switch p := a.req.Partition; {
+			case p == nil && !a.settled, p != nil && p != other && concerns(p.Name.Topic):
+				return false
+			case p != nil:
+				other = p
+			}
+		}
+		return b.unanswered.open == 0
+	})
 }
 
 // WaitSent blocks until the socket has accepted all queued bytes. It reports false as WaitRoom does.

@@ -22,6 +22,12 @@ const (
 	ReportNone                     // the reply subject gets the outcome, and nothing else does
 )
 
+// hasText reports whether append writes anything for a settled publish.
+func (a *Answer) hasText() bool {
+	r := &a.req
+	return r.Once || r.Report <= ReportAllPlain || r.Report != ReportNone && a.outcome.Err != nil
+}
+
 // append encodes a settled answer.
 func (a *Answer) append(dst []byte) []byte {
 	r := &a.req

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -45,6 +46,7 @@ func (b *Outbox) Write(nc net.Conn) error {
 			b.mu.Unlock()
 			return nil
 		case len(b.acks) > 0 && !b.sealed:
+			b.gatherAcksLocked()
 			acks, b.acks = b.acks, acks[:0]
 			b.mu.Unlock()
 			acks = b.acknowledge(acks)
@@ -81,6 +83,17 @@ func (b *Outbox) Write(nc net.Conn) error {
 		if err != nil {
 			return err
 		}
+	}
+}
+
+// gatherAcksLocked lets the goroutines of other partitions run that are about to report an outcome, so that their
+// acknowledgements share one write. It waits for no disk and no timer.
+func (b *Outbox) gatherAcksLocked() {
+	if len(b.newest) > 1 {
+		b.mu.Unlock()
+		runtime.Gosched()
+		b.mu.Lock()
+		b.collectLocked()
 	}
 }
 

@@ -1,0 +1,63 @@
+package commitlog
+
+import "time"
+
+// stallTime is how long the writer may leave a full group in the queue before the partition counts as stalled. A
+// partition that takes groups more often only makes its publishers wait.
+const stallTime = 100 * time.Millisecond
+
+// groupOverhead is roughly the memory of a group without its records, in bytes.
+const groupOverhead = 1 << 10
+
+// Lender is a Completion whose publisher also serves other partitions. It does not wait for room in a stalled
+// partition as long as it can account for the memory of a longer queue.
+type Lender interface {
+	// Lend counts bytes against the publisher's limits until Free is called. It returns nil if they have no room.
+	Lend(bytes int) Owner
+}
+
+// hasQueueRoomLocked reports whether the pending group may join the full ones. Groups with a loan do not count, so
+// publishers that cannot lend still get their turn. It also starts the time after which the partition is stalled.
+func (p *Partition) hasQueueRoomLocked() bool {
+	if p.filled.IsZero() {
+		p.filled = time.Now()
+	}
+	own := 0
+	for _, g := range p.full {
+		if g.loan == nil {
+			own++
+		}
+	}
+	return own < queueGroupsMax
+}
+
+// borrow makes room in a full queue by adding the pending group beyond its limit. It reports whether the caller should
+// try again.
+func (p *Partition) borrow(from Lender) bool {
+	p.mu.Lock()
+	g, bytes := p.pending, 0
+	if g != nil {
+		bytes = g.memory()
+	}
+	p.mu.Unlock()
+	if g == nil {
+		return true
+	}
+	loan := from.Lend(bytes)
+	if loan == nil {
+		return false
+	}
+	p.mu.Lock()
+	unchanged := p.pending == g && g.memory() <= bytes
+	if unchanged {
+		g.loan, p.full, p.pending = loan, append(p.full, g), nil
+	}
+	p.mu.Unlock()
+	if !unchanged {
+		loan.Free()
+	}
+	return true
+}
+
+// memory returns the bytes that a queued group uses. Its buffer from the pool may be much larger than its records.
+func (g *writeGroup) memory() int { return groupOverhead + max(g.size(), cap(g.buf)) }
