@@ -178,16 +178,18 @@ func DeliveryNames(subject []byte) []byte {
 
 // ParseNumbers sets the fields of d that follow DeliveryNames in a reply subject. It returns false if they are invalid.
 func (d *Delivery) ParseNumbers(text []byte) bool {
+	const safeDigits = 18 // so many cannot overflow
 	var numbers [ackTokens - 2]uint64
 	for i := range numbers {
-		end := 0
+		end, n := 0, uint64(0)
 		for ; end < len(text) && text[end] != '.'; end++ {
 			digit := uint64(text[end] - '0')
-			if digit > 9 || numbers[i] > (math.MaxInt64-digit)/10 {
+			if digit > 9 || end >= safeDigits && n > (math.MaxInt64-digit)/10 {
 				return false
 			}
-			numbers[i] = numbers[i]*10 + digit
+			n = n*10 + digit
 		}
+		numbers[i] = n
 		if more := end < len(text); end == 0 || more != (i < len(numbers)-1) {
 			return false
 		} else if more {
