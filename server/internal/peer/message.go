@@ -98,6 +98,8 @@ type wire struct {
 	queued int        // messages in buf
 	bursts bool       // the writer last had several messages
 	end    error      // why nothing is sent any more; nil: it is open
+
+	spare []byte // memory for buf, while flushLocked writes its content
 }
 
 const (
@@ -180,6 +182,10 @@ func (w *wire) tryWrite(head [headBytes]byte, parts [][]byte) (sent int) {
 			pieces = append(pieces, p)
 		}
 	}
+	return w.tryWritev(pieces)
+}
+
+func (w *wire) tryWritev(pieces [][]byte) (sent int) {
 	_ = w.raw.Write(func(fd uintptr) bool {
 		n, err := unix.Writev(int(fd), pieces)
 		if err == nil {
@@ -336,6 +342,8 @@ func (w *wire) beat(stop <-chan struct{}) {
 		case <-tick.C:
 			if w.waiting() == 0 {
 				w.send(kindBeat, 0)
+			} else {
+				w.due.Signal() // the sender of held messages may be blocked
 			}
 		case <-stop:
 			return
