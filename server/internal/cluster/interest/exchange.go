@@ -74,7 +74,7 @@ func (x *Exchange) Joined(p *peer.Peer) {
 	body[partAt] |= listEnds
 	p.Post(peer.KindInterest, body)
 	x.own.body = body
-	x.peers.Store(p, new(sender))
+	x.peers.Store(p, &sender{batch: live.Batch{Publisher: firstSender + lastSender.Add(1)}})
 }
 
 // Gone ends the use of a connection from another broker.
@@ -132,10 +132,33 @@ type sender struct {
 	cache       live.Cache
 	message     live.Message
 	queueGroups [][]byte
+	batch       live.Batch
+	unflushed   []live.Receiver // receivers that got messages of the batch
+}
+
+// firstSender separates the ids of senders from those of connections and consumers, which count from 0.
+const firstSender = 1 << 63
+
+var lastSender atomic.Uint64
+
+// FlushLater implements live.Publisher.
+func (s *sender) FlushLater(r live.Receiver) { s.unflushed = append(s.unflushed, r) }
+
+// SlowDown implements live.Publisher. The connection also carries the messages of other clients, so it never waits.
+func (s *sender) SlowDown(live.Receiver) {}
+
+// flush ends the batch.
+func (s *sender) flush() {
+	for _, r := range s.unflushed {
+		r.Flush()
+	}
+	clear(s.unflushed)
+	s.unflushed = s.unflushed[:0]
+	s.batch.Number++
 }
 
 // Serve handles a message that another broker sends on the connection that it has dialled: KindLive or KindInterest. It
-// frees the message.
+// frees the message. Live messages that have arrived together are one batch, so each subscriber is woken once.
 func (x *Exchange) Serve(r *peer.Request) {
 	defer r.Free()
 	if r.Kind == peer.KindInterest {
@@ -147,9 +170,19 @@ func (x *Exchange) Serve(r *peer.Request) {
 		return
 	}
 	s := found.(*sender)
-	if !s.parse(r.Body) {
-		x.log.Error("a live message from another broker is malformed", "broker", r.From.Broker)
+	x.deliver(s, r.From.Broker, r.Body)
+	for body := range r.Following() {
+		x.deliver(s, r.From.Broker, body)
+	}
+	s.flush()
+}
+
+// deliver passes the body of KindLive to the subscribers.
+func (x *Exchange) deliver(s *sender, broker int32, body []byte) {
+	if !s.parse(body) {
+		x.log.Error("a live message from another broker is malformed", "broker", broker)
 		return
 	}
+	s.message.From, s.message.Batch = s, s.batch
 	x.router.Receive(&s.cache, &s.message, s.queueGroups)
 }

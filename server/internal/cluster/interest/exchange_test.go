@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -161,10 +162,50 @@ func TestAnswerFindsNewInbox(t *testing.T) {
 }
 
 // publisher is a client with echo:false, which is also slowed down.
-type publisher struct{ slow live.Receiver }
+type publisher struct {
+	slow      live.Receiver
+	unflushed []live.Receiver
+}
 
-func (*publisher) FlushLater(live.Receiver)   {}
-func (p *publisher) SlowDown(r live.Receiver) { p.slow = r }
+func (p *publisher) FlushLater(r live.Receiver) { p.unflushed = append(p.unflushed, r) }
+func (p *publisher) SlowDown(r live.Receiver)   { p.slow = r }
+
+// batched is a subscriber that counts messages when their publisher flushes them, as a connection does.
+type batched struct {
+	live.Receiver
+	batch   live.Batch
+	queued  int64
+	flushed atomic.Int64
+}
+
+func (b *batched) Deliver(m *live.Message) bool {
+	if b.queued++; b.batch != m.Batch {
+		b.batch = m.Batch
+		m.From.FlushLater(b)
+	}
+	return true
+}
+
+func (b *batched) Flush() { b.flushed.Store(b.queued) }
+
+func TestEachBatchIsFlushedOnBothBrokers(t *testing.T) {
+	all, in := cluster(t, 2), new(batched)
+	all[1].Add(live.NewSub(live.Options{Pattern: "x", Subscriber: in}))
+	settle(t, all...)
+	sent := int64(0)
+	for i, messages := range []int64{1, 1, 2000, 3} {
+		p := new(publisher)
+		for range messages {
+			all[0].Publish(new(live.Cache), &live.Message{Subject: []byte("x"), From: p, Batch: live.Batch{Publisher: 1, Number: uint64(i)}})
+		}
+		if len(p.unflushed) != 1 {
+			t.Fatalf("batch %d needs %d flushes", i, len(p.unflushed))
+		}
+		p.unflushed[0].Flush()
+		sent += messages
+		eventually(t, "the batch is flushed", func() bool { return in.flushed.Load() == sent })
+	}
+}
 
 func TestOwnMessagesStayHiddenAndOthersKeepTheirOrder(t *testing.T) {
 	all := cluster(t, 3)
@@ -329,8 +370,7 @@ func compare(t *testing.T, pairs []*pair) {
 	}
 }
 
-// BenchmarkForward publishes to a subscriber at another broker. The one allocation for each message is the peer.Request
-// of the receiver.
+// BenchmarkForward publishes to a subscriber at another broker.
 func BenchmarkForward(b *testing.B) {
 	all := cluster(b, 2)
 	all[1].Add(live.NewSub(live.Options{Pattern: "x", Subscriber: nobody{}}))

@@ -1,6 +1,8 @@
 package interest
 
 import (
+	"bytes"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +19,9 @@ type remote struct {
 	exchange *Exchange
 	link     *peer.Link
 	dropping atomic.Bool // a dropped message was reported
+
+	mu    sync.Mutex
+	batch live.Batch // of the newest held message; its publisher will call Flush
 
 	// Guarded by Exchange.others.
 	interest map[key]*live.Sub
@@ -152,10 +157,7 @@ func (r *remote) Forward(m *live.Message, to []*live.Sub) bool {
 	head := appendLiveHead(space[:0], m, to)
 	// A body above the limit would end the connection. Only very many queue groups can make one.
 	size := len(head) + len(m.Subject) + len(m.Name) + len(m.Reply) + len(m.Header) + len(m.Payload)
-	if size <= peer.BodyMax && r.link.Post(peer.KindLive, queuedMax, head, m.Subject, m.Name, m.Reply, m.Header, m.Payload) {
-		if m.From != nil && !r.link.HasRoom(queuedMax/2) {
-			m.From.SlowDown(r)
-		}
+	if size <= peer.BodyMax && r.send(m, head) {
 		return true
 	}
 	if r.link.Down() != nil {
@@ -171,8 +173,30 @@ func (r *remote) Forward(m *live.Message, to []*live.Sub) bool {
 	return true
 }
 
-// Flush implements live.Receiver. Links send without it.
-func (r *remote) Flush() {}
+// send queues a message, which is sent at the end of its publisher's batch if it has one.
+func (r *remote) send(m *live.Message, head []byte) bool {
+	if m.From == nil {
+		return r.link.Post(peer.KindLive, queuedMax, bytes.Clone(head), m.Subject, m.Name, m.Reply, m.Header, m.Payload)
+	}
+	fields := [...][]byte{m.Subject, m.Name, m.Reply, m.Header, m.Payload}
+	if !r.link.Hold(peer.KindLive, queuedMax/2, head, fields[:]...) {
+		if !r.link.Hold(peer.KindLive, queuedMax, head, fields[:]...) {
+			return false
+		}
+		m.From.SlowDown(r)
+	}
+	r.mu.Lock()
+	first := r.batch != m.Batch
+	r.batch = m.Batch
+	r.mu.Unlock()
+	if first {
+		m.From.FlushLater(r)
+	}
+	return true
+}
+
+// Flush implements live.Receiver.
+func (r *remote) Flush() { r.link.Flush() }
 
 // WaitCaughtUp implements live.Receiver.
 func (r *remote) WaitCaughtUp(stop <-chan struct{}, late <-chan time.Time) {
