@@ -1,10 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
+	"iter"
 	"math"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -16,6 +17,9 @@ import (
 type Clients interface {
 	// ServeJetStream carries out a request for JetStream's API that has arrived at another broker.
 	ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message)
+	// ServeAcks applies acknowledgements that have arrived at another broker. It must not block. A message is valid until
+	// the next one.
+	ServeAcks(ctx context.Context, broker int32, acks iter.Seq[*jetstream.Message])
 	// BrokersChanged is called when other brokers run than before. Clients get their addresses.
 	BrokersChanged()
 	// BrokerConnected is called when the link to a broker has a new connection. It must not block.
@@ -31,20 +35,34 @@ const jetStreamQueueMax = 8 << 20
 
 // PassToGroups sends a message to the broker that runs its stream.
 func (n *Node) PassToGroups(broker int32, m *jetstream.Message) bool {
-	if len(m.Subject) > math.MaxUint16 || len(m.Reply) > math.MaxUint16 {
+	defer n.SendHeld(broker)
+	return n.HoldForGroups(broker, m)
+}
+
+// SendHeld starts sending the messages of HoldForGroups.
+func (n *Node) SendHeld(broker int32) {
+	if to := n.link(broker); to != nil {
+		to.Flush()
+	}
+}
+
+// HoldForGroups works like PassToGroups, but the message may wait for SendHeld.
+func (n *Node) HoldForGroups(broker int32, m *jetstream.Message) bool {
+	to := n.link(broker)
+	if to == nil || len(m.Subject) > math.MaxUint16 || len(m.Reply) > math.MaxUint16 {
 		return false
 	}
-	to := n.link(broker)
-	kind, head := peer.KindJetStream, []byte(nil)
+	var space [128]byte // on the stack
+	kind, head := peer.KindJetStream, space[:0]
 	if m.User != "" {
-		from := m.User
+		kind, head = peer.KindJetStreamUser, append(space[:2], m.User...)
 		if m.Address != "" {
-			from += " " + m.Address
+			head = append(append(head, ' '), m.Address...)
 		}
-		kind, head = peer.KindJetStreamUser, append(binary.BigEndian.AppendUint16(make([]byte, 0, 6+len(from)), uint16(len(from))), from...)
+		binary.BigEndian.PutUint16(head, uint16(len(head)-2))
 	}
 	head = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(head, uint16(len(m.Subject))), uint16(len(m.Reply)))
-	return to != nil && to.Post(kind, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
+	return to.Hold(kind, jetStreamQueueMax, head, m.Subject, m.Reply, m.Payload)
 }
 
 // FlushToGroups implements text.Peers. Messages are handled in their order, and every version refuses an empty command.
@@ -58,24 +76,38 @@ func (n *Node) FlushToGroups(ctx context.Context, broker int32) {
 
 // serveJetStream handles a message of PassToGroups. Requests may block, so each has a goroutine.
 func (n *Node) serveJetStream(r *peer.Request) {
-	m, ok := parseMessage(r.Kind, r.Body)
-	if !ok {
+	m := new(jetstream.Message)
+	switch {
+	case !parseMessage(m, r.Kind, r.Body):
 		r.Free()
-		return
+	case jetstream.IsAck(m.Subject):
+		n.serveAcks(r, m)
+	default:
+		n.tasks.Go(func() {
+			defer r.Free()
+			n.awaitInterest(r.From.Broker)
+			ctx, cancel := context.WithTimeout(context.Background(), carryTime)
+			defer cancel()
+			n.clients.ServeJetStream(ctx, r.From.Broker, m)
+		})
 	}
-	serve := func() {
-		defer r.Free()
-		ctx, cancel := context.WithTimeout(context.Background(), carryTime)
-		defer cancel()
-		n.clients.ServeJetStream(ctx, r.From.Broker, m)
-	}
-	if jetstream.IsAck(m.Subject) {
-		serve()
-		return
-	}
-	n.tasks.Go(func() {
-		n.awaitInterest(r.From.Broker)
-		serve()
+}
+
+// serveAcks applies the acknowledgement m of r, and those that have arrived with it. It ends before any other message,
+// which therefore sees their effect.
+func (n *Node) serveAcks(r *peer.Request, m *jetstream.Message) {
+	defer r.Free()
+	ctx, cancel := context.WithTimeout(context.Background(), carryTime)
+	defer cancel()
+	n.clients.ServeAcks(ctx, r.From.Broker, func(yield func(*jetstream.Message) bool) {
+		if !yield(m) {
+			return
+		}
+		for body := range r.Following() {
+			if !parseMessage(m, r.Kind, body) || !jetstream.IsAck(m.Subject) || !yield(m) {
+				return
+			}
+		}
 	})
 }
 
@@ -92,22 +124,27 @@ func (n *Node) awaitInterest(broker int32) {
 	}
 }
 
-func parseMessage(kind peer.Kind, b []byte) (*jetstream.Message, bool) {
+// parseMessage reads a body into m, whose slices are then parts of it.
+func parseMessage(m *jetstream.Message, kind peer.Kind, b []byte) bool {
 	var user []byte
 	if kind == peer.KindJetStreamUser {
 		if len(b) < 2 || len(b) < 2+int(binary.BigEndian.Uint16(b)) {
-			return nil, false
+			return false
 		}
 		end := 2 + int(binary.BigEndian.Uint16(b))
 		user, b = b[2:end], b[end:]
 	}
 	if len(b) < 4 {
-		return nil, false
+		return false
 	}
 	subject, reply := int(binary.BigEndian.Uint16(b)), int(binary.BigEndian.Uint16(b[2:]))
 	if b = b[4:]; len(b) < subject+reply {
-		return nil, false
+		return false
 	}
-	name, address, _ := strings.Cut(string(user), " ")
-	return &jetstream.Message{Subject: b[:subject], Reply: b[subject : subject+reply], Payload: b[subject+reply:], User: name, Address: address}, true
+	name, address, _ := bytes.Cut(user, []byte{' '})
+	if m.User != string(name) { // consecutive acknowledgements need no copy
+		m.User = string(name)
+	}
+	m.Subject, m.Reply, m.Payload, m.Address = b[:subject], b[subject:subject+reply], b[subject+reply:], string(address)
+	return true
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -13,11 +14,12 @@ func TestParseMessageReadsBothKinds(t *testing.T) {
 		peer.KindJetStream:     {released, "sub re payload "},
 		peer.KindJetStreamUser: {"\x00\x05alice" + released, "sub re payload alice"},
 	} {
-		if m, ok := parseMessage(kind, []byte(test.head+"payload")); !ok || fmt.Sprintf("%s %s %s %s", m.Subject, m.Reply, m.Payload, m.User) != test.want {
+		m := &jetstream.Message{User: "earlier", Address: "earlier"}
+		if !parseMessage(m, kind, []byte(test.head+"payload")) || m.Address != "" || fmt.Sprintf("%s %s %s %s", m.Subject, m.Reply, m.Payload, m.User) != test.want {
 			t.Errorf("kind %d: got %+v", kind, m)
 		}
 		for n := range len(test.head) {
-			if _, ok := parseMessage(kind, []byte(test.head[:n])); ok {
+			if parseMessage(m, kind, []byte(test.head[:n])) {
 				t.Errorf("kind %d: %d bytes are accepted", kind, n)
 			}
 		}

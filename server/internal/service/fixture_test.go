@@ -291,7 +291,7 @@ func (w *world) ack(c *service.Client, reply string, kind jetstream.AckKind) *er
 	d, _ := jetstream.ParseDelivery([]byte(reply))
 	d.Group = c.GroupOf(w.Context(), &d)
 	stored := make(chan *errcode.Error, 1)
-	if err := c.Ack(w.Context(), &service.Ack{Of: d, Kind: kind, Stored: func(err *errcode.Error) { stored <- err }}); err != nil {
+	if err := c.StartAcks(w.Context(), []byte(reply), &service.Ack{Of: d, Kind: kind, Stored: func(err *errcode.Error) { stored <- err }}); err != nil {
 		return err
 	}
 	return <-stored

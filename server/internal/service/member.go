@@ -114,23 +114,14 @@ func (c *Client) AuthorizeAck(subject []byte) *errcode.Error {
 	return err
 }
 
-// Ack applies an acknowledgement. One that comes too late has no effect.
-func (c *Client) Ack(ctx context.Context, a *Ack) *errcode.Error {
-	return c.ackAt(ctx, c.coordinatorOf(AckGroups(&a.Of)), a)
-}
-
-func (c *Client) ackAt(ctx context.Context, all *coordinator.Coordinator, a *Ack) *errcode.Error {
+// StartAcks applies an acknowledgement that was sent to a subject. One that comes too late has no effect. Afterwards
+// AddAck accepts further ones of its group.
+func (c *Client) StartAcks(ctx context.Context, subject []byte, a *Ack) *errcode.Error {
 	if err := c.Authorize(Consume, groupAndTopics(a.Of.Group)...); err != nil {
 		return err
 	}
-	return all.Acknowledge(ctx, a)
-}
-
-// StartAcks works like Ack for an acknowledgement that was sent to a subject. Afterwards AddAck accepts further ones of
-// its group.
-func (c *Client) StartAcks(ctx context.Context, subject []byte, a *Ack) *errcode.Error {
 	all := c.coordinatorOf(AckGroups(&a.Of))
-	err := c.ackAt(ctx, all, a)
+	err := all.Acknowledge(ctx, a)
 	if err == nil {
 		c.acks.Start(all, subject, a)
 		c.acks.unheard, c.routes.batchesAcks = live.Unheard{}, true

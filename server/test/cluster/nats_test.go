@@ -111,6 +111,54 @@ func TestJetStreamWorksAtAnyBroker(t *testing.T) {
 	if n := info.CachedInfo().State.Msgs; n != messages {
 		t.Errorf("the stream has %d messages", n)
 	}
+	for i, b := range brokers {
+		acknowledgeInOneWrite(t, b, fmt.Sprint("a", i), fmt.Sprint("b", i))
+	}
+}
+
+// acknowledgeInOneWrite sends runs of acknowledgements for new consumers of ORDERS, and one with a malformed subject. The
+// next request sees all of them, and a subscriber of their subjects gets them too.
+func acknowledgeInOneWrite(t *testing.T, b *harness.Server, names ...string) {
+	t.Helper()
+	const each, run = 300, 100
+	nc := dial(t, b)
+	js, err := newJetStream(nc)
+	succeed(t, err)
+	var runs [each / run]string
+	var consumers []jetstream.Consumer
+	for _, name := range names {
+		c, err := js.CreateConsumer(t.Context(), "ORDERS", jetstream.ConsumerConfig{Durable: name, AckPolicy: jetstream.AckExplicitPolicy, AckWait: time.Hour})
+		succeed(t, err)
+		batch, err := c.Fetch(each, jetstream.FetchMaxWait(harness.Patience))
+		succeed(t, err)
+		n := 0
+		for m := range batch.Messages() {
+			runs[n/run] += "PUB " + m.Reply() + " 4\n+ACK\n"
+			n++
+		}
+		consumers = append(consumers, c)
+	}
+	copies, err := nc.SubscribeSync("$JS.ACK.ORDERS." + names[0] + ".>")
+	succeed(t, err)
+	succeed(t, nc.FlushTimeout(harness.Patience))
+	l := b.Dial()
+	l.Send(strings.Join(runs[:], "") + "PUB $JS.ACK.ORDERS." + names[len(names)-1] + ".1 4\n+ACK\n")
+	for range each * len(names) {
+		if got := l.Read(); got != "+OK" {
+			t.Fatalf("an acknowledgement gets %q", got)
+		}
+	}
+	if got := l.Read(); !strings.HasPrefix(got, "-ERR BAD_ADDRESS") {
+		t.Errorf("a malformed acknowledgement gets %q", got)
+	}
+	for _, c := range consumers {
+		if info, err := c.Info(t.Context()); err != nil || info.AckFloor.Stream != each || info.NumAckPending != 0 {
+			t.Errorf("after the acknowledgements: %+v, %v", info, err)
+		}
+	}
+	if n, _, _ := copies.Pending(); n != each {
+		t.Errorf("the subscriber has %d copies", n)
+	}
 }
 
 func TestNATSClientGoesToAnotherBroker(t *testing.T) {

@@ -12,6 +12,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
+// IsPlainAck reports whether an acknowledgement is the one that libraries send for almost all records.
+func IsPlainAck(reply, payload []byte) bool { return len(reply) == 0 && string(payload) == "+ACK" }
+
 // ParseAck parses the acknowledgement of a record. It returns nil if the subject is not the reply subject of a record in
 // this cluster. next is the request for messages in a +NXT, with slices of its own, or nil.
 func (s *API) ParseAck(ctx context.Context, c *service.Client, m *jetstream.Message) (a *service.Ack, next *Request, _ *errcode.Error) {

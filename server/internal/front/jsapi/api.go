@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -24,8 +23,7 @@ type API struct {
 	service          *service.Service
 	streams          *streams.Role
 	log              *slog.Logger
-	peers            Peers    // nil: there is no cluster
-	remote           sync.Map // by user: the *service.Client that stands for its clients at other brokers
+	peers            Peers // nil: there is no cluster
 	requests, errors atomic.Int64
 }
 

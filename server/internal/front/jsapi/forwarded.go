@@ -2,6 +2,7 @@ package jsapi
 
 import (
 	"context"
+	"iter"
 	"sync"
 	"time"
 
@@ -99,30 +100,51 @@ func (remoteClient) Flush() {}
 // WaitCaughtUp implements live.Receiver.
 func (remoteClient) WaitCaughtUp(<-chan struct{}, <-chan time.Time) {}
 
-// ServeJetStream carries out a request or an acknowledgement that a client of another broker has sent. It may block; an
-// acknowledgement does not. Those that arrive before the groups are loaded have no effect, so their records are
-// delivered again.
+// ServeJetStream carries out a request that a client of another broker has sent. It may block.
 func (s *API) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Message) {
-	known, ok := s.remote.Load(m.User)
-	if !ok {
-		known, _ = s.remote.LoadOrStore(m.User, s.service.NewClient(m.User, nil))
-	}
-	c, groups := known.(*service.Client), s.service.Groups()
-	if m.Address != "" {
-		c = s.service.NewClient(m.User, nil)
-		c.SetAddress(m.Address)
-	}
+	c := s.service.NewClient(m.User, nil)
+	c.SetAddress(m.Address)
 	name, _ := GroupsOf(m.Subject)
-	if !jetstream.IsAck(m.Subject) {
-		_, _ = c.Locate(ctx, name, false) // the sender may have stored the home just now; the request reports a failure
-		s.Handle(ctx, &Request{Client: c, Subject: string(m.Subject), Reply: m.Reply, Payload: m.Payload, From: remoteClient(broker), Remote: true})
-		return
+	_, _ = c.Locate(ctx, name, false) // the sender may have stored the home just now; the request reports a failure
+	s.Handle(ctx, &Request{Client: c, Subject: string(m.Subject), Reply: m.Reply, Payload: m.Payload, From: remoteClient(broker), Remote: true})
+}
+
+// ServeAcks applies acknowledgements that clients of another broker have sent, in their order. It does not block. As on
+// a client's connection, consecutive plain acknowledgements of one user and group are authorised and applied together.
+func (s *API) ServeAcks(ctx context.Context, broker int32, acks iter.Seq[*jetstream.Message]) {
+	var c *service.Client
+	user := ""
+	for m := range acks {
+		if c == nil || m.User != user {
+			if c != nil {
+				c.FlushAcks()
+			}
+			c, user = s.service.NewClient(m.User, nil), m.User
+		}
+		if _, err := c.ResolveAPI(m.Subject); err != nil {
+			continue
+		}
+		if IsPlainAck(m.Reply, m.Payload) {
+			if added, _ := c.AddAck(m.Subject); added {
+				continue
+			}
+		}
+		c.FlushAcks()
+		s.serveAck(ctx, c, broker, m)
 	}
-	if !groups.Known(name).Runs() {
+	if c != nil {
+		c.FlushAcks()
+	}
+}
+
+// serveAck applies one acknowledgement. One that arrives before the groups are loaded has no effect, so its record is
+// delivered again.
+func (s *API) serveAck(ctx context.Context, c *service.Client, broker int32, m *jetstream.Message) {
+	if name, _ := GroupsOf(m.Subject); !s.service.Groups().Known(name).Runs() {
 		return
 	}
 	a, next, _ := s.ParseAck(ctx, c, m) // an acknowledgement without effect has no answer
-	if a != nil && c.Ack(ctx, a) == nil && next != nil {
+	if a != nil && c.StartAcks(ctx, m.Subject, a) == nil && next != nil {
 		next.From, next.Remote = remoteClient(broker), true
 		s.streams.For(a.Of.Stream).Go(func(ctx context.Context) { s.Handle(ctx, next) })
 	}

@@ -24,6 +24,7 @@ type memberships struct {
 	relayed   []string                       // topics that existed when the client of another broker sent the next SUB; only the reader uses them
 	gone      bool                           // the client of another broker has ended its connection; only the reader uses it
 	pulls     jsapi.ForwardedPulls
+	held      *heldAcks // nil before the first one; only the reader uses them
 }
 
 // handleJoin handles JOIN <group> <topic|pattern>… [member=<id>] [session=<time>].

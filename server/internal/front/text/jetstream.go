@@ -33,6 +33,11 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 		if err := c.client.AuthorizeAck(subject); err != nil {
 			return true, err
 		}
+		if c.groups.held.accepts(cmd, subject) {
+			route.Broadcast(c.liveMessage(cmd, subject))
+			c.holdAck(cmd, subject)
+			return true, nil
+		}
 	}
 	if c.srv.opt.Peers != nil {
 		if taken, err := c.passToGroups(cmd, route, subject); taken {
@@ -42,7 +47,7 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	if isAck {
 		return c.acknowledge(cmd, route, subject)
 	}
-	c.client.FlushAcks()
+	c.flushAcks()
 	if c.prepareRequest(cmd, route, subject) {
 		c.ok()
 		c.srv.opt.JetStream.Handle(c.ctx, &jsapi.Request{Client: c.client, Subject: string(subject), Reply: request.ReplyTo(cmd), Payload: cmd.Payload, From: c.box})
@@ -90,6 +95,14 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	if !c.prepareRequest(cmd, route, subject) {
 		return true, nil
 	}
+	if names := jetstream.DeliveryNames(subject); name != "" && names != nil && jsapi.IsPlainAck(reply, cmd.Payload) {
+		if c.groups.held == nil {
+			c.groups.held = new(heldAcks)
+		}
+		c.groups.held.broker, c.groups.held.names = at.Broker, append(c.groups.held.names[:0], names...)
+		c.holdAck(cmd, subject)
+		return true, nil
+	}
 	c.awaitAnswersBeforeNak(cmd)
 	c.ok()
 	m := jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload, User: c.client.Owner()}
@@ -106,6 +119,41 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	return true, nil
 }
 
+// heldAcks describes the plain acknowledgements that were passed on since the last flush. They are for one group of
+// another broker, which is looked up once for all of them, and they are sent together.
+type heldAcks struct {
+	names   []byte // the beginning of their subjects; empty: none is held
+	broker  int32
+	message jetstream.Message // memory for the call of HoldForGroups
+}
+
+// accepts reports whether a message is one more of these acknowledgements. h may be nil.
+func (h *heldAcks) accepts(cmd *line.Command, subject []byte) bool {
+	if h == nil || len(h.names) == 0 || !jsapi.IsPlainAck(request.ReplyTo(cmd), cmd.Payload) {
+		return false
+	}
+	numbers, ok := bytes.CutPrefix(subject, h.names)
+	return ok && new(jetstream.Delivery).ParseNumbers(numbers)
+}
+
+// holdAck passes on a plain acknowledgement. If the broker cannot be reached, the record is delivered again.
+func (c *conn) holdAck(cmd *line.Command, subject []byte) {
+	c.ok()
+	h := c.groups.held
+	h.message = jetstream.Message{Subject: subject, Payload: cmd.Payload, User: c.client.Owner()}
+	c.srv.opt.Peers.HoldForGroups(h.broker, &h.message)
+	h.message = jetstream.Message{} // it refers to the parser's buffer
+}
+
+// flushAcks applies or sends the acknowledgements that were gathered.
+func (c *conn) flushAcks() {
+	c.client.FlushAcks()
+	if h := c.groups.held; h != nil && len(h.names) > 0 {
+		h.names = h.names[:0]
+		c.srv.opt.Peers.SendHeld(h.broker)
+	}
+}
+
 // groupsAway answers a NATS library as a server does whose JetStream has no leader. An acknowledgement gets no answer:
 // its record is delivered again.
 func (c *conn) groupsAway(subject, reply []byte, err *errcode.Error) {
@@ -119,13 +167,10 @@ func (c *conn) groupsAway(subject, reply []byte, err *errcode.Error) {
 	c.ok()
 }
 
-// ackText is the acknowledgement that libraries send for almost all records.
-const ackText = "+ACK"
-
 // addAck handles a plain acknowledgement for the same group as the last one, which this broker runs. It returns false
 // for all others.
 func (c *conn) addAck(cmd *line.Command, route service.Route, subject []byte) bool {
-	if len(request.ReplyTo(cmd)) > 0 || string(cmd.Payload) != ackText {
+	if !jsapi.IsPlainAck(request.ReplyTo(cmd), cmd.Payload) {
 		return false
 	}
 	added, hasSubscribers := c.client.AddAck(subject)
@@ -142,7 +187,7 @@ func (c *conn) addAck(cmd *line.Command, route service.Route, subject []byte) bo
 // subject is another one. An acknowledgement with a reply subject is answered there when it is stored.
 func (c *conn) acknowledge(cmd *line.Command, route service.Route, subject []byte) (taken bool, _ *errcode.Error) {
 	reply := request.ReplyTo(cmd)
-	c.client.FlushAcks()
+	c.flushAcks()
 	c.awaitAnswersBeforeNak(cmd)
 	a, next, err := c.srv.opt.JetStream.ParseAck(c.ctx, c.client, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload})
 	if a == nil && err == nil { // it is of a real JetStream, behind a client

@@ -33,7 +33,7 @@ type livePublishers struct {
 
 // flush applies the acknowledgements and sends the messages that were gathered since the last call.
 func (c *conn) flush() {
-	c.client.FlushAcks()
+	c.flushAcks()
 	c.live.flush()
 }
 

@@ -63,7 +63,7 @@ func (c *conn) publish(cmd *line.Command) *errcode.Error {
 			return err
 		}
 	}
-	c.client.FlushAcks() // before what the client publishes later
+	c.flushAcks() // before what the client publishes later
 	route, err := c.client.Resolve(addr.Topic)
 	isLive := false
 	if err == nil && !isSend {

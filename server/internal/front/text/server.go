@@ -57,6 +57,10 @@ type Peers interface {
 	// PassToGroups passes a message for JetStream's API on to the broker that runs its stream. It returns false if that
 	// broker cannot be reached.
 	PassToGroups(broker int32, m *jetstream.Message) bool
+	// HoldForGroups works like PassToGroups, but the message may wait for SendHeld. Later messages do not overtake it.
+	HoldForGroups(broker int32, m *jetstream.Message) bool
+	// SendHeld starts sending the messages of HoldForGroups.
+	SendHeld(broker int32)
 	// FlushToGroups returns when a broker has applied the acknowledgements that were passed on, or ctx has ended.
 	FlushToGroups(ctx context.Context, broker int32)
 }
