@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -85,8 +86,39 @@ func listLog(path string) (*logDir, error) {
 		d.topic, d.partition = filepath.Base(whole), partition.None // a copy under another name
 		return d, nil
 	}
+	if err := d.checkJournal(); err != nil {
+		return nil, err
+	}
 	d.start, err = d.logStart()
 	return d, err
+}
+
+// checkJournal returns an error if the journal next to the directory has records that a power loss has taken from it.
+func (d *logDir) checkJournal() error {
+	path := filepath.Join(filepath.Dir(d.path), journal.Name)
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	entries, _ := journal.Parse(content) // the server reports damage; a running one seems to cause some
+	for _, e := range entries {
+		if e.Dir != filepath.Base(d.path) || e.Segment < d.segments[0].base {
+			continue
+		}
+		f, err := os.Open(d.file(kafkalog.SegmentName(e.Segment)))
+		if err != nil {
+			continue // the commands report a missing segment
+		}
+		has, err := e.IsIn(f)
+		if _ = f.Close(); err != nil {
+			return err
+		} else if !has {
+			return fmt.Errorf("%s lacks records that are in %s; start the server on this data directory once, and it restores them", d.path, path)
+		}
+	}
+	return nil
 }
 
 // logStart returns the offset up to which the log was trimmed, from the checkpoint next to the directory. Without one

@@ -26,6 +26,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 )
 
 // Results of a check.
@@ -482,6 +483,11 @@ func (d *doctor) directory(info *trunkline.ServerInfo) {
 	}
 	d.room(path)
 	d.holder(path)
+	kept := filepath.Join(path, "logs", journal.KeptName)
+	if _, err := os.Stat(kept); err == nil {
+		d.warn("data", "the server's log names the partitions; check their last records, then delete the file",
+			"%s has records that a start could not restore", kept)
+	}
 }
 
 // belongs reports whether a data directory with these properties may be the server's.

@@ -1,6 +1,10 @@
 package vfs
 
-import "golang.org/x/sys/unix"
+import (
+	"fmt"
+
+	"golang.org/x/sys/unix"
+)
 
 var _ Room = osFS{}
 
@@ -30,4 +34,15 @@ func InPlace(f File) bool {
 func (osFS) Allocate(f File, size int64) error {
 	err := retry(func() error { return unix.Fallocate(f.Fd(), 0, 0, size) })
 	return pathError("fallocate", "", err)
+}
+
+// KeepTimes returns a function that resets the times of f to what they are now, as far as that is permitted.
+func KeepTimes(f File) (reset func()) {
+	var st unix.Stat_t
+	if f.Fd() < 0 || unix.Fstat(f.Fd(), &st) != nil {
+		return func() {}
+	}
+	return func() {
+		_ = unix.UtimesNano(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), []unix.Timespec{st.Atim, st.Mtim})
+	}
 }

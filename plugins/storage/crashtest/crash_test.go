@@ -29,6 +29,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -45,7 +46,11 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-func TestEveryCallMayBeTheLast(t *testing.T) {
+func TestEveryCallMayBeTheLast(t *testing.T) { crashEverywhere(t, script) }
+
+func TestEveryCallWithAJournalMayBeTheLast(t *testing.T) { crashEverywhere(t, journalScript) }
+
+func crashEverywhere(t *testing.T, script func() []step) {
 	testenv.Long(t, "simulates thousands of crashes")
 	var points []point
 	var core, plugin int
@@ -82,20 +87,22 @@ func TestALostSyncIsNoticed(t *testing.T) {
 		return func(name string) bool { return filepath.Dir(name) == filepath.Join(data, dir) }
 	}
 	for _, tc := range []struct {
-		name string
-		op   string
-		on   func(path string) bool
+		name   string
+		op     string
+		on     func(path string) bool
+		script func() []step
 	}{
-		{"of segments", "sync", func(name string) bool { return filepath.Ext(name) == kafkalog.LogSuffix }},
-		{"of a partition's directory", "syncdir", in("logs")},
-		{"of the directory of partitions", "syncdir", func(name string) bool { return name == filepath.Join(data, "logs") }},
-		{"of checkpoints", "sync", in("logs")},
-		{"of what is built", "syncdir", in("tmp")},
+		{"of segments", "sync", func(name string) bool { return filepath.Ext(name) == kafkalog.LogSuffix }, script},
+		{"of a partition's directory", "syncdir", in("logs"), script},
+		{"of the directory of partitions", "syncdir", func(name string) bool { return name == filepath.Join(data, "logs") }, script},
+		{"of checkpoints", "sync", in("logs"), script},
+		{"of what is built", "syncdir", in("tmp"), script},
+		{"of the journal", "sync", func(name string) bool { return filepath.Base(name) == journal.Name }, journalScript},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			lie := func(c crashfs.Call) bool { return c.Op == tc.op && tc.on(c.Path) }
 			var points []point
-			synctest.Test(t, func(t *testing.T) { points, _, _ = run(t, crashfs.Options{Unordered: true, Lie: lie}, script()) })
+			synctest.Test(t, func(t *testing.T) { points, _, _ = run(t, crashfs.Options{Unordered: true, Lie: lie}, tc.script()) })
 			for i, p := range points {
 				for _, seed := range []uint64{crashfs.Nothing, crashfs.Lengths, crashfs.Random + uint64(i)} {
 					if wrong := crash(t, p, seed); len(wrong) > 0 {
@@ -184,10 +191,16 @@ func (c *checker) tryRecovery() {
 func (c *checker) check() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+	if n, err := journalEntries(c.disk); err != nil || n > 0 && !isMarked(c.disk) {
+		c.fail("an earlier version would ignore %d entries of the journal; err: %v", n, err)
+	}
 	m, err := boot(ctx, c.disk, "after")
 	if err != nil {
 		c.fail("boot: %v", err)
 		return
+	}
+	if _, err := c.disk.Stat(filepath.Join(data, "logs", journal.KeptName)); err == nil {
+		c.fail("entries of the journal were not restored")
 	}
 	for id, h := range c.book {
 		h = c.history(h)

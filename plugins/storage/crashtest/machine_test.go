@@ -8,6 +8,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -40,6 +42,7 @@ type machine struct {
 	stopRun  context.CancelFunc
 	running  sync.WaitGroup
 	killed   atomic.Bool // the core gave up the plugin
+	journals atomic.Bool
 }
 
 // errKilled is what a killed process gets instead of its calls.
@@ -48,7 +51,10 @@ var errKilled = errors.New("process was killed")
 // boot starts a core that knows of nothing, and a plugin.
 func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, error) {
 	m := &machine{disk: disk, instance: instance, core: faultfs.New(disk)}
-	m.dir = logdir.NewDir(logdir.Options{FS: m.core, Instance: instance, Budget: logdir.NewBudget(2)})
+	m.dir = logdir.NewDir(logdir.Options{FS: m.core, Instance: instance, Budget: logdir.NewBudget(2), Journal: logdir.JournalOptions{
+		Dir: filepath.Join(data, "logs"), Permitted: m.journals.Load, Bytes: 4096, Eager: true,
+		Mark: func(inUse bool) error { return vfs.WriteDurably(m.core, markPath, []byte(strconv.FormatBool(inUse))) }, Marked: isMarked(disk),
+	}})
 	if err := m.startPlugin(ctx); err != nil {
 		return nil, errors.Join(err, m.dir.Close())
 	}
@@ -56,6 +62,23 @@ func boot(ctx context.Context, disk *crashfs.FS, instance string) (*machine, err
 	m.stopRun = cancel
 	m.running.Go(func() { _ = m.dir.Run(runCtx) })
 	return m, nil
+}
+
+const markPath = data + "/journal-in-use"
+
+func isMarked(disk vfs.FS) bool {
+	text, _ := readFile(disk, markPath)
+	return string(text) == "true"
+}
+
+// journalEntries counts the entries in the journal on a disk.
+func journalEntries(disk vfs.FS) (int, error) {
+	content, err := readFile(disk, filepath.Join(data, "logs", journal.Name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	entries, fault := journal.Parse(content)
+	return len(entries), errors.Join(err, fault)
 }
 
 // startPlugin starts a plugin and hands it to the core.

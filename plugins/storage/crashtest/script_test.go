@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 )
 
 // step is a piece of the script.
@@ -123,5 +124,83 @@ func script() []step {
 		{"append to the new topic", fill},
 		{"close and open", func(w *world) { w.restart(true) }},
 		{"append after a clean start", fill},
+	}
+}
+
+// journalScript has what must not go wrong while the journal has entries.
+func journalScript() []step {
+	both := func(w *world) {
+		w.putJournaled("safe")
+		w.putJournaled("lazy")
+	}
+	failAt := func(match func(faultfs.Call) bool, then func(w *world)) func(w *world) {
+		return func(w *world) {
+			both(w)
+			w.pass(0)
+			w.m.core.Inject(faultfs.Fault{Match: match, Err: syscall.EIO})
+			then(w)
+			w.recoverFence()
+		}
+	}
+	return []step{
+		{"create two topics", func(w *world) {
+			w.journals = true
+			w.m.journals.Store(true)
+			w.create("safe", batch)
+			w.create("lazy", batch)
+			both(w)
+		}},
+		{"append, with rolls and a full journal", fill},
+		{"a checkpoint by time", func(w *world) {
+			both(w)
+			w.pass(7 * time.Second)
+		}},
+		{"truncate what the journal has, and write less there", func(w *world) {
+			both(w)
+			w.truncate("safe", 3)
+			w.put("safe", []int{5})
+		}},
+		{"trim a segment with entries", func(w *world) {
+			w.putJournaled("safe")
+			w.put("safe", []int{1790})
+			w.trim("safe", w.history("safe").end()-1)
+		}},
+		{"the plugin is killed", func(w *world) {
+			both(w)
+			w.restartPlugin(false)
+		}},
+		{"a failed sync of the journal", failAt(faultfs.On(faultfs.Sync, journal.Name), func(w *world) {
+			if err := w.append("lazy", []int{9}); !errors.Is(err, logdir.ErrUnknown) {
+				w.t.Fatalf("append with a failed sync: %v", err)
+			}
+		})},
+		{"both processes are killed", func(w *world) {
+			both(w)
+			w.restart(false)
+		}},
+		{"a failed sync in a checkpoint", failAt(logFiles(faultfs.Sync), func(w *world) { w.pass(6 * time.Second) })},
+		{"alter to no sync and back", func(w *world) {
+			both(w)
+			w.alter("lazy", never)
+			w.put("lazy", []int{33})
+			w.alter("lazy", batch)
+		}},
+		{"delete and create again", func(w *world) {
+			both(w)
+			w.delete("safe")
+			w.create("safe", batch)
+			both(w)
+		}},
+		{"an idle journal is removed", func(w *world) {
+			if w.pass(2 * time.Minute); isMarked(w.m.disk) {
+				w.t.Error("the journal is still in use")
+			}
+		}},
+		{"close and open", func(w *world) {
+			both(w)
+			if w.restart(true); isMarked(w.m.disk) {
+				w.t.Error("the journal is still in use")
+			}
+		}},
 	}
 }

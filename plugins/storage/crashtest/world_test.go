@@ -27,12 +27,13 @@ type point struct {
 // world runs the script on one machine. What a step does goes by its methods: they write down in the book what may
 // happen before a call is made, and what is certain after it was answered.
 type world struct {
-	t    *testing.T
-	ctx  context.Context
-	m    *machine
-	boot int
-	logs map[string]*logdir.Log // by topic name
-	made int                    // values so far
+	t        *testing.T
+	ctx      context.Context
+	m        *machine
+	boot     int
+	logs     map[string]*logdir.Log // by topic name
+	made     int                    // values so far
+	journals bool                   // the machines may have a journal
 
 	mu     sync.Mutex // guards what follows, and the histories in book
 	step   string
@@ -96,6 +97,7 @@ func (w *world) start(disk *crashfs.FS) {
 		w.t.Fatalf("start: %v", err)
 	}
 	w.m = m
+	m.journals.Store(w.journals)
 }
 
 func instance(n int) string { return "core-" + string(rune('a'+n)) }
@@ -215,6 +217,20 @@ func (w *world) put(topic string, batches ...[]int) {
 	if err := w.append(topic, batches...); err != nil {
 		w.t.Fatalf("append to %s: %v", topic, err)
 	}
+}
+
+// putJournaled is put of a small group that must go to the journal.
+func (w *world) putJournaled(topic string) {
+	w.t.Helper()
+	for range 10 { // the journal is created or emptied in the background
+		before, _ := journalEntries(w.m.disk)
+		w.put(topic, []int{20}, []int{30})
+		if after, _ := journalEntries(w.m.disk); after > before {
+			return
+		}
+		synctest.Wait()
+	}
+	w.t.Fatalf("%s does not use the journal", topic)
 }
 
 // refuse is append that must fail with certainty, with a full disk.

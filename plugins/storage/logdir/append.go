@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -52,12 +53,12 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 	if err != nil {
 		return err
 	}
-	err = l.write(&w, g.Bytes, g.Written)
+	err = l.write(&w, g)
 	l.mu.Lock()
 	l.preallocated.length = w.length
 	var due span
 	if err == nil {
-		due = l.confirmLocked(g, w)
+		due = l.confirmLocked(g, &w)
 	}
 	if due.bytes > 0 {
 		l.mu.Unlock()
@@ -77,8 +78,9 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 type appendSlot struct {
 	file   vfs.File
 	pos    int64
-	length int64 // size of the file; larger than pos if the file has filler
-	sync   bool  // sync the group before it is confirmed
+	length int64         // size of the file; larger than pos if the file has filler
+	sync   bool          // sync the group before it is confirmed
+	entry  journal.Entry // without a Dir, the segment is synced and not the journal
 
 	blocks span // disk blocks to reserve before the write; may be empty
 	fill   span // where to write filler after the group; may be empty
@@ -139,7 +141,10 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			if w.pos > 0 && !pinned {
 				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
 			}
-			if w.sync && l.dir.info.inPlace.Load() && (size <= fillBusyMax || !l.dir.isSyncing()) {
+			if w.sync {
+				w.entry = l.entryLocked(g)
+			}
+			if w.sync && w.entry.Dir == "" && l.dir.info.inPlace.Load() && (size <= fillBusyMax || !l.dir.isSyncing()) {
 				w.fill = l.preallocated.fill(size, w.pos+size, l.set.SegmentBytes)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates
@@ -161,9 +166,10 @@ func (l *Log) releaseLocked() {
 	l.use.idle.Broadcast()
 }
 
-// write writes b at the slot's position and syncs it if required. Only this core writes the file. If it is longer than
+// write writes g at the slot's position and syncs it if required. Only this core writes the file. If it is longer than
 // w.length before the write, the directory is fenced. If it is shorter, nothing is written.
-func (l *Log) write(w *appendSlot, b []byte, written func()) error {
+func (l *Log) write(w *appendSlot, g Group) error {
+	b := g.Bytes
 	size, err := w.file.Size()
 	if err == nil && size < w.length {
 		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, w.length, size)
@@ -189,13 +195,20 @@ func (l *Log) write(w *appendSlot, b []byte, written func()) error {
 		w.writeFiller()
 	}
 	failpoint.Hit("core.append.written")
-	if written != nil {
-		written()
+	if g.Written != nil {
+		g.Written()
 	}
 	if !w.sync {
 		return nil
 	}
-	if err := l.dir.sync(w.file); err != nil {
+	journaled := false
+	if w.entry.Dir != "" {
+		journaled, err = l.dir.journal.commit(l, &w.entry, g.Next)
+	}
+	if !journaled {
+		w.entry.Dir, err = "", l.dir.sync(w.file)
+	}
+	if err != nil {
 		return l.fenceUnknown("sync", err)
 	}
 	failpoint.Hit("core.append.synced")
@@ -251,7 +264,7 @@ func isFull(err error) bool {
 }
 
 // confirmLocked moves the end of the log past g. It returns the range that the kernel should start to write to disk.
-func (l *Log) confirmLocked(g Group, w appendSlot) span {
+func (l *Log) confirmLocked(g Group, w *appendSlot) span {
 	active := l.activeLocked()
 	active.written = time.Now()
 	active.note(active.written, g.Age, active.size == 0)
@@ -260,6 +273,10 @@ func (l *Log) confirmLocked(g Group, w appendSlot) span {
 	active.next = g.Next
 	active.size = w.pos + int64(len(g.Bytes))
 	l.confirmed = g.Next
+	if w.entry.Dir != "" {
+		l.unsynced.journal.durable = g.Next
+		return span{}
+	}
 	if w.sync {
 		l.synced = mark{g.Next, active.size}
 		return span{}
@@ -277,6 +294,7 @@ func (l *Log) noteBatchesLocked(s *segment, group []byte, pos int64) {
 	for len(group) > 0 {
 		b := record.Batch(group)
 		b = b[:b.Size()]
+		l.unsynced.journal.anchor = journal.Anchor(b)
 		s.noteBatch(b.BaseOffset(), pos, s.maxTimestamp)
 		if t := b.MaxTimestamp(); t > s.maxTimestamp {
 			s.maxTimestamp, s.maxOffset = t, b.LastOffset()

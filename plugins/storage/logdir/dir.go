@@ -35,6 +35,7 @@ type Options struct {
 	SyncParallel int                      // concurrent fdatasyncs; 0: 64
 	Budget       *Budget                  // limits open files; other directories may share it; nil: NewBudget(0)
 	ObserveSync  func(took time.Duration) // called after each fdatasync; nil: not at all
+	Journal      JournalOptions           // zero: each log syncs its own files
 	Logger       *slog.Logger
 }
 
@@ -76,9 +77,8 @@ type Dir struct {
 	calls    pluginCalls
 	files    *Budget
 	info     storeInfo
-
-	canaryMu sync.RWMutex // read-locked while the canary is checked, which takes 2 µs; locked to replace the canary
-	canary   vfs.File
+	journal  sharedJournal
+	canary   canary
 
 	mu      sync.Mutex
 	plugin  *Plugin       // nil before Attach and after Detach
@@ -92,6 +92,12 @@ type Dir struct {
 	fences    []time.Time // times of the last two fences
 	logs      openLogs
 	inodes    map[inode]*Log // active segments of all logs; no two logs may write one file
+}
+
+// canary is the file whose probe shows that the file system works.
+type canary struct {
+	mu   sync.RWMutex // read-locked during a probe, which takes 2 µs; locked to replace the file
+	file vfs.File
 }
 
 // syncs limits and observes the fdatasyncs.
@@ -170,13 +176,15 @@ func NewDir(o Options) *Dir {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Dir{
+	d := &Dir{
 		fs: o.FS, instance: o.Instance, log: o.Logger,
 		syncs: syncs{running: make(chan struct{}, o.SyncParallel), observe: o.ObserveSync}, calls: pluginCalls{transits: make(chan struct{}, transits), failed: make(map[storage.Partition]failedOpen)},
 		files:   o.Budget,
 		changed: make(chan struct{}), fenced: make(chan struct{}), recovered: make(chan struct{}),
 		logs: openLogs{Logs: make(Logs[*Log]), changed: make(chan struct{}, 1)}, inodes: make(map[inode]*Log),
 	}
+	d.journal.init(d, o.Journal)
+	return d
 }
 
 // Description returns the description of the attached store.
@@ -228,6 +236,9 @@ func (d *Dir) Attach(ctx context.Context, p *Plugin) error {
 	d.setInfo(desc)
 	d.info.inPlace.Store(!desc.Pinned && vfs.InPlace(canary))
 	_ = d.replaceCanary(canary) // an error does not matter, because the old canary holds no data
+	if err := d.journal.replayIfDue(); err != nil {
+		return err
+	}
 	logs := slices.Clone(d.all())
 	if err := d.reopenAll(ctx, p, logs); err != nil {
 		return err
@@ -412,15 +423,16 @@ func (d *Dir) Close() error {
 	for _, l := range d.all() {
 		l.closeLocal()
 	}
+	d.journal.stop()
 	return d.replaceCanary(nil)
 }
 
 // replaceCanary waits for probes of the old canary and closes it.
 func (d *Dir) replaceCanary(canary vfs.File) error {
-	d.canaryMu.Lock()
-	old := d.canary
-	d.canary = canary
-	d.canaryMu.Unlock()
+	d.canary.mu.Lock()
+	old := d.canary.file
+	d.canary.file = canary
+	d.canary.mu.Unlock()
 	if old == nil {
 		return nil
 	}

@@ -134,7 +134,7 @@ type Log struct {
 	// the written ones.
 	// Invariant: logStart <= confirmed, synced.next <= confirmed.
 	confirmed    record.Offset
-	synced       mark // end of the durable records
+	synced       mark // end of the records that are durable in the segments
 	unsynced     unsynced
 	state        state
 	outage       outage // set only while the log is offline or rejected
@@ -148,6 +148,7 @@ type unsynced struct {
 	since   time.Time // when the oldest unsynced record was appended; zero: there is none, or a sync has started
 	written int64     // the kernel was asked to write the active segment up to this position
 	syncing bool      // a periodic sync is running
+	journal journaling
 }
 
 // Open opens the partition at the current plugin. It returns the log, and a description of the records that recovery
@@ -228,7 +229,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 		l.dir.files.unreserve()
 		return err
 	}
-	path := pathOf(file)
+	path, name := pathOf(file), l.dir.journal.nameOf(l, a.Lease.Base, inode{a.Lease.Dev, a.Lease.Ino})
 	l.mu.Lock()
 	if l.state == stateClosed || p != nil && !l.dir.isPlugin(p) {
 		err = errReplaced
@@ -251,7 +252,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	l.activeLocked().path = path
 	l.dir.files.pin(l.activeLocked(), file, l)
 	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
-	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position}
+	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position, journal: journaling{dir: name}}
 	l.notes, l.preallocated = notes{}, preallocation{}
 	l.state, l.outage = stateAttached, outage{}
 	l.mu.Unlock()
@@ -336,8 +337,17 @@ func (l *Log) goOffline(cause error) { l.closeFiles(stateOffline, cause) }
 // first waits for an append in progress. In a fenced directory, the sync of that append fails.
 func (l *Log) closeFiles(to state, cause error) {
 	l.mu.Lock()
-	for l.use.count > 0 {
-		l.use.idle.Wait()
+	for {
+		l.unsynced.journal.dir = ""
+		for l.use.count > 0 {
+			l.use.idle.Wait()
+		}
+		if !l.dir.journal.mustRetire(l) {
+			break
+		}
+		l.mu.Unlock()
+		l.dir.journal.retire(l)
+		l.mu.Lock()
 	}
 	segments := l.segments
 	l.file = nil
@@ -403,6 +413,9 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 		l.closeLocal()
 	}
 	failpoint.Hit("core.delete.dropped")
+	if err := d.journal.replayIfDue(); err != nil {
+		return err
+	}
 	p, err := d.waitForPlugin(ctx)
 	if err != nil {
 		return err
@@ -421,12 +434,14 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 	return nil
 }
 
-// Durable returns the end of the synced records. Invariant: Durable() <= End().
+// Durable returns the end of the records that are synced, in a segment or in the journal. Invariant: Durable() <= End().
 func (l *Log) Durable() record.Offset {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.synced.next
+	return l.durableLocked()
 }
+
+func (l *Log) durableLocked() record.Offset { return max(l.synced.next, l.unsynced.journal.durable) }
 
 // End returns the offset that the next record will get.
 func (l *Log) End() record.Offset {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // entriesMax limits the index entries that a log keeps until the plugin acknowledges them. At the limit the older half
@@ -18,10 +19,11 @@ const entriesMax = 1 << 16
 // notes are the index entries of one log that no plugin has acknowledged. Guarded by Log.mu.
 type notes struct {
 	entries []storage.Entry
-	sent    int   // entries[:sent] are part of the call in progress
-	since   int64 // bytes written since the last entry
-	pending bool  // the log has grown since the last note
-	sending bool  // a call is in progress
+	sent    int           // entries[:sent] are part of the call in progress
+	since   int64         // bytes written since the last entry
+	pending bool          // the log has grown since the last note
+	sending bool          // a call is in progress
+	next    record.Offset // of the last note; while the journal has the later records, another note has no news
 }
 
 // indexInterval is Kafka's index.interval.bytes.
@@ -47,7 +49,7 @@ func (n *notes) add(e storage.Entry) {
 }
 
 // replay schedules all unacknowledged entries to be sent again.
-func (n *notes) replay() { n.sent, n.pending = 0, true }
+func (n *notes) replay() { n.sent, n.pending, n.next = 0, true, -1 }
 
 // noteEvery is the interval between notes. A written batch may be unknown to the plugin for that long.
 const noteEvery = time.Second
@@ -67,6 +69,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	})
 	tasks.Go(func() { every(ctx, noteEvery, d.releaseIdleBlocks) })
 	tasks.Go(func() { d.retryAll(ctx) })
+	tasks.Go(func() { d.journal.run(ctx) })
 	tasks.Go(func() { every(ctx, watchEvery, d.probe) })
 	tasks.Go(func() { d.watchDisk(ctx) })
 	tasks.Go(func() { d.watchFiles(ctx) })
@@ -129,7 +132,7 @@ func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
 // because it was replaced or ctx has ended.
 func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 	l.mu.Lock()
-	if l.state != stateAttached || !l.notes.pending || l.notes.sending {
+	if l.state != stateAttached || !l.notes.pending || l.notes.sending || l.notes.next == l.synced.next && l.unsynced.journal.durable > l.synced.next {
 		l.mu.Unlock()
 		return true
 	}
@@ -143,7 +146,7 @@ func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 		}
 	}
 	l.notes.sent = len(n.Entries)
-	l.notes.pending, l.notes.sending = l.synced.next < l.confirmed, true
+	l.notes.pending, l.notes.sending, l.notes.next = l.synced.next < l.confirmed, true, n.Next
 	l.mu.Unlock()
 	failpoint.Hit("core.note.sending")
 	err := p.Store.Note(ctx, n)

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // SyncMode selects when appended records are made durable.
@@ -36,7 +37,7 @@ const writebackBytes = 4 << 20
 // because fdatasync can return success although data is lost. This was measured after an abort of the file system's
 // journal.
 //
-// Each partition syncs its own file. A single syncfs for many partitions was rejected. It is hardly faster, it also
+// A single syncfs for many partitions was rejected. It is hardly faster, it also
 // waits for data of other programs, and its error names no file.
 func (d *Dir) sync(f vfs.File) error {
 	d.syncs.running <- struct{}{}
@@ -57,12 +58,12 @@ func (d *Dir) sync(f vfs.File) error {
 	if fence != nil {
 		return fmt.Errorf("fenced during the sync: %w", fence)
 	}
-	d.canaryMu.RLock() // held during the probe, so that the canary is not replaced and closed meanwhile
-	defer d.canaryMu.RUnlock()
-	if d.canary == nil {
+	d.canary.mu.RLock() // held during the probe, so that the canary is not replaced and closed meanwhile
+	defer d.canary.mu.RUnlock()
+	if d.canary.file == nil {
 		return errors.New("closed during the sync")
 	}
-	if err := d.fs.Probe(d.canary); err != nil {
+	if err := d.fs.Probe(d.canary.file); err != nil {
 		return fmt.Errorf("canary: %w", err)
 	}
 	return nil
@@ -71,19 +72,34 @@ func (d *Dir) sync(f vfs.File) error {
 // isSyncing reports whether any log of the directory waits for the disk.
 func (d *Dir) isSyncing() bool { return len(d.syncs.running) > 0 }
 
-// Sync makes all appended records durable. It may run at the same time as Append. A failure fences the directory.
+// Sync makes all appended records durable in their segments. It may run at the same time as Append. A failure fences the directory.
 func (l *Log) Sync() error {
 	l.mu.Lock()
 	if err := l.refusalLocked(); err != nil {
 		l.mu.Unlock()
 		return err
 	}
-	active := l.activeLocked()
-	end := mark{active.next, active.size}
-	if end == l.synced {
+	return l.syncUnlock(l.confirmed)
+}
+
+// syncBelow syncs the records below next in their segment, also if the log is offline or their append has not returned.
+func (l *Log) syncBelow(next record.Offset) error {
+	l.mu.Lock()
+	return l.syncUnlock(next)
+}
+
+// syncUnlock is syncBelow for a caller that holds the lock. It releases the lock.
+func (l *Log) syncUnlock(next record.Offset) error {
+	if l.synced.next >= next {
 		l.mu.Unlock()
 		return nil
 	}
+	if l.file == nil {
+		l.mu.Unlock()
+		return l.fenceUnknown("sync", ErrClosed)
+	}
+	active := l.activeLocked()
+	end := mark{active.next, active.size}
 	file := l.file
 	l.unsynced.since = time.Time{}
 	l.use.count++

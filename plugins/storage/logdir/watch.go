@@ -43,10 +43,10 @@ func (d *Dir) Frozen() error {
 
 // probe touches the disk, so that an idle directory is noticed too if it is frozen. A failure shows with the next sync.
 func (d *Dir) probe(time.Time) {
-	d.canaryMu.RLock()
-	defer d.canaryMu.RUnlock()
-	if d.canary != nil && d.canary.Fd() >= 0 {
-		_ = vfs.OS().Probe(d.canary)
+	d.canary.mu.RLock()
+	defer d.canary.mu.RUnlock()
+	if d.canary.file != nil && d.canary.file.Fd() >= 0 {
+		_ = vfs.OS().Probe(d.canary.file)
 	}
 	d.syncs.probes.Add(1)
 }

@@ -26,11 +26,12 @@ import (
 
 // Formats of the directory. Joining a cluster changes it to FormatCluster, so that earlier versions, which know no
 // other brokers, refuse the directory. With the first user it becomes FormatUsers, alone or in a cluster, because earlier
-// versions would admit everybody.
+// versions would admit everybody. It is FormatJournal only while the journal may have records that the segments lack.
 const (
 	FormatAlone   = 1
 	FormatCluster = 2
 	FormatUsers   = 3
+	FormatJournal = 4
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -55,8 +56,9 @@ type Dir struct {
 	anyNumber bool // see TakesAnyNumber
 	lock      *os.File
 
-	hasUsers atomic.Bool
-	marking  sync.Mutex // held while MarkUsers writes
+	hasUsers   atomic.Bool
+	marking    sync.Mutex // held while the identity is written
+	hasJournal bool       // guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -236,9 +238,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > FormatUsers {
+	if format > FormatJournal {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, FormatUsers)
+			d.Path, format, FormatJournal)
 	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
@@ -252,7 +254,8 @@ func (d *Dir) identify() error {
 			d.Path, id, d.BrokerID, id)
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
-	d.hasUsers.Store(format == FormatUsers)
+	d.hasUsers.Store(format == FormatUsers || props["users"] == "true")
+	d.hasJournal = format == FormatJournal
 	if format == FormatCluster && d.ID == "" {
 		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data", path)
 	}
@@ -312,6 +315,9 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 	if hasUsers {
 		format = FormatUsers
 	}
+	if d.hasJournal {
+		format, id = FormatJournal, fmt.Sprintf("%susers=%t\n", id, hasUsers)
+	}
 	return d.WriteFile(propertiesName, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n%s", format, d.ClusterID, d.BrokerID, id))
 }
 
@@ -330,8 +336,25 @@ func (d *Dir) MarkUsers() error {
 	return err
 }
 
+// HasJournal returns the last argument of MarkJournal, also of an earlier process.
+func (d *Dir) HasJournal() bool {
+	d.marking.Lock()
+	defer d.marking.Unlock()
+	return d.hasJournal
+}
+
+// MarkJournal changes the format to FormatJournal, or back.
+func (d *Dir) MarkJournal(inUse bool) error {
+	d.marking.Lock()
+	defer d.marking.Unlock()
+	d.hasJournal = inUse
+	return d.writeIdentity(d.HasUsers())
+}
+
 // Join makes the directory that of a broker in a cluster. It gets an ID if it has none.
 func (d *Dir) Join(clusterID string, brokerID int) error {
+	d.marking.Lock()
+	defer d.marking.Unlock()
 	if d.ID != "" && d.ClusterID == clusterID && d.BrokerID == brokerID {
 		return nil
 	}

@@ -24,6 +24,7 @@ var layers = map[string][]string{
 	"protocol/record/codec":            {"protocol/record"},
 	"protocol/partition":               {},
 	"protocol/topicsetting":            {},
+	"protocol/journal":                 {"protocol/kafkalog", "protocol/record"},
 	"protocol/kafkalog":                {"protocol/partition", "protocol/record"},
 	"protocol/timestamp":               {},
 	"protocol/address":                 {"protocol/errcode", "protocol/partition", "protocol/record", "protocol/timestamp"},

@@ -104,7 +104,7 @@ type wire struct {
 
 const (
 	// burstGap is the time between two messages below which they begin a burst.
-	burstGap = 40 * time.Microsecond
+	burstGap = 150 * time.Microsecond
 	// gatherBytesMax is the size from which copying a message costs more than a write of its own.
 	gatherBytesMax = 8 << 10
 )

@@ -27,12 +27,17 @@ func TestPowerLossLosesNothingAcknowledged(t *testing.T) {
 					h = harness.NewHistory(fmt.Sprintf("load-%d", round))
 					create(t, s, h.Topic, "")
 				}
-				sum.add(lose(t, s, d, fire{harness.LoadOptions{Name: fmt.Sprintf("r%d.", round), Bytes: 200}, 1 + r.IntN(recordsMax), h}))
+				load, records := harness.LoadOptions{Name: fmt.Sprintf("r%d.", round), Bytes: 200}, 1+r.IntN(recordsMax)
+				if round%2 == 1 { // small groups, and time for the journal to begin
+					load.Bytes, records = 0, records+2*recordsMax
+				}
+				sum.add(lose(t, s, d, fire{load, records, h}))
 				if h.Check(t, s, partitions); t.Failed() {
 					t.Fatalf("in round %d", round)
 				}
 			}
-			t.Logf("power loss on %s: %d rounds, %s", kind, rounds, sum)
+			replays := strings.Count(s.Stderr(), "replayed the journal")
+			t.Logf("power loss on %s: %d rounds, %d with entries in the journal, %s", kind, rounds, replays, sum)
 		})
 	}
 }

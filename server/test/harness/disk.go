@@ -176,3 +176,9 @@ func (s *Server) Freeze() (thaw func()) {
 		}
 	}
 }
+
+// OverwritesInPlace reports whether a path is on ext4 or XFS, where a server uses its journal.
+func OverwritesInPlace(path string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(path, &st) == nil && (st.Type == unix.EXT4_SUPER_MAGIC || st.Type == unix.XFS_SUPER_MAGIC)
+}

@@ -2,10 +2,12 @@ package pluginpool
 
 import (
 	"context"
+	"path/filepath"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -56,11 +58,16 @@ func (d streams) OpenLog(ctx context.Context, part storage.Partition, o logdir.O
 	return commitlog.Streamed(l), cut, nil
 }
 
-func (p *Pool) newEngine(d storage.Description) Engine {
+func (p *Pool) newEngine(store string, d storage.Description) Engine {
 	if d.Streams {
 		return streams{stream.NewDir(stream.Options{Instance: p.instance, Logger: p.log})}
 	}
-	return leases{logdir.NewDir(logdir.Options{
-		Instance: p.instance, SyncParallel: p.opt.SyncParallel, Budget: p.files, ObserveSync: p.opt.ObserveSync, Logger: p.log,
-	})}
+	o := logdir.Options{Instance: p.instance, SyncParallel: p.opt.SyncParallel, Budget: p.files, ObserveSync: p.opt.ObserveSync, Logger: p.log}
+	if data := p.opt.Data; store == catalog.DefaultStore { // the files of other stores are their own business
+		o.Journal = logdir.JournalOptions{
+			Dir: filepath.Join(data.Path, "logs"), Mark: data.MarkJournal, Marked: data.HasJournal(),
+			Permitted: func() bool { return p.opt.Journal != nil && p.opt.Journal() },
+		}
+	}
+	return leases{logdir.NewDir(o)}
 }

@@ -29,6 +29,7 @@ type Options struct {
 	ThirdParty   func() (ThirdParty, error) // called at the start and at each reload; nil: no third-party plugins
 	Breaker      Breaker
 	SyncParallel int
+	Journal      func() bool // reports whether partitions may share a journal; nil: never
 	OpenFiles    int
 	Reserve      int64                    // bytes that the store keeps free; -1: the store decides
 	Memory       int64                    // largest total size of topics in memory, in bytes

@@ -200,7 +200,7 @@ func (s *store) connect(ctx context.Context, inst *host.Instance, sock *storager
 		if err != nil {
 			return err
 		}
-		e = s.pool.newEngine(d)
+		e = s.pool.newEngine(s.name, d)
 	}
 	if err := e.Attach(ctx, plugin); err != nil {
 		if !known {

@@ -1,0 +1,168 @@
+// Package journal is the format of the file in which a server makes the small writes of many partitions durable with
+// one sync. An entry is a copy of bytes that were written to a segment, with their place.
+//
+// The file has a fixed size, and is overwritten from its start in each generation. Integers are big-endian.
+//
+//	header   "TLJ" | version 1 | generation 8 | CRC-32C 4 of the bytes before it | the same again
+//	entry    generation 8 | length 4 of what follows the CRC | CRC-32C 4 of the same |
+//	         synced 4 | segment 8 | position 8 | anchor 21 | length of the name 1 | name | batches
+//
+// Synced is the length of the journal that was durable when the entry was made. It distinguishes damage from a write
+// that a power loss has torn. The second half of the header counts if the first is invalid. It is overwritten only when
+// the first is durable.
+package journal
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Files beside the directories of the partitions.
+const (
+	Name = "journal"
+	// KeptName is a copy of the last journal with records that could not be restored.
+	KeptName = "journal.not-restored"
+)
+
+// FileBytes is the size of the file, and HeaderBytes that of its header.
+const (
+	FileBytes   = 8 << 20
+	HeaderBytes = 32
+)
+
+const (
+	magic      = "TLJ"
+	version    = 1
+	frameBytes = 16 // of an entry, up to its CRC
+	anchorAt   = 20
+	fixedBytes = anchorAt + len(Anchor{}) + 1 // of an entry, from its CRC to its name
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// Generation marks the entries that count. It is random, so that no record can contain an entry.
+type Generation [8]byte
+
+// Anchor is the start of a batch: its offset, length, leader epoch and checksum.
+type Anchor [21]byte
+
+// Entry is a write to a segment.
+type Entry struct {
+	Dir      string        // the name of the partition's directory
+	Segment  record.Offset // its base
+	Position int64
+	Anchor   Anchor // of the batch that ends at Position; it identifies the log
+	Batches  []byte
+}
+
+// Path returns the path of the segment, below the journal's directory.
+func (e *Entry) Path() string { return e.Dir + "/" + kafkalog.SegmentName(e.Segment) }
+
+// Size returns the bytes that the entry takes.
+func (e *Entry) Size() int { return frameBytes + fixedBytes + len(e.Dir) + len(e.Batches) }
+
+// Continues reports whether a segment is the one that the entry was written to. It is not if an operator has replaced it.
+func (e *Entry) Continues(segment io.ReaderAt) (bool, error) {
+	size, err := record.SizeOf(e.Anchor[:])
+	if err != nil || int64(size) > e.Position {
+		return false, nil
+	}
+	return holds(segment, e.Position-int64(size), e.Anchor[:])
+}
+
+// IsIn reports whether a segment has the entry's batches.
+func (e *Entry) IsIn(segment io.ReaderAt) (bool, error) { return holds(segment, e.Position, e.Batches) }
+
+func holds(file io.ReaderAt, position int64, want []byte) (bool, error) {
+	got := make([]byte, len(want))
+	n, err := file.ReadAt(got, position)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return bytes.Equal(got[:n], want), err
+}
+
+// Header returns the start of a journal without entries.
+func Header(g Generation) []byte {
+	b := append(append([]byte(magic), version), g[:]...)
+	return bytes.Repeat(binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)), 2)
+}
+
+func isHalfHeader(b []byte) bool {
+	return crc32.Checksum(b[:12], castagnoli) == binary.BigEndian.Uint32(b[12:])
+}
+
+// Append appends the entry to b. The first synced bytes of the journal are durable.
+func (e *Entry) Append(b []byte, g Generation, synced int) []byte {
+	b = binary.BigEndian.AppendUint32(append(b, g[:]...), uint32(e.Size()-frameBytes))
+	b = append(b, 0, 0, 0, 0)
+	body := len(b)
+	b = binary.BigEndian.AppendUint32(b, uint32(synced))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.Segment))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.Position))
+	b = append(append(b, e.Anchor[:]...), byte(len(e.Dir)))
+	b = append(append(b, e.Dir...), e.Batches...)
+	binary.BigEndian.PutUint32(b[body-4:], crc32.Checksum(b[body:], castagnoli))
+	return b
+}
+
+// ErrDamaged means that entries are missing which were durable.
+var ErrDamaged = errors.New("the journal is damaged")
+
+// Parse returns the entries of a journal in their order. They point into file. With ErrDamaged it returns all valid ones.
+func Parse(file []byte) (entries []Entry, err error) {
+	header := file
+	if len(file) >= HeaderBytes && !isHalfHeader(header) {
+		header = file[HeaderBytes/2:]
+	}
+	if len(file) < HeaderBytes || !isHalfHeader(header) {
+		return nil, fmt.Errorf("%w in its header", ErrDamaged)
+	}
+	if header[len(magic)] != version {
+		return nil, fmt.Errorf("the journal has version %d: start a newer server", header[len(magic)])
+	}
+	generation, whole := header[4:12], HeaderBytes // there is no gap below whole
+	for at := HeaderBytes; ; {
+		skipped := bytes.Index(file[at:], generation)
+		if skipped < 0 {
+			return entries, err
+		}
+		at += skipped
+		e, synced, ok := parseEntry(file[at:])
+		if !ok {
+			at++
+			continue
+		}
+		if synced > whole {
+			err = fmt.Errorf("%w at position %d", ErrDamaged, whole)
+		}
+		if at == whole {
+			whole += e.Size()
+		}
+		entries, at = append(entries, e), at+e.Size()
+	}
+}
+
+func parseEntry(b []byte) (e Entry, synced int, ok bool) {
+	if len(b) < frameBytes+fixedBytes {
+		return e, 0, false
+	}
+	length, body := int64(binary.BigEndian.Uint32(b[8:])), b[frameBytes:]
+	batches := fixedBytes + int(body[fixedBytes-1])
+	if length < int64(batches) || length > int64(len(body)) || crc32.Checksum(body[:length], castagnoli) != binary.BigEndian.Uint32(b[12:]) {
+		return e, 0, false
+	}
+	e = Entry{
+		Dir: string(body[fixedBytes:batches]), Segment: record.Offset(binary.BigEndian.Uint64(body[4:])),
+		Position: int64(binary.BigEndian.Uint64(body[12:])), Anchor: Anchor(body[anchorAt:]), Batches: body[batches:length:length],
+	}
+	return e, int(binary.BigEndian.Uint32(body)), !strings.Contains(e.Dir, "/") && e.Dir != ".." && e.Segment >= 0
+}

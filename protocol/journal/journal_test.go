@@ -1,0 +1,78 @@
+package journal
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var generation = Generation{1, 2, 3, 4, 5, 6, 7, 8}
+
+// sample returns a journal with three entries, and where each ends. The last two belong to one sync.
+func sample() (file []byte, entries []Entry, ends []int) {
+	file = Header(generation)
+	for i, dir := range []string{"a-0", "b-1", strings.Repeat("c", 255)} {
+		e := Entry{Dir: dir, Segment: 7, Position: int64(100 * i), Anchor: Anchor{byte(i)}, Batches: []byte("batches")}
+		synced := HeaderBytes
+		if i > 0 {
+			synced = ends[0]
+		}
+		file = e.Append(file, generation, synced)
+		entries, ends = append(entries, e), append(ends, len(file))
+	}
+	return file, entries, ends
+}
+
+func TestParseReturnsTheWholeEntriesOfAnyPrefix(t *testing.T) {
+	file, entries, ends := sample()
+	for n := HeaderBytes; n <= len(file); n++ {
+		whole, _ := slices.BinarySearch(ends, n+1)
+		if got, err := Parse(file[:n]); err != nil || len(got) != whole || whole > 0 && !reflect.DeepEqual(got, entries[:whole]) {
+			t.Fatalf("%d bytes: %d entries, %v", n, len(got), err)
+		}
+	}
+}
+
+func TestParseTellsDamageFromATornSync(t *testing.T) {
+	file, _, ends := sample()
+	for at := range file {
+		damaged := slices.Clone(file)
+		damaged[at] ^= 0x40
+		got, err := Parse(damaged)
+		if errors.Is(err, ErrDamaged) != (HeaderBytes <= at && at < ends[0]) || len(got) != 2 && at >= HeaderBytes || len(got) != 3 && at < HeaderBytes {
+			t.Fatalf("byte %d: %d entries, %v", at, len(got), err)
+		}
+	}
+}
+
+func TestParseIgnoresEarlierGenerations(t *testing.T) {
+	file, _, _ := sample()
+	copy(file, Header(Generation{9}))
+	if got, err := Parse(file); err != nil || len(got) != 0 {
+		t.Errorf("%d entries, %v", len(got), err)
+	}
+}
+
+func TestParseSkipsNamesOutsideTheDirectory(t *testing.T) {
+	e := Entry{Dir: "../a-0"}
+	if got, _ := Parse(e.Append(Header(generation), generation, HeaderBytes)); len(got) != 0 {
+		t.Errorf("%+v", got)
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	file, _, _ := sample()
+	f.Add(file[HeaderBytes:])
+	f.Fuzz(func(t *testing.T, rest []byte) {
+		entries, _ := Parse(append(Header(generation), rest...))
+		size := 0
+		for _, e := range entries {
+			size += e.Size()
+		}
+		if size > len(rest) {
+			t.Errorf("entries of %d bytes in %d", size, len(rest))
+		}
+	})
+}

@@ -1,0 +1,72 @@
+package integration
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/journal"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// A power loss is simulated: the server is killed, and the segments lose what the journal has.
+func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
+	const partitions = 8
+	s := harness.Start(t)
+	if harness.InCluster() || !harness.OverwritesInPlace(s.Data) {
+		t.Skip("needs a lone server on ext4 or XFS")
+	}
+	if got := s.Dial().Ask("TOPIC CREATE t partitions=8"); !strings.HasPrefix(got, "+OK") {
+		t.Fatal(got)
+	}
+	format := func() string {
+		text, _ := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
+		first, _, _ := strings.Cut(string(text), "\n")
+		return first
+	}
+	history, logs := harness.NewHistory("t"), filepath.Join(s.Data, "logs")
+	var entries []journal.Entry
+	harness.Eventually(t, "the server is killed with entries in its journal", func() bool {
+		load := harness.StartLoad(t, s, "t", harness.LoadOptions{Name: fmt.Sprint(len(history.Acked), "."), Bytes: 50})
+		harness.Eventually(t, "the journal is in use", func() bool { return format() == "format=4" })
+		load.WaitMore(500)
+		s.Kill()
+		history.Add(load.End())
+		content, _ := os.ReadFile(filepath.Join(logs, journal.Name))
+		if entries, _ = journal.Parse(content); len(entries) == 0 {
+			s.Restart()
+		}
+		return len(entries) > 0
+	})
+	last := entries[len(entries)-1]
+	f, err := os.OpenFile(filepath.Join(logs, last.Path()), os.O_WRONLY, 0)
+	if err == nil {
+		defer f.Close()
+		_, err = f.WriteAt(make([]byte, len(last.Batches)), last.Position)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	verify := func() ([]byte, error) {
+		return exec.Command(harness.Binary("trunkline"), "log", "verify", filepath.Join(logs, last.Dir)).CombinedOutput()
+	}
+	if out, err := verify(); err == nil || !strings.Contains(string(out), "start the server on this data directory once") {
+		t.Errorf("log verify: %v\n%s", err, out)
+	}
+
+	s.Restart()
+	history.Check(t, s, partitions)
+	load := harness.StartLoad(t, s, "t", harness.LoadOptions{Name: "last", Bytes: 50})
+	harness.Eventually(t, "the journal is in use again", func() bool { return format() == "format=4" })
+	s.Term()
+	load.End()
+	if _, err := os.Stat(filepath.Join(logs, journal.Name)); !os.IsNotExist(err) || format() != "format=1" {
+		t.Errorf("after a stop: %s, journal: %v", format(), err)
+	}
+	if out, err := verify(); err != nil {
+		t.Errorf("log verify: %v\n%s", err, out)
+	}
+}
