@@ -23,8 +23,9 @@ var searchFlag = flag.Duration("search", 4*time.Minute, "how long rounds that ot
 // ticksPerSecond is the unit of /proc's times, which is the same on every Linux that Go runs on.
 const ticksPerSecond = 100
 
-// program is a running process.
+// program is a running process or thread.
 type program struct {
+	name   string // with its id
 	parent int
 	ticks  int // of processor time
 }
@@ -39,21 +40,27 @@ func programs() map[int]program {
 		if err != nil {
 			continue
 		}
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			continue // it has ended
+		const kthreadd = 2
+		if p, ok := readProgram("/proc/" + e.Name()); ok && p.parent != kthreadd {
+			all[pid] = p
 		}
-		const parent, user, system, kthreadd = 1, 11, 12, "2" // fields behind the name
-		fields := strings.Fields(string(b[strings.LastIndexByte(string(b), ')')+1:]))
-		if len(fields) <= system || fields[parent] == kthreadd {
-			continue
-		}
-		u, _ := strconv.Atoi(fields[user])
-		s, _ := strconv.Atoi(fields[system])
-		p, _ := strconv.Atoi(fields[parent])
-		all[pid] = program{p, u + s}
 	}
 	return all
+}
+
+// readProgram reads the directory of a process or thread in /proc. It returns false if that has ended.
+func readProgram(dir string) (program, bool) {
+	const parent, user, system = 1, 11, 12 // fields after the name
+	b, _ := os.ReadFile(dir + "/stat")
+	end := strings.LastIndexByte(string(b), ')') + 1
+	fields := strings.Fields(string(b[end:]))
+	if len(fields) <= system {
+		return program{}, false
+	}
+	p, _ := strconv.Atoi(fields[parent])
+	u, _ := strconv.Atoi(fields[user])
+	s, _ := strconv.Atoi(fields[system])
+	return program{string(b[:end]), p, u + s}, true
 }
 
 // watchOthers begins to watch; what it returns tells the share of the machine that programs other than ours have taken

@@ -3,8 +3,12 @@ package bench
 import (
 	"context"
 	"errors"
+	"fmt"
+	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,6 +24,7 @@ type kafkaServers struct {
 	processes
 	brokers []*kafkad.Broker
 	client  *kgo.Client
+	cold    bool // the warm-up ended before the JVM's compiler had finished
 }
 
 func startKafka(tb testing.TB, n int) *kafkaServers {
@@ -34,6 +39,33 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 	tb.Cleanup(k.client.Close)
 	k.await(tb, func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n })
 	return k
+}
+
+// warmUp runs two loads with many requests in turn, until the JVM's compiler takes less than a tenth of the machine. It
+// gives up after six turns of each load for each broker.
+func (k *kafkaServers) warmUp(tb testing.TB, length time.Duration) {
+	k.cold = true
+	for n := 0; k.cold && n < 6*len(k.brokers); n++ {
+		before, begin := k.compilerSeconds(), time.Now()
+		contender{k.processes, producing{recordBytes, 12, 50}.prepare(tb, k, length)}.measure(tb, 0, 0)
+		last := contender{k.processes, smallBatches(tb, k, length)}.measure(tb, 0, 0)
+		share := (k.compilerSeconds() - before) / time.Since(begin).Seconds() / float64(runtime.NumCPU())
+		k.cold = share > othersMax
+		fmt.Printf("Kafka warms up: %v; its compiler takes %.0f %% of the machine\n", last, 100*share)
+	}
+}
+
+// compilerSeconds returns the processor time of the JVM's compiler threads.
+func (k *kafkaServers) compilerSeconds() (sum float64) {
+	for _, b := range k.brokers {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", b.PID())) // the pattern is valid
+		for _, dir := range threads {
+			if p, ok := readProgram(dir); ok && strings.Contains(p.name, "Compiler") {
+				sum += float64(p.ticks) / ticksPerSecond
+			}
+		}
+	}
+	return sum
 }
 
 // await waits until the metadata of every broker meet a condition.

@@ -104,7 +104,7 @@ func tables(results []result) string {
 	bare := map[rowKind][]float64{}
 	for _, r := range results {
 		if bare[r.kind] = append(bare[r.kind], r.bare...); r.kind == byDelivery {
-			deliveries += deliveryLine(r.id, "Trunkline, "+r.load, r.ours) + deliveryLine(r.id, r.peer(), r.theirs)
+			deliveries += deliveryLine(r.id, "Trunkline, "+r.load, r.ours) + deliveryLine(r.id, r.beside(), r.theirs)
 		} else {
 			speeds += r.line()
 		}
@@ -137,10 +137,14 @@ func memoryOf(readings []reading) string {
 }
 
 func (r result) beside() string {
+	peer := r.peer()
 	if r.servers > 1 {
-		return fmt.Sprint(r.peer(), " × ", r.servers)
+		peer += fmt.Sprint(" × ", r.servers)
 	}
-	return r.peer()
+	if r.cold {
+		peer += ", cold"
+	}
+	return peer
 }
 
 func (r result) line() string {
@@ -208,7 +212,7 @@ func chart(results []result) string {
 func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 	of := func(id string, ours, theirs, bare float64) result {
 		one := func(v float64) []reading { return []reading{{rate: v, latencies: []float64{v}, server: 2, mib: 30}} }
-		return result{rows[slices.IndexFunc(rows, func(r row) bool { return r.id == id })], one(ours), one(theirs), []float64{bare}}
+		return result{rows[slices.IndexFunc(rows, func(r row) bool { return r.id == id })], one(ours), one(theirs), []float64{bare}, false}
 	}
 	old, err := os.ReadFile("../../../docs/benchmarks.md")
 	must(t, err)
@@ -225,7 +229,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		{of("5a", 460e3, 900e3, 512), "| ≥ 1.2, or 450 k/s |"},
 		{of("5a", 440e3, 300e3, 512), "| ≥ 1.2, or 450 k/s |"},
 		{of("5a", 440e3, 900e3, 512), "| **missed:** ≥ 1.2, or 450 k/s |"},
-		{of("11b", 1, 25, 0), "| 11b | Kafka | 25.0 | 25.0 | 25.0 |"},
+		{of("11b", 1, 25, 0), "| 11b | Kafka × 3 | 25.0 | 25.0 | 25.0 |"},
 	} {
 		must(t, writePage(path, describeRun(1, time.Second), []result{c.result}))
 		page, _ := os.ReadFile(path)

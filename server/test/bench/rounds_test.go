@@ -37,6 +37,7 @@ type result struct {
 	row
 	ours, theirs []reading
 	bare         []float64 // of the disk alone: MB/s for byRateOrDisk, ms for byLatency
+	cold         bool      // see kafkaServers
 }
 
 // processes are children of this process. They stand for their descendants, too.
@@ -76,7 +77,7 @@ func (p processes) usage(tb testing.TB) (seconds, mib float64) {
 // system pays for the compiler, the replication or the unsynced pages of another.
 func settle(length time.Duration) {
 	if length < 100*time.Millisecond {
-		return // a test, which must not wait for the files of other tests
+		return // a warm-up, or a test, which must not wait for the files of other tests
 	}
 	unix.Sync()
 	for end := time.Now().Add(length); time.Now().Before(end); {
@@ -215,15 +216,14 @@ func BenchmarkPeers(b *testing.B) {
 // runRows measures rows that have the same peer and number of servers. Each row gets new servers, except that Kafka keeps
 // running: a restart would discard the code that the JVM has compiled.
 func runRows(b *testing.B, chosen []row, isMine func(row) bool, results []result) {
-	var kafka logServers
+	var kafka *kafkaServers
 	for i, r := range chosen {
 		if !isMine(r) || b.Failed() {
 			continue
 		}
 		if r.onLog != nil && kafka == nil {
 			kafka = startKafka(b, r.servers)
-			warmUp := 4 * time.Duration(*roundCount) * *roundTime // with many small requests, so that their path is compiled
-			producing{recordBytes, 12, 50}.prepare(b, kafka, warmUp)(0, func(work func() reading) { work() })
+			kafka.warmUp(b, time.Duration(*roundCount)**roundTime)
 		}
 		b.Run(r.id, func(b *testing.B) {
 			var nats streamServers
@@ -234,6 +234,7 @@ func runRows(b *testing.B, chosen []row, isMine func(row) bool, results []result
 			both := [2]contender{r.contender(b, ours, ours.streams(), *roundTime), r.contender(b, kafka, nats, *roundTime)}
 			for b.Loop() {
 				results[i] = r.compare(b, both, *roundCount, *roundTime)
+				results[i].cold = kafka != nil && kafka.cold
 			}
 		})
 	}

@@ -133,8 +133,24 @@ func (s streamServers) fill(tb testing.TB, length time.Duration) (stream string,
 	return stream, records
 }
 
-// receiveFrom passes the messages of a consumer to each, until that returns false.
-func receiveFrom(ctx context.Context, c jetstream.Consumer, each func(jetstream.Msg) bool) error {
+// receive passes the messages of a consumer to each, until that returns false. The goals for one server are those of the
+// library's Consume, and the goals for a cluster those of its Messages, which takes more time.
+func (s streamServers) receive(ctx context.Context, c jetstream.Consumer, each func(jetstream.Msg) bool) error {
+	if len(s.addresses) == 1 {
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		consuming, err := c.Consume(func(m jetstream.Msg) {
+			if running.Err() == nil && !each(m) {
+				stop()
+			}
+		})
+		if err != nil {
+			return err
+		}
+		defer consuming.Stop()
+		<-running.Done()
+		return ctx.Err()
+	}
 	messages, err := c.Messages()
 	if err != nil {
 		return err
@@ -164,7 +180,7 @@ func pullWithAcks(tb testing.TB, s streamServers, length time.Duration) turn {
 		c, err = s.connect(tb, at).Consumer(ctx, stream, name)
 		must(tb, err)
 		timed(func() (r reading) {
-			check(receiveFrom(ctx, c, func(m jetstream.Msg) bool {
+			check(s.receive(ctx, c, func(m jetstream.Msg) bool {
 				if r.records++; r.records == records {
 					check(m.DoubleAck(ctx))
 					return false
@@ -193,7 +209,7 @@ func readInOrder(tb testing.TB, s streamServers, length time.Duration) turn {
 		c, err := s.connect(tb, round).OrderedConsumer(ctx, stream, jetstream.OrderedConsumerConfig{})
 		must(tb, err)
 		timed(func() (r reading) {
-			must(tb, receiveFrom(ctx, c, func(jetstream.Msg) bool { r.records++; return r.records < records }))
+			must(tb, s.receive(ctx, c, func(jetstream.Msg) bool { r.records++; return r.records < records }))
 			return r
 		})
 	}
@@ -216,7 +232,7 @@ func streamDelivery(tb testing.TB, s streamServers, length time.Duration) turn {
 				check(err)
 			},
 			receive: func(each func([]byte) bool) error {
-				return receiveFrom(ctx, c, func(m jetstream.Msg) bool { return each(m.Data()) })
+				return s.receive(ctx, c, func(m jetstream.Msg) bool { return each(m.Data()) })
 			},
 		}.measure(tb, length, timed)
 		select { // the end of the connection would fail the pending records
