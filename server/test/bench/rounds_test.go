@@ -195,6 +195,7 @@ func BenchmarkPeers(b *testing.B) {
 	if len(chosen) == 0 || *roundCount < 1 || *roundTime <= 0 {
 		b.Fatalf("-rows %q selects nothing, or there is no round", *rowList)
 	}
+	b.Setenv("TMPDIR", b.TempDir()) // killed servers leave the directories of their sockets there
 	results := make([]result, len(chosen))
 	for _, servers := range []int{copies, 1} {
 		for _, peer := range []string{"JetStream", "Kafka"} {
