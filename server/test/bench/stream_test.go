@@ -158,7 +158,11 @@ func (s streamServers) receive(ctx context.Context, c jetstream.Consumer, each f
 	defer messages.Stop()
 	defer context.AfterFunc(ctx, messages.Stop)()
 	for {
-		if m, err := messages.Next(); err != nil || !each(m) {
+		m, err := messages.Next()
+		if errors.Is(err, jetstream.ErrNoHeartbeat) { // the library has missed a pull, and sends another
+			continue
+		}
+		if err != nil || !each(m) {
 			return err
 		}
 	}
