@@ -32,6 +32,8 @@ import (
 // JournalOptions permit a journal. The store must name its files as Kafka does, and not rewrite those of an open log.
 type JournalOptions struct {
 	Dir string // has the directories of the partitions
+	// GroupMax is the size of the largest group in the journal. Each is written twice, which costs a large one more than a sync.
+	GroupMax int
 	// Permitted reports whether a new journal may be created. One that exists is replayed in any case.
 	Permitted func() bool
 	// Mark durably records whether the journal may have entries, so that earlier versions refuse the directory.
@@ -45,8 +47,6 @@ type JournalOptions struct {
 }
 
 const (
-	// journalGroupMax is the largest group in the journal. Larger ones are not faster there, because they are written twice.
-	journalGroupMax = 8 << 10
 	// contendedFor is how long logs use the journal after two of them have needed the disk at the same time.
 	contendedFor = 100 * time.Millisecond
 	// checkpointAfter limits the age of entries, and so how far the store's recovery point lags.
@@ -123,7 +123,7 @@ func (j *sharedJournal) nameOf(l *Log, base record.Offset, in inode) string {
 // entryLocked returns the entry for a group that must be durable, without a Dir if the log syncs the group itself.
 func (l *Log) entryLocked(g Group) journal.Entry {
 	own, active := &l.unsynced.journal, l.activeLocked()
-	if own.dir == "" || len(g.Bytes) > journalGroupMax || active.size == 0 || own.anchor == (journal.Anchor{}) ||
+	if own.dir == "" || len(g.Bytes) > l.dir.journal.opt.GroupMax || active.size == 0 || own.anchor == (journal.Anchor{}) ||
 		l.durableLocked() != g.Base || !l.dir.journal.isWorthwhile() {
 		return journal.Entry{}
 	}
@@ -272,15 +272,16 @@ func (j *sharedJournal) checkpoint() error {
 // empty durably starts another generation in a journal's file.
 func empty(file vfs.File, sync func(vfs.File) error) (journal.Generation, error) {
 	g := newGeneration()
-	header := journal.Header(g)
-	_, err := file.WriteAt(header[:len(header)/2], 0)
-	if err == nil {
-		err = sync(file)
+	half := journal.Header(g)[:journal.HeaderBytes/2]
+	for _, at := range []int64{0, journal.HeaderBytes / 2} { // a power loss tears at most one
+		if _, err := file.WriteAt(half, at); err != nil {
+			return g, err
+		}
+		if err := sync(file); err != nil {
+			return g, err
+		}
 	}
-	if err == nil {
-		_, err = file.WriteAt(header, 0)
-	}
-	return g, err
+	return g, nil
 }
 
 // mustRetire reports whether a log has entries that a checkpoint can remove. In a fenced directory the replay does that,

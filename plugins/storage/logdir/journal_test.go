@@ -36,6 +36,7 @@ func journalBench(t *testing.T, data string, o logdir.JournalOptions, log *slog.
 	}
 	b := &bench{t: t, data: data, fs: faultfs.New(vfs.OS())}
 	o.Dir, o.Permitted, o.Mark = filepath.Join(data, "logs"), func() bool { return true }, func(bool) error { return nil }
+	o.GroupMax = 1 << 10
 	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: data, Journal: o, Logger: log})
 	b.runDir()
 	t.Cleanup(func() {

@@ -24,6 +24,7 @@ func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broke
 			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: metadataOptions(cfg),
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},
 			SyncParallel: cfg.Storage.SyncParallel, OpenFiles: openFiles(cfg), Reserve: cfg.Storage.Reserve, Memory: cfg.Storage.Memory,
+			JournalMax: cfg.Storage.Journal,
 		},
 		Creation: creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, Logger: log,
 	}

@@ -80,7 +80,7 @@ func (p *program) serve() (err error) {
 		settings.Cluster, settings.Plugins.Admit, settings.Plugins.Guard = node, node.Admit, node.Guard
 	}
 	// While a cluster has brokers of a release, an operator must be able to return to it after a crash.
-	settings.Plugins.Journal = func() bool { return cfg.Storage.Journal && (node == nil || !node.Joined() || !node.AllowsReleased()) }
+	settings.Plugins.MayJournal = func() bool { return node == nil || !node.Joined() || !node.AllowsReleased() }
 	settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	settings.ObserveWrite, settings.Plugins.ObserveSync = writes.Observe, writes.ObserveSync
 	settings.Snapshots = dedup.Dir(filepath.Join(data.Path, "dedup"))

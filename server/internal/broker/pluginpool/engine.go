@@ -66,7 +66,7 @@ func (p *Pool) newEngine(store string, d storage.Description) Engine {
 	if data := p.opt.Data; store == catalog.DefaultStore { // the files of other stores are their own business
 		o.Journal = logdir.JournalOptions{
 			Dir: filepath.Join(data.Path, "logs"), Mark: data.MarkJournal, Marked: data.HasJournal(),
-			Permitted: func() bool { return p.opt.Journal != nil && p.opt.Journal() },
+			GroupMax: int(p.opt.JournalMax), Permitted: p.opt.MayJournal,
 		}
 	}
 	return leases{logdir.NewDir(o)}

@@ -29,12 +29,15 @@ type Options struct {
 	ThirdParty   func() (ThirdParty, error) // called at the start and at each reload; nil: no third-party plugins
 	Breaker      Breaker
 	SyncParallel int
-	Journal      func() bool // reports whether partitions may share a journal; nil: never
 	OpenFiles    int
 	Reserve      int64                    // bytes that the store keeps free; -1: the store decides
 	Memory       int64                    // largest total size of topics in memory, in bytes
 	ObserveSync  func(took time.Duration) // called after each sync of a log; nil: not at all
 	Logger       *slog.Logger
+
+	// JournalMax is the largest write that shares a sync with other partitions, from the moment at which MayJournal returns true.
+	JournalMax int64
+	MayJournal func() bool
 
 	// Admit is called before the metadata store is used, if other brokers may use it too. It is called again after
 	// errors that may disappear.

@@ -126,7 +126,7 @@ type LameDuck struct {
 // Storage limits the resources that the log can use.
 type Storage struct {
 	SyncParallel int
-	Journal      bool
+	Journal      int64
 	OpenFiles    int   // file descriptors for segments; 0: those that connections do not need
 	Reserve      int64 // bytes; -1: the store decides
 	Memory       int64 // bytes that topics in memory may hold together

@@ -113,8 +113,8 @@ func keys() []key {
 
 		{"storage.sync_parallel", 64, "", "Maximum number of partitions that are synced at the same time.",
 			count(func(c *Config) *int { return &c.Storage.SyncParallel }, 1, 1024)},
-		{"storage.journal", true, "", "Whether partitions that get small writes at the same time share one sync, through the file logs/journal. Both values are equally durable.",
-			onOff(func(c *Config) *bool { return &c.Storage.Journal })},
+		{"storage.journal", "64KiB", "", "Largest write that shares one sync with other partitions, through the file logs/journal. It is written twice, so choose less if the disk's bandwidth is the limit. 0: no journal. All values are equally durable.",
+			size(func(c *Config) *int64 { return &c.Storage.Journal }, 0, 1<<20)},
 		{"storage.open_files", 0, "", "Maximum number of open segment files. Above it, files of idle partitions are closed. 0: what limits.connections leaves of the process's limit, but at most half of that limit.",
 			count(func(c *Config) *int { return &c.Storage.OpenFiles }, 0, 10_000_000)},
 		{"storage.reserve", "auto", "", "Disk space reserved for the store's own files, so that records can be deleted when the disk is full. auto: 64MiB, or 1/16 of the file system if that is less.",
