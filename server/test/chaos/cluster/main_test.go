@@ -10,6 +10,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,6 +65,9 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	defer func() { // also reports a run that has ended early
 		for _, f := range kinds {
 			t.Logf("%5d  %s", n.counts[f.name], f.name)
+		}
+		for i, b := range c.Brokers {
+			t.Logf("broker %d has replayed its journal %d times", i+1, strings.Count(b.Server.Stderr(), "replayed the journal"))
 		}
 		t.Log(h.summary())
 		failOn(t, h.check())
