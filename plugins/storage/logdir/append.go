@@ -206,7 +206,7 @@ func (l *Log) write(w *appendSlot, g Group) error {
 		journaled, err = l.dir.journal.commit(l, &w.entry, g.Next)
 	}
 	if !journaled {
-		w.entry.Dir, err = "", l.dir.sync(w.file)
+		w.entry.Dir, err = "", l.syncActive(w.file)
 	}
 	if err != nil {
 		return l.fenceUnknown("sync", err)
@@ -243,7 +243,7 @@ func (l *Log) undoWrite(w *appendSlot, cause error) error {
 		return l.fenceUnknown("cut back after a full disk", err)
 	}
 	w.length = w.pos
-	if err := l.dir.sync(w.file); err != nil {
+	if err := l.syncActive(w.file); err != nil {
 		return l.fenceUnknown("sync after a full disk", err)
 	}
 	if !errors.Is(cause, syscall.EFBIG) { // EFBIG means that the file is too large, not that the disk is full

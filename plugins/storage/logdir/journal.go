@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -66,8 +65,6 @@ type sharedJournal struct {
 	due  chan struct{}  // one slot; the journal is full, or needed and missing
 	turn sync.Mutex     // a token, held while the file is created, emptied, replayed or removed
 
-	replayed atomic.Bool // what an earlier process has left
-
 	// Guarded by turn.
 	marked  bool      // see JournalOptions.Mark
 	changed time.Time // when the journal was last created or emptied
@@ -79,6 +76,7 @@ type sharedJournal struct {
 	logs       map[*Log]record.Offset // the end of the entries of each log that has some
 	contended  time.Time
 	flush      flushing
+	replays    replays
 }
 
 // flushing writes entries in groups. The first append that finds no flush in progress does the next one for all.
@@ -95,6 +93,7 @@ func (j *sharedJournal) init(d *Dir, o JournalOptions) {
 	o.Bytes = cmp.Or(o.Bytes, journal.FileBytes)
 	j.dir, j.opt, j.marked = d, o, o.Marked
 	j.due, j.logs, j.flush.done = make(chan struct{}, 1), make(map[*Log]record.Offset), sync.NewCond(&j.mu)
+	j.replays.suspect = make(map[string]error)
 }
 
 func (j *sharedJournal) path(name string) string { return filepath.Join(j.opt.Dir, name) }
@@ -266,6 +265,12 @@ func (j *sharedJournal) checkpoint() error {
 		return j.fence(err)
 	}
 	j.begin(j.file, g)
+	if open, err := j.file.Stat(); err == nil {
+		if named, _ := j.dir.fs.Stat(j.path(journal.Name)); named.Dev != open.Dev || named.Ino != open.Ino {
+			j.dir.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
+			j.remove()
+		}
+	}
 	return nil
 }
 
@@ -334,13 +339,20 @@ func (j *sharedJournal) tend(asked bool) bool {
 	switch {
 	case j.dir.fenceErr() != nil:
 	case j.file == nil:
-		return !asked || j.create()
+		return !asked || j.isReplayed() && j.create()
 	case stopped || used && !asked:
 		_ = j.checkpoint()
 	case !used && time.Since(j.changed) > journalIdle:
 		_ = j.close()
 	}
 	return true
+}
+
+// isReplayed reports whether a file of the journal has only entries of this generation.
+func (j *sharedJournal) isReplayed() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.replays.done && len(j.replays.blocked) == 0
 }
 
 // create writes the whole file, so that later syncs change only its data. It reports whether there is a journal now.
@@ -367,6 +379,7 @@ func (j *sharedJournal) create() bool {
 	}
 	if err != nil {
 		_ = fs.Remove(path + vfs.TmpSuffix) // it may not exist
+		j.remove()
 		j.dir.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
 		return false
 	}
@@ -389,12 +402,15 @@ func (j *sharedJournal) close() error {
 	return nil
 }
 
-// remove removes a journal that has no entries. If that fails, as on a full disk, the next start repeats it.
+// remove closes the journal, and removes it unless a replay has left entries. If that fails, as on a full disk, the next start repeats it.
 func (j *sharedJournal) remove() {
 	if j.file != nil {
 		_ = j.file.Close() // all of it is synced
 	}
 	j.begin(nil, journal.Generation{})
+	if !j.isReplayed() {
+		return
+	}
 	if j.marked && j.opt.Mark(false) == nil {
 		j.marked = false
 	}

@@ -2,7 +2,7 @@ package logdir_test
 
 import (
 	"bytes"
-	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -17,7 +18,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -111,11 +111,12 @@ func TestReplayReportsWhatItCannotRestore(t *testing.T) {
 		change func(t *testing.T, journalPath, segment string) error
 		logged string
 	}{
-		"an older copy of the segment": {func(_ *testing.T, _, segment string) error { return os.Truncate(segment, 0) }, "were replaced"},
+		"an older copy of the segment": {func(_ *testing.T, _, segment string) error { return os.Truncate(segment, 0) }, "was replaced"},
 		"another log": {func(_ *testing.T, _, segment string) error {
 			return os.WriteFile(segment, bytes.Repeat([]byte{1}, 1<<16), 0o600)
-		}, "were replaced"},
-		"a moved partition": {func(_ *testing.T, path, segment string) error { return os.Rename(filepath.Dir(segment), path+"-moved") }, "were replaced"},
+		}, "was replaced"},
+		"a moved partition": {func(_ *testing.T, path, segment string) error { return os.Rename(filepath.Dir(segment), path+"-moved") }, "was replaced"},
+		"a deleted segment": {func(_ *testing.T, _, segment string) error { return os.Remove(segment) }, "was replaced"},
 		"a damaged entry": {func(t *testing.T, path, _ string) error {
 			overwrite(t, path, journal.HeaderBytes+20, []byte("damage"))
 			return nil
@@ -130,33 +131,102 @@ func TestReplayReportsWhatItCannotRestore(t *testing.T) {
 			}
 			before, _ := os.ReadFile(segment)
 			var logged bytes.Buffer
-			journalBench(t, data, logdir.JournalOptions{Marked: true}, slog.New(slog.NewTextHandler(&logged, nil))).restartStore()
+			b := journalBench(t, data, logdir.JournalOptions{Marked: true}, slog.New(slog.NewTextHandler(&logged, nil)))
+			b.end() // nothing else writes the log
+			b.restartStore()
 			if after, _ := os.ReadFile(segment); !bytes.Equal(before, after) || !strings.Contains(logged.String(), c.logged) {
 				t.Errorf("the segment had %d bytes and has %d; log:\n%s", len(before), len(after), &logged)
 			}
 			if _, err := os.Stat(filepath.Join(data, "logs", journal.KeptName)); (err == nil) != (name != "no journal") {
 				t.Errorf("the kept journal: %v", err)
 			}
+			if _, cut, err := b.dir.Open(t.Context(), part, logdir.OpenOptions{}); err == nil && (cut == nil || !cut.Dirty) {
+				t.Errorf("the log opens as if it had all records: %+v", cut)
+			}
 		})
 	}
 }
 
-func TestNoLogOpensBeforeTheReplaySucceeds(t *testing.T) {
-	data, _, values := crashedCopy(t)
-	b := journalBench(t, data, logdir.JournalOptions{Marked: true}, nil)
-	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, "*"+kafkalog.LogSuffix), Err: syscall.ENOSPC})
-	s, err := filelog.New(filelog.Options{Data: data})
-	if err != nil {
+func TestJournalThatComesBackTooLateChangesNothing(t *testing.T) {
+	data, segment, _ := crashedCopy(t)
+	before, _ := os.ReadFile(segment)
+	journalBench(t, data, logdir.JournalOptions{Marked: false}, nil).restartStore()
+	after, _ := os.ReadFile(segment)
+	if _, err := os.Stat(filepath.Join(data, "logs", journal.KeptName)); err != nil || !bytes.Equal(before, after) {
+		t.Errorf("the segment had %d bytes and has %d; the kept journal: %v", len(before), len(after), err)
+	}
+}
+
+func TestSegmentThatCannotBeWrittenBlocksOnlyItsLog(t *testing.T) {
+	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
+		data, segment, values := crashedCopy(t)
+		b := journalBench(t, data, logdir.JournalOptions{Marked: true}, nil)
+		b.fs.Inject(faultfs.Fault{Match: func(c faultfs.Call) bool { return c.Op == faultfs.Write && c.Path == segment }, Times: -1, Err: cause})
+		b.restartStore()
+		if _, _, err := b.dir.Open(t.Context(), part, logdir.OpenOptions{}); !errors.Is(err, cause) {
+			t.Fatalf("open before the replay: %v", err)
+		}
+		if _, _, err := b.dir.Open(t.Context(), storage.Partition{Topic: "other", TopicID: part.TopicID}, logdir.OpenOptions{Create: true}); err != nil {
+			t.Error(err)
+		}
+		if len(b.fs.Calls(faultfs.On(faultfs.Remove, ".reserve"))) == 0 && cause == syscall.ENOSPC {
+			t.Error("the reserve was not used")
+		}
+		b.fs.Clear()
+		if got := read(t, b.open(false, 1<<20), 0); !slices.Equal(got, values) || len(b.journalEntries()) > 0 {
+			t.Errorf("read %q, want %q; %d entries remain", got, values, len(b.journalEntries()))
+		}
+	}
+}
+
+func TestDeletedJournalIsCreatedAgain(t *testing.T) {
+	b := journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true, Bytes: 1 << 10}, nil)
+	b.restartStore()
+	l := b.open(true, 1<<20)
+	for range 2 {
+		eventually(t, "the journal has entries", func() bool {
+			mustAdd(t, l, "v")
+			return len(b.journalEntries()) > 0
+		})
+		if err := os.Remove(filepath.Join(b.data, "logs", journal.Name)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Only one of two syncs of a file gets its error, so the other one must not have ended before the fence.
+func TestSyncsOfASegmentDoNotOverlap(t *testing.T) {
+	var failing atomic.Bool
+	var others sync.WaitGroup
+	var l *logdir.Log
+	b := newBench(t)
+	b.end()
+	b.dir = logdir.NewDir(logdir.Options{FS: b.fs, Instance: "core-2", ObserveSync: func(time.Duration) {
+		if failing.Swap(false) { // the failed sync has returned, and nothing is fenced yet
+			ended := make(chan struct{})
+			others.Go(func() {
+				defer close(ended)
+				if err := l.Sync(); err == nil {
+					t.Error("a sync has succeeded after a failed one")
+				}
+			})
+			select {
+			case <-ended:
+			case <-time.After(50 * time.Millisecond):
+			}
+		}
+	}})
+	b.restartStore()
+	l = b.open(true, 1<<20)
+	if err := l.Alter(logdir.Settings{SegmentBytes: 1 << 20, Sync: logdir.Sync{Mode: logdir.SyncNever}}); err != nil {
 		t.Fatal(err)
 	}
-	err = b.dir.Attach(context.Background(), &logdir.Plugin{Store: s})
-	if _ = s.Stop(); err == nil || !strings.Contains(err.Error(), "free 8 MiB") {
-		t.Fatalf("attach on a full disk: %v", err)
+	mustAdd(t, l, "v")
+	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Sync, "*"+kafkalog.LogSuffix), Err: syscall.EIO})
+	if failing.Store(true); l.Sync() == nil {
+		t.Error("the sync has not failed")
 	}
-	b.restartStore()
-	if got := read(t, b.open(false, 1<<20), 0); !slices.Equal(got, values) {
-		t.Errorf("read %q, want %q", got, values)
-	}
+	others.Wait()
 }
 
 func TestLogsSyncThemselvesIfTheJournalCannotBeCreated(t *testing.T) {

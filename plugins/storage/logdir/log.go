@@ -215,7 +215,7 @@ func (l *Log) openAt(ctx context.Context, req storage.OpenRequest) (*storage.Cut
 		d.recordFailedOpen(l.part, p, err)
 		return nil, p, err
 	}
-	return answer.Cut, p, nil
+	return d.journal.reportSuspect(req, answer), p, nil
 }
 
 // install starts to use a log that the plugin has opened with a new lease. The caller has reserved a descriptor, which
@@ -413,7 +413,7 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 		l.closeLocal()
 	}
 	failpoint.Hit("core.delete.dropped")
-	if err := d.journal.replayIfDue(); err != nil {
+	if err := d.journal.replayFor(part); err != nil && !errors.Is(err, storage.ErrDamaged) { // then no segment needs the records
 		return err
 	}
 	p, err := d.waitForPlugin(ctx)

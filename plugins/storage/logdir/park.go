@@ -15,6 +15,7 @@ type activeUse struct {
 	idle       *sync.Cond // signalled when count falls, when appends resume, and when the log goes offline
 	paused     bool       // no append may begin, because the log is being parked, sealed or truncated
 	appended   int64      // bytes of all appends so far
+	syncing    sync.Mutex // a token, held during a sync; see Log.syncActive
 	pluginEnds int        // number of plugin processes in a row that ended while they opened this log
 }
 

@@ -149,7 +149,7 @@ func (l *Log) releaseBlocks() error {
 	// Without the sync, the removed bytes can return after a power loss. But a sealed segment must end with its last
 	// batch.
 	if err == nil && length > size {
-		err = l.dir.sync(file)
+		err = l.syncActive(file)
 	}
 	if err != nil {
 		err = l.fenceUnknown("cut the filler off", err)

@@ -4,73 +4,120 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
+	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
+	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
-// replayIfDue restores the journal's entries to their segments, at the start and after a fence. It precedes every
-// recovery by the store, which so finds each log as if it had synced all its groups itself.
-func (j *sharedJournal) replayIfDue() error {
-	if j.opt.Dir == "" || j.replayed.Load() && j.dir.fenceErr() == nil {
+// replays is what the replays of the journal have left. The maps have the directories of logs. Guarded by sharedJournal.mu.
+type replays struct {
+	done    bool             // for the journal of an earlier process
+	blocked map[string]error // their segments could not be written; the journal keeps their entries
+	suspect map[string]error // they may lack records of the journal for good, and were not opened since
+}
+
+// replayFor returns nil when the store may recover or change a partition. At the start and after a fence, it first
+// restores the journal's entries, so that the store finds each log as if it had synced all its groups itself.
+func (j *sharedJournal) replayFor(part storage.Partition) error {
+	dir := part.String()
+	isDue := func() bool {
+		j.mu.Lock()
+		done, blocked, open := j.replays.done, j.replays.blocked[dir], j.file != nil
+		j.mu.Unlock()
+		return j.opt.Dir != "" && (!done || blocked != nil || open && j.dir.fenceErr() != nil)
+	}
+	if !isDue() {
 		return nil
 	}
 	j.turn.Lock()
 	defer j.turn.Unlock()
-	if j.replayed.Load() && (j.file == nil || j.dir.fenceErr() == nil) {
+	if !isDue() {
 		return nil
 	}
 	j.pause()
-	if err := j.replay(); err != nil {
-		if isFull(err) {
-			err = fmt.Errorf("%w; free %d MiB, for example by deleting %s", err, journal.FileBytes>>20, j.path(".reserve"))
-		}
+	blocked, err := j.replay()
+	if err != nil {
 		return fmt.Errorf("restore the records of %s: %w", j.path(journal.Name), err)
 	}
+	j.mu.Lock()
+	j.replays.done, j.replays.blocked = true, blocked
+	j.mu.Unlock()
 	j.remove()
-	j.replayed.Store(true)
+	if err := blocked[dir]; err != nil {
+		return fmt.Errorf("%w: records of %s cannot be restored: %w", storage.ErrDamaged, j.path(journal.Name), err)
+	}
 	return nil
 }
 
-// replay leaves the journal without entries.
-func (j *sharedJournal) replay() error {
+// replay restores the entries, and removes them from the journal. It returns the logs whose entries stay.
+func (j *sharedJournal) replay() (blocked map[string]error, _ error) {
 	d, path := j.dir, j.path(journal.Name)
 	content, err := vfs.ReadWhole(d.fs, path, journal.FileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		if j.marked {
 			d.log.Error("the journal is missing; if the machine has crashed, the last acknowledged records may be lost. A copy of a data directory needs all files",
 				"file", path)
+			return nil, j.suspectAll(errors.New("the journal is missing"))
 		}
-		return nil
-	}
-	if err != nil {
-		return err
+		return nil, nil
+	} else if err != nil {
+		return nil, err
 	}
 	entries, fault := journal.Parse(content)
-	if fault != nil && !errors.Is(fault, journal.ErrDamaged) {
-		return fault
+	switch {
+	case !j.marked && (fault != nil || len(entries) > 0): // the logs may have other records in their place by now
+		entries, fault = nil, errors.New("the directory was used without this journal")
+	case errors.Is(fault, journal.ErrDamaged):
+		err = j.suspectAll(fault)
+	case fault != nil:
+		err = fault
 	}
-	foreign, err := j.restoreAll(entries)
 	if err != nil {
-		return err
+		return nil, err
 	}
+	blocked = j.restoreWithReserve(entries)
 	failpoint.Hit("core.journal.replayed")
-	if len(foreign) > 0 {
-		fault = errors.Join(fault, fmt.Errorf("these segments were replaced, damaged or moved: %v", foreign[:min(len(foreign), 10)]))
+	for dir, err := range blocked {
+		if errors.Is(err, errForeign) {
+			j.suspect(dir, err)
+			fault = errors.Join(fault, fmt.Errorf("%s: %w", dir, err))
+			delete(blocked, dir)
+		}
 	}
 	if fault != nil {
-		d.log.Error("records of the journal were not restored; if the machine has crashed, they may be lost", "err", fault, "kept", j.path(journal.KeptName))
-		if err := d.fs.Replace(path, j.path(journal.KeptName)); err != nil {
-			return err
+		d.log.Error("records of the journal were not restored; if the machine has crashed, they may be lost",
+			"err", fmt.Sprintf("%.1000q", fault), "kept", j.path(journal.KeptName))
+		if len(blocked) == 0 { // this needs no free space
+			return nil, errors.Join(d.fs.Replace(path, j.path(journal.KeptName)), d.fs.SyncDir(j.opt.Dir))
 		}
-		return d.fs.SyncDir(j.opt.Dir)
+		if err := vfs.WriteDurably(d.fs, j.path(journal.KeptName), content); err != nil {
+			return nil, err
+		}
 	}
-	file, err := d.fs.Open(path, vfs.Write)
+	return blocked, j.keepOnly(slices.DeleteFunc(entries, func(e journal.Entry) bool { return blocked[e.Dir] == nil }))
+}
+
+// keepOnly durably makes these the entries of the journal. Without entries it needs no free space.
+func (j *sharedJournal) keepOnly(entries []journal.Entry) error {
+	if len(entries) > 0 {
+		g := newGeneration()
+		content := journal.Header(g)
+		for _, e := range entries {
+			content = e.Append(content, g, len(content))
+		}
+		return vfs.WriteDurably(j.dir.fs, j.path(journal.Name), content)
+	}
+	file, err := j.dir.fs.Open(j.path(journal.Name), vfs.Write)
 	if err != nil {
 		return err
 	}
@@ -78,54 +125,101 @@ func (j *sharedJournal) replay() error {
 	return errors.Join(err, file.Close())
 }
 
-// restoreAll restores entries, and returns the segments that did not match theirs.
-func (j *sharedJournal) restoreAll(entries []journal.Entry) (foreign []string, _ error) {
-	runs, paths := map[string][]journal.Entry{}, []string(nil)
+func (j *sharedJournal) suspect(dir string, why error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.replays.suspect[dir] = why
+}
+
+func (j *sharedJournal) suspectAll(why error) error {
+	entries, err := j.dir.fs.ReadDir(j.opt.Dir)
 	for _, e := range entries {
-		path := e.Path()
-		run := runs[path]
+		j.suspect(e.Name(), why)
+	}
+	return err
+}
+
+// reportSuspect makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
+// epoch, and a replica is fetched again.
+func (j *sharedJournal) reportSuspect(r storage.OpenRequest, a storage.Opened) *storage.Cut {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	dir := r.Partition.String()
+	why := j.replays.suspect[dir]
+	if delete(j.replays.suspect, dir); why == nil || r.Lazy {
+		return a.Cut
+	}
+	cut := storage.Cut{Offset: a.Lease.Next}
+	if a.Cut != nil {
+		cut = *a.Cut
+	}
+	cut.Dirty, cut.Reason = true, why.Error()
+	return &cut
+}
+
+// restoreWithReserve is restoreAll. If the disk is full, it deletes the store's reserve and tries again. The store may
+// just be allocating that file.
+func (j *sharedJournal) restoreWithReserve(entries []journal.Entry) (failed map[string]error) {
+	for try := 0; ; try++ {
+		failed = j.restoreAll(entries)
+		full := errors.Join(slices.Collect(maps.Values(failed))...)
+		if !isFull(full) || try == 3 {
+			return failed
+		}
+		j.dir.setFull(full) // the store gets its reserve back before records are accepted
+		_ = j.dir.fs.Remove(j.path(".reserve"))
+		<-time.After(time.Duration(try) * 100 * time.Millisecond)
+	}
+}
+
+// restoreAll restores entries, and returns the errors by the directories of their logs.
+func (j *sharedJournal) restoreAll(entries []journal.Entry) map[string]error {
+	runs := map[string][]journal.Entry{} // by segment; each is one write
+	for _, e := range entries {
+		run := runs[e.Path()]
 		if n := len(run) - 1; n >= 0 && run[n].Position+int64(len(run[n].Batches)) == e.Position {
 			run[n].Batches = append(run[n].Batches, e.Batches...)
-			continue
-		}
-		if runs[path] = append(run, e); run == nil {
-			paths = append(paths, path)
+		} else {
+			runs[e.Path()] = append(run, e)
 		}
 	}
 	var all errgroup.Group
+	var mu sync.Mutex
+	failed := map[string]error{}
 	all.SetLimit(checkpointParallel)
-	for i, path := range paths {
+	for _, run := range runs {
 		all.Go(func() error {
-			matches, err := j.restore(j.path(path), runs[path])
-			if matches {
-				paths[i] = ""
+			err := j.restore(run)
+			mu.Lock()
+			defer mu.Unlock()
+			if before := failed[run[0].Dir]; err != nil && (before == nil || errors.Is(before, errForeign)) {
+				failed[run[0].Dir] = err
 			}
-			return err
+			return nil
 		})
 	}
-	if err := all.Wait(); err != nil {
-		return nil, err
+	if _ = all.Wait(); len(entries) > 0 {
+		j.dir.log.Info("replayed the journal", "entries", len(entries), "segments", len(runs), "failed", len(failed))
 	}
-	if len(entries) > 0 {
-		j.dir.log.Info("replayed the journal", "entries", len(entries), "segments", len(paths))
-	}
-	return slices.DeleteFunc(paths, func(path string) bool { return path == "" }), nil
+	return failed
 }
 
+// errForeign means that entries will never fit their segment.
+var errForeign = errors.New("a segment with records in the journal was replaced, damaged or removed")
+
 // restore writes entries to their segment, and syncs it. It also writes what the segment seems to have, because after a
-// failed sync the cache shows bytes that are not on disk. It stops at an entry that does not continue the segment.
-func (j *sharedJournal) restore(path string, entries []journal.Entry) (matches bool, err error) {
-	file, err := j.dir.fs.Open(path, vfs.Write)
+// failed sync the cache shows bytes that are not on disk.
+func (j *sharedJournal) restore(entries []journal.Entry) (err error) {
+	file, err := j.dir.fs.Open(j.path(entries[0].Path()), vfs.Write)
 	if errors.Is(err, fs.ErrNotExist) {
-		_, err := j.dir.fs.Stat(filepath.Dir(path))
-		return err == nil, nil // a trim has deleted the segment; otherwise the store notices the loss
-	}
-	if err != nil {
-		return false, err
+		return j.checkTrimmed(entries[0])
+	} else if err != nil {
+		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
 	// The store accepts a torn end only in a file that was not written since the machine has started.
 	defer vfs.KeepTimes(file)()
+	matches := true
 	for _, e := range entries {
 		if matches, err = e.Continues(file); err != nil || !matches {
 			break
@@ -134,5 +228,22 @@ func (j *sharedJournal) restore(path string, entries []journal.Entry) (matches b
 			break
 		}
 	}
-	return matches, errors.Join(err, file.Sync())
+	if err = errors.Join(err, file.Sync()); err == nil && !matches {
+		return errForeign
+	}
+	return err
+}
+
+// checkTrimmed returns nil if a trim explains that the segment of an entry is missing: the log has a later one.
+func (j *sharedJournal) checkTrimmed(e journal.Entry) error {
+	files, err := j.dir.fs.ReadDir(filepath.Dir(j.path(e.Path())))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, f := range files {
+		if base, ok := kafkalog.ParseSegmentName(f.Name()); ok && base > e.Segment {
+			return nil
+		}
+	}
+	return errForeign
 }

@@ -69,6 +69,18 @@ func (d *Dir) sync(f vfs.File) error {
 	return nil
 }
 
+// syncActive syncs the active segment. Linux reports a failed write to only one of the syncs of a descriptor. So they run
+// one at a time, and a failure fences the directory before the next begins.
+func (l *Log) syncActive(f vfs.File) error {
+	l.use.syncing.Lock()
+	defer l.use.syncing.Unlock()
+	err := l.dir.sync(f)
+	if err != nil {
+		l.dir.Fence(fmt.Errorf("sync on %s: %w", l.part, err))
+	}
+	return err
+}
+
 // isSyncing reports whether any log of the directory waits for the disk.
 func (d *Dir) isSyncing() bool { return len(d.syncs.running) > 0 }
 
@@ -104,7 +116,7 @@ func (l *Log) syncUnlock(next record.Offset) error {
 	l.unsynced.since = time.Time{}
 	l.use.count++
 	l.mu.Unlock()
-	err := l.dir.sync(file)
+	err := l.syncActive(file)
 	if err != nil {
 		err = l.fenceUnknown("sync", err)
 	}
