@@ -6,8 +6,13 @@ import "time"
 // partition that takes groups more often only makes its publishers wait.
 const stallTime = 100 * time.Millisecond
 
-// groupOverhead is roughly the memory of a group without its records, in bytes.
-const groupOverhead = 1 << 10
+const (
+	// groupOverhead is roughly the memory of a group without its records and runs, in bytes.
+	groupOverhead = 1 << 10
+	// waiterOverhead is the same for a run with its completion. The group keeps that in memory after a timeout or a
+	// disconnect, when the publisher no longer counts it.
+	waiterOverhead = 512
+)
 
 // Lender is a Completion whose publisher also serves other partitions. It does not wait for room in a stalled
 // partition as long as it can account for the memory of a longer queue.
@@ -60,4 +65,6 @@ func (p *Partition) borrow(from Lender) bool {
 }
 
 // memory returns the bytes that a queued group uses. Its buffer from the pool may be much larger than its records.
-func (g *writeGroup) memory() int { return groupOverhead + max(g.size(), cap(g.buf)) }
+func (g *writeGroup) memory() int {
+	return groupOverhead + len(g.waiters)*waiterOverhead + max(g.size(), cap(g.buf))
+}
