@@ -39,3 +39,16 @@ func TestLoanCountsForTheServerAfterTheConnectionHasEnded(t *testing.T) {
 		t.Error("the budget still counts a loan that has ended")
 	}
 }
+
+func TestLoansPauseNoFeed(t *testing.T) {
+	const limit = 1 << 20
+	b, now := New(Options{Limit: limit}), make(chan struct{})
+	close(now)
+	reservePublish(b, 0).Lend(limit * 7 / 8)
+	if b.Reserve(Request{Memory: limit / 4}); room(b) {
+		t.Error("the reader continues above the limit")
+	}
+	if !b.WaitFeedRoom(now) {
+		t.Error("the subscriptions to other topics wait for the stalled partition")
+	}
+}

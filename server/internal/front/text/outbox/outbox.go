@@ -203,13 +203,14 @@ func (b *Outbox) Resume() {
 // request alone is never too much: it may be a long poll, which the next command ends. It reports false when the
 // connection is dead or stop is closed.
 func (b *Outbox) WaitRoom(stop <-chan struct{}) bool {
-	return b.wait(stop, nil, func() bool { return b.paused == 0 && b.hasRoomLocked(b.opt.Limit) })
+	return b.wait(stop, nil, func() bool { return b.paused == 0 && b.hasRoomLocked(b.opt.Limit, b.pending.lent) })
 }
 
-func (b *Outbox) hasRoomLocked(limit int) bool {
+// hasRoomLocked reports whether buf is within limit, and the requests with lent more bytes are within theirs.
+func (b *Outbox) hasRoomLocked(limit, lent int) bool {
 	waiting := b.queue + len(b.acks)
 	return len(b.buf) <= limit && waiting < max(answersMax, b.opt.Limit/answersPart) &&
-		(b.held+b.pending.lent <= b.opt.Limit || waiting <= 1)
+		(b.held+lent <= b.opt.Limit || waiting <= 1)
 }
 
 // HasFeedRoom reports whether a feed may send data from the log now or within a short time. A peer that reads empties
@@ -234,7 +235,7 @@ func (b *Outbox) WaitFeedRoom(stop <-chan struct{}) bool {
 }
 
 func (b *Outbox) hasFeedRoomLocked() bool {
-	return b.belowFeedLimitLocked() && b.hasRoomLocked(b.feedLimit())
+	return b.belowFeedLimitLocked() && b.hasRoomLocked(b.feedLimit(), 0) // loans pause only the reader
 }
 
 func (b *Outbox) feedLimit() int { return max(b.opt.Limit/logPart, min(b.opt.Limit, logBytes)) }
