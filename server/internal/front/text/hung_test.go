@@ -3,7 +3,10 @@ package text
 import (
 	"context"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -11,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -55,4 +59,36 @@ func TestPublishOnAHungDiskAnswersEachSend(t *testing.T) {
 			t.Fatalf("SEND %d is answered %q, %v", i+1, got, err)
 		}
 	}
+}
+
+// flushCounter is a subscriber that has got a live message.
+type flushCounter struct {
+	live.Receiver
+	flushes atomic.Int32
+}
+
+func (f *flushCounter) Flush() { f.flushes.Add(1) }
+
+// The reader does not flush between the records of recorded subjects. The connection's limit has no room for a loan.
+func TestReaderSendsEarlierLiveMessagesBeforeItWaitsForAHungDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := listener(t, 64<<10)
+		log, subscriber := &hungLog{gate: make(chan struct{})}, new(flushCounter)
+		p := commitlog.Open(storage.Partition{Topic: "t", TopicID: "one"}, log, commitlog.Options{
+			PublishTimeout: time.Minute, Durable: "disk", Set: commitlog.Settings{MessageBytes: 1 << 20}})
+		defer p.Close(errcode.New(errcode.ShuttingDown, "", ""))
+		var reader sync.WaitGroup
+		reader.Go(func() {
+			c.live.FlushLater(subscriber)
+			for range 5 {
+				c.pub.message.Record = record.Record{Value: make([]byte, 700<<10)}
+				c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, service.Target{Log: p})
+			}
+		})
+		if <-time.After(time.Second); subscriber.flushes.Load() != 1 {
+			t.Error("a live message waits for the partition")
+		}
+		close(log.gate)
+		reader.Wait()
+	})
 }

@@ -21,6 +21,9 @@ type loan struct {
 }
 
 func (b *Outbox) lend(bytes int) commitlog.Owner {
+	if b.opt.Stalled != nil {
+		b.opt.Stalled()
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.held+b.pending.lent+bytes > b.opt.Limit-b.opt.Limit/keptPart || !b.opt.Budget.Borrow(bytes) {

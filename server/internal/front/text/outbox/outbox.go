@@ -25,6 +25,8 @@ type Options struct {
 	Acknowledge func(acks []Ack)
 	// Own gets the offsets of the records of every Request with Own set, before readers can see them.
 	Own func(p *commitlog.Partition, base record.Offset, n int32)
+	// Stalled is called in the goroutine of a publish that asks for a loan, and may have to wait without one. It may be nil.
+	Stalled func()
 	// Pacer slows the output down; nil: nothing does.
 	Pacer Pacer
 }
