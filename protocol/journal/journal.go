@@ -3,7 +3,7 @@
 //
 // The file has a fixed size, and is overwritten from its start in each generation. Integers are big-endian.
 //
-//	header   "TLJ" | version 1 | generation 8 | CRC-32C 4 of the bytes before it | the same again
+//	header   "TLJ" | version 1 | generation 8 | size of the file 4 | CRC-32C 4 of the bytes before it | the same again
 //	entry    generation 8 | length 4 of what follows the CRC | CRC-32C 4 of the same |
 //	         synced 4 | segment 8 | position 8 | anchor 21 | length of the name 1 | name | batches
 //
@@ -35,7 +35,7 @@ const (
 // FileBytes is the size of the file, and HeaderBytes that of its header.
 const (
 	FileBytes   = 8 << 20
-	HeaderBytes = 32
+	HeaderBytes = 40
 )
 
 const (
@@ -91,13 +91,13 @@ func holds(file io.ReaderAt, position int64, want []byte) (bool, error) {
 }
 
 // Header returns the start of a journal without entries.
-func Header(g Generation) []byte {
-	b := append(append([]byte(magic), version), g[:]...)
+func Header(g Generation, fileBytes int) []byte {
+	b := binary.BigEndian.AppendUint32(append(append([]byte(magic), version), g[:]...), uint32(fileBytes))
 	return bytes.Repeat(binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)), 2)
 }
 
 func isHalfHeader(b []byte) bool {
-	return crc32.Checksum(b[:12], castagnoli) == binary.BigEndian.Uint32(b[12:])
+	return crc32.Checksum(b[:16], castagnoli) == binary.BigEndian.Uint32(b[16:])
 }
 
 // Append appends the entry to b. The first synced bytes of the journal are durable.
@@ -128,6 +128,9 @@ func Parse(file []byte) (entries []Entry, err error) {
 	}
 	if header[len(magic)] != version {
 		return nil, fmt.Errorf("the journal has version %d: start a newer server", header[len(magic)])
+	}
+	if size := binary.BigEndian.Uint32(header[12:]); int64(len(file)) < int64(size) {
+		err = fmt.Errorf("%w: it has only %d of its %d bytes", ErrDamaged, len(file), size)
 	}
 	generation, whole := header[4:12], HeaderBytes // there is no gap below whole
 	for at := HeaderBytes; ; {

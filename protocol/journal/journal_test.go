@@ -12,7 +12,7 @@ var generation = Generation{1, 2, 3, 4, 5, 6, 7, 8}
 
 // sample returns a journal with three entries, and where each ends. The last two belong to one sync.
 func sample() (file []byte, entries []Entry, ends []int) {
-	file = Header(generation)
+	file = Header(generation, 0)
 	for i, dir := range []string{"a-0", "b-1", strings.Repeat("c", 255)} {
 		e := Entry{Dir: dir, Segment: 7, Position: int64(100 * i), Anchor: Anchor{byte(i)}, Batches: []byte("batches")}
 		synced := HeaderBytes
@@ -49,7 +49,7 @@ func TestParseTellsDamageFromATornSync(t *testing.T) {
 
 func TestParseIgnoresEarlierGenerations(t *testing.T) {
 	file, _, _ := sample()
-	copy(file, Header(Generation{9}))
+	copy(file, Header(Generation{9}, 0))
 	if got, err := Parse(file); err != nil || len(got) != 0 {
 		t.Errorf("%d entries, %v", len(got), err)
 	}
@@ -57,7 +57,7 @@ func TestParseIgnoresEarlierGenerations(t *testing.T) {
 
 func TestParseSkipsNamesOutsideTheDirectory(t *testing.T) {
 	e := Entry{Dir: "../a-0"}
-	if got, _ := Parse(e.Append(Header(generation), generation, HeaderBytes)); len(got) != 0 {
+	if got, _ := Parse(e.Append(Header(generation, 0), generation, HeaderBytes)); len(got) != 0 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -66,7 +66,7 @@ func FuzzParse(f *testing.F) {
 	file, _, _ := sample()
 	f.Add(file[HeaderBytes:])
 	f.Fuzz(func(t *testing.T, rest []byte) {
-		entries, _ := Parse(append(Header(generation), rest...))
+		entries, _ := Parse(append(Header(generation, 0), rest...))
 		size := 0
 		for _, e := range entries {
 			size += e.Size()

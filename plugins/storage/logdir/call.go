@@ -97,7 +97,11 @@ var errReplaced = errors.New("storage plugin was replaced meanwhile")
 
 // callOpen opens a partition at p. During the call, mayOpen does not kill p because of another partition.
 func (d *Dir) callOpen(ctx context.Context, p *Plugin, r storage.OpenRequest) (storage.Opened, error) {
-	if err := d.journal.replayFor(r.Partition); err != nil {
+	to := toOpen
+	if r.Create || r.Adopt {
+		to = toCreate
+	}
+	if err := d.journal.replayFor(r.Partition, to); err != nil {
 		return storage.Opened{}, err
 	}
 	d.calls.opens.RLock()

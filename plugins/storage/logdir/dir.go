@@ -236,7 +236,7 @@ func (d *Dir) Attach(ctx context.Context, p *Plugin) error {
 	d.setInfo(desc)
 	d.info.inPlace.Store(!desc.Pinned && vfs.InPlace(canary))
 	_ = d.replaceCanary(canary) // an error does not matter, because the old canary holds no data
-	if err := d.journal.replayFor(storage.Partition{}); err != nil {
+	if err := d.journal.replayFor(storage.Partition{}, toOpen); err != nil {
 		return err
 	}
 	logs := slices.Clone(d.all())

@@ -277,7 +277,11 @@ func (j *sharedJournal) checkpoint() error {
 // empty durably starts another generation in a journal's file.
 func empty(file vfs.File, sync func(vfs.File) error) (journal.Generation, error) {
 	g := newGeneration()
-	half := journal.Header(g)[:journal.HeaderBytes/2]
+	size, err := file.Size()
+	if err != nil {
+		return g, err
+	}
+	half := journal.Header(g, int(size))[:journal.HeaderBytes/2]
 	for _, at := range []int64{0, journal.HeaderBytes / 2} { // a power loss tears at most one
 		if _, err := file.WriteAt(half, at); err != nil {
 			return g, err
@@ -367,7 +371,7 @@ func (j *sharedJournal) create() bool {
 		return false
 	}
 	g, content := newGeneration(), make([]byte, j.opt.Bytes)
-	copy(content, journal.Header(g))
+	copy(content, journal.Header(g, len(content)))
 	err := vfs.WriteDurably(fs, path, content)
 	if err == nil {
 		j.marked = true // also after an error, whose outcome is unknown

@@ -115,14 +115,14 @@ func TestReplayReportsWhatItCannotRestore(t *testing.T) {
 		"another log": {func(_ *testing.T, _, segment string) error {
 			return os.WriteFile(segment, bytes.Repeat([]byte{1}, 1<<16), 0o600)
 		}, "was replaced"},
-		"a moved partition": {func(_ *testing.T, path, segment string) error { return os.Rename(filepath.Dir(segment), path+"-moved") }, "was replaced"},
 		"a deleted segment": {func(_ *testing.T, _, segment string) error { return os.Remove(segment) }, "was replaced"},
 		"a damaged entry": {func(t *testing.T, path, _ string) error {
 			overwrite(t, path, journal.HeaderBytes+20, []byte("damage"))
 			return nil
-		}, "damaged at position 32"},
-		"a damaged header": {func(_ *testing.T, path, _ string) error { return os.Truncate(path, 5) }, "damaged in its header"},
-		"no journal":       {func(_ *testing.T, path, _ string) error { return os.Remove(path) }, "the journal is missing"},
+		}, "damaged at position 40"},
+		"a shortened journal": {func(_ *testing.T, path, _ string) error { return os.Truncate(path, 50) }, "has only 50 of its"},
+		"a damaged header":    {func(_ *testing.T, path, _ string) error { return os.Truncate(path, 5) }, "damaged in its header"},
+		"no journal":          {func(_ *testing.T, path, _ string) error { return os.Remove(path) }, "the journal is missing"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			data, segment, _ := crashedCopy(t)
@@ -176,6 +176,47 @@ func TestSegmentThatCannotBeWrittenBlocksOnlyItsLog(t *testing.T) {
 		if got := read(t, b.open(false, 1<<20), 0); !slices.Equal(got, values) || len(b.journalEntries()) > 0 {
 			t.Errorf("read %q, want %q; %d entries remain", got, values, len(b.journalEntries()))
 		}
+	}
+}
+
+func TestEntriesWaitForAMissingLogUntilItIsReplaced(t *testing.T) {
+	for name, end := range map[string]func(b *bench, dir string, values []string) error{
+		"put back": func(b *bench, dir string, values []string) error {
+			err := os.Rename(dir+".away", dir)
+			if got := read(b.t, b.open(false, 1<<20), 0); !slices.Equal(got, values) {
+				b.t.Errorf("read %q, want %q", got, values)
+			}
+			return err
+		},
+		"created again": func(b *bench, _ string, _ []string) error {
+			_, _, err := b.dir.Open(b.t.Context(), part, logdir.OpenOptions{Create: true, Replace: true})
+			return err
+		},
+		"deleted": func(b *bench, _ string, _ []string) error { return b.dir.Delete(b.t.Context(), part) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			data, segment, values := crashedCopy(t)
+			dir := filepath.Dir(segment)
+			if err := os.Rename(dir, dir+".away"); err != nil {
+				t.Fatal(err)
+			}
+			var b *bench
+			for range 2 { // the entries also outlast a restart
+				if b != nil {
+					b.end()
+					_ = b.dir.Close()
+					b.stopStore()
+				}
+				b = journalBench(t, data, logdir.JournalOptions{Marked: true}, nil)
+				b.restartStore()
+				if _, _, err := b.dir.Open(t.Context(), part, logdir.OpenOptions{}); !errors.Is(err, storage.ErrDataMissing) {
+					t.Fatal(err)
+				}
+			}
+			if err := end(b, dir, values); err != nil || len(b.journalEntries()) > 0 {
+				t.Errorf("%v; %d entries remain", err, len(b.journalEntries()))
+			}
+		})
 	}
 }
 

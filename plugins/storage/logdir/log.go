@@ -413,7 +413,7 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 		l.closeLocal()
 	}
 	failpoint.Hit("core.delete.dropped")
-	if err := d.journal.replayFor(part); err != nil && !errors.Is(err, storage.ErrDamaged) { // then no segment needs the records
+	if err := d.journal.replayFor(part, toDelete); err != nil {
 		return err
 	}
 	p, err := d.waitForPlugin(ctx)

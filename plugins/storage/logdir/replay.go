@@ -22,13 +22,23 @@ import (
 // replays is what the replays of the journal have left. The maps have the directories of logs. Guarded by sharedJournal.mu.
 type replays struct {
 	done    bool             // for the journal of an earlier process
-	blocked map[string]error // their segments could not be written; the journal keeps their entries
+	blocked map[string]error // they are missing, or could not be written; the journal keeps their entries
 	suspect map[string]error // they may lack records of the journal for good, and were not opened since
 }
 
+// purpose is what the store will do with a partition.
+type purpose uint8
+
+const (
+	toOpen purpose = iota
+	toCreate
+	toDelete
+)
+
 // replayFor returns nil when the store may recover or change a partition. At the start and after a fence, it first
-// restores the journal's entries, so that the store finds each log as if it had synced all its groups itself.
-func (j *sharedJournal) replayFor(part storage.Partition) error {
+// restores the journal's entries, so that the store finds each log as if it had synced all its groups itself. Entries
+// that cannot be restored stay, unless their log is to be deleted, or is missing and to be created.
+func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
 	dir := part.String()
 	isDue := func() bool {
 		j.mu.Lock()
@@ -45,7 +55,9 @@ func (j *sharedJournal) replayFor(part storage.Partition) error {
 		return nil
 	}
 	j.pause()
-	blocked, err := j.replay()
+	blocked, err := j.replay(func(other string, why error) bool {
+		return other == dir && (to == toDelete || to == toCreate && errors.Is(why, errMoved))
+	})
 	if err != nil {
 		return fmt.Errorf("restore the records of %s: %w", j.path(journal.Name), err)
 	}
@@ -53,14 +65,14 @@ func (j *sharedJournal) replayFor(part storage.Partition) error {
 	j.replays.done, j.replays.blocked = true, blocked
 	j.mu.Unlock()
 	j.remove()
-	if err := blocked[dir]; err != nil {
+	if err := blocked[dir]; err != nil && !errors.Is(err, errMoved) { // the store reports a missing directory
 		return fmt.Errorf("%w: records of %s cannot be restored: %w", storage.ErrDamaged, j.path(journal.Name), err)
 	}
 	return nil
 }
 
 // replay restores the entries, and removes them from the journal. It returns the logs whose entries stay.
-func (j *sharedJournal) replay() (blocked map[string]error, _ error) {
+func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
 	d, path := j.dir, j.path(journal.Name)
 	content, err := vfs.ReadWhole(d.fs, path, journal.FileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -87,6 +99,7 @@ func (j *sharedJournal) replay() (blocked map[string]error, _ error) {
 	}
 	blocked = j.restoreWithReserve(entries)
 	failpoint.Hit("core.journal.replayed")
+	maps.DeleteFunc(blocked, discard)
 	for dir, err := range blocked {
 		if errors.Is(err, errForeign) {
 			j.suspect(dir, err)
@@ -111,10 +124,11 @@ func (j *sharedJournal) replay() (blocked map[string]error, _ error) {
 func (j *sharedJournal) keepOnly(entries []journal.Entry) error {
 	if len(entries) > 0 {
 		g := newGeneration()
-		content := journal.Header(g)
+		content := make([]byte, journal.HeaderBytes)
 		for _, e := range entries {
 			content = e.Append(content, g, len(content))
 		}
+		copy(content, journal.Header(g, len(content)))
 		return vfs.WriteDurably(j.dir.fs, j.path(journal.Name), content)
 	}
 	file, err := j.dir.fs.Open(j.path(journal.Name), vfs.Write)
@@ -198,7 +212,7 @@ func (j *sharedJournal) restoreAll(entries []journal.Entry) map[string]error {
 			return nil
 		})
 	}
-	if _ = all.Wait(); len(entries) > 0 {
+	if _ = all.Wait(); len(runs) > len(failed) {
 		j.dir.log.Info("replayed the journal", "entries", len(entries), "segments", len(runs), "failed", len(failed))
 	}
 	return failed
@@ -206,6 +220,9 @@ func (j *sharedJournal) restoreAll(entries []journal.Entry) map[string]error {
 
 // errForeign means that entries will never fit their segment.
 var errForeign = errors.New("a segment with records in the journal was replaced, damaged or removed")
+
+// errMoved means that the directory of a log is missing. An operator may put it back.
+var errMoved = errors.New("the directory is missing")
 
 // restore writes entries to their segment, and syncs it. It also writes what the segment seems to have, because after a
 // failed sync the cache shows bytes that are not on disk.
@@ -237,7 +254,9 @@ func (j *sharedJournal) restore(entries []journal.Entry) (err error) {
 // checkTrimmed returns nil if a trim explains that the segment of an entry is missing: the log has a later one.
 func (j *sharedJournal) checkTrimmed(e journal.Entry) error {
 	files, err := j.dir.fs.ReadDir(filepath.Dir(j.path(e.Path())))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		return errMoved
+	} else if err != nil {
 		return err
 	}
 	for _, f := range files {

@@ -81,7 +81,7 @@ func (l *Log) callTruncate(ctx context.Context, p *Plugin, lease storage.LeaseEp
 		defer release()
 		req.Epoch, req.Restart, req.Start = c.epoch, true, c.next
 		a, err = l.dir.callOpen(ctx, p, req)
-	} else if err = l.dir.journal.replayFor(l.part); err == nil {
+	} else if err = l.dir.journal.replayFor(l.part, toOpen); err == nil {
 		a, err = p.Store.Truncate(ctx, storage.TruncateRequest{
 			Partition: l.part, Instance: l.dir.instance, Lease: lease, Next: c.next, Epoch: c.epoch,
 		})

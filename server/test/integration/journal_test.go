@@ -69,4 +69,13 @@ func TestJournalRestoresRecordsAndIsGoneAfterAStop(t *testing.T) {
 	if out, err := verify(); err != nil {
 		t.Errorf("log verify: %v\n%s", err, out)
 	}
+
+	if err := os.WriteFile(filepath.Join(logs, journal.Name), []byte("damaged"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s.Restart()
+	out, _ := exec.Command(harness.Binary("trunkline"), "doctor", "-s", s.Client, "--data", s.Data).CombinedOutput()
+	if !strings.Contains(string(out), journal.KeptName+" has records") {
+		t.Errorf("doctor:\n%s", out)
+	}
 }
