@@ -82,7 +82,7 @@ func (a *app) watchLag(ctx context.Context, c *trunkline.Client, name string, in
 		lag, err := c.GroupLag(limit, name)
 		cancel()
 		if server, ok := errors.AsType[*trunkline.ServerError](err); ctx.Err() != nil || ok && !server.Retriable() {
-			return err
+			return cmp.Or(err, context.Cause(ctx)) // the answer may have come just before the interruption
 		}
 		if err != nil {
 			a.warn(err)
