@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
@@ -98,7 +97,6 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 		return nil, err
 	}
 	blocked = j.restoreWithReserve(entries)
-	failpoint.Hit("core.journal.replayed")
 	maps.DeleteFunc(blocked, discard)
 	for dir, err := range blocked {
 		if errors.Is(err, errForeign) {

@@ -66,6 +66,9 @@ func tail(said string) string { return said[max(0, len(said)-6000):] }
 // round kills once, and looks at what is left.
 func (v *served) round() {
 	v.t.Helper()
+	if v.kill.group() == "journal" && !harness.OverwritesInPlace(v.s.Data) {
+		return // the server has none on this file system
+	}
 	if v.deaths > deathsMax {
 		v.restart()
 	}
@@ -78,7 +81,7 @@ func (v *served) round() {
 	v.load.WaitMore(20)
 	var check func()
 	switch v.kill.group() {
-	case "append", "note", "roll", "spare", "seal", "checkpoint":
+	case "append", "note", "roll", "spare", "seal", "checkpoint", "journal":
 		v.fuse.light(v.kill)
 	case "readopt":
 		v.fuse.light(v.kill)
