@@ -4,7 +4,7 @@
 // The file has a fixed size, and is overwritten from its start in each generation. Integers are big-endian.
 //
 //	header   "TLJ" | version 1 | generation 8 | size of the file 4 | CRC-32C 4 of the bytes before it | the same again
-//	entry    generation 8 | length 4 of what follows the CRC | CRC-32C 4 of the same |
+//	entry    generation 8 | length 4 of what follows the CRC | CRC-32C 4 of the generation and the same |
 //	         synced 4 | segment 8 | position 8 | anchor 21 | length of the name 1 | name | batches
 //
 // Synced is the length of the journal that was durable when the entry was made. It distinguishes damage from a write
@@ -110,8 +110,13 @@ func (e *Entry) Append(b []byte, g Generation, synced int) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Position))
 	b = append(append(b, e.Anchor[:]...), byte(len(e.Dir)))
 	b = append(append(b, e.Dir...), e.Batches...)
-	binary.BigEndian.PutUint32(b[body-4:], crc32.Checksum(b[body:], castagnoli))
+	binary.BigEndian.PutUint32(b[body-4:], checksum(b[body-frameBytes:]))
 	return b
+}
+
+// checksum includes the generation, because a torn write can put a new one before the rest of an old entry.
+func checksum(entry []byte) uint32 {
+	return crc32.Update(crc32.Checksum(entry[:len(Generation{})], castagnoli), castagnoli, entry[frameBytes:])
 }
 
 // ErrDamaged means that entries are missing which were durable.
@@ -160,7 +165,7 @@ func parseEntry(b []byte) (e Entry, synced int, ok bool) {
 	}
 	length, body := int64(binary.BigEndian.Uint32(b[8:])), b[frameBytes:]
 	batches := fixedBytes + int(body[fixedBytes-1])
-	if length < int64(batches) || length > int64(len(body)) || crc32.Checksum(body[:length], castagnoli) != binary.BigEndian.Uint32(b[12:]) {
+	if length < int64(batches) || length > int64(len(body)) || checksum(b[:frameBytes+length]) != binary.BigEndian.Uint32(b[12:]) {
 		return e, 0, false
 	}
 	e = Entry{

@@ -49,7 +49,9 @@ func TestParseTellsDamageFromATornSync(t *testing.T) {
 
 func TestParseIgnoresEarlierGenerations(t *testing.T) {
 	file, _, _ := sample()
-	copy(file, Header(Generation{9}, 0))
+	next := Generation{9}
+	copy(file, Header(next, 0))
+	copy(file[HeaderBytes:], next[:]) // all that a power loss has left of a new entry
 	if got, err := Parse(file); err != nil || len(got) != 0 {
 		t.Errorf("%d entries, %v", len(got), err)
 	}

@@ -115,6 +115,9 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 			return nil, err
 		}
 	}
+	if len(entries) == 0 { // a power loss may have torn the second half of the header, so the first must stay
+		return nil, j.change(vfs.File.Sync)
+	}
 	return blocked, j.keepOnly(slices.DeleteFunc(entries, func(e journal.Entry) bool { return blocked[e.Dir] == nil }))
 }
 
@@ -129,12 +132,18 @@ func (j *sharedJournal) keepOnly(entries []journal.Entry) error {
 		copy(content, journal.Header(g, len(content)))
 		return vfs.WriteDurably(j.dir.fs, j.path(journal.Name), content)
 	}
+	return j.change(func(file vfs.File) error {
+		_, err := empty(file, vfs.File.Sync)
+		return err
+	})
+}
+
+func (j *sharedJournal) change(do func(file vfs.File) error) error {
 	file, err := j.dir.fs.Open(j.path(journal.Name), vfs.Write)
 	if err != nil {
 		return err
 	}
-	_, err = empty(file, vfs.File.Sync)
-	return errors.Join(err, file.Close())
+	return errors.Join(do(file), file.Close())
 }
 
 func (j *sharedJournal) suspect(dir string, why error) {
