@@ -333,7 +333,7 @@ func (j *sharedJournal) run(ctx context.Context) {
 	}
 }
 
-// tend does what is due. It returns false if the journal was needed and could not be created.
+// tend creates, empties or removes the journal. It returns false if the journal was needed and could not be created.
 func (j *sharedJournal) tend(asked bool) bool {
 	j.turn.Lock()
 	defer j.turn.Unlock()

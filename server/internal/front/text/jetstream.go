@@ -56,7 +56,7 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 }
 
 // prepareRequest sends the copies for subscribers. A request that does not ask for messages then waits, so that it sees
-// what was published before. prepareRequest returns false if the connection has ended.
+// the earlier publishes. prepareRequest returns false if the connection has ended.
 func (c *conn) prepareRequest(cmd *line.Command, route service.Route, subject []byte) bool {
 	route.Broadcast(c.liveMessage(cmd, subject))
 	c.flush()
