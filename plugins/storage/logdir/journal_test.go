@@ -147,6 +147,27 @@ func TestReplayReportsWhatItCannotRestore(t *testing.T) {
 	}
 }
 
+func TestUnrestoredRecordsAreReportedOnceAlsoAfterAStop(t *testing.T) {
+	data, _, _ := crashedCopy(t)
+	overwrite(t, filepath.Join(data, "logs", journal.Name), journal.HeaderBytes+20, []byte("damage"))
+	for start := range 3 {
+		b := journalBench(t, data, logdir.JournalOptions{Marked: start == 0}, nil)
+		b.restartStore()
+		if start > 0 { // the first process opens no log
+			_, cut, err := b.dir.Open(t.Context(), part, logdir.OpenOptions{})
+			if dirty := cut != nil && cut.Dirty; err != nil || dirty != (start == 1) {
+				t.Errorf("start %d: %+v, %v", start, cut, err)
+			}
+		}
+		b.end()
+		_ = b.dir.Close()
+		b.stopStore()
+	}
+	if _, err := os.Stat(filepath.Join(data, "logs", "journal.suspect")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the marks remain: %v", err)
+	}
+}
+
 func TestJournalThatComesBackTooLateChangesNothing(t *testing.T) {
 	data, segment, _ := crashedCopy(t)
 	before, _ := os.ReadFile(segment)

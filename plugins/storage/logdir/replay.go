@@ -73,6 +73,9 @@ func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
 // replay restores the entries, and removes them from the journal. It returns the logs whose entries stay.
 func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
 	d, path := j.dir, j.path(journal.Name)
+	if err := j.loadSuspects(); err != nil {
+		return nil, err
+	}
 	content, err := vfs.ReadWhole(d.fs, path, journal.FileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		if j.marked {
@@ -100,7 +103,7 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 	maps.DeleteFunc(blocked, discard)
 	for dir, err := range blocked {
 		if errors.Is(err, errForeign) {
-			j.suspect(dir, err)
+			j.suspect(err, dir)
 			fault = errors.Join(fault, fmt.Errorf("%s: %w", dir, err))
 			delete(blocked, dir)
 		}
@@ -144,38 +147,6 @@ func (j *sharedJournal) change(do func(file vfs.File) error) error {
 		return err
 	}
 	return errors.Join(do(file), file.Close())
-}
-
-func (j *sharedJournal) suspect(dir string, why error) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.replays.suspect[dir] = why
-}
-
-func (j *sharedJournal) suspectAll(why error) error {
-	entries, err := j.dir.fs.ReadDir(j.opt.Dir)
-	for _, e := range entries {
-		j.suspect(e.Name(), why)
-	}
-	return err
-}
-
-// reportSuspect makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
-// epoch, and a replica is fetched again.
-func (j *sharedJournal) reportSuspect(r storage.OpenRequest, a storage.Opened) *storage.Cut {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	dir := r.Partition.String()
-	why := j.replays.suspect[dir]
-	if delete(j.replays.suspect, dir); why == nil || r.Lazy {
-		return a.Cut
-	}
-	cut := storage.Cut{Offset: a.Lease.Next}
-	if a.Cut != nil {
-		cut = *a.Cut
-	}
-	cut.Dirty, cut.Reason = true, why.Error()
-	return &cut
 }
 
 // restoreWithReserve is restoreAll. If the disk is full, it deletes the store's reserve and tries again. The store may
