@@ -234,6 +234,7 @@ func TestFaults(t *testing.T) {
 		{"a certificate without a key", "tls: {cert_file: /c}\n", nil, nil, "need each other"},
 		{"authorities without a certificate", "tls: {ca_file: /c}\n", nil, nil, "does nothing without tls.cert_file"},
 		{"no boolean", "tls: {allow_plain: maybe}\n", nil, nil, "neither true nor false"},
+		{"off as a size", "storage: {journal: off}\n", nil, nil, "write 0 to turn it off"},
 		{"no value", "data:\n", nil, nil, "data has no value"},
 		{"no YAML", "listen: [1\n", nil, nil, ":1: not valid YAML: a list or group in brackets is not closed"},
 		{"indented with a tab", "log:\n\tlevel: info\n", nil, nil, ":2: the line is indented with a tab"},

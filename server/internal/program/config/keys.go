@@ -297,7 +297,9 @@ func size[T int | int64](at func(*Config) *T, lo, hi int64) kind {
 	bounds := address.FormatBytes(lo) + " to " + address.FormatBytes(hi)
 	return parsed(bounds, func(c *Config, s string) error {
 		n, err := address.ParseBytes(s)
-		if err != nil {
+		if lo == 0 && (s == "off" || s == "false") {
+			return fmt.Errorf("%q is not a size; write 0 to turn it off", s)
+		} else if err != nil {
 			return plain(err)
 		}
 		if n < lo || n > hi {
