@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"iter"
 	"slices"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // change is a requested change of the in-sync set. The zero value is none.
@@ -133,6 +136,27 @@ func (r *Replica) Lagging(now time.Time) (brokers []int32) {
 		}
 	}
 	return brokers
+}
+
+// Behind yields the followers of a leader that lack some of its synced records, with their number. A follower that has not
+// fetched in this epoch has the committed records if it is in sync, and otherwise counts as empty. start is that of the log.
+func (r *Replica) Behind(start record.Offset) iter.Seq2[int32, int64] {
+	return func(yield func(int32, int64) bool) {
+		for _, broker := range r.assignment.Replicas {
+			if r.role != leader || broker == r.me.Broker {
+				continue
+			}
+			has := start
+			if p := r.leading.followers[broker]; p != nil && p.incarnation != (Incarnation{}) {
+				has = max(start, p.synced)
+			} else if _, inSync := r.assignment.Entry(broker); inSync {
+				has = r.log.highWatermark
+			}
+			if has < r.log.synced && !yield(broker, int64(r.log.synced-has)) {
+				return
+			}
+		}
+	}
 }
 
 // IsCaughtUp reports whether a follower has recently had all records of this leader. Only then can the high watermark wait

@@ -16,6 +16,8 @@ import (
 type (
 	// ClusterInfo asks for the brokers, and for the partitions that lack replicas.
 	ClusterInfo struct{}
+	// ListClients asks for the connections of all brokers.
+	ListClients struct{}
 	// Elect gives a partition a leader that is not in sync.
 	Elect struct{ address.Election }
 	// Confirm lets retention continue after a recovery of the metadata.
@@ -116,6 +118,8 @@ func (c subcommand) parseServer() (any, *errcode.Error) {
 	switch c.String() {
 	case "CLUSTER INFO":
 		return ClusterInfo{}, c.noArgs()
+	case "CLUSTER CLIENTS":
+		return ListClients{}, c.noArgs()
 	case "CLUSTER ELECT":
 		e, err := address.ParseElection(c.args)
 		return Elect{e}, err

@@ -97,7 +97,7 @@ var verbs = [verbCount]struct {
 	Group:      {"GROUP", fields, 0, 0, "GROUP CREATE|LIST|INFO|LAG|ALTER|SEEK|REDRIVE|DELETE|RESTORE …", true},
 	Bridge:     {"BRIDGE", fields, 0, 0, "BRIDGE LIST|INFO …", true},
 	ProducerID: {"PRODUCERID", fields, 0, 0, "PRODUCERID [<id> <epoch>]", true},
-	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
+	Cluster:    {"CLUSTER", fields, 0, 0, "CLUSTER INFO|CLIENTS|ELECT|CONFIRM|MOVES|REBALANCE|DRAIN|UNDRAIN|MOVE|CANCEL|REMOVE|RESTART-CHECK …", true},
 	Locate:     {"LOCATE", payload, 1, 1, "LOCATE <topic> <#bytes>", true},
 	Auth:       {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
 	User:       {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO …", true},

@@ -14,6 +14,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
+// GroupPrefix begins the names of the groups in which bridges store how far they have exported.
+const GroupPrefix = "bridge-"
+
 // Shell is what the commands need from the program.
 type Shell struct {
 	Out  io.Writer

@@ -14,75 +14,31 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
-	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
-	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/target"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 )
 
-// Results of a check.
-const (
-	fine    = "ok"
-	notable = "note" // nothing is wrong, as far as can be seen from here
-	warning = "warn"
-	failing = "fail"
-)
-
-// finding is one thing that was looked at.
-type finding struct {
-	Check string `json:"check"`
-	State string `json:"state"`
-	What  string `json:"what"`
-	Fix   string `json:"fix,omitempty"`
-}
-
-// doctor looks at a server from outside, and at its data directory where it is on this machine.
-type doctor struct {
+// checkup looks at a server from outside, and at its data directory where it is on this machine.
+type checkup struct {
 	*app
+	doctor.Report
 	http, data string
-	findings   []finding
-	brokers    int                       // in the cluster; 0: the server is alone
-	members    []trunkline.ClusterBroker // nil without a cluster
-	offline    map[string]bool           // partitions that the check of the cluster has reported, by address
-	largest    struct {                  // the partition on disk that has the most bytes
-		address string
-		bytes   int64
-	}
 }
-
-func (d *doctor) ok(check, what string, args ...any) {
-	d.findings = append(d.findings, finding{check, fine, fmt.Sprintf(what, args...), ""})
-}
-
-func (d *doctor) remark(check, fix, what string, args ...any) {
-	d.findings = append(d.findings, finding{check, notable, fmt.Sprintf(what, args...), fix})
-}
-
-func (d *doctor) warn(check, fix, what string, args ...any) {
-	d.findings = append(d.findings, finding{check, warning, fmt.Sprintf(what, args...), fix})
-}
-
-func (d *doctor) fail(check, fix, what string, args ...any) {
-	d.findings = append(d.findings, finding{check, failing, fmt.Sprintf(what, args...), fix})
-}
-
-// doctorPatience bounds each question.
-const doctorPatience = 3 * time.Second
 
 // dataDefault is the server's default data directory.
 const dataDefault = "trunkline-data"
 
 func (a *app) doctorCommand() *cobra.Command {
-	d := &doctor{app: a}
+	d := &checkup{app: a}
 	cmd := &cobra.Command{
 		Use:   "doctor [--http HOST:PORT] [--data DIR]",
 		Short: "Check a server and suggest fixes",
@@ -115,7 +71,7 @@ func (a *app) doctorCommand() *cobra.Command {
 	return cmd
 }
 
-func (d *doctor) examine(ctx context.Context) {
+func (d *checkup) examine(ctx context.Context) {
 	c := d.connect(ctx)
 	if c == nil {
 		d.directory(nil)
@@ -127,22 +83,18 @@ func (d *doctor) examine(ctx context.Context) {
 	if at := d.httpOf(c); at != "" {
 		d.health(ctx, at)
 	}
-	d.plugins(ctx, c)
-	d.cluster(ctx, c)
-	d.topics(ctx, c)
-	d.groups(ctx, c)
-	d.bridges(ctx, c)
+	d.Examine(ctx, c)
 	info := c.Info()
 	d.directory(&info)
 }
 
-func (d *doctor) connect(ctx context.Context) *trunkline.Client {
-	limit, cancel := context.WithTimeout(ctx, doctorPatience)
+func (d *checkup) connect(ctx context.Context) *trunkline.Client {
+	limit, cancel := context.WithTimeout(ctx, doctor.Patience)
 	defer cancel()
 	c, err := d.target.Dial(limit, trunkline.WithoutRetry()) // to report each failure
 	if limit.Err() != nil {
 		if at := httpPort(ctx, d.target); at != "" {
-			d.fail("connection", clientPort(at), "%s is a server's HTTP port", at)
+			d.Fail("connection", clientPort(at), "%s is a server's HTTP port", at)
 			return nil
 		}
 	}
@@ -150,18 +102,18 @@ func (d *doctor) connect(ctx context.Context) *trunkline.Client {
 	refusal, _ := errors.AsType[*trunkline.ServerError](err)
 	switch {
 	case untrusted != nil:
-		d.fail("tls", untrusted.Fix, "%s: %s", untrusted.Address, untrusted.What)
+		d.Fail("tls", untrusted.Fix, "%s: %s", untrusted.Address, untrusted.What)
 	case errors.Is(err, trunkline.ErrNotAuthenticated):
-		d.fail("login", refusal.Hint(), "%s", refusal.What())
+		d.Fail("login", refusal.Hint(), "%s", refusal.What())
 	case err == nil:
-		d.ok("connection", "%s answers as a Trunkline server", c.Address())
+		d.OK("connection", "%s answers as a Trunkline server", c.Address())
 		return c
 	case errors.Is(err, trunkline.ErrProtocol):
-		d.fail("connection", "name the port of a Trunkline server with -s; its ready line says which it is", "%v", err)
+		d.Fail("connection", "name the port of a Trunkline server with -s; its ready line says which it is", "%v", err)
 	case errors.Is(err, trunkline.ErrConnect):
-		d.fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s"+silentAdvice(err), "%v", err)
+		d.Fail("connection", "start the server, look whether it listens there and no firewall is between, or name another with -s"+silentAdvice(err), "%v", err)
 	default:
-		d.fail("connection", "the server says why it refuses", "%v", err)
+		d.Fail("connection", "the server says why it refuses", "%v", err)
 	}
 	return nil
 }
@@ -198,41 +150,32 @@ func clientPort(at string) string {
 }
 
 // login reports the user, if the server has users or a login was given.
-func (d *doctor) login(ctx context.Context, c *trunkline.Client) {
+func (d *checkup) login(ctx context.Context, c *trunkline.Client) {
 	if !c.Info().AuthRequired && !d.target.HasLogin() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
+	ctx, cancel := context.WithTimeout(ctx, doctor.Patience)
 	defer cancel()
 	switch u, err := c.UserInfo(ctx, ""); {
 	case !c.Info().AuthRequired && (err != nil || u.Name == ""): // earlier versions do not know the request
-		d.warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/security.md", "the server has no users, so it ignores the login and admits everybody")
+		d.Warn("login", "if it should have users, as after the restore of an old backup, add them; see docs/security.md", "the server has no users, so it ignores the login and admits everybody")
 	case err != nil:
-		d.fail("login", "try again; if it stays, the server's log says more", "%v", err)
+		d.Fail("login", "try again; if it stays, the server's log says more", "%v", err)
 	case u.Admin:
-		d.ok("login", "%s, an administrator", u.Name)
+		d.OK("login", "%s, an administrator", u.Name)
 	default:
-		d.remark("login", "log in as an administrator to check everything", "%s is no administrator, so only the topics and groups that it may see are checked", u.Name)
+		d.Note("login", "log in as an administrator to check everything", "%s is no administrator, so only the topics and groups that it may see are checked", u.Name)
 	}
 }
 
-// isForbidden reports whether err is a missing permission, and then notes that the check was left out.
-func (d *doctor) isForbidden(check string, err error) bool {
-	refusal, ok := errors.AsType[*trunkline.ServerError](err)
-	if ok = ok && refusal.Code == errcode.NotAllowed; ok {
-		d.remark(check, refusal.Hint(), "not checked: %s", refusal.What())
-	}
-	return ok
-}
-
-func (d *doctor) versions(c *trunkline.Client) {
+func (d *checkup) versions(c *trunkline.Client) {
 	info := c.Info().Trunkline
 	switch {
 	case info.Protocol != trunkline.ProtocolVersion:
-		d.warn("version", "use the client that came with the server: what is new in it this one does not know",
+		d.Warn("version", "use the client that came with the server: what is new in it this one does not know",
 			"the server speaks protocol %d, this client %d", info.Protocol, trunkline.ProtocolVersion)
 	default:
-		d.ok("version", "server %s, client %s, protocol %d", info.Version, version, info.Protocol)
+		d.OK("version", "server %s, client %s, protocol %d", info.Version, version, info.Protocol)
 	}
 }
 
@@ -241,7 +184,7 @@ const sayHTTP = "say with --http where the server answers HTTP, as its ready lin
 
 // httpOf returns the server's HTTP address as reachable from here, or "". It reports if HTTP cannot be checked, unless
 // the user asked for that.
-func (d *doctor) httpOf(c *trunkline.Client) string {
+func (d *checkup) httpOf(c *trunkline.Client) string {
 	if d.http == "-" {
 		return ""
 	}
@@ -251,7 +194,7 @@ func (d *doctor) httpOf(c *trunkline.Client) string {
 	info := c.Info()
 	host, port, err := net.SplitHostPort(info.Trunkline.HTTP)
 	if err != nil {
-		d.warn("health", sayHTTP, "not checked: the server names no address for HTTP")
+		d.Warn("health", sayHTTP, "not checked: the server names no address for HTTP")
 		return ""
 	}
 	ip, here := net.ParseIP(host), net.ParseIP(info.ClientIP)
@@ -259,23 +202,23 @@ func (d *doctor) httpOf(c *trunkline.Client) string {
 	case ip.IsUnspecified():
 		host, _, _ = net.SplitHostPort(c.Address()) // the client has connected to it
 	case ip.IsLoopback() && !here.IsLoopback() && info.ClientIP != info.Host:
-		d.warn("health", "run doctor on the server's machine, or "+sayHTTP, "not checked: the server answers HTTP to its own machine only, at %s", info.Trunkline.HTTP)
+		d.Warn("health", "run doctor on the server's machine, or "+sayHTTP, "not checked: the server answers HTTP to its own machine only, at %s", info.Trunkline.HTTP)
 		return ""
 	}
 	return net.JoinHostPort(host, port)
 }
 
-func (d *doctor) health(ctx context.Context, at string) {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
+func (d *checkup) health(ctx context.Context, at string) {
+	ctx, cancel := context.WithTimeout(ctx, doctor.Patience)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+at+"/readyz", nil)
 	if err != nil {
-		d.fail("health", "write --http HOST:PORT", "%v", err)
+		d.Fail("health", "write --http HOST:PORT", "%v", err)
 		return
 	}
 	answer, err := http.DefaultClient.Do(request)
 	if err != nil {
-		d.warn("health", sayHTTP, "no answer over HTTP: %v", err)
+		d.Warn("health", sayHTTP, "no answer over HTTP: %v", err)
 		return
 	}
 	defer answer.Body.Close()
@@ -283,179 +226,17 @@ func (d *doctor) health(ctx context.Context, at string) {
 	if answer.StatusCode != http.StatusOK {
 		fix := "the server's log says more; plugins are restarted by themselves"
 		if strings.HasPrefix(string(text), string(errcode.StorageFull)+":") {
-			fix = fixFull
+			fix = doctor.FixFull
 		}
-		d.fail("health", fix, "/readyz says %d: %s", answer.StatusCode, strings.TrimSpace(string(text)))
+		d.Fail("health", fix, "/readyz says %d: %s", answer.StatusCode, strings.TrimSpace(string(text)))
 		return
 	}
-	d.ok("health", "http://%s/readyz says it serves", at)
-}
-
-func (d *doctor) plugins(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
-	defer cancel()
-	plugins, err := c.Plugins(ctx)
-	if d.isForbidden("plugins", err) {
-		return
-	}
-	if err != nil {
-		d.warn("plugins", "use a newer server", "the server does not tell of its plugins: %v", err)
-		return
-	}
-	ready, idle := 0, 0
-	for _, p := range plugins {
-		name, why := p.Kind+"/"+p.Name, ""
-		if p.LastError != "" {
-			why = "; the last error: " + p.LastError
-		}
-		if p.LastErrorAt != "" {
-			why += " (at " + p.LastErrorAt + ")"
-		}
-		switch {
-		case p.State == "ready" && p.Restarts > p.Reloads:
-			ready++
-			d.warn("plugins", "the server's log says when and why; trunkline plugin info "+name, "%s is ready, restarts: %d%s", name, p.Restarts-p.Reloads, why)
-		case p.State == "ready" && p.Reloads > 0:
-			ready++
-			d.findings = append(d.findings, finding{"plugins", fine, fmt.Sprintf("%s is ready, reloads: %d", name, p.Reloads), "nothing; they were requested"})
-		case p.State == "ready":
-			ready++
-		case p.State == "stopped" && p.LastError == "": // not needed yet
-			idle++
-		default:
-			d.fail("plugins", "the server's log says more; trunkline plugin reload "+name+" tries again", "%s is %s%s", name, p.State, why)
-		}
-	}
-	d.ok("plugins", "%d running, %d not needed now", ready, idle)
-}
-
-// comparePlugins looks for plugins in use that differ between brokers. The brokers report missing ones themselves.
-func (d *doctor) comparePlugins(ctx context.Context, c *trunkline.Client) {
-	running := slices.DeleteFunc(slices.Clone(d.members), func(b trunkline.ClusterBroker) bool { return b.State != "running" })
-	if len(running) < 2 {
-		return
-	}
-	for _, diff := range plugincmd.Differences(plugincmd.Survey(ctx, c, running)) {
-		if diff.Running && diff.In != "presence" {
-			d.warn("plugins", "give all brokers the same, then run trunkline plugin reload "+diff.Plugin+" --all", "%s", diff)
-		}
-	}
-}
-
-// cluster looks for brokers that are missing, configured wrongly, or report problems.
-func (d *doctor) cluster(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
-	defer cancel()
-	info, err := c.ClusterInfo(ctx)
-	if d.isForbidden("cluster", err) || errors.Is(err, trunkline.ErrNotSupported) { // an older server
-		return
-	}
-	if err != nil {
-		d.fail("cluster", "try again; if it stays, the server's log says more", "%v", err)
-		return
-	}
-	if info.Level > 0 {
-		d.brokers, d.members = len(info.Brokers), info.Brokers
-		d.offline = make(map[string]bool)
-		for _, p := range info.Offline {
-			d.offline[fmt.Sprintf("%s/%d", p.Topic, p.Partition)] = true
-		}
-	}
-	saidFull := info.Level == 0 && slices.ContainsFunc(d.findings, func(f finding) bool { return f.Fix == fixFull })
-	info.Problems = slices.DeleteFunc(info.Problems, func(p trunkline.Problem) bool { // other checks report these
-		return p.Kind == "disk_full" && saidFull || p.Kind == "stalled_bridges" || p.Kind == "given_up_records"
-	})
-	found := append(clustercmd.Examine(info), clustercmd.ExamineDamage(ctx, c, info)...)
-	for _, f := range found {
-		if f.Failed {
-			d.fail("cluster", f.Fix, "%s", f.What)
-		} else {
-			d.warn("cluster", f.Fix, "%s", f.What)
-		}
-	}
-	for _, n := range info.Notes {
-		d.remark("security", n.Fix, "%s", n.What)
-	}
-	d.comparePlugins(ctx, c)
-	if info.Level > 0 && len(found) == 0 {
-		if len(info.Brokers) == 1 {
-			d.ok("cluster", "1 broker runs")
-		} else {
-			d.ok("cluster", "%d brokers run", len(info.Brokers))
-		}
-	}
-}
-
-// topicsExamined bounds how many topics are looked at one by one.
-const topicsExamined = 1000
-
-func (d *doctor) topics(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, 10*doctorPatience)
-	defer cancel()
-	topics, err := c.Topics(ctx)
-	if err != nil {
-		d.fail("topics", "try again; if it stays, the server's log says more", "%v", err)
-		return
-	}
-	for _, f := range clustercmd.ExamineTopics(d.brokers, topics) {
-		d.warn("topics", f.Fix, "%s", f.What)
-	}
-	partitions, offline := 0, 0
-	for i, t := range topics {
-		if i == topicsExamined {
-			d.warn("topics", "trunkline topic info NAME looks at one", "only the first %d of %d topics were looked at", i, len(topics))
-			break
-		}
-		whole, err := c.TopicInfo(ctx, t.Name)
-		if errors.Is(err, trunkline.ErrNotFound) { // deleted meanwhile
-			continue
-		}
-		if err != nil {
-			d.fail("topics", "try again; if it stays, the server's log says more", "%v", err)
-			return
-		}
-		for _, p := range whole.Partitions {
-			if partitions++; p.Log == nil || p.Error != "" {
-				offline++
-				address := fmt.Sprintf("%s/%d", t.Name, p.Partition)
-				if d.offline[address] {
-					continue
-				}
-				d.fail("topics", "trunkline get "+address+" shows the reason and what to do", "%s is offline: %s", address, p.Error)
-			} else if p.Log.Bytes > d.largest.bytes && whole.Settings["storage"] != "memory" {
-				d.largest.address, d.largest.bytes = fmt.Sprintf("%s/%d", t.Name, p.Partition), p.Log.Bytes
-			}
-		}
-	}
-	if offline == 0 {
-		d.ok("topics", "%d with %d partitions", len(topics), partitions)
-	}
-}
-
-// bridges looks for bridges that wait or lose messages.
-func (d *doctor) bridges(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, doctorPatience)
-	defer cancel()
-	bridges, err := c.Bridges(ctx)
-	if d.isForbidden("bridges", err) || errors.Is(err, trunkline.ErrNotSupported) { // an older server
-		return
-	}
-	if err != nil {
-		d.fail("bridges", "try again; if it stays, the server's log says more", "%v", err)
-		return
-	}
-	count, found := bridgecmd.Examine(ctx, c, bridges, d.members)
-	for _, f := range found {
-		d.warn("bridges", f.Fix, "%s", f.What)
-	}
-	if count > 0 && len(found) == 0 {
-		d.ok("bridges", "%d", count)
-	}
+	d.OK("health", "http://%s/readyz says it serves", at)
 }
 
 // directory looks at the data directory of a server on this machine: of the one that info is of, or, without it, of
 // any.
-func (d *doctor) directory(info *trunkline.ServerInfo) {
+func (d *checkup) directory(info *trunkline.ServerInfo) {
 	path := d.data
 	if path == "" {
 		if _, err := os.Stat(dataDefault); err != nil {
@@ -469,15 +250,15 @@ func (d *doctor) directory(info *trunkline.ServerInfo) {
 		if errors.Is(err, fs.ErrNotExist) {
 			what = path + " is no data directory: it has no meta.properties"
 		}
-		d.fail("data", "name the server's data directory with --data; its ready line says which it is", "%s", what)
+		d.Fail("data", "name the server's data directory with --data; its ready line says which it is", "%s", what)
 		return
 	}
 	if info != nil && !belongs(string(properties), info) {
 		const fix = "name this server's data directory with --data, on its machine"
 		if d.data == "" {
-			d.warn("data", fix, "not checked: ./%s is another server's", path)
+			d.Warn("data", fix, "not checked: ./%s is another server's", path)
 		} else {
-			d.fail("data", fix, "%s is another server's", path)
+			d.Fail("data", fix, "%s is another server's", path)
 		}
 		return
 	}
@@ -485,7 +266,7 @@ func (d *doctor) directory(info *trunkline.ServerInfo) {
 	d.holder(path)
 	kept := filepath.Join(path, "logs", journal.KeptName)
 	if _, err := os.Stat(kept); err == nil {
-		d.warn("data", "the server's log names the partitions; check their last records, then delete the file",
+		d.Warn("data", "the server's log names the partitions; check their last records, then delete the file",
 			"%s has records that a start could not restore", kept)
 	}
 }
@@ -508,21 +289,21 @@ const (
 	groupBytes = 1 << 20
 )
 
-func (d *doctor) room(path string) {
+func (d *checkup) room(path string) {
 	disk, err := platform.DiskOf(path)
 	if err != nil {
-		d.fail("disk", "look at the mount", "%s: %v", path, err)
+		d.Fail("disk", "look at the mount", "%s: %v", path, err)
 		return
 	}
 	free, all := disk.Free, disk.Total
 	what := fmt.Sprintf("%s of %s are free for %s", humanize.IBytes(free), humanize.IBytes(all), path)
 	switch {
 	case free < max(all/roomLowest, groupBytes) || disk.NoFiles:
-		d.fail("disk", fixFull, "%s", what)
+		d.Fail("disk", doctor.FixFull, "%s", what)
 	case free < all/roomLow:
-		d.warn("disk", fixFull, "%s", what)
+		d.Warn("disk", doctor.FixFull, "%s", what)
 	default:
-		d.ok("disk", "%s", what)
+		d.OK("disk", "%s", what)
 	}
 }
 
@@ -530,21 +311,21 @@ func (d *doctor) room(path string) {
 const filesLow = 4096
 
 // holder looks at the process that has the directory.
-func (d *doctor) holder(path string) {
+func (d *checkup) holder(path string) {
 	text, err := os.ReadFile(filepath.Join(path, "LOCK"))
 	pid, convErr := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || convErr != nil || !platform.IsRunning(pid) {
-		d.warn("process", "start the server, or name the directory of the one that runs", "no server has %s now", path)
+		d.Warn("process", "start the server, or name the directory of the one that runs", "no server has %s now", path)
 		return
 	}
 	limit, err := openFiles(pid)
 	switch {
 	case err != nil:
-		d.warn("process", "run doctor as the server's user or as root", "pid %d has %s; its limits cannot be read: %v", pid, path, err)
+		d.Warn("process", "run doctor as the server's user or as root", "pid %d has %s; its limits cannot be read: %v", pid, path, err)
 	case limit < filesLow:
-		d.warn("process", "raise it: ulimit -n, or LimitNOFILE= of its systemd unit", "pid %d may open only %d files", pid, limit)
+		d.Warn("process", "raise it: ulimit -n, or LimitNOFILE= of its systemd unit", "pid %d may open only %d files", pid, limit)
 	default:
-		d.ok("process", "pid %d has %s and may open %d files", pid, path, limit)
+		d.OK("process", "pid %d has %s and may open %d files", pid, path, limit)
 	}
 }
 
@@ -564,42 +345,19 @@ func openFiles(pid int) (uint64, error) {
 	return 0, errors.Join(errors.New("no line on open files"), lines.Err())
 }
 
-// fixFull is replaced by the result of freeing after all topics were checked.
-const fixFull = "full"
-
-// freeing returns the advice for a full disk.
-func (d *doctor) freeing() string {
-	if d.brokers > 1 { // a trim would also empty the replicas that have room
-		return "add space, or delete other files on that disk; the broker continues by itself within seconds"
-	}
-	if d.largest.address == "" {
-		advice, _ := errcode.StorageFull.Advice()
-		return advice.Fix
-	}
-	topic, _, _ := strings.Cut(d.largest.address, "/")
-	return fmt.Sprintf("free or add space, or delete records: trunkline topic trim %s@latest deletes all of the largest partition, %s; "+
-		"trunkline topic alter %s --set retention.bytes=SIZE its oldest ones, in whole segments; publishing goes on by itself within seconds",
-		d.largest.address, humanize.IBytes(uint64(d.largest.bytes)), topic)
-}
-
 // report prints the results. It returns errUnhealthy if a check failed.
-func (d *doctor) report() error {
-	sick := false
-	for i, f := range d.findings {
-		sick = sick || f.State == failing
-		if f.Fix == fixFull {
-			d.findings[i].Fix = d.freeing()
-		}
-	}
+func (d *checkup) report() error {
+	findings := d.Findings()
+	sick := slices.ContainsFunc(findings, func(f answer.Finding) bool { return f.State == answer.FindingFail })
 	var end error
 	if sick {
 		end = errUnhealthy
 	}
 	if d.json {
-		return errors.Join(end, d.printJSON(map[string]any{"healthy": !sick, "findings": d.findings}))
+		return errors.Join(end, d.printJSON(map[string]any{"healthy": !sick, "findings": findings}))
 	}
-	colours := map[string]string{fine: green, warning: yellow, failing: red}
-	for _, f := range d.findings {
+	colours := map[string]string{answer.FindingOK: green, answer.FindingWarn: yellow, answer.FindingFail: red}
+	for _, f := range findings {
 		fmt.Fprintf(d.out, "%s  %-10s  %s\n", d.paint(d.streams.out, colours[f.State], fmt.Sprintf("%-4s", f.State)), f.Check, f.What)
 		if f.Fix != "" {
 			fmt.Fprintf(d.out, "%18s%s\n", "", "→ "+f.Fix)

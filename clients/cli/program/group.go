@@ -13,6 +13,8 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/words"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/typo"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -180,9 +182,9 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 	}
 	oldest := ""
 	if lag, err := c.GroupLag(ctx, g.Name); err == nil && lag.Lag > 0 { // the rest is useful without it
-		oldest = ", the oldest is " + age(lag.LagSeconds) + " old"
+		oldest = ", the oldest is " + words.Age(lag.LagSeconds) + " old"
 	}
-	fmt.Fprintf(a.out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, countRecords(g.Lag), oldest, state)
+	fmt.Fprintf(a.out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, words.Records(g.Lag), oldest, state)
 	if r := g.Records; r != nil {
 		fmt.Fprintf(a.out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
 	}
@@ -201,24 +203,11 @@ func (a *app) printMembers(all []trunkline.GroupMember) error {
 			state = "away" // it may return within its session
 		}
 		if !m.LastCommit.IsZero() {
-			commit = age(m.IdleSeconds) + " ago"
+			commit = words.Age(m.IdleSeconds) + " ago"
 		}
-		w.row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), clientName(&m), commit)
+		w.row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), words.Name(m.ClientName), commit)
 	}
 	return w.flush()
-}
-
-// clientName returns the name that a member's program has chosen, without control characters.
-func clientName(m *trunkline.GroupMember) string {
-	quoted := strconv.QuoteToGraphic(cmp.Or(m.ClientName, "-"))
-	return quoted[1 : len(quoted)-1]
-}
-
-func countRecords(n int64) string {
-	if n == 1 {
-		return "1 record"
-	}
-	return humanize.Comma(n) + " records"
 }
 
 func (a *app) redriveCommand() *cobra.Command {
@@ -243,7 +232,7 @@ func (a *app) redriveCommand() *cobra.Command {
 		if dryRun {
 			text = "%s would receive %s again\n"
 		}
-		fmt.Fprintf(a.out, text, done.Group, countRecords(int64(done.Records)))
+		fmt.Fprintf(a.out, text, done.Group, words.Records(int64(done.Records)))
 		if done.Deleted > 0 {
 			a.note("trunkline: records whose topic was deleted: %d; only their dead letters are left", done.Deleted)
 		}
@@ -289,9 +278,6 @@ func (a *app) removeGroupCommand() *cobra.Command {
 	return cmd
 }
 
-// bridgeGroups begins the names of the groups in which bridges store how far they have exported.
-const bridgeGroups = "bridge-"
-
 // checkBridgeGroup warns before the group of a bridge is deleted. It refuses that if the bridge is configured.
 func (a *app) checkBridgeGroup(ctx context.Context, c *trunkline.Client, name string, force bool) error {
 	const loss = "without it, the export sends records again or leaves some out"
@@ -300,7 +286,7 @@ func (a *app) checkBridgeGroup(ctx context.Context, c *trunkline.Client, name st
 	if i >= 0 && !force {
 		return fmt.Errorf("group %s has the position of bridge %s: %s; trunkline group seek moves it, and --force deletes it", name, bridges[i].Name, loss)
 	}
-	if i >= 0 || strings.HasPrefix(name, bridgeGroups) {
+	if i >= 0 || strings.HasPrefix(name, bridgecmd.GroupPrefix) {
 		a.note("trunkline: warning: a bridge may keep its position in %s: %s", name, loss)
 	}
 	return nil
@@ -308,7 +294,7 @@ func (a *app) checkBridgeGroup(ctx context.Context, c *trunkline.Client, name st
 
 // usesGroup reports whether a group belongs to a bridge. The prefix covers its locks, and servers that name no groups.
 func usesGroup(b *trunkline.Bridge, name string) bool {
-	return strings.HasPrefix(name, bridgeGroups+b.Name+"-") || slices.ContainsFunc(b.Flows, func(f trunkline.BridgeFlow) bool { return f.Group == name })
+	return strings.HasPrefix(name, bridgecmd.GroupPrefix+b.Name+"-") || slices.ContainsFunc(b.Flows, func(f trunkline.BridgeFlow) bool { return f.Group == name })
 }
 
 // deletePositions deletes the positions of a group in one topic.
@@ -336,7 +322,7 @@ func (a *app) deletePositions(ctx context.Context, c *trunkline.Client, name, to
 	if a.json {
 		return a.printJSON(loss)
 	}
-	_, err = fmt.Fprintf(a.out, "the positions of %s in %s %s; partitions: %d, lag: %s\n", name, topic, text, loss.Partitions, countRecords(loss.Lag))
+	_, err = fmt.Fprintf(a.out, "the positions of %s in %s %s; partitions: %d, lag: %s\n", name, topic, text, loss.Partitions, words.Records(loss.Lag))
 	return err
 }
 
@@ -358,7 +344,7 @@ func (a *app) dryDeleteGroup(ctx context.Context, c *trunkline.Client, name stri
 	if a.json {
 		err = a.printJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag})
 	} else {
-		_, err = fmt.Fprintf(a.out, "%s would be deleted; members: %d, positions that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, countRecords(g.Lag))
+		_, err = fmt.Fprintf(a.out, "%s would be deleted; members: %d, positions that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, words.Records(g.Lag))
 	}
 	a.noteActive(g, force)
 	return err

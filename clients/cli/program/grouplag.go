@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
+	"github.com/trunkline-mq/trunkline/clients/cli/words"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
@@ -114,23 +115,11 @@ func (a *app) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
 
 // summary describes the lag of a group in one line.
 func summary(lag *trunkline.GroupLag) string {
-	text := lag.Name + ": lag " + countRecords(lag.Lag)
+	text := lag.Name + ": lag " + words.Records(lag.Lag)
 	if lag.Lag > 0 {
-		text += ", the oldest is " + age(lag.LagSeconds) + " old"
+		text += ", the oldest is " + words.Age(lag.LagSeconds) + " old"
 	}
 	return text
-}
-
-// age formats seconds for people.
-func age(seconds float64) string {
-	d := time.Duration(seconds * float64(time.Second))
-	switch {
-	case d >= 48*time.Hour:
-		return strconv.Itoa(int(d/(24*time.Hour))) + "d"
-	case d >= time.Minute:
-		return d.Round(time.Second).String()
-	}
-	return d.Round(time.Second / 10).String()
 }
 
 func (a *app) printLag(lag *trunkline.GroupLag) error {
@@ -155,7 +144,7 @@ func (a *app) printLag(lag *trunkline.GroupLag) error {
 			continue
 		}
 		if p.Lag > 0 {
-			oldest = age(p.LagSeconds)
+			oldest = words.Age(p.LagSeconds)
 		}
 		w.row(at, member, strconv.FormatInt(int64(p.Offset), 10), strconv.FormatInt(int64(p.HighWatermark), 10), strconv.FormatInt(p.Lag, 10), oldest, strconv.FormatInt(p.Skipped, 10))
 	}

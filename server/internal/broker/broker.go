@@ -64,8 +64,8 @@ type Broker struct {
 	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
 	// compared with the metadata store.
 	reconcileDue chan struct{}
-	idempotent   atomic.Bool                   // all brokers check sequence numbers
-	groups       atomic.Pointer[GroupsHandler] // nil: ServeGroups was not called
+	idempotent   atomic.Bool // all brokers check sequence numbers
+	handlers     sync.Map    // of Handler, by the name of its command
 	reported     atomic.Pointer[Reported]
 	users        atomic.Pointer[catalog.Users] // the newest that were read
 	mu           sync.RWMutex

@@ -124,6 +124,7 @@ type Command struct {
 	Partition partition.ID     `json:"partition,omitempty"`
 	DryRun    bool             `json:"dry_run,omitempty"`
 	Groups    json.RawMessage  `json:"groups,omitempty"`
+	Survey    json.RawMessage  `json:"survey,omitempty"`
 	Plugin    request.Plugin   `json:"plugin,omitzero"`
 	Keys      *called.Question `json:"keys,omitempty"`
 }
@@ -163,7 +164,9 @@ func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 	case commandElect:
 		return b.ElectUnclean(ctx, c.Topic, c.Partition, c.DryRun)
 	case commandGroups:
-		return b.carryGroups(ctx, c.Groups)
+		return b.handle(ctx, c.Name, c.Groups)
+	case commandSurvey:
+		return b.handle(ctx, c.Name, c.Survey)
 	case commandHealth:
 		return b.Health(), nil
 	case commandUsage:

@@ -97,15 +97,15 @@ func (b *Broker) SpreadGroups(ctx context.Context) error {
 // commandGroups passes Command.Groups to the function of ServeGroups.
 const commandGroups = "groups"
 
-// GroupsHandler answers a request of AskGroups.
-type GroupsHandler func(ctx context.Context, request json.RawMessage) (result any, _ error)
+// Handler answers a request that a higher layer of another broker has sent.
+type Handler func(ctx context.Context, request json.RawMessage) (result any, _ error)
 
 // ServeGroups sets the function that answers the requests of other brokers' coordinators.
-func (b *Broker) ServeGroups(h GroupsHandler) { b.groups.Store(&h) }
+func (b *Broker) ServeGroups(h Handler) { b.handlers.Store(commandGroups, h) }
 
-func (b *Broker) carryGroups(ctx context.Context, request json.RawMessage) (any, error) {
-	if h := b.groups.Load(); h != nil {
-		return (*h)(ctx, request)
+func (b *Broker) handle(ctx context.Context, command string, request json.RawMessage) (any, error) {
+	if h, ok := b.handlers.Load(command); ok {
+		return h.(Handler)(ctx, request)
 	}
 	return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d is starting", b.ID()), "try again")
 }

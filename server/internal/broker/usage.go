@@ -59,11 +59,7 @@ func (b *Broker) usage() Usage {
 	for _, t := range b.allTopics() {
 		logs := make([]int64, len(t.partitions))
 		for i := range logs {
-			if p := t.at(i); p != nil && p.IsReplicated() {
-				logs[i] = t.state.replicas.Bytes(catalog.PartID{TopicID: t.Meta.ID, Partition: i})
-			} else if p != nil && !p.IsRemote() {
-				logs[i] = p.Log().Stats().Bytes
-			}
+			logs[i] = t.storedBytes(i)
 			if why := b.whyUncopyable(t, partition.ID(i)); why != "" {
 				u.Faults[t.name(i).Address()] = why
 			}
@@ -71,6 +67,17 @@ func (b *Broker) usage() Usage {
 		u.Logs[t.Meta.ID] = logs
 	}
 	return u
+}
+
+// storedBytes returns the size of this broker's copy of a partition, if that is open.
+func (t *Topic) storedBytes(id int) int64 {
+	switch p := t.at(id); {
+	case p != nil && p.IsReplicated():
+		return t.state.replicas.Bytes(catalog.PartID{TopicID: t.Meta.ID, Partition: id})
+	case p != nil && !p.IsRemote():
+		return p.Log().Stats().Bytes
+	}
+	return 0
 }
 
 // whyUncopyable returns why this broker, as the leader, cannot send a partition to a new replica, or "".

@@ -11,10 +11,18 @@ const spareMax = 10 << 30
 // Room returns how many bytes the disk can take before it is nearly full, which is negative if it is. Nearly full means
 // that less than a tenth is free, and less than spareMax. A disk of unknown size has room.
 func (d *Dir) Room() int64 {
-	var s syscall.Statfs_t
-	if syscall.Statfs(d.Path, &s) != nil || s.Blocks == 0 {
+	free, size := d.Disk()
+	if size == 0 {
 		return math.MaxInt64
 	}
-	block := int64(s.Bsize)
-	return int64(s.Bavail)*block - min(int64(s.Blocks)*block/10, spareMax)
+	return free - min(size/10, spareMax)
+}
+
+// Disk returns the free bytes and the size of the directory's disk, or zeros if they are unknown.
+func (d *Dir) Disk() (free, size int64) {
+	var s syscall.Statfs_t
+	if syscall.Statfs(d.Path, &s) != nil {
+		return 0, 0
+	}
+	return int64(s.Bavail) * int64(s.Bsize), int64(s.Blocks) * int64(s.Bsize)
 }

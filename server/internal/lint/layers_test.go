@@ -119,6 +119,8 @@ var layers = map[string][]string{
 	"clients/cli/bulk":             {"protocol", "clients/go"},
 	"clients/cli/bridgecmd":        {"protocol", "clients/go"},
 	"clients/cli/clustercmd":       {"protocol", "clients/go", "clients/cli/platform", "clients/cli/target"},
+	"clients/cli/doctor":           {"protocol", "clients/go", "clients/cli/bridgecmd", "clients/cli/clustercmd", "clients/cli/plugincmd", "clients/cli/words"},
+	"clients/cli/words":            {},
 	"clients/cli/exact":            {"clients/go"},
 	"clients/cli/format":           {"protocol", "clients/go"},
 	"clients/cli/lines":            {"protocol", "clients/go"},
@@ -163,6 +165,9 @@ func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
 	}
 	for _, folder := range serverFolders[at:] {
 		row = append(row, server+folder)
+	}
+	if pkg == server+"program" { // the console shows the findings of the command
+		row = append(row, "clients/cli/doctor")
 	}
 	return append(row, "plugins", "protocol"), true
 }

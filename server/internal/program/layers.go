@@ -5,9 +5,12 @@ package program
 import (
 	"context"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
@@ -47,6 +50,10 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front te
 	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
+	o.Connections = func() []answer.Connection { return l.clients.Clients(int32(o.BrokerID)) }
+	o.Doctor = func(ctx context.Context, user string) []answer.Finding {
+		return doctor.Inside(ctx, func() (net.Conn, error) { return l.clients.DialAs(user) })
+	}
 	l.service = service.New(o)
 	l.streams = streams.NewRole(streams.Options{Service: l.service, Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
 	l.jetStream = jsapi.New(l.service, l.streams, front.Peers, log)

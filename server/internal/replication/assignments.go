@@ -34,8 +34,9 @@ type assignments struct {
 
 	mu      sync.Mutex
 	all     map[catalog.PartID]noted
-	changes uint64     // number of the newest change
-	noticed time.Time  // when that change has arrived
+	changes uint64    // number of the newest change
+	noticed time.Time // when that change has arrived
+	led     changeCount
 	queue   []proposal // a few per partition at most, because each proposer waits for its last one
 }
 
@@ -84,8 +85,10 @@ func (s *assignments) changedAfter(number uint64) map[catalog.PartID]noted {
 // note stores an assignment unless a newer one is known.
 func (s *assignments) note(id catalog.PartID, a catalog.Assignment) {
 	s.mu.Lock()
-	isNew := a.Revision > s.all[id].Revision
+	before := s.all[id]
+	isNew := a.Revision > before.Revision
 	if isNew {
+		s.led.add(&before.Assignment, &a)
 		s.changes, s.noticed = s.changes+1, time.Now()
 		s.all[id] = noted{a, s.changes}
 	}

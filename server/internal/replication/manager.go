@@ -161,6 +161,7 @@ func New(o Options) (*Manager, error) {
 		topics: make(map[string]*Topic), parts: make(map[catalog.PartID]*part),
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
+	m.assignments.led.broker = o.Broker
 	m.suspects.due, m.suspects.since = make(signal, 1), make(map[replica.Incarnation]time.Time)
 	m.session.Store(&session{})
 	m.live.Store(&liveSet{})

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -25,6 +26,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
+	"github.com/trunkline-mq/trunkline/server/internal/service/history"
 	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
 )
 
@@ -40,6 +42,8 @@ type Options struct {
 	LiveSubjects []string                              // patterns of subjects that are never topics
 	PayloadMax   int                                   // bytes of the largest payload that clients can send
 	Bridges      func(context.Context) []bridge.Status // nil: there are none
+	Connections  func() []answer.Connection            // of this broker; never nil
+	Doctor       func(ctx context.Context, user string) []answer.Finding
 	Logger       *slog.Logger
 }
 
@@ -61,6 +65,8 @@ type Service struct {
 	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
 	waitlist     waitlist.List // wakes subscriptions that wait for new records
 	watchers     watchers
+	history      history.Store
+	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }
 
 // New returns a service. Its subscriptions notice new topics while Run runs.
@@ -70,15 +76,17 @@ func New(o Options) *Service {
 		o.Groups.SetLetterCheck(s.letterRefusal)
 	}
 	s.tuned.Store(&Tuning{})
+	o.Broker.ServeSurveys(s.answerSurvey)
 	return s
 }
 
-// Run reports new topics to subscriptions, and applies changes of users. ctx must not end before all subscriptions are
-// closed.
+// Run reports new topics to subscriptions, applies changes of users, and records the history. ctx must not end before all
+// subscriptions are closed.
 func (s *Service) Run(ctx context.Context) {
-	var users sync.WaitGroup
-	defer users.Wait()
-	users.Go(func() { s.opt.Broker.FollowUsers(ctx, s.applyUsers) })
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	tasks.Go(func() { s.opt.Broker.FollowUsers(ctx, s.applyUsers) })
+	tasks.Go(func() { s.recordHistory(ctx) })
 	s.watchTopics(ctx)
 	s.waitlist.Wait()
 }

@@ -91,6 +91,8 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 	case request.ClusterInfo:
 		host, port := c.reached()
 		return client.ClusterInfo(ctx, host, port)
+	case request.ListClients:
+		return client.Connections(ctx)
 	case request.Elect:
 		return client.Elect(ctx, r)
 	case request.Confirm:
@@ -117,7 +119,7 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 func (c *conn) audit(cmd *line.Command, r any, err *errcode.Error) {
 	switch r.(type) {
 	case request.ListTopics, request.TopicInfo, request.Metadata, request.Offsets, request.ListGroups, request.GroupInfo, request.GroupLag, request.Committed,
-		request.ClusterInfo, request.RestartCheck, request.ListPlugins, request.PluginInfo, request.ListBridges, request.BridgeInfo,
+		request.ClusterInfo, request.ListClients, request.RestartCheck, request.ListPlugins, request.PluginInfo, request.ListBridges, request.BridgeInfo,
 		request.ListUsers, request.UserInfo, request.ListRules, request.TestRule:
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 )
 
 // Traffic counts the input and output of one connection, or of several together.
@@ -63,6 +64,26 @@ func (s *Server) Stats() Stats {
 		one := c.stats()
 		all.Open = append(all.Open, one)
 		all.Sum.add(one.Traffic)
+	}
+	return all
+}
+
+// Clients describes the connections of clients. It leaves out those of other brokers and of the server itself.
+func (s *Server) Clients(broker int32) []answer.Connection {
+	all := []answer.Connection{}
+	for _, c := range s.openConns() {
+		if _, own := c.nc.(ownConn); own || c.fromBroker {
+			continue
+		}
+		one := c.stats()
+		if c.isLocal() {
+			one.Address = "local socket"
+		}
+		all = append(all, answer.Connection{
+			Broker: broker, ID: one.ID, Address: one.Address, User: one.User, Name: request.Clip(one.Name), Lang: request.Clip(one.Lang), Version: request.Clip(one.ClientVersion),
+			Start: one.Start.UTC(), IdleSeconds: min(time.Since(one.LastActive), time.Since(one.Start)).Truncate(time.Millisecond).Seconds(),
+			Subscriptions: one.Subscriptions, PendingBytes: one.Pending, BytesIn: one.BytesIn, BytesOut: one.BytesOut,
+		})
 	}
 	return all
 }

@@ -179,8 +179,11 @@ func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error 
 		if r.appendFailed(err); r.driver != nil {
 			r.driver.Failed(err)
 		}
+		return err
 	}
-	return err
+	p.written.records.Add(int64(out.Next - out.Base))
+	p.written.bytes.Add(int64(len(out.Bytes)))
+	return nil
 }
 
 // complete reports the outcome of g, which is not used any more.

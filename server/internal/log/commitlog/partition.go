@@ -65,6 +65,8 @@ type Partition struct {
 	hw  atomic.Int64 // end of the visible records; changed with truncations.mu held
 	set atomic.Pointer[Settings]
 
+	written struct{ records, bytes atomic.Int64 }
+
 	mu sync.Mutex
 	queue
 	writer sync.WaitGroup
@@ -139,6 +141,11 @@ func (p *Partition) durability(l Log, end record.Offset) string {
 		return p.opt.Durable
 	}
 	return durablePage
+}
+
+// Written returns how much this broker has appended as the leader since it has opened the partition.
+func (p *Partition) Written() (records, bytes int64) {
+	return p.written.records.Load(), p.written.bytes.Load()
 }
 
 // Durability returns the word for records that are synced.

@@ -1,4 +1,4 @@
-package program
+package doctor
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
+	"github.com/trunkline-mq/trunkline/clients/cli/words"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -29,7 +31,7 @@ const givenUpWarning = 24 * time.Hour
 
 // expires reports whether a group without members is deleted within an hour, such as those of ordered JetStream
 // consumers.
-func (d *doctor) expires(ctx context.Context, c *trunkline.Client, group string) bool {
+func (d *Report) expires(ctx context.Context, c *trunkline.Client, group string) bool {
 	info, err := c.GroupInfo(ctx, group)
 	if err != nil {
 		return false
@@ -39,8 +41,8 @@ func (d *doctor) expires(ctx context.Context, c *trunkline.Client, group string)
 }
 
 // groups looks for consumer groups that fall behind or have lost records.
-func (d *doctor) groups(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, 10*doctorPatience)
+func (d *Report) groups(ctx context.Context, c *trunkline.Client) {
+	ctx, cancel := context.WithTimeout(ctx, 10*Patience)
 	defer cancel()
 	groups, err := c.Groups(ctx)
 	if errors.Is(err, trunkline.ErrNotSupported) { // an older server
@@ -56,16 +58,16 @@ func (d *doctor) groups(ctx context.Context, c *trunkline.Client) {
 	members := 0
 	var behind []*trunkline.GroupLag
 	for _, g := range groups {
-		members += g.Members
+		members, d.group = members+g.Members, g.Name
 		d.losses(ctx, c, &g)
 		if g.Lag == 0 {
 			continue
 		}
 		if g.Members == 0 {
-			if strings.HasPrefix(g.Name, bridgeGroups) || d.expires(ctx, c, g.Name) { // the check of bridges covers theirs
+			if strings.HasPrefix(g.Name, bridgecmd.GroupPrefix) || d.expires(ctx, c, g.Name) { // the check of bridges covers theirs
 				continue
 			}
-			d.remark("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name, "%s has no members and a lag of %s", g.Name, countRecords(g.Lag))
+			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name, "%s has no members and a lag of %s", g.Name, words.Records(g.Lag))
 			continue
 		}
 		if lag := lagOf(g.Name); lag != nil && lag.LagSeconds > lagSecondsMax {
@@ -78,23 +80,24 @@ func (d *doctor) groups(ctx context.Context, c *trunkline.Client) {
 	for _, before := range behind {
 		if lag := lagOf(before.Name); lag != nil {
 			info, _ := c.GroupInfo(ctx, lag.Name) // without it, members have only ids
+			d.group = lag.Name
 			d.compareLag(before, lag, info)
 		}
 	}
-	if err != nil {
-		d.fail("groups", "try again; if it stays, the server's log says more", "%v", err)
+	if d.group = ""; err != nil {
+		d.Fail("groups", "try again; if it stays, the server's log says more", "%v", err)
 		return
 	}
-	d.ok("groups", "%d with %d members", len(groups), members)
+	d.OK("groups", "%d with %d members", len(groups), members)
 }
 
 // losses reports the records that a group has not processed and does not deliver again.
-func (d *doctor) losses(ctx context.Context, c *trunkline.Client, g *trunkline.Group) {
+func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.Group) {
 	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, c, g.Name)) {
-		d.warn("groups", "trunkline group lag "+g.Name+" shows where; keep records longer there, or start more members. A seek resets the count",
-			"%s has skipped %s, deleted before it read them", g.Name, countRecords(g.Skipped))
+		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; keep records longer there, or start more members. A seek resets the count",
+			"%s has skipped %s, deleted before it read them", g.Name, words.Records(g.Skipped))
 	}
-	if g.GivenUp == 0 && (g.Lag == 0 || !isQueue(g.Name)) {
+	if g.GivenUp == 0 && (g.Lag == 0 || !strings.Contains(g.Name, ":")) {
 		return
 	}
 	info, err := c.GroupInfo(ctx, g.Name)
@@ -103,20 +106,20 @@ func (d *doctor) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 	}
 	switch topic := info.Settings["dead_letter"]; {
 	case info.Records.DeadLetterError != "":
-		d.warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile", "%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
+		d.Warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile", "%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case g.GivenUp == 0:
 	case topic == "":
-		report := d.warn
+		report := d.Warn
 		if time.Since(info.Records.LastGivenUp) > givenUpWarning {
-			report = d.remark
+			report = d.Note
 		}
 		report("groups", "the server's log has their offsets; to keep later ones: trunkline group alter "+g.Name+" --set dead_letter=TOPIC",
-			"%s has given up %s, and stores no dead letters", g.Name, countRecords(g.GivenUp))
+			"%s has given up %s, and stores no dead letters", g.Name, words.Records(g.GivenUp))
 	default:
 		left, err := c.RedriveGroup(ctx, g.Name, true)
 		if !d.isForbidden("groups", err) && (err != nil || left.Records > 0) {
-			d.warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
-				"%s has given up %s; dead letters wait in %s", g.Name, countRecords(g.GivenUp), topic)
+			d.Warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
+				"%s has given up %s; dead letters wait in %s", g.Name, words.Records(g.GivenUp), topic)
 		}
 	}
 }
@@ -126,7 +129,7 @@ func describeMember(id string, info *trunkline.GroupInfo) (who, idle string) {
 	if info != nil {
 		for _, m := range info.MemberList {
 			if m.ID == id && m.Address != "" {
-				return fmt.Sprintf("%s (address %s, client %s)", id, m.Address, clientName(&m)), age(m.IdleSeconds)
+				return fmt.Sprintf("%s (address %s, client %s)", id, m.Address, words.Name(m.ClientName)), words.Age(m.IdleSeconds)
 			}
 		}
 	}
@@ -134,7 +137,7 @@ func describeMember(id string, info *trunkline.GroupInfo) (who, idle string) {
 }
 
 // unread reports the topics that add to the lag of a group although no member reads them.
-func (d *doctor) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
+func (d *Report) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 	checked := make(map[string]bool)
 	for _, p := range now.Partitions {
 		if p.Lag == 0 || checked[p.Topic] {
@@ -142,10 +145,10 @@ func (d *doctor) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 		}
 		checked[p.Topic] = true
 		reads := func(m trunkline.GroupMember) bool {
-			return slices.ContainsFunc(m.Topics, func(pattern string) bool { return covers(pattern, p.Topic) })
+			return slices.ContainsFunc(m.Topics, func(pattern string) bool { return address.Match(pattern, p.Topic) })
 		}
 		if !slices.ContainsFunc(info.MemberList, reads) {
-			d.warn("groups", "start a member for it; or, if the group is done with it, trunkline group rm "+now.Name+" --topic "+p.Topic,
+			d.Warn("groups", "start a member for it; or, if the group is done with it, trunkline group rm "+now.Name+" --topic "+p.Topic,
 				"%s has a lag in %s, which no member reads", now.Name, p.Topic)
 		}
 	}
@@ -153,16 +156,20 @@ func (d *doctor) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 
 // compareLag reports members that did not read between two looks at their group, or else that the lag has grown. info
 // may be nil.
-func (d *doctor) compareLag(before, now *trunkline.GroupLag, info *trunkline.GroupInfo) {
+func (d *Report) compareLag(before, now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 	found := len(d.findings)
 	if info != nil {
 		d.unread(now, info)
 	}
 	for _, m := range now.MemberList {
 		if who, idle := describeMember(m.ID, info); m.Address != "" && m.InFlight > 0 && m.IdleSeconds > lagSecondsMax {
-			d.warn("groups", "see whether that program is stuck; if it ends, other members get its records",
-				"member %s of %s has acknowledged nothing for %s, and has %s in flight", who, now.Name, idle, countRecords(int64(m.InFlight)))
+			d.Warn("groups", "see whether that program is stuck; if it ends, other members get its records",
+				"member %s of %s has acknowledged nothing for %s, and has %s in flight", who, now.Name, idle, words.Records(int64(m.InFlight)))
 		}
+	}
+	type place struct {
+		topic     string
+		partition trunkline.PartitionID
 	}
 	old := make(map[place]trunkline.GroupPartitionLag)
 	for _, p := range before.Partitions {
@@ -181,11 +188,11 @@ func (d *doctor) compareLag(before, now *trunkline.GroupLag, info *trunkline.Gro
 			where += fmt.Sprintf(" and %d more", n-1)
 		}
 		who, since := describeMember(member, info)
-		d.warn("groups", "see whether that program is stuck; if it ends, other members get its partitions",
+		d.Warn("groups", "see whether that program is stuck; if it ends, other members get its partitions",
 			"member %s of %s has committed nothing for %s, although records wait in %s", who, now.Name, since, where)
 	}
 	if len(d.findings) == found && now.Lag > before.Lag {
-		d.warn("groups", "start more members, up to one per partition; trunkline group lag "+now.Name+" --watch shows the lag",
-			"%s falls behind: its lag has grown from %s to %s in %v", now.Name, humanize.Comma(before.Lag), countRecords(now.Lag), lagPause)
+		d.Warn("groups", "start more members, up to one per partition; trunkline group lag "+now.Name+" --watch shows the lag",
+			"%s falls behind: its lag has grown from %s to %s in %v", now.Name, humanize.Comma(before.Lag), words.Records(now.Lag), lagPause)
 	}
 }

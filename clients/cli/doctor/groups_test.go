@@ -1,0 +1,47 @@
+package doctor
+
+import (
+	"testing"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+func TestCompareLagReportsIdleMembersOrGrowth(t *testing.T) {
+	part := func(p trunkline.PartitionID, member string, offset trunkline.Offset, lag int64, seconds float64) trunkline.GroupPartitionLag {
+		return trunkline.GroupPartitionLag{Topic: "t", Partition: p, Member: member, Offset: offset, Lag: lag, LagSeconds: seconds}
+	}
+	type parts = []trunkline.GroupPartitionLag
+	for _, tc := range []struct {
+		name        string
+		before, now parts
+		want        string // "" is no finding
+	}{
+		{"reads", parts{part(0, "a", 1, 9, 60)}, parts{part(0, "a", 5, 5, 60)}, ""},
+		{"has read all", parts{part(0, "a", 1, 9, 60)}, parts{part(0, "a", 10, 0, 0)}, ""},
+		{"idle", parts{part(0, "a", 1, 9, 60)}, parts{part(0, "a", 1, 12, 63)}, "member a of g has committed nothing for 3s, although records wait in t/0"},
+		{"idle in two", parts{part(0, "a", 1, 9, 60), part(1, "a", 1, 9, 60)}, parts{part(0, "a", 1, 9, 63), part(1, "a", 1, 9, 63)},
+			"member a of g has committed nothing for 3s, although records wait in t/0 and 1 more"},
+		{"new record", parts{part(0, "a", 1, 0, 0), part(1, "a", 1, 9, 60)}, parts{part(0, "a", 1, 1, 1), part(1, "a", 4, 6, 60)}, ""},
+		{"other owner", parts{part(0, "a", 1, 9, 60)}, parts{part(0, "b", 1, 9, 63)}, ""},
+		{"grows", parts{part(0, "a", 1, 999, 60)}, parts{part(0, "a", 5, 1000, 60)}, "g falls behind: its lag has grown from 999 to 1,000 records in 3s"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			lag := func(all parts) *trunkline.GroupLag {
+				sum := &trunkline.GroupLag{Name: "g", Partitions: all}
+				for _, p := range all {
+					sum.Lag += p.Lag
+				}
+				return sum
+			}
+			var d Report
+			d.compareLag(lag(tc.before), lag(tc.now), nil)
+			got := ""
+			for _, f := range d.findings {
+				got += f.What
+			}
+			if got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}

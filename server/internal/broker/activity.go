@@ -1,0 +1,65 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+// Activity describes this broker, and the partitions that it leads. It calls no other process, and opens no log.
+func (b *Broker) Activity() answer.Activity {
+	own := answer.BrokerActivity{ID: int32(b.opt.Plugins.Data.BrokerID)}
+	own.DiskFree, own.DiskSize = b.opt.Plugins.Data.Disk()
+	a := answer.Activity{Topics: make(map[string]answer.TopicActivity)}
+	for _, t := range b.allTopics() {
+		var sum answer.TopicActivity
+		for i := range t.partitions {
+			p := t.at(i)
+			if p == nil {
+				continue
+			}
+			if _, found := t.Damage(partition.ID(i)); found {
+				own.Damaged++
+			}
+			records, bytes := p.Written()
+			sum.WrittenRecords += records
+			sum.WrittenBytes += bytes
+			stored := t.storedBytes(i)
+			if own.Stored += stored; !p.IsRemote() {
+				sum.Records += max(0, int64(p.HighWatermark()-p.Log().LogStart()))
+				sum.Bytes += stored
+			}
+		}
+		if t.Meta.Name != GroupsTopic && sum != (answer.TopicActivity{}) {
+			a.Topics[t.Meta.Name] = sum
+		}
+	}
+	if b.InCluster() {
+		a.Replicas, own.Changes = b.opt.Cluster.Replicas().Behind(), b.opt.Cluster.Replicas().Counts()
+	}
+	a.Brokers = []answer.BrokerActivity{own}
+	return a
+}
+
+// commandSurvey passes Command.Survey to the function of ServeSurveys.
+const commandSurvey = "survey"
+
+// ServeSurveys sets the function that answers Survey.
+func (b *Broker) ServeSurveys(h Handler) { b.handlers.Store(commandSurvey, h) }
+
+// Survey asks all other brokers a question. It returns their answers, and the brokers that are down, have an earlier
+// version, or take too long.
+func Survey[T any](ctx context.Context, b *Broker, question json.RawMessage) (all []T, unanswered []int32) {
+	view, _ := b.View()
+	answers := askOthers[T](ctx, b, Command{Name: commandSurvey, Survey: question})
+	for _, m := range view.Members {
+		if one, ok := answers[m.ID]; ok {
+			all = append(all, one)
+		} else if m.ID != b.ID() {
+			unanswered = append(unanswered, m.ID)
+		}
+	}
+	return all, unanswered
+}

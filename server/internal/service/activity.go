@@ -1,0 +1,184 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/service/history"
+)
+
+// question is what one broker asks all others for a client.
+type question struct {
+	About  string `json:"about"`
+	Series string `json:"series,omitempty"`
+}
+
+const (
+	aboutActivity    = "activity"
+	aboutHistory     = "history"
+	aboutConnections = "connections"
+)
+
+// survey returns the answers of the other brokers, and the brokers without one.
+func survey[T any](ctx context.Context, s *Service, q question) ([]T, []int32) {
+	text, _ := json.Marshal(q) // two texts: this cannot fail
+	return broker.Survey[T](ctx, s.opt.Broker, text)
+}
+
+func (s *Service) answerSurvey(_ context.Context, text json.RawMessage) (any, error) {
+	var q question
+	if err := json.Unmarshal(text, &q); err != nil {
+		return nil, err
+	}
+	switch q.About {
+	case aboutActivity:
+		return s.activity(), nil
+	case aboutHistory:
+		return s.history.Get(q.Series), nil
+	case aboutConnections:
+		return s.opt.Connections(), nil
+	}
+	return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the question %.40q", q.About), "update all brokers to the same version")
+}
+
+// activity describes this broker.
+func (s *Service) activity() answer.Activity {
+	a := s.opt.Broker.Activity()
+	if rates := s.rates.Load(); rates != nil {
+		for name, t := range a.Topics {
+			t.Rate = float64((*rates)[seriesOf(Topic(name))].Records)
+			a.Topics[name] = t
+		}
+	}
+	return a
+}
+
+// OwnActivity works like Activity for this broker alone. It waits for no other process.
+func (c *Client) OwnActivity() answer.Activity { return c.describableActivity(c.svc.activity()) }
+
+// Activity describes the topics that the client may describe, and the brokers if it may describe the cluster. Topics
+// without records may be missing.
+func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
+	others, _ := survey[answer.Activity](ctx, c.svc, question{About: aboutActivity})
+	all := c.svc.activity()
+	for _, a := range others {
+		all.Brokers, all.Replicas = append(all.Brokers, a.Brokers...), append(all.Replicas, a.Replicas...)
+		for name, t := range a.Topics {
+			sum := all.Topics[name]
+			all.Topics[name] = answer.TopicActivity{Records: sum.Records + t.Records, Bytes: sum.Bytes + t.Bytes, Rate: sum.Rate + t.Rate,
+				WrittenRecords: sum.WrittenRecords + t.WrittenRecords, WrittenBytes: sum.WrittenBytes + t.WrittenBytes}
+		}
+	}
+	slices.SortFunc(all.Brokers, func(a, b answer.BrokerActivity) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(all.Replicas, func(a, b answer.ReplicaLag) int { return cmp.Compare(b.Lag, a.Lag) })
+	return c.describableActivity(all), nil
+}
+
+func (c *Client) describableActivity(a answer.Activity) answer.Activity {
+	seesCluster := c.May(Describe, Cluster())
+	maps.DeleteFunc(a.Topics, func(name string, _ answer.TopicActivity) bool { return c.isHidden(name) })
+	a.Replicas = slices.DeleteFunc(a.Replicas, func(r answer.ReplicaLag) bool { return !seesCluster && c.isHidden(r.Topic) })
+	if !seesCluster {
+		a.Brokers = nil
+	}
+	return a
+}
+
+// Connections lists the clients of all brokers.
+func (c *Client) Connections(ctx context.Context) (answer.Connections, *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return answer.Connections{}, err
+	}
+	lists, unanswered := survey[[]answer.Connection](ctx, c.svc, question{About: aboutConnections})
+	all := append(c.svc.opt.Connections(), slices.Concat(lists...)...)
+	slices.SortFunc(all, func(a, b answer.Connection) int {
+		return cmp.Or(cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.ID, b.ID))
+	})
+	return answer.Connections{Connections: all, Unanswered: unanswered}, nil
+}
+
+// Doctor returns what trunkline doctor finds for the client's user. It takes more than 3 s while a group is behind.
+func (c *Client) Doctor(ctx context.Context) []answer.Finding {
+	all := c.svc.opt.Doctor(ctx, c.User())
+	a, _ := c.Activity(ctx)
+	for _, b := range a.Brokers {
+		if b.Damaged > 0 && int(b.ID) != c.svc.opt.BrokerID { // the command would connect to that broker
+			all = append(all, answer.Finding{Check: "cluster", State: answer.FindingFail, Fix: "trunkline doctor names the records",
+				What: fmt.Sprintf("broker %d has damage that could not be repaired; replicas: %d", b.ID, b.Damaged)})
+		}
+	}
+	return all
+}
+
+// History returns the last hour of the cluster, a topic or a group, summed over all brokers.
+func (c *Client) History(ctx context.Context, on Resource) (answer.History, *errcode.Error) {
+	if err := c.Authorize(Describe, on); err != nil {
+		return answer.History{}, err
+	}
+	others, unanswered := survey[history.Excerpt](ctx, c.svc, question{About: aboutHistory, Series: seriesOf(on)})
+	h := history.Sum(c.svc.history.Get(seriesOf(on)), others)
+	h.Incomplete = h.Incomplete || len(unanswered) > 0
+	return h, nil
+}
+
+func seriesOf(on Resource) string {
+	if on == Cluster() {
+		return ""
+	}
+	return on.String()
+}
+
+// recordHistory adds a point at the end of each step, until ctx ends.
+func (s *Service) recordHistory(ctx context.Context) {
+	var before map[string]answer.TopicActivity
+	var groups []answer.Summary
+	for last := time.Now(); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Until(time.Now().Add(time.Second).Truncate(history.Step).Add(history.Step))):
+		}
+		now, topics := time.Now(), s.opt.Broker.Activity().Topics
+		values, total := make(map[string]history.Value), history.Value{}
+		for name, t := range topics {
+			was, seconds := before[name], float32(now.Sub(last).Seconds())
+			if t.WrittenRecords < was.WrittenRecords { // the topic was created again
+				was = answer.TopicActivity{}
+			}
+			if t.WrittenRecords > was.WrittenRecords {
+				v := history.Value{Records: float32(t.WrittenRecords-was.WrittenRecords) / seconds, Bytes: float32(max(0, t.WrittenBytes-was.WrittenBytes)) / seconds}
+				values[seriesOf(Topic(name))], total.Records, total.Bytes = v, total.Records+v.Records, total.Bytes+v.Bytes
+			}
+		}
+		groups = s.ownGroups(ctx, groups)
+		for _, g := range groups {
+			values[seriesOf(Group(g.Name))] = history.Value{Lag: g.Lag}
+			total.Lag += g.Lag
+		}
+		values[seriesOf(Cluster())] = total
+		s.history.Add(now, values)
+		s.rates.Store(&values)
+		before, last = topics, now
+	}
+}
+
+// ownGroups returns the groups that this broker runs, or the earlier list if they do not answer in time.
+func (s *Service) ownGroups(ctx context.Context, earlier []answer.Summary) []answer.Summary {
+	if s.opt.Groups == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, history.Step/2)
+	defer cancel()
+	if all, err := s.opt.Groups.ListOwn(ctx); err == nil {
+		return all
+	}
+	return earlier
+}
