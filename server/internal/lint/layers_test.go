@@ -93,6 +93,7 @@ var layers = map[string][]string{
 	"internal/msgid":          {"protocol"},
 	"internal/placement":      {},
 	"internal/patience":       {},
+	"internal/recordjson":     {"protocol"},
 	"internal/reopen":         {},
 	"internal/request":        {"protocol"},
 	"internal/request/answer": {"protocol"},
