@@ -140,3 +140,8 @@ func (r *Produce) CheckPlan(version int64) *errcode.Error {
 	return errcode.New(errcode.PlanStale, fmt.Sprintf("topic %s has plan version %d, not %d", r.Topic, version, r.Plan),
 		"read METADATA and choose the partition again")
 }
+
+// NoOutcome returns the error for a record that a partition has accepted, and whose outcome is not awaited any longer.
+func NoOutcome(partition string) *errcode.Error {
+	return errcode.New(errcode.Timeout, partition+" has no outcome for the record yet", "it may or may not appear; read the log before sending it again")
+}

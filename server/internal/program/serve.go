@@ -21,7 +21,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
@@ -135,6 +137,10 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 	for _, w := range s.accessWarnings(b.Users()) {
 		log.Warn(w.What, "do", w.Fix)
 	}
+	s.gate = web.NewGate(web.GateOptions{
+		Service: s.service, Commands: s.clients, Listener: listener.Addr(), Open: cfg.Auth.OpenHTTP,
+		Records: &records.Log{PayloadMax: cfg.Limits.Payload, PublishTimeout: cfg.Limits.PublishTimeout},
+	})
 	s.addPages(monitor.Source{
 		Service: s.service, JetStream: s.jetStream, Clients: s.clients, Identity: options.Identity, Address: listener.Addr().String(), Start: st.begin, Writes: st.writes, Logger: log,
 		Certificates: certs.validities,

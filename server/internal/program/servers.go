@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -116,6 +117,7 @@ type servers struct {
 	listener net.Listener
 	web      net.Listener // nil: no HTTP
 	http     *web.Server
+	gate     *web.Gate // of the console and the API; nil before the broker serves
 	certs    *certificates
 	health   health
 	lameDuck config.LameDuck
@@ -206,7 +208,10 @@ func (s *servers) run(signals, hups <-chan os.Signal, log *slog.Logger) error {
 	})
 	second.Go(func() error { s.settle(); return nil })
 	fault = errors.Join(fault, closeListener(s.listener))
+	var requests sync.WaitGroup
+	requests.Go(func() { s.gate.Shutdown(ctx) })
 	s.clients.Shutdown(ctx)
+	requests.Wait()
 	cancel()
 	_ = second.Wait()
 	return errors.Join(fault, s.endHTTP(log))

@@ -3,6 +3,7 @@ package text
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // handleAdmin handles the verbs that show or change topics, groups, users, brokers, plugins and bridges. Those about
@@ -21,15 +23,22 @@ func (c *conn) handleAdmin(cmd *line.Command) {
 	r, err := request.ParseAdmin(cmd)
 	var result any
 	if err == nil {
-		result, err = c.administer(r)
-		c.audit(cmd, r, err)
+		result, err = c.srv.administer(c.ctx, caller{c.client, c.pub.message.NowMS, c.nc.LocalAddr().String()}, r)
+		audit(c.client, cmd, r, err)
 	}
 	c.reply(cmd, result, err)
 }
 
+// caller is the sender of an administrative request.
+type caller struct {
+	client *service.Client
+	nowMS  int64  // time of the request
+	local  string // HOST:PORT at which it reaches the port for clients
+}
+
 // administer carries out a request of request.ParseAdmin. For the result, see reply.
-func (c *conn) administer(r any) (any, *errcode.Error) {
-	ctx, client, now := c.ctx, c.client, c.pub.message.NowMS
+func (s *Server) administer(ctx context.Context, by caller, r any) (any, *errcode.Error) {
+	client, now := by.client, by.nowMS
 	switch r := r.(type) {
 	case request.CreateTopic:
 		return r.Name, client.CreateTopic(ctx, r, nil)
@@ -45,7 +54,7 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 	case request.DeleteTopic:
 		return r.Name, client.DeleteTopic(ctx, r.Name)
 	case request.Metadata:
-		host, port := c.reached()
+		host, port := s.reached(by.local)
 		return client.Metadata(host, port, r.Topics), nil
 	case request.Offsets:
 		return client.Offsets(ctx, &r.At, now)
@@ -89,7 +98,7 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 		return client.TestRule(r)
 
 	case request.ClusterInfo:
-		host, port := c.reached()
+		host, port := s.reached(by.local)
 		return client.ClusterInfo(ctx, host, port)
 	case request.ListClients:
 		return client.Connections(ctx)
@@ -115,12 +124,20 @@ func (c *conn) administer(r any) (any, *errcode.Error) {
 	panic(fmt.Sprintf("request %T has no handler", r))
 }
 
-// audit records a request that changes something. Passwords are left out.
-func (c *conn) audit(cmd *line.Command, r any, err *errcode.Error) {
+// onlyShows reports whether a request of request.ParseAdmin never changes anything.
+func onlyShows(r any) bool {
 	switch r.(type) {
 	case request.ListTopics, request.TopicInfo, request.Metadata, request.Offsets, request.ListGroups, request.GroupInfo, request.GroupLag, request.Committed,
 		request.ClusterInfo, request.ListClients, request.RestartCheck, request.ListPlugins, request.PluginInfo, request.ListBridges, request.BridgeInfo,
 		request.ListUsers, request.UserInfo, request.ListRules, request.TestRule:
+		return true
+	}
+	return false
+}
+
+// audit records a request that changes something. Passwords are left out.
+func audit(client *service.Client, cmd *line.Command, r any, err *errcode.Error) {
+	if onlyShows(r) {
 		return
 	}
 	text := cmd.Verb.String()
@@ -131,7 +148,7 @@ func (c *conn) audit(cmd *line.Command, r any, err *errcode.Error) {
 		text += " " + string(arg)
 	}
 	if !strings.EqualFold(text, "CLUSTER MOVES") {
-		c.client.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
+		client.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
 	}
 }
 

@@ -1,6 +1,7 @@
 package text
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"strconv"
@@ -63,7 +64,7 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	if c.srv.opt.Peers != nil {
 		urls = c.srv.opt.Service.Addresses(reason != leaving)
 	}
-	host, number := c.reached()
+	host, number := c.srv.reached(c.nc.LocalAddr().String())
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
 	offersTLS, requiresTLS := c.tlsOffer() != nil, c.srv.opt.TLS.IsRequired()
 	return answer.AppendInfo(dst, answer.Info{
@@ -75,13 +76,9 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	})
 }
 
-// reached returns the address to report to clients: the advertised one, or else the address that this client connected
-// to.
-func (c *conn) reached() (host string, port int) {
-	at := c.srv.opt.Identity.Advertise
-	if at == "" {
-		at = c.nc.LocalAddr().String()
-	}
+// reached returns the address to report to clients: the advertised one, or else local, to which the client has connected.
+func (s *Server) reached(local string) (host string, port int) {
+	at := cmp.Or(s.opt.Identity.Advertise, local)
 	host, text, _ := net.SplitHostPort(at) // cannot fail: the address is that of a listener, or was checked with the configuration
 	port, _ = strconv.Atoi(text)
 	return host, port

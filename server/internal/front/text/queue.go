@@ -45,7 +45,7 @@ func (q *queueMember) join(patient bool) *errcode.Error {
 	q.joining.Lock()
 	defer q.joining.Unlock()
 	s := q.sub
-	home, err := s.conn.locate(group.QueueName(string(s.From.Topic), s.Queue), true, s.f.Opt.Relay)
+	home, err := locate(s.conn.ctx, s.conn.client, group.QueueName(string(s.From.Topic), s.Queue), !s.f.Opt.Relay)
 	if err != nil {
 		return err
 	}

@@ -31,24 +31,32 @@ func groupOf(cmd *line.Command) (name string, creates bool) {
 }
 
 // locate returns the home of a group, or nil if any broker answers. The client's own broker chooses that of a new group.
-func (c *conn) locate(name string, creates, isRelay bool) (*service.Home, *errcode.Error) {
-	return c.client.Locate(c.ctx, name, creates && !isRelay && group.CheckName(name) == nil)
+func locate(ctx context.Context, client *service.Client, name string, creates bool) (*service.Home, *errcode.Error) {
+	return client.Locate(ctx, name, creates && group.CheckName(name) == nil)
+}
+
+// remoteHome returns the home of the group that a command names, and its broker. The home is nil if this broker answers.
+func remoteHome(ctx context.Context, client *service.Client, cmd *line.Command, isRelay bool) (*service.Home, relay.Target, *errcode.Error) {
+	name, creates := groupOf(cmd)
+	home, err := locate(ctx, client, name, creates && !isRelay)
+	if home == nil {
+		return nil, relay.Target{}, err
+	}
+	if cmd.Verb == line.Join || cmd.Verb == line.Group || cmd.Verb == line.Committed { // other verbs need a membership, which ends in a failover
+		home.AwaitLeader(ctx)
+	}
+	at, elsewhere, err := home.Elsewhere(ctx)
+	if !elsewhere {
+		home = nil
+	}
+	return home, relay.Target(at), err
 }
 
 // relayed passes a command about a group on to the broker that runs it. It returns false if that is this one.
 func (c *conn) relayed(cmd *line.Command) bool {
-	name, creates := groupOf(cmd)
-	home, err := c.locate(name, creates, c.opt.Relay)
-	var at service.Remote
-	elsewhere := false
-	if home != nil {
-		if cmd.Verb == line.Join || cmd.Verb == line.Group || cmd.Verb == line.Committed { // other verbs need a membership, which ends in a failover
-			home.AwaitLeader(c.ctx)
-		}
-		at, elsewhere, err = home.Elsewhere(c.ctx)
-	}
+	home, at, err := remoteHome(c.ctx, c.client, cmd, c.opt.Relay)
 	switch {
-	case err == nil && !elsewhere:
+	case err == nil && home == nil:
 		return false
 	case err == nil && c.opt.Relay:
 		err = service.ErrMoved
@@ -56,7 +64,7 @@ func (c *conn) relayed(cmd *line.Command) bool {
 		if !c.box.WaitAnswered(c.stop) {
 			return true
 		}
-		err = c.groups.elsewhere.At(home.ID()).Do(c.ctx, relay.Target(at), cmd)
+		err = c.groups.elsewhere.At(home.ID()).Do(c.ctx, at, cmd)
 	}
 	if err != nil {
 		c.fail(cmd, err)

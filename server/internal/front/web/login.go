@@ -1,16 +1,24 @@
 package web
 
 import (
+	"cmp"
+	"encoding/json"
 	"net/http"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
 
 // LogIn returns the client of a request, by its password, its bearer token or its certificate.
 func LogIn(svc *service.Service, r *http.Request) (*service.Client, *errcode.Error) {
+	client, _, err := logIn(svc, r)
+	return client, err
+}
+
+func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, *errcode.Error) {
 	var p access.Proof
 	p.User, p.Password, _ = r.BasicAuth()
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
@@ -21,19 +29,59 @@ func LogIn(svc *service.Service, r *http.Request) (*service.Client, *errcode.Err
 	}
 	as, err := svc.Gate().LogIn(r.Context(), r.RemoteAddr, p)
 	if err != nil {
-		return nil, err
+		return nil, as, err
 	}
 	client := svc.NewClient(as.User, nil)
 	client.SetAddress(r.RemoteAddr)
-	return client, nil
+	return client, as, nil
 }
 
-// Refuse answers a request with an error.
-func Refuse(w http.ResponseWriter, err *errcode.Error) {
+// Status sets the headers that belong to an error, and returns its status and the error to show.
+func Status(w http.ResponseWriter, err *errcode.Error) (int, *errcode.Error) {
 	if err.Code == errcode.NotAuthenticated {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Trunkline", charset="UTF-8"`)
 		err = errcode.New(err.Code, err.What, "send a user and its password, or a bearer token")
 	}
 	row, _ := errcode.Lookup(err.Code)
-	http.Error(w, err.Error(), row.HTTP)
+	return cmp.Or(row.HTTP, http.StatusInternalServerError), err // a later version at another broker may have more codes
+}
+
+// Refuse answers a request with an error in plain text.
+func Refuse(w http.ResponseWriter, err *errcode.Error) {
+	status, err := Status(w, err)
+	http.Error(w, err.Error(), status)
+}
+
+// Fault is the JSON of an error.
+type Fault struct {
+	Code      errcode.Code `json:"code"`
+	Message   string       `json:"message"`
+	Hint      string       `json:"hint"`
+	Retriable bool         `json:"retriable"`
+	Outcome   string       `json:"outcome"` // "unknown": the request may have had its effect; otherwise "definite"
+}
+
+// FaultOf returns the JSON of an error.
+func FaultOf(err *errcode.Error) Fault {
+	f := Fault{err.Code, err.What, err.Hint, err.Code.Retriable(), "definite"}
+	if err.Code.Outcome() == errcode.Unknown {
+		f.Outcome = "unknown"
+	}
+	return f
+}
+
+// Fail answers a request with an error in JSON.
+func Fail(w http.ResponseWriter, _ *http.Request, err *errcode.Error) {
+	status, err := Status(w, err)
+	WriteJSON(w, status, map[string]Fault{"error": FaultOf(err)})
+}
+
+// WriteJSON answers a request with one line of JSON.
+func WriteJSON(w http.ResponseWriter, status int, v any) {
+	protect(w.Header())
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false)
+	_ = out.Encode(v) // fails only if the client has gone
 }

@@ -1,5 +1,5 @@
 // Package web serves HTTP. It answers the questions of an orchestrator: whether the process is alive (/livez), and whether
-// it serves (/readyz). Package monitor adds the pages for monitoring.
+// it serves (/readyz). Package monitor adds the pages for monitoring. The console and the API are behind a Gate.
 //
 // Any web page can have a browser send requests here. Requests of other origins that could change something are refused, and
 // answers are marked so that a browser does not hand them to pages of other origins.
@@ -29,8 +29,10 @@ func New(ready func() error) *Server {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { answer(w, nil) })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answer(w, ready()) })
+	origins := http.NewCrossOriginProtection()
+	origins.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Fail(w, r, errOrigin) }))
 	return &Server{mux: mux, http: http.Server{
-		Handler: http.NewCrossOriginProtection().Handler(mux), ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+		Handler: origins.Handler(mux), ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 	}}
 }
 
@@ -41,6 +43,10 @@ func (s *Server) Handle(path string, page http.HandlerFunc) {
 		page(w, r)
 	})
 }
+
+// Mount adds a handler for all methods, also while the server runs. A path that ends with a slash includes those below
+// it. The handler must be one of Gate.Guard, unless it shows nothing of the broker.
+func (s *Server) Mount(path string, h http.Handler) { s.mux.Handle(path, h) }
 
 func protect(h http.Header) {
 	h.Set("Cache-Control", "no-store")

@@ -42,7 +42,7 @@ func keys() []key {
 			path(func(c *Config) *string { return &c.Data })},
 		{"listen", "127.0.0.1:8765", "listen", "Address for clients. Port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.Listen }, false)},
-		{"http", "127.0.0.1:8766", "http", "Address for health checks over HTTP. \"-\" turns HTTP off; port 0 picks a free port.",
+		{"http", "127.0.0.1:8766", "http", "Address for the console, the HTTP API, metrics and health checks. \"-\" turns HTTP off; port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.HTTP }, true)},
 		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised()},
 		{"broker_id", auto, "broker-id", "Number of this broker. auto: a data directory keeps its number. A new one gets 1, or the next free number of its cluster.",

@@ -1,10 +1,9 @@
 package outbox
 
 import (
-	"fmt"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -171,8 +170,7 @@ func (a *Answer) timeOutLocked() {
 func (a *Answer) closeLocked() {
 	a.req.Link.Break() // break the chain before the client gets the error, so that no later publish of the chain is acknowledged
 	n := a.records.Add(recordsClosed) - recordsClosed
-	a.outcome = commitlog.Outcome{N: int(n), Err: errcode.New(errcode.Timeout,
-		fmt.Sprintf("%s has no outcome for the record yet", a.req.Partition.Address()), "it may or may not appear; read the log before sending it again")}
+	a.outcome = commitlog.Outcome{N: int(n), Err: request.NoOutcome(a.req.Partition.Address())}
 }
 
 // Expire answers the publishes that are due at nowMS and have no outcome. Call it several times a second: it also

@@ -74,7 +74,7 @@ func (t Target) hasMoved() bool {
 }
 
 // open returns the connection of a relay. It gives up when the broker loses its role, because it may be paused.
-func open(ctx context.Context, to Target, o Owner) (net.Conn, error) {
+func open(ctx context.Context, to Target, o Dialer) (net.Conn, error) {
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
@@ -102,7 +102,7 @@ var (
 )
 
 // Dial connects to a broker on behalf of the owner.
-func Dial(ctx context.Context, to Target, o Owner, c Client) (*Relay, error) {
+func Dial(ctx context.Context, to Target, o Dialer, c Client) (*Relay, error) {
 	nc, err := open(ctx, to, o)
 	if err != nil {
 		return nil, reasonOf(err)

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,12 +16,17 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 )
 
-// Owner is the client's connection to this broker.
-type Owner interface {
+// Dialer opens connections on behalf of one client.
+type Dialer interface {
 	// Dial returns a connection that the other broker accepts as a relay.
 	Dial(ctx context.Context, to Target) (net.Conn, error)
 	// Connect returns the JSON for CONNECT.
 	Connect() []byte
+}
+
+// Owner is the client's connection to this broker.
+type Owner interface {
+	Dialer
 	// Ping sends the client a PING, and calls queued with its number while the outbox is locked. It returns false if
 	// the client answers none, because it is a person.
 	Ping(queued func(number int64)) bool
@@ -89,8 +93,7 @@ func (s *Session) Do(ctx context.Context, at Target, cmd *line.Command) *errcode
 	if err != nil {
 		return Failed(err)
 	}
-	text := append([]byte(cmd.Verb.String()+" "), bytes.Join(cmd.Args, []byte(" "))...)
-	fault := s.ask(r, append(text, "\r\n"...), func(frame []byte) {
+	fault := s.ask(r, commandText(cmd), func(frame []byte) {
 		if len(cmd.Args) > 0 && frame[0] == '+' {
 			s.note(cmd.Verb, string(cmd.Args[0]))
 		}

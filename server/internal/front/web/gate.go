@@ -1,0 +1,206 @@
+package web
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// Commands carries out the administrative commands of the text protocol; see text.Server.
+type Commands interface {
+	Administer(ctx context.Context, client *service.Client, local string, words []string) (any, *errcode.Error)
+}
+
+// GateOptions configure a Gate.
+type GateOptions struct {
+	Service  *service.Service
+	Commands Commands
+	Records  *records.Log
+	Listener net.Addr // of the port for clients
+	Open     bool     // without users, requests of other machines are admitted too
+}
+
+// Gate admits the requests of the console and the API. It is safe for concurrent use.
+type Gate struct {
+	GateOptions // immutable
+
+	mu       sync.Mutex
+	requests map[*exchange]struct{}
+	closing  bool
+	serving  sync.WaitGroup
+}
+
+// RequestsMax limits the requests in progress, because each may hold a body, a page of records or a batch.
+const RequestsMax = 512
+
+// NewGate returns a gate, which must be shut down before the service.
+func NewGate(o GateOptions) *Gate {
+	return &Gate{GateOptions: o, requests: make(map[*exchange]struct{})}
+}
+
+// Handler answers a request that was admitted. The request's context ends with an *errcode.Error as its cause when the
+// login ends or the server shuts down. The body and the answer pass at the rate of the user's quota. The answer may take
+// any time, but a write fails if the client accepts nothing for some seconds. The handler limits the size of the body.
+type Handler func(http.ResponseWriter, *http.Request, *service.Client)
+
+var (
+	errOrigin = errcode.New(errcode.NotAllowed, "the request comes from a web page of another origin", "send it from a program, or from a page of this server")
+	errRemote = errcode.New(errcode.NotAllowed, "this server has no users, so its console and API answer only requests from its own machine to localhost or 127.0.0.1",
+		"add a user (docs/security.md), or set auth.open_http: true to open them to everybody that reaches this port")
+	errClosing = errcode.New(errcode.ShuttingDown, "the server is going down", "try again later, or at another broker")
+	errBusy    = errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d HTTP requests in progress", RequestsMax), "try again later")
+)
+
+// Guard returns a handler that passes admitted requests to h, and the others to refuse, such as Fail.
+func (g *Gate) Guard(h Handler, refuse func(http.ResponseWriter, *http.Request, *errcode.Error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		protect(w.Header())
+		w.Header().Set("X-Frame-Options", "DENY")
+		if err := g.serve(w, r, h); err != nil {
+			refuse(w, r, err)
+		}
+	})
+}
+
+func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode.Error {
+	if isForeign(r) {
+		return errOrigin
+	}
+	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
+	x := newExchange(w, r, cancel)
+	defer x.finish()
+	client, as, err := logIn(g.Service, r)
+	switch {
+	case err != nil:
+		return err
+	case as.User != "":
+	case g.Service.Gate().HasUsers(): // auth.anonymous_user is for the clients that existed before the users
+		return access.ErrNoLogin
+	case !g.Open && !isLocal(r):
+		return errRemote
+	}
+	client.SetLogin(as)
+	if x.session, err = g.Service.Gate().Open(as, false, x.end); err != nil {
+		g.Service.Gate().Refused(as.User, r.RemoteAddr, err)
+		return err
+	}
+	defer x.session.Close()
+	if err := g.add(x); err != nil {
+		return err
+	}
+	defer g.remove(x)
+	r = r.WithContext(ctx)
+	if r.Body != http.NoBody {
+		r.Body = &body{ReadCloser: r.Body, of: x}
+	}
+	h(x, r, client)
+	return nil
+}
+
+// isForeign reports whether a web page of another origin has caused a request. A link from there is allowed, because
+// that page cannot read the answer.
+func isForeign(r *http.Request) bool {
+	if r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document" {
+		return false
+	}
+	asChange := *r // the check passes every GET
+	asChange.Method = http.MethodPost
+	return new(http.CrossOriginProtection).Check(&asChange) != nil
+}
+
+// isLocal reports whether a request is from this machine and for it. Another Host may be a name that a web page has made
+// resolve to a loopback address. A proxy on this machine passes on the requests of other machines.
+func isLocal(r *http.Request) bool {
+	host := r.Host
+	if name, _, err := net.SplitHostPort(host); err == nil {
+		host = name
+	}
+	to, _ := netip.ParseAddr(strings.Trim(host, "[]"))
+	from, _ := netip.ParseAddrPort(r.RemoteAddr)
+	proxied := slices.ContainsFunc([]string{"Forwarded", "X-Forwarded-For", "X-Real-Ip"}, func(name string) bool { return r.Header.Get(name) != "" })
+	return from.Addr().IsLoopback() && (to.IsLoopback() || strings.EqualFold(host, "localhost")) && !proxied
+}
+
+func (g *Gate) add(x *exchange) *errcode.Error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case g.closing:
+		return errClosing
+	case len(g.requests) >= RequestsMax:
+		return errBusy
+	}
+	g.requests[x] = struct{}{}
+	g.serving.Add(1)
+	return nil
+}
+
+func (g *Gate) remove(x *exchange) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.requests, x)
+	g.serving.Done()
+}
+
+// Shutdown refuses further requests, and returns when all handlers have. It ends those that only read at once, and
+// the others when ctx ends.
+func (g *Gate) Shutdown(ctx context.Context) {
+	g.endRequests(false)
+	defer context.AfterFunc(ctx, func() { g.endRequests(true) })()
+	g.serving.Wait()
+}
+
+func (g *Gate) endRequests(changesToo bool) {
+	var ending []*exchange
+	g.mu.Lock()
+	g.closing = true
+	for x := range g.requests {
+		if changesToo || x.onlyReads {
+			ending = append(ending, x)
+		}
+	}
+	g.mu.Unlock()
+	for _, x := range ending {
+		x.end(errClosing)
+	}
+}
+
+// Do carries out an administrative command of the text protocol, such as "GROUP", "LAG", name. It works at any broker,
+// and a change gets a line in the audit log. Each word may be a client's input. T is the command's type in package
+// answer, string for a command that answers +OK, or any.
+func Do[T any](g *Gate, r *http.Request, client *service.Client, words ...string) (result T, _ *errcode.Error) {
+	got, err := g.Commands.Administer(r.Context(), client, g.clientAddress(r), words)
+	if err != nil {
+		return result, err
+	}
+	if typed, ok := got.(T); ok {
+		return typed, nil
+	}
+	text, _ := got.(json.RawMessage)
+	if err := json.Unmarshal(text, &result); err != nil {
+		return result, errcode.Wrap(errcode.NotSupported, err, "the answer of another broker cannot be read", "run the same version on all brokers")
+	}
+	return result, nil
+}
+
+// clientAddress returns where the sender of a request reaches the port for clients.
+func (g *Gate) clientAddress(r *http.Request) string {
+	listener, _ := g.Listener.(*net.TCPAddr)
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	if listener == nil || local == nil || !listener.IP.IsUnspecified() {
+		return g.Listener.String()
+	}
+	return (&net.TCPAddr{IP: local.IP, Port: listener.Port}).String()
+}

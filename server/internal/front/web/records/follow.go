@@ -1,0 +1,206 @@
+package records
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+const (
+	// FollowersMax limits the calls of Follow, so that they leave room for other requests.
+	FollowersMax = 256
+	// quietTime is the longest time without an event. Proxies close connections that are silent for longer.
+	quietTime = 15 * time.Second
+	// partitionsPerRecord bounds the cost of Event.Next: with more partitions, only some records have it.
+	partitionsPerRecord = 64
+)
+
+// Event is a step of Follow. One without a record and a warning is the first, and follows each series of others: the
+// receiver then flushes its output. It is repeated while the topic is quiet.
+type Event struct {
+	Record  *Record        // valid during the call
+	Warning *errcode.Error // the stream continues after it
+	Next    string         // the From that continues after this event; may be empty
+}
+
+// Follow passes records to send as they arrive, by default from the latest. It calls send in the caller's goroutine,
+// and reads no further record meanwhile. An error before the first event means that nothing has begun. It returns nil
+// after q.Limit records or an error of send, and otherwise the reason: ctx has ended, the topic was deleted, or the client
+// has lost its permission.
+func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send func(Event) error) *errcode.Error {
+	defer l.followers.Add(-1)
+	if l.followers.Add(1) > FollowersMax {
+		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d streams over HTTP", FollowersMax), "close one, or use another broker or a client library")
+	}
+	if address.HasWildcard(q.Topic) {
+		return errcode.New(errcode.BadAddress, "a stream follows one topic or subject, not a pattern", "name the topic")
+	}
+	cursors, warnings, err := open(ctx, client, &q, "latest")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	f := &follower{
+		query: q, send: send, at: positionsOf(cursors), begun: make(map[partition.ID]bool), cancel: cancel, stopped: ctx.Done(),
+		turns: make(chan *cursor.Cursor), turnOver: make(chan bool), warnings: make(chan *errcode.Error, warningsMax),
+	}
+	f.spawn = func(task func(context.Context)) { f.tasks.Go(func() { task(ctx) }) }
+	defer f.tasks.Wait()
+	defer cancel(nil)
+	// The subscription has one position for all partitions, so its cursors are moved to f.at.
+	from, _ := addressOf(q.Topic, q.Partition) // open has checked it
+	from.Position.Kind = address.Earliest
+	if f.sub, err = client.Subscribe(&request.Sub{From: from, Text: from.String()}, service.SubscribeOptions{}, f); err != nil {
+		return err
+	}
+	f.sub.Match()
+	if err := f.sub.Open(ctx, time.Now().UnixMilli()); err != nil {
+		return err
+	}
+	defer f.sub.Close()
+	for _, w := range warnings {
+		f.Report(w)
+	}
+	f.sub.Start(func() {})
+	return f.run(ctx)
+}
+
+// follower is the service.Subscriber of a Follow. Its feed lends each cursor to the goroutine of Follow for a turn.
+type follower struct {
+	// Only the goroutine of Follow uses these.
+	query     Query
+	send      func(Event) error
+	sub       *service.Subscription
+	at        positions
+	begun     map[partition.ID]bool // the cursor has been moved to its position
+	sent      int
+	sinceNext int // records since the last event with Next
+
+	cancel   context.CancelCauseFunc
+	stopped  <-chan struct{}
+	spawn    func(func(context.Context))
+	tasks    sync.WaitGroup
+	turns    chan *cursor.Cursor
+	turnOver chan bool           // true: the stream continues
+	warnings chan *errcode.Error // further ones are dropped while the receiver is slow
+}
+
+func (f *follower) run(ctx context.Context) *errcode.Error {
+	quiet := time.NewTicker(quietTime)
+	defer quiet.Stop()
+	for goesOn := f.flush(); goesOn; {
+		select {
+		case cur := <-f.turns:
+			before := f.sent
+			goesOn = f.deliver(ctx, cur)
+			cur.Release()
+			f.turnOver <- goesOn
+			goesOn = goesOn && (f.sent == before || f.flush())
+		case w := <-f.warnings:
+			goesOn = f.send(Event{Warning: w}) == nil && f.flush()
+		case <-quiet.C:
+			goesOn = f.flush()
+		case <-ctx.Done():
+			goesOn = false
+		}
+	}
+	return endedOr(ctx, nil)
+}
+
+func (f *follower) flush() bool {
+	f.sinceNext = 0
+	return f.send(Event{Next: f.at.String()}) == nil
+}
+
+// deliver sends the committed records of a partition, and reports whether the stream continues.
+func (f *follower) deliver(ctx context.Context, cur *cursor.Cursor) bool {
+	p := cur.Partition()
+	if id := p.Name.ID; !f.begun[id] {
+		f.begun[id] = true
+		cur.Advance(max(f.at[id], cur.Offset()))
+	}
+	r := Record{Topic: p.Name.Topic, Partition: p.Name.ID}
+	for end := p.HighWatermark(); ; {
+		off, ok, err := cur.Record(ctx, end, &r.Record)
+		switch {
+		case ctx.Err() != nil:
+			return false
+		case err != nil && f.sub.Skip(ctx, cur, err):
+			end = p.HighWatermark() // the log may have been truncated
+		case err != nil || !ok:
+			f.at[r.Partition] = cur.Offset()
+			return true
+		case f.query.selects(&r.Record) && !f.sendRecord(&r, off):
+			return false
+		}
+	}
+}
+
+func (f *follower) sendRecord(r *Record, off record.Offset) bool {
+	r.Offset, f.at[r.Partition] = off, off+1
+	f.sent++
+	f.sinceNext++
+	e, last := Event{Record: r}, f.sent == f.query.Limit
+	if last || f.sinceNext*partitionsPerRecord >= len(f.at) {
+		e.Next, f.sinceNext = f.at.String(), 0
+	}
+	return f.send(e) == nil && !last
+}
+
+// Go implements service.Subscriber.
+func (f *follower) Go(task func(context.Context)) { f.spawn(task) }
+
+// Report implements service.Subscriber. The offsets of a stream mean nothing in a later topic of the same name.
+func (f *follower) Report(err *errcode.Error) {
+	switch err.Code {
+	case errcode.TopicDeleted:
+		f.cancel(errcode.New(err.Code, err.What, "begin a new stream when it exists again"))
+	case errcode.NotAllowed:
+		f.cancel(err)
+	default:
+		select {
+		case f.warnings <- err:
+		default:
+		}
+	}
+}
+
+// Refuse implements service.Subscriber.
+func (f *follower) Refuse(err *errcode.Error) { f.cancel(err) }
+
+// Revoke implements service.Subscriber.
+func (f *follower) Revoke(err *errcode.Error) { f.cancel(err) }
+
+// JoinQueue implements service.Subscriber. A follower has no queue.
+func (f *follower) JoinQueue() {}
+
+// Deliver implements live.Subscriber. An address with a position gets no live messages.
+func (f *follower) Deliver(*live.Message) bool { return false }
+
+// NewFeed implements service.Subscriber.
+func (f *follower) NewFeed(string) service.Feed { return feed{f} }
+
+type feed struct{ of *follower }
+
+func (f feed) Deliver(cur *cursor.Cursor) bool {
+	select {
+	case f.of.turns <- cur:
+		return <-f.of.turnOver
+	case <-f.of.stopped:
+		return false
+	}
+}
+
+// Stop has nothing to do, because a report of the lost permission follows.
+func (feed) Stop()  {}
+func (feed) Close() {}

@@ -1,0 +1,250 @@
+package records
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// The limits of one Read.
+const (
+	LimitDefault = 100
+	LimitMax     = 10_000
+	PageBytesMax = 4 << 20   // of the records that it returns; the last one may exceed it
+	ScanBytesMax = 256 << 20 // of the records that it looks at
+	ScanTimeMax  = 5 * time.Second
+	warningsMax  = 16
+)
+
+// progressPause is the time between two reports of progress.
+const progressPause = 200 * time.Millisecond
+
+// Query selects records.
+type Query struct {
+	Topic     string        // or a subject that a topic records
+	Partition *partition.ID // nil: all
+	From      string        // a position, such as earliest, 17, -10 or 1h, or the Next of a page
+	Key       []byte        // only records with this key; nil: all
+	Text      string        // only records with these bytes in their key, their value or the value of a header
+	Limit     int           // 0: LimitDefault for Read, and none for Follow
+
+	// Progress is called several times a second during a Read, with the page so far. It may be nil.
+	Progress func(Page)
+}
+
+func (q *Query) selects(r *record.Record) bool {
+	if q.Key != nil && (r.Key == nil || !bytes.Equal(r.Key, q.Key)) {
+		return false
+	}
+	text := []byte(q.Text)
+	return bytes.Contains(r.Value, text) || bytes.Contains(r.Key, text) ||
+		slices.ContainsFunc(r.Headers, func(h record.Header) bool { return bytes.Contains(h.Value, text) })
+}
+
+// Page is the result of a Read.
+type Page struct {
+	Records   []*Record        // by partition, and then by offset
+	Next      string           // the From that continues
+	Scanned   int64            // records that were looked at
+	Remaining int64            // offsets between Next and the end of the topic; 0: everything was read
+	Warnings  []*errcode.Error // about damaged or deleted records that were skipped
+}
+
+// positions has the next offset of each partition. Its text is "0@17,1@5".
+type positions map[partition.ID]record.Offset
+
+func (p positions) String() string {
+	var text []byte
+	for _, id := range slices.Sorted(maps.Keys(p)) {
+		text = fmt.Appendf(text, ",%d@%d", id, p[id])
+	}
+	return strings.TrimPrefix(string(text), ",")
+}
+
+// parseFrom returns either a position for all partitions, or Earliest and the offsets of some.
+func parseFrom(text string) (address.Position, positions, *errcode.Error) {
+	if strings.IndexByte(text, '@') <= 0 {
+		pos, err := address.ParsePosition(text)
+		if err != nil {
+			return pos, nil, errcode.From(err, errcode.BadAddress)
+		}
+		return pos, nil, nil
+	}
+	at := make(positions)
+	for part := range strings.SplitSeq(text, ",") {
+		left, right, _ := strings.Cut(part, "@")
+		id, badID := strconv.ParseUint(left, 10, 31)
+		off, badOffset := strconv.ParseUint(right, 10, 63)
+		if badID != nil || badOffset != nil {
+			return address.Position{}, nil, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is not <partition>@<offset>", request.Clip(part)), "pass next or the id of an event unchanged")
+		}
+		at[partition.ID(id)] = record.Offset(off)
+	}
+	return address.Position{Kind: address.Earliest}, at, nil
+}
+
+// open returns the cursors of a query, and a warning if records at its offsets were deleted. A partition that the offsets
+// do not name is new, and begins at its first record.
+func open(ctx context.Context, client *service.Client, q *Query, fallback string) (_ []cursor.Cursor, warnings []*errcode.Error, err *errcode.Error) {
+	addr, err := addressOf(q.Topic, q.Partition)
+	var at positions
+	if err == nil {
+		addr.Position, at, err = parseFrom(cmp.Or(q.From, fallback))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	all, err := client.Read(ctx, &addr, time.Now().UnixMilli())
+	if err != nil {
+		return nil, nil, endedOr(ctx, err)
+	}
+	deleted := record.Offset(0)
+	for i := range all {
+		cur, p := &all[i], all[i].Partition()
+		switch off, named := at[p.Name.ID]; {
+		case !named:
+		case off > p.HighWatermark():
+			return nil, nil, address.Position{Kind: address.Offset, N: int64(off)}.OutOfRange(p.Address(), cur.Offset(), p.HighWatermark())
+		case off < cur.Offset():
+			deleted += cur.Offset() - off
+		default:
+			cur.Advance(off)
+		}
+	}
+	if deleted > 0 {
+		warnings = append(warnings, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%d records were deleted before they were read", deleted), "read sooner, or raise the retention of the topic"))
+	}
+	return all, warnings, nil
+}
+
+// endedOr returns the reason for which ctx has ended, or else err.
+func endedOr(ctx context.Context, err *errcode.Error) *errcode.Error {
+	if ctx.Err() == nil {
+		return err
+	}
+	if why, ok := errors.AsType[*errcode.Error](context.Cause(ctx)); ok {
+		return why
+	}
+	return errcode.Wrap(errcode.Timeout, ctx.Err(), "the request has ended before its answer", "try again")
+}
+
+// scan is a Read in progress.
+type scan struct {
+	Query
+	page        Page
+	cursors     []cursor.Cursor
+	ends        []record.Offset // of the cursors, at the time of the request
+	kept, seen  int             // bytes
+	begin, last time.Time       // of the scan, and of its last report
+}
+
+// Read returns existing records, by default from the earliest. It stops at the first of its limits; Page.Next continues
+// there. A search is a Read with Key or Text.
+func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, *errcode.Error) {
+	if q.Limit = cmp.Or(q.Limit, LimitDefault); q.Limit < 0 || q.Limit > LimitMax {
+		return Page{}, errcode.New(errcode.BadArgs, fmt.Sprintf("the limit %d is out of range", q.Limit), fmt.Sprintf("choose 1 to %d, and continue with next", LimitMax))
+	}
+	cursors, warnings, err := open(ctx, client, &q, "earliest")
+	if err != nil {
+		return Page{}, err
+	}
+	s := scan{Query: q, page: Page{Records: []*Record{}, Warnings: warnings}, cursors: cursors, begin: time.Now(), last: time.Now()}
+	for i := range cursors {
+		s.ends = append(s.ends, cursors[i].Partition().HighWatermark())
+	}
+	for i := range cursors {
+		if err := s.readPartition(ctx, &cursors[i], s.ends[i]); err != nil {
+			return Page{}, endedOr(ctx, err)
+		}
+	}
+	return s.result(), nil
+}
+
+// isFull reports whether a limit is reached. The time counts only after a record, so that every Read makes progress.
+func (s *scan) isFull() bool {
+	return len(s.page.Records) >= s.Limit || s.kept >= PageBytesMax || s.seen >= ScanBytesMax || len(s.page.Warnings) >= warningsMax ||
+		s.page.Scanned > 0 && time.Since(s.begin) >= ScanTimeMax
+}
+
+func (s *scan) readPartition(ctx context.Context, cur *cursor.Cursor, end record.Offset) *errcode.Error {
+	defer cur.Release()
+	var r record.Record
+	for p := cur.Partition(); !s.isFull(); {
+		off, ok, err := cur.Record(ctx, end, &r)
+		if err = cmp.Or(ctx.Err(), err); err != nil {
+			fault := cursor.ReadFailed(p, err)
+			if fault.Code != errcode.Corrupt {
+				return fault
+			}
+			s.page.Warnings = append(s.page.Warnings, fault)
+			cur.Skip(ctx)
+			continue
+		}
+		if !ok {
+			cur.Advance(max(end, cur.Offset())) // no record is left before the end
+			return nil
+		}
+		s.page.Scanned++
+		size := sizeOf(&r)
+		if s.seen += size; s.selects(&r) {
+			s.kept += size
+			s.page.Records = append(s.page.Records, &Record{Topic: p.Name.Topic, Partition: p.Name.ID, Offset: off, Record: clone(&r)})
+		}
+		if s.Progress != nil && time.Since(s.last) >= progressPause {
+			s.Progress(s.result())
+			s.last = time.Now()
+		}
+	}
+	return nil
+}
+
+func (s *scan) result() Page {
+	page := s.page
+	for i := range s.cursors {
+		page.Remaining += int64(max(0, s.ends[i]-s.cursors[i].Offset()))
+	}
+	page.Next = positionsOf(s.cursors).String()
+	return page
+}
+
+func positionsOf(cursors []cursor.Cursor) positions {
+	at := make(positions, len(cursors))
+	for i := range cursors {
+		at[cursors[i].Partition().Name.ID] = cursors[i].Offset()
+	}
+	return at
+}
+
+// headerOverhead is the memory of an empty header.
+const headerOverhead = 48
+
+func sizeOf(r *record.Record) int {
+	n := len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		n += headerOverhead + len(h.Key) + len(h.Value)
+	}
+	return n
+}
+
+func clone(r *record.Record) record.Record {
+	c := record.Record{Timestamp: r.Timestamp, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value)}
+	for _, h := range r.Headers {
+		c.Headers = append(c.Headers, record.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)})
+	}
+	return c
+}
