@@ -33,6 +33,7 @@ TEST_PACKAGES = $(strip \
 	$(if $(shell command -v mkfs.xfs 2>/dev/null),,xfsprogs) \
 	$(JAVA_PACKAGES) \
 	$(if $(shell command -v etcd 2>/dev/null),,etcd-server) \
+	$(if $(shell command -v promtool 2>/dev/null),,prometheus) \
 	$(if $(shell command -v node 2>/dev/null),,nodejs) \
 	$(VENV_PACKAGES) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/grpc),,python3-grpcio) \

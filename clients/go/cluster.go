@@ -3,6 +3,7 @@ package trunkline
 import (
 	"context"
 	"fmt"
+	"time"
 )
 
 // Cluster describes the brokers that share topics, as one of them sees it, in the protocol's JSON.
@@ -155,4 +156,36 @@ func (c *Client) ElectUnclean(ctx context.Context, topic string, id PartitionID,
 		return nil, fmt.Errorf("elect a leader for %s/%d: %w", topic, id, err)
 	}
 	return e, nil
+}
+
+// Connections lists the clients of all brokers. protocol/SPEC.md describes the fields under CLUSTER CLIENTS.
+type Connections struct {
+	Connections []Connection `json:"connections"`
+	Unanswered  []int32      `json:"unanswered,omitempty"` // brokers whose clients are missing
+}
+
+// Connection describes the connection of a client.
+type Connection struct {
+	Broker        int32     `json:"broker"`
+	ID            uint64    `json:"id"`
+	Address       string    `json:"address"`
+	User          string    `json:"user,omitempty"`
+	Name          string    `json:"name,omitempty"`
+	Lang          string    `json:"lang,omitempty"`
+	Version       string    `json:"version,omitempty"`
+	Start         time.Time `json:"start"`
+	IdleSeconds   float64   `json:"idle_seconds"`
+	Subscriptions int       `json:"subscriptions"`
+	PendingBytes  int64     `json:"pending_bytes"`
+	BytesIn       int64     `json:"bytes_in"`
+	BytesOut      int64     `json:"bytes_out"`
+}
+
+// Connections lists the clients of all brokers.
+func (c *Client) Connections(ctx context.Context) (*Connections, error) {
+	all := new(Connections)
+	if err := c.callJSON(ctx, "CLUSTER CLIENTS", all); err != nil {
+		return nil, fmt.Errorf("list clients: %w", err)
+	}
+	return all, nil
 }

@@ -23,16 +23,17 @@ type serverGreeting struct {
 
 // connectJSON is the argument of CONNECT. With Verbose, each publish has its own final answer.
 type connectJSON struct {
-	Verbose    bool   `json:"verbose"`
-	Pedantic   bool   `json:"pedantic"`
-	Lang       string `json:"lang"`
-	Version    string `json:"version"`
-	Name       string `json:"name,omitempty"`
-	Protocol   int    `json:"protocol"`
-	Echo       bool   `json:"echo"`
-	Headers    bool   `json:"headers"`
-	Timestamps bool   `json:"timestamps"`
-	Addresses  bool   `json:"addresses"`
+	Verbose      bool   `json:"verbose"`
+	Pedantic     bool   `json:"pedantic"`
+	Lang         string `json:"lang"`
+	Version      string `json:"version"`
+	Name         string `json:"name,omitempty"`
+	Protocol     int    `json:"protocol"`
+	Echo         bool   `json:"echo"`
+	Headers      bool   `json:"headers"`
+	Timestamps   bool   `json:"timestamps"`
+	Addresses    bool   `json:"addresses"`
+	NoResponders bool   `json:"no_responders,omitempty"`
 	credentials
 }
 
@@ -44,6 +45,7 @@ type greeter struct {
 	parser *line.FrameParser
 	frame  line.Frame
 	info   serverGreeting
+	asks   bool // the connection is that of a request
 }
 
 // connect opens one connection, starts TLS if that is due, and logs in. If to has no cluster, it may be any server.
@@ -57,7 +59,7 @@ func (c *Client) connect(ctx context.Context, to link.Broker) (net.Conn, *line.F
 		return nil, nil, fmt.Errorf("%w to %s: %w", ErrConnect, to.Address, err)
 	}
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
-	g := &greeter{opt: c.opt, to: to, conn: conn, parser: newParser()}
+	g := &greeter{opt: c.opt, to: to, conn: conn, parser: newParser(), asks: ctx.Value(requesting{}) != nil}
 	err = g.greet()
 	if !stop() && ctx.Err() != nil {
 		err = fmt.Errorf("%w to %s: %w", ErrConnect, to.Address, context.Cause(ctx))
@@ -140,7 +142,7 @@ func (g *greeter) checkInfo() error {
 func (g *greeter) logIn(upgraded bool) error {
 	hello := connectJSON{
 		Verbose: true, Lang: "trunkline-go", Version: Version, Name: g.opt.name, Protocol: 1,
-		Echo: true, Headers: true, Timestamps: true, Addresses: true,
+		Echo: true, Headers: true, Timestamps: true, Addresses: true, NoResponders: g.asks,
 	}
 	var err error
 	if get := g.opt.login.credentials; get != nil {

@@ -18,6 +18,8 @@ var (
 	ErrNotFound = errors.New("not found")
 	// ErrExists means that the name of the topic or consumer group is in use.
 	ErrExists = errors.New("exists already")
+	// ErrNoResponders means that no client subscribes to the subject of a request.
+	ErrNoResponders = errors.New("no responders")
 	// ErrNotSupported means that this server lacks the feature.
 	ErrNotSupported = errors.New("not supported by this server")
 	// ErrNotAllowed means that this client lacks the permission, or a valid login.

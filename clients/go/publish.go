@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
@@ -159,7 +158,7 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 	}
 	r := &Result{done: make(chan struct{})}
 	text := fmt.Appendf(nil, "PRODUCE %s %d", address, len(batches))
-	err = l.SendBody(text, withoutProducers(batches), new(atomic.Int32), link.Request{Ack: ackFunc(func(ack Ack, err error) {
+	err = l.SendBody(text, publish.WithoutProducers(batches), new(atomic.Int32), link.Request{Ack: ackFunc(func(ack Ack, err error) {
 		r.ack, r.err = ack, err
 		close(r.done)
 	})})
@@ -171,24 +170,6 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	return ack, err
-}
-
-// withoutProducers returns the batches, or a copy without producer ids if they have any. The server reports malformed
-// batches.
-func withoutProducers(batches []byte) []byte {
-	for at, copied := 0, false; ; {
-		size, err := record.SizeOf(batches[at:])
-		if err != nil || size > len(batches)-at {
-			return batches
-		}
-		if record.Batch(batches[at:]).ProducerID() >= 0 {
-			if !copied {
-				batches, copied = slices.Clone(batches), true
-			}
-			record.Batch(batches[at:at+size]).SetProducer(-1, -1, -1)
-		}
-		at += size
-	}
 }
 
 // Flush waits until the outcome of every earlier publish is known and their results are complete. An error means that

@@ -1,6 +1,7 @@
 package trunkline
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -113,6 +114,10 @@ type streamLink struct {
 func (h *streamLink) Message(f *line.Frame) error {
 	if f.Kind != line.FrameMsg && f.Kind != line.FrameHMsg {
 		return violation("an event of a consumer group that was not joined")
+	}
+	if string(f.SID) == replySID && len(f.Payload) == 0 && bytes.HasPrefix(f.Header, []byte("NATS/1.0 503")) {
+		h.stream.report(ErrNoResponders)
+		return nil
 	}
 	return h.stream.message(f)
 }

@@ -115,6 +115,7 @@ func (a *app) command() *cobra.Command {
 	root.PersistentFlags().BoolVar(&a.json, "json", false, "print JSON, one object a line for streams; errors too, on standard error")
 	root.AddCommand(a.topicCommand(), a.groupCommand(), a.pubCommand(), a.subCommand(), a.getCommand(), a.benchCommand(), a.logCommand(),
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
+	root.AddCommand(a.requestCommand(), a.clientCommand())
 	root.AddCommand(a.accessCommands()...)
 	completeNoFiles(root)
 	return root

@@ -35,6 +35,8 @@ func jsonCases() []jsonCase {
 		{"get", `pub t/0 "$(printf '\xff')" --key "$(printf '\xff')" > /dev/null; trunkline pub t/0 --null > /dev/null; trunkline get t/0 --json`},
 		{"sub", "sub t/0@earliest --exit"},
 		{"topic ls", "topic ls"},
+		{"request", "request t/1 x --timeout 1m"},
+		{"client ls", "client ls"},
 		{"topic info", "topic info t"},
 		{"topic offsets", "topic offsets t/0@-1"},
 		{"topic copy", "topic copy t t2"},

@@ -27,11 +27,13 @@ func page(t *testing.T, s *harness.Server, path string) string {
 
 // metricNames never change: dashboards and alerts use them.
 var metricNames = []string{
-	"trunkline_build_info", "trunkline_connections", "trunkline_connections_total", "trunkline_failed_logins_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records",
-	"trunkline_group_lag_seconds", "trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes",
-	"trunkline_plugin_restarts_total", "trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total",
-	"trunkline_received_messages_total", "trunkline_refused_requests_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total",
-	"trunkline_stored_bytes", "trunkline_subscriptions", "trunkline_sync_seconds", "trunkline_topics", "trunkline_write_errors_total", "trunkline_write_seconds",
+	"trunkline_build_info", "trunkline_connections", "trunkline_connections_total", "trunkline_disk_free_bytes", "trunkline_disk_size_bytes",
+	"trunkline_failed_logins_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records", "trunkline_group_lag_seconds",
+	"trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes", "trunkline_plugin_restarts_total",
+	"trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total", "trunkline_received_messages_total",
+	"trunkline_refused_requests_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total", "trunkline_stored_bytes",
+	"trunkline_subscriptions", "trunkline_sync_seconds", "trunkline_topic_records", "trunkline_topic_stored_bytes", "trunkline_topic_written_bytes_total",
+	"trunkline_topic_written_records_total", "trunkline_topics", "trunkline_topics_without_metrics", "trunkline_write_errors_total", "trunkline_write_seconds",
 	"trunkline_written_bytes_total", "trunkline_written_records_total",
 }
 
@@ -56,7 +58,7 @@ func TestMetricsKeepTheirNames(t *testing.T) {
 	for _, want := range []string{
 		"trunkline_ready 1\n", "trunkline_topics 1\n", `trunkline_partitions{state="online"} 1`, `trunkline_group_lag_records{group="g"} 1`,
 		`trunkline_group_members{group="g"} 1`, "trunkline_received_messages_total 1\n", `trunkline_plugin_up{kind="storage",name="filelog"} 1`,
-		"process_open_fds ",
+		"process_open_fds ", `trunkline_topic_written_records_total{topic="t"} 1`, `trunkline_topic_records{topic="t"} 1`,
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q", want)

@@ -310,8 +310,7 @@ func TestFaults(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := load(t, test.file, test.args, test.env)
-			var e *Error
-			if !errors.As(err, &e) || len(e.Faults) != 1 || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
+			if e, ok := errors.AsType[*Error](err); !ok || len(e.Faults) != 1 || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
 				t.Fatalf("got %v, want one fault with %q", err, test.want)
 			}
 			if diff := cmp.Diff(Config{}, c); diff != "" {

@@ -67,8 +67,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 // bridgeLabels identify an import or export in the configuration.
 var bridgeLabels = []string{"bridge", "direction", "from", "to"}
 
-// The metrics. The number of groups is the only one that users can make large, so no metric has a label for topics or
-// clients.
+// The metrics. None has a label for partitions or clients, because there can be too many.
 var (
 	buildInfo       = desc("build_info", "1, with the version of the server.", "version")
 	up              = desc("ready", "1 if the broker serves, as in /readyz.")
@@ -124,12 +123,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, validLabels(labels)...)
-	}
-	counter := func(d *prometheus.Desc, v int64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), validLabels(labels)...)
-	}
+	gauge, counter := samples(out).gauge, samples(out).counter
 	gauge(buildInfo, 1, c.Identity.Version)
 	gauge(up, number(c.Service.Ready() == nil))
 	if c.Certificates != nil {
@@ -170,6 +164,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	for kind, n := range status.Problems {
 		gauge(problems, float64(n), kind)
 	}
+	var brokers []answer.ClusterBroker
 	if status.InCluster {
 		now, _ := c.client.ClusterInfo(context.Background(), "", 0) // it has a time limit of its own
 		gauge(metadataUp, number(now.MetadataError == ""))
@@ -178,10 +173,12 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(damaged, float64(now.Counts.Damaged))
 		gauge(moving, float64(now.Moving))
 		gauge(leaderless, float64(now.Counts.Leaderless))
-		for _, b := range now.Brokers {
+		brokers = now.Brokers
+		for _, b := range brokers {
 			gauge(brokerUp, number(b.State == answer.StateRunning), strconv.Itoa(b.ID))
 		}
 	}
+	samples(out).activity(c.client.OwnActivity(), brokers)
 	plugins, _ := c.client.Plugins(context.Background(), request.ListPlugins{Broker: request.AnyBroker})
 	for _, p := range plugins.Plugins {
 		if p.State == host.StateStopped && p.LastError == "" {

@@ -1,0 +1,82 @@
+package program
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/words"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// clientOrders have the value by which --sort orders, the largest first.
+var clientOrders = map[string]func(c *trunkline.Connection) float64{
+	"broker":  func(*trunkline.Connection) float64 { return 0 }, // the server's order
+	"in":      func(c *trunkline.Connection) float64 { return float64(c.BytesIn) },
+	"out":     func(c *trunkline.Connection) float64 { return float64(c.BytesOut) },
+	"pending": func(c *trunkline.Connection) float64 { return float64(c.PendingBytes) },
+	"idle":    func(c *trunkline.Connection) float64 { return c.IdleSeconds },
+}
+
+func (a *app) clientCommand() *cobra.Command {
+	var order string
+	orders := slices.Sorted(maps.Keys(clientOrders))
+	ls := &cobra.Command{
+		Use: "ls [TEXT] [--sort KEY]", Short: "List the connections of all brokers", Args: argCount(0, 1), SuggestFor: []string{"list"}, DisableFlagsInUseLine: true,
+		Long: "List the connections of all brokers, or those whose address, user or name contains TEXT. IN and OUT count bytes\n" +
+			"from and to the client, and PENDING those that wait to be sent to it. It needs the permission describe on the\n" +
+			"cluster.",
+		Example: "  trunkline client ls\n  trunkline client ls 10.0.3. --sort pending",
+	}
+	ls.Flags().StringVar(&order, "sort", "broker", "order by `KEY`: "+strings.Join(orders, ", "))
+	_ = ls.RegisterFlagCompletionFunc("sort", cobra.FixedCompletions(orders, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	ls.PreRunE = func(*cobra.Command, []string) error {
+		if clientOrders[order] == nil {
+			return usage("--sort %q is none of %s", order, strings.Join(orders, ", "))
+		}
+		return nil
+	}
+	ls.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		all, err := c.Connections(ctx)
+		if errors.Is(err, trunkline.ErrInvalid) {
+			return fmt.Errorf("the server has version %s, which cannot list its clients; update it, or read /connz at its HTTP port", c.Info().Trunkline.Version)
+		} else if err != nil {
+			return err
+		}
+		all.Connections = slices.DeleteFunc(all.Connections, func(one trunkline.Connection) bool {
+			return !strings.Contains(one.Address+"\n"+one.User+"\n"+one.Name, strings.Join(args, ""))
+		})
+		value := clientOrders[order]
+		slices.SortStableFunc(all.Connections, func(x, y trunkline.Connection) int { return cmp.Compare(value(&y), value(&x)) })
+		return a.printClients(all)
+	})
+	cmd := a.group("client", "Show the connected clients")
+	cmd.AddCommand(ls)
+	return cmd
+}
+
+func (a *app) printClients(all *trunkline.Connections) error {
+	for _, broker := range all.Unanswered {
+		a.note("trunkline: warning: the clients of broker %d are missing: it is down, slow, or has an earlier version", broker)
+	}
+	if a.json {
+		return a.printJSON(all)
+	}
+	size := func(n int64) string { return humanize.IBytes(uint64(n)) }
+	t := a.table()
+	t.row("BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
+	for _, c := range all.Connections {
+		t.row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name), words.Name(strings.TrimSpace(c.Lang+" "+c.Version)),
+			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds), strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))
+	}
+	return t.flush()
+}

@@ -1,0 +1,101 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+)
+
+// requestFlags are the flags of request.
+type requestFlags struct {
+	headers []string
+	file    string
+	timeout time.Duration
+	replies int
+	message trunkline.Message
+}
+
+func (a *app) requestCommand() *cobra.Command {
+	var f requestFlags
+	cmd := &cobra.Command{
+		Use: "request SUBJECT [BODY] [-H name:value]… [--timeout TIME] [--replies N]", Aliases: []string{"req"}, Short: "Send a request and print its reply",
+		Long: "Send BODY, a file, or standard input with a reply subject, and print the reply. The request is sent once. If SUBJECT\n" +
+			"is a topic, it stores the request, and the reply is its acknowledgement. --json also prints the reply's headers.\n" +
+			"\n" +
+			"Exit code 1: the subject has no subscribers, or too few replies have arrived in time.",
+		Example: "  trunkline request prices.get 'green tea'\n  trunkline request '$SRV.PING' '' --replies 0 --timeout 1s",
+		Args:    argCount(1, 2), DisableFlagsInUseLine: true,
+	}
+	cmd.Flags().StringArrayVarP(&f.headers, "header", "H", nil, "a header, `name:value`; may repeat")
+	cmd.Flags().StringVar(&f.file, "file", "", "read `FILE` instead of standard input")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", 5*time.Second, "wait at most this `TIME` for the replies")
+	cmd.Flags().IntVar(&f.replies, "replies", 1, "wait for `N` replies; 0: for all that arrive in time")
+	cmd.PreRunE = func(_ *cobra.Command, args []string) (err error) {
+		switch {
+		case f.timeout <= 0 || f.replies < 0:
+			return usage("--timeout must be above 0, and --replies 0 or more")
+		case f.file != "" && len(args) == 2:
+			return usage("give BODY or --file, not both")
+		}
+		if f.message.Headers, err = readHeaders(f.headers); err == nil {
+			_, err = checkAddress(args[0], (*address.Address).ForPublish)
+		}
+		return err
+	}
+	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+		if len(args) == 2 {
+			f.message.Value = []byte(args[1])
+			return a.request(ctx, c, args[0], &f)
+		}
+		in, err := a.input(ctx, f.file)
+		if err != nil {
+			return err
+		}
+		defer in.Close()
+		if f.file == "" && a.terminal(a.in) {
+			a.note("trunkline: reading the request from standard input; end it with Ctrl-D")
+		}
+		if f.message.Value, err = readBody(in, c.Info().MaxPayload); err != nil {
+			return err
+		}
+		return a.request(ctx, c, args[0], &f)
+	})
+	return cmd
+}
+
+func (a *app) request(ctx context.Context, c *trunkline.Client, subject string, f *requestFlags) error {
+	ctx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	replies, err := c.Request(ctx, subject, &f.message)
+	if err != nil {
+		return err
+	}
+	defer replies.Stop()
+	count := 0
+	for r, err := range replies.Messages(ctx) {
+		switch late := errors.Is(err, context.DeadlineExceeded); {
+		case late && f.replies == 0 && count > 0:
+			return nil
+		case late:
+			return fmt.Errorf("%d of %d replies have arrived within %v; the request may still be handled, and --timeout waits longer", count, max(f.replies, 1), f.timeout)
+		case errors.Is(err, trunkline.ErrNoResponders):
+			return fmt.Errorf("%w: no client subscribes to %s; check the subject, or start the service", err, subject)
+		case err != nil:
+			return err
+		case a.json:
+			_ = a.printJSON(r) // Flush returns the error
+		default:
+			fmt.Fprintf(a.out, "%s\n", r.Value)
+		}
+		if count++; a.out.Flush() != nil || count == f.replies {
+			break
+		}
+	}
+	return a.out.Flush()
+}

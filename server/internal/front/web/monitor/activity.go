@@ -1,0 +1,85 @@
+package monitor
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+)
+
+// topicsMax limits the topics for which one broker has metrics. It chooses those to which it has written most.
+const topicsMax = 1000
+
+var (
+	topicWrittenRecords = desc("topic_written_records_total", "Records that this broker has written to the topic as a leader.", "topic")
+	topicWrittenBytes   = desc("topic_written_bytes_total", "Bytes of their batches.", "topic")
+	topicRecords        = desc("topic_records", "Records in the partitions of the topic that this broker leads.", "topic")
+	topicBytes          = desc("topic_stored_bytes", "Size of the partitions of the topic that this broker leads.", "topic")
+	topicReplicaLag     = desc("topic_replica_lag_records", "The most records that a follower lacks in one of these partitions. Only in a cluster.", "topic")
+	topicsLeftOut       = desc("topics_without_metrics", "Topics beyond the 1,000 for which this broker has metrics.")
+	replicaLag          = desc("replica_lag_records", "Records that the follower lacks in all partitions that this broker leads. Only in a cluster.", "follower")
+	isrShrinks          = desc("isr_shrinks_total", "Times that a partition led by this broker has lost in-sync replicas. Only in a cluster.")
+	isrExpansions       = desc("isr_expansions_total", "Times that a partition led by this broker has gained in-sync replicas. Only in a cluster.")
+	elections           = desc("elections_total", "Times that this broker has become the leader of a partition. Only in a cluster.")
+	uncleanElections    = desc("unclean_elections_total", "Those elections that may have lost records. Only in a cluster.")
+	movesEnded          = desc("moves_total", "Moves that have ended in partitions led by this broker. Only in a cluster.")
+	diskFree            = desc("disk_free_bytes", "Free space on the disk of the data directory.")
+	diskSize            = desc("disk_size_bytes", "Size of that disk.")
+)
+
+// samples receives the values of one page.
+type samples chan<- prometheus.Metric
+
+func (out samples) gauge(d *prometheus.Desc, v float64, labels ...string) {
+	out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, validLabels(labels)...)
+}
+
+func (out samples) counter(d *prometheus.Desc, v int64, labels ...string) {
+	out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), validLabels(labels)...)
+}
+
+// activity adds the metrics of one broker's topics, replicas and disk. brokers is nil without a cluster.
+func (out samples) activity(a answer.Activity, brokers []answer.ClusterBroker) {
+	byTopic, byFollower := make(map[string]int64), make(map[int32]int64)
+	for _, r := range a.Replicas {
+		byTopic[r.Topic] = max(byTopic[r.Topic], r.Lag)
+		byFollower[r.Broker] += r.Lag
+	}
+	names := slices.SortedFunc(maps.Keys(a.Topics), func(x, y string) int {
+		return cmp.Or(cmp.Compare(a.Topics[y].WrittenBytes, a.Topics[x].WrittenBytes), cmp.Compare(a.Topics[y].Bytes, a.Topics[x].Bytes), cmp.Compare(x, y))
+	})
+	out.gauge(topicsLeftOut, float64(max(0, len(names)-topicsMax)))
+	for _, name := range names[:min(len(names), topicsMax)] {
+		t := a.Topics[name]
+		out.counter(topicWrittenRecords, t.WrittenRecords, name)
+		out.counter(topicWrittenBytes, t.WrittenBytes, name)
+		out.gauge(topicRecords, float64(t.Records), name)
+		out.gauge(topicBytes, float64(t.Bytes), name)
+		if brokers != nil {
+			out.gauge(topicReplicaLag, float64(byTopic[name]), name)
+		}
+	}
+	for _, own := range a.Brokers {
+		if own.DiskSize > 0 {
+			out.gauge(diskFree, float64(own.DiskFree))
+			out.gauge(diskSize, float64(own.DiskSize))
+		}
+		if brokers == nil {
+			continue
+		}
+		out.counter(isrShrinks, own.ISRShrinks)
+		out.counter(isrExpansions, own.ISRExpansions)
+		out.counter(elections, own.Elections)
+		out.counter(uncleanElections, own.UncleanElections)
+		out.counter(movesEnded, own.Moves)
+		for _, b := range brokers {
+			if b.ID != int(own.ID) {
+				out.gauge(replicaLag, float64(byFollower[int32(b.ID)]), strconv.Itoa(b.ID))
+			}
+		}
+	}
+}

@@ -1,0 +1,148 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+const (
+	alertsFile    = "../../../conf/prometheus-alerts.yaml"
+	dashboardFile = "../../../conf/grafana-dashboard.json"
+)
+
+// scrape returns the metrics of brokers.
+func scrape(t *testing.T, brokers ...*harness.Server) (all string) {
+	t.Helper()
+	for _, b := range brokers {
+		got, err := http.Get("http://" + b.HTTP + "/metrics")
+		if err != nil {
+			continue // the caller tries again
+		}
+		text, _ := io.ReadAll(got.Body)
+		_ = got.Body.Close()
+		all += string(text)
+	}
+	return all
+}
+
+// awaitSum waits until the sum of a series at the brokers passes a test.
+func awaitSum(t *testing.T, series string, ok func(sum float64) bool, brokers ...*harness.Server) {
+	t.Helper()
+	harness.Eventually(t, series, func() bool {
+		sum, found := 0.0, false
+		for line := range strings.Lines(scrape(t, brokers...)) {
+			if value, is := strings.CutPrefix(line, "trunkline_"+series+" "); is {
+				n, _ := strconv.ParseFloat(strings.TrimSpace(value), 64)
+				sum, found = sum+n, true
+			}
+		}
+		return found && ok(sum)
+	})
+}
+
+func TestMetricsAndClientsFollowTheDeathOfABroker(t *testing.T) {
+	b := startQuick(t, 3)
+	is := func(want float64) func(float64) bool { return func(sum float64) bool { return sum == want } }
+	some := func(sum float64) bool { return sum > 0 }
+	ask(t, b[0], "TOPIC CREATE t partitions=3", "+OK")
+	awaitInSync(t, b[0], "t", 3)
+	ask(t, b[0], "SEND t/1 x", "+OK")
+	ask(t, b[0], "GROUP CREATE g", "+OK")
+	awaitSum(t, `topic_written_records_total{topic="t"}`, is(1), b...)
+	awaitSum(t, `topic_records{topic="t"}`, is(1), b...)
+	t.Run("conf names only metrics that exist", func(t *testing.T) { checkNames(t, b) })
+
+	b[2].Dial().Ask(`CONNECT {"name":"worker"}`)
+	console := harness.NewConsole(t, b[0].Client)
+	harness.Eventually(t, "broker 1 lists a client of broker 3", func() bool {
+		out, _ := console.Run(t, "trunkline client ls worker")
+		return strings.Contains(out, "\n3       127.0.0.1:")
+	})
+
+	b[2].Kill()
+	awaitInSync(t, b[0], "t", 2)
+	if out, _ := console.Run(t, "trunkline client ls 2>&1"); !strings.Contains(out, "the clients of broker 3 are missing") {
+		t.Errorf("got %s", out)
+	}
+	for range 2 {
+		harness.Eventually(t, "a publish", func() bool { return strings.HasPrefix(b[0].Dial().Ask("SEND t/0 x"), "+OK") })
+	}
+	awaitSum(t, `replica_lag_records{follower="3"}`, func(sum float64) bool { return sum >= 2 }, b[:2]...)
+	awaitSum(t, `topic_replica_lag_records{topic="t"}`, some, b[:2]...)
+	awaitSum(t, "elections_total", some, b[:2]...)
+	awaitSum(t, "isr_shrinks_total", some, b[:2]...)
+	b[2].Restart()
+	awaitInSync(t, b[0], "t", 3)
+	awaitSum(t, `replica_lag_records{follower="3"}`, is(0), b[:2]...)
+	awaitSum(t, "isr_expansions_total", some, b...)
+
+	ask(t, b[0], "TOPIC CREATE single replicas=1", "+OK")
+	for _, to := range []string{"1", "2"} { // one of them is a move
+		ask(t, b[0], "CLUSTER MOVE single/0 to="+to, "DATA")
+		harness.Eventually(t, "the move ends", func() bool {
+			out, _ := console.Run(t, "trunkline topic info single --json")
+			return strings.Contains(out, `"replicas":[`+to+`]`)
+		})
+	}
+	awaitSum(t, "moves_total", some, b...)
+}
+
+func checkNames(t *testing.T, brokers []*harness.Server) {
+	// These need a bridge and TLS, whose tests read them.
+	exist := []string{"trunkline_bridge_up", "trunkline_certificate_expiry_timestamp_seconds"}
+	metric := regexp.MustCompile(`\b(trunkline|process|go)_\w+`)
+	harness.Eventually(t, "the metrics of the group", func() bool {
+		exist = append(exist, metric.FindAllString(regexp.MustCompile(`(?m)^#.*`).ReplaceAllString(scrape(t, brokers...), ""), -1)...)
+		return slices.Contains(exist, "trunkline_group_lag_seconds")
+	})
+	for _, file := range []string{alertsFile, dashboardFile} {
+		text, err := os.ReadFile(file)
+		used := metric.FindAllString(string(text), -1)
+		if len(used) < 20 {
+			t.Errorf("%s names %d metrics: %v", file, len(used), err)
+		}
+		for _, name := range used {
+			if !slices.Contains(exist, name) {
+				t.Errorf("%s names %s, which no broker has", file, name)
+			}
+		}
+	}
+}
+
+func TestPromtoolAcceptsAlertsAndDashboard(t *testing.T) {
+	promtool := testenv.Program(t, "promtool")
+	var dashboard struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	text, err := os.ReadFile(dashboardFile)
+	if err == nil {
+		err = json.Unmarshal(text, &dashboard)
+	}
+	rules, queries := "groups:\n- name: dashboard\n  rules:\n", filepath.Join(t.TempDir(), "queries.yaml")
+	for _, p := range dashboard.Panels {
+		for _, q := range p.Targets {
+			rules += fmt.Sprintf("  - {record: query%d, expr: %q}\n", len(rules), strings.ReplaceAll(q.Expr, "$__rate_interval", "1m"))
+		}
+	}
+	if err != nil || os.WriteFile(queries, []byte(rules), 0o600) != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"check", "rules", alertsFile, queries}, {"test", "rules", "testdata/alerts.yaml"}} {
+		if out, err := exec.Command(promtool, args...).CombinedOutput(); err != nil || strings.Contains(string(out), " 0 rules found") {
+			t.Errorf("promtool %s: %v\n%s", args[0], err, out)
+		}
+	}
+}

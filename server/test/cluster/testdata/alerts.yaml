@@ -1,0 +1,14 @@
+# Cases for promtool test rules.
+rule_files: [../../../../conf/prometheus-alerts.yaml]
+tests:
+  - name: a group gives up a record, and then moves to another broker
+    interval: 1m
+    input_series:
+      - series: trunkline_group_given_up_records_total{job="trunkline",instance="a",group="g"}
+        values: 0x9 1x100 stale
+      - series: trunkline_group_given_up_records_total{job="trunkline",instance="b",group="g"}
+        values: _x111 1x100
+    promql_expr_test:
+      - {eval_time: 5m, expr: count(ALERTS), exp_samples: []}
+      - {eval_time: 15m, expr: count by (alertname) (ALERTS), exp_samples: [{labels: '{alertname="TrunklineRecordsGivenUp"}', value: 1}]}
+      - {eval_time: 120m, expr: count(ALERTS), exp_samples: []}
