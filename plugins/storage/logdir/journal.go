@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
+	"github.com/trunkline-mq/trunkline/plugins/internal/suspect"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -65,6 +66,8 @@ type sharedJournal struct {
 	due  chan struct{}  // one slot; the journal is full, or needed and missing
 	turn sync.Mutex     // a token, held while the file is created, emptied, replayed or removed
 
+	suspects suspect.Logs
+
 	// Guarded by turn.
 	marked  bool      // see JournalOptions.Mark
 	changed time.Time // when the journal was last created or emptied
@@ -93,7 +96,7 @@ func (j *sharedJournal) init(d *Dir, o JournalOptions) {
 	o.Bytes = cmp.Or(o.Bytes, journal.FileBytes)
 	j.dir, j.opt, j.marked = d, o, o.Marked
 	j.due, j.logs, j.flush.done = make(chan struct{}, 1), make(map[*Log]record.Offset), sync.NewCond(&j.mu)
-	j.replays.suspect = make(map[string]error)
+	j.suspects.FS, j.suspects.Dir = d.fs, o.Dir
 }
 
 func (j *sharedJournal) path(name string) string { return filepath.Join(j.opt.Dir, name) }

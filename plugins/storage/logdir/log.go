@@ -430,7 +430,7 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 		return fmt.Errorf("delete %s: %w", part, err)
 	}
 	failpoint.Hit("core.delete.answered")
-	_ = d.journal.clearSuspect(part)
+	_ = d.journal.suspects.Clear(part.String())
 	d.calls.kills.Record(part, nil)
 	return nil
 }

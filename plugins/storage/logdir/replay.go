@@ -18,11 +18,10 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
-// replays is what the replays of the journal have left. The maps have the directories of logs. Guarded by sharedJournal.mu.
+// replays is what the replays of the journal have left. The map has the directories of logs. Guarded by sharedJournal.mu.
 type replays struct {
 	done    bool             // for the journal of an earlier process
 	blocked map[string]error // they are missing, or could not be written; the journal keeps their entries
-	suspect map[string]error // they may lack records of the journal for good, and were not opened since
 }
 
 // purpose is what the store will do with a partition.
@@ -73,7 +72,7 @@ func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
 // replay restores the entries, and removes them from the journal. It returns the logs whose entries stay.
 func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
 	d, path := j.dir, j.path(journal.Name)
-	if err := j.loadSuspects(); err != nil {
+	if err := j.suspects.Load(); err != nil {
 		return nil, err
 	}
 	content, err := vfs.ReadWhole(d.fs, path, journal.FileBytes)
@@ -147,6 +146,33 @@ func (j *sharedJournal) change(do func(file vfs.File) error) error {
 		return err
 	}
 	return errors.Join(do(file), file.Close())
+}
+
+func (j *sharedJournal) suspect(why error, dirs ...string) {
+	if err := j.suspects.Add(why, dirs...); err != nil {
+		j.dir.log.Error("the list of logs that may lack records was not stored; let the server open all partitions before you stop it", "err", err)
+	}
+}
+
+func (j *sharedJournal) suspectAll(why error) error {
+	dirs, err := j.suspects.All()
+	j.suspect(why, dirs...)
+	return err
+}
+
+// reportSuspect makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
+// epoch, and a replica is fetched again.
+func (j *sharedJournal) reportSuspect(r storage.OpenRequest, a storage.Opened) *storage.Cut {
+	why := j.suspects.Clear(r.Partition.String())
+	if why == nil || r.Lazy {
+		return a.Cut
+	}
+	cut := storage.Cut{Offset: a.Lease.Next}
+	if a.Cut != nil {
+		cut = *a.Cut
+	}
+	cut.Dirty, cut.Reason = true, why.Error()
+	return &cut
 }
 
 // restoreWithReserve is restoreAll. If the disk is full, it deletes the store's reserve and tries again. The store may

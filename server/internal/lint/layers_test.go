@@ -42,6 +42,7 @@ var layers = map[string][]string{
 	"plugins/internal/vfs/crashfs": {"plugins/internal/vfs"},
 	"plugins/internal/handshake":   {},
 	"plugins/internal/failpoint":   {},
+	"plugins/internal/suspect":     {"plugins/internal/vfs", "protocol"},
 	"plugins/internal/retention":   {},
 	"plugins/storage":              {"protocol"},
 	"plugins/partitioner":          {"protocol"},
@@ -73,7 +74,7 @@ var layers = map[string][]string{
 	"plugins/metadata/zookeeper/zookeepertest": {},
 	"plugins/metadata/etcd/etcdtest":           {},
 
-	"plugins/storage/logdir": {"plugins/storage", "plugins/internal/vfs", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
+	"plugins/storage/logdir": {"plugins/storage", "plugins/internal/suspect", "plugins/internal/vfs", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
 	// It answers lend's errors: who reads and writes a log need not know which kind it is.
 	"plugins/storage/stream":       {"plugins/storage", "plugins/storage/logdir", "protocol"},
 	"plugins/host":                 {"plugins/internal/handshake"},
