@@ -54,7 +54,7 @@ JOBS := raced/others plain/replication plain/cluster raced/integration raced/cha
 	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/etcd plain/stores plain/cli plain/chaos/step \
 	plain/integration
 # The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
-PLAIN_OTHERS := $(addprefix server/test/,kafka chaos bench fault natsdiff chaos/groups readme permissions) server/internal/lint \
+PLAIN_OTHERS := $(addprefix server/test/,kafka chaos bench fault natsdiff chaos/groups readme permissions httpapi) server/internal/lint \
 	plugins/storage/crashtest plugins/metadata/metadatatest plugins/sdk/plugintest
 
 # Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.

@@ -45,7 +45,7 @@ func ParseProof(args [][]byte) access.Proof {
 func ParseConnect(args [][]byte) (ask Connect, _ *errcode.Error) {
 	if len(args) > 0 {
 		if err := json.Unmarshal(args[0], &ask); err != nil {
-			return ask, errcode.New(errcode.BadJSON, "CONNECT's JSON cannot be read: "+jsonFault(err), `send CONNECT {} or CONNECT {"verbose":false}`)
+			return ask, errcode.New(errcode.BadJSON, "CONNECT's JSON cannot be read: "+JSONFault(err), `send CONNECT {} or CONNECT {"verbose":false}`)
 		}
 	}
 	switch {

@@ -141,7 +141,7 @@ func (f *Fetch) readJSON(text []byte) *errcode.Error {
 	}
 	var ask fetchJSON
 	if err := json.Unmarshal(text, &ask); err != nil {
-		return errcode.New(errcode.BadJSON, "FETCH's JSON cannot be read: "+jsonFault(err),
+		return errcode.New(errcode.BadJSON, "FETCH's JSON cannot be read: "+JSONFault(err),
 			`send {"partitions":[{"topic":"orders","partition":0,"offset":0}]}`)
 	}
 	if ask.Max != nil {

@@ -51,8 +51,8 @@ func ReadAddress(field []byte, literal bool) (address.Address, *errcode.Error) {
 	return addr, nil
 }
 
-// jsonFault describes an error in JSON without Go's type names.
-func jsonFault(err error) string {
+// JSONFault describes an error in JSON without Go's type names.
+func JSONFault(err error) string {
 	var kind *json.UnmarshalTypeError
 	var syntax *json.SyntaxError
 	switch {

@@ -140,6 +140,10 @@ var advice = map[Code]Advice{
 		"trunkline acl test names the deciding rule. An administrator adds one with trunkline acl add."},
 	UnknownUser: {"The request names a user that was never added, or was removed.",
 		"trunkline user ls lists the users, and trunkline user add adds one."},
+	UnknownRoute: {"An HTTP request names a path below /v1 that the server does not have.",
+		"Compare it with /v1/openapi.yaml. Encode a slash in a name as %2F."},
+	BadMethod: {"An HTTP request has a method that its path does not offer. curl sends POST with -d, and otherwise GET.",
+		"Use a method from the header Allow of the answer."},
 	UserExists: {"USER ADD names a user that the server has already.",
 		"Choose another name, or change the user with trunkline user passwd or trunkline user alter."},
 }

@@ -60,6 +60,8 @@ const (
 	NotAllowed             Code = "NOT_ALLOWED"
 	UnknownUser            Code = "UNKNOWN_USER"
 	UserExists             Code = "USER_EXISTS"
+	UnknownRoute           Code = "UNKNOWN_ROUTE"
+	BadMethod              Code = "BAD_METHOD"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -79,7 +81,7 @@ type Info struct {
 	Retriable bool   // the same request may succeed later without being changed
 	Outcome   Outcome
 	Closes    bool // the server closes the connection after it: the stream is no longer in step
-	HTTP      int  // JetStream's "code" in a publish ack
+	HTTP      int  // the status in the HTTP API, and JetStream's "code" in a publish ack
 	JetStream int  // JetStream's "err_code"; 10077 (stream store failed) if there is no closer one
 }
 
@@ -131,6 +133,8 @@ var Table = []Info{
 	{Code: NotAllowed, Text: "the user lacks a permission", HTTP: 403, JetStream: 10003},
 	{Code: UnknownUser, Text: "there is no such user", HTTP: 404, JetStream: 10003},
 	{Code: UserExists, Text: "a user of this name exists", HTTP: 400, JetStream: 10003},
+	{Code: UnknownRoute, Text: "the HTTP API has no such path", HTTP: 404, JetStream: 10003},
+	{Code: BadMethod, Text: "the path of the HTTP API has no such method", HTTP: 405, JetStream: 10003},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.

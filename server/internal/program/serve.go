@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/api"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
@@ -155,6 +156,9 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 	s.serveClients()
 	if node != nil {
 		node.Register()
+	}
+	if s.http != nil {
+		s.http.SetAPI(api.New(s.gate))
 	}
 	links.apply(cfg.Bridges)
 	defer links.close()

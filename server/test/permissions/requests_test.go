@@ -18,7 +18,7 @@ import (
 
 // row is a request with the permissions that it needs.
 type row struct {
-	request string // commands, or the path of a page
+	request string // commands, or for HTTP "[method ]path[ body]"
 	needs   string // rules, joined by "; ", or one of the constants below
 	want    string // is in the answer if the request is allowed
 }
@@ -168,6 +168,33 @@ var rows = []row{
 	{"/livez", nothing, "200"}, {"/readyz", nothing, "200"}, {"/healthz", nothing, "200"},
 	{"/metrics", seesCluster, "trunkline_"}, {"/varz", seesCluster, "server_id"}, {"/connz", seesCluster, "server_id"}, {"/subsz", seesCluster, "server_id"},
 	{"/jsz?consumers=true", seesCluster, "server_id"}, {"/restartz", seesCluster, ""},
+
+	// Rows of the API that change something name what does not exist, or are dry runs.
+	{"/v1/openapi.yaml", login, "openapi:"},
+	{"POST /v1/topics/orders/records x", "produce topic:orders", `"offset"`},
+	{"POST /v1/topics/unmade/records?partition=999999 x", "produce topic:unmade; create topic:unmade", "UNKNOWN_PARTITION"},
+	{"/v1/topics/orders/records", "consume topic:orders", treasure},
+	{"/v1/topics/orders/records?from=earliest&follow&limit=1", "consume topic:orders", treasure},
+	{"/v1/topics/S.a/records", "consume topic:S.a; consume topic:S", treasure},
+	{"/v1/topics", "describe topic:orders", shown + `"orders"`},
+	{`POST /v1/topics {"name":"orders"}`, "create topic:orders", "TOPIC_EXISTS"},
+	{"/v1/topics/orders", "describe topic:orders", "partitions"},
+	{`PATCH /v1/topics/missing {"settings":{"sync":"never"}}`, "alter topic:missing", "UNKNOWN_TOPIC"},
+	{"DELETE /v1/topics/missing", "delete topic:missing", "UNKNOWN_TOPIC"},
+	{"/v1/topics/orders/offsets", "describe topic:orders", "high_watermark"},
+	{"POST /v1/topics/missing/trim?partition=0&before=1", "delete topic:missing", "UNKNOWN_TOPIC"},
+	{"/v1/groups", "describe group:clerks", shown + `"clerks"`},
+	{`POST /v1/groups {"name":"clerks"}`, "create group:clerks", "GROUP_EXISTS"},
+	{"/v1/groups/clerks", "describe group:clerks", "settings"},
+	{`PATCH /v1/groups/missing {"settings":{"start":"latest"}}`, "alter group:missing", "UNKNOWN_GROUP"},
+	{"DELETE /v1/groups/missing", "delete group:missing", "UNKNOWN_GROUP"},
+	{"/v1/groups/clerks/lag", "describe group:clerks", "lag_seconds"},
+	{`POST /v1/groups/clerks/seek?dry_run&force {"to":["orders@1"]}`, "alter group:clerks; consume topic:orders", "moves"},
+	{"POST /v1/groups/orders:missing/redrive", "alter group:orders:missing; consume topic:orders", "UNKNOWN_GROUP"},
+	{"/v1/cluster", seesCluster, "brokers"}, {"/v1/cluster/moves", seesCluster, "moves"}, {"/v1/cluster/plugins", seesCluster, "filelog"},
+	{"/v1/cluster/bridges", seesCluster, "bridges"}, {"/v1/cluster/connections", seesCluster, "connections"},
+	{"DELETE /v1/cluster/moves?dry_run", runsCluster, ""}, {"POST /v1/cluster/rebalance?dry_run", runsCluster, ""},
+	{"POST /v1/cluster/brokers/9/drain", runsCluster, ""}, {"POST /v1/cluster/brokers/9/undrain", runsCluster, ""},
 }
 
 func TestEveryRequestHasARow(t *testing.T) {
@@ -199,6 +226,21 @@ func TestEveryRequestHasARow(t *testing.T) {
 		begins := regexp.MustCompile("^" + regexp.QuoteMeta(name) + `($|[ .?])`)
 		if !slices.ContainsFunc(rows, func(r row) bool { return begins.MatchString(r.request) }) {
 			t.Errorf("%s has no row", name)
+		}
+	}
+}
+
+func TestEveryRouteOfTheAPIHasARow(t *testing.T) {
+	source, err := os.ReadFile("../../internal/front/web/api/api.go")
+	found := regexp.MustCompile(`\{"([A-Z]+)", "(/v1/[^"]+)"`).FindAllStringSubmatch(string(source), -1)
+	if err != nil || len(found) == 0 {
+		t.Fatalf("no routes: %v", err)
+	}
+	for _, route := range found {
+		path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(route[2], "[^/]+")
+		begins := regexp.MustCompile("^" + strings.TrimPrefix(route[1]+" ", "GET ") + path + `($|[ ?])`)
+		if !slices.ContainsFunc(rows, func(r row) bool { return begins.MatchString(r.request) }) {
+			t.Errorf("%s %s has no row", route[1], route[2])
 		}
 	}
 }
@@ -315,11 +357,14 @@ func (r row) tryAllowed(w *world) {
 	}
 }
 
+var overHTTP = regexp.MustCompile(`^(?:(POST|PATCH|DELETE) )?(/\S*) ?(.*)$`)
+
 func (r row) try(w *world, u user) string {
-	if r.request[0] != '/' {
+	parts := overHTTP.FindStringSubmatch(r.request)
+	if parts == nil {
 		return w.ask(u, r.request)
 	}
-	q, _ := http.NewRequestWithContext(w.Context(), http.MethodGet, "http://"+w.at.HTTP+r.request, nil)
+	q, _ := http.NewRequestWithContext(w.Context(), parts[1], "http://"+w.at.HTTP+parts[2], strings.NewReader(parts[3]))
 	if u.token != "" {
 		q.Header.Set("Authorization", "Bearer "+u.token)
 	}

@@ -3,6 +3,7 @@ package web
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -175,6 +176,14 @@ func (g *Gate) endRequests(changesToo bool) {
 	for _, x := range ending {
 		x.end(errClosing)
 	}
+}
+
+// Ended returns the reason for which the gate has ended a request, or else err.
+func Ended(r *http.Request, err *errcode.Error) *errcode.Error {
+	if why, ok := errors.AsType[*errcode.Error](context.Cause(r.Context())); ok {
+		return why
+	}
+	return err
 }
 
 // Do carries out an administrative command of the text protocol, such as "GROUP", "LAG", name. It works at any broker,

@@ -12,17 +12,24 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Server serves HTTP on one listener.
 type Server struct {
 	http http.Server
 	mux  *http.ServeMux
+	api  atomic.Pointer[http.Handler] // nil: the broker is starting
 }
 
 // timeout bounds reading a request and writing its answer.
 const timeout = 5 * time.Second
+
+// headerBytesMax limits the URL and the headers of a request. It has room for the positions of all partitions of a topic.
+const headerBytesMax = 64 << 10
 
 // New returns a server. ready says why the broker does not serve, nil when it does.
 func New(ready func() error) *Server {
@@ -31,9 +38,23 @@ func New(ready func() error) *Server {
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { answer(w, ready()) })
 	origins := http.NewCrossOriginProtection()
 	origins.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Fail(w, r, errOrigin) }))
-	return &Server{mux: mux, http: http.Server{
-		Handler: origins.Handler(mux), ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+	s := &Server{mux: mux, http: http.Server{
+		Handler: origins.Handler(mux), ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: time.Minute, MaxHeaderBytes: headerBytesMax,
 	}}
+	mux.HandleFunc("/v1/", s.serveAPI)
+	return s
+}
+
+// SetAPI sets the handler for the paths below /v1.
+func (s *Server) SetAPI(h http.Handler) { s.api.Store(&h) }
+
+// serveAPI answers 503 during the start, because a client would take 404 for a missing topic.
+func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
+	if api := s.api.Load(); api != nil {
+		(*api).ServeHTTP(w, r)
+		return
+	}
+	Fail(w, r, errcode.New(errcode.StorageUnavailable, "the server is starting", "try again when /readyz answers 200"))
 }
 
 // Handle adds a page, also while the server runs. A browser does not show it to pages of other origins.

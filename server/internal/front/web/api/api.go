@@ -1,0 +1,119 @@
+// Package api is the HTTP API below /v1. A route translates its request into a command of the text protocol, or calls
+// package records, so it has no rules of its own. openapi.yaml describes the routes, and docs/http.md explains them.
+package api
+
+import (
+	_ "embed"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+//go:embed openapi.yaml
+var description []byte
+
+// route is one operation.
+type route struct {
+	method, path string
+	params       string // names of its query parameters, joined by blanks
+	hasBody      bool
+	serve        func(*call) *errcode.Error // returns an error only if it has written nothing
+}
+
+var routes = []route{
+	{"GET", "/v1/openapi.yaml", "", false, describe},
+
+	{"POST", "/v1/topics/{topic}/records", "key partition id header", true, publish},
+	{"GET", "/v1/topics/{topic}/records", "from partition limit key text follow", false, read},
+
+	{"GET", "/v1/topics", "", false, command("TOPIC LIST")},
+	{"POST", "/v1/topics", "", true, create("TOPIC")},
+	{"GET", "/v1/topics/{topic}", "", false, command("TOPIC INFO {topic}")},
+	{"PATCH", "/v1/topics/{topic}", "", true, alter("TOPIC", "topic")},
+	{"DELETE", "/v1/topics/{topic}", "", false, command("TOPIC DELETE {topic}")},
+	{"GET", "/v1/topics/{topic}/offsets", "partition at", false, offsets},
+	{"POST", "/v1/topics/{topic}/trim", "partition before", false, trim},
+
+	{"GET", "/v1/groups", "", false, command("GROUP LIST")},
+	{"POST", "/v1/groups", "", true, create("GROUP")},
+	{"GET", "/v1/groups/{group}", "", false, command("GROUP INFO {group}")},
+	{"PATCH", "/v1/groups/{group}", "", true, alter("GROUP", "group")},
+	{"DELETE", "/v1/groups/{group}", "force", false, command("GROUP DELETE {group}")},
+	{"GET", "/v1/groups/{group}/lag", "", false, command("GROUP LAG {group}")},
+	{"POST", "/v1/groups/{group}/seek", "dry_run force", true, seek},
+	{"POST", "/v1/groups/{group}/redrive", "dry_run", false, command("GROUP REDRIVE {group}")},
+
+	{"GET", "/v1/cluster", "", false, command("CLUSTER INFO")},
+	{"GET", "/v1/cluster/moves", "", false, command("CLUSTER MOVES")},
+	{"DELETE", "/v1/cluster/moves", "dry_run", false, command("CLUSTER CANCEL")},
+	{"POST", "/v1/cluster/rebalance", "dry_run", false, command("CLUSTER REBALANCE")},
+	{"POST", "/v1/cluster/brokers/{broker}/drain", "dry_run fewer_racks", false, command("CLUSTER DRAIN {broker}")},
+	{"POST", "/v1/cluster/brokers/{broker}/undrain", "dry_run", false, command("CLUSTER UNDRAIN {broker}")},
+	{"GET", "/v1/cluster/plugins", "broker", false, plugins},
+	{"GET", "/v1/cluster/bridges", "", false, command("BRIDGE LIST")},
+	{"GET", "/v1/cluster/connections", "", false, command("CLUSTER CLIENTS")},
+}
+
+// New returns the handler for all paths below /v1.
+func New(g *web.Gate) http.Handler {
+	byPath := make(map[string]map[string]route)
+	for _, rt := range routes {
+		if byPath[rt.path] == nil {
+			byPath[rt.path] = make(map[string]route)
+		}
+		byPath[rt.path][rt.method] = rt
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/", g.Guard(unknownRoute, web.Fail))
+	for path, byMethod := range byPath {
+		mux.Handle(path, g.Guard(func(w http.ResponseWriter, r *http.Request, client *service.Client) {
+			c := &call{w: w, r: r, gate: g, client: client}
+			if err := c.dispatch(byMethod); err != nil {
+				web.Fail(w, r, withHTTPHint(err))
+			}
+		}, web.Fail))
+	}
+	return mux
+}
+
+func unknownRoute(w http.ResponseWriter, r *http.Request, _ *service.Client) {
+	web.Fail(w, r, errcode.New(errcode.UnknownRoute, fmt.Sprintf("the API has no path %q", request.Clip(r.URL.Path)),
+		"paths begin with /v1/topics, /v1/groups or /v1/cluster; GET /v1/openapi.yaml describes them"))
+}
+
+func (c *call) dispatch(byMethod map[string]route) *errcode.Error {
+	rt, ok := byMethod[c.r.Method]
+	if !ok {
+		allowed := strings.Join(slices.Sorted(maps.Keys(byMethod)), ", ")
+		c.w.Header().Set("Allow", allowed)
+		return errcode.New(errcode.BadMethod, fmt.Sprintf("this path has no method %s", request.Clip(c.r.Method)), "use "+allowed)
+	}
+	if err := c.checkInput(rt); err != nil {
+		return err
+	}
+	return rt.serve(c)
+}
+
+// paths replaces the commands that the service's hints name.
+var paths = strings.NewReplacer(
+	"TOPIC CREATE", "POST /v1/topics", "TOPIC LIST", "GET /v1/topics", "TOPIC INFO", "GET /v1/topics/NAME", "TOPIC ALTER", "PATCH /v1/topics/NAME",
+	"GROUP CREATE", "POST /v1/groups", "GROUP LIST", "GET /v1/groups", "GROUP INFO", "GET /v1/groups/NAME", "GROUP ALTER", "PATCH /v1/groups/NAME",
+	"CLUSTER INFO", "GET /v1/cluster", "CLUSTER MOVES", "GET /v1/cluster/moves",
+)
+
+func withHTTPHint(err *errcode.Error) *errcode.Error {
+	return errcode.New(err.Code, err.What, paths.Replace(err.Hint))
+}
+
+func describe(c *call) *errcode.Error {
+	c.w.Header().Set("Content-Type", "application/yaml")
+	_, _ = c.w.Write(description) // fails only if the client has gone
+	return nil
+}

@@ -1,0 +1,740 @@
+openapi: 3.0.3
+info:
+  title: Trunkline HTTP API
+  version: "1"
+  description: |
+    Publishes and reads records, and manages topics, consumer groups and the cluster. Every broker answers for the
+    whole cluster. docs/http.md has examples and the limits, and protocol/SPEC.md explains the fields of the answers.
+    Later versions may add fields to answers. Unknown parameters and fields in requests are refused.
+servers: [{url: /}]
+security: [{password: []}, {token: []}, {}]
+paths:
+  /v1/openapi.yaml:
+    get:
+      operationId: describe
+      tags: [meta]
+      summary: This file
+      responses:
+        "200": {description: Success, content: {application/yaml: {}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/records:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: publish
+      tags: [records]
+      summary: Publish the body as one record, and wait until it is stored. Creates a missing topic
+      parameters:
+        - {name: key, in: query, schema: {type: string}, description: "The key of the record."}
+        - {name: partition, in: query, schema: {type: integer, minimum: 0}, description: "Without it, the key or the server chooses."}
+        - {name: id, in: query, schema: {type: string}, description: "A message id. A record with the id of a recent one is not stored again."}
+        - {name: header, in: query, schema: {type: array, items: {type: string}}, description: "A header of the record, as 'Name: value'. May be repeated."}
+      requestBody:
+        description: The value, whatever the content type is. With the headers it has at most limits.payload bytes.
+        content: {application/octet-stream: {schema: {type: string, format: binary}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    get:
+      operationId: read
+      tags: [records]
+      summary: Read, search or follow records
+      parameters:
+        - {name: from, in: query, schema: {type: string}, description: "Where to begin in each partition: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339. Also the next of a page. The default is earliest, and for a stream latest."}
+        - {$ref: "#/components/parameters/partition"}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1}, description: "Records at most. For a page the default is 100 and the maximum 10000. A stream has no default."}
+        - {name: key, in: query, schema: {type: string}, description: "Only records with this key."}
+        - {name: text, in: query, schema: {type: string}, description: "Only records with this text in their key, their value or the value of a header. Case matters."}
+        - {name: follow, in: query, schema: {type: boolean}, description: "Answer with server-sent events, as with 'Accept: text/event-stream'."}
+        - {name: Last-Event-ID, in: header, schema: {type: string}, description: "Resumes a stream, in place of from."}
+      responses:
+        "200":
+          description: |
+            A page, or a stream. In a stream, the data of an event without a name is a Record. The data of the events
+            warning and error is a Fault, and error is the last event.
+          content:
+            application/json: {schema: {$ref: "#/components/schemas/Page"}}
+            text/event-stream: {}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics:
+    get:
+      operationId: listTopics
+      tags: [topics]
+      summary: List the topics that the user may describe
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Topics"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: createTopic
+      tags: [topics]
+      summary: Create a topic
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Creation"}}}}
+      responses:
+        "201": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: getTopic
+      tags: [topics]
+      summary: Show the settings and partitions of a topic
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Topic"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      operationId: alterTopic
+      tags: [topics]
+      summary: Change settings of a topic
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Change"}}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteTopic
+      tags: [topics]
+      summary: Delete a topic and its records
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/offsets:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    get:
+      operationId: getOffsets
+      tags: [topics]
+      summary: Find the offsets of a position
+      parameters:
+        - {$ref: "#/components/parameters/partition"}
+        - {name: at, in: query, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339. The default is latest."}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Offsets"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/trim:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: trimTopic
+      tags: [topics]
+      summary: Delete the records of a partition before a position
+      parameters:
+        - {name: partition, in: query, required: true, schema: {type: integer, minimum: 0}, description: "The partition."}
+        - {name: before, in: query, required: true, schema: {type: string}, description: "A position: earliest, latest, an offset such as 17, -10 for the last ten, a span such as 1h, or a time in RFC 3339."}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Trimmed"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/groups:
+    get:
+      operationId: listGroups
+      tags: [groups]
+      summary: List the consumer groups that the user may describe
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Groups"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    post:
+      operationId: createGroup
+      tags: [groups]
+      summary: Create a consumer group
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Creation"}}}}
+      responses:
+        "201": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/groups/{group}:
+    parameters: [{$ref: "#/components/parameters/group"}]
+    get:
+      operationId: getGroup
+      tags: [groups]
+      summary: Show the settings and members of a group
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Group"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    patch:
+      operationId: alterGroup
+      tags: [groups]
+      summary: Change settings of a group
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Change"}}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: deleteGroup
+      tags: [groups]
+      summary: Delete a group and its positions
+      parameters:
+        - {$ref: "#/components/parameters/force"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/groups/{group}/lag:
+    parameters: [{$ref: "#/components/parameters/group"}]
+    get:
+      operationId: getLag
+      tags: [groups]
+      summary: Show the positions of a group, and how far it is behind
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Lag"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/groups/{group}/seek:
+    parameters: [{$ref: "#/components/parameters/group"}]
+    post:
+      operationId: seekGroup
+      tags: [groups]
+      summary: Move positions of a group
+      parameters:
+        - {$ref: "#/components/parameters/dry_run"}
+        - {$ref: "#/components/parameters/force"}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Seek"}}}}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Moves"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/groups/{group}/redrive:
+    parameters: [{$ref: "#/components/parameters/group"}]
+    post:
+      operationId: redriveGroup
+      tags: [groups]
+      summary: Make a group receive its dead letters again
+      parameters:
+        - {$ref: "#/components/parameters/dry_run"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Redriven"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster:
+    get:
+      operationId: getCluster
+      tags: [cluster]
+      summary: Show the brokers, their problems, and the partitions that lack replicas
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Cluster"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/moves:
+    get:
+      operationId: listMoves
+      tags: [cluster]
+      summary: List the pending moves of replicas
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
+        default: {$ref: "#/components/responses/Error"}
+    delete:
+      operationId: cancelMoves
+      tags: [cluster]
+      summary: Cancel the pending moves, and pause automatic balancing
+      parameters:
+        - {$ref: "#/components/parameters/dry_run"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/rebalance:
+    post:
+      operationId: rebalance
+      tags: [cluster]
+      summary: Spread replicas and leaders evenly
+      parameters:
+        - {$ref: "#/components/parameters/dry_run"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/brokers/{broker}/drain:
+    parameters: [{$ref: "#/components/parameters/broker"}]
+    post:
+      operationId: drainBroker
+      tags: [cluster]
+      summary: Move all replicas away from a broker
+      parameters:
+        - {$ref: "#/components/parameters/dry_run"}
+        - {name: fewer_racks, in: query, schema: {type: boolean}, description: "The copies of a partition may end up in fewer racks."}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/brokers/{broker}/undrain:
+    parameters: [{$ref: "#/components/parameters/broker"}]
+    post:
+      operationId: undrainBroker
+      tags: [cluster]
+      summary: Let a broker have replicas again
+      parameters:
+        - {$ref: "#/components/parameters/dry_run"}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicaMoves"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/plugins:
+    get:
+      operationId: listPlugins
+      tags: [cluster]
+      summary: List the plugins of a broker
+      parameters:
+        - {name: broker, in: query, schema: {type: integer, minimum: 0}, description: "The default is the broker that answers."}
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Plugins"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/bridges:
+    get:
+      operationId: listBridges
+      tags: [cluster]
+      summary: List the bridges of the broker that answers
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Bridges"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/cluster/connections:
+    get:
+      operationId: listConnections
+      tags: [cluster]
+      summary: List the connections to the client ports of all brokers
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Connections"}}}}
+        default: {$ref: "#/components/responses/Error"}
+components:
+  securitySchemes:
+    password: {type: http, scheme: basic}
+    token: {type: http, scheme: bearer}
+  parameters:
+    topic: {name: topic, in: path, required: true, schema: {type: string}}
+    group: {name: group, in: path, required: true, schema: {type: string}}
+    broker: {name: broker, in: path, required: true, schema: {type: integer, minimum: 0}}
+    partition: {name: partition, in: query, schema: {type: integer, minimum: 0}, description: The default is all partitions.}
+    dry_run: {name: dry_run, in: query, schema: {type: boolean}, description: Show the result and change nothing.}
+    force: {name: force, in: query, schema: {type: boolean}, description: Also if the group has members.}
+  responses:
+    Error:
+      description: A failure. Its status follows from its code.
+      content:
+        application/json:
+          schema: {type: object, required: [error], properties: {error: {$ref: "#/components/schemas/Fault"}}}
+  schemas:
+    Fault:
+      type: object
+      required: [code, message, hint, retriable, outcome]
+      properties:
+        code: {type: string, description: A code of protocol/ERRORS.md., example: UNKNOWN_TOPIC}
+        message: {type: string}
+        hint: {type: string, description: What to do. May be empty.}
+        retriable: {type: boolean, description: The same request may succeed later.}
+        outcome: {type: string, enum: [definite, unknown], description: "After unknown, the request may have had its effect."}
+    Receipt:
+      type: object
+      required: [topic, partition, offset, durability, duplicate]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        durability: {type: string, example: disk}
+        duplicate: {type: boolean, description: An earlier record has the same id. The offset is that of the earlier record.}
+    Record:
+      type: object
+      description: A record as trunkline sub --json prints it. Bytes that are not UTF-8 are in the fields that end with _base64.
+      required: [topic, partition, offset, timestamp, headers]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        timestamp: {type: string, nullable: true, example: "2026-11-22T08:00:00.000Z"}
+        key: {type: string, nullable: true}
+        key_base64: {type: string, format: byte}
+        value: {type: string, nullable: true}
+        value_base64: {type: string, format: byte}
+        headers: {type: object, additionalProperties: {type: array, items: {type: string}}}
+        header_list:
+          type: array
+          description: All headers in their order, if headers cannot represent them exactly.
+          items:
+            type: object
+            properties:
+              name: {type: string}
+              name_base64: {type: string, format: byte}
+              value: {type: string, nullable: true}
+              value_base64: {type: string, format: byte}
+    Page:
+      type: object
+      required: [records, next, scanned, remaining]
+      properties:
+        records: {type: array, items: {$ref: "#/components/schemas/Record"}, description: "By partition, and then by offset."}
+        next: {type: string, description: The value of from that continues., example: "0@17,1@5"}
+        scanned: {type: integer, format: int64, description: Records that were looked at.}
+        remaining: {type: integer, format: int64, description: Offsets between next and the end. 0 means that everything was read.}
+        warnings: {type: array, items: {$ref: "#/components/schemas/Fault"}, description: Damaged or deleted records that were skipped.}
+    Settings:
+      type: object
+      description: Settings of docs/settings.md.
+      additionalProperties:
+        anyOf: [{type: string}, {type: number}, {type: boolean}, {type: array, items: {type: string}}]
+    Creation:
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {type: string}
+        settings: {$ref: "#/components/schemas/Settings"}
+    Change:
+      type: object
+      additionalProperties: false
+      required: [settings]
+      properties:
+        settings: {$ref: "#/components/schemas/Settings"}
+    Seek:
+      type: object
+      description: Has either to or from.
+      additionalProperties: false
+      properties:
+        to: {type: array, items: {type: string}, description: Addresses with positions., example: [orders@earliest, refunds/0@17]}
+        from: {type: string, description: A group whose positions are copied.}
+    Named:
+      type: object
+      required: [name]
+      properties:
+        name: {type: string}
+    Trimmed:
+      type: object
+      required: [topic, partition, log_start]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        log_start: {type: integer, format: int64}
+    Topics:
+      type: object
+      required: [topics]
+      properties:
+        topics: {type: array, nullable: true, items: {$ref: "#/components/schemas/Topic"}}
+    Topic:
+      type: object
+      required: [name, id, settings, plan, partitions]
+      properties:
+        name: {type: string}
+        id: {type: string}
+        settings: {type: object, additionalProperties: true}
+        plan: {$ref: "#/components/schemas/Plan"}
+        partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/Partition"}}
+        live: {type: boolean}
+    Offsets:
+      type: object
+      required: [topic, partitions]
+      properties:
+        topic: {type: string}
+        partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/Offset"}}
+    Groups:
+      type: object
+      required: [groups]
+      properties:
+        groups: {type: array, nullable: true, items: {$ref: "#/components/schemas/Summary"}}
+    Group:
+      type: object
+      required: [name, id, generation, members, partitions, lag, settings, settled, member_list]
+      properties:
+        name: {type: string}
+        id: {type: string}
+        generation: {type: integer, format: int64}
+        members: {type: integer}
+        partitions: {type: integer}
+        lag: {type: integer, format: int64}
+        given_up: {type: integer, format: int64}
+        skipped: {type: integer, format: int64}
+        broker: {type: integer, nullable: true}
+        home: {type: string}
+        settings: {type: object, additionalProperties: {type: string}}
+        settled: {type: boolean}
+        records: {$ref: "#/components/schemas/RecordsInfo"}
+        member_list: {type: array, nullable: true, items: {$ref: "#/components/schemas/MemberInfo"}}
+    Lag:
+      type: object
+      required: [name, lag, lag_seconds, partitions]
+      properties:
+        name: {type: string}
+        lag: {type: integer, format: int64}
+        lag_seconds: {type: number}
+        member_list: {type: array, nullable: true, items: {$ref: "#/components/schemas/MemberInfo"}}
+        partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/PartitionLag"}}
+    Moves:
+      type: object
+      required: [group, dry_run, moves]
+      properties:
+        group: {type: string}
+        dry_run: {type: boolean}
+        moves: {type: array, nullable: true, items: {$ref: "#/components/schemas/Move"}}
+    Redriven:
+      type: object
+      required: [group, dry_run, records, deleted]
+      properties:
+        group: {type: string}
+        dry_run: {type: boolean}
+        records: {type: integer}
+        deleted: {type: integer}
+    Cluster:
+      type: object
+      required: [cluster, controller, level, brokers, offline]
+      properties:
+        cluster: {type: string}
+        controller: {type: integer, nullable: true}
+        level: {type: integer}
+        metadata_error: {type: string}
+        metadata_store: {type: string}
+        groups_min_insync: {type: integer}
+        notes: {type: array, nullable: true, items: {$ref: "#/components/schemas/Problem"}}
+        brokers: {type: array, nullable: true, items: {$ref: "#/components/schemas/ClusterBroker"}}
+        offline: {type: array, nullable: true, items: {$ref: "#/components/schemas/OfflinePartition"}}
+        under_replicated: {type: array, nullable: true, items: {$ref: "#/components/schemas/PartitionReplicas"}}
+        below_min_insync: {type: array, nullable: true, items: {$ref: "#/components/schemas/PartitionReplicas"}}
+        damaged: {type: array, nullable: true, items: {$ref: "#/components/schemas/DamagedReplica"}}
+        problems: {type: array, nullable: true, items: {$ref: "#/components/schemas/Problem"}}
+        moving: {type: integer}
+    ReplicaMoves:
+      type: object
+      required: [dry_run, balance, rate, count, bytes, copied, seconds, moves, stuck_count, stuck]
+      properties:
+        dry_run: {type: boolean}
+        balance: {type: string}
+        rate: {type: integer, format: int64}
+        count: {type: integer}
+        bytes: {type: integer, format: int64}
+        copied: {type: integer, format: int64}
+        seconds: {type: integer, format: int64}
+        moves: {type: array, nullable: true, items: {$ref: "#/components/schemas/ReplicaMove"}}
+        stuck_count: {type: integer}
+        stuck: {type: array, nullable: true, items: {$ref: "#/components/schemas/Obstacle"}}
+    Plugins:
+      type: object
+      required: [plugins]
+      properties:
+        plugins: {type: array, nullable: true, items: {$ref: "#/components/schemas/Plugin"}}
+    Bridges:
+      type: object
+      required: [bridges]
+      properties:
+        bridges: {type: array, nullable: true, items: {$ref: "#/components/schemas/Bridge"}}
+    Connections:
+      type: object
+      required: [connections]
+      properties:
+        connections: {type: array, nullable: true, items: {$ref: "#/components/schemas/Connection"}}
+        unanswered: {type: array, nullable: true, items: {type: integer}}
+    Plan:
+      type: object
+      required: [version, kind, partitions]
+      properties:
+        version: {type: integer, format: int64}
+        kind: {type: string}
+        partitions: {type: integer}
+        partitioner: {type: string}
+    Partition:
+      type: object
+      required: [partition, leader, epoch, replicas, isr]
+      properties:
+        partition: {type: integer}
+        leader: {type: integer}
+        epoch: {type: integer}
+        replicas: {type: array, nullable: true, items: {type: integer}}
+        isr: {type: array, nullable: true, items: {type: integer}}
+        state: {type: string}
+        error: {type: string}
+        reason: {type: string}
+        log_start: {type: integer, format: int64}
+        high_watermark: {type: integer, format: int64}
+        log_end: {type: integer, format: int64}
+        bytes: {type: integer, format: int64}
+        segments: {type: integer}
+    Offset:
+      type: object
+      required: [partition, offset, timestamp, log_start, high_watermark]
+      properties:
+        partition: {type: integer}
+        offset: {type: integer, format: int64}
+        timestamp: {type: string, nullable: true}
+        log_start: {type: integer, format: int64}
+        high_watermark: {type: integer, format: int64}
+        error: {type: string}
+    Summary:
+      type: object
+      required: [name, id, generation, members, partitions, lag]
+      properties:
+        name: {type: string}
+        id: {type: string}
+        generation: {type: integer, format: int64}
+        members: {type: integer}
+        partitions: {type: integer}
+        lag: {type: integer, format: int64}
+        given_up: {type: integer, format: int64}
+        skipped: {type: integer, format: int64}
+        broker: {type: integer, nullable: true}
+        home: {type: string}
+    RecordsInfo:
+      type: object
+      required: [in_flight, delayed, lost, given_up, stale_acks]
+      properties:
+        in_flight: {type: integer}
+        delayed: {type: integer}
+        lost: {type: integer, format: int64}
+        given_up: {type: integer, format: int64}
+        stale_acks: {type: integer, format: int64}
+        dead_letter_error: {type: string}
+        last_given_up: {type: string, format: date-time}
+    MemberInfo:
+      type: object
+      required: [id, connected, topics, partitions]
+      properties:
+        id: {type: string}
+        connected: {type: boolean}
+        topics: {type: array, nullable: true, items: {type: string}}
+        partitions: {type: integer}
+        in_flight: {type: integer}
+        address: {type: string}
+        client_name: {type: string}
+        last_commit: {type: string, format: date-time}
+        idle_seconds: {type: number}
+    PartitionLag:
+      type: object
+      required: [topic, partition, member, offset, log_start, high_watermark, lag, lag_seconds, skipped]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        member: {type: string}
+        offset: {type: integer, format: int64}
+        log_start: {type: integer, format: int64}
+        high_watermark: {type: integer, format: int64}
+        lag: {type: integer, format: int64}
+        lag_seconds: {type: number}
+        skipped: {type: integer, format: int64}
+        done: {type: integer, format: int64}
+        error: {type: string}
+    Move:
+      type: object
+      required: [topic, partition, from, to]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        from: {type: integer, format: int64}
+        to: {type: integer, format: int64}
+    Problem:
+      type: object
+      required: [kind, broker, count, failed, what, fix]
+      properties:
+        kind: {type: string}
+        broker: {type: integer}
+        count: {type: integer}
+        failed: {type: boolean}
+        what: {type: string}
+        fix: {type: string}
+    ClusterBroker:
+      type: object
+      required: [id, host, port, state, partitions]
+      properties:
+        id: {type: integer}
+        host: {type: string}
+        port: {type: integer}
+        state: {type: string}
+        reason: {type: string}
+        registered: {type: boolean}
+        partitions: {type: integer}
+        replicas: {type: integer}
+        incarnation: {type: integer, format: int64}
+        http: {type: string}
+        version: {type: string}
+        rack: {type: string}
+        draining: {type: boolean}
+        full: {type: boolean}
+    OfflinePartition:
+      type: object
+      required: [topic, partition, leader, reason]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        leader: {type: integer}
+        reason: {type: string}
+    PartitionReplicas:
+      type: object
+      required: [topic, partition, leader, replicas, isr, running, min_insync]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        leader: {type: integer}
+        replicas: {type: array, nullable: true, items: {type: integer}}
+        isr: {type: array, nullable: true, items: {type: integer}}
+        running: {type: array, nullable: true, items: {type: integer}}
+        min_insync: {type: integer}
+    DamagedReplica:
+      type: object
+      required: [topic, partition, broker, offset]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        broker: {type: integer}
+        offset: {type: integer, format: int64}
+    ReplicaMove:
+      type: object
+      required: [topic, partition, from, to, bytes, copied, state]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        from: {type: array, nullable: true, items: {type: integer}}
+        to: {type: array, nullable: true, items: {type: integer}}
+        bytes: {type: integer, format: int64}
+        copied: {type: integer, format: int64}
+        state: {type: string}
+        reason: {type: string}
+    Obstacle:
+      type: object
+      required: [topic, partition, reason]
+      properties:
+        topic: {type: string}
+        partition: {type: integer}
+        reason: {type: string}
+    Plugin:
+      type: object
+      required: [kind, name, version, protocol, state, pid, restarts, rss, sha256, shipped]
+      properties:
+        kind: {type: string}
+        name: {type: string}
+        version: {type: string}
+        protocol: {type: integer}
+        state: {type: string}
+        since: {type: string}
+        pid: {type: integer}
+        restarts: {type: integer}
+        rss: {type: integer, format: int64}
+        reloads: {type: integer}
+        last_error: {type: string}
+        last_error_at: {type: string}
+        sha256: {type: string}
+        shipped: {type: boolean}
+        path: {type: string}
+        unverified_interpreter: {type: string}
+        config_digest: {type: string}
+    Bridge:
+      type: object
+      required: [name, nats, state, flows, dead_letter]
+      properties:
+        name: {type: string}
+        nats: {type: string}
+        state: {type: string}
+        error: {type: string}
+        flows: {type: array, nullable: true, items: {$ref: "#/components/schemas/BridgeFlow"}}
+        dead_letter: {type: string}
+    Connection:
+      type: object
+      required: [broker, id, address, start, idle_seconds, subscriptions, pending_bytes, bytes_in, bytes_out]
+      properties:
+        broker: {type: integer}
+        id: {type: integer, format: int64}
+        address: {type: string}
+        user: {type: string}
+        name: {type: string}
+        lang: {type: string}
+        version: {type: string}
+        start: {type: string, format: date-time}
+        idle_seconds: {type: number}
+        subscriptions: {type: integer}
+        pending_bytes: {type: integer}
+        bytes_in: {type: integer, format: int64}
+        bytes_out: {type: integer, format: int64}
+    BridgeFlow:
+      type: object
+      required: [direction, from, to, state, messages, bytes, rate, lag, looped, dropped, restarts, given_up]
+      properties:
+        direction: {type: string}
+        from: {type: string}
+        to: {type: string}
+        group: {type: string}
+        state: {type: string}
+        since: {type: string}
+        last_error: {type: string}
+        last_error_at: {type: string}
+        messages: {type: integer, format: int64}
+        bytes: {type: integer, format: int64}
+        rate: {type: number}
+        lag: {type: integer, format: int64}
+        looped: {type: integer, format: int64}
+        dropped: {type: integer, format: int64}
+        restarts: {type: integer, format: int64}
+        given_up: {type: integer, format: int64}

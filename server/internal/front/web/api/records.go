@@ -1,0 +1,141 @@
+package api
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+)
+
+func publish(c *call) *errcode.Error {
+	log := c.gate.Records
+	m := records.Message{Topic: c.r.PathValue("topic"), Key: c.key(), Headers: c.query["header"]}
+	if id := c.query.Get("id"); id != "" {
+		m.Headers = append(m.Headers, "Nats-Msg-Id: "+id)
+	}
+	var err *errcode.Error
+	if m.Partition, err = c.partition(); err != nil {
+		return err
+	}
+	if m.Value, err = c.body(log.PayloadMax, log.TooLarge()); err != nil {
+		return err
+	}
+	receipt, err := log.Publish(c.r.Context(), c.client, m)
+	if err == nil {
+		web.WriteJSON(c.w, http.StatusOK, receipt)
+	}
+	return err
+}
+
+const eventStream = "text/event-stream"
+
+func read(c *call) *errcode.Error {
+	id, badPartition := c.partition()
+	limit, badLimit := c.number("limit", 1)
+	if err := cmp.Or(badPartition, badLimit); err != nil {
+		return err
+	}
+	q := records.Query{Topic: c.r.PathValue("topic"), Partition: id, From: c.query.Get("from"), Key: c.key(), Text: c.query.Get("text"), Limit: max(0, limit)}
+	accepts := slices.ContainsFunc(c.r.Header.Values("Accept"), func(types string) bool { return strings.Contains(types, eventStream) })
+	if c.flag("follow") || accepts && !c.query.Has("follow") {
+		q.From = cmp.Or(c.r.Header.Get("Last-Event-ID"), q.From)
+		return follow(c, q)
+	}
+	page, err := c.gate.Records.Read(c.r.Context(), c.client, q)
+	if err == nil {
+		writePage(c.w, page)
+	}
+	return err
+}
+
+// writePage encodes one record at a time, each on its own line, because JSON can be six times as large as the records.
+func writePage(w http.ResponseWriter, page records.Page) {
+	w.Header().Set("Content-Type", "application/json")
+	out := bufio.NewWriter(w)
+	separator := ""
+	_, _ = out.WriteString(`{"records":[`)
+	for _, r := range page.Records {
+		if _, err := fmt.Fprintf(out, "%s\n%s", separator, recordJSON(r)); err != nil {
+			return // the client has gone
+		}
+		separator = ","
+	}
+	if separator != "" {
+		_ = out.WriteByte('\n')
+	}
+	_, _ = fmt.Fprintf(out, `],"next":%q,"scanned":%d,"remaining":%d`, page.Next, page.Scanned, page.Remaining)
+	if len(page.Warnings) > 0 {
+		var all []string
+		for _, warning := range page.Warnings {
+			all = append(all, string(faultJSON(warning)))
+		}
+		_, _ = fmt.Fprintf(out, `,"warnings":[%s]`, strings.Join(all, ","))
+	}
+	_, _ = out.WriteString("}\n")
+	_ = out.Flush()
+}
+
+func recordJSON(r *records.Record) []byte {
+	text, _ := r.MarshalJSON() // texts and numbers: this cannot fail
+	return text
+}
+
+func faultJSON(err *errcode.Error) []byte {
+	text, _ := json.Marshal(web.FaultOf(withHTTPHint(err))) // texts: this cannot fail
+	return text
+}
+
+func follow(c *call, q records.Query) *errcode.Error {
+	s := stream{w: c.w}
+	err := c.gate.Records.Follow(c.r.Context(), c.client, q, s.send)
+	if err == nil || !s.begun {
+		return err
+	}
+	_, _ = fmt.Fprintf(c.w, "event: error\ndata: %s\n\n", faultJSON(err)) // fails only if the client has gone
+	return nil
+}
+
+// stream writes server-sent events.
+type stream struct {
+	w       http.ResponseWriter
+	begun   bool
+	pending bool   // events were written since the last flush
+	id      string // the last one that was written
+}
+
+func (s *stream) send(e records.Event) error {
+	if !s.begun {
+		s.begun = true
+		s.w.Header().Set("Content-Type", eventStream)
+		s.w.Header().Set("X-Accel-Buffering", "no") // for nginx
+	}
+	var text []byte
+	if e.Next != "" && e.Next != s.id {
+		s.id, text = e.Next, fmt.Appendf(text, "id: %s\n", e.Next)
+	}
+	flushes := e.Record == nil && e.Warning == nil
+	switch {
+	case e.Record != nil:
+		text = fmt.Appendf(text, "data: %s\n", recordJSON(e.Record))
+	case e.Warning != nil:
+		text = fmt.Appendf(text, "event: warning\ndata: %s\n", faultJSON(e.Warning))
+	case text == nil && !s.pending:
+		text = []byte(":\n") // a comment keeps the connection open
+	}
+	if text != nil {
+		if _, err := s.w.Write(append(text, '\n')); err != nil {
+			return err
+		}
+	}
+	if s.pending = !flushes; flushes {
+		return http.NewResponseController(s.w).Flush()
+	}
+	return nil
+}
