@@ -118,6 +118,7 @@ type servers struct {
 	web      net.Listener // nil: no HTTP
 	http     *web.Server
 	gate     *web.Gate // of the console and the API; nil before the broker serves
+	openHTTP bool      // HTTP is served, with auth.open_http
 	certs    *certificates
 	health   health
 	lameDuck config.LameDuck
@@ -149,6 +150,7 @@ func (s *servers) openPorts(cfg config.Config) (err error) {
 	if s.certs, err = loadCertificates(cfg, clusterAddresses(cfg, s.listener, nil).Peers); err != nil {
 		return err
 	}
+	s.openHTTP = s.web != nil && cfg.Auth.OpenHTTP
 	s.health.isNot("starting")
 	s.serveHTTP()
 	return nil

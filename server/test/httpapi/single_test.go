@@ -68,6 +68,9 @@ func readPages(u user) {
 		"GET /topics/pages/records?key=k4", `200 {"records":[{"topic":"pages","partition":1,"offset":1,…"headers":{"H":["h4"]}}],…"scanned":6,…`,
 		"GET /topics/pages/records?key=k", `200 {"records":[],…`,
 		"GET /topics/pages/records?text=h1&limit=1", `200 {…"v1"…"next":"0@2,1@0","scanned":2,"remaining":4}`,
+		"GET /topics/pages/records?from=2020-01-01T10:00:00+01:00", `200 {…"scanned":6,…`,
+		"GET /topics/pages/offsets?at=2020-01-01T10:00:00+01:00", `200 {…"offset":0,…`,
+		"GET /topics/pages/records?from=2@0", refusal(404, "UNKNOWN_PARTITION"),
 		"GET /topics/pages/records?from=0@4", refusal(404, "OFFSET_OUT_OF_RANGE"),
 		"POST /topics/pages/trim?partition=0&before=2", `200 {"log_start":2,"partition":0,"topic":"pages"}`,
 		"GET /topics/pages/records?from=0@0,1@3", `200 {…"v2"…"warnings":[{"code":"OFFSET_OUT_OF_RANGE","message":"2 records were deleted…`,
@@ -228,6 +231,7 @@ func TestOpenServerAnswersOtherHostsAndReportsDamage(t *testing.T) {
 	u := user{T: t, server: s}.with("Host: broker.example")
 	u.expect("POST /topics/t/records first", "200 …", "POST /topics/t/records second", "200 …", "POST /topics/t/records third", "200 …")
 	u.with("Origin: http://other.example").expect("GET /topics", refusal(403, "NOT_ALLOWED"))
+	u.await("GET /cluster", "200 …auth.open_http is on…")
 	damaged := 0
 	err := filepath.WalkDir(s.Data, func(path string, _ os.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".log" {

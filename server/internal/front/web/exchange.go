@@ -26,7 +26,6 @@ type exchange struct {
 	http.ResponseWriter
 	conn      *http.ResponseController
 	cancel    context.CancelCauseFunc
-	gone      <-chan struct{} // closed when the client has disconnected
 	onlyReads bool
 	session   *gate.Session
 
@@ -37,7 +36,7 @@ type exchange struct {
 }
 
 func newExchange(w http.ResponseWriter, r *http.Request, cancel context.CancelCauseFunc) *exchange {
-	return &exchange{ResponseWriter: w, conn: http.NewResponseController(w), cancel: cancel, gone: r.Context().Done(), onlyReads: r.Method == http.MethodGet}
+	return &exchange{ResponseWriter: w, conn: http.NewResponseController(w), cancel: cancel, onlyReads: r.Method == http.MethodGet}
 }
 
 // end ends the request, also if it waits for the client. It does not block.
@@ -72,13 +71,10 @@ func (x *exchange) finish() {
 	x.finished = true
 }
 
-// pause waits for the quota, and reports whether the request may wait further.
+// pause waits for the quota, and reports whether the request may wait further. It ignores a disconnect, because a client
+// could otherwise avoid the quota by closing its side of the connection.
 func (x *exchange) pause(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-x.gone:
-		return false
-	}
+	time.Sleep(d)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.endedAt.IsZero()

@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -66,14 +67,14 @@ func TestGateLimitsRequestsAndRefusesThemAfterShutdown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := g.add(new(exchange)); err != errBusy {
+	if err := g.add(new(exchange)); !errors.Is(err, errBusy) {
 		t.Errorf("above the limit: %v", err)
 	}
 	for i := range all {
 		g.remove(&all[i])
 	}
 	g.Shutdown(t.Context())
-	if err := g.add(new(exchange)); err != errClosing {
+	if err := g.add(new(exchange)); !errors.Is(err, errClosing) {
 		t.Errorf("after the shutdown: %v", err)
 	}
 }

@@ -98,7 +98,7 @@ func (c *call) address(position string) (string, *errcode.Error) {
 		text += "/" + strconv.Itoa(int(*id))
 	}
 	if c.query.Has(position) {
-		text += "@" + strings.TrimPrefix(c.query.Get(position), "@")
+		text += "@" + strings.ReplaceAll(strings.TrimPrefix(c.query.Get(position), "@"), " ", "+") // the + of a time zone
 	}
 	return text, err
 }

@@ -63,7 +63,9 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 	if f.sub, err = client.Subscribe(&request.Sub{From: from, Text: from.String()}, service.SubscribeOptions{}, f); err != nil {
 		return err
 	}
-	f.sub.Match()
+	if len(f.sub.Match()) == 0 { // it was deleted just now
+		return request.UnknownTopic(q.Topic)
+	}
 	if err := f.sub.Open(ctx, time.Now().UnixMilli()); err != nil {
 		return err
 	}

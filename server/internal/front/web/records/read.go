@@ -79,7 +79,7 @@ func (p positions) String() string {
 // parseFrom returns either a position for all partitions, or Earliest and the offsets of some.
 func parseFrom(text string) (address.Position, positions, *errcode.Error) {
 	if strings.IndexByte(text, '@') <= 0 {
-		pos, err := address.ParsePosition(text)
+		pos, err := address.ParsePosition(strings.ReplaceAll(text, " ", "+")) // in a URL, the + of a time zone arrives as a blank
 		if err != nil {
 			return pos, nil, errcode.From(err, errcode.BadAddress)
 		}
@@ -112,6 +112,11 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 	all, err := client.Read(ctx, &addr, time.Now().UnixMilli())
 	if err != nil {
 		return nil, nil, endedOr(ctx, err)
+	}
+	for id := range at {
+		if q.Partition == nil && int(id) >= len(all) {
+			return nil, nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("%s has no partition %d", q.Topic, id), "continue only with the positions of the same topic")
+		}
 	}
 	deleted := record.Offset(0)
 	for i := range all {
