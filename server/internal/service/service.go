@@ -76,7 +76,9 @@ func New(o Options) *Service {
 		o.Groups.SetLetterCheck(s.letterRefusal)
 	}
 	s.tuned.Store(&Tuning{})
-	o.Broker.ServeSurveys(s.answerSurvey)
+	if o.Broker != nil { // tests of live subjects have none
+		o.Broker.ServeSurveys(s.answerSurvey)
+	}
 	return s
 }
 
