@@ -38,11 +38,12 @@ TEST_PACKAGES = $(strip \
 	$(VENV_PACKAGES) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/grpc),,python3-grpcio) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/google/protobuf),,python3-protobuf) \
+	$(if $(shell command -v chromium 2>/dev/null),,chromium fonts-dejavu-core) \
 	$(if $(shell command -v npm 2>/dev/null),,npm))
 
 # Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
 # and the build tag short leaves out files that import large libraries.
-LONG := bench bridge chaos client cluster dist etcd fault kafka natsdiff npm replication stores zookeeper
+LONG := bench bridge chaos client cluster console dist etcd fault kafka natsdiff npm replication stores zookeeper
 
 # The packages that take longest start first, so that both cores are busy until the end.
 SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
@@ -54,7 +55,7 @@ JOBS := raced/others plain/replication plain/cluster raced/integration raced/cha
 	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/etcd plain/stores plain/cli plain/chaos/step \
 	plain/integration
 # The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
-PLAIN_OTHERS := $(addprefix server/test/,kafka chaos bench fault natsdiff chaos/groups readme permissions httpapi) server/internal/lint \
+PLAIN_OTHERS := $(addprefix server/test/,kafka chaos bench fault natsdiff chaos/groups console readme permissions httpapi) server/internal/lint \
 	plugins/storage/crashtest plugins/metadata/metadatatest plugins/sdk/plugintest
 
 # Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
@@ -92,7 +93,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-python python-tools bench bench-peers fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -222,7 +223,7 @@ chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
 	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/natsdiff -brokers 3
 
-lint: lint-python ## check formatting, go vet, staticcheck, the house rules and the Python code
+lint: lint-python lint-javascript ## check formatting, go vet, staticcheck, the house rules, Python and JavaScript
 	@unformatted="$$(gofmt -l clients internal plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
 	$(GO) vet ./...
@@ -236,6 +237,16 @@ lint-python: python-tools ## check the Python code with ruff and mypy
 	$(VENV)/bin/ruff check -q $(PYTHON_FILES)
 	$(VENV)/bin/ruff format -q --diff $(PYTHON_FILES)
 	$(VENV)/bin/python3 -m mypy --strict --cache-dir bin/tools/mypy-cache $(filter-out server/test/%,$(PYTHON_FILES))
+
+# The tools are installed below bin, and check a copy of the script there. The go.mod hides the Go files of npm packages.
+CONSOLE  := server/internal/front/web/console
+JS_TOOLS := bin/tools/javascript
+lint-javascript: ## check the console's JavaScript with eslint and tsc; needs npm
+	$(call apt-install,$(if $(shell command -v npm 2>/dev/null),,npm))
+	@mkdir -p $(JS_TOOLS) && echo 'module tools' >$(JS_TOOLS)/go.mod && cp $(CONSOLE)/lint/* $(CONSOLE)/static/*.js $(JS_TOOLS)
+	@cd $(JS_TOOLS) && { cmp -s package-lock.json node_modules/pins || \
+		{ npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json node_modules/pins; }; }
+	cd $(JS_TOOLS) && node_modules/.bin/eslint --max-warnings 0 console.js && node_modules/.bin/tsc
 
 bench: ## run the benchmarks that match BENCH
 	$(GO) test -run '^$$' -bench '$(BENCH)' ./...

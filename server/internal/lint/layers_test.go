@@ -201,6 +201,7 @@ var knows = map[string][]string{
 	"github.com/nats-io/nats-server":        {"server/test/harness/natsd"},
 	"github.com/twmb/franz-go":              {},
 	"github.com/segmentio/kafka-go":         {},
+	"github.com/go-rod/rod":                 {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
 	"go.etcd.io/bbolt":                      {"plugins/metadata/embedded"},
 	"go.etcd.io/etcd":                       {"plugins/metadata/etcd"},

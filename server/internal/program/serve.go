@@ -169,6 +169,7 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 	tasks.Go(func() { reportProblems(calm, b, links, s, exposureOf(cfg)) })
 	defer tasks.Wait()
 	defer stop()
+	s.addConsole(log)
 	s.health.is(func() error { return readiness(b) })
 	_, _ = fmt.Fprintf(p.stderr, "ready client=%s http=%s data=%s\n", listener.Addr(), httpAddr, data.Path)
 	return s.run(signals, p.hups, log)

@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/console"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
@@ -173,6 +174,22 @@ func (s *servers) addPages(from monitor.Source) {
 	for path, page := range from.Pages() {
 		s.http.Handle(path, page)
 	}
+}
+
+// addConsole serves the console, and logs its address.
+func (s *servers) addConsole(log *slog.Logger) {
+	if s.http == nil {
+		return
+	}
+	s.http.Mount("/", console.New(s.gate))
+	scheme, address := "http", s.web.Addr().String()
+	if s.certs.tls != nil {
+		scheme = "https"
+	}
+	if at, ok := s.web.Addr().(*net.TCPAddr); ok && at.IP.IsUnspecified() {
+		address = fmt.Sprint("localhost:", at.Port)
+	}
+	log.Info("the web console is ready", "url", scheme+"://"+address+"/")
 }
 
 // endHTTP stops HTTP and waits for requests in progress. It may be called more than once.

@@ -37,6 +37,14 @@ func (c *Client) Topics() answer.Topics {
 	return list
 }
 
+// TopicNames returns the sorted names of the topics that the client may describe. It asks no other broker.
+func (c *Client) TopicNames() (names []string) {
+	for _, t := range c.visibleTopics() {
+		names = append(names, t.Meta.Name)
+	}
+	return names
+}
+
 // Topic returns one topic.
 func (c *Client) Topic(name string) (answer.Topic, *errcode.Error) {
 	t, err := c.topic(Describe, name)

@@ -152,7 +152,7 @@ func TestTermAnswersWhatIsQueuedAndExitsWithZero(t *testing.T) {
 func TestHealthIsToldOverHTTP(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	for path, want := range map[string]int{"/livez": 200, "/readyz": 200, "/": 404} {
+	for path, want := range map[string]int{"/livez": 200, "/readyz": 200, "/": 200, "/nothing": 404} {
 		resp, err := http.Get("http://" + s.HTTP + path)
 		if err != nil {
 			t.Fatal(err)

@@ -169,6 +169,14 @@ var rows = []row{
 	{"/metrics", seesCluster, "trunkline_"}, {"/varz", seesCluster, "server_id"}, {"/connz", seesCluster, "server_id"}, {"/subsz", seesCluster, "server_id"},
 	{"/jsz?consumers=true", seesCluster, "server_id"}, {"/restartz", seesCluster, ""},
 
+	// The console's other pages use the same requests; server/test/console visits them as a user with few permissions.
+	{"/topics", "describe topic:orders", shown + ">orders<"}, {"/groups", "describe group:clerks", shown + ">clerks<"},
+	{"/topics/orders", "consume topic:orders", treasure}, {"/topics/orders/records/0/0", "consume topic:orders", treasure},
+	{"/topics/orders/partitions", "describe topic:orders", "Replicas"}, {"/groups/clerks", "describe group:clerks", "Members"},
+	{"POST /new-topic?name=orders", "create topic:orders", "TOPIC_EXISTS"},
+	{"/brokers", seesCluster, "running"}, {"/moves", seesCluster, "Pending"}, {"/plugins", seesCluster, "filelog"},
+	{"/bridges", seesCluster, "No bridges"}, {"/connections", seesCluster, "Host"},
+
 	// Rows of the API that change something name what does not exist, or are dry runs.
 	{"/v1/openapi.yaml", login, "openapi:"},
 	{"POST /v1/topics/orders/records x", "produce topic:orders", `"offset"`},

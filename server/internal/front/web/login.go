@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"net/http"
 	"strings"
@@ -18,6 +19,13 @@ func LogIn(svc *service.Service, r *http.Request) (*service.Client, *errcode.Err
 	return client, err
 }
 
+type loginKey struct{}
+
+// WithLogin returns a request that a Gate takes for one of an earlier login, for as long as its credential is valid.
+func WithLogin(r *http.Request, as gate.Login) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), loginKey{}, as))
+}
+
 func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, *errcode.Error) {
 	var p access.Proof
 	p.User, p.Password, _ = r.BasicAuth()
@@ -27,9 +35,12 @@ func logIn(svc *service.Service, r *http.Request) (*service.Client, gate.Login, 
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		p.Certificate = r.TLS.VerifiedChains[0][0]
 	}
-	as, err := svc.Gate().LogIn(r.Context(), r.RemoteAddr, p)
-	if err != nil {
-		return nil, as, err
+	as, resumed := r.Context().Value(loginKey{}).(gate.Login)
+	if !resumed || !svc.Gate().HasUsers() {
+		var err *errcode.Error
+		if as, err = svc.Gate().LogIn(r.Context(), r.RemoteAddr, p); err != nil {
+			return nil, as, err
+		}
 	}
 	client := svc.NewClient(as.User, nil)
 	client.SetAddress(r.RemoteAddr)

@@ -83,7 +83,7 @@ type follower struct {
 	query     Query
 	send      func(Event) error
 	sub       *service.Subscription
-	at        positions
+	at        Positions
 	begun     map[partition.ID]bool // the cursor has been moved to its position
 	sent      int
 	sinceNext int // records since the last event with Next

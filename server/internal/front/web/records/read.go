@@ -65,10 +65,11 @@ type Page struct {
 	Warnings  []*errcode.Error // about damaged or deleted records that were skipped
 }
 
-// positions has the next offset of each partition. Its text is "0@17,1@5".
-type positions map[partition.ID]record.Offset
+// Positions has the next offset of each partition. Its text is "0@17,1@5".
+type Positions map[partition.ID]record.Offset
 
-func (p positions) String() string {
+// String returns the text that ParseFrom reads.
+func (p Positions) String() string {
 	var text []byte
 	for _, id := range slices.Sorted(maps.Keys(p)) {
 		text = fmt.Appendf(text, ",%d@%d", id, p[id])
@@ -76,8 +77,8 @@ func (p positions) String() string {
 	return strings.TrimPrefix(string(text), ",")
 }
 
-// parseFrom returns either a position for all partitions, or Earliest and the offsets of some.
-func parseFrom(text string) (address.Position, positions, *errcode.Error) {
+// ParseFrom returns either a position for all partitions, or Earliest and the offsets of some.
+func ParseFrom(text string) (address.Position, Positions, *errcode.Error) {
 	if strings.IndexByte(text, '@') <= 0 {
 		pos, err := address.ParsePosition(strings.ReplaceAll(text, " ", "+")) // in a URL, the + of a time zone arrives as a blank
 		if err != nil {
@@ -85,7 +86,7 @@ func parseFrom(text string) (address.Position, positions, *errcode.Error) {
 		}
 		return pos, nil, nil
 	}
-	at := make(positions)
+	at := make(Positions)
 	for part := range strings.SplitSeq(text, ",") {
 		left, right, _ := strings.Cut(part, "@")
 		id, badID := strconv.ParseUint(left, 10, 31)
@@ -102,9 +103,9 @@ func parseFrom(text string) (address.Position, positions, *errcode.Error) {
 // do not name is new, and begins at its first record.
 func open(ctx context.Context, client *service.Client, q *Query, fallback string) (_ []cursor.Cursor, warnings []*errcode.Error, err *errcode.Error) {
 	addr, err := addressOf(q.Topic, q.Partition)
-	var at positions
+	var at Positions
 	if err == nil {
-		addr.Position, at, err = parseFrom(cmp.Or(q.From, fallback))
+		addr.Position, at, err = ParseFrom(cmp.Or(q.From, fallback))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -227,8 +228,8 @@ func (s *scan) result() Page {
 	return page
 }
 
-func positionsOf(cursors []cursor.Cursor) positions {
-	at := make(positions, len(cursors))
+func positionsOf(cursors []cursor.Cursor) Positions {
+	at := make(Positions, len(cursors))
 	for i := range cursors {
 		at[cursors[i].Partition().Name.ID] = cursors[i].Offset()
 	}

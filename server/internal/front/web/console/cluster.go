@@ -1,0 +1,149 @@
+package console
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+func running(c answer.Cluster) (n int) {
+	for _, b := range c.Brokers {
+		if b.State == answer.StateRunning {
+			n++
+		}
+	}
+	return n
+}
+
+type brokerRow struct {
+	answer.ClusterBroker
+	IsController bool
+	Disk         answer.BrokerActivity
+	Used         int64 // bytes of the disk
+}
+
+// trouble is a partition that needs attention.
+type trouble struct {
+	Topic          string
+	Partition      int32
+	State, Details string
+}
+
+func (v *visit) brokers() *errcode.Error {
+	cluster, err := ask[answer.Cluster](v, "CLUSTER", "INFO")
+	if err != nil {
+		return err
+	}
+	activity, err := v.client.Activity(v.r.Context())
+	var rows []brokerRow
+	for _, b := range cluster.Brokers {
+		row := brokerRow{ClusterBroker: b, IsController: cluster.Level > 0 && cluster.Controller != nil && *cluster.Controller == b.ID}
+		if i := slices.IndexFunc(activity.Brokers, func(a answer.BrokerActivity) bool { return int(a.ID) == b.ID }); i >= 0 {
+			row.Disk = activity.Brokers[i]
+			row.Used = row.Disk.DiskSize - row.Disk.DiskFree
+		}
+		rows = append(rows, row)
+	}
+	return v.show(data{
+		"Cluster": cluster, "Running": running(cluster), "Brokers": rows, "ActivityErr": err,
+		"List": paginate(v.r.Form, troubles(cluster, activity.Replicas), nil, nil),
+	})
+}
+
+func troubles(c answer.Cluster, lags []answer.ReplicaLag) (all []trouble) {
+	for _, p := range c.Offline {
+		all = append(all, trouble{p.Topic, p.Partition, "offline", p.Reason})
+	}
+	for _, p := range c.Damaged {
+		all = append(all, trouble{p.Topic, p.Partition, "damaged", fmt.Sprintf("At broker %d, from offset %d on.", p.Broker, p.Offset)})
+	}
+	for _, p := range c.UnderReplicated {
+		t := trouble{p.Topic, p.Partition, "under-replicated", fmt.Sprintf("%d of %d replicas are in sync.", len(p.Running), len(p.Replicas))}
+		if len(p.Running) < p.MinInSync {
+			t.State = "refuses records"
+		}
+		for _, l := range lags {
+			if l.Partition == p.Partition && l.Topic == p.Topic {
+				t.Details += fmt.Sprintf(" Broker %d lacks %s.", l.Broker, plural(l.Lag, "record"))
+			}
+		}
+		all = append(all, t)
+	}
+	return all
+}
+
+func (v *visit) moves() *errcode.Error {
+	moves, err := ask[answer.ReplicaMoves](v, "CLUSTER", "MOVES")
+	if err != nil {
+		return err
+	}
+	return v.show(data{"Moves": moves, "Left": float64(moves.Seconds), "List": paginate(v.r.Form, moves.Moves, nil, nil)})
+}
+
+func (v *visit) plugins() *errcode.Error {
+	cluster, err := ask[answer.Cluster](v, "CLUSTER", "INFO")
+	if err != nil {
+		return err
+	}
+	all := make([]data, len(cluster.Brokers))
+	var asks sync.WaitGroup
+	for i, b := range cluster.Brokers {
+		asks.Go(func() {
+			found, err := v.client.Plugins(v.r.Context(), request.ListPlugins{Broker: int32(b.ID)})
+			all[i] = data{"ID": b.ID, "Plugins": found.Plugins, "Err": err}
+		})
+	}
+	asks.Wait()
+	return v.show(data{"Brokers": all})
+}
+
+func (v *visit) bridges() *errcode.Error {
+	all, err := v.client.Bridges(v.r.Context())
+	if err != nil {
+		return err
+	}
+	return v.show(data{"Bridges": all.Bridges})
+}
+
+func (v *visit) connections() *errcode.Error {
+	all, err := v.client.Connections(v.r.Context())
+	if err != nil {
+		return err
+	}
+	l := paginate(v.r.Form, all.Connections, func(c answer.Connection) string { return c.Address + " " + c.Name + " " + c.User }, orders[answer.Connection]{
+		"pending": func(c answer.Connection) float64 { return float64(c.PendingBytes) },
+		"in":      func(c answer.Connection) float64 { return float64(c.BytesIn) },
+		"out":     func(c answer.Connection) float64 { return float64(c.BytesOut) },
+	})
+	return v.show(data{"List": l, "Unanswered": all.Unanswered})
+}
+
+// users shows all users to an administrator, and to other users their own entry.
+func (v *visit) users() *errcode.Error {
+	own, err := v.client.UserInfo("")
+	all, isOwn := []answer.User{own}, v.client.User() != "" && !own.Admin
+	if !isOwn {
+		all, err = v.client.Users()
+	}
+	if err != nil {
+		return err
+	}
+	return v.show(data{"List": paginate(v.r.Form, all, func(u answer.User) string { return u.Name }, nil), "IsOwn": isOwn})
+}
+
+func (v *visit) user() *errcode.Error {
+	info, err := v.client.UserInfo(v.r.PathValue("name"))
+	if err != nil {
+		return err
+	}
+	rules, err := v.client.Rules(info.Name)
+	if err != nil {
+		return err
+	}
+	l := paginate(v.r.Form, rules, func(r answer.Rule) string { return r.Action + " " + r.Resource }, nil)
+	return v.show(data{"Title": info.Name, "Info": info, "List": l})
+}

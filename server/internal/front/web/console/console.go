@@ -1,0 +1,260 @@
+// Package console serves the web console. It renders every page on the server with html/template, which keeps records and
+// names as text. Pages read and change the broker as the user of the request, through the same service as all clients.
+//
+// A handler fills the data of a template in the folder pages. The script in static only refreshes parts of a page, and
+// shows streams of records.
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"maps"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+//go:embed pages static
+var files embed.FS
+
+// templates are parsed at the first visit, so that the start and the processes of plugins do not pay for them.
+var templates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("").Funcs(functions).ParseFS(files, "pages/*.html"))
+})
+
+// policy allows only the console's own files, and no inline script or style.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+// section is an entry of the navigation.
+type section struct {
+	Path, Name string
+	Icon       string // an SVG path
+	ofCluster  bool   // it needs the permission to describe the cluster
+}
+
+var sections = []section{
+	{"/", "Overview", "M3 12h4l3-8 4 16 3-8h4", false},
+	{"/topics", "Topics", "M12 3l9 5-9 5-9-5zM3 12l9 5 9-5M3 16l9 5 9-5", false},
+	{"/groups", "Groups", "M3 12h7M10 5v14M10 5h6M10 12h6M10 19h6M18 3h3v4h-3zM18 10h3v4h-3zM18 17h3v4h-3z", false},
+	{"/brokers", "Brokers", "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h.01M7 16.5h.01", true},
+	{"/moves", "Moves", "M4 8h16l-4-4M20 16H4l4 4", true},
+	{"/plugins", "Plugins", "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0zM12 18v3", true},
+	{"/bridges", "Bridges", "M2 16h20M6 5v15M18 5v15M2 12l4-5c3 6 9 6 12 0l4 5M12 12v4", true},
+	{"/connections", "Connections", "M10 14l4-4M8 11l-3 3a3.5 3.5 0 0 0 5 5l3-3M16 13l3-3a3.5 3.5 0 0 0-5-5l-3 3", true},
+	{"/users", "Users", "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21a8 6 0 0 1 16 0", false},
+}
+
+// handler answers a request, or returns the error that replaces its page.
+type handler func(*visit) *errcode.Error
+
+// route is a page. One with a form also accepts POST.
+type route struct {
+	path, template, section, title string
+	hasForm                        bool
+	handle                         handler
+}
+
+var routes = []route{
+	{"/{$}", "overview", "/", "Overview", false, (*visit).overview},
+	{"/findings", "findings", "/", "Health checks", false, (*visit).findings},
+	{"/topics", "topics", "/topics", "Topics", false, (*visit).topics},
+	{"/new-topic", "create", "/topics", "Create a topic", true, (*visit).create},
+	{"/topics/{name}", "records", "/topics", "Topic", false, ofTopic((*visit).records)},
+	{"/topics/{name}/records/{partition}/{offset}", "record", "/topics", "Record", false, (*visit).record},
+	{"/topics/{name}/tail", "tail", "/topics", "Topic", false, ofTopic((*visit).tail)},
+	{"/topics/{name}/tail/events", "", "/topics", "Live tail", false, streaming(tails, (*stream).tail)},
+	{"/topics/{name}/search/events", "", "/topics", "Search", false, streaming(searches, (*stream).search)},
+	{"/topics/{name}/partitions", "partitions", "/topics", "Topic", false, ofTopic((*visit).partitions)},
+	{"/topics/{name}/settings", "settings", "/topics", "Topic", false, ofTopic((*visit).settings)},
+	{"/topics/{name}/publish", "publish", "/topics", "Topic", true, ofTopic((*visit).publish)},
+	{"/topics/{name}/alter", "alter", "/topics", "Topic", true, ofTopic((*visit).alter)},
+	{"/topics/{name}/delete", "delete", "/topics", "Topic", true, ofTopic((*visit).delete)},
+	{"/groups", "groups", "/groups", "Consumer groups", false, (*visit).groups},
+	{"/groups/{name}", "group", "/groups", "Group", false, ofGroup((*visit).group)},
+	{"/groups/{name}/settings", "group settings", "/groups", "Group", false, ofGroup((*visit).groupSettings)},
+	{"/groups/{name}/letters", "letters", "/groups", "Group", false, ofGroup((*visit).letters)},
+	{"/groups/{name}/redrive", "redrive", "/groups", "Group", true, ofGroup((*visit).redrive)},
+	{"/groups/{name}/seek", "seek", "/groups", "Group", true, ofGroup((*visit).seek)},
+	{"/brokers", "brokers", "/brokers", "Brokers", false, (*visit).brokers},
+	{"/moves", "moves", "/moves", "Moves of replicas", false, (*visit).moves},
+	{"/plugins", "plugins", "/plugins", "Plugins", false, (*visit).plugins},
+	{"/bridges", "bridges", "/bridges", "Bridges", false, (*visit).bridges},
+	{"/connections", "connections", "/connections", "Connections", false, (*visit).connections},
+	{"/users", "users", "/users", "Users", false, (*visit).users},
+	{"/users/{name}", "user", "/users", "User", false, (*visit).user},
+}
+
+// results has the message for each value of the parameter done. A link cannot choose its own text.
+var results = map[string]string{
+	"create": "The topic was created.", "alter": "The settings were changed.", "delete": "The topic was deleted.",
+	"publish": "The record was stored.", "duplicate": "The topic has a record with this id already, so nothing was stored.",
+	"seek": "The position was moved.", "redrive": "The group receives its dead letters again.",
+}
+
+type console struct {
+	gate     *web.Gate
+	sessions sessions
+	streams  [streamKinds]atomic.Int32 // in progress
+}
+
+// New returns the handler for the path / and all below it.
+func New(gate *web.Gate) http.Handler {
+	c, mux := &console{gate: gate}, http.NewServeMux()
+	for _, page := range routes {
+		h := c.guard(page)
+		mux.Handle("GET "+page.path, h)
+		if page.hasForm {
+			mux.Handle("POST "+page.path, h)
+		}
+	}
+	mux.Handle("GET /static/{file}", http.FileServerFS(files))
+	mux.HandleFunc("GET /login", c.login)
+	mux.HandleFunc("POST /login", c.login)
+	mux.HandleFunc("POST /logout", c.logout)
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { c.refuse(w, r, errNoPage) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Security-Policy", policy)
+		w.Header().Set("Referrer-Policy", "same-origin")
+		w.Header().Set("Cache-Control", "no-store")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		mux.ServeHTTP(w, c.sessions.resume(r))
+	})
+}
+
+var errNoPage = errcode.New(errcode.BadAddress, "the console has no such page", "check the address")
+
+// formBytes is what a form may have in addition to a record.
+const formBytes = 1 << 20
+
+func (c *console) guard(page route) http.Handler {
+	return c.gate.Guard(func(w http.ResponseWriter, r *http.Request, client *service.Client) {
+		v := c.newVisit(w, r, page)
+		v.client = client
+		var visible []section
+		for _, s := range sections {
+			if !s.ofCluster || client.May(service.Describe, service.Cluster()) {
+				visible = append(visible, s)
+			}
+		}
+		err := v.parseForm(3*int64(c.gate.Records.PayloadMax) + formBytes) // a form may need three bytes for one
+		v.set(data{"Sections": visible, "User": client.User(), "HasSession": c.sessions.has(r), "Done": results[r.Form.Get("done")]})
+		if err == nil {
+			err = page.handle(v)
+		}
+		if err != nil {
+			v.fail(err)
+		}
+	}, c.refuse)
+}
+
+// refuse answers a request that has no page, or was not admitted.
+func (c *console) refuse(w http.ResponseWriter, r *http.Request, err *errcode.Error) {
+	if err.Code != errcode.NotAuthenticated {
+		c.newVisit(w, r, route{section: "/", title: "Trunkline"}).fail(err)
+		return
+	}
+	c.newVisit(w, r, loginPage).render(http.StatusUnauthorized, data{"Next": r.URL.RequestURI()})
+}
+
+// data is the input of a template.
+type data map[string]any
+
+// visit is one request for a page.
+type visit struct {
+	*console
+	w      http.ResponseWriter
+	r      *http.Request
+	client *service.Client // nil before the login
+	data   data
+}
+
+func (c *console) newVisit(w http.ResponseWriter, r *http.Request, page route) *visit {
+	d := data{"Page": page.template, "Section": page.section, "Title": page.title, "Today": time.Now().UTC().Format(time.DateOnly) + " 00:00:00"}
+	if theme, err := r.Cookie("trunkline-theme"); err == nil && (theme.Value == "light" || theme.Value == "dark") {
+		d["Theme"] = theme.Value
+	}
+	return &visit{console: c, w: w, r: r, data: d}
+}
+
+func (v *visit) parseForm(bytesMax int64) *errcode.Error {
+	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, bytesMax)
+	err := v.r.ParseForm()
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return errcode.New(errcode.TooLarge, "the form has more than "+size(bytesMax), "send less")
+	} else if err != nil {
+		return errcode.Wrap(errcode.BadArgs, err, "the address or the form cannot be read", "load the page again")
+	}
+	v.set(data{"Form": v.r.Form, "Query": link(v.r.URL.Query())})
+	return nil
+}
+
+func (v *visit) isPost() bool { return v.r.Method == http.MethodPost }
+
+func (v *visit) set(more data) { maps.Copy(v.data, more) }
+
+// show renders the page. An error at the key Err appears within it, and sets the status.
+func (v *visit) show(more data) *errcode.Error {
+	status := http.StatusOK
+	if err, _ := more["Err"].(*errcode.Error); err != nil {
+		status = statusOf(err)
+	}
+	v.render(status, more)
+	return nil
+}
+
+// finish ends an action. After an error it shows the form again, and otherwise it leads to another page.
+func (v *visit) finish(err *errcode.Error, next string) *errcode.Error {
+	if err != nil {
+		return v.show(data{"Err": err})
+	}
+	http.Redirect(v.w, v.r, next, http.StatusSeeOther)
+	return nil
+}
+
+func (v *visit) fail(err *errcode.Error) {
+	v.render(statusOf(err), data{"Page": "failed", "Err": err, "Done": ""})
+}
+
+func (v *visit) render(status int, more data) {
+	v.set(more)
+	var page bytes.Buffer
+	for _, name := range []string{"top", fmt.Sprint(v.data["Page"]), "bottom"} {
+		if err := templates().ExecuteTemplate(&page, name, v.data); err != nil {
+			http.Error(v.w, "the console has a defect; please report it: "+err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	if status == http.StatusUnauthorized {
+		v.w.Header().Set("WWW-Authenticate", `Bearer realm="Trunkline"`) // with Basic, the browser's dialog would hide the form
+	}
+	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	v.w.WriteHeader(status)
+	_, _ = page.WriteTo(v.w) // fails only if the browser has gone
+}
+
+func statusOf(err *errcode.Error) int {
+	if err == errNoPage {
+		return http.StatusNotFound
+	}
+	row, _ := errcode.Lookup(err.Code)
+	return cmp.Or(row.HTTP, http.StatusInternalServerError)
+}
+
+// ask carries out a command of the text protocol; see web.Do.
+func ask[T any](v *visit, words ...string) (T, *errcode.Error) {
+	return askUntil[T](v.r.Context(), v, words...)
+}
+
+func askUntil[T any](ctx context.Context, v *visit, words ...string) (T, *errcode.Error) {
+	return web.Do[T](v.gate, v.r.WithContext(ctx), v.client, words...)
+}

@@ -1,0 +1,98 @@
+package console
+
+import (
+	"fmt"
+	"html/template"
+	"math"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// functions are what templates may call.
+var functions = template.FuncMap{
+	"count": count, "size": size, "rate": rate, "seconds": seconds, "plural": plural, "list": list,
+	"age":   func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
+	"topic": topicPath, "group": groupPath, "segment": url.PathEscape,
+	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
+	"has": slices.Contains[[]int], "partitionState": partitionState, "effect": effect,
+}
+
+// tones has the colour of each state's badge. Other states are grey.
+var tones = map[string]string{
+	"ok": "ok", "online": "ok", "running": "ok", "ready": "ok", "active": "ok", "connected": "ok",
+	"note": "note", "copying": "note", "switching": "note", "starting": "note", "draining": "note",
+	"warn": "warn", "under-replicated": "warn", "behind": "warn", "absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn",
+	"fail": "fail", "offline": "fail", "down": "fail", "failed": "fail", "stuck": "fail", "damaged": "fail", "refuses records": "fail",
+}
+
+func topicPath(name string) string { return "/topics/" + url.PathEscape(name) }
+func groupPath(name string) string { return "/groups/" + url.PathEscape(name) }
+
+// count formats any signed integer. A negative one is unknown.
+func count(n any) string {
+	if i := reflect.ValueOf(n).Int(); i >= 0 {
+		return humanize.Comma(i)
+	}
+	return "–"
+}
+
+func plural(n any, noun string) string {
+	if reflect.ValueOf(n).Int() != 1 {
+		noun += "s"
+	}
+	return count(n) + " " + noun
+}
+
+func size(bytes any) string { return humanize.IBytes(uint64(max(0, reflect.ValueOf(bytes).Int()))) }
+
+func rate(perSecond float64) string {
+	if perSecond < 10 {
+		return humanize.FtoaWithDigits(perSecond, 1)
+	}
+	return count(int64(math.Round(perSecond)))
+}
+
+// seconds formats a duration with at most two units. A negative one is unknown.
+func seconds(s float64) string {
+	switch n := int64(s); {
+	case s < 0:
+		return "–"
+	case n < 60:
+		return fmt.Sprintf("%d s", n)
+	case n < 3600:
+		return fmt.Sprintf("%d min %d s", n/60, n%60)
+	case n < 86400:
+		return fmt.Sprintf("%d h %d min", n/3600, n%3600/60)
+	default:
+		return fmt.Sprintf("%d d %d h", n/86400, n%86400/3600)
+	}
+}
+
+// list joins the elements of a slice of numbers or words.
+func list(slice any) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(slice), "[]"), " ", ", ")
+}
+
+// sentence ends a phrase of an error with a period. It keeps the case, because the first word may be a name.
+func sentence(phrase string) string { return strings.TrimSuffix(phrase, ".") + "." }
+
+func headline(err *errcode.Error) string {
+	switch status := statusOf(err); {
+	case err.Code == errcode.NotAuthenticated:
+		return "Not logged in"
+	case err.Code == errcode.NotAllowed:
+		return "Not allowed"
+	case status == 404:
+		return "Not found"
+	case status >= 500:
+		return "Failed"
+	}
+	return "Refused"
+}

@@ -1,0 +1,203 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+const (
+	// behindSeconds is the age of a waiting record from which its group counts as behind, as in doctor.
+	behindSeconds = 10
+	// agesTime bounds the requests for the age of the lag on one page of groups.
+	agesTime = 2 * time.Second
+)
+
+func groupState(members int, lagSeconds float64) string {
+	switch {
+	case members == 0:
+		return "no members"
+	case lagSeconds > behindSeconds:
+		return "behind"
+	}
+	return "active"
+}
+
+type groupRow struct {
+	answer.Summary
+	State   string
+	Seconds float64 // age of the oldest waiting record; negative: unknown
+}
+
+func (v *visit) groups() *errcode.Error {
+	all, err := ask[answer.Groups](v, "GROUP", "LIST")
+	if err != nil {
+		return err
+	}
+	l := paginate(v.r.Form, all.Groups, func(g answer.Summary) string { return g.Name },
+		orders[answer.Summary]{"lag": func(g answer.Summary) float64 { return float64(g.Lag) }})
+	ctx, cancel := context.WithTimeout(v.r.Context(), agesTime)
+	defer cancel()
+	var rows []groupRow
+	for _, g := range l.Rows {
+		age := 0.0
+		if g.Lag > 0 {
+			age = -1
+			if lag, err := askUntil[answer.Lag](ctx, v, "GROUP", "LAG", g.Name); err == nil {
+				age = lag.LagSeconds
+			}
+		}
+		rows = append(rows, groupRow{g, groupState(g.Members, age), age})
+	}
+	return v.show(data{"List": l, "Rows": rows})
+}
+
+// ofGroup returns a page about the group in the URL.
+func ofGroup(page func(*visit, answer.Group) *errcode.Error) handler {
+	return func(v *visit) *errcode.Error {
+		g, err := ask[answer.Group](v, "GROUP", "INFO", v.r.PathValue("name"))
+		if err != nil {
+			return err
+		}
+		v.set(data{"Title": g.Name, "Group": g, "Letters": g.Settings["dead_letter"], "MayAlter": v.client.May(service.Alter, service.Group(g.Name))})
+		return page(v, g)
+	}
+}
+
+type member struct {
+	answer.MemberInfo
+	State string
+	Lag   int64 // of its partitions
+}
+
+// members returns the members of a group, those with the most lag first. A member is stuck if records wait for it, and
+// it has not committed or acknowledged any for a while.
+func members(g answer.Group, lag answer.Lag) (all []member) {
+	for _, info := range g.Details {
+		m, waited := member{MemberInfo: info, State: "active"}, 0.0
+		for _, p := range lag.Partitions {
+			if p.Member == m.ID {
+				m.Lag, waited = m.Lag+max(0, p.Lag), max(waited, p.LagSeconds)
+			} else if p.Member == "" && m.InFlight > 0 {
+				waited = max(waited, p.LagSeconds)
+			}
+		}
+		switch {
+		case !m.Connected:
+			m.State = "absent"
+		case waited > behindSeconds && m.IdleSeconds > behindSeconds:
+			m.State = "stuck"
+		}
+		all = append(all, m)
+	}
+	sortDown(all, func(m member) int64 { return cmp.Or(m.Lag, int64(m.InFlight)) })
+	return all
+}
+
+func (v *visit) group(g answer.Group) *errcode.Error {
+	lag, err := ask[answer.Lag](v, "GROUP", "LAG", g.Name)
+	if err != nil {
+		return err
+	}
+	sortDown(lag.Partitions, func(p answer.PartitionLag) int64 { return p.Lag })
+	drawn := v.charts(service.Group(g.Name), lagSeries)
+	return v.show(data{
+		"State": groupState(g.Members, lag.LagSeconds), "Lag": lag, "Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),
+		"List": paginate(v.r.Form, lag.Partitions, nil, nil),
+	})
+}
+
+func (v *visit) groupSettings(answer.Group) *errcode.Error { return v.show(nil) }
+
+// letters shows those of the newest dead letters that belong to the group. Several groups may share their topic.
+func (v *visit) letters(g answer.Group) *errcode.Error {
+	topic := g.Settings["dead_letter"]
+	if topic == "" {
+		return v.show(nil)
+	}
+	t, err := v.client.Topic(topic)
+	switch {
+	case err != nil && err.Code == errcode.UnknownTopic: // the first dead letter creates it
+		return v.show(nil)
+	case err != nil:
+		return v.show(data{"Err": err})
+	}
+	w, err := v.window(span{Address: address.ParseLiteral([]byte(topic)), partitions: len(t.Partitions), isBackward: true, rows: 4 * rowsMax})
+	return v.show(data{"Rows": slices.DeleteFunc(w.Rows, func(r row) bool { return r.group != g.Name }), "Err": err})
+}
+
+func (v *visit) redrive(g answer.Group) *errcode.Error {
+	words := []string{"GROUP", "REDRIVE", g.Name}
+	if !v.isPost() {
+		words = append(words, "dry_run=true")
+	}
+	preview, err := ask[answer.Redriven](v, words...)
+	if err != nil || v.isPost() {
+		return v.finish(err, groupPath(g.Name)+"?done=redrive")
+	}
+	return v.show(data{"Preview": preview})
+}
+
+// seek shows a preview. Its confirmation applies the offsets that were shown, also if the position was a relative time.
+func (v *visit) seek(g answer.Group) *errcode.Error {
+	positions, err := ask[answer.Positions](v, "COMMITTED", g.Name)
+	if err != nil {
+		return err
+	}
+	var topics []string
+	for _, p := range positions.Partitions {
+		topics = append(topics, p.Topic)
+	}
+	slices.Sort(topics)
+	topic := v.r.Form.Get("topic")
+	if topic == "" && len(topics) > 0 {
+		topic = topics[0]
+	}
+	v.set(data{"Topics": slices.Compact(topics), "Topic": topic})
+	if v.r.Form.Get("to") == "" {
+		return v.show(nil)
+	}
+	to, _, err := v.address(topic, "to")
+	if err != nil {
+		return v.show(data{"Err": err})
+	}
+	var failure *errcode.Error
+	if v.isPost() {
+		if failure = v.move(g.Name, v.r.PostForm["move"]); failure != nil && failure.Code == errcode.LineTooLong {
+			failure = v.move(g.Name, []string{to.String()}) // one command cannot hold the offsets of so many partitions
+		}
+		if failure == nil {
+			return v.finish(nil, groupPath(g.Name)+"?done=seek")
+		}
+	}
+	preview, err := ask[answer.Moves](v, "GROUP", "SEEK", g.Name, to.String(), "dry_run=true", "force=true")
+	return v.show(data{"Moves": preview.Moves, "Err": cmp.Or(failure, err)})
+}
+
+func (v *visit) move(group string, addresses []string) *errcode.Error {
+	words := append([]string{"GROUP", "SEEK", group}, addresses...)
+	if v.r.PostForm.Has("force") {
+		words = append(words, "force=true")
+	}
+	_, err := ask[any](v, words...)
+	return err
+}
+
+// effect describes a move in a preview.
+func effect(m answer.Move) string {
+	switch {
+	case m.From < 0:
+		return "begins here"
+	case m.To > m.From:
+		return "skips " + plural(m.To-m.From, "record")
+	case m.To < m.From:
+		return "reads " + plural(m.From-m.To, "record") + " again"
+	}
+	return "no change"
+}

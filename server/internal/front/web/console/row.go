@@ -1,0 +1,134 @@
+package console
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// How much of a record a page shows.
+const (
+	lineBytes   = 200
+	listedBytes = 8 << 10 // of the value, and of all headers, in a list
+	singleBytes = 1 << 20 // the same on the record's own page
+)
+
+// row is a record as text. It does not refer to the record's memory.
+type row struct {
+	Topic      string
+	Partition  partition.ID
+	Offset     record.Offset
+	Time       string
+	Key, Value *content // nil: null
+	Headers    []header
+	Bytes      int
+	IsCut      bool
+	Cause      string // of a dead letter
+	group      string // of a dead letter
+	order      int64  // the largest timestamp so far in its partition
+}
+
+type header struct{ Name, Value string }
+
+// content is a key or a value.
+type content struct {
+	Format string // "JSON", "text" or "hex"
+	Line   string // its beginning
+	Text   string
+}
+
+// fill sets the fields that come from the record. It shows at most bytesMax of each part.
+func (w row) fill(r *record.Record, bytesMax int) row {
+	w.Time = time.UnixMilli(r.Timestamp).UTC().Format("2006-01-02 15:04:05.000")
+	w.Key, w.Value = contentOf(r.Key, bytesMax), contentOf(r.Value, bytesMax)
+	w.Bytes, w.IsCut = len(r.Key)+len(r.Value), len(r.Value) > bytesMax
+	room := bytesMax
+	for _, h := range r.Headers {
+		w.Bytes += len(h.Key) + len(h.Value)
+		switch string(h.Key) {
+		case "Dead-Letter-Cause":
+			w.Cause = line(h.Value, 2*lineBytes)
+		case "Dead-Letter-Group":
+			w.group = line(h.Value, listedBytes)
+		}
+		if room <= 0 {
+			w.IsCut = true
+			continue
+		}
+		w.Headers = append(w.Headers, header{line(h.Key, lineBytes), line(h.Value, room)})
+		room -= max(lineBytes/2, len(h.Key)+len(h.Value))
+	}
+	return w
+}
+
+func contentOf(b []byte, bytesMax int) *content {
+	if b == nil {
+		return nil
+	}
+	shown, isText := clip(b, bytesMax)
+	c := &content{"text", line(b, lineBytes), string(shown)}
+	var indented bytes.Buffer
+	switch {
+	case !isText:
+		c.Format, c.Text = "hex", hex.Dump(shown)
+	case len(shown) == len(b) && isShallow(b) && json.Indent(&indented, b, "", "  ") == nil:
+		c.Format, c.Text = "JSON", indented.String()
+	}
+	return c
+}
+
+// clip returns at most n bytes, and whether they are text. It does not cut a character of a text.
+func clip(b []byte, n int) (_ []byte, isText bool) {
+	end := min(n, len(b))
+	for end < len(b) && end > max(0, n-utf8.UTFMax) && !utf8.RuneStart(b[end]) {
+		end--
+	}
+	isControl := func(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\t\n\r", r) }
+	if utf8.Valid(b[:end]) && !bytes.ContainsFunc(b[:end], isControl) {
+		return b[:end], true
+	}
+	return b[:min(n, len(b))], false
+}
+
+// line returns at most n bytes as text or in hex.
+func line(b []byte, n int) string {
+	shown, isText := clip(b, n)
+	text := string(shown)
+	if !isText {
+		text = fmt.Sprintf("0x%x", shown)
+	}
+	if len(shown) < len(b) {
+		text += "…"
+	}
+	return text
+}
+
+// isShallow reports whether JSON stays small when it is indented. Its size grows with the square of the depth.
+func isShallow(b []byte) bool {
+	depth, indents, inString := 0, 0, false
+	for i := 0; i < len(b); i++ {
+		switch c := b[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[' || c == '{':
+			depth++
+			indents += 2 * depth // also for its end
+		case c == ']' || c == '}':
+			depth--
+		case c == ',':
+			indents += depth
+		}
+	}
+	return indents <= 4*len(b)+1024
+}

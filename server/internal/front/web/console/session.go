@@ -1,0 +1,152 @@
+package console
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"maps"
+	"net"
+	"net/http"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
+)
+
+const (
+	sessionTime = 12 * time.Hour
+	// sessionsMax limits the sessions of one user. A further login ends the user's oldest.
+	sessionsMax = 32
+	loginBytes  = 32 << 10
+)
+
+// session is a browser's login. It has no secret, and web.Gate refuses it once the user's credential has changed.
+type session struct {
+	login gate.Login
+	end   time.Time
+}
+
+// sessionKey is the hash of a cookie, so that the time of a lookup shows nothing about cookies.
+type sessionKey [sha256.Size]byte
+
+// sessions are kept in the memory of one broker.
+type sessions struct {
+	mu  sync.Mutex
+	all map[sessionKey]session
+}
+
+// cookieOf returns the session cookie without a value. Its name has the port, because brokers on one host share cookies.
+func cookieOf(r *http.Request) *http.Cookie {
+	_, port, _ := net.SplitHostPort(r.Host)
+	return &http.Cookie{Name: "trunkline-session" + port, Path: "/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteLaxMode}
+}
+
+func keyOf(r *http.Request) sessionKey {
+	cookie, err := r.Cookie(cookieOf(r).Name)
+	if err != nil {
+		return sessionKey{}
+	}
+	return sha256.Sum256([]byte(cookie.Value))
+}
+
+// begin returns the value of the cookie for a new session.
+func (s *sessions) begin(login gate.Login) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all == nil {
+		s.all = make(map[sessionKey]session)
+	}
+	now := time.Now()
+	maps.DeleteFunc(s.all, func(_ sessionKey, old session) bool { return now.After(old.end) })
+	var own []sessionKey
+	for key, old := range s.all {
+		if old.login.User == login.User {
+			own = append(own, key)
+		}
+	}
+	if len(own) >= sessionsMax {
+		sortDown(own, func(key sessionKey) time.Duration { return now.Sub(s.all[key].end) })
+		delete(s.all, own[0])
+	}
+	value := rand.Text()
+	s.all[sha256.Sum256([]byte(value))] = session{login, now.Add(sessionTime)}
+	return value
+}
+
+func (s *sessions) find(r *http.Request) (gate.Login, bool) {
+	key := keyOf(r)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	found := s.all[key]
+	return found.login, time.Now().Before(found.end)
+}
+
+func (s *sessions) has(r *http.Request) bool {
+	_, ok := s.find(r)
+	return ok
+}
+
+// resume returns the request with the login of its session, if it has one.
+func (s *sessions) resume(r *http.Request) *http.Request {
+	if login, ok := s.find(r); ok {
+		return web.WithLogin(r, login)
+	}
+	return r
+}
+
+func (s *sessions) end(r *http.Request) {
+	key := keyOf(r)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.all, key)
+}
+
+var loginPage = route{template: "login", title: "Log in"}
+
+// ownPath matches the addresses to which a login may lead. Browsers take // and /\ for another host, and ignore tabs.
+var ownPath = regexp.MustCompile(`^/([a-z?][^\\\x00-\x20]*)?$`)
+
+func (c *console) login(w http.ResponseWriter, r *http.Request) {
+	v, users := c.newVisit(w, r, loginPage), c.gate.Service.Gate()
+	err := v.parseForm(loginBytes)
+	name, secret, next := strings.TrimSpace(r.PostForm.Get("user")), r.PostForm.Get("secret"), r.PostForm.Get("next")
+	if !ownPath.MatchString(next) {
+		next = "/"
+	}
+	v.set(data{"Name": name, "Next": next})
+	switch {
+	case !users.HasUsers():
+		v.finish(nil, next)
+		return
+	case err != nil || !v.isPost():
+		v.show(data{"Err": err})
+		return
+	}
+	proof := access.Proof{User: name, Password: secret}
+	if name == "" {
+		proof = access.Proof{Token: strings.TrimSpace(secret)}
+	}
+	login, err := users.LogIn(r.Context(), r.RemoteAddr, proof)
+	if login.User == "" && (err == nil || err.Code == errcode.NotAuthenticated) {
+		err = errcode.New(errcode.NotAuthenticated, "the user, the password or the token is wrong", "")
+	}
+	if err == nil {
+		c.sessions.end(r)
+		cookie := cookieOf(r)
+		cookie.Value = c.sessions.begin(login)
+		http.SetCookie(w, cookie)
+	}
+	v.finish(err, next)
+}
+
+func (c *console) logout(w http.ResponseWriter, r *http.Request) {
+	c.sessions.end(r)
+	cookie := cookieOf(r)
+	cookie.MaxAge = -1
+	http.SetCookie(w, cookie)
+	http.Redirect(w, r, "/login", http.StatusSeeOther)
+}

@@ -1,0 +1,169 @@
+package console
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+)
+
+type streamKind int
+
+const (
+	tails streamKind = iota
+	searches
+	streamKinds
+)
+
+// streamsMax limits the streams of one broker. A search keeps a processor busy.
+var streamsMax = [streamKinds]int32{tails: 32, searches: 4}
+
+const (
+	matchesMax = 200
+	searchTime = 5 * time.Minute
+
+	// A tail samples: it shows the newest records, and does not read those that it skips. So its cost does not depend on
+	// the rate of the topic. Its pause is also tailRest times as long as its last read, up to tailPauseMax.
+	tailRows     = 20
+	tailPause    = time.Second
+	tailRest     = 100
+	tailPauseMax = 10 * time.Second
+)
+
+// update is an event for the script of the page.
+type update struct {
+	Rows   string  `json:"rows"` // HTML
+	Status string  `json:"status"`
+	Share  float64 `json:"share"` // of a search that is done
+	End    string  `json:"end"`   // why no event follows
+	Next   string  `json:"next"`  // link that continues a search
+}
+
+// stream is a visit that is answered with server-sent events.
+type stream struct{ *visit }
+
+// streaming returns a handler for events. run returns the last one, or an error.
+func streaming(kind streamKind, run func(*stream) (update, *errcode.Error)) handler {
+	return func(v *visit) *errcode.Error {
+		v.w.Header().Set("Content-Type", "text/event-stream")
+		v.w.Header().Set("X-Accel-Buffering", "no") // for nginx
+		s := &stream{v}
+		defer v.streams[kind].Add(-1)
+		if v.streams[kind].Add(1) > streamsMax[kind] {
+			s.send(update{End: fmt.Sprintf("This broker runs %d of these already. Try again later.", streamsMax[kind])}, nil)
+			return nil
+		}
+		last, err := run(s)
+		if err != nil {
+			last.End = headline(err) + ": " + err.Text() + "."
+		}
+		s.send(last, nil)
+		return nil
+	}
+}
+
+// send has no result, because the request's context ends when a write fails.
+func (s *stream) send(u update, rows []row) {
+	var markup strings.Builder
+	if err := templates().ExecuteTemplate(&markup, "rows", rows); err != nil {
+		u.End = err.Error()
+	}
+	u.Rows = markup.String()
+	_, _ = fmt.Fprint(s.w, "data: ")
+	out := json.NewEncoder(s.w)
+	out.SetEscapeHTML(false)
+	_ = out.Encode(u)
+	_, _ = fmt.Fprintln(s.w)
+	_ = http.NewResponseController(s.w).Flush()
+}
+
+func (s *stream) tail() (update, *errcode.Error) {
+	seen, hadSession := records.Positions{}, s.sessions.has(s.r)
+	var arrived, skipped int64
+	for isFirst := true; !hadSession || s.sessions.has(s.r); isFirst = false {
+		begin := time.Now()
+		t, err := s.client.Topic(s.r.PathValue("name"))
+		if err != nil {
+			return update{}, err
+		}
+		w, err := s.window(span{Address: address.ParseLiteral([]byte(t.Name)), partitions: len(t.Partitions), floor: seen, isBackward: true, rows: tailRows})
+		if err != nil {
+			return update{}, err
+		}
+		for id, e := range w.parts {
+			if from, ok := seen[id]; ok {
+				arrived, skipped = arrived+int64(max(0, e.hi-from)), skipped+int64(max(0, e.lo-from))
+			}
+			seen[id] = e.hi
+		}
+		s.send(update{Status: tailStatus(arrived, skipped, w)}, w.Rows)
+		pause := tailPause
+		if !isFirst { // that read has opened files and parsed templates
+			pause = max(pause, min(tailRest*time.Since(begin), tailPauseMax))
+		}
+		if backoff.Sleep(s.r.Context(), pause) != nil {
+			return update{End: "The login has ended, or the server is going down."}, nil
+		}
+	}
+	return update{End: "The login has ended."}, nil
+}
+
+func tailStatus(arrived, skipped int64, w window) string {
+	status := plural(arrived, "new record") + "."
+	if skipped > 0 {
+		status += fmt.Sprintf(" The tail shows a sample, and has skipped %s.", count(skipped))
+	}
+	if len(w.Offline) > 0 {
+		status += " These partitions cannot be read: " + list(w.Offline) + "."
+	}
+	return status
+}
+
+func (s *stream) search() (update, *errcode.Error) {
+	form := s.r.Form
+	id, err := parsePartition(form.Get("partition"))
+	if err != nil {
+		return update{}, err
+	}
+	q := records.Query{
+		Topic: s.r.PathValue("name"), Partition: id, From: cmp.Or(form.Get("after"), position(form.Get("from"))), Key: bytesOrNil(form.Get("key")), Text: form.Get("text"),
+	}
+	var scanned int64 // by the finished reads
+	found, sent, warning := 0, 0, ""
+	q.Progress = func(p records.Page) {
+		var rows []row
+		for _, r := range p.Records[sent:] {
+			rows = append(rows, rowOf(r, listedBytes))
+		}
+		found, sent = found+len(rows), len(p.Records)
+		if len(p.Warnings) > 0 {
+			warning = " Some were skipped: " + sentence(p.Warnings[0].What)
+		}
+		done, all := scanned+p.Scanned, scanned+p.Scanned+p.Remaining
+		status := fmt.Sprintf("Found %s in %s of %s.%s", count(found), count(done), plural(all, "record"), warning)
+		s.send(update{Status: status, Share: float64(done) / float64(max(1, all))}, rows)
+	}
+	for begin := time.Now(); found < matchesMax && time.Since(begin) < searchTime; {
+		q.Limit, sent = matchesMax-found, 0
+		page, err := s.gate.Records.Read(s.r.Context(), s.client, q)
+		if err != nil {
+			return update{}, err
+		}
+		q.Progress(page)
+		if page.Remaining == 0 {
+			return update{End: "The search is complete."}, nil
+		}
+		scanned, q.From = scanned+page.Scanned, page.Next
+	}
+	if len(q.From) > positionsBytesMax {
+		return update{End: "The search has reached its limit. Choose a partition or a later start."}, nil
+	}
+	return update{End: "The search has paused.", Next: link(form, "after", q.From)}, nil
+}

@@ -1,0 +1,194 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// The states of topics and partitions, from best to worst.
+var partitionStates = []string{"online", "under-replicated", "offline"}
+
+func partitionState(p answer.Partition) string {
+	switch {
+	case p.State == answer.StateDown:
+		return "offline"
+	case len(p.ISR) < len(p.Replicas):
+		return "under-replicated"
+	}
+	return "online"
+}
+
+type topicRow struct {
+	answer.Topic
+	answer.TopicActivity
+}
+
+// State returns the worst state of the partitions.
+func (t topicRow) State() string {
+	worst := 0
+	for _, p := range t.Partitions {
+		worst = max(worst, slices.Index(partitionStates, partitionState(p)))
+	}
+	return partitionStates[worst]
+}
+
+// Replicas returns the number of copies of the first partition.
+func (t topicRow) Replicas() int {
+	if len(t.Partitions) == 0 {
+		return 0
+	}
+	return len(t.Partitions[0].Replicas)
+}
+
+// Retention returns how long records are kept.
+func (t topicRow) Retention() string {
+	if kept := t.setting("retention.time"); kept != "-1" {
+		return kept
+	}
+	return "for ever"
+}
+
+func (t topicRow) setting(key string) string { return fmt.Sprint(cmp.Or(t.Settings[key], "")) }
+
+// topicRows returns the names and numbers of all topics, without their descriptions. An error concerns only the numbers.
+func (v *visit) topicRows() ([]topicRow, *errcode.Error) {
+	activity, err := v.client.Activity(v.r.Context())
+	names := v.client.TopicNames()
+	rows := make([]topicRow, len(names))
+	for i, name := range names {
+		rows[i].Name, rows[i].TopicActivity = name, activity.Topics[name]
+	}
+	return rows, err
+}
+
+func (v *visit) topics() *errcode.Error {
+	all, err := v.topicRows()
+	l := paginate(v.r.Form, all, func(t topicRow) string { return t.Name }, orders[topicRow]{
+		"rate":    func(t topicRow) float64 { return t.Rate },
+		"records": func(t topicRow) float64 { return float64(t.Records) },
+		"size":    func(t topicRow) float64 { return float64(t.Bytes) },
+	})
+	var rows []topicRow
+	for _, row := range l.Rows {
+		if t, exists := v.client.Metadata("", 0, []string{row.Name}).Topics[0].(answer.Topic); exists {
+			rows = append(rows, topicRow{t, row.TopicActivity})
+		}
+	}
+	return v.show(data{"List": l, "Rows": rows, "ActivityErr": err})
+}
+
+// ofTopic returns a page about the topic in the URL.
+func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
+	return func(v *visit) *errcode.Error {
+		info, err := v.client.Topic(v.r.PathValue("name"))
+		if err != nil {
+			return err
+		}
+		t, on := topicRow{Topic: info}, service.Topic(info.Name)
+		for _, p := range t.Partitions {
+			if p.Extent != nil {
+				t.Records, t.Bytes = t.Records+p.HighWatermark-p.LogStart, t.Bytes+p.Bytes
+			}
+		}
+		v.set(data{
+			"Title": t.Name, "Topic": t,
+			"MayProduce": v.client.May(service.Produce, on), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
+		})
+		return page(v, t)
+	}
+}
+
+func (v *visit) partitions(t topicRow) *errcode.Error {
+	return v.show(data{"List": paginate(v.r.Form, t.Partitions, nil, nil), "Charts": v.charts(service.Topic(t.Name), recordSeries, byteSeries)})
+}
+
+// field is a setting in a form. The form also sends the value that it has shown first. So it changes only what the user
+// has edited, and keeps what another user has changed meanwhile.
+type field struct {
+	topicsetting.Setting
+	Value, Was string
+}
+
+// fields returns the settings of a topic, with the values of the submitted form if there is one.
+func (v *visit) fields(t topicRow) (all []field) {
+	for _, s := range topicsetting.All() {
+		if s.Key == "adopt" { // needs files on the server
+			continue
+		}
+		f := field{s, t.setting(s.Key), t.setting(s.Key)}
+		if v.r.Form.Has("set." + s.Key) {
+			f.Value, f.Was = strings.TrimSpace(v.r.Form.Get("set."+s.Key)), v.r.Form.Get("was."+s.Key)
+		}
+		f.Fixed = t.Name != "" && (s.Fixed || !v.client.May(service.Alter, service.Topic(t.Name)))
+		all = append(all, f)
+	}
+	return all
+}
+
+// edited returns the fields with new values, and these as key=value. An emptied field gets its default.
+func edited(all []field) (changes []field, settings []string) {
+	for _, f := range all {
+		if f.Value != f.Was {
+			f.Value = cmp.Or(f.Value, f.Default)
+			changes, settings = append(changes, f), append(settings, f.Key+"="+f.Value)
+		}
+	}
+	return changes, settings
+}
+
+func (v *visit) settings(t topicRow) *errcode.Error { return v.show(data{"Fields": v.fields(t)}) }
+
+func (v *visit) create() *errcode.Error {
+	all := v.fields(topicRow{})
+	var common, rare []field
+	for _, f := range all {
+		if f.Key == "partitions" || f.Key == "replicas" || strings.HasPrefix(f.Key, "retention.") {
+			common = append(common, f)
+		} else {
+			rare = append(rare, f)
+		}
+	}
+	v.set(data{"Common": common, "Rare": rare})
+	if !v.isPost() {
+		return v.show(nil)
+	}
+	_, settings := edited(all)
+	name := strings.TrimSpace(v.r.Form.Get("name"))
+	_, err := ask[any](v, append([]string{"TOPIC", "CREATE", name}, settings...)...)
+	return v.finish(err, topicPath(name)+"?done=create")
+}
+
+// alter shows the changes, and applies them when the user confirms.
+func (v *visit) alter(t topicRow) *errcode.Error {
+	changes, settings := edited(v.fields(t))
+	changed := func(prefix string) bool {
+		return slices.ContainsFunc(changes, func(f field) bool { return strings.HasPrefix(f.Key, prefix) })
+	}
+	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition")})
+	if !v.isPost() {
+		return v.show(nil)
+	}
+	if v.r.PostForm.Has("accept_reorder") {
+		settings = append(settings, "accept_reorder=true")
+	}
+	_, err := ask[any](v, append([]string{"TOPIC", "ALTER", t.Name}, settings...)...)
+	return v.finish(err, topicPath(t.Name)+"/settings?done=alter")
+}
+
+func (v *visit) delete(t topicRow) *errcode.Error {
+	switch {
+	case !v.isPost():
+		return v.show(nil)
+	case v.r.PostForm.Get("confirm") != t.Name:
+		return v.show(data{"Err": errcode.New(errcode.BadArgs, "that is not the name of this topic", "type "+t.Name)})
+	}
+	_, err := ask[any](v, "TOPIC", "DELETE", t.Name)
+	return v.finish(err, "/topics?done=delete")
+}

@@ -1,0 +1,52 @@
+package console
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+func TestAnyBrokerShowsTheCluster(t *testing.T) {
+	t.Parallel()
+	zk := zookeepertest.Start(t)
+	env := []string{"TRUNKLINE_CLUSTER_SESSION=20s", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", rarePings[0]}
+	first, second := harness.StartIn(t, env, "--zookeeper", zk.Address), harness.StartIn(t, env, "--zookeeper", zk.Address)
+	c := dial(t, first, connectAs("till"))
+	harness.Eventually(t, "the first broker knows the second", func() bool { return strings.Count(c.must("CLUSTER INFO"), `"state":"running"`) == 2 })
+	c.must("TOPIC CREATE orders partitions=4 replicas=1", "TOPIC CREATE payments partitions=2 replicas=2")
+	c.order("orders", 0, 40)
+	c.must("GROUP CREATE billing", "GROUP SEEK billing orders@earliest")
+	var b *tab
+	for _, s := range []*harness.Server{second, first} { // one of them does not run the group
+		b = newTab(t, s)
+		b.open("/topics/orders", "40 records, newest first")
+		b.open("/groups/billing/seek?to=latest")
+		b.follow("Move the position", "Lag 0 records")
+		b.open("/connections", "till")
+		b.open("/plugins", "Broker 1", "Broker 2")
+		b.open("/brokers", "2 of 2", "controller", first.Client, second.Client)
+	}
+	second.Kill()
+	b.open("/brokers", "1 of 2", "down", "offline")
+	b.looksWhole("broker-down")
+	b.open("/topics/orders", "Records are missing")
+	b.open("/topics/orders/partitions", "offline")
+	b.looksWhole("offline")
+}
+
+func TestBridgeWithoutItsServer(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "trunkline.yaml")
+	config := fmt.Sprintf("bridges:\n  - name: edge\n    nats: nats://%s\n    export:\n      - topic: orders\n        subject: shop.orders\n", harness.FreeAddress(t))
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b := newTab(t, harness.Start(t, "--config", file))
+	b.open("/bridges", "edge", "export orders shop.orders")
+	b.looksWhole("bridge")
+}
