@@ -35,6 +35,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -223,6 +224,25 @@ func (c *Client) askWhile(ctx context.Context, text string, repeatable func(erro
 			return a, repeated, fmt.Errorf("%w: %w", ended, err)
 		}
 	}
+}
+
+// Command sends a request of the protocol that has no method here, once, and returns the body of its DATA, if any. The
+// size of a payload that is not nil is appended to the text. A server that does not know the verb gets no payload,
+// because it would read that as commands.
+func (c *Client) Command(ctx context.Context, text string, payload []byte) ([]byte, error) {
+	if strings.ContainsAny(text, "\r\n") {
+		return nil, invalid("a command has one line")
+	}
+	l, err := c.main.Get(ctx)
+	if verb, _, _ := strings.Cut(text, " "); err == nil && payload != nil {
+		_, err = l.Call(ctx, "HELP "+verb, false)
+		text = fmt.Sprintf("%s %d", text, len(payload))
+	}
+	if err != nil {
+		return nil, err
+	}
+	a, err := l.CallBody(ctx, text, payload)
+	return a.Data, err
 }
 
 func (c *Client) callJSON(ctx context.Context, text string, into any) error {

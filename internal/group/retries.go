@@ -51,6 +51,13 @@ func (r *Records) Retried(all bool) map[record.Offset]Retry {
 	return found
 }
 
+// Retries returns what Retried(true) does, but leaves the changes for the next call of Retried.
+func (r *Records) Retries() map[record.Offset]Retry {
+	changed := r.retried
+	defer func() { r.retried = changed }()
+	return r.Retried(true)
+}
+
 // CountInFlight makes Retried count the deliveries in flight, too, from now on. Call it before a planned stop. At other
 // times it would cost an entry for each delivery.
 func (r *Records) CountInFlight() {

@@ -33,6 +33,9 @@ func CheckBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
 		if err := checkBatch(batch); err != nil {
 			return 0, badBatch(at, err)
 		}
+		if batch.Epoch() == record.KeepOffsets { // only RESTORE may ask for that
+			batch.SetEpoch(-1)
+		}
 		if err := sequence.Validate(batch, size == len(b)); err != nil {
 			return 0, err
 		}

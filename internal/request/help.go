@@ -34,6 +34,8 @@ var helpTexts = []struct {
 	{line.Locate, "returns the partitions of keys, and the version of the plan. Each key follows its length and a colon.\n  LOCATE orders 12\n  5:alice3:bob"},
 	{line.ProducerID, "returns a new producer id, or the next epoch of one; for programs. Batches with\n  an id and sequence numbers are written once, even if they are sent again.\n  PRODUCERID"},
 	{line.Fetch, "reads record batches as they are stored; for programs. With wait it is a long poll.\n  FETCH orders/0@0 max=1MiB wait=500ms min=1"},
+	{line.Backup, "returns what a backup needs besides the records; for trunkline backup.\n  BACKUP TOPICS"},
+	{line.Restore, "creates topics, groups and users as a backup has them; for trunkline restore.\n  RESTORE CHECK 0 2\n  {}"},
 	{line.Ping, "answers PONG when all your earlier publishes have their outcome.\n  PING"},
 	{line.Connect, "sets options of this connection. A client that has sent it is sent PING when it is idle,\n  and must answer.\n  CONNECT {\"verbose\":false}"},
 	{line.Auth, "logs in. A server with users takes no other command before it.\n  AUTH alice correct horse"},

@@ -41,7 +41,12 @@ type Topic struct {
 	DuplicateWindow time.Duration
 	Replicas        int // 0: the broker chooses when it creates the topic
 	MinInSync       int // 0: see InSyncMin
+	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
+	Restoring bool
 }
+
+// restoringKey stores Topic.Restoring. Earlier versions refuse the key, so they do not serve such a topic either.
+const restoringKey = "restoring"
 
 // Defaults returns the settings of a topic without explicit ones.
 func Defaults() Topic {
@@ -127,6 +132,9 @@ func (t *Topic) Text() map[string]string {
 	for key, v := range t.Show() {
 		texts[key] = fmt.Sprint(v)
 	}
+	if t.Restoring {
+		texts[restoringKey] = "true"
+	}
 	// Earlier versions refuse these keys, and the default of min.insync depends on the replicas.
 	if t.Replicas <= 1 {
 		delete(texts, "replicas")
@@ -143,7 +151,9 @@ func Parse(texts map[string]string) (Topic, error) {
 	t := Defaults()
 	t.DuplicateWindow, t.Replicas = 0, 1
 	for key, value := range texts {
-		if err := t.Set(key, value); err != nil {
+		if key == restoringKey {
+			t.Restoring = true
+		} else if err := t.Set(key, value); err != nil {
 			return t, err
 		}
 	}

@@ -10,6 +10,10 @@ type Offset int64
 // Epoch is a leader epoch; -1: unknown.
 type Epoch int32
 
+// KeepOffsets stands in the place of the epoch while a restored batch is on its way to the log. The leader writes such
+// a batch only at the offsets that it has.
+const KeepOffsets Epoch = -2
+
 // Header is one header of a record. A nil Value is Kafka's null.
 type Header struct {
 	Key   []byte

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
@@ -102,13 +103,33 @@ func (a *app) clusterCommand() *cobra.Command {
 		Dial: func(ctx context.Context) (*trunkline.Client, error) {
 			return dial(ctx, a.target, trunkline.WithoutRetry())
 		},
-		Terminal: func() io.Writer {
-			if a.out.Flush(); a.terminal(a.streams.err) {
-				return a.streams.err
-			}
-			return nil
-		},
+		Terminal: a.progressStream,
 	}
 	cmd.AddCommand(shell.Commands()...)
 	return cmd
+}
+
+// backupCommands returns the commands that make and restore backups.
+func (a *app) backupCommands() []*cobra.Command {
+	shell := &backupcmd.Shell{
+		Out: a.out, JSON: &a.json, Args: argCount, PrintJSON: a.printJSON, Usage: usage, Note: a.note, Warn: a.warn, Terminal: a.progressStream,
+		Connected: func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
+			return a.dialled(do)
+		},
+		Dial: func(ctx context.Context) (*trunkline.Client, error) { return dial(ctx, a.target) },
+	}
+	commands := shell.Commands()
+	for _, cmd := range commands {
+		cmd.Flags().StringVar(&a.server.Data, "data", "", "work without a login, through the running server that has the data directory `DIR`")
+		_ = cmd.MarkFlagDirname("data") // fails only for a flag that does not exist
+	}
+	return commands
+}
+
+// progressStream returns standard error if it is a terminal, and otherwise nil.
+func (a *app) progressStream() io.Writer {
+	if a.out.Flush(); a.terminal(a.streams.err) {
+		return a.streams.err
+	}
+	return nil
 }

@@ -117,6 +117,7 @@ func (a *app) command() *cobra.Command {
 		a.contextCommand(), a.pluginCommand(), a.bridgeCommand(), a.clusterCommand(), a.doctorCommand(), a.errorsCommand(), a.completionCommand(), a.versionCommand())
 	root.AddCommand(a.requestCommand(), a.clientCommand())
 	root.AddCommand(a.accessCommands()...)
+	root.AddCommand(a.backupCommands()...)
 	completeNoFiles(root)
 	return root
 }

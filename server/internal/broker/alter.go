@@ -248,7 +248,11 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 	b.mu.Lock()
 	b.topics[meta.Name] = &next
 	b.recordings.setLocked(meta.Name, set)
-	b.changeLog.addLocked("")
+	if t.Set.Restoring && !set.Restoring { // for clients it is created now
+		b.changeLog.addLocked(meta.Name)
+	} else {
+		b.changeLog.addLocked("")
+	}
 	b.mu.Unlock()
 	before := t.state.newest.Swap(&next)
 	close(before.altered)

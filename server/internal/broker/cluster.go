@@ -151,6 +151,8 @@ const (
 	commandPlugins = "plugins"
 	// commandReload reloads a plugin.
 	commandReload = "reload"
+	// commandRestores does nothing. Brokers that cannot restore a backup refuse it.
+	commandRestores = "restores"
 )
 
 // Carry carries out a command of another broker, and returns its result if it has one.
@@ -167,6 +169,8 @@ func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 		return b.handle(ctx, c.Name, c.Groups)
 	case commandSurvey:
 		return b.handle(ctx, c.Name, c.Survey)
+	case commandRestores:
+		return nil, nil
 	case commandHealth:
 		return b.Health(), nil
 	case commandUsage:

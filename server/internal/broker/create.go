@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -66,6 +67,8 @@ type NewTopic struct {
 	Set         setting.Topic
 	Adopt       bool            // the topic is adopted: its directories are moved here from the adopt directory
 	Stream      json.RawMessage // see catalog.Topic
+
+	restored *backup.RestoreTopic // nil: it is not from a backup
 }
 
 // CreateTopic creates a topic and serves it. On return it is durable. It returns TOPIC_EXISTS, NAME_COLLISION,
@@ -102,6 +105,9 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 	if err := address.ValidTopic(name); err != nil {
 		return nil, err
 	}
+	if err := b.CheckRestoring(name); err != nil {
+		return nil, err
+	}
 	if !b.opt.creation.Load().Auto {
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "create it with TOPIC CREATE "+name)
 	}
@@ -109,7 +115,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would make it with %d partitions", name, count),
 			"create it with TOPIC CREATE "+name+" partitions=N")
 	}
-	return b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
+	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
 		if n, limit := len(b.Topics()), b.opt.creation.Load().Max; n >= limit {
 			return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("there are %d topics and topics.auto_create_max is %d", n, limit),
 				"create it with TOPIC CREATE, or raise the limit")
@@ -124,10 +130,16 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 		}
 		return b.createLocked(ctx, name, NewTopic{Set: setting.Defaults()})
 	})
+	if t != nil && t.Set.Restoring { // the restore has begun meanwhile
+		return nil, errRestoring(name)
+	}
+	return t, err
 }
 
 func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*Topic, error) {
-	if b.lookup([]byte(name)) != nil {
+	if t := b.lookup([]byte(name)); t != nil && t.Set.Restoring {
+		return nil, errcode.New(errcode.TopicExists, errRestoring(name).What, errRestoring(name).Hint)
+	} else if t != nil {
 		return nil, errExists(name)
 	}
 	if err := b.checkSubjects(name, n.Set); err != nil {
@@ -171,6 +183,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		}
 	}
 	first, err := b.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
+	if err == nil && n.restored != nil {
+		meta.Origin, err = n.restored.Origin, checkPlacement(ctx, &n.restored.Topic, first)
+	}
 	if err != nil {
 		return nil, err
 	}

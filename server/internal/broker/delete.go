@@ -22,7 +22,7 @@ import (
 // rejected, because it repeats when a clock is set back.
 func (b *Broker) DeleteTopic(ctx context.Context, name string) error {
 	err := b.change(ctx, func(ctx context.Context) error {
-		if t := b.Lookup([]byte(name)); t != nil {
+		if t := b.LookupStored([]byte(name)); t != nil {
 			return b.deleteLocked(ctx, t)
 		} else if b.giveUpAdoptionLocked(ctx, name) {
 			return nil

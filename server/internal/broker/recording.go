@@ -51,6 +51,14 @@ func (r *recordings) setLocked(topic string, set setting.Topic) {
 
 // Recorder returns the topic that records a subject, and which of its patterns matches. It returns nil if there is none.
 func (b *Broker) Recorder(subject []byte) (t *Topic, pattern string) {
+	if t, pattern = b.recorder(subject); t != nil && t.Set.Restoring {
+		return nil, ""
+	}
+	return t, pattern
+}
+
+// recorder is Recorder that also finds a topic that is being restored.
+func (b *Broker) recorder(subject []byte) (t *Topic, pattern string) {
 	if b.recordings.router.Len() == 0 {
 		return nil, ""
 	}
@@ -83,12 +91,12 @@ func (t *Topic) IsRecording() bool { return t.Set.Subjects != "" }
 // checkSubjects returns an error if a topic cannot record its subjects, or if another topic records its name.
 func (b *Broker) checkSubjects(name string, set setting.Topic) error {
 	if set.Subjects == "" {
-		if t, pattern := b.Recorder([]byte(name)); t != nil && !isInternal(name) {
+		if t, pattern := b.recorder([]byte(name)); t != nil && !isInternal(name) {
 			return setting.NameRecorded(name, t.Meta.Name, pattern)
 		}
 		return nil
 	}
-	topics := b.Topics()
+	topics := b.StoredTopics()
 	slices.SortFunc(topics, func(x, y *Topic) int { return strings.Compare(x.Meta.Name, y.Meta.Name) }) // the error names the first one
 	for _, t := range topics {
 		if t.Meta.Name == name {

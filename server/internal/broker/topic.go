@@ -170,8 +170,16 @@ func (t *Topic) name(i int) storage.Partition {
 // start, it gets a new leader epoch, because its last records may be missing.
 func (t *Topic) lazy(d storage.Description) bool { return t.Set.Sync != setting.SyncBatch || d.Pinned }
 
-// Lookup returns the topic of that name, or nil. It does not return the broker's own topics.
+// Lookup returns the topic of that name, or nil. It returns neither the broker's own topics nor those being restored.
 func (b *Broker) Lookup(name []byte) *Topic {
+	if t := b.LookupStored(name); t != nil && !t.Set.Restoring {
+		return t
+	}
+	return nil
+}
+
+// LookupStored is Lookup that also returns a topic that is being restored.
+func (b *Broker) LookupStored(name []byte) *Topic {
 	if isInternal(name) {
 		return nil
 	}
@@ -189,6 +197,11 @@ func (b *Broker) Version() uint64 { return b.changeLog.version.Load() }
 
 // Topics returns every served topic, without the broker's own.
 func (b *Broker) Topics() []*Topic {
+	return slices.DeleteFunc(b.StoredTopics(), func(t *Topic) bool { return t.Set.Restoring })
+}
+
+// StoredTopics is Topics with those that are being restored.
+func (b *Broker) StoredTopics() []*Topic {
 	all := b.allTopics()
 	return slices.DeleteFunc(all, func(t *Topic) bool { return isInternal(t.Meta.Name) })
 }

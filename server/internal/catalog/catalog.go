@@ -58,6 +58,8 @@ type Topic struct {
 	Storage    string            `json:"storage,omitempty"`  // name of its store; see Store for empty
 	Adopt      bool              `json:"adopt,omitempty"`    // while creating: the directories are moved in
 	Stream     json.RawMessage   `json:"stream,omitempty"`   // configuration that JetStream's API has got; nil: the API did not create the topic
+	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
+	Origin string `json:"origin,omitempty"`
 	// Grow is, while partitions are being added, the plan that counts once they are made. Until then those from
 	// Partitions on may have directories, and are not served.
 	Grow *partition.Plan `json:"grow,omitempty"`

@@ -20,6 +20,8 @@ import (
 type Streams interface {
 	// GaveUp reports a record that a consumer does not deliver again. The group is locked, so it must not block.
 	GaveUp(GivenUp)
+	// Imported reports a consumer that was restored from a backup.
+	Imported(StreamConsumer)
 	// ReadersChange is called before a group of a topic is created or deleted, or gets another filter. Acknowledged
 	// records may look unacknowledged afterwards. An error prevents the change.
 	ReadersChange(ctx context.Context, topic string) *errcode.Error

@@ -238,7 +238,7 @@ func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
 		if !which(p.at.Topic) {
 			continue
 		}
-		if t := s.group.coordinator.broker.Lookup([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
+		if t := s.group.coordinator.broker.LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
 			s.removeLocked(p)
 		}
 	}

@@ -56,7 +56,7 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 	if view.Away != nil {
 		c.MetadataError, c.MetadataStore = errcode.Clean(view.Away.Error()), view.Store
 	}
-	topics := slices.SortedFunc(slices.Values(s.opt.Broker.Topics()), compareNames)
+	topics := slices.SortedFunc(slices.Values(s.opt.Broker.StoredTopics()), compareNames)
 	if t := s.opt.Broker.LookupGroups(); t != nil && joined {
 		topics = slices.Insert(topics, 0, t) // first, so that no limit hides it
 		if t.Set.Replicas >= 3 {

@@ -26,8 +26,8 @@ func (c *Client) CreateTopic(ctx context.Context, r request.CreateTopic, stream 
 			return err
 		}
 	}
-	if address.IsLive([]byte(r.Name), c.svc.opt.LiveSubjects) {
-		return errcode.New(errcode.BadName, fmt.Sprintf("%s is a live subject by subjects.live", r.Name), "choose another name, or change subjects.live")
+	if err := c.checkStored(r.Name); err != nil {
+		return err
 	}
 	if err := c.check(&r.Set, nil); err != nil {
 		return err
@@ -115,4 +115,12 @@ func metadataError(err error) *errcode.Error {
 		return nil
 	}
 	return errcode.From(err, errcode.MetadataUnavailable)
+}
+
+// checkStored refuses the name of a new topic if it is a live subject.
+func (c *Client) checkStored(name string) *errcode.Error {
+	if address.IsLive([]byte(name), c.svc.opt.LiveSubjects) {
+		return errcode.New(errcode.BadName, fmt.Sprintf("%s is a live subject by subjects.live", name), "choose another name, or change subjects.live")
+	}
+	return nil
 }

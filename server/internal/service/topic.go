@@ -80,6 +80,9 @@ func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Erro
 	if t := c.broker.Lookup([]byte(name)); t != nil {
 		return t, nil
 	}
+	if err := c.broker.CheckRestoring(name); err != nil {
+		return nil, err
+	}
 	if t, _ := c.broker.Recorder([]byte(name)); t != nil {
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", request.Clip(name), c.mention(t)),
 			"name the topic; GET and SUB also read single subjects")

@@ -40,6 +40,8 @@ func jsonCases() []jsonCase {
 		{"topic info", "topic info t"},
 		{"topic offsets", "topic offsets t/0@-1"},
 		{"topic copy", "topic copy t t2"},
+		{"backup", "backup saved"},
+		{"restore", "topic rm t2 --yes > /dev/null; trunkline restore saved --topic t2"},
 		{"topic alter", "topic alter t --set retention.time=-1"},
 		{"group create", "group create g"},
 		{"group ls", "group ls"},

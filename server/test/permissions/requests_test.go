@@ -132,6 +132,11 @@ var rows = []row{
 	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},
 	{"BRIDGE LIST", seesCluster, "bridges"}, {"BRIDGE INFO none", seesCluster, "UNKNOWN_BRIDGE"},
 
+	{"BACKUP LIST", admin, "root"}, {"BACKUP GROUP clerks", admin, "positions"}, {"BACKUP TOPICS", admin, "orders"},
+	{"RESTORE CHECK 0 2\r\n{}", admin, "+OK"}, {"RESTORE PART 0 1\r\n{", admin, "+OK"}, {"RESTORE BEGIN 0 2\r\n{}", admin, "BAD_NAME"},
+	{"RESTORE WRITE 0 2\r\n{}", admin, "BAD_BATCH"}, {"RESTORE GROUP 0 2\r\n{}", admin, "BAD_NAME"},
+	{"RESTORE END 0 12\r\n{\"name\":\"a\"}", admin, "has not begun"}, {"RESTORE USERS 0 2\r\n{}", admin, "added"},
+
 	{"USER INFO", login, "rules"}, {"USER INFO root", admin, "rules"}, {"USER LIST", admin, "root"},
 	{"USER ADD new", admin, "DATA"}, {"USER ALTER new admin=false", admin, "DATA"},
 	{"ACL ADD new consume topic:>", admin, "+OK"}, {"ACL LIST", admin, "consume"}, {"ACL TEST new consume topic:a", admin, "allowed"},

@@ -84,7 +84,7 @@ func (b *Balancer) survey(ctx context.Context) (*survey, error) {
 			s.members = append(s.members, m)
 		}
 	}
-	topics := slices.SortedFunc(slices.Values(b.broker.Topics()), func(a, b *broker.Topic) int { return cmp.Compare(a.Meta.Name, b.Meta.Name) })
+	topics := slices.SortedFunc(slices.Values(b.broker.StoredTopics()), func(a, b *broker.Topic) int { return cmp.Compare(a.Meta.Name, b.Meta.Name) })
 	if t := b.broker.LookupGroups(); t != nil {
 		topics = append(topics, t)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -20,11 +21,12 @@ import (
 
 // request is for the coordinator of a home. Between brokers it is JSON.
 type request struct {
-	Kind string       `json:"kind"`
-	Home partition.ID `json:"home"`
-	Name string       `json:"name,omitempty"` // of a group or topic
-	Last partition.ID `json:"last,omitempty"` // the highest home that the sender knows of
-	Trim *trim        `json:"trim,omitempty"`
+	Kind  string        `json:"kind"`
+	Home  partition.ID  `json:"home"`
+	Name  string        `json:"name,omitempty"` // of a group or topic
+	Last  partition.ID  `json:"last,omitempty"` // the highest home that the sender knows of
+	Trim  *trim         `json:"trim,omitempty"`
+	Group *backup.Group `json:"group,omitempty"`
 }
 
 // The kinds of requests.
@@ -37,6 +39,8 @@ const (
 	askStamp         = "stamp"
 	askReadings      = "readings"
 	askPrepareTrim   = "prepare_trim"
+	askExport        = "export"
+	askImport        = "import"
 )
 
 // reply has the results of all kinds of requests.
@@ -48,6 +52,8 @@ type reply struct {
 	InService bool                   `json:"in_service,omitempty"` // there was nothing to restore
 	Positions []group.StoredPosition `json:"positions,omitempty"`
 	Readings  []coordinator.Reading  `json:"readings,omitempty"`
+	Exported  backup.Group           `json:"exported,omitzero"`
+	Imported  backup.RestoreGroup    `json:"imported,omitzero"`
 }
 
 // askTime limits a request to another broker on behalf of a client.
@@ -127,6 +133,10 @@ func (h *Home) serve(ctx context.Context, q request, remote bool) (got reply, fa
 		if fault = c.Wait(ctx); fault == nil {
 			fault = c.Confirm(ctx)
 		}
+	case askExport:
+		got.Exported, fault = c.Export(ctx, q.Name)
+	case askImport:
+		got.Imported, fault = c.Import(ctx, cmp.Or(q.Group, &backup.Group{}))
 	case askStamp:
 		got.Changes = c.Changes()
 	case askReadings, askPrepareTrim:
@@ -174,6 +184,22 @@ func (r *Roster) Restore(ctx context.Context) ([]answer.RestoredGroup, *errcode.
 	}
 	slices.SortFunc(all, func(a, b answer.RestoredGroup) int { return strings.Compare(a.Name, b.Name) })
 	return all, fault
+}
+
+// Export returns a group for a backup, from whichever broker runs it.
+func (r *Roster) Export(ctx context.Context, name string) (backup.Group, *errcode.Error) {
+	got, fault := r.askHomeOf(ctx, name, request{Kind: askExport, Name: name})
+	return got.Exported, fault
+}
+
+// Import restores a group of a backup, see the method of Coordinator.
+func (r *Roster) Import(ctx context.Context, g *backup.Group) (backup.RestoreGroup, *errcode.Error) {
+	h, fault := r.Locate(ctx, g.Name, true)
+	if fault != nil {
+		return backup.RestoreGroup{}, fault
+	}
+	got, fault := h.askPatiently(ctx, request{Kind: askImport, Group: g})
+	return got.Imported, fault
 }
 
 // PositionsOf implements coordinator.Home.

@@ -170,6 +170,10 @@ func (c *conn) handle(cmd *line.Command) {
 		c.handleAdmin(cmd)
 	case line.Produce:
 		c.handleProduce(cmd)
+	case line.Backup:
+		c.handleBackup(cmd)
+	case line.Restore:
+		c.handleRestore(cmd)
 	case line.Locate:
 		c.handleLocate(cmd)
 	case line.ProducerID:

@@ -106,6 +106,11 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.ids.Drop()
 		p.last.next = -1
 	}
+	if g.whole && !continues(g.buf, base) {
+		p.resolve(g, Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
+			"nothing was written; try again")})
+		return
+	}
 	var ids *msgid.Index
 	var repeated []repetition
 	if len(g.conditions) > 0 {
@@ -139,6 +144,19 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	// These fail only for a closed replica, which has abandoned the group.
 	_, _ = r.stepLocked(replica.Appended{Next: g.next})
 	_, _ = r.stepUnlock(replica.Synced{Next: g.next})
+}
+
+// continues reports whether the batches with record.KeepOffsets would get the offsets that they have. So a repeated
+// request of a restore is not written twice, whichever broker has forwarded it.
+func continues(batches []byte, next record.Offset) bool {
+	for len(batches) > 0 {
+		b := record.Batch(batches)
+		if b.Epoch() == record.KeepOffsets && b.BaseOffset() != next {
+			return false
+		}
+		next, batches = next+record.Offset(b.LastDelta())+1, batches[b.Size():]
+	}
+	return true
 }
 
 // reserveOffsets passes g to the state machine. It returns the replica that writes it, and the leader epoch.

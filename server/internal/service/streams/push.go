@@ -135,6 +135,13 @@ func (s *Service) startPush(id consumerID, cfg ConsumerConfig) {
 	s.wakePushes()
 }
 
+// Imported implements coordinator.Streams.
+func (s *Service) Imported(c coordinator.StreamConsumer) {
+	if cfg := storedOf(&c).Config; cfg.DeliverSubject != "" {
+		s.startPush(consumerID{c.Topic, c.Name}, cfg)
+	}
+}
+
 // addPushLocked makes runPushes deliver when a client subscribes to a subject.
 func (s *Service) addPushLocked(id consumerID, c pushConfig) {
 	if old := s.pushes[id].DeliverSubject; old != "" && old != c.DeliverSubject {
@@ -175,7 +182,7 @@ func (s *Service) runPushes() {
 			if fault == nil {
 				g, fault = s.consumer(s.ctx, id)
 			}
-			if fault == ErrNoConsumer || fault == ErrNoStream {
+			if fault == ErrNoConsumer || fault == ErrNoStream && s.broker.LookupStored([]byte(id.topic)) == nil {
 				s.removePush(id)
 			}
 			if fault != nil {

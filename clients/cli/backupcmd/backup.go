@@ -1,0 +1,176 @@
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// backingUp is one call of trunkline backup.
+type backingUp struct {
+	task
+	keep   int
+	verify bool
+
+	client   *trunkline.Client
+	dir      *directory
+	previous *run            // the newest complete run; empty if there is none
+	checked  map[string]file // by path: files that this process has written or read completely
+}
+
+func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
+	b.client, b.previous, b.checked = c, &run{}, make(map[string]file)
+	defer func() {
+		if b.dir != nil {
+			b.dir.close()
+		}
+	}()
+	var r *run
+	err := b.retry(ctx, func() (_ bool, err error) {
+		before := b.summary.Bytes
+		r, err = b.attempt(ctx)
+		return b.summary.Bytes > before, err
+	})
+	if err == nil {
+		err = b.dir.commit(r, b.keep)
+	}
+	if _, local := errors.AsType[*fs.PathError](err); local && b.dir != nil {
+		return fmt.Errorf("%w; earlier runs are intact, and the same command continues this one", err)
+	} else if err != nil {
+		return err
+	}
+	s := &b.summary
+	s.Run, s.Began, s.Topics, s.Groups, s.Users, s.Missed = r.Number, r.Began, len(r.Topics), len(r.Groups), len(r.Users), r.Missed
+	if err := b.dir.sweep(b.keep > 0); err != nil {
+		return fmt.Errorf("run %d is complete, but files that are not needed remain: %w", r.Number, err)
+	}
+	return nil
+}
+
+// attempt copies the present state. It reads the groups before the ends of the logs, so that no position is ahead of its
+// records, and no dead letter is missing. Another attempt keeps the files of this one.
+func (b *backingUp) attempt(ctx context.Context) (*run, error) {
+	r := &run{Began: time.Now().UTC()}
+	var list backup.List
+	if err := b.ask(ctx, b.client, "BACKUP LIST", nil, &list); err != nil {
+		return nil, err
+	}
+	if err := b.open(list.Cluster); err != nil {
+		return nil, err
+	}
+	r.Number, r.Users = b.dir.Newest+1, list.Users
+	if err := b.readGroups(ctx, r, list.Groups); err != nil {
+		return nil, err
+	}
+	var all backup.Topics
+	if err := b.ask(ctx, b.client, "BACKUP TOPICS", nil, &all); err != nil {
+		return nil, err
+	}
+	for _, name := range all.Restoring {
+		b.note("topic %s is left out, because its restore is incomplete", name)
+	}
+	for _, t := range all.Topics {
+		if !plainName.MatchString(t.ID) {
+			return nil, fmt.Errorf("the server gives topic %s the id %q", t.Name, t.ID)
+		}
+		r.Topics = append(r.Topics, topic{Topic: t, Files: make([][]file, len(t.Logs))})
+	}
+	if err := b.copyRecords(ctx, r); err != nil {
+		return nil, err
+	}
+	return r, b.confirm(ctx, r)
+}
+
+// open opens the directory at the first call. Later calls find a server that has become another one.
+func (b *backingUp) open(cluster string) (err error) {
+	if b.dir != nil {
+		if cluster != b.dir.Cluster {
+			return fmt.Errorf("the server at %s now belongs to another cluster", b.client.Address())
+		}
+		return nil
+	}
+	if b.dir, err = openForBackup(b.summary.Directory, cluster); err != nil || b.dir.Newest == 0 {
+		return err
+	}
+	if previous, err := b.dir.readRun(b.dir.Newest); err == nil {
+		b.previous = previous
+	} else {
+		b.note("everything is copied again, because run %d cannot be read: %v", b.dir.Newest, err)
+	}
+	return nil
+}
+
+func (b *backingUp) readGroups(ctx context.Context, r *run, names []string) error {
+	var unknown []string
+	for _, name := range names {
+		var g backup.Group
+		if err := b.ask(ctx, b.client, "BACKUP GROUP "+name, nil, &g); errors.Is(err, errcode.Of(errcode.UnknownGroup)) {
+			unknown = append(unknown, name)
+		} else if err != nil {
+			return fmt.Errorf("read group %s: %w", name, err)
+		} else {
+			r.Groups = append(r.Groups, g)
+		}
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
+	var now backup.List
+	if err := b.ask(ctx, b.client, "BACKUP LIST", nil, &now); err != nil {
+		return err
+	}
+	for _, name := range unknown {
+		if slices.Contains(now.Groups, name) { // so it was not deleted
+			return fmt.Errorf("group %s is not served, see the server's log, or %w", name, errChanged)
+		}
+	}
+	return nil
+}
+
+// confirm checks that the records are from the logs that the run describes, and fits the groups to them.
+func (b *backingUp) confirm(ctx context.Context, r *run) error {
+	var all backup.Topics
+	if err := b.ask(ctx, b.client, "BACKUP TOPICS", nil, &all); err != nil {
+		return err
+	}
+	now := make(map[string][]backup.Log)
+	for _, t := range all.Topics {
+		now[t.ID] = t.Logs
+	}
+	r.Topics = slices.DeleteFunc(r.Topics, func(t topic) bool {
+		if now[t.ID] == nil { // its files may have records of a later topic with the same name
+			b.note("topic %s is left out, because it was deleted during the backup", t.Name)
+		}
+		return now[t.ID] == nil
+	})
+	logs := make(map[string][]backup.Log)
+	for _, t := range r.Topics {
+		logs[t.ID] = t.Logs
+		for id, l := range t.Logs {
+			if id >= len(now[t.ID]) || now[t.ID][id].Epoch != l.Epoch {
+				return fmt.Errorf("%s/%d may have lost records: %w", t.Name, id, errChanged)
+			}
+		}
+	}
+	for _, t := range b.previous.Topics {
+		if logs[t.ID] == nil {
+			b.note("topic %s was deleted since run %d; restore --run %[2]d has its records until --keep deletes that run", t.Name, b.previous.Number)
+		}
+	}
+	for i := range r.Groups {
+		s := &r.Groups[i].State
+		s.Positions = slices.DeleteFunc(s.Positions, func(p backup.Position) bool { return int(p.Partition) >= len(logs[p.TopicID]) })
+		for j := range s.Positions { // a position is beyond the end only if the log has lost records
+			p := &s.Positions[j]
+			p.Cut(logs[p.TopicID][p.Partition].End)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,185 @@
+// Package backupcmd contains the commands that back up a running server or cluster, and restore it. FORMAT.md describes
+// the files.
+package backupcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// Shell is what the commands need from the program.
+type Shell struct {
+	Out  io.Writer
+	JSON *bool
+	Args func(least, most int) cobra.PositionalArgs
+	// Connected wraps a command that needs a connection. Its client connects again by itself, as does that of Dial.
+	Connected func(do func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error
+	Dial      func(context.Context) (*trunkline.Client, error)
+	PrintJSON func(any) error
+	Usage     func(format string, args ...any) error // returns an error of the command line
+	Note      func(format string, args ...any)       // prints to standard error
+	Warn      func(error)                            // prints an error after which the command continues
+	Terminal  func() io.Writer                       // returns standard error if it is a terminal, or nil
+}
+
+// Commands returns backup and restore.
+func (s *Shell) Commands() []*cobra.Command {
+	return []*cobra.Command{s.backupCommand(), s.restoreCommand()}
+}
+
+// summary is the result of both commands.
+type summary struct {
+	Directory string    `json:"directory"`
+	Run       int       `json:"run"`
+	Began     time.Time `json:"began"` // of the backup
+	Topics    int       `json:"topics"`
+	Groups    int       `json:"groups"`
+	Users     int       `json:"users"`
+	Records   int64     `json:"records"` // that this command has copied
+	Bytes     int64     `json:"bytes"`
+	Seconds   float64   `json:"seconds"`
+	Missed    []missed  `json:"missed"`
+	Notes     []string  `json:"notes"`
+}
+
+func (s *Shell) backupCommand() *cobra.Command {
+	b := &backingUp{}
+	cmd := &cobra.Command{
+		Use: "backup DIR", Short: "Back up a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
+		Long: `Copy topics, records, groups, streams and users to a directory. The backup has everything that was
+acknowledged when the command began. If there are users, it needs an administrator.
+
+Each further run copies only what is new, and an interrupted one continues. Earlier runs can still be restored, so the
+directory grows until --keep deletes them.`,
+		Example: "  trunkline backup /mnt/backup/trunkline\n  trunkline backup /mnt/backup/trunkline --keep 7 --verify",
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			if b.keep < 1 && cmd.Flags().Changed("keep") {
+				return s.Usage("--keep must be 1 or more")
+			}
+			return s.checkWait(b.wait)
+		},
+		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			b.start(s, args[0])
+			return s.report(&b.task, b.run(ctx, c), "Backed up %s, %s and %s to %s as run %d")
+		}),
+	}
+	cmd.Flags().IntVar(&b.keep, "keep", 0, "afterwards, delete all but the newest `N` runs (default: keep all)")
+	cmd.Flags().BoolVar(&b.verify, "verify", false, "also read the files of earlier runs that this one needs, and copy damaged ones again")
+	b.declareWait(cmd)
+	return cmd
+}
+
+func (s *Shell) restoreCommand() *cobra.Command {
+	r := &restoring{}
+	cmd := &cobra.Command{
+		Use: "restore DIR", Short: "Restore a backup into a running server or cluster", Args: s.Args(1, 1), ValidArgsFunction: completeDir,
+		Long: `Create the topics, groups, streams and users of a backup. Records keep their offsets and times. The server may be
+another one, with any number of brokers. If it has users, the command needs an administrator.
+
+Nothing is overwritten: an existing topic is an error, and existing groups and users are kept. Clients see the topics
+when all are complete. After an interruption, run the same command again.`,
+		Example: "  trunkline restore /mnt/backup/trunkline\n  trunkline restore /mnt/backup/trunkline --topic orders --run 3",
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			for _, pair := range r.settings {
+				if !strings.Contains(pair, "=") {
+					return s.Usage("--set %q is not KEY=VALUE", pair)
+				}
+			}
+			if r.number < 1 && cmd.Flags().Changed("run") {
+				return s.Usage("--run must be 1 or more")
+			}
+			return s.checkWait(r.wait)
+		},
+		RunE: s.Connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			r.start(s, args[0])
+			return s.report(&r.task, r.run(ctx, c), "Restored %s, %s and %s from %s, run %d")
+		}),
+	}
+	cmd.Flags().StringArrayVar(&r.patterns, "topic", nil, "restore only the topics that match `NAME`, with their groups and without users; repeatable")
+	cmd.Flags().IntVar(&r.number, "run", 0, "restore the run with the number `N` (default: the newest)")
+	cmd.Flags().StringArrayVar(&r.settings, "set", nil, "give the topics another setting, `KEY=VALUE`, such as replicas=3; repeatable")
+	cmd.Flags().BoolVar(&r.noUsers, "no-users", false, "leave the users out")
+	r.declareWait(cmd)
+	_ = cmd.RegisterFlagCompletionFunc("topic", completeTopic) // fails only for a flag that does not exist
+	_ = cmd.RegisterFlagCompletionFunc("set", cobra.NoFileCompletions)
+	return cmd
+}
+
+func (s *Shell) checkWait(wait time.Duration) error {
+	if wait < time.Second {
+		return s.Usage("--wait must be 1s or more")
+	}
+	return nil
+}
+
+// report prints the notes of a command, and its result unless it has failed.
+func (s *Shell) report(t *task, err error, format string) error {
+	t.clearLine()
+	sum := &t.summary
+	sum.Seconds = time.Since(t.started).Seconds()
+	if err == nil && *s.JSON {
+		sum.Missed, sum.Notes = append([]missed{}, sum.Missed...), append([]string{}, sum.Notes...) // never null
+		return s.PrintJSON(sum)
+	}
+	if !*s.JSON {
+		for _, m := range sum.Missed {
+			s.Note("%s/%d: the offsets %d to %d were deleted before they were copied", m.Topic, m.Partition, m.From, m.To-1)
+		}
+		for _, note := range sum.Notes {
+			s.Note("%s", note)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(s.Out, format+" of %s.\nCopied %s (%s) in %.1f s.\n", count(sum.Topics, "topic"), count(sum.Groups, "group"), count(sum.Users, "user"),
+		sum.Directory, sum.Run, sum.Began.Format(time.RFC3339), count(sum.Records, "record"), size(sum.Bytes), sum.Seconds)
+	return err
+}
+
+func count[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+func size(bytes int64) string {
+	n, unit := float64(bytes), "B"
+	for _, larger := range []string{"KiB", "MiB", "GiB", "TiB"} {
+		if n >= 1024 {
+			n, unit = n/1024, larger
+		}
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + unit
+}
+
+func completeDir(_ *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return nil, cobra.ShellCompDirectiveFilterDirs
+}
+
+// completeTopic completes the topics of the newest run.
+func completeTopic(_ *cobra.Command, args []string, begun string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
+	for _, path := range args {
+		if d := (&directory{path: path}); d.readIndex() == nil {
+			if r, err := d.readRun(d.Newest); err == nil {
+				for _, t := range r.Topics {
+					if strings.HasPrefix(t.Name, begun) {
+						names = append(names, t.Name)
+					}
+				}
+			}
+		}
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}

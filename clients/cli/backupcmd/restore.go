@@ -1,0 +1,243 @@
+package backupcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// restoring is one call of trunkline restore.
+type restoring struct {
+	task
+	patterns, settings []string
+	number             int
+	noUsers            bool
+
+	client  *trunkline.Client
+	dir     *directory
+	targets []*target
+	byID    map[string]*target // by the id in the backup
+}
+
+// target is a topic of the backup with its state at the server.
+type target struct {
+	backup.RestoreTopic
+	files [][]file
+	state backup.RestoreProgress // after BEGIN
+}
+
+// run restores the records, then the groups, and only then has the topics served: a stream without its consumers would
+// delete messages. Users come last, because the first one ends a session without a login.
+func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
+	r.client = c
+	if r.dir, err = openForRestore(r.summary.Directory); err != nil {
+		return err
+	}
+	defer r.dir.close()
+	from, err := r.choose()
+	if err != nil {
+		return err
+	}
+	plan := backup.RestorePlan{Users: from.Users}
+	for _, t := range r.targets {
+		plan.Topics = append(plan.Topics, t.RestoreTopic)
+	}
+	if err := r.step(ctx, "CHECK", plan, nil); err != nil {
+		return err
+	}
+	if err := r.restoreTopics(ctx, from); err != nil {
+		r.note("The restore is incomplete. The same command continues it; trunkline topic rm gives up a topic.")
+		return err
+	}
+	return r.restoreUsers(ctx, from.Users)
+}
+
+// choose reads the run, and selects its topics.
+func (r *restoring) choose() (*run, error) {
+	if r.number == 0 {
+		r.number = r.dir.Newest
+	}
+	if r.number < r.dir.Oldest || r.number > r.dir.Newest {
+		return nil, r.shell.Usage("%s has the runs %d to %d, not %d", r.dir.path, r.dir.Oldest, r.dir.Newest, r.number)
+	}
+	from, err := r.dir.readRun(r.number)
+	if err != nil {
+		return nil, fmt.Errorf("%w; --run chooses another one of the runs %d to %d", err, r.dir.Oldest, r.dir.Newest)
+	}
+	r.summary.Run, r.summary.Began, r.byID = from.Number, from.Began, make(map[string]*target)
+	for _, pattern := range r.patterns {
+		if !slices.ContainsFunc(from.Topics, func(t topic) bool { return address.Match(pattern, t.Name) }) {
+			return nil, &trunkline.ServerError{Code: errcode.UnknownTopic, Text: fmt.Sprintf("run %d of %s has no topic %s", r.number, r.dir.path, pattern)}
+		}
+	}
+	for _, t := range from.Topics {
+		if len(r.patterns) > 0 && !slices.ContainsFunc(r.patterns, func(p string) bool { return address.Match(p, t.Name) }) {
+			continue
+		}
+		for _, f := range slices.Concat(t.Files...) {
+			if err := f.checkSize(r.dir.topicPath(t.ID)); err != nil {
+				return nil, unusable(t.Name, err)
+			}
+		}
+		one := &target{RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + from.Began.Format(time.RFC3339Nano)}, files: t.Files}
+		one.Settings = maps.Clone(t.Settings)
+		for _, pair := range r.settings {
+			key, value, _ := strings.Cut(pair, "=")
+			one.Settings[key] = value
+		}
+		r.targets, r.byID[t.ID] = append(r.targets, one), one
+	}
+	if r.noUsers || len(r.patterns) > 0 {
+		from.Users = nil
+	}
+	return from, nil
+}
+
+// unusable returns the error for a file that is missing or damaged.
+func unusable(topic string, err error) error {
+	return fmt.Errorf("topic %s: %w; replace the file by a sound copy, or choose other topics with --topic or another run with --run", topic, err)
+}
+
+// step sends a request with JSON, and repeats it after transient errors.
+func (r *restoring) step(ctx context.Context, word string, body, into any) error {
+	text, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	return r.retry(ctx, func() (bool, error) { return false, r.send(ctx, r.client, word, text, into) })
+}
+
+// send sends a request once. What exceeds the server's largest payload precedes it in parts.
+func (r *restoring) send(ctx context.Context, c *trunkline.Client, word string, body []byte, into any) error {
+	held, most := 0, max(c.Info().MaxPayload, 1)
+	for ; len(body)-held > most; held += most {
+		if err := r.ask(ctx, c, fmt.Sprintf("RESTORE PART %d", held), body[held:held+most], nil); err != nil {
+			return err
+		}
+	}
+	return r.ask(ctx, c, fmt.Sprintf("RESTORE %s %d", word, held), body[held:], into)
+}
+
+func (r *restoring) restoreTopics(ctx context.Context, from *run) error {
+	for _, t := range r.targets {
+		if err := r.step(ctx, "BEGIN", t.RestoreTopic, &t.state); err != nil {
+			return fmt.Errorf("create topic %s: %w", t.Name, err)
+		}
+		if t.Target = t.state.ID; t.state.Served {
+			r.note("topic %s was restored from this run before, and stays as it is", t.Name)
+		} else if len(t.state.Ends) != len(t.Logs) {
+			return fmt.Errorf("the server reports %d partitions of topic %s, which has %d", len(t.state.Ends), t.Name, len(t.Logs))
+		}
+		r.noteAll(t.state.Notes)
+	}
+	if err := r.writeRecords(ctx); err != nil {
+		return err
+	}
+	for _, g := range from.Groups {
+		if err := r.restoreGroup(ctx, g); err != nil {
+			return fmt.Errorf("restore group %s: %w", g.Name, err)
+		}
+	}
+	for _, t := range r.targets {
+		if t.state.Served {
+			continue
+		}
+		var end backup.RestoreProgress
+		if err := r.step(ctx, "END", t.RestoreTopic, &end); err != nil {
+			return fmt.Errorf("complete topic %s: %w", t.Name, err)
+		}
+		r.noteAll(end.Notes)
+		r.summary.Topics++
+	}
+	return nil
+}
+
+func (r *restoring) noteAll(notes []string) {
+	for _, text := range notes {
+		r.note("%s", text)
+	}
+}
+
+// translate gives a place the id that its topic has at the server. It returns nil if the topic is not selected.
+func (r *restoring) translate(p *backup.Place) *target {
+	t := r.byID[p.TopicID]
+	if t != nil {
+		p.TopicID = t.state.ID
+	}
+	return t
+}
+
+// restoreGroup restores a group with its positions in the topics that are not served yet.
+func (r *restoring) restoreGroup(ctx context.Context, g backup.Group) error {
+	all := g.State
+	g.State.Positions, g.State.Redriven = nil, nil
+	for _, p := range all.Positions {
+		if t := r.translate(&p.Place); t == nil || t.state.Served {
+			continue
+		}
+		copies := p.Copies
+		p.Copies = nil
+		for _, c := range copies {
+			if r.translate(&c.Place) != nil {
+				p.Copies = append(p.Copies, c)
+			} else {
+				r.note("group %s does not get its redriven records, because their dead letters in topic %s are not restored", g.Name, c.Topic)
+			}
+		}
+		g.State.Positions = append(g.State.Positions, p)
+	}
+	for _, p := range all.Redriven {
+		if r.translate(&p.Place) != nil {
+			g.State.Redriven = append(g.State.Redriven, p)
+		}
+	}
+	pattern, _, scoped := strings.Cut(g.Name, ":")
+	reads := scoped && slices.ContainsFunc(r.targets, func(t *target) bool { return !t.state.Served && address.Match(pattern, t.Name) })
+	if len(g.State.Positions) == 0 && !reads && (len(all.Positions) > 0 || len(r.patterns) > 0) {
+		return nil // it belongs to other topics, or was restored with them
+	}
+	var result backup.RestoreGroup
+	if err := r.step(ctx, "GROUP", g, &result); err != nil {
+		return err
+	}
+	switch {
+	case result.Refused:
+		r.note("group %s exists and shares in another way; it stays as it is, without the positions of the backup", g.Name)
+		return nil
+	case result.Differs:
+		r.note("group %s exists and keeps its other settings; it has got only the positions in restored topics", g.Name)
+	}
+	r.summary.Groups++
+	return nil
+}
+
+func (r *restoring) restoreUsers(ctx context.Context, users []json.RawMessage) error {
+	if len(users) == 0 {
+		return nil
+	}
+	var result backup.RestoreUsers
+	if err := r.step(ctx, "USERS", backup.RestorePlan{Users: users}, &result); err != nil {
+		if errors.Is(err, trunkline.ErrNotAuthenticated) || errors.Is(err, trunkline.ErrNotAllowed) {
+			r.note("Run the command again with the login of an administrator, such as one from the backup.")
+		}
+		return fmt.Errorf("topics and groups are restored, but not all users: %w", err)
+	}
+	r.summary.Users = result.Added
+	for _, name := range result.Kept {
+		r.note("user %s exists, and keeps the logins and rules that it has here", name)
+	}
+	if result.First {
+		r.note("The server has users now, so clients must log in.")
+	}
+	return nil
+}

@@ -1,0 +1,153 @@
+package backupcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// task is what both commands share: requests, retries, progress and the result.
+type task struct {
+	shell    *Shell
+	wait     time.Duration
+	started  time.Time
+	terminal io.Writer // nil: no progress is shown
+
+	mu          sync.Mutex // guards the rest while there are workers
+	summary     summary
+	done, total int64 // offsets
+	shown       time.Time
+	warned      string // the last error that was retried
+}
+
+func (t *task) declareWait(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&t.wait, "wait", time.Minute, "how long to wait for a server or partition that is offline")
+}
+
+func (t *task) start(s *Shell, dir string) {
+	t.shell, t.started, t.summary.Directory = s, time.Now(), dir
+	if !*s.JSON {
+		t.terminal = s.Terminal()
+	}
+}
+
+// note adds a remark to the result, once.
+func (t *task) note(format string, args ...any) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if text := fmt.Sprintf(format, args...); !slices.Contains(t.summary.Notes, text) {
+		t.summary.Notes = append(t.summary.Notes, text)
+	}
+}
+
+// progressPause is the least time between two updates of the line of progress.
+const progressPause = 200 * time.Millisecond
+
+// advance counts copied data, and shows the progress.
+func (t *task) advance(offsets, records, bytes int64) {
+	t.mu.Lock()
+	t.done, t.summary.Records, t.summary.Bytes = t.done+offsets, t.summary.Records+records, t.summary.Bytes+bytes
+	line := ""
+	if t.terminal != nil && time.Since(t.shown) > progressPause {
+		t.shown = time.Now()
+		line = fmt.Sprintf("%3.0f%%  %s  %s  %s/s", 100*min(float64(t.done)/float64(max(t.total, 1)), 1), count(t.summary.Records, "record"),
+			size(t.summary.Bytes), size(int64(float64(t.summary.Bytes)/time.Since(t.started).Seconds())))
+	}
+	t.mu.Unlock()
+	if line != "" {
+		fmt.Fprintf(t.terminal, "\r%-*s", lineWidth, line)
+	}
+}
+
+// lineWidth is the width of the line of progress.
+const lineWidth = 60
+
+func (t *task) clearLine() {
+	if t.terminal != nil {
+		fmt.Fprintf(t.terminal, "\r%*s\r", lineWidth, "")
+	}
+}
+
+// errChanged means that the server's data are no longer those that a step began with.
+var errChanged = errors.New("it has changed meanwhile")
+
+// isTransient reports whether a new attempt may succeed.
+func isTransient(err error) bool {
+	if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok {
+		return refusal.Retriable() || refusal.OutcomeUnknown() || refusal.Code == errcode.OffsetOutOfRange
+	}
+	return errors.Is(err, errChanged) || errors.Is(err, trunkline.ErrUnavailable) || errors.Is(err, trunkline.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded)
+}
+
+const (
+	retryPause = 500 * time.Millisecond
+	// extensionsMax limits how often progress restarts the wait. Under load, each attempt finds something to copy.
+	extensionsMax = 100
+)
+
+// retry repeats a step after transient errors, until it has not made progress for the time of --wait.
+func (t *task) retry(ctx context.Context, step func() (progressed bool, _ error)) error {
+	for since, extensions := time.Now(), 0; ; {
+		progressed, err := step()
+		if err == nil || ctx.Err() != nil || !isTransient(err) {
+			return err
+		}
+		if progressed && extensions < extensionsMax {
+			since, extensions = time.Now(), extensions+1
+		}
+		if time.Since(since) >= t.wait {
+			return err
+		}
+		t.warn(err)
+		if err := backoff.Sleep(ctx, retryPause); err != nil {
+			return err
+		}
+	}
+}
+
+// warn reports an error before a retry, unless it has just done so.
+func (t *task) warn(err error) {
+	t.mu.Lock()
+	repeated := t.warned == err.Error()
+	t.warned = err.Error()
+	t.mu.Unlock()
+	if !repeated && !*t.shell.JSON {
+		t.clearLine()
+		printing.Lock()
+		defer printing.Unlock()
+		t.shell.Warn(fmt.Errorf("trying again: %w", err))
+	}
+}
+
+// printing is held during Shell.Warn, which flushes standard output.
+var printing sync.Mutex
+
+// ask sends a request, and decodes its answer unless into is nil.
+func (t *task) ask(ctx context.Context, c *trunkline.Client, request string, payload []byte, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, t.wait)
+	defer cancel()
+	data, err := c.Command(ctx, request, payload)
+	switch {
+	case errors.Is(err, errcode.Of(errcode.BadVerb)):
+		return fmt.Errorf("the server at %s is too old for backups through the client port; upgrade it, or copy its data directory while it is stopped", c.Address())
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("the server at %s has not answered for %s: %w", c.Address(), t.wait, err)
+	case err != nil || into == nil:
+		return err
+	}
+	if err := json.Unmarshal(data, into); err != nil {
+		return fmt.Errorf("read the answer to %s: %w", request, err)
+	}
+	return nil
+}

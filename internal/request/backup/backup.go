@@ -1,0 +1,149 @@
+// Package backup has the JSON of the verbs BACKUP and RESTORE. The files of a backup store Topic and Group, so add
+// fields to them, but change none.
+package backup
+
+import (
+	"encoding/json"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// List names the groups, and has the users in their stored form.
+type List struct {
+	Cluster string            `json:"cluster"`
+	Groups  []string          `json:"groups"`
+	Users   []json.RawMessage `json:"users"`
+}
+
+// Topics has all topics. Their ends include every record that was acknowledged before the request.
+type Topics struct {
+	Topics    []Topic  `json:"topics"`
+	Restoring []string `json:"restoring,omitempty"` // topics that are left out, because their restore is incomplete
+}
+
+// Topic is a topic without its records.
+type Topic struct {
+	Name     string            `json:"name"`
+	ID       string            `json:"id"`
+	Storage  string            `json:"storage"`
+	Settings map[string]string `json:"settings"` // without replicas, the topic is from a single server
+	Plan     partition.Plan    `json:"plan"`
+	Sample   []PlacedKey       `json:"sample,omitempty"` // answers of a called partitioner; empty if it did not answer
+	Stream   json.RawMessage   `json:"stream,omitempty"`
+	Logs     []Log             `json:"logs"` // by partition
+}
+
+// PlacedKey is a key with its partition.
+type PlacedKey struct {
+	Key       []byte       `json:"key"`
+	Partition partition.ID `json:"partition"`
+}
+
+// Log is a log with the offsets [Start, End).
+type Log struct {
+	Start record.Offset `json:"start"`
+	End   record.Offset `json:"end"`
+	// Epoch is the last leader epoch at whose beginning the log may have lost records that readers had seen.
+	Epoch record.Epoch `json:"epoch"`
+}
+
+// Group is a consumer group without its members.
+type Group struct {
+	Name     string            `json:"name"`
+	Settings map[string]string `json:"settings,omitempty"`
+	Consumer json.RawMessage   `json:"consumer,omitempty"`
+	Owner    string            `json:"owner,omitempty"`
+	State    State             `json:"state"`
+}
+
+// State is the progress of a group. Its keys are those of the entries in __groups.
+type State struct {
+	Topics    []string   `json:"topics,omitempty"`
+	Positions []Position `json:"positions,omitempty"`
+	Redriven  []Position `json:"redriven,omitempty"`
+	Lost      int64      `json:"lost,omitempty"`
+	GivenUp   int64      `json:"given_up,omitempty"`
+	GivenUpAt int64      `json:"given_up_at,omitempty"`
+}
+
+// Place is a partition of one topic, also among topics that had the same name.
+type Place struct {
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition"`
+	TopicID   string       `json:"id"`
+}
+
+// Position is the progress in a partition.
+type Position struct {
+	Place
+	Next    record.Offset      `json:"next"`
+	Skipped int64              `json:"skipped,omitempty"`
+	Done    [][2]record.Offset `json:"done,omitempty"`
+	Tried   [][4]int64         `json:"tried,omitempty"`
+	Copies  []Copies           `json:"copies,omitempty"`
+}
+
+// Copies has redriven records, each with the offset of its dead letter.
+type Copies struct {
+	Place
+	Offsets [][2]record.Offset `json:"offsets"`
+}
+
+// Cut removes what concerns the offsets from end on.
+func (p *Position) Cut(end record.Offset) {
+	p.Next = min(p.Next, end)
+	p.Done = slices.DeleteFunc(p.Done, func(r [2]record.Offset) bool { return r[0] >= end })
+	for i := range p.Done {
+		p.Done[i][1] = min(p.Done[i][1], end)
+	}
+	p.Tried = slices.DeleteFunc(p.Tried, func(t [4]int64) bool { return t[0] >= int64(end) })
+}
+
+// RestoreTopic is the body of RESTORE BEGIN and RESTORE END.
+type RestoreTopic struct {
+	Topic
+	// Origin names the topic and the run of the backup. A restore continues only in a topic with the same one.
+	Origin string `json:"origin"`
+	// Target is the id that an earlier BEGIN has returned. With it, a topic that was deleted is not created again.
+	Target string `json:"target,omitempty"`
+}
+
+// RestorePlan is the body of RESTORE CHECK and RESTORE USERS.
+type RestorePlan struct {
+	Topics []RestoreTopic    `json:"topics,omitempty"`
+	Users  []json.RawMessage `json:"users,omitempty"`
+}
+
+// RestoreWrite is the first line in the body of RESTORE WRITE. Batches follow it.
+type RestoreWrite struct {
+	Place
+	Start record.Offset `json:"start"` // the log is trimmed up to it
+}
+
+// RestoreProgress is the state of a topic after RESTORE BEGIN or RESTORE END.
+type RestoreProgress struct {
+	ID     string          `json:"id"`
+	Served bool            `json:"served"`         // the restore is complete
+	Ends   []record.Offset `json:"ends,omitempty"` // by partition, unless Served
+	// One write should have at most WriteBytes, or one batch. It must have at most WriteOffsets.
+	WriteBytes   int64    `json:"write_bytes,omitempty"`
+	WriteOffsets int64    `json:"write_offsets,omitempty"`
+	Notes        []string `json:"notes,omitempty"` // how the topic differs from the backup
+}
+
+// RestoreGroup is the result of RESTORE GROUP.
+type RestoreGroup struct {
+	// Differs is set if the group existed with other settings, which it keeps.
+	Differs bool `json:"differs,omitempty"`
+	// Refused is set if it also shares in another way, and so got no positions.
+	Refused bool `json:"refused,omitempty"`
+}
+
+// RestoreUsers is the result of RESTORE USERS.
+type RestoreUsers struct {
+	Added int      `json:"added"`
+	Kept  []string `json:"kept,omitempty"`  // users that exist, and differ from those of the backup
+	First bool     `json:"first,omitempty"` // the server had no users
+}

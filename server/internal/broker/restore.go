@@ -1,0 +1,285 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// A topic that is being restored is an ordinary one for replication, moves and deletion. Only Lookup and Topics hide it.
+
+func errRestoring(name string) *errcode.Error {
+	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is being restored from a backup", name),
+		"wait for trunkline restore, or run it again if it was interrupted; trunkline topic rm gives the topic up")
+}
+
+// CheckRestoring returns an error if a topic is being restored, or the one that records a subject.
+func (b *Broker) CheckRestoring(name string) *errcode.Error {
+	t := b.LookupStored([]byte(name))
+	if t == nil {
+		t, _ = b.recorder([]byte(name))
+	}
+	if t != nil && t.Set.Restoring {
+		return errRestoring(name)
+	}
+	return nil
+}
+
+// CheckBrokersRestore returns an error if a running broker has a version that cannot restore.
+func (b *Broker) CheckBrokersRestore(ctx context.Context) error {
+	if !b.InCluster() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	for id := range b.reachable() {
+		if err := b.opt.Cluster.Ask(ctx, id, Command{Name: commandRestores}, nil); errors.Is(err, errcode.Of(errcode.NotSupported)) {
+			return errcode.New(errcode.NotSupported, fmt.Sprintf("the version of broker %d cannot restore a backup", id), "upgrade all brokers")
+		} else if err != nil {
+			return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "try again")
+		}
+	}
+	return nil
+}
+
+// CheckRestore returns the reason why BeginRestore would refuse a topic with these settings, as far as that is known
+// without a change.
+func (b *Broker) CheckRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) error {
+	if err := address.ValidTopic(r.Name); err != nil {
+		return err
+	}
+	if n := len(r.Logs); r.Origin == "" || n < 1 || n > partition.CountMax {
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no origin, or %d partitions", r.Name, n), "use trunkline restore")
+	}
+	if t := b.lookup([]byte(r.Name)); t != nil {
+		return checkOrigin(t, r)
+	}
+	d, err := b.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
+	if err != nil {
+		return err
+	}
+	if err := fits(d, set); err != nil {
+		return err
+	}
+	return b.checkSubjects(r.Name, set)
+}
+
+func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
+	switch {
+	case t.Meta.Origin == r.Origin && (!t.Set.Restoring || int(t.Meta.Partitions) == len(r.Logs)):
+		return nil
+	case t.Set.Restoring:
+		return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is being restored from another backup or run", r.Name), "complete that restore, or delete the topic")
+	}
+	return errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s exists, and a restore overwrites nothing", r.Name), "delete it, or choose other topics with --topic")
+}
+
+// restoreWriteBytes is the size of a group of records in the log.
+const restoreWriteBytes = 1 << 20
+
+// BeginRestore creates a hidden topic for a backup unless an earlier call has done so, and returns its state.
+func (b *Broker) BeginRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
+	if err := b.CheckRestore(ctx, r, set); err != nil {
+		return s, err
+	}
+	if r.Target != "" {
+		if fault := b.CheckRestoringID(r.Name, r.Target); fault != nil {
+			return s, fault
+		}
+	}
+	t, err := b.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) { return b.createRestoredLocked(ctx, r, set) })
+	if err == nil {
+		err = checkOrigin(t, r)
+	}
+	if err != nil {
+		return s, err
+	}
+	if s.ID, s.Served = t.Meta.ID, !t.Set.Restoring; s.Served {
+		return s, nil
+	}
+	d, err := b.describeStore(ctx, t.Meta.Store())
+	if err != nil {
+		return s, err
+	}
+	s.WriteBytes, s.WriteOffsets = min(t.Set.SegmentBytes, restoreWriteBytes), min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
+	if was := max(set.Replicas, 1); t.Set.Replicas != was {
+		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has replicas=%d and min.insync=%d here, instead of replicas=%d", r.Name, t.Set.Replicas, t.Set.InSyncMin(), was))
+	}
+	if t.remote != nil && len(r.Sample) == 0 {
+		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its partitioner did not answer during the backup, so it is not checked that keys stay in their partitions", r.Name))
+	}
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, fault := t.present(ctx, id)
+		if fault != nil {
+			return s, fault
+		}
+		s.Ends = append(s.Ends, p.HighWatermark())
+	}
+	return s, nil
+}
+
+// createRestoredLocked creates the topic with settings that keep every record, and keep it as it is. EndRestore
+// replaces them.
+func (b *Broker) createRestoredLocked(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (*Topic, error) {
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	d, err := b.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
+	if err != nil {
+		return nil, err
+	}
+	most, _, err := b.replicasMax(ctx, store, d)
+	if err != nil {
+		return nil, err
+	}
+	set.Replicas = min(set.Replicas, most)
+	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, 1))
+	// Retention deletes whole segments, so they must be as small as it will need them.
+	set.SegmentBytes = max(logSettings(&Topic{Meta: catalog.Topic{Stream: r.Stream}, Set: set}).Bounded().SegmentBytes, setting.SegmentBytesMin)
+	set.Restoring, set.AppendTime, set.Sync, set.SyncEvery, set.RetentionTime = true, false, setting.SyncBatch, 0, 0
+	if !d.Pinned {
+		set.RetentionBytes = -1
+	}
+	return b.createLocked(ctx, r.Name, NewTopic{Partitions: int32(len(r.Logs)), Partitioner: r.Plan.By(), Storage: r.Storage, Set: set, Stream: r.Stream, restored: r})
+}
+
+// checkPlacement returns an error if a plan would put keys into other partitions than the topic of a backup did.
+func checkPlacement(ctx context.Context, of *backup.Topic, next nextPlan) error {
+	differs := errcode.New(errcode.BadSetting, fmt.Sprintf("the partitioner %s would put the keys of topic %s into other partitions than before the backup", of.Plan.By(), of.Name),
+		"install and configure it as it was there")
+	if next.Kind != of.Plan.Kind {
+		return differs
+	}
+	if next.Kind != partition.KindCalled || len(of.Sample) == 0 {
+		return nil
+	}
+	keys, before, now := &partition.Keys{}, make([]partition.ID, len(of.Sample)), make([]partition.ID, len(of.Sample))
+	for i, placed := range of.Sample {
+		keys.Append(placed.Key)
+		before[i] = placed.Partition
+	}
+	ask := partitioner.AssignRequest{Topic: of.Name, Partitions: next.Partitions, Keys: keys}
+	if err := next.process.Assign(ctx, time.Now().Add(metadataTimeout), ask, now); err != nil {
+		return errcode.From(err, errcode.PartitionerUnavailable)
+	}
+	if called.CountMoved(before, now) > 0 {
+		return differs
+	}
+	return nil
+}
+
+// restoring returns a topic that is being restored.
+func (b *Broker) restoring(name, id string) (*Topic, *errcode.Error) {
+	t := b.LookupStored([]byte(name))
+	switch {
+	case t == nil || t.Meta.ID != id:
+		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", request.Clip(name)), "try again")
+	case !t.Set.Restoring:
+		return nil, errcode.New(errcode.TopicExists, fmt.Sprintf("topic %s is served, and a restore overwrites nothing", name), "delete it first")
+	}
+	return t, nil
+}
+
+// CheckRestoringID returns an error unless the topic with this name and id is being restored.
+func (b *Broker) CheckRestoringID(name, id string) *errcode.Error {
+	_, fault := b.restoring(name, id)
+	return fault
+}
+
+// outcome receives the result of one write.
+type outcome chan commitlog.Outcome
+
+// Resolved implements commitlog.Completion.
+func (c outcome) Resolved(o commitlog.Outcome) { c <- o }
+
+// WriteRestored appends batches with their offsets, which must continue the log. They are committed on return.
+func (b *Broker) WriteRestored(ctx context.Context, w *request.RestoredBatches) *errcode.Error {
+	t, fault := b.restoring(w.Topic, w.TopicID)
+	if fault != nil {
+		return fault
+	}
+	p, fault := t.Partition(w.Partition)
+	if fault != nil {
+		return fault
+	}
+	done := make(outcome, 1)
+	if fault := p.Produce(ctx.Done(), commitlog.Batches{Bytes: w.Bytes, Records: w.Offsets}, done); fault != nil {
+		return fault
+	}
+	select {
+	case o := <-done:
+		if o.Err != nil {
+			return o.Err
+		}
+		return b.trimRestored(ctx, p, min(w.Start, o.Base+record.Offset(o.N)))
+	case <-ctx.Done():
+	case <-time.After(b.opt.PublishTimeout):
+	}
+	return errcode.New(errcode.StorageUnknown, fmt.Sprintf("%s has not confirmed the batches", p.Address()), "try again")
+}
+
+// trimRestored removes the empty batches that have moved a new log to its start.
+func (b *Broker) trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offset) *errcode.Error {
+	if p.Log().Stats().LogStart < start {
+		if _, err := b.Trim(ctx, p, start); err != nil {
+			return errcode.From(err, errcode.StorageUnavailable)
+		}
+	}
+	return nil
+}
+
+// EndRestore gives a topic its settings and serves it, if its logs end where those of the backup do.
+func (b *Broker) EndRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
+	t := b.LookupStored([]byte(r.Name))
+	if t == nil {
+		return s, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the restore of topic %s has not begun", request.Clip(r.Name)), "try again")
+	}
+	s.ID, s.Served = t.Meta.ID, true
+	if err := checkOrigin(t, r); err != nil || !t.Set.Restoring {
+		return s, err
+	}
+	for id, want := range r.Logs {
+		p, fault := t.present(ctx, partition.ID(id))
+		if fault == nil && p.HighWatermark() != want.End {
+			fault = errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want.End), "continue the restore")
+		}
+		if fault == nil {
+			fault = b.trimRestored(ctx, p, want.Start)
+		}
+		if fault != nil {
+			return s, fault
+		}
+		if start := p.Log().Stats().LogStart; start > want.Start {
+			s.Notes = append(s.Notes, fmt.Sprintf("%s lacks the offsets %d to %d, which its store has not kept", p.Address(), want.Start, start-1))
+		}
+	}
+	same := func(name []byte) *Topic {
+		if now := b.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
+			return now
+		}
+		return nil
+	}
+	return s, b.alter(ctx, same, r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
+		if now.Restoring { // otherwise another request was faster
+			set.Replicas, set.MinInSync = now.Replicas, now.MinInSync
+			*now = set
+		}
+		return nil
+	}})
+}

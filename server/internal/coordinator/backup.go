@@ -1,0 +1,140 @@
+package coordinator
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+)
+
+// recode converts between an entry and the state in a backup, which has some of its keys.
+func recode[To any](from any) (to To) {
+	text, _ := json.Marshal(from) // texts and numbers: this cannot fail
+	_ = json.Unmarshal(text, &to)
+	return to
+}
+
+// Export returns a group for a backup. Its positions include all that were acknowledged.
+func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *errcode.Error) {
+	g, fault := c.find(ctx, name)
+	if fault != nil {
+		return backup.Group{}, fault
+	}
+	c.refreshLogs(ctx, g)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	e := entry.Entry{Topics: g.topicsLocked()}
+	if s := g.share; s != nil {
+		e.Lost, e.GivenUp, e.GivenUpAt, e.Redriven = s.lost, s.givenUp, s.givenUpAt, s.redriven
+	}
+	for _, p := range g.state.Positions() {
+		e.Positions = append(e.Positions, g.exportLocked(p))
+	}
+	state := recode[backup.State](e)
+	for i, p := range e.Positions {
+		if t := c.broker.Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
+			if a, _ := t.Assignment(int(p.Partition)); p.Epoch < a.Unclean { // the group has not followed that election yet
+				state.Positions[i].Cut(a.UncleanEnd)
+			}
+		}
+	}
+	return backup.Group{Name: name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, State: state}, nil
+}
+
+// exportLocked returns a position with the acknowledgements that are not stored yet.
+func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
+	e := g.entryPosition(stored)
+	if g.sharesRecords() {
+		if p := g.share.parts[stored.Partition]; p != nil && p.topicID == e.TopicID {
+			e.Next = p.records.Position()
+			e.Done, e.Copies = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), entry.CopiesOf(p.records.Copies())
+			e.Tried = entry.RetriesOf(p.records.Retries())
+		}
+	}
+	return e
+}
+
+// Import creates a group of a backup unless it exists, and gives it the positions that it lacks. These must be in topics
+// that are being restored, so no member has read there. They are stored on return.
+func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result backup.RestoreGroup, _ *errcode.Error) {
+	set, err := group.ParseSettings(from.Settings)
+	if err != nil {
+		return result, errcode.From(err, errcode.BadSetting)
+	}
+	g, _, fault := c.ensureGroup(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner})
+	if fault != nil {
+		return result, fault
+	}
+	stored := make(chan *errcode.Error, 1)
+	g.mu.Lock()
+	result = backup.RestoreGroup{Differs: !maps.Equal(g.meta.Settings, from.Settings), Refused: g.kind != set.Share}
+	if !result.Refused {
+		if fault = g.importLocked(recode[entry.Entry](from.State)); fault == nil {
+			g.snapshotLocked(func(err *errcode.Error) { stored <- err })
+		}
+	}
+	isConsumer := g.meta.Consumer != nil && g.sharesRecords()
+	g.mu.Unlock()
+	if result.Refused || fault != nil {
+		return result, fault
+	}
+	c.changes.Add(1)
+	if s := c.streams.Load(); s != nil && isConsumer {
+		consumer, _ := g.consumerNow()
+		(*s).Imported(consumer)
+	}
+	select {
+	case fault = <-stored:
+		return result, fault
+	case <-time.After(c.journal.timeout):
+		return result, errUnconfirmed
+	}
+}
+
+func (g *Group) importLocked(e entry.Entry) *errcode.Error {
+	if g.deleted {
+		return g.errDeleted()
+	}
+	var state entry.State
+	state.Apply(e)
+	var positions []group.StoredPosition
+	for at, p := range state.Positions {
+		if g.state.HasPosition(at, p.TopicID) {
+			continue
+		}
+		if fault := g.coordinator.broker.CheckRestoringID(at.Topic, p.TopicID); fault != nil {
+			return fault
+		}
+		positions = append(positions, p)
+	}
+	g.state.Restore(time.Now(), g.state.Generation(), positions, nil)
+	g.changed = true
+	if !g.sharesRecords() {
+		if len(g.patterns) == 0 && len(e.Topics) > 0 {
+			g.patterns = map[string][]string{"": e.Topics}
+		}
+		return nil
+	}
+	s := g.share
+	for _, p := range positions {
+		if old := s.parts[p.Partition]; old != nil { // of a deleted topic
+			s.removeLocked(old)
+		}
+	}
+	state.Lost, state.GivenUp, state.GivenUpAt = max(s.lost, state.Lost), max(s.givenUp, state.GivenUp), max(s.givenUpAt, state.GivenUpAt)
+	state.Redriven = slices.Clone(s.redriven)
+	for _, end := range e.Redriven {
+		if s.redriven.Next(end.TopicID, end.Partition) == 0 {
+			state.Redriven = append(state.Redriven, end)
+		}
+	}
+	s.restore(positions, &state)
+	return nil
+}

@@ -1,0 +1,29 @@
+package text
+
+import (
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// handleBackup returns a part of a backup. It includes this connection's earlier publishes.
+func (c *conn) handleBackup(cmd *line.Command) {
+	if !c.box.WaitAnswered(c.stop) {
+		return
+	}
+	r, err := request.ParseBackup(cmd)
+	var result any
+	if err == nil {
+		result, err = c.client.Backup(c.ctx, r)
+	}
+	c.reply(cmd, result, err)
+}
+
+// handleRestore carries out a step of a restore.
+func (c *conn) handleRestore(cmd *line.Command) {
+	r, err := request.ParseRestore(cmd)
+	var result any
+	if err == nil {
+		result, err = c.client.Restore(c.ctx, r)
+	}
+	c.reply(cmd, result, err)
+}

@@ -1,0 +1,256 @@
+package service
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// mayBackUp refuses a client that is no administrator. A backup has the users' verifiers, and must never lack what a
+// rule hides. A restore sets owners and rules.
+func (c *Client) mayBackUp() *errcode.Error {
+	switch name := c.User(); {
+	case c.svc.users.Load().IsAdmin(name):
+		return nil
+	case name == "":
+		return c.refuse(access.ErrNoLogin)
+	default:
+		return c.refuse(errcode.New(errcode.NotAllowed, fmt.Sprintf("user %s is no administrator, and may not make or restore backups", name), "ask an administrator"))
+	}
+}
+
+// Backup returns a part of a backup.
+func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Error) {
+	if err := c.mayBackUp(); err != nil {
+		return nil, err
+	}
+	switch r.Word {
+	case "GROUP":
+		return c.svc.opt.Groups.Export(ctx, r.Group)
+	case "TOPICS":
+		all, err := c.broker.BackupTopics(ctx)
+		return all, metadataError(err)
+	}
+	list, err := c.backupList(ctx)
+	c.Audit("BACKUP LIST", cmp.Or(metadataError(err), &errcode.Error{}).Code)
+	return list, metadataError(err)
+}
+
+// backupList reads the metadata store, because a broker's own view may lag or lack a group that it cannot serve.
+func (c *Client) backupList(ctx context.Context) (backup.List, error) {
+	list := backup.List{Cluster: c.svc.opt.Cluster, Groups: []string{}, Users: []json.RawMessage{}}
+	store, err := c.broker.Metadata(ctx)
+	if err != nil {
+		return list, err
+	}
+	groups, err := catalog.Groups(ctx, store)
+	if err != nil {
+		return list, err
+	}
+	for _, g := range groups {
+		list.Groups = append(list.Groups, g.Name)
+	}
+	users, err := catalog.ReadUsers(ctx, store)
+	if err != nil {
+		return list, err
+	}
+	for _, u := range users.Users() {
+		text, _ := json.Marshal(u) // texts and numbers: this cannot fail
+		list.Users = append(list.Users, text)
+	}
+	return list, nil
+}
+
+// Restore carries out a step of a restore. Each may be repeated after an unknown outcome.
+func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.Error) {
+	held := c.held
+	c.held = nil
+	if err := c.mayBackUp(); err != nil {
+		return nil, err
+	}
+	switch {
+	case r.Held > 0 && r.Held != len(held):
+		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("this connection has %d bytes of the request, not %d", len(held), r.Held), "send it again from its beginning")
+	case r.Held > 0 || r.Word == "PART":
+		r.Body = append(held[:r.Held], r.Body...)
+	}
+	switch r.Word {
+	case "PART":
+		c.held = r.Body
+		return "", nil
+	case "WRITE":
+		w, err := r.Batches()
+		if err != nil {
+			return nil, err
+		}
+		return "", c.broker.WriteRestored(ctx, &w)
+	case "CHECK":
+		return "", c.checkRestore(ctx, &r)
+	case "BEGIN", "END":
+		return c.restoreTopic(ctx, &r)
+	case "GROUP":
+		return c.restoreGroup(ctx, &r)
+	case "USERS":
+		return c.restoreUsers(ctx, &r)
+	}
+	return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("RESTORE %q is not known", r.Word), "HELP RESTORE lists the steps")
+}
+
+// checkRestore finds what would stop a restore, before anything is changed.
+func (c *Client) checkRestore(ctx context.Context, r *request.Restore) *errcode.Error {
+	var plan backup.RestorePlan
+	if err := r.Decode(&plan); err != nil {
+		return err
+	}
+	for i := range plan.Topics {
+		set, err := c.restoredSettings(&plan.Topics[i])
+		if err == nil {
+			err = metadataError(c.broker.CheckRestore(ctx, &plan.Topics[i], set))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if _, err := c.restoredUsers(plan.Users); err != nil {
+		return err
+	}
+	return metadataError(c.broker.CheckBrokersRestore(ctx))
+}
+
+// restoredSettings returns the settings of a topic in a backup, if this server accepts them.
+func (c *Client) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errcode.Error) {
+	set, err := setting.Parse(t.Settings)
+	if _, chosen := t.Settings["replicas"]; !chosen {
+		set.Replicas = 0
+	}
+	set.Restoring = false
+	fault := metadataError(err)
+	if fault == nil {
+		fault = cmp.Or(c.checkStored(t.Name), c.check(&set, nil))
+	}
+	if fault != nil {
+		return set, errcode.New(fault.Code, fmt.Sprintf("topic %s: %s", request.Clip(t.Name), fault.What), fault.Hint)
+	}
+	return set, nil
+}
+
+func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup.RestoreProgress, fault *errcode.Error) {
+	var t backup.RestoreTopic
+	if fault = r.Decode(&t); fault != nil {
+		return s, fault
+	}
+	defer func() { c.auditRestore(r, t.Name, fault) }()
+	set, fault := c.restoredSettings(&t)
+	if fault != nil {
+		return s, fault
+	}
+	step := c.broker.BeginRestore
+	if r.Word == "END" {
+		step = c.broker.EndRestore
+	}
+	s, err := step(ctx, &t, set)
+	return s, metadataError(err)
+}
+
+func (c *Client) restoreGroup(ctx context.Context, r *request.Restore) (result backup.RestoreGroup, fault *errcode.Error) {
+	var g backup.Group
+	if fault = r.Decode(&g); fault == nil {
+		fault = group.CheckName(g.Name)
+	}
+	if fault == nil {
+		result, fault = c.svc.opt.Groups.Import(ctx, &g)
+		c.auditRestore(r, g.Name, fault)
+	}
+	return result, fault
+}
+
+func (c *Client) auditRestore(r *request.Restore, what string, fault *errcode.Error) {
+	c.Audit("RESTORE "+r.Word+" "+request.Clip(what), cmp.Or(fault, &errcode.Error{}).Code)
+}
+
+// restoredUsers parses the users of a backup, and applies the rules for a first user. Administrators with a login come
+// first.
+func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *errcode.Error) {
+	for _, text := range texts {
+		u := new(access.User)
+		if json.Unmarshal(text, u) != nil {
+			return nil, errcode.New(errcode.BadJSON, "a user of the backup cannot be read", "restore it with a newer server, or with --no-users")
+		}
+		if err := access.CheckName(u.Name); err != nil {
+			return nil, err
+		}
+		if u.Admin && len(u.Credentials()) > 0 {
+			all = slices.Insert(all, 0, u)
+		} else {
+			all = append(all, u)
+		}
+	}
+	if len(all) == 0 {
+		return nil, nil
+	}
+	first := all[0].Name
+	if anonymous := c.svc.gate.Anonymous(); slices.ContainsFunc(all, func(u *access.User) bool { return u.Name == anonymous }) {
+		first = anonymous
+	}
+	if err := c.checkFirstUser(c.svc.users.Load(), first); err != nil {
+		return nil, errcode.New(err.Code, "the backup has users, and "+err.What, err.Hint+"; --no-users leaves the users out")
+	}
+	return all, nil
+}
+
+// restoreUsers adds the users that do not exist. It is one request, because the first user ends a session without a login.
+func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result backup.RestoreUsers, fault *errcode.Error) {
+	var plan backup.RestorePlan
+	if fault = r.Decode(&plan); fault != nil {
+		return result, fault
+	}
+	all, fault := c.restoredUsers(plan.Users)
+	if fault != nil {
+		return result, fault
+	}
+	defer func() { c.auditRestore(r, strconv.Itoa(result.Added), fault) }()
+	defer c.svc.applyUsers()
+	if result.First = c.svc.users.Load().IsEmpty(); result.First {
+		c.svc.applying.Lock() // the session must last until it has its answer
+		defer c.svc.applying.Unlock()
+	}
+	for _, u := range all {
+		var existing *access.User
+		err := c.broker.ChangeUser(ctx, u.Name, func(newest *access.Set) (*access.User, *errcode.Error) {
+			if err := c.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
+				return nil, err
+			}
+			if existing = newest.User(u.Name); existing != nil {
+				return nil, errcode.New(errcode.UserExists, "it exists", "")
+			}
+			return u, nil
+		})
+		switch {
+		case err == nil:
+			result.Added++
+		case existing == nil:
+			return result, errcode.New(err.Code, fmt.Sprintf("user %s: %s", u.Name, err.What), err.Hint)
+		case !sameUser(existing, u):
+			result.Kept = append(result.Kept, u.Name)
+		}
+	}
+	return result, nil
+}
+
+func sameUser(a, b *access.User) bool {
+	one, _ := json.Marshal(a) // texts and numbers: this cannot fail
+	other, _ := json.Marshal(b)
+	return bytes.Equal(one, other)
+}
