@@ -303,7 +303,8 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	if *s.JSON {
 		err = s.PrintJSON(out)
 	} else {
-		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.inside(c.running()...), exampleTopic)), c.places())
+		console := "Web console:   http://" + c.http(1) + "/\n"
+		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.inside(c.running()...), exampleTopic)), console, c.places())
 	}
 	end := "Ctrl-C ends the cluster and deletes its data."
 	if o.data != "" {
