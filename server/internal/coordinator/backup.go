@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -27,7 +28,9 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	if fault != nil {
 		return backup.Group{}, fault
 	}
-	c.refreshLogs(ctx, g)
+	if fault := c.correctPositions(ctx, g); fault != nil {
+		return backup.Group{}, fault
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := entry.Entry{Topics: g.topicsLocked()}
@@ -46,6 +49,29 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 		}
 	}
 	return backup.Group{Name: name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, State: state}, nil
+}
+
+// correctPositions moves positions back whose records were lost. A group otherwise does that at their first use.
+func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.Error {
+	c.refreshLogs(ctx, g)
+	g.mu.Lock()
+	positions := g.state.Positions()
+	g.mu.Unlock()
+	for _, p := range positions {
+		t := c.broker.Lookup([]byte(p.Topic))
+		if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
+			continue
+		}
+		certain := false
+		if log, _ := t.Open(p.ID); log != nil {
+			_, certain = g.reading(t, log)
+		}
+		if !certain {
+			return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the position in %s/%d cannot be compared with its log now", p.Topic, p.ID),
+				"try again; trunkline doctor shows what is offline")
+		}
+	}
+	return nil
 }
 
 // exportLocked returns a position with the acknowledgements that are not stored yet.
