@@ -11,6 +11,7 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // backingUp is one call of trunkline backup.
@@ -21,12 +22,13 @@ type backingUp struct {
 
 	client   *trunkline.Client
 	dir      *directory
-	previous *run            // the newest complete run; empty if there is none
-	checked  map[string]file // by path: files that this process has written or read completely
+	previous *run                     // the newest complete run; empty if there is none
+	checked  map[string]file          // by path: files that this process has written or read completely
+	starts   map[string]record.Offset // by topic id and partition: where the logs began at the first attempt
 }
 
 func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
-	b.client, b.previous, b.checked = c, &run{}, make(map[string]file)
+	b.client, b.previous, b.checked, b.starts = c, &run{}, make(map[string]file), make(map[string]record.Offset)
 	defer func() {
 		if b.dir != nil {
 			b.dir.close()
@@ -80,6 +82,11 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		if !plainName.MatchString(t.ID) {
 			return nil, fmt.Errorf("the server gives topic %s the id %q", t.Name, t.ID)
 		}
+		for id, l := range t.Logs {
+			if _, known := b.starts[logKey(t.ID, id)]; !known {
+				b.starts[logKey(t.ID, id)] = l.Start
+			}
+		}
 		r.Topics = append(r.Topics, topic{Topic: t, Files: make([][]file, len(t.Logs))})
 	}
 	if err := b.copyRecords(ctx, r); err != nil {
@@ -87,6 +94,8 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 	}
 	return r, b.confirm(ctx, r)
 }
+
+func logKey(topicID string, partition int) string { return fmt.Sprint(topicID, "/", partition) }
 
 // open opens the directory at the first call. Later calls find a server that has become another one.
 func (b *backingUp) open(cluster string) (err error) {

@@ -129,6 +129,8 @@ func (b *backingUp) resume(ctx context.Context, c *copying, before *topic) error
 		}
 	} else if b.previous.Number > 0 {
 		c.miss(0, c.log.Start)
+	} else {
+		c.miss(b.starts[logKey(c.topic.ID, c.id)], c.log.Start)
 	}
 	for c.rewind(0); ; c.rewind(len(c.files)) {
 		f, err := b.interrupted(ctx, c)
