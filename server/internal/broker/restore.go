@@ -117,8 +117,9 @@ func (b *Broker) BeginRestore(ctx context.Context, r *backup.RestoreTopic, set s
 		return s, err
 	}
 	s.WriteBytes, s.WriteOffsets = min(t.Set.SegmentBytes, restoreWriteBytes), min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
-	if was := max(set.Replicas, 1); t.Set.Replicas != was {
-		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has replicas=%d and min.insync=%d here, instead of replicas=%d", r.Name, t.Set.Replicas, t.Set.InSyncMin(), was))
+	if was := max(set.Replicas, 1); t.Set.Replicas != was || t.Set.MinInSync < set.MinInSync {
+		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has replicas=%d and min.insync=%d here, instead of %d and %d",
+			r.Name, t.Set.Replicas, t.Set.InSyncMin(), was, cmp.Or(set.MinInSync, set.InSyncMin())))
 	}
 	if t.remote != nil && len(r.Sample) == 0 {
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s: its partitioner did not answer during the backup, so it is not checked that keys stay in their partitions", r.Name))
@@ -149,7 +150,7 @@ func (b *Broker) createRestoredLocked(ctx context.Context, r *backup.RestoreTopi
 		return nil, err
 	}
 	set.Replicas = min(set.Replicas, most)
-	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, 1))
+	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
 	// Retention deletes whole segments, so they must be as small as it will need them.
 	set.SegmentBytes = max(logSettings(&Topic{Meta: catalog.Topic{Stream: r.Stream}, Set: set}).Bounded().SegmentBytes, setting.SegmentBytesMin)
 	set.Restoring, set.AppendTime, set.Sync, set.SyncEvery, set.RetentionTime = true, false, setting.SyncBatch, 0, 0
