@@ -46,6 +46,7 @@ const (
 	problemOutdated     = "outdated_plugins"
 	problemOpenStore    = "metadata_open"
 	problemCertificate  = "expiring_certificates"
+	problemRestoring    = "unfinished_restores"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -55,7 +56,7 @@ const ProblemAccess = "access"
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, ProblemAccess}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -137,6 +138,9 @@ func (b *Broker) Health() (h Health) {
 	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
 		"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+calledHost{b}.Flag())
 	view, joined := b.View()
+	if !joined || view.Controller == b.ID() {
+		add(problemRestoring, false, b.unfinishedRestores(), errRestoring("").Hint)
+	}
 	if !joined {
 		return h
 	}

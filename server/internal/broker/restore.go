@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -26,6 +27,16 @@ import (
 func errRestoring(name string) *errcode.Error {
 	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is being restored from a backup", name),
 		"wait for trunkline restore, or run it again if it was interrupted; trunkline topic rm gives the topic up")
+}
+
+func (b *Broker) unfinishedRestores() (all []string) {
+	for _, t := range b.StoredTopics() {
+		if t.Set.Restoring {
+			all = append(all, errRestoring(t.Meta.Name).What)
+		}
+	}
+	slices.Sort(all)
+	return all
 }
 
 // CheckRestoring returns an error if a topic is being restored, or the one that records a subject.

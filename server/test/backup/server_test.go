@@ -133,6 +133,7 @@ func TestInterruptedCommandsContinue(t *testing.T) {
 	if topics, err := to.Topics(patient(t)); err != nil || len(topics) > 0 {
 		t.Errorf("the topics during a restore: %v, %v", topics, err)
 	}
+	to.run("trunkline doctor", 0, "topic a is being restored")
 	to.run("trunkline backup other", 0, "topic a is left out")
 	if sum := to.summary("trunkline restore " + dir); sum.Topics != 1 || sum.Records == 0 || sum.Records >= records {
 		t.Errorf("the restore after the interruption: %+v", sum)
