@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -65,9 +66,9 @@ func (s *Service) activity() answer.Activity {
 func (c *Client) OwnActivity() answer.Activity { return c.describableActivity(c.svc.activity()) }
 
 // Activity describes the topics that the client may describe, and the brokers if it may describe the cluster. Topics
-// without records may be missing.
+// without records may be missing. With an error it returns what the other brokers have answered.
 func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
-	others, _ := survey[answer.Activity](ctx, c.svc, question{About: aboutActivity})
+	others, unanswered := survey[answer.Activity](ctx, c.svc, question{About: aboutActivity})
 	all := c.svc.activity()
 	for _, a := range others {
 		all.Brokers, all.Replicas = append(all.Brokers, a.Brokers...), append(all.Replicas, a.Replicas...)
@@ -79,7 +80,12 @@ func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error)
 	}
 	slices.SortFunc(all.Brokers, func(a, b answer.BrokerActivity) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(all.Replicas, func(a, b answer.ReplicaLag) int { return cmp.Compare(b.Lag, a.Lag) })
-	return c.describableActivity(all), nil
+	var err *errcode.Error
+	if len(unanswered) > 0 {
+		err = errcode.New(errcode.StorageUnavailable, "the numbers lack what these brokers have: "+strings.Trim(fmt.Sprint(unanswered), "[]"),
+			"they are down, slow, or have an earlier version")
+	}
+	return c.describableActivity(all), err
 }
 
 func (c *Client) describableActivity(a answer.Activity) answer.Activity {
@@ -108,7 +114,7 @@ func (c *Client) Connections(ctx context.Context) (answer.Connections, *errcode.
 // Doctor returns what trunkline doctor finds for the client's user. It takes more than 3 s while a group is behind.
 func (c *Client) Doctor(ctx context.Context) []answer.Finding {
 	all := c.svc.opt.Doctor(ctx, c.User())
-	a, _ := c.Activity(ctx)
+	a, _ := c.Activity(ctx) // the check of the cluster reports brokers that are down
 	for _, b := range a.Brokers {
 		if b.Damaged > 0 && int(b.ID) != c.svc.opt.BrokerID { // the command would connect to that broker
 			all = append(all, answer.Finding{Check: "cluster", State: answer.FindingFail, Fix: "trunkline doctor names the records",

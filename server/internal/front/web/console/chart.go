@@ -43,9 +43,10 @@ var (
 
 // charts are drawn from one history.
 type charts struct {
-	All    []chart
-	Err    *errcode.Error
-	points []answer.Point
+	All        []chart
+	Err        *errcode.Error
+	Incomplete bool
+	points     []answer.Point
 }
 
 func (v *visit) charts(of service.Resource, all ...series) charts {
@@ -53,7 +54,7 @@ func (v *visit) charts(of service.Resource, all ...series) charts {
 	if err != nil {
 		return charts{Err: err}
 	}
-	drawn := charts{points: history.Points}
+	drawn := charts{points: history.Points, Incomplete: history.Incomplete}
 	for _, s := range all {
 		drawn.All = append(drawn.All, s.draw(history.Points))
 	}

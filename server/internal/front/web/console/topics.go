@@ -91,14 +91,16 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 		if err != nil {
 			return err
 		}
-		t, on := topicRow{Topic: info}, service.Topic(info.Name)
+		t, on, unread := topicRow{Topic: info}, service.Topic(info.Name), 0
 		for _, p := range t.Partitions {
-			if p.Extent != nil {
+			if p.Extent == nil || p.State == answer.StateDown {
+				unread++
+			} else {
 				t.Records, t.Bytes = t.Records+p.HighWatermark-p.LogStart, t.Bytes+p.Bytes
 			}
 		}
 		v.set(data{
-			"Title": t.Name, "Topic": t,
+			"Title": t.Name, "Topic": t, "Unread": unread,
 			"MayProduce": v.client.May(service.Produce, on), "MayAlter": v.client.May(service.Alter, on), "MayDelete": v.client.May(service.Delete, on),
 		})
 		return page(v, t)
