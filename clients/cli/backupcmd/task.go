@@ -28,7 +28,7 @@ type task struct {
 	summary     summary
 	done, total int64 // offsets
 	shown       time.Time
-	warned      string // the last error that was retried
+	warned      []string // the newest errors that were retried
 }
 
 func (t *task) declareWait(cmd *cobra.Command) {
@@ -116,11 +116,13 @@ func (t *task) retry(ctx context.Context, step func() (progressed bool, _ error)
 	}
 }
 
-// warn reports an error before a retry, unless it has just done so.
+// warn reports an error before a retry, unless it has recently done so.
 func (t *task) warn(err error) {
 	t.mu.Lock()
-	repeated := t.warned == err.Error()
-	t.warned = err.Error()
+	repeated := slices.Contains(t.warned, err.Error())
+	if !repeated {
+		t.warned = append(t.warned[max(0, len(t.warned)-2*writersAtOnce):], err.Error())
+	}
 	t.mu.Unlock()
 	if !repeated && !*t.shell.JSON {
 		t.clearLine()

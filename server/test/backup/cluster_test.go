@@ -44,8 +44,7 @@ func restoreIntoCluster(t *testing.T, c *proxied.Cluster) {
 	from.run("trunkline topic create a --partitions 6", 0)
 	from.fill("a", 12000, 2<<10)
 	from.run("trunkline topic trim a/1@77 --yes; set -e; for g in 1 2 3 4; do trunkline group create g$g; trunkline group seek g$g a@10$g; done; trunkline backup "+dir, 0)
-	killMeanwhile(t, c.Brokers[1], func() bool { return hasWritten(c.Brokers[1], "a") }, "restore", dir, "--set", "min.insync=3")
-	to.run("trunkline topic info a --json", 0, `"min.insync":3`)
+	killMeanwhile(t, c.Brokers[1], func() bool { return hasWritten(c.Brokers[1], "a") }, "restore", dir)
 	for id, p := range c.WaitInSync("a") {
 		if len(p.ISR) != 3 {
 			t.Errorf("a/%d has the replicas %v", id, p.ISR)
@@ -58,6 +57,8 @@ func restoreIntoCluster(t *testing.T, c *proxied.Cluster) {
 			t.Errorf("group %d has %+v", g, lag.Partitions)
 		}
 	}
+	from.run("trunkline topic create strict && trunkline backup "+dir, 0)
+	to.run("trunkline restore "+dir+" --topic strict --set min.insync=3 && trunkline topic info strict --json", 0, `"min.insync":3`)
 }
 
 func backUpUnderLoad(t *testing.T, c *proxied.Cluster) {
