@@ -62,6 +62,12 @@ func TestServerWithUsers(t *testing.T) {
 		u.follow("GET /topics/orders/records?from=earliest")
 		u.await("GET /topics/orders/offsets", "200 …")
 	})
+	t.Run("the console's checks need no second connection", func(t *testing.T) {
+		page, err := io.ReadAll(newUser(t, "lone connections=1").begin("GET /../findings").Body)
+		if err != nil || !strings.Contains(string(page), "1 with 1 partitions") {
+			t.Errorf("%v\n%s", err, page)
+		}
+	})
 	t.Run("a request counts as a connection", func(t *testing.T) {
 		u := newUser(t, "single connections=1")
 		u.follow("GET /topics/orders/records")

@@ -159,7 +159,8 @@ func (c *conn) proof(cmd *line.Command) (p access.Proof) {
 }
 
 func (c *conn) enter(as gate.Login) error {
-	s, err := c.srv.gate.Open(as, c.fromBroker, func(why *errcode.Error) {
+	_, own := c.nc.(ownConn) // like a relay, it serves a session that the quota has counted
+	s, err := c.srv.gate.Open(as, c.fromBroker || own, func(why *errcode.Error) {
 		c.login.ended.Store(why)
 		c.stopReading()
 	})
