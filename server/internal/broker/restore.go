@@ -214,12 +214,6 @@ func (b *Broker) CheckRestoringID(name, id string) *errcode.Error {
 	return fault
 }
 
-// outcome receives the result of one write.
-type outcome chan commitlog.Outcome
-
-// Resolved implements commitlog.Completion.
-func (c outcome) Resolved(o commitlog.Outcome) { c <- o }
-
 // WriteRestored appends batches with their offsets, which must continue the log. They are committed on return.
 func (b *Broker) WriteRestored(ctx context.Context, w *request.RestoredBatches) *errcode.Error {
 	t, fault := b.restoring(w.Topic, w.TopicID)
@@ -230,7 +224,7 @@ func (b *Broker) WriteRestored(ctx context.Context, w *request.RestoredBatches) 
 	if fault != nil {
 		return fault
 	}
-	done := make(outcome, 1)
+	done := make(commitlog.Outcomes, 1)
 	if fault := p.Produce(ctx.Done(), commitlog.Batches{Bytes: w.Bytes, Records: w.Offsets}, done); fault != nil {
 		return fault
 	}

@@ -29,6 +29,12 @@ type Completion interface {
 	Resolved(o Outcome)
 }
 
+// Outcomes is a Completion for a caller that waits. It needs room for each outcome.
+type Outcomes chan Outcome
+
+// Resolved implements Completion.
+func (c Outcomes) Resolved(o Outcome) { c <- o }
+
 // OffsetObserver is a Completion that needs the offsets of its records before readers can see them. OffsetsAssigned is
 // called at most once, before Resolved, and must not block. It is not called if no record was written.
 type OffsetObserver interface {

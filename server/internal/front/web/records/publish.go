@@ -48,11 +48,6 @@ type Receipt struct {
 	Duplicate  bool          `json:"duplicate"` // an earlier record has the same id, and the offset is its
 }
 
-// outcome receives the result of one publish.
-type outcome chan commitlog.Outcome
-
-func (c outcome) Resolved(o commitlog.Outcome) { c <- o }
-
 // Publish stores a record as SEND does, and waits for its outcome.
 func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (Receipt, *errcode.Error) {
 	addr, msg, err := l.prepare(m)
@@ -72,7 +67,7 @@ func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (R
 	if refusal != nil {
 		return Receipt{}, refusal.Err
 	}
-	done := make(outcome, 1)
+	done := make(commitlog.Outcomes, 1)
 	if !to.Publish(ctx.Done(), msg, done) {
 		return Receipt{}, (<-done).Err
 	}
