@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -151,15 +152,7 @@ func count[N int | int64](n N, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-func size(bytes int64) string {
-	n, unit := float64(bytes), "B"
-	for _, larger := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		if n >= 1024 {
-			n, unit = n/1024, larger
-		}
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", n), ".0") + " " + unit
-}
+func size(bytes int64) string { return humanize.IBytes(uint64(bytes)) }
 
 func completeDir(_ *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 0 {

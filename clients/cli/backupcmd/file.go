@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// fileBytes is the size from which a file gets no more batches. It bounds what is copied again after damage.
+// fileBytes is the size at which a file is closed. Small files keep the repair of a damaged one short.
 const fileBytes = 64 << 20
 
 // file has batches of one partition, as the server stores them. A run that is complete never changes its files.

@@ -29,7 +29,7 @@ type BrokerActivity struct {
 	Changes
 }
 
-// Changes counts what has happened to the partitions that a broker leads, since its start.
+// Changes counts the elections, ISR changes and moves since a broker's start. Only a partition's leader counts them.
 type Changes struct {
 	Elections        int64 `json:"elections"` // that it has won
 	UncleanElections int64 `json:"unclean_elections"`
