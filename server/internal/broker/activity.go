@@ -14,7 +14,7 @@ func (b *Broker) Activity() answer.Activity {
 	own.DiskFree, own.DiskSize = b.opt.Plugins.Data.Disk()
 	a := answer.Activity{Topics: make(map[string]answer.TopicActivity)}
 	for _, t := range b.allTopics() {
-		var sum answer.TopicActivity
+		sum, leads := answer.TopicActivity{}, false
 		for i := range t.partitions {
 			p := t.at(i)
 			if p == nil {
@@ -29,10 +29,10 @@ func (b *Broker) Activity() answer.Activity {
 			stored := t.storedBytes(i)
 			if own.Stored += stored; !p.IsRemote() {
 				sum.Records += max(0, int64(p.HighWatermark()-p.Log().LogStart()))
-				sum.Bytes += stored
+				sum.Bytes, leads = sum.Bytes+stored, true
 			}
 		}
-		if t.Meta.Name != GroupsTopic && sum != (answer.TopicActivity{}) {
+		if t.Meta.Name != GroupsTopic && (leads || sum.WrittenRecords > 0) {
 			a.Topics[t.Meta.Name] = sum
 		}
 	}

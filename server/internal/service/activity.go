@@ -66,7 +66,7 @@ func (s *Service) activity() answer.Activity {
 func (c *Client) OwnActivity() answer.Activity { return c.describableActivity(c.svc.activity()) }
 
 // Activity describes the topics that the client may describe, and the brokers if it may describe the cluster. Topics
-// without records may be missing. With an error it returns what the other brokers have answered.
+// that are not open may be missing. With an error it returns what the other brokers have answered.
 func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
 	others, unanswered := survey[answer.Activity](ctx, c.svc, question{About: aboutActivity})
 	all := c.svc.activity()

@@ -64,6 +64,10 @@ func TestMetricsKeepTheirNames(t *testing.T) {
 			t.Errorf("no %q", want)
 		}
 	}
+	request(t, s.Dial(), "TOPIC CREATE empty", "+OK empty")
+	if !strings.Contains(page(t, s, "/metrics"), `trunkline_topic_written_records_total{topic="empty"} 0`) {
+		t.Error("a new topic has no counter, so a rate would miss its first records")
+	}
 }
 
 // These are the fields that nats-top, Telegraf and prometheus-nats-exporter read.
