@@ -176,6 +176,8 @@ func kindOf(f *pflag.Flag) string {
 		return "true or false"
 	case "int":
 		return "a whole number"
+	case "duration":
+		return "a time such as 5s"
 	case "float64":
 		return "a number"
 	}

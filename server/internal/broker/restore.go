@@ -13,7 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -71,9 +70,6 @@ func (b *Broker) CheckBrokersRestore(ctx context.Context) error {
 // CheckRestore returns the reason why BeginRestore would refuse a topic with these settings, as far as that is known
 // without a change.
 func (b *Broker) CheckRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) error {
-	if err := address.ValidTopic(r.Name); err != nil {
-		return err
-	}
 	if n := len(r.Logs); r.Origin == "" || n < 1 || n > partition.CountMax {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no origin, or %d partitions", r.Name, n), "use trunkline restore")
 	}

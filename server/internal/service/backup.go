@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -131,6 +132,9 @@ func (c *Client) checkRestore(ctx context.Context, r *request.Restore) *errcode.
 
 // restoredSettings returns the settings of a topic in a backup, if this server accepts them.
 func (c *Client) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errcode.Error) {
+	if err := address.ValidTopic(t.Name); err != nil {
+		return setting.Topic{}, errcode.From(err, errcode.BadName)
+	}
 	set, err := setting.Parse(t.Settings)
 	if _, chosen := t.Settings["replicas"]; !chosen {
 		set.Replicas = 0
