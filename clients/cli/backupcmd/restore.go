@@ -77,7 +77,7 @@ func (r *restoring) choose() (*run, error) {
 	r.summary.Run, r.summary.Began, r.byID = from.Number, from.Began, make(map[string]*target)
 	for _, pattern := range r.patterns {
 		if !slices.ContainsFunc(from.Topics, func(t topic) bool { return address.Match(pattern, t.Name) }) {
-			return nil, &trunkline.ServerError{Code: errcode.UnknownTopic, Text: fmt.Sprintf("run %d of %s has no topic %s; check the name, or choose another run with --run", r.number, r.dir.path, pattern)}
+			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("run %d of %s has no topic %s", r.number, r.dir.path, pattern), "check the name, or choose another run with --run")
 		}
 	}
 	for _, t := range from.Topics {

@@ -152,7 +152,7 @@ func exitCode(err error) int {
 		return exitNotAllowed
 	case unconnected:
 		return exitUnconnected
-	case answered && strings.HasPrefix(string(server.Code), "UNKNOWN_"), errors.Is(err, profile.ErrUnknown), noCode:
+	case answered && strings.HasPrefix(string(server.Code), "UNKNOWN_"), errors.Is(err, errcode.Of(errcode.UnknownTopic)), errors.Is(err, profile.ErrUnknown), noCode:
 		return exitNotFound
 	case errors.Is(err, trunkline.ErrInvalid):
 		return exitUsage
