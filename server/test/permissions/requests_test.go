@@ -1,6 +1,8 @@
 package permissions
 
 import (
+	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -174,13 +176,30 @@ var rows = []row{
 	{"/metrics", seesCluster, "trunkline_"}, {"/varz", seesCluster, "server_id"}, {"/connz", seesCluster, "server_id"}, {"/subsz", seesCluster, "server_id"},
 	{"/jsz?consumers=true", seesCluster, "server_id"}, {"/restartz", seesCluster, ""},
 
-	// The console's other pages use the same requests; server/test/console visits them as a user with few permissions.
+	// The console. A form that changes nothing yet needs only the permission to see its topic.
+	{"/login", nothing, "Password"}, {"POST /login", nothing, "is wrong"}, {"POST /logout", nothing, "Password"}, {"/static/console.js", nothing, "200"},
+	{"/", "describe topic:orders", shown + `href="/topics/`}, {"/", "describe group:clerks", shown + `href="/groups/`},
+	{"/findings", login, "Health checks"}, {"/findings", seesCluster, shown + "not needed now"},
 	{"/topics", "describe topic:orders", shown + ">orders<"}, {"/groups", "describe group:clerks", shown + ">clerks<"},
 	{"/topics/orders", "consume topic:orders", treasure}, {"/topics/orders/records/0/0", "consume topic:orders", treasure},
-	{"/topics/orders/partitions", "describe topic:orders", "Replicas"}, {"/groups/clerks", "describe group:clerks", "Members"},
-	{"POST /new-topic?name=orders", "create topic:orders", "TOPIC_EXISTS"},
+	{"/topics/orders/tail", "consume topic:orders", "/tail/events"}, {"/topics/orders/tail/events", "consume topic:orders", "0 new records"},
+	{"/topics/orders/search/events?text=sure", "consume topic:orders", treasure},
+	{"/topics/orders/partitions", "describe topic:orders", "Replicas"}, {"/topics/orders/settings", "describe topic:orders", "retention.time"},
+	{"/new-topic", login, "retention.time"}, {"POST /new-topic name=orders", "create topic:orders", "TOPIC_EXISTS"},
+	{"/topics/orders/publish", "describe topic:orders", "Headers"}, {"POST /topics/orders/publish value=x", "produce topic:orders", "was stored"},
+	{"/topics/spare/alter?set.sync=never", "describe topic:spare", "Apply"},
+	{"POST /topics/spare/alter set.sync=never", "alter topic:spare", "were changed"},
+	{"POST /topics/spare/alter set.retention.time=1h", "alter topic:spare; delete topic:spare", "were changed"},
+	{"/topics/spare/delete", "describe topic:spare", "Delete topic"}, {"POST /topics/spare/delete confirm=spare", "delete topic:spare", "was deleted"},
+	{"/groups/clerks", "describe group:clerks", "Members"}, {"/groups/clerks/settings", "describe group:clerks", "start"},
+	{"/groups/orders:failing/letters", "describe group:orders:failing; consume topic:mine", "200"},
+	{"/groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "200"},
+	{"POST /groups/orders:failing/redrive", "alter group:orders:failing; consume topic:orders", "dead letters again"},
+	{"/groups/clerks/seek?topic=orders&to=0", "alter group:clerks; consume topic:orders", "Move the position"},
+	{"POST /groups/clerks/seek topic=orders&to=0&move=orders/0@0&force=on", "alter group:clerks; consume topic:orders", "was moved"},
 	{"/brokers", seesCluster, "running"}, {"/moves", seesCluster, "Pending"}, {"/plugins", seesCluster, "filelog"},
 	{"/bridges", seesCluster, "No bridges"}, {"/connections", seesCluster, "Host"},
+	{"/users", admin, shown + ">root<"}, {"/users/root", admin, "may do everything"},
 
 	// Rows of the API that change something name what does not exist, or are dry runs.
 	{"/v1/openapi.yaml", login, "openapi:"},
@@ -250,21 +269,48 @@ func TestEveryRouteOfTheAPIHasARow(t *testing.T) {
 		t.Fatalf("no routes: %v", err)
 	}
 	for _, route := range found {
-		path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(route[2], "[^/]+")
-		begins := regexp.MustCompile("^" + strings.TrimPrefix(route[1]+" ", "GET ") + path + `($|[ ?])`)
-		if !slices.ContainsFunc(rows, func(r row) bool { return begins.MatchString(r.request) }) {
-			t.Errorf("%s %s has no row", route[1], route[2])
+		expectRow(t, route[1], route[2])
+	}
+}
+
+func TestEveryRouteOfTheConsoleHasARow(t *testing.T) {
+	source, err := os.ReadFile("../../internal/front/web/console/console.go")
+	table := regexp.MustCompile(`(?s)\nvar routes = \[\]route\{\n(.*?)\n\}`).FindSubmatch(source)
+	if err != nil || table == nil {
+		t.Fatalf("no routes: %v", err)
+	}
+	for entry := range strings.Lines(string(table[1])) {
+		page := regexp.MustCompile(`^\t\{"(/[^"]*)", .*", (true|false), `).FindStringSubmatch(entry)
+		if page == nil {
+			t.Fatalf("this test cannot read the route %s", entry)
 		}
+		if expectRow(t, "GET", strings.TrimSuffix(page[1], "{$}")); page[2] == "true" {
+			expectRow(t, "POST", page[1])
+		}
+	}
+	for _, route := range regexp.MustCompile(`mux\.Handle(?:Func)?\("(?:([A-Z]+) )?(/[^"]+)"`).FindAllStringSubmatch(string(source), -1) {
+		expectRow(t, cmp.Or(route[1], "GET"), route[2])
+	}
+}
+
+// expectRow fails unless a row has a request for a pattern of http.ServeMux.
+func expectRow(t *testing.T, method, pattern string) {
+	t.Helper()
+	path := regexp.MustCompile(`\{\w+\}`).ReplaceAllString(pattern, "[^/ ?]+")
+	begins := regexp.MustCompile("^" + strings.TrimPrefix(method+" ", "GET ") + path + `($|[ ?])`)
+	if !slices.ContainsFunc(rows, func(r row) bool { return begins.MatchString(r.request) }) {
+		t.Errorf("%s %s has no row", method, pattern)
 	}
 }
 
 // tryRequests tries all rows at each broker. In a cluster, that is once at the leader and once through another broker.
 func tryRequests(w *world) {
 	w.do("TOPIC CREATE orders", "SEND orders "+treasure, "TOPIC CREATE mine", "TOPIC CREATE shop.orders", "GROUP CREATE clerks", "GROUP SEEK clerks orders@0",
+		"GROUP CREATE orders:failing share=records ack=explicit dead_letter=mine",
 		stream("S", ""), consumer("S", "c", ""), "SEND S.a "+treasure, strings.Repeat("SEND S.b "+treasure+"\r\n", 8))
 	for i, b := range w.brokers {
 		w.do("TOPIC CREATE doomed", "SEND doomed x", stream("D", ""), "SEND D.a x", consumer("D", "d", ""), "GROUP CREATE idle",
-			"GROUP CREATE orders:idle share=records ack=explicit")
+			"GROUP CREATE orders:idle share=records ack=explicit", "TOPIC CREATE spare")
 		reply, all := w.replyOf(w.do(api("CONSUMER.MSG.NEXT.S.c", "1"))), slices.Clone(rows)
 		for i := range all {
 			all[i].request = strings.ReplaceAll(all[i].request, ack, reply)
@@ -378,6 +424,7 @@ func (r row) try(w *world, u user) string {
 		return w.ask(u, r.request)
 	}
 	q, _ := http.NewRequestWithContext(w.Context(), parts[1], "http://"+w.at.HTTP+parts[2], strings.NewReader(parts[3]))
+	q.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if u.token != "" {
 		q.Header.Set("Authorization", "Bearer "+u.token)
 	}
@@ -386,6 +433,10 @@ func (r row) try(w *world, u user) string {
 		w.Fatal(err)
 	}
 	defer func() { _ = answer.Body.Close() }()
+	if strings.Contains(parts[2], "/events") && answer.StatusCode == http.StatusOK { // the console reports a refusal in the first event
+		event, _ := bufio.NewReader(answer.Body).ReadString('\n')
+		return strings.Replace(event, `"end":"Not allowed`, notAllowed, 1)
+	}
 	body, _ := io.ReadAll(answer.Body)
 	codes := map[int]string{http.StatusUnauthorized: "NOT_AUTHENTICATED", http.StatusForbidden: notAllowed}
 	return fmt.Sprint(answer.StatusCode, " ", codes[answer.StatusCode], " ", string(body))
