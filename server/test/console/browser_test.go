@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -54,6 +55,8 @@ func launch(path string) {
 	}
 }
 
+var ownURL = regexp.MustCompile(`^(https?://127\.0\.0\.1:|data:)`)
+
 // tab is a page of the browser with cookies of its own.
 type tab struct {
 	t    *testing.T
@@ -86,7 +89,7 @@ func newTab(t *testing.T, s *harness.Server) *tab {
 			}
 		},
 		func(e *proto.NetworkRequestWillBeSent) {
-			if !strings.HasPrefix(e.Request.URL, "http://127.0.0.1:") && !strings.HasPrefix(e.Request.URL, "data:") {
+			if !ownURL.MatchString(e.Request.URL) {
 				t.Errorf("a page has requested %s", e.Request.URL)
 			}
 		},

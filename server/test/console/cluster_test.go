@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -14,7 +15,7 @@ import (
 func TestAnyBrokerShowsTheCluster(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
-	env := []string{"TRUNKLINE_CLUSTER_SESSION=20s", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", rarePings[0]}
+	env := []string{"TRUNKLINE_CLUSTER_SESSION=20s", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_MOVE_RATE=4KiB", rarePings[0]}
 	first, second := harness.StartIn(t, env, "--zookeeper", zk.Address), harness.StartIn(t, env, "--zookeeper", zk.Address)
 	c := dial(t, first, connectAs("till"))
 	harness.Eventually(t, "the first broker knows the second", func() bool { return strings.Count(c.must("CLUSTER INFO"), `"state":"running"`) == 2 })
@@ -31,6 +32,7 @@ func TestAnyBrokerShowsTheCluster(t *testing.T) {
 		b.open("/plugins", "Broker 1", "Broker 2")
 		b.open("/brokers", "2 of 2", "controller", first.Client, second.Client)
 	}
+	watchMove(b, c)
 	second.Kill()
 	b.open("/brokers", "1 of 2", "down", "offline")
 	b.looksWhole("broker-down")
@@ -40,6 +42,29 @@ func TestAnyBrokerShowsTheCluster(t *testing.T) {
 	b.open("/topics", "numbers lack what these brokers have: 2")
 	b.open("/", "The charts may be too low")
 	b.open("/topics/orders/delete", "and the records of 2 partitions that cannot be read")
+}
+
+// watchMove begins a move that would take many minutes, and cancels it.
+func watchMove(b *tab, c conn) {
+	c.must("TOPIC CREATE archive partitions=1 replicas=1 sync=never")
+	for range 512 {
+		c.must(fmt.Sprintf("PUB archive %d\r\n%s", 4<<10, strings.Repeat("x", 4<<10)))
+	}
+	from, to := 1, 2
+	if strings.Contains(c.must("METADATA archive"), `"leader":2`) {
+		from, to = to, from
+	}
+	c.must(fmt.Sprint("CLUSTER MOVE archive/0 to=", to))
+	harness.Eventually(b.t, "the move has made progress", func() bool {
+		return regexp.MustCompile(`"copied":[1-9]\d*,"state":"copying"`).MatchString(c.must("CLUSTER MOVES"))
+	})
+	b.open("/moves", "Pending moves 1", fmt.Sprintf("archive/0 copying %d %d", from, to), "of 2")
+	b.await(`(p => p.value > 0 && p.value < p.max)(document.querySelector("td progress"))`)
+	b.looksWhole("moving")
+	b.open("/brokers", "Moving 1")
+	c.must("CLUSTER CANCEL")
+	harness.Eventually(b.t, "the move has ended", func() bool { return strings.Contains(c.must("CLUSTER MOVES"), `"moves":[]`) })
+	b.open("/moves", "No replicas are moving")
 }
 
 func TestBridgeWithoutItsServer(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"html/template"
 	"maps"
 	"net/http"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -191,6 +192,8 @@ func (v *visit) parseForm(bytesMax int64) *errcode.Error {
 	err := v.r.ParseForm()
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return errcode.New(errcode.TooLarge, "the form has more than "+size(bytesMax), "send less")
+	} else if errors.Is(err, os.ErrDeadlineExceeded) {
+		return errcode.Wrap(errcode.BadSize, err, "the form has not arrived in time", "send it again over a faster connection, or send less")
 	} else if err != nil {
 		return errcode.Wrap(errcode.BadArgs, err, "the address or the form cannot be read", "load the page again")
 	}

@@ -83,6 +83,7 @@ function stream(list, url) {
     element("stop").hidden = progress.hidden = true;
     element("again").hidden = false;
     element("outcome").textContent = text;
+    element("status").querySelector("span")?.remove(); // the text before the first event
   };
   source.addEventListener("message", (event) => {
     /** @type {{rows: string, status: string, share: number, end: string, next: string}} */
