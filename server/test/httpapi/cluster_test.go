@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,8 +18,8 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
 	var all []user
+	env := []string{"TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1s"}
 	for id := range 3 {
-		env := []string{"TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1s"}
 		all = append(all, user{T: t, server: harness.StartIn(t, env, "--zookeeper", zk.Address, "--broker-id", strconv.Itoa(id))})
 	}
 	for _, u := range all {
@@ -43,6 +44,7 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 			t.Errorf("%s: %s", request, got)
 		}
 	}
+	drain(all[1], harness.StartIn(t, env, "--zookeeper", zk.Address, "--broker-id", "3"))
 	var group answer.Group
 	harness.Eventually(t, "all replicas are in sync", func() bool {
 		var c answer.Cluster
@@ -80,4 +82,25 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 	if !harness.Matches(`503 {"error":{"code":"TIMEOUT",…"outcome":"unknown"}}`, got) && !harness.Matches(refusal(503, "STORAGE_…"), got) {
 		t.Errorf("got %s", got)
 	}
+}
+
+// drain gives a fourth broker the only copy of some records, drains it, and stops it.
+func drain(u user, fourth *harness.Server) {
+	there := user{T: u.T, server: fourth}
+	there.await("GET /cluster", `200 {…"running"…"running"…"running"…"running"…`)
+	u.await(`POST /topics {"name":"tips","settings":{"partitions":1,"replicas":1}}`, refusal(400, "TOPIC_EXISTS"))
+	u.await("POST /topics/tips/records?id=1 two euros", "200 …")
+	harness.Eventually(u, "the fourth broker has the topic", func() bool {
+		u.server.Dial().Ask("CLUSTER MOVE tips/0 to=3")
+		return strings.Contains(u.ask("GET /topics/tips"), `"replicas":[3]`)
+	})
+	u.await("POST /cluster/brokers/3/drain?dry_run", `200 {"dry_run":true,…"topic":"tips",…"from":[3],…`)
+	u.await("POST /cluster/brokers/3/drain", `200 {"dry_run":false,…`)
+	harness.Eventually(u, "the drained broker has no replica", func() bool {
+		var c answer.Cluster
+		u.decode("GET /cluster", &c)
+		return c.Moving == 0 && slices.ContainsFunc(c.Brokers, func(b answer.ClusterBroker) bool { return b.ID == 3 && b.Draining && b.Replicas == 0 })
+	})
+	fourth.Term()
+	u.await("GET /topics/tips/records", `200 {…"two euros"…`)
 }
