@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -302,6 +303,7 @@ func TestOlderServerIsRefusedClearly(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	s := harness.Start(t)
+	var hasOlderPeer atomic.Bool // the server is new, but the broker of a group is not
 	var relays sync.WaitGroup
 	defer relays.Wait()
 	defer l.Close()
@@ -316,6 +318,13 @@ func TestOlderServerIsRefusedClearly(t *testing.T) {
 				if strings.HasPrefix(lines.Text(), "RESTORE") {
 					t.Errorf("the server gets %s", lines.Text())
 				}
+				if hasOlderPeer.Load() && strings.HasPrefix(lines.Text(), "BACKUP GROUP") {
+					fmt.Fprint(client, "-ERR NOT_SUPPORTED 'this broker does not know the command'\r\n")
+					continue
+				} else if hasOlderPeer.Load() {
+					fmt.Fprintln(server, lines.Text())
+					continue
+				}
 				fmt.Fprintln(server, strings.NewReplacer("BACKUP", "UNHEARD", "RESTORE", "UNHEARD").Replace(lines.Text()))
 			}
 			_, _ = server.Close(), client.Close()
@@ -325,4 +334,6 @@ func TestOlderServerIsRefusedClearly(t *testing.T) {
 	here := connect(t, s.Client)
 	here.run("trunkline backup"+older, 1, "is too old")
 	here.run("trunkline backup saved && trunkline restore"+older, 1, "is too old")
+	hasOlderPeer.Store(true)
+	here.run("trunkline group create billing && trunkline backup"+older, 1, "the broker that runs group billing is too old")
 }

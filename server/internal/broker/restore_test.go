@@ -1,0 +1,43 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// besideOne is a cluster whose other broker gives the same answer to all commands.
+type besideOne struct {
+	Cluster
+	answer error
+}
+
+func (besideOne) Self() catalog.Maker { return catalog.Maker{Broker: 1} }
+
+func (besideOne) View() View {
+	return View{Members: []Member{{LiveBroker: catalog.LiveBroker{ID: 2}, Registered: true}}}
+}
+
+func (c besideOne) Ask(context.Context, int32, Command, any) error { return c.answer }
+
+func TestRestoreNeedsAllBrokersToSupportIt(t *testing.T) {
+	var b Broker
+	for _, c := range []struct {
+		name         string
+		answer, want error
+	}{
+		{"same version", nil, nil},
+		{"older version", errcode.New(errcode.NotSupported, "unknown command", ""), errcode.Of(errcode.NotSupported)},
+		{"no answer", io.EOF, errcode.Of(errcode.StorageUnavailable)},
+	} {
+		b.opt.Cluster = besideOne{answer: c.answer}
+		if err := b.CheckBrokersRestore(t.Context()); !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), "broker 2") {
+			t.Errorf("%s: got %v", c.name, err)
+		}
+	}
+}
