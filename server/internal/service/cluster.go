@@ -146,6 +146,8 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 		}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log
 			p.Running = []int{}
+		} else if len(p.Running) == 0 { // the only replica of a partition stays its leader while it is down
+			c.Counts.Leaderless++
 		}
 		a, _ := t.Assignment(int(i))
 		if a.Target != nil {

@@ -91,7 +91,7 @@ var (
 	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
 	belowMinInSync  = desc("below_min_insync_partitions", "Partitions of the cluster with fewer running in-sync replicas than min.insync. Only in a cluster.")
 	moving          = desc("moving_partitions", "Partitions of the cluster whose replicas move to other brokers. Only in a cluster.")
-	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a leader. Only in a cluster.")
+	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a running leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
 	certificateEnd  = desc("certificate_expiry_timestamp_seconds", "When the first certificate expires in the file of this configuration key.", "key")
