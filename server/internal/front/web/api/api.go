@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -108,8 +109,11 @@ var paths = strings.NewReplacer(
 	"CLUSTER INFO", "GET /v1/cluster", "CLUSTER MOVES", "GET /v1/cluster/moves",
 )
 
+var createWithPartitions = regexp.MustCompile(`TOPIC CREATE (\S+) partitions=N`)
+
 func withHTTPHint(err *errcode.Error) *errcode.Error {
-	return errcode.New(err.Code, err.What, paths.Replace(err.Hint))
+	hint := createWithPartitions.ReplaceAllString(err.Hint, `TOPIC CREATE and {"name":"$1","settings":{"partitions":N}}`)
+	return errcode.New(err.Code, err.What, paths.Replace(hint))
 }
 
 func describe(c *call) *errcode.Error {

@@ -132,7 +132,7 @@ func New(gate *web.Gate) http.Handler {
 	})
 }
 
-var errNoPage = errcode.New(errcode.BadAddress, "the console has no such page", "check the address")
+var errNoPage = errcode.New(errcode.BadAddress, "the console has no such page", "check the address; the paths of the HTTP API begin with /v1")
 
 // formBytes is what a form may have in addition to a record.
 const formBytes = 1 << 20

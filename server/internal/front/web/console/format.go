@@ -21,8 +21,15 @@ var functions = template.FuncMap{
 	"age":   func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
 	"topic": topicPath, "group": groupPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
-	"has": slices.Contains[[]int], "partitionState": partitionState, "effect": effect,
+	"has": slices.Contains[[]int], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
 }
+
+// commands replaces the verbs of the protocol in a hint by commands of the CLI.
+var commands = strings.NewReplacer(
+	"TOPIC CREATE", "trunkline topic create", "TOPIC LIST", "trunkline topic ls", "TOPIC INFO", "trunkline topic info", "TOPIC ALTER", "trunkline topic alter",
+	"GROUP CREATE", "trunkline group create", "GROUP LIST", "trunkline group ls", "GROUP INFO", "trunkline group info", "GROUP ALTER", "trunkline group alter",
+	"CLUSTER INFO", "trunkline cluster info", "JOIN creates", "trunkline sub --group creates",
+)
 
 // tones has the colour of each state's badge. Other states are grey.
 var tones = map[string]string{
