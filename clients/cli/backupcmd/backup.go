@@ -43,6 +43,9 @@ func (b *backingUp) run(ctx context.Context, c *trunkline.Client) error {
 	if err == nil {
 		err = b.dir.commit(r, b.keep)
 	}
+	if err != nil && ctx.Err() != nil && b.dir != nil {
+		b.note("The backup is incomplete. Earlier runs are intact, and the same command continues this one.")
+	}
 	if _, local := errors.AsType[*fs.PathError](err); local && b.dir != nil {
 		return fmt.Errorf("%w; earlier runs are intact, and the same command continues this one", err)
 	} else if err != nil {
@@ -93,6 +96,14 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		return nil, err
 	}
 	return r, b.confirm(ctx, r)
+}
+
+// whereLost returns what becomes of records that only the previous run has.
+func (b *backingUp) whereLost() string {
+	if b.keep == 1 {
+		return "--keep 1 deletes that run, and so the backup of these records"
+	}
+	return fmt.Sprintf("restore --run %d has these records until --keep deletes that run", b.previous.Number)
 }
 
 func logKey(topicID string, partition int) string { return fmt.Sprint(topicID, "/", partition) }
@@ -172,7 +183,7 @@ func (b *backingUp) confirm(ctx context.Context, r *run) error {
 	}
 	for _, t := range b.previous.Topics {
 		if logs[t.ID] == nil {
-			b.note("topic %s was deleted since run %d; restore --run %[2]d has its records until --keep deletes that run", t.Name, b.previous.Number)
+			b.note("topic %s was deleted since run %d; %s", t.Name, b.previous.Number, b.whereLost())
 		}
 	}
 	for i := range r.Groups {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 
@@ -50,6 +51,9 @@ type summary struct {
 	Notes     []string  `json:"notes"`
 }
 
+// notDirectory matches what other programs take for standard output, a URL or another host, but no drive of Windows.
+var notDirectory = regexp.MustCompile(`^-?$|^[^/\\]{2,}:/`)
+
 func (s *Shell) backupCommand() *cobra.Command {
 	b := &backingUp{}
 	cmd := &cobra.Command{
@@ -60,7 +64,10 @@ acknowledged when the command began. If there are users, it needs an administrat
 Each further run copies only what is new, and an interrupted one continues. Earlier runs can still be restored, so the
 directory grows until --keep deletes them.`,
 		Example: "  trunkline backup /mnt/backup/trunkline\n  trunkline backup /mnt/backup/trunkline --keep 7 --verify",
-		PreRunE: func(cmd *cobra.Command, _ []string) error {
+		PreRunE: func(cmd *cobra.Command, args []string) error {
+			if notDirectory.MatchString(args[0]) {
+				return s.Usage("%q is not a directory of this machine; back up to one, and copy it from there. If it is one, begin its name with ./", args[0])
+			}
 			if b.keep < 1 && cmd.Flags().Changed("keep") {
 				return s.Usage("--keep must be 1 or more")
 			}
@@ -89,8 +96,10 @@ when all are complete. After an interruption, run the same command again.`,
 		Example: "  trunkline restore /mnt/backup/trunkline\n  trunkline restore /mnt/backup/trunkline --topic orders --run 3",
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			for _, pair := range r.settings {
-				if !strings.Contains(pair, "=") {
+				if key, _, ok := strings.Cut(pair, "="); !ok {
 					return s.Usage("--set %q is not KEY=VALUE", pair)
+				} else if key == "partitions" || key == "partitioner" || key == "storage" {
+					return s.Usage("a restore cannot change the setting %s; leave it out", key)
 				}
 			}
 			if r.number < 1 && cmd.Flags().Changed("run") {

@@ -149,7 +149,7 @@ func (b *backingUp) resume(ctx context.Context, c *copying, before *topic) error
 }
 
 func (b *backingUp) noteTruncation(c *copying) {
-	b.note("%s has lost records since run %d; this run has the present log, and that one the lost records", c.address(), b.previous.Number)
+	b.note("%s has lost records since run %d; %s", c.address(), b.previous.Number, b.whereLost())
 }
 
 // nextName returns the name of the partition's next file. The first has the offset 0 in it, because the start may move.

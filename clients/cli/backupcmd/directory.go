@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -81,6 +83,9 @@ type directory struct {
 	index
 }
 
+// withoutIndex is the advice for a backup without a sound index. No other file names the cluster.
+const withoutIndex = "its runs can still be restored, but further ones need an empty directory"
+
 // openForBackup locks a directory that is empty, or has backups of this cluster. It creates a missing one.
 func openForBackup(path, cluster string) (_ *directory, err error) {
 	d := &directory{path: path}
@@ -93,6 +98,9 @@ func openForBackup(path, cluster string) (_ *directory, err error) {
 	}
 	has := func(name string) bool {
 		return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return e.Name() == name })
+	}
+	if !has(indexName) && d.findRuns() {
+		return nil, fmt.Errorf("%s has lost its %s; %s", path, indexName, withoutIndex)
 	}
 	for _, e := range names {
 		if !has(indexName) && !slices.Contains([]string{lockName, indexName + newSuffix, "lost+found"}, e.Name()) {
@@ -108,6 +116,8 @@ func openForBackup(path, cluster string) (_ *directory, err error) {
 		if err = writeJSON(filepath.Join(path, indexName), d.index); err == nil {
 			err = platform.SyncDir(filepath.Dir(filepath.Clean(path)))
 		}
+	case errors.Is(err, errDamaged):
+		err = fmt.Errorf("%w; %s", err, withoutIndex)
 	case err == nil && d.Cluster != cluster:
 		err = fmt.Errorf("%s has a backup of the cluster %s, and this server belongs to %s; choose another directory", path, d.Cluster, cluster)
 	}
@@ -118,13 +128,20 @@ func openForBackup(path, cluster string) (_ *directory, err error) {
 	return d, nil
 }
 
-// openForRestore locks a directory with a complete run. It may be read-only.
-func openForRestore(path string) (*directory, error) {
+// openForRestore locks a directory with a complete run. It may be read-only, and lack a sound index.
+func openForRestore(path string, note func(format string, args ...any)) (*directory, error) {
+	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("there is no directory %s; name one that trunkline backup has written", path)
+	}
 	d := &directory{path: path}
 	if err := d.acquire(os.O_RDONLY); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	err := d.readIndex()
+	if (errors.Is(err, fs.ErrNotExist) || errors.Is(err, errDamaged)) && d.findRuns() {
+		note("%v; the runs %d to %d were found without this file", err, d.Oldest, d.Newest)
+		return d, nil
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%s has no %s; name a directory that trunkline backup has written", path, indexName)
 	} else if err == nil && d.Newest == 0 {
@@ -155,6 +172,19 @@ func (d *directory) close() {
 }
 
 func (d *directory) readIndex() error { return readJSON(filepath.Join(d.path, indexName), &d.index) }
+
+// findRuns takes the range of runs from the names of their files, and reports whether there is one. The file of a run
+// is written after its records.
+func (d *directory) findRuns() bool {
+	files, _ := os.ReadDir(filepath.Join(d.path, runsName)) // what cannot be listed is not found
+	d.index = index{}
+	for _, e := range files {
+		if n, err := strconv.Atoi(strings.TrimSuffix(e.Name(), ".json")); err == nil && n > 0 && filepath.Base(d.runPath(n)) == e.Name() {
+			d.Oldest, d.Newest = min(cmp.Or(d.Oldest, n), n), max(d.Newest, n)
+		}
+	}
+	return d.Newest > 0
+}
 
 func (d *directory) runPath(number int) string {
 	return filepath.Join(d.path, runsName, fmt.Sprintf("%06d.json", number))
@@ -206,7 +236,9 @@ func (d *directory) sweep(all bool) error {
 	}
 	for number := first; number <= d.Newest; number++ {
 		r, err := d.readRun(number)
-		if err != nil {
+		if err != nil && number < d.Newest {
+			return fmt.Errorf("%w; they are deleted once --keep no longer includes run %d", err, number)
+		} else if err != nil {
 			return err
 		}
 		for _, t := range r.Topics {
@@ -254,7 +286,7 @@ func readJSON(path string, into any) error {
 		err = json.Unmarshal(e.Content, into)
 	}
 	if err != nil {
-		return fmt.Errorf("%s is damaged: %w", path, err)
+		return fmt.Errorf("%s %w: %w", path, errDamaged, err)
 	}
 	return nil
 }

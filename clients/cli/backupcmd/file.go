@@ -79,7 +79,7 @@ func (f *file) verify(dir string) error {
 	return err
 }
 
-// errDamaged marks the errors of readBatches that are about the content of a file.
+// errDamaged marks the errors of readBatches and readJSON that are about the content of a file.
 var errDamaged = errors.New("is damaged")
 
 // readBatches calls each with the checked batches of a file. A batch is valid until the call returns.

@@ -40,7 +40,7 @@ type target struct {
 // delete messages. Users come last, because the first one ends a session without a login.
 func (r *restoring) run(ctx context.Context, c *trunkline.Client) (err error) {
 	r.client = c
-	if r.dir, err = openForRestore(r.summary.Directory); err != nil {
+	if r.dir, err = openForRestore(r.summary.Directory, r.note); err != nil {
 		return err
 	}
 	defer r.dir.close()
@@ -76,8 +76,8 @@ func (r *restoring) choose() (*run, error) {
 	}
 	r.summary.Run, r.summary.Began, r.byID = from.Number, from.Began, make(map[string]*target)
 	for _, pattern := range r.patterns {
-		if !slices.ContainsFunc(from.Topics, func(t topic) bool { return address.Match(pattern, t.Name) }) {
-			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("run %d of %s has no topic %s", r.number, r.dir.path, pattern), "check the name, or choose another run with --run")
+		if !from.has(pattern) {
+			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("run %d of %s has no topic %s", r.number, r.dir.path, pattern), r.findTopic(pattern))
 		}
 	}
 	for _, t := range from.Topics {
@@ -101,6 +101,20 @@ func (r *restoring) choose() (*run, error) {
 		from.Users = nil
 	}
 	return from, nil
+}
+
+func (r *run) has(pattern string) bool {
+	return slices.ContainsFunc(r.Topics, func(t topic) bool { return address.Match(pattern, t.Name) })
+}
+
+// findTopic returns the advice for a topic that the chosen run lacks.
+func (r *restoring) findTopic(pattern string) string {
+	for number := r.dir.Newest; number >= r.dir.Oldest; number-- {
+		if other, err := r.dir.readRun(number); err == nil && other.has(pattern) {
+			return fmt.Sprintf("--run %d, of %s, is the newest run with it", number, other.Began.Format(time.RFC3339))
+		}
+	}
+	return "check the name, which is in no other run either; in a pattern, * and > stand for whole tokens"
 }
 
 // unusable returns the error for a file that is missing or damaged.

@@ -28,6 +28,7 @@ type task struct {
 	summary     summary
 	done, total int64 // offsets
 	shown       time.Time
+	width       int      // of the longest line of progress; more padding would wrap in a narrow terminal
 	warned      []string // the newest errors that were retried
 }
 
@@ -64,18 +65,20 @@ func (t *task) advance(offsets, records, bytes int64) {
 		line = fmt.Sprintf("%3.0f%%  %s  %s  %s/s", 100*min(float64(t.done)/float64(max(t.total, 1)), 1), count(t.summary.Records, "record"),
 			size(t.summary.Bytes), size(int64(float64(t.summary.Bytes)/time.Since(t.started).Seconds())))
 	}
+	t.width = max(t.width, len(line))
+	width := t.width
 	t.mu.Unlock()
 	if line != "" {
-		fmt.Fprintf(t.terminal, "\r%-*s", lineWidth, line)
+		fmt.Fprintf(t.terminal, "\r%-*s", width, line)
 	}
 }
 
-// lineWidth is the width of the line of progress.
-const lineWidth = 60
-
 func (t *task) clearLine() {
-	if t.terminal != nil {
-		fmt.Fprintf(t.terminal, "\r%*s\r", lineWidth, "")
+	t.mu.Lock()
+	width := t.width
+	t.mu.Unlock()
+	if width > 0 {
+		fmt.Fprintf(t.terminal, "\r%*s\r", width, "")
 	}
 }
 

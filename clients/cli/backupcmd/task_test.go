@@ -2,7 +2,9 @@ package backupcmd
 
 import (
 	"errors"
+	"strings"
 	"testing"
+	"time"
 )
 
 func TestAlternatingErrorsAreReportedOnce(t *testing.T) {
@@ -14,5 +16,15 @@ func TestAlternatingErrorsAreReportedOnce(t *testing.T) {
 	}
 	if warnings != 2 {
 		t.Errorf("%d warnings", warnings)
+	}
+}
+
+func TestProgressFitsNarrowTerminal(t *testing.T) {
+	var screen strings.Builder
+	one := task{terminal: &screen, started: time.Now().Add(-time.Second)}
+	one.advance(1, 1, 100)
+	one.clearLine()
+	if lines := strings.Split(screen.String(), "\r"); len(lines) != 4 || len(lines[1]) > 40 || lines[2] != strings.Repeat(" ", len(lines[1])) {
+		t.Errorf("the terminal gets %q", lines)
 	}
 }

@@ -64,6 +64,9 @@ func (c *Client) source(action Action, name []byte) (source, *errcode.Error) {
 	case address.HasWildcard(name):
 		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
 	}
+	if err := c.broker.CheckRestoring(string(name)); err != nil {
+		return source{}, err
+	}
 	return source{}, request.UnknownTopic(name)
 }
 

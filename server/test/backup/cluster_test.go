@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -24,6 +25,7 @@ func TestCluster(t *testing.T) {
 	t.Run("increments follow an unclean election", func(t *testing.T) { backUpAcrossUncleanElection(t, c) })
 	t.Run("one server is restored into three brokers", func(t *testing.T) { restoreIntoCluster(t, c) })
 	t.Run("a backup under load survives a broker", func(t *testing.T) { backUpUnderLoad(t, c) })
+	t.Run("the only replica of a partition is down", func(t *testing.T) { loseOnlyReplica(t, c) })
 }
 
 // killMeanwhile kills a broker while the CLI runs, as soon as begun is true. The CLI knows only that broker's address.
@@ -110,6 +112,25 @@ func backUpUnderLoad(t *testing.T, c *proxied.Cluster) {
 		}
 	}
 	to.equals(from, "a")
+}
+
+// loseOnlyReplica expects the metric for the alert, and interrupts a backup that waits for the partition.
+func loseOnlyReplica(t *testing.T, c *proxied.Cluster) {
+	c.WaitConnected()
+	c.CreateTopic("solo", "partitions=1 replicas=1")
+	connect(t, c.URL()).fill("solo", 1, 1)
+	dead := c.Broker(c.WaitInSync("solo")[0].Leader)
+	other, dir := c.Others(dead)[0], t.TempDir()
+	dead.Kill()
+	harness.Eventually(t, "one partition counts as leaderless", func() bool {
+		return strings.Contains(fetch(t, "http://"+other.Server.HTTP+"/metrics"), "\ntrunkline_leaderless_partitions 1\n")
+	})
+	cmd, out := start(t, "backup", dir, "--wait", "1h", "-s", other.Address)
+	harness.Eventually(t, "the backup has begun", func() bool { _, err := os.Stat(dir + "/backup.json"); return err == nil })
+	must(t, cmd.Process.Signal(os.Interrupt))
+	if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || !strings.Contains(out.String(), "The backup is incomplete") {
+		t.Errorf("%v:\n%s", cmd.ProcessState, out)
+	}
 }
 
 // hasWritten reports whether a broker has records of a topic.

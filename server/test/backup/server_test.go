@@ -60,7 +60,7 @@ func TestIncrementsFollowTheServer(t *testing.T) {
 	to.run("trunkline restore "+dir+" --topic c --run 2", 0, "Restored 1 topic,", "Copied 100 records")
 	to.run("trunkline restore "+dir, 1, "topic c exists")
 	to.run("trunkline topic info a", 5)
-	to.run("trunkline restore "+dir+" --topic d", 5, "has no topic d", "choose another run")
+	to.run("trunkline restore "+dir+" --topic d", 5, "has no topic d", "no other run")
 	to.run("trunkline topic rm c --yes", 0)
 	from.run("trunkline backup --keep 1 "+dir, 0)
 	to.run("trunkline restore "+dir+" --run 2", 2, "has the runs 4 to 4")
