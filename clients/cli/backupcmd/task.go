@@ -90,6 +90,9 @@ func isTransient(err error) bool {
 	if refusal, ok := errors.AsType[*trunkline.ServerError](err); ok {
 		return refusal.Retriable() || refusal.OutcomeUnknown() || refusal.Code == errcode.OffsetOutOfRange
 	}
+	if _, cut := errors.AsType[*trunkline.LinkError](err); cut && !errors.Is(err, trunkline.ErrClosed) {
+		return true
+	}
 	return errors.Is(err, errChanged) || errors.Is(err, trunkline.ErrUnavailable) || errors.Is(err, trunkline.ErrOutcomeUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 

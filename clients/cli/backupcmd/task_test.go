@@ -2,9 +2,12 @@ package backupcmd
 
 import (
 	"errors"
+	"io"
 	"strings"
 	"testing"
 	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
 func TestAlternatingErrorsAreReportedOnce(t *testing.T) {
@@ -26,5 +29,14 @@ func TestProgressFitsNarrowTerminal(t *testing.T) {
 	one.clearLine()
 	if lines := strings.Split(screen.String(), "\r"); len(lines) != 4 || len(lines[1]) > 40 || lines[2] != strings.Repeat(" ", len(lines[1])) {
 		t.Errorf("the terminal gets %q", lines)
+	}
+}
+
+func TestRequestThatWasNotSentIsRetried(t *testing.T) {
+	if !isTransient(&trunkline.LinkError{Err: io.EOF}) {
+		t.Error("no retry after the server has closed the connection")
+	}
+	if isTransient(&trunkline.LinkError{Err: trunkline.ErrClosed}) {
+		t.Error("a retry with a closed client")
 	}
 }
