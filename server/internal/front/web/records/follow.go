@@ -70,11 +70,8 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 		return err
 	}
 	defer f.sub.Close()
-	for _, w := range warnings {
-		f.Report(w)
-	}
 	f.sub.Start(func() {})
-	return f.run(ctx)
+	return f.run(ctx, warnings)
 }
 
 // follower is the service.Subscriber of a Follow. Its feed lends each cursor to the goroutine of Follow for a turn.
@@ -97,10 +94,15 @@ type follower struct {
 	warnings chan *errcode.Error // further ones are dropped while the receiver is slow
 }
 
-func (f *follower) run(ctx context.Context) *errcode.Error {
+// run sends the warnings about the position before any record, because the limit may end the stream after that.
+func (f *follower) run(ctx context.Context, warnings []*errcode.Error) *errcode.Error {
 	quiet := time.NewTicker(quietTime)
 	defer quiet.Stop()
-	for goesOn := f.flush(); goesOn; {
+	goesOn := f.flush()
+	for _, w := range warnings {
+		goesOn = goesOn && f.send(Event{Warning: w}) == nil && f.flush()
+	}
+	for goesOn {
 		select {
 		case cur := <-f.turns:
 			before := f.sent
