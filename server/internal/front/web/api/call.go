@@ -98,6 +98,10 @@ func (c *call) key() []byte {
 // body returns the body whatever its content type is, because curl -d calls everything a form.
 func (c *call) body(bytesMax int, tooLarge *errcode.Error) ([]byte, *errcode.Error) {
 	if c.r.ContentLength > int64(bytesMax) {
+		// Closing a connection with unread input resets it, so a client that still sends may miss the answer.
+		if c.r.ContentLength <= 2*int64(bytesMax) && c.r.Header.Get("Expect") == "" {
+			_, _ = io.Copy(io.Discard, c.r.Body) // the answer is the same
+		}
 		return nil, tooLarge
 	}
 	data, err := io.ReadAll(io.LimitReader(c.r.Body, int64(bytesMax)+1))
