@@ -51,8 +51,9 @@ type summary struct {
 	Notes     []string  `json:"notes"`
 }
 
-// notDirectory matches what other programs take for standard output, a URL or another host, but no drive of Windows.
-var notDirectory = regexp.MustCompile(`^-?$|^[^/\\]{2,}:/`)
+// notDirectory matches what other programs take for standard output, a URL or another host. It matches neither a drive
+// of Windows nor a name with a time of day.
+var notDirectory = regexp.MustCompile(`^-?$|^[^/\\]{2,}:(\D|$)|^[^/\\]+@[^/\\]+:`)
 
 func (s *Shell) backupCommand() *cobra.Command {
 	b := &backingUp{}

@@ -35,7 +35,7 @@ func TestRestoreNeedsNoIndex(t *testing.T) {
 func TestMistakesAreExplained(t *testing.T) {
 	t.Parallel()
 	s, dir := connect(t, harness.Start(t).Client), t.TempDir()
-	for _, target := range []string{"''", "-", "s3://bucket/nightly", "root@vault:/nightly"} {
+	for _, target := range []string{"''", "-", "s3://bucket/nightly", "root@vault:/nightly", "root@vault:2026", "vault:nightly", "vault:"} {
 		s.run("trunkline backup "+target, 2, "is not a directory of this machine")
 	}
 	s.run("trunkline pub a x && trunkline pub b x && trunkline backup at-02:00 && trunkline backup "+dir, 0)
