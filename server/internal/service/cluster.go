@@ -115,7 +115,6 @@ func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held
 				fault = p.Down()
 			}
 			if at.Leader == noLeader {
-				c.Counts.Leaderless++
 				fault = errNoLeader(t, i)
 			}
 			if fault != nil {
@@ -146,7 +145,8 @@ func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[
 		}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log
 			p.Running = []int{}
-		} else if len(p.Running) == 0 { // the only replica of a partition stays its leader while it is down
+		}
+		if len(p.Running) == 0 { // the only replica of a partition stays its leader while it is down
 			c.Counts.Leaderless++
 		}
 		a, _ := t.Assignment(int(i))
