@@ -433,6 +433,7 @@ func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
 		"PING":                            "-ERR LIMIT_EXCEEDED 'the server has 2 connections; close one, or raise limits.connections'",
 		`CONNECT {"lang":"trunkline-go"}`: "-ERR LIMIT_EXCEEDED 'the server has 2 connections; close one, or raise limits.connections'",
 		`CONNECT {"lang":"go"}`:           "-ERR 'maximum connections exceeded'",
+		`CONNECT {"relay":true}`:          "-ERR LIMIT_EXCEEDED '…",
 	} {
 		hears(t, s.Dial(), connect, want)
 	}

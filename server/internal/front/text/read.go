@@ -55,6 +55,7 @@ func (c *conn) awaitConnect(refusal *errcode.Error) error {
 		case ok && cmd.Verb == line.Connect:
 			if ask, err := request.ParseConnect(cmd.Args); err == nil {
 				c.opt = ask.Options()
+				c.seen.client.Store(&ask) // the end of a relay needs it
 			}
 		}
 		if ok || exceedsLogin(c.parser) {
