@@ -86,6 +86,8 @@ type Description struct {
 	// Replicated means that the store can hold replicas. It implements Replicator, returns Opened.Epochs, and supports
 	// KeepEpoch, Replace and Restart in OpenRequest.
 	Replicated bool
+	// Compacts means that sealed segments can be replaced. The store implements Compactor, and returns Opened.Epochs.
+	Compacts bool
 }
 
 // File is a descriptor on loan. *os.File is one.

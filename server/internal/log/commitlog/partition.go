@@ -31,7 +31,8 @@ type Options struct {
 	PublishTimeout time.Duration // how long a publish waits for room or for a plugin
 	Durable        string        // word in acknowledgements of synced records: "disk", or one that the store defines
 	Set            Settings
-	Snapshots      dedup.Dir // of producers and message ids
+	Snapshots      dedup.Dir     // of producers and message ids
+	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 }
@@ -74,6 +75,7 @@ type Partition struct {
 	inFlight    inFlight
 	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
 	truncations truncations
+	cleaning    cleaning
 	watch       watchers
 	ids         *dedup.Tracker // owned by the holder of turn
 	last        lastRecord     // guarded by turn
