@@ -43,6 +43,9 @@ func (it *Iterator) Reset(b Batch) {
 // Err returns the error that ended reading early. It is nil at the end of the batch and before.
 func (it *Iterator) Err() error { return it.err }
 
+// Position returns where the next record begins in the batch.
+func (it *Iterator) Position() int { return len(it.batch) - len(it.rest) }
+
 // Next fills r with the next record and returns its offset. It returns false at the end and on an error; see Err. Key,
 // Value and header bytes alias the batch. The next call with the same r overwrites its Headers.
 func (it *Iterator) Next(r *Record) (Offset, bool) {

@@ -34,6 +34,7 @@ const (
 	// Positions of the header fields that change when one record is copied to an uncompressed batch: see record.Batch.
 	lengthAt, countedFrom = 8, 12
 	codecAt, codecBits    = 22, 0x07
+	maxTimestampAt        = 35
 	countAt               = 57
 	// pieceBytes is the step in which unpacked bytes are taken.
 	pieceBytes = 32 << 10
