@@ -267,14 +267,20 @@ func (j *sharedJournal) checkpoint() error {
 	if err != nil {
 		return j.fence(err)
 	}
-	j.begin(j.file, g)
-	if open, err := j.file.Stat(); err == nil {
-		if named, _ := j.dir.fs.Stat(j.path(journal.Name)); named.Dev != open.Dev || named.Ino != open.Ino {
-			j.dir.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
-			j.remove()
-		}
+	if j.isUnlinked() { // checked while it is paused, because remove closes the file
+		j.dir.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
+		j.remove()
+	} else {
+		j.begin(j.file, g)
 	}
 	return nil
+}
+
+// isUnlinked reports whether a replay would not find the open file.
+func (j *sharedJournal) isUnlinked() bool {
+	open, err := j.file.Stat()
+	named, _ := j.dir.fs.Stat(j.path(journal.Name))
+	return err == nil && (named.Dev != open.Dev || named.Ino != open.Ino)
 }
 
 // empty durably starts another generation in a journal's file.

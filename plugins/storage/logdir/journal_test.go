@@ -256,6 +256,40 @@ func TestDeletedJournalIsCreatedAgain(t *testing.T) {
 	}
 }
 
+// The checkpoint that finds the journal deleted closes its file, so the journal must not take entries meanwhile.
+func TestDeletedJournalTakesNoEntryBeforeItIsClosed(t *testing.T) {
+	accepts := make(chan bool, 1)
+	var b *bench
+	b = journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true, Bytes: 1 << 10}, slog.New(slog.NewTextHandler(writerFunc(func(line []byte) {
+		if bytes.Contains(line, []byte("was deleted or replaced")) {
+			accepts <- b.dir.JournalAccepts()
+		}
+	}), nil)))
+	b.restartStore()
+	l := b.open(true, 1<<20)
+	eventually(t, "the journal has entries", func() bool {
+		mustAdd(t, l, "v")
+		return len(b.journalEntries()) > 0
+	})
+	if err := os.Remove(filepath.Join(b.data, "logs", journal.Name)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the deletion is noticed", func() bool {
+		mustAdd(t, l, "v")
+		return len(accepts) > 0
+	})
+	if <-accepts {
+		t.Error("the journal takes entries while it is being closed")
+	}
+}
+
+type writerFunc func([]byte)
+
+func (w writerFunc) Write(b []byte) (int, error) {
+	w(b)
+	return len(b), nil
+}
+
 // Only one of two syncs of a file gets its error, so the other one must not have ended before the fence.
 func TestSyncsOfASegmentDoNotOverlap(t *testing.T) {
 	var failing atomic.Bool
