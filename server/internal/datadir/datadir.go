@@ -27,11 +27,13 @@ import (
 // Formats of the directory. Joining a cluster changes it to FormatCluster, so that earlier versions, which know no
 // other brokers, refuse the directory. With the first user it becomes FormatUsers, alone or in a cluster, because earlier
 // versions would admit everybody. It is FormatJournal only while the journal may have records that the segments lack.
+// It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 const (
-	FormatAlone   = 1
-	FormatCluster = 2
-	FormatUsers   = 3
-	FormatJournal = 4
+	FormatAlone    = 1
+	FormatCluster  = 2
+	FormatUsers    = 3
+	FormatJournal  = 4
+	FormatRemovals = 5
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -56,9 +58,10 @@ type Dir struct {
 	anyNumber bool // see TakesAnyNumber
 	lock      *os.File
 
-	hasUsers   atomic.Bool
-	marking    sync.Mutex // held while the identity is written
-	hasJournal bool       // guarded by marking
+	hasUsers    atomic.Bool
+	marking     sync.Mutex // held while the identity is written
+	hasJournal  bool       // guarded by marking
+	hasRemovals bool       // guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -238,9 +241,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > FormatJournal {
+	if format > FormatRemovals {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, FormatJournal)
+			d.Path, format, FormatRemovals)
 	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
@@ -255,7 +258,7 @@ func (d *Dir) identify() error {
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
 	d.hasUsers.Store(format == FormatUsers || props["users"] == "true")
-	d.hasJournal = format == FormatJournal
+	d.hasJournal, d.hasRemovals = format == FormatJournal || props["journal"] == "true", format == FormatRemovals
 	if format == FormatCluster && d.ID == "" {
 		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data", path)
 	}
@@ -315,7 +318,9 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 	if hasUsers {
 		format = FormatUsers
 	}
-	if d.hasJournal {
+	if d.hasRemovals {
+		format, id = FormatRemovals, fmt.Sprintf("%susers=%t\njournal=%t\n", id, hasUsers, d.hasJournal)
+	} else if d.hasJournal {
 		format, id = FormatJournal, fmt.Sprintf("%susers=%t\n", id, hasUsers)
 	}
 	return d.WriteFile(propertiesName, fmt.Sprintf("format=%d\ncluster.id=%s\nbroker.id=%d\n%s", format, d.ClusterID, d.BrokerID, id))
@@ -333,6 +338,19 @@ func (d *Dir) MarkUsers() error {
 	}
 	err := d.writeIdentity(true)
 	d.hasUsers.Store(err == nil)
+	return err
+}
+
+// MarkRemovals changes the format to FormatRemovals.
+func (d *Dir) MarkRemovals() error {
+	d.marking.Lock()
+	defer d.marking.Unlock()
+	if d.hasRemovals {
+		return nil
+	}
+	d.hasRemovals = true
+	err := d.writeIdentity(d.HasUsers())
+	d.hasRemovals = err == nil
 	return err
 }
 
