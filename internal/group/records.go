@@ -310,6 +310,32 @@ func (r *Records) AckRange(one Range) {
 	r.finishRange(one)
 }
 
+// AckBelow reports that the delivered records below end are done, and returns whether there were any. With all, so are
+// those that were not delivered, because that happened before r was created.
+func (r *Records) AckBelow(end record.Offset, all bool) (changed bool) {
+	ack := func(off record.Offset) {
+		_, copied := r.copies[off]
+		if o, ok := r.open.get(off); ok && off < end && (o.attempts > 0 || all && !copied) {
+			r.finish(off)
+			changed = true
+		}
+	}
+	if int(end-r.position) <= r.open.count {
+		for off := r.position; off < end; off++ {
+			ack(off)
+		}
+	} else {
+		for _, off := range r.open.offsets() {
+			ack(off)
+		}
+	}
+	if all && end > r.Next() {
+		r.Pass(end, false)
+		return true
+	}
+	return changed
+}
+
 // Nak makes a record available again after delay. It returns false if the record is not in flight with this attempt.
 func (r *Records) Nak(now time.Time, off record.Offset, attempt int, delay time.Duration) bool {
 	o, ok := r.delivery(off, attempt)

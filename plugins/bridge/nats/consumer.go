@@ -114,7 +114,7 @@ func (s *streamSession) create(ctx context.Context, name string) (jetstream.Cons
 			return consumer, err
 		case refusal.ErrorCode == codeAckLimit && config.MaxAckPending != 0:
 			config.MaxAckPending = 0 // the server's default
-		case config.AckPolicy == jetstream.AckAllPolicy: // work queues and Trunkline servers require the other policy
+		case config.AckPolicy == jetstream.AckAllPolicy: // work queues and streams with partitions require the other policy
 			config.AckPolicy = jetstream.AckExplicitPolicy
 		default:
 			return nil, err

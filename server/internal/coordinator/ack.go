@@ -294,6 +294,16 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if s.consumer != "" { // in JetStream, a report about an earlier delivery counts, too
 		attempt = p.records.Attempts(off)
 	}
+	earlier := false
+	if s.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.HighWatermark() {
+		earlier = p.records.AckBelow(off, a.Of.Run != s.group.coordinator.run)
+	}
+	return s.applyToRecordLocked(p, a, attempt, now) || earlier
+}
+
+// applyToRecordLocked applies a report to the one record that it names.
+func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, now time.Time) bool {
+	off := a.Of.Offset
 	switch a.Kind {
 	case jetstream.Refused:
 		return p.records.Nak(now, off, attempt, a.Delay)

@@ -113,8 +113,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	}
 	c.changes.Add(1)
 	if s := c.streams.Load(); s != nil && isConsumer {
-		consumer, _ := g.consumerNow()
-		(*s).Imported(consumer)
+		(*s).Imported(g.consumer())
 	}
 	select {
 	case fault = <-stored:

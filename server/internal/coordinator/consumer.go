@@ -41,10 +41,13 @@ func (c *Coordinator) SetStreams(s Streams) { c.streams.Store(&s) }
 
 // apiConsumer is the part of sharing for JetStream's API.
 type apiConsumer struct {
-	consumer string      // name in the API; empty: the API has not created the group
-	volatile bool        // see QueueRequest
-	pushes   bool        // records are sent without requests
-	skip     group.Range // offsets before the consumer's start that had no records when it was created
+	consumer string          // name in the API; empty: the API has not created the group
+	volatile bool            // see QueueRequest
+	pushes   bool            // records are sent without requests
+	skip     group.Range     // offsets before the consumer's start that had no records when it was created
+	acksAll  bool            // an acknowledgement counts for the earlier records, too
+	pauseEnd time.Time       // no record is sent before it
+	ends     []record.Offset // by partition: below these offsets, only the last record of each subject is sent
 }
 
 func newAPIConsumer(meta *catalog.Group) apiConsumer {
@@ -53,13 +56,32 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 		return apiConsumer{}
 	}
 	var stored struct {
-		Skip   group.Range `json:"skip"`
+		Skip   group.Range     `json:"skip"`
+		Ends   []record.Offset `json:"ends"`
 		Config struct {
-			DeliverSubject string `json:"deliver_subject"`
+			DeliverSubject string    `json:"deliver_subject"`
+			AckPolicy      string    `json:"ack_policy"`
+			PauseUntil     time.Time `json:"pause_until"`
 		} `json:"config"`
 	}
 	_ = json.Unmarshal(meta.Consumer, &stored) // written by package streams
-	return apiConsumer{consumer: group.UnescapeQueue(name), pushes: stored.Config.DeliverSubject != "", skip: stored.Skip}
+	c := &stored.Config
+	return apiConsumer{
+		consumer: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip, acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
+	}
+}
+
+// prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would ignore.
+func (c *Coordinator) prepareConsumer(meta *catalog.Group) *errcode.Error {
+	switch a := newAPIConsumer(meta); {
+	case a.acksAll:
+		return c.broker.PrepareRemovals("ack_policy all")
+	case a.ends != nil:
+		return c.broker.PrepareRemovals("last_per_subject")
+	case !a.pauseEnd.IsZero():
+		return c.broker.PrepareRemovals("pausing a consumer")
+	}
+	return nil
 }
 
 // FailedSuffix follows the name of a stream in the name of the default topic for its dead letters.
@@ -140,8 +162,11 @@ func (g *Group) isPulled() bool {
 	return g.share != nil && g.share.consumer != "" && !g.share.pushes && g.set.Records.Explicit
 }
 
-// isBusyLocked reports whether clients that are no members work on records, or will get delayed ones.
+// isBusyLocked reports whether clients that are no members work on records, or will get some after a delay or a pause.
 func (g *Group) isBusyLocked(now time.Time) bool {
+	if g.share != nil && now.Before(g.share.pauseEnd) {
+		return true
+	}
 	return g.isPulled() && slices.ContainsFunc(g.share.list, func(p *sharedPartition) bool { return p.records.IsBusy(now) })
 }
 

@@ -355,6 +355,9 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	if err != nil {
 		return nil, false, errcode.From(err, errcode.MetadataUnavailable)
 	}
+	if fault := c.prepareConsumer(&meta); fault != nil {
+		return nil, false, fault
+	}
 	if fault := c.claim(ctx, name); fault != nil {
 		return nil, false, fault
 	}
@@ -426,6 +429,9 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	store, err := c.confirmedStore(ctx)
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	if fault := c.prepareConsumer(&next); fault != nil {
+		return fault
 	}
 	g.admin.Lock()
 	defer g.admin.Unlock()

@@ -137,11 +137,14 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 		_, _, ok := s.nextLocked(p)
 		idle = idle && !ok
 		if ok && ready && room && s.ownerHasRoomLocked(p) {
-			if now.Before(p.pausedUntil) {
+			switch {
+			case now.Before(s.pauseEnd):
+				earlier(s.pauseEnd)
+			case now.Before(p.pausedUntil):
 				earlier(p.pausedUntil)
-				continue
+			default:
+				work = append(work, p)
 			}
-			work = append(work, p)
 		}
 	}
 	if idle {
@@ -287,7 +290,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 				return
 			}
 		}
-		if !s.sendLocked(p, from, now) {
+		if now.Before(s.pauseEnd) || !s.sendLocked(p, from, now) {
 			return
 		}
 	}
@@ -321,7 +324,7 @@ func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at re
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
 	if p.fresh.filter != f.text {
-		selected = f.index.Of(p.log).NewReader(f.patterns)
+		selected = f.reader(p.log, next)
 	}
 	err := p.again.read(ctx, p.log, at, filter{})
 	if err == nil {
@@ -336,7 +339,7 @@ func (s *source) read(ctx context.Context, log *commitlog.Partition, at record.O
 		s.release()
 		s.cur = cursor.New(log, at)
 		if s.filter = f.text; f.text != "" {
-			s.reader = f.index.Of(log).NewReader(f.patterns)
+			s.reader = f.reader(log, at)
 			s.cur.Select(s.reader)
 		}
 	}
@@ -361,13 +364,6 @@ func (s *source) readBuffered(log *commitlog.Partition, at record.Offset, f filt
 		s.off, s.loaded, s.allowed, s.pending = off, true, false, int64(end-off-1)
 	}
 	return ok
-}
-
-// filter selects the records that a group gets.
-type filter struct {
-	text     string // as in the settings; empty: all records
-	patterns []string
-	index    *subjectindex.Set
 }
 
 // passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.

@@ -53,7 +53,7 @@ func (g *Group) summary(ctx context.Context) answer.Summary {
 // filterLag corrects the lag in the summary of a group that gets only some subjects.
 func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 	g.mu.Lock()
-	filtered := g.set.Records.Filter != ""
+	filtered := g.share != nil && g.share.filter.text != ""
 	g.mu.Unlock()
 	if filtered && s.Lag > 0 {
 		if lag, err := g.coordinator.Lag(ctx, s.Name); err == nil {
@@ -152,8 +152,7 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcod
 func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
 	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
-	patterns := g.set.Records.Patterns()
-	if patterns == nil || log == nil || lag.Lag == 0 {
+	if g.share == nil || g.share.filter.text == "" || log == nil || lag.Lag == 0 {
 		g.mu.Unlock()
 		return oldest, nil
 	}
@@ -162,8 +161,9 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 		open, next = p.records.Open(), max(p.records.Next(), oldest)
 		done = slices.Clone(p.records.DoneAbove()).From(next) // after a restart
 	}
+	f := g.share.filter
 	g.mu.Unlock()
-	own := g.coordinator.subjects.Of(log).NewReader(patterns)
+	own := f.reader(log, oldest)
 	count := func(from record.Offset) (n int64) {
 		if err == nil {
 			n, err = own.Count(ctx, from)

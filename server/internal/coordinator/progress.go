@@ -200,12 +200,15 @@ func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 func (s *sharing) setMembers() {
 	set := &s.group.set.Records
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
-	s.filter = filter{set.Filter, set.Patterns(), s.group.coordinator.subjects}
+	if f := newFilter(set, s.ends, s.group.coordinator.subjects); s.filter.index == nil || s.filter.text != f.text {
+		s.filter = f
+	}
 }
 
 // alterLocked applies changed settings. ack and order change only without members.
 func (s *sharing) alterLocked(before group.Rules) {
 	s.setMembers()
+	s.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
 	set := s.group.set.Records
 	for _, p := range s.list {
 		if set.Explicit == before.Explicit && set.KeyOrder == before.KeyOrder {

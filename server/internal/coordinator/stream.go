@@ -24,15 +24,18 @@ type StreamConsumer struct {
 	Settings  group.Settings
 	Config    json.RawMessage // as CreateConsumer got it; nil: the group was created in another way
 	Owner     string          // dead letters need its rights; only for CreateConsumer and AlterConsumer
-	Members   int
-	Inherited bool // it was created in an earlier term
+	Inherited bool            // it was created in an earlier term
 
-	Delivered   StreamPosition // the newest delivery
-	AckFloor    StreamPosition // everything up to it is done
-	Redelivered int            // records that were delivered again and are in flight
-	Pending     int64          // records that were not delivered
+	group *Group
+}
 
-	Unacknowledged int // records that were delivered, in flight or to be delivered again
+// Progress is how far a consumer has read.
+type Progress struct {
+	Delivered      StreamPosition // the newest delivery
+	AckFloor       StreamPosition // everything up to it is done
+	Redelivered    int            // records that were delivered again and are in flight
+	Pending        int64          // records that were not delivered
+	Unacknowledged int            // records that were delivered, in flight or to be delivered again
 }
 
 // StreamPosition is a record in JetStream's numbers.
@@ -81,7 +84,7 @@ func (c *Coordinator) Consumer(ctx context.Context, topic, name string) (StreamC
 	if err != nil {
 		return StreamConsumer{}, err
 	}
-	return g.consumer(ctx), nil
+	return g.consumer(), nil
 }
 
 // StreamConsumers returns the consumers of all topics.
@@ -97,21 +100,26 @@ func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamCons
 	var all []StreamConsumer
 	for _, g := range c.all() {
 		if of, _, scoped := strings.Cut(g.meta.Name, ":"); scoped && (of == topic || topic == "") && g.sharesRecords() {
-			all = append(all, g.consumer(ctx))
+			all = append(all, g.consumer())
 		}
 	}
 	return all, nil
 }
 
-func (g *Group) consumer(ctx context.Context) StreamConsumer {
+func (g *Group) consumer() StreamConsumer {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	topic, name, _ := strings.Cut(g.meta.Name, ":")
+	return StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Inherited: g.inherited, group: g}
+}
+
+// Progress counts the records of a consumer that the coordinator has returned. It may read the logs.
+func (s *StreamConsumer) Progress(ctx context.Context) Progress {
+	g := s.group
 	g.coordinator.refreshLogs(ctx, g)
-	c, unread := g.consumerNow()
+	c, unread := g.progress()
 	for _, at := range unread {
-		if c.Settings.Records.Filter == "" {
-			c.Pending += int64(max(at.log.HighWatermark()-at.next, 0))
-			continue
-		}
-		n, err := g.coordinator.subjects.Of(at.log).Count(ctx, c.Settings.Records.Patterns(), at.next)
+		n, err := at.filter.count(ctx, at.log, at.next)
 		if err != nil {
 			g.coordinator.log.Warn("the records that wait for a consumer cannot be counted", "group", g.meta.Name, "err", err)
 		}
@@ -122,17 +130,15 @@ func (g *Group) consumer(ctx context.Context) StreamConsumer {
 
 // unread is where a consumer continues in a log.
 type unread struct {
-	log  *commitlog.Partition
-	next record.Offset
+	log    *commitlog.Partition
+	next   record.Offset
+	filter filter
 }
 
-// consumerNow returns the consumer without the records that were not read, and where these begin.
-func (g *Group) consumerNow() (StreamConsumer, []unread) {
-	var rest []unread
+// progress returns the progress without the records that were not read, and where these begin.
+func (g *Group) progress() (c Progress, rest []unread) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	topic, name, _ := strings.Cut(g.meta.Name, ":")
-	c := StreamConsumer{Topic: topic, Name: group.UnescapeQueue(name), Settings: g.set, Config: g.meta.Consumer, Members: len(g.members), Inherited: g.inherited}
 	s := g.share
 	c.Delivered.Consumer = s.delivered
 	above := uint64(0) // deliveries of records above the floor
@@ -149,7 +155,7 @@ func (g *Group) consumerNow() (StreamConsumer, []unread) {
 		c.Unacknowledged += open.Delivered
 		c.Redelivered += p.records.Redelivered()
 		c.AckFloor.Stream = max(c.AckFloor.Stream, sequenceBefore(p, position))
-		if c.Settings.Records.Filter == "" {
+		if s.filter.text == "" {
 			above += uint64(max(open.Next-position, 0))
 		} else {
 			above += uint64(open.Delivered)
@@ -157,7 +163,7 @@ func (g *Group) consumerNow() (StreamConsumer, []unread) {
 		c.Delivered.Stream = max(c.Delivered.Stream, sequenceBefore(p, max(open.Next, start)))
 		c.Pending += int64(open.Undelivered)
 		if log != nil {
-			rest = append(rest, unread{log, next})
+			rest = append(rest, unread{log, next, s.filter})
 		}
 	}
 	c.AckFloor.Consumer = s.delivered - min(above, s.delivered)

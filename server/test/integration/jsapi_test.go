@@ -280,7 +280,6 @@ func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
 		}
 	}
 	for want, c := range map[string]jetstream.ConsumerConfig{
-		"ack_policy all": {AckPolicy: jetstream.AckAllPolicy}, "last_per_subject": {DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "s"},
 		"sample_freq": {SampleFrequency: "50%"}, "priority_groups": {PriorityPolicy: jetstream.PriorityPolicyOverflow, PriorityGroups: []string{"a"}}, "original": {ReplayPolicy: jetstream.ReplayOriginalPolicy},
 	} {
 		if _, err := made.CreateConsumer(ctx, c); err == nil || !strings.Contains(err.Error(), want) {

@@ -337,7 +337,7 @@ func (r *run) take(what string, c *consumer, receive func(*side) ([]delivery, st
 	})
 	for _, d := range got {
 		delete(c.due, d.seq)
-		if c.config["ack_policy"] == "explicit" {
+		if c.config["ack_policy"] != "none" {
 			c.held = append(c.held, d)
 		}
 	}

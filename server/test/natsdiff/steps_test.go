@@ -136,11 +136,11 @@ func (r *run) createConsumer(name string) {
 	}
 	config := object{"durable_name": name, "ack_policy": "none"}
 	if r.IntN(6) > 0 {
-		maps.Copy(config, object{"ack_policy": "explicit", "ack_wait": never, "max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000)})
+		maps.Copy(config, object{"ack_policy": oneOf(r, "explicit", "explicit", "explicit", "all"), "ack_wait": never, "max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000)})
 	}
 	filter := r.filter()
 	maps.Copy(config, filter)
-	maps.Copy(config, oneOf(r, nil, nil, nil, nil, object{"deliver_policy": oneOf(r, "new", "last")},
+	maps.Copy(config, oneOf(r, nil, nil, nil, nil, object{"deliver_policy": oneOf(r, "new", "last", "last_per_subject")},
 		object{"deliver_policy": "by_start_sequence", "opt_start_seq": 1 + r.IntN(r.published+3)},
 		object{"deliver_policy": "by_start_time", "opt_start_time": "2021-01-01T00:00:00Z"}))
 	if r.IntN(4) == 0 {
@@ -269,8 +269,9 @@ func (r *run) acknowledge(name string, c *consumer) {
 		return
 	}
 	if fails || !nak && report != "+WPI" {
-		c.held = slices.DeleteFunc(c.held, func(other delivery) bool { return other.seq == d.seq })
-		delete(c.due, d.seq)
+		ends := func(seq uint64) bool { return seq == d.seq || seq < d.seq && !fails && c.config["ack_policy"] == "all" }
+		c.held = slices.DeleteFunc(c.held, func(other delivery) bool { return ends(other.seq) })
+		maps.DeleteFunc(c.due, func(seq uint64, _ bool) bool { return ends(seq) })
 	}
 	c.reordered = c.reordered || nak
 	what := fmt.Sprintf("%q for %+v", report, d)

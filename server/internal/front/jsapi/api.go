@@ -165,7 +165,7 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 	}
 	body, err := h.run(call{r, s, s.streams.For(stream), rest}, ctx)
 	switch h.kind {
-	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete", "consumer_create", "consumer_delete":
+	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete", "consumer_create", "consumer_delete", "consumer_pause":
 		r.Client.Audit(r.Subject, outcome(err))
 	}
 	if err == nil && body == nil {
@@ -232,6 +232,7 @@ var handlers = map[string]handler{
 	"CONSUMER.NAMES":          {"consumer_names", 1, call.consumerNames},
 	"CONSUMER.LIST":           {"consumer_list", 1, call.consumerList},
 	"CONSUMER.DELETE":         {"consumer_delete", 2, call.deleteConsumer},
+	"CONSUMER.PAUSE":          {"consumer_pause", 2, call.pauseConsumer},
 	"CONSUMER.MSG.NEXT":       {"consumer_next", 2, call.next},
 }
 

@@ -92,6 +92,6 @@ var streamHints = map[string]string{
 
 // consumerHints say what to do in place of fields that groups do not have.
 var consumerHints = map[string]string{
-	"rate_limit_bps": "clients may read as slowly as they like", "sample_freq": "read trunkline group lag, or /metrics", "pause_until": "stop the workers",
+	"rate_limit_bps": "clients may read as slowly as they like", "sample_freq": "read trunkline group lag, or /metrics",
 	"priority_groups": "let workers ask for less", "priority_policy": "let workers ask for less", "direct": "leave it out",
 }

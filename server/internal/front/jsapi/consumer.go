@@ -7,6 +7,7 @@ import (
 	"errors"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
@@ -97,6 +98,17 @@ func (c call) consumerList(ctx context.Context) (any, *streams.Fault) {
 // deleteConsumer answers CONSUMER.DELETE.<stream>.<consumer>.
 func (c call) deleteConsumer(ctx context.Context) (any, *streams.Fault) {
 	return success{true}, c.streams.DeleteConsumer(ctx, c.Client, c.names[0], c.names[1])
+}
+
+// pauseConsumer answers CONSUMER.PAUSE.<stream>.<consumer>.
+func (c call) pauseConsumer(ctx context.Context) (any, *streams.Fault) {
+	var ask struct {
+		Until time.Time `json:"pause_until"`
+	}
+	if fault := c.parse(&ask); fault != nil {
+		return nil, fault
+	}
+	return c.streams.PauseConsumer(ctx, c.Client, c.names[0], c.names[1], ask.Until)
 }
 
 func parsePull(payload []byte) (q streams.PullRequest, err error) {

@@ -55,7 +55,7 @@ type Index struct {
 	used        atomic.Bool          // since look was called
 
 	mu      sync.Mutex
-	readers map[string]*Reader // idle Readers of Count, by their patterns; at most readersMax
+	readers map[readerKey]*Reader // idle Readers of Count; at most readersMax
 
 	// These belong to the caller of look.
 	followed bool          // new records are indexed without a request

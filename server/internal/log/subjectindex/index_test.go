@@ -143,7 +143,7 @@ func (w *world) check() error {
 	if n, err := r.Count(ctx, from); err != nil || int(n) != len(want)-i {
 		return fmt.Errorf("%s from %d: %d records, %v, want %d", pattern, from, n, err, len(want)-i)
 	}
-	if n, err := w.index().Count(ctx, []string{pattern}, from); err != nil || int(n) != len(want)-i {
+	if n, err := w.index().Count(ctx, []string{pattern}, nil, from); err != nil || int(n) != len(want)-i {
 		return fmt.Errorf("%s from %d: %d records at the second count, %v, want %d", pattern, from, n, err, len(want)-i)
 	}
 	for {
@@ -163,7 +163,33 @@ func (w *world) check() error {
 	if err != nil || ok != (len(want) > 0) || ok && off != want[len(want)-1] {
 		return fmt.Errorf("%s: last record %d, %t, %v, want the end of %v", pattern, off, ok, err, want)
 	}
-	return nil
+	return w.checkLatest(pattern, want)
+}
+
+// checkLatest checks a reader of the last record of each subject. all are the records that the pattern selects.
+func (w *world) checkLatest(pattern string, all []record.Offset) error {
+	ctx, latest := w.t.Context(), NewLatest(record.Offset(w.rand.IntN(len(w.subjects)+1)))
+	var want, got []record.Offset
+	seen := make(map[string]bool)
+	for _, off := range slices.Backward(all) {
+		if off >= latest.End() || !seen[w.subjects[off]] {
+			want, seen[w.subjects[off]] = append(want, off), off < latest.End()
+		}
+	}
+	slices.Reverse(want)
+	r := w.index().NewLatestReader([]string{pattern}, latest)
+	for from := record.Offset(0); ; {
+		if n, err := r.Count(ctx, from); err != nil || int(n) != len(want)-len(got) {
+			return fmt.Errorf("%s, last ones below %d: %d records from %d, %v, want %v", pattern, latest.End(), n, from, err, want)
+		}
+		off, ok, err := r.Next(ctx, from)
+		if err == nil && !ok && slices.Equal(got, want) {
+			return nil
+		} else if err != nil || !ok {
+			return fmt.Errorf("%s, last ones below %d: %v, %v, want %v", pattern, latest.End(), got, err, want)
+		}
+		got, from = append(got, off), off+1
+	}
 }
 
 func TestIndexFindsWhatTheLogHas(t *testing.T) {

@@ -11,22 +11,28 @@ import (
 // readersMax is the number of Readers that Count keeps. One that selects most records needs 1 MB.
 const readersMax = 16
 
+// readerKey is what a Reader selects.
+type readerKey struct {
+	patterns string
+	latest   *Latest
+}
+
 // Count works like Reader.Count. It remembers the results for the last patterns, because monitoring programs repeat their
 // requests.
-func (x *Index) Count(ctx context.Context, patterns []string, from record.Offset) (int64, error) {
-	key := strings.Join(patterns, ",")
+func (x *Index) Count(ctx context.Context, patterns []string, latest *Latest, from record.Offset) (int64, error) {
+	key := readerKey{strings.Join(patterns, ","), latest}
 	x.mu.Lock()
 	r := x.readers[key]
 	delete(x.readers, key) // no other caller may use it now
 	x.mu.Unlock()
 	if r == nil {
-		r = x.NewReader(patterns)
+		r = x.NewLatestReader(patterns, latest)
 	}
 	n, err := r.Count(ctx, from)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.readers == nil || len(x.readers) >= readersMax {
-		x.readers = make(map[string]*Reader)
+		x.readers = make(map[readerKey]*Reader)
 	}
 	x.readers[key] = r
 	return n, err

@@ -15,6 +15,7 @@ import (
 type Reader struct {
 	index  *Index
 	filter filter
+	latest *Latest // nil: the filter alone selects
 
 	tail   span                  // the newest range at the last call
 	id     uint64                // of the tail; a pointer would keep its memory
@@ -29,13 +30,19 @@ type Reader struct {
 }
 
 // NewReader returns a reader for the records whose subjects match a pattern, in which * and > are wildcards.
-func (x *Index) NewReader(patterns []string) *Reader {
-	return &Reader{index: x, filter: newFilter(patterns), counts: make(map[record.Offset]int)}
+func (x *Index) NewReader(patterns []string) *Reader { return x.NewLatestReader(patterns, nil) }
+
+// NewLatestReader works like NewReader, but leaves out the records that latest does. It may be nil.
+func (x *Index) NewLatestReader(patterns []string, latest *Latest) *Reader {
+	return &Reader{index: x, filter: newFilter(patterns), latest: latest, counts: make(map[record.Offset]int)}
 }
 
 // Next returns the first selected record at or after from and below the high watermark, and false if there is none. It
 // also returns damaged records, whose subject is not known, so that the caller reads and reports them.
 func (r *Reader) Next(ctx context.Context, from record.Offset) (off record.Offset, ok bool, err error) {
+	if err := r.latest.load(ctx, r.index, r.filter); err != nil {
+		return 0, false, err
+	}
 	for {
 		t, complete := r.index.newest()
 		if t != nil {
@@ -62,7 +69,7 @@ func (r *Reader) Missing(ctx context.Context, off record.Offset) { r.index.forge
 // place as one record.
 func (r *Reader) Count(ctx context.Context, from record.Offset) (int64, error) {
 	for {
-		t, err := r.index.catchUp(ctx)
+		t, err := r.catchUp(ctx)
 		if err != nil {
 			return 0, err
 		}
@@ -78,7 +85,7 @@ func (r *Reader) Count(ctx context.Context, from record.Offset) (int64, error) {
 // there is none.
 func (r *Reader) Newest(ctx context.Context, n int64) (record.Offset, error) {
 	for {
-		t, err := r.index.catchUp(ctx)
+		t, err := r.catchUp(ctx)
 		if err != nil {
 			return 0, err
 		}
@@ -110,6 +117,13 @@ func (r *Reader) newest(ctx context.Context, n int64) (record.Offset, error) {
 	}
 }
 
+func (r *Reader) catchUp(ctx context.Context) (*tail, error) {
+	if err := r.latest.load(ctx, r.index, r.filter); err != nil {
+		return nil, err
+	}
+	return r.index.catchUp(ctx)
+}
+
 // use makes t the newest range, and adds its records that were read since the last call.
 func (r *Reader) use(t *tail) {
 	if !r.index.used.Load() {
@@ -126,7 +140,9 @@ func (r *Reader) use(t *tail) {
 		r.recent, r.later, r.none = selection{}, -1, span{}
 	}
 	if t.read() != r.recent.next {
+		old := len(r.recent.records)
 		t.extend(&r.recent, r.filter)
+		r.recent.records = r.recent.records[:old+len(r.latest.narrow(t.base, r.recent.records[old:]))]
 	}
 }
 
@@ -217,6 +233,7 @@ func (r *Reader) search(ctx context.Context, s span, dst []uint32) ([]uint32, er
 	if subjects > 1 {
 		slices.Sort(dst)
 	}
+	dst = r.latest.narrow(s.base, dst)
 	r.counts[s.base] = len(dst)
 	return dst, nil
 }

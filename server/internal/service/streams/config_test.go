@@ -46,7 +46,7 @@ func TestStreamConfigHasTheDefaultsOfJetStream(t *testing.T) {
 
 func TestConsumerConfigRefusesContradictions(t *testing.T) {
 	for text, want := range map[string]int{
-		`{"name":"a.b"}`: 10103, `{"ack_policy":"all"}`: codeInvalidConfig, `{"deliver_policy":"by_start_sequence"}`: 10094,
+		`{"name":"a.b"}`: 10103, `{"deliver_policy":"last_per_subject"}`: 10094, `{"deliver_policy":"by_start_sequence"}`: 10094,
 		`{"idle_heartbeat":1000000000}`: 10088, `{"deliver_subject":"x","flow_control":true}`: 10108,
 	} {
 		c := decode[ConsumerConfig](t, text)

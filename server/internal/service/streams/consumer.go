@@ -37,6 +37,8 @@ type ConsumerInfo struct {
 	Pending     int64          `json:"num_pending"`
 	PushBound   bool           `json:"push_bound,omitempty"`
 	Time        time.Time      `json:"ts"`
+	Paused      bool           `json:"paused,omitempty"`
+	PauseLeft   time.Duration  `json:"pause_remaining,omitempty"`
 }
 
 type sequences struct {
@@ -44,12 +46,15 @@ type sequences struct {
 	Stream   uint64 `json:"stream_seq"`
 }
 
-func (s *Service) describeConsumer(client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
+func (s *Service) describeConsumer(ctx context.Context, client *service.Client, t *broker.Topic, g *coordinator.StreamConsumer) ConsumerInfo {
+	progress := g.Progress(ctx)
 	stored := storedOf(g)
 	info := ConsumerInfo{
-		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(g.Delivered), AckFloor: sequences(g.AckFloor),
-		AckPending: g.Unacknowledged, Redelivered: g.Redelivered, Pending: g.Pending, Time: time.Now().UTC(),
+		Stream: streamName(t), Name: g.Name, Created: stored.Created, Config: stored.Config, Delivered: sequences(progress.Delivered), AckFloor: sequences(progress.AckFloor),
+		AckPending: progress.Unacknowledged, Redelivered: progress.Redelivered, Pending: progress.Pending, Time: time.Now().UTC(),
 	}
+	info.PauseLeft = max(time.Until(stored.Config.PauseUntil), 0)
+	info.Paused = info.PauseLeft > 0
 	if !g.Settings.Records.Explicit { // it is done when it was sent
 		info.AckPending, info.AckFloor = 0, info.Delivered
 	}
@@ -109,6 +114,9 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 		return info, faultOf(err)
 	}
 	at := slices.IndexFunc(all, func(g coordinator.StreamConsumer) bool { return g.Name == c.Name })
+	if at >= 0 { // only Pause changes it
+		c.PauseUntil = storedOf(&all[at]).Config.PauseUntil
+	}
 	switch {
 	case at >= 0 && action == "create" && !sameConsumer(storedOf(&all[at]).Config, c):
 		return info, badConsumer(10148, "consumer already exists")
@@ -128,7 +136,7 @@ func (s *Service) CreateConsumer(ctx context.Context, client *service.Client, st
 	if at < 0 {
 		fault = s.makeConsumer(ctx, client, t, c)
 	} else if before := storedOf(&all[at]); !sameConsumer(before.Config, c) || s.takesOver(client, id, &before) {
-		fault = s.changeConsumer(ctx, client, &all[at], c)
+		fault = s.changeConsumer(ctx, client, id, c)
 	}
 	if fault != nil {
 		return info, fault
@@ -170,6 +178,15 @@ func (s *Service) makeConsumer(ctx context.Context, client *service.Client, t *b
 	stored := storedConsumer{Created: time.Now().UTC(), Config: c, Owner: client.Owner()}
 	if first := start[0].Position.N; c.DeliverPolicy == deliverSequence && first < c.start().N {
 		stored.Skip = group.Range{From: record.Offset(first), To: record.Offset(c.start().N)}
+	}
+	if c.DeliverPolicy == deliverSubjects && configOf(t).MaxMsgsPer != 1 { // otherwise each message is the last one
+		for _, at := range start {
+			p, err := t.Partition(at.Partition)
+			if err != nil {
+				return faultOf(err)
+			}
+			stored.Ends = append(stored.Ends, p.HighWatermark())
+		}
 	}
 	g := coordinator.StreamConsumer{Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: stored.encode(), Owner: stored.Owner}
 	err := s.groups.CreateConsumer(ctx, g, start)
@@ -237,8 +254,15 @@ func checkChange(before, c ConsumerConfig) *Fault {
 }
 
 // changeConsumer applies another configuration.
-func (s *Service) changeConsumer(ctx context.Context, client *service.Client, old *coordinator.StreamConsumer, c ConsumerConfig) *Fault {
-	id, stored := consumerID{old.Topic, c.Name}, storedOf(old)
+func (s *Service) changeConsumer(ctx context.Context, client *service.Client, id consumerID, c ConsumerConfig) *Fault {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	old, fault := s.consumer(ctx, id)
+	if fault != nil {
+		return fault
+	}
+	stored := storedOf(&old)
+	c.PauseUntil = stored.Config.PauseUntil
 	if fault := s.authorizeChange(client, service.Alter, id, &stored); fault != nil {
 		return fault
 	}
@@ -254,6 +278,36 @@ func (s *Service) changeConsumer(ctx context.Context, client *service.Client, ol
 		d.configure(stored)
 	}
 	return nil
+}
+
+// Pause is the state of a consumer's pause.
+type Pause struct {
+	Paused bool          `json:"paused"`
+	Until  time.Time     `json:"pause_until"`
+	Left   time.Duration `json:"pause_remaining,omitempty"`
+}
+
+// PauseConsumer makes a consumer send no messages before a time. A time in the past ends the pause.
+func (s *Service) PauseConsumer(ctx context.Context, client *service.Client, stream, name string, until time.Time) (Pause, *Fault) {
+	id, fault := s.openForChange(ctx, client, service.Alter, stream, name)
+	if fault != nil {
+		return Pause{}, fault
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	g, fault := s.consumer(ctx, id)
+	if fault != nil {
+		return Pause{}, fault
+	}
+	if g.Config == nil {
+		return Pause{}, Refused("pausing a group that this API has not created is", "stop its members")
+	}
+	stored := storedOf(&g)
+	stored.Config.PauseUntil = until.UTC()
+	g.Config = stored.encode()
+	err := s.groups.AlterConsumer(ctx, g)
+	left := max(time.Until(until), 0)
+	return Pause{left > 0, until.UTC(), left}, faultOf(err)
 }
 
 func sameTime(a, b *time.Time) bool { return a == b || a != nil && b != nil && a.Equal(*b) }
@@ -272,7 +326,7 @@ func (s *Service) consumerInfo(ctx context.Context, c *service.Client, t *broker
 	if fault != nil {
 		return ConsumerInfo{}, fault
 	}
-	return s.describeConsumer(c, t, &g), nil
+	return s.describeConsumer(ctx, c, t, &g), nil
 }
 
 // Consumers describes the consumers of a stream that the client may describe.
@@ -284,7 +338,7 @@ func (s *Service) Consumers(ctx context.Context, c *service.Client, stream strin
 	all, err := s.groups.Consumers(ctx, t.Meta.Name)
 	for i := range all {
 		if c.May(service.Describe, consumerID{t.Meta.Name, all[i].Name}.group()) {
-			found = append(found, s.describeConsumer(c, t, &all[i]))
+			found = append(found, s.describeConsumer(ctx, c, t, &all[i]))
 		}
 	}
 	return found, faultOf(err)
@@ -292,25 +346,31 @@ func (s *Service) Consumers(ctx context.Context, c *service.Client, stream strin
 
 // DeleteConsumer deletes a consumer, also one with clients.
 func (s *Service) DeleteConsumer(ctx context.Context, c *service.Client, stream, name string) *Fault {
-	t, fault := s.open(c, service.Describe, stream)
+	id, fault := s.openForChange(ctx, c, service.Delete, stream, name)
 	if fault != nil {
 		return fault
 	}
-	id := consumerID{t.Meta.Name, name}
-	if !c.May(service.Delete, id.group()) {
-		var stored storedConsumer
-		if c.May(service.Consume, id.group()) {
-			g, fault := s.consumer(ctx, id)
-			if fault != nil {
-				return fault
-			}
-			stored = storedOf(&g)
-		}
-		if fault := s.authorizeChange(c, service.Delete, id, &stored); fault != nil {
-			return fault
-		}
-	}
 	return s.removeConsumer(ctx, id)
+}
+
+// openForChange returns the id of a consumer that the client may alter or delete.
+func (s *Service) openForChange(ctx context.Context, c *service.Client, action service.Action, stream, name string) (id consumerID, _ *Fault) {
+	t, fault := s.open(c, service.Describe, stream)
+	if fault != nil {
+		return id, fault
+	}
+	if id = (consumerID{t.Meta.Name, name}); c.May(action, id.group()) {
+		return id, nil
+	}
+	var stored storedConsumer
+	if c.May(service.Consume, id.group()) {
+		g, fault := s.consumer(ctx, id)
+		if fault != nil {
+			return id, fault
+		}
+		stored = storedOf(&g)
+	}
+	return id, s.authorizeChange(c, action, id, &stored)
 }
 
 func (s *Service) removeConsumer(ctx context.Context, id consumerID) *Fault {

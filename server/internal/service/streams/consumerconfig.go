@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
@@ -30,6 +31,7 @@ type ConsumerConfig struct {
 	Replicas      int               `json:"num_replicas"`
 	MemoryStorage bool              `json:"mem_storage,omitempty"`
 	Metadata      map[string]string `json:"metadata,omitempty"`
+	PauseUntil    time.Time         `json:"pause_until,omitzero"`
 	startConfig
 	ackConfig
 	pullConfig
@@ -68,11 +70,13 @@ type pushConfig struct {
 
 const (
 	ackExplicit = "explicit"
+	ackAll      = "all"
 	ackNone     = "none"
 
 	deliverAll      = "all"
 	deliverNew      = "new"
 	deliverLast     = "last"
+	deliverSubjects = "last_per_subject"
 	deliverSequence = "by_start_sequence"
 	deliverTime     = "by_start_time"
 
@@ -96,7 +100,8 @@ func (c *ConsumerConfig) setDefaults() {
 	orElse(&c.AckPolicy, ackNone)
 	orElse(&c.ReplayPolicy, "instant")
 	orElse(&c.MaxDeliver, -1)
-	if c.AckPolicy == ackExplicit {
+	c.PauseUntil = c.PauseUntil.UTC()
+	if c.AckPolicy != ackNone {
 		orElse(&c.AckWait, int64(ackWaitDefault))
 		orElse(&c.MaxAckPending, maxAckDefault)
 	}
@@ -115,17 +120,13 @@ func (c *ConsumerConfig) setDefaults() {
 func (c *ConsumerConfig) check() *Fault {
 	starts := c.StartSeq > 0 || c.StartTime != nil
 	switch {
-	case c.AckPolicy == "all":
-		return Refused("ack_policy all is", "acknowledge each message (explicit): the server gathers acknowledgements")
-	case c.AckPolicy != ackExplicit && c.AckPolicy != ackNone:
+	case c.AckPolicy != ackExplicit && c.AckPolicy != ackAll && c.AckPolicy != ackNone:
 		return badConsumer(10181, "consumer ack policy invalid")
 	case c.ReplayPolicy == "original":
 		return Refused("replay_policy original is", "use instant")
 	case c.ReplayPolicy != "instant":
 		return badConsumer(10182, "consumer replay policy invalid")
-	case c.DeliverPolicy == "last_per_subject":
-		return Refused("deliver_policy last_per_subject is", "read all messages, or the last one of a subject with a get request")
-	case !slices.Contains([]string{deliverAll, deliverNew, deliverLast, deliverSequence, deliverTime}, c.DeliverPolicy):
+	case !slices.Contains([]string{deliverAll, deliverNew, deliverLast, deliverSubjects, deliverSequence, deliverTime}, c.DeliverPolicy):
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: can not unmarshal %q", c.DeliverPolicy))
 	case starts && c.DeliverPolicy != deliverSequence && c.DeliverPolicy != deliverTime:
 		return badConsumer(10094, "consumer delivery policy is deliver "+c.DeliverPolicy+", but an optional start is also set")
@@ -133,6 +134,8 @@ func (c *ConsumerConfig) check() *Fault {
 		return badConsumer(10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
 	case c.DeliverPolicy == deliverTime && c.StartTime == nil:
 		return badConsumer(10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
+	case c.DeliverPolicy == deliverSubjects && len(c.filters()) == 0:
+		return badConsumer(10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
 	case c.Replicas < 0:
 		return badConsumer(10133, "replicas count cannot be negative")
 	case c.AckWait < 0:
@@ -221,6 +224,8 @@ func (c *ConsumerConfig) checkStream(t *broker.Topic, others []coordinator.Strea
 		switch {
 		case c.DeliverPolicy == deliverSequence:
 			return Refused("opt_start_seq on a stream with several partitions is", "use a durable consumer, which continues where it was")
+		case c.AckPolicy == ackAll:
+			return Refused("ack_policy all on a stream with several partitions is", "acknowledge each message (explicit)")
 		case c.Durable == "" && c.AckPolicy == ackNone && c.MemoryStorage:
 			return Refused("an ordered consumer on a stream with several partitions is", "use a durable consumer: each subject stays in order")
 		}
@@ -232,7 +237,7 @@ func (c *ConsumerConfig) checkStream(t *broker.Topic, others []coordinator.Strea
 		return nil
 	}
 	switch {
-	case c.AckPolicy != ackExplicit && c.DeliverSubject == "":
+	case c.AckPolicy == ackNone && c.DeliverSubject == "":
 		return badConsumer(10084, "consumer in pull mode requires explicit ack policy on workqueue stream")
 	case c.AckPolicy != ackExplicit:
 		return badConsumer(10098, "workqueue stream requires explicit ack")
@@ -269,7 +274,7 @@ func (c *ConsumerConfig) settings() group.Settings {
 	}
 	r := &set.Records
 	r.InFlightMax = maxAckDefault
-	if r.Explicit = c.AckPolicy == ackExplicit; !r.Explicit {
+	if r.Explicit = c.AckPolicy != ackNone; !r.Explicit {
 		return set
 	}
 	if r.InFlightMax = c.MaxAckPending; c.MaxAckPending <= 0 || c.MaxAckPending > maxAckLimit {
@@ -314,6 +319,9 @@ type storedConsumer struct {
 	Config  ConsumerConfig `json:"config"`
 	Skip    group.Range    `json:"skip,omitzero"`   // from the end of the log to a later opt_start_seq; package coordinator reads it
 	Owner   string         `json:"owner,omitempty"` // the user that has set Config; empty: there were no users
+	// Ends has the end of each partition when a consumer with last_per_subject was created. Below it, the consumer gets only
+	// the last message of each subject. Package coordinator reads it.
+	Ends []record.Offset `json:"ends,omitempty"`
 }
 
 func (s storedConsumer) encode() json.RawMessage {

@@ -128,6 +128,7 @@ type Service struct {
 
 	joining    sync.Mutex // held while a courier joins its group
 	making     sync.Mutex // held while a consumer of a work queue is created
+	changing   sync.Mutex // held while a storedConsumer is replaced
 	altering   sync.Mutex // held while a storedStream is replaced
 	advisories advisories
 	pushWake   chan struct{} // one element: there are new push consumers

@@ -1,0 +1,65 @@
+package subjectindex
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Latest narrows a selection: below an offset, only the last record of each subject is left. The first Reader finds
+// these records for all others, which must have the same patterns. It is safe for concurrent use.
+type Latest struct {
+	end   record.Offset
+	found atomic.Pointer[[]record.Offset] // ascending; nil: not known yet
+}
+
+// NewLatest returns a Latest for the records below end.
+func NewLatest(end record.Offset) *Latest { return &Latest{end: end} }
+
+// End returns the offset from which on all records are left.
+func (l *Latest) End() record.Offset { return l.end }
+
+// load finds the last records, unless they are known. It does nothing for nil.
+func (l *Latest) load(ctx context.Context, x *Index, f filter) error {
+	for l != nil && l.found.Load() == nil {
+		var found []record.Offset
+		seen := make(map[string]struct{})
+		err := x.each(ctx, f, func(s span, subject []byte, records []uint32) bool {
+			records = records[:place(records, l.end-s.base)]
+			if len(subject) == 0 { // damaged
+				for _, r := range records {
+					found = append(found, s.base+record.Offset(r))
+				}
+			} else if _, known := seen[string(subject)]; !known && len(records) > 0 {
+				seen[string(subject)], found = struct{}{}, append(found, s.base+record.Offset(records[len(records)-1]))
+			}
+			return len(seen) < len(f) || f.wild()
+		})
+		if err == nil {
+			slices.Sort(found)
+			l.found.CompareAndSwap(nil, &found)
+		} else if !errors.Is(err, errMoved) {
+			return err
+		}
+	}
+	return nil
+}
+
+// narrow removes the other records from ascending distances to base. It does nothing for nil.
+func (l *Latest) narrow(base record.Offset, records []uint32) []uint32 {
+	if l == nil || base >= l.end {
+		return records
+	}
+	found := *l.found.Load()
+	i, _ := slices.BinarySearch(found, base)
+	return slices.DeleteFunc(records, func(r uint32) bool {
+		off := base + record.Offset(r)
+		for i < len(found) && found[i] < off {
+			i++
+		}
+		return off < l.end && (i == len(found) || found[i] != off)
+	})
+}
