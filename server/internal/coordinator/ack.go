@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 )
 
 // Ack is an acknowledgement of a record, or another report about it.
@@ -330,17 +331,17 @@ func (s *sharing) stampLocked(p *sharedPartition) {
 }
 
 // subjectLocked returns the reply subject of a record that is being delivered.
-func (s *sharing) subjectLocked(p *sharedPartition, from *source) []byte {
+func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte {
 	if !s.group.set.Records.Explicit && s.consumer == "" {
 		return nil
 	}
-	pending := from.pending
-	if from == &p.again && s.filter.text == "" { // later records that were not delivered yet, as for any other delivery
+	pending := from.Pending
+	if from == &p.again && s.filter.Text == "" { // later records that were not delivered yet, as for any other delivery
 		pending = max(int64(p.log.HighWatermark()-p.records.Next()), 0)
 	}
 	d := jetstream.Delivery{
-		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.off) + 1, Partition: p.at.ID, Offset: from.off,
-		Generation: p.stamp, Count: s.delivered + 1, Time: from.rec.Timestamp, Run: s.group.coordinator.run, Pending: pending,
+		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.at.ID, Offset: from.Offset,
+		Generation: p.stamp, Count: s.delivered + 1, Time: from.Record.Timestamp, Run: s.group.coordinator.run, Pending: pending,
 	}
 	if s.consumer != "" {
 		d.Group = s.consumer

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 )
 
 // This file has the rules in which the consumers of JetStream's API differ from other groups.
@@ -55,16 +56,7 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 	if !scoped || meta.Consumer == nil {
 		return apiConsumer{}
 	}
-	var stored struct {
-		Skip   group.Range     `json:"skip"`
-		Ends   []record.Offset `json:"ends"`
-		Config struct {
-			DeliverSubject string    `json:"deliver_subject"`
-			AckPolicy      string    `json:"ack_policy"`
-			PauseUntil     time.Time `json:"pause_until"`
-		} `json:"config"`
-	}
-	_ = json.Unmarshal(meta.Consumer, &stored) // written by package streams
+	stored := entry.ParseConsumer(meta.Consumer)
 	c := &stored.Config
 	return apiConsumer{
 		consumer: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip, acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
@@ -104,9 +96,9 @@ func (c *Coordinator) DeadLetterTopic(name string, set group.Settings) string {
 }
 
 // nextLocked works like the method of p, within the limits of a consumer.
-func (s *sharing) nextLocked(p *sharedPartition) (from *source, at record.Offset, ok bool) {
+func (s *sharing) nextLocked(p *sharedPartition) (from *source.Source, at record.Offset, ok bool) {
 	from, at, ok = p.nextLocked()
-	if !ok || s.consumer == "" || from != &p.fresh || from.loaded {
+	if !ok || s.consumer == "" || from != &p.fresh || from.Loaded {
 		return from, at, ok
 	}
 	if at >= s.skip.From && at < s.skip.To {

@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
@@ -154,19 +153,6 @@ func (p *sharedPartition) copyLocked(off record.Offset) *group.Copy {
 		}
 	}
 	return nil
-}
-
-// readCopy reads the record at an offset from its dead letter. Without an error, loaded is false if that was deleted.
-func (s *source) readCopy(ctx context.Context, b *broker.Broker, at record.Offset, c *group.Copy) error {
-	s.loaded = false
-	log, err := deadletter.Open(ctx, b, *c)
-	if log == nil {
-		return err
-	}
-	err = s.read(ctx, log, c.Offset, filter{})
-	s.loaded, s.off = s.loaded && s.off == c.Offset, at
-	deadletter.Strip(&s.rec)
-	return err
 }
 
 // Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter

@@ -11,9 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
 const (
@@ -28,26 +27,6 @@ const (
 	// offlineRetry is the pause before an unreadable partition is tried again.
 	offlineRetry = time.Second
 )
-
-// source reads records of one partition.
-type source struct {
-	cur     cursor.Cursor
-	rec     record.Record // the record that was read last; valid until the next read
-	off     record.Offset
-	loaded  bool // rec was not sent yet
-	allowed bool // Records.Read has allowed to deliver it
-
-	filter  string               // of the cursor
-	reader  *subjectindex.Reader // finds the records that the filter selects; nil: all are selected
-	pending int64                // later records in the partition
-}
-
-func (s *source) release() {
-	if s.cur.Partition() != nil {
-		s.cur.Release()
-	}
-	*s = source{}
-}
 
 // run delivers records until the group has no members, or the term has ended.
 func (s *sharing) run() {
@@ -184,8 +163,8 @@ func (s *sharing) updateLocked(now time.Time) (next time.Time) {
 // releaseLocked releases the cursors of partitions that were replaced.
 func (s *sharing) releaseLocked() {
 	for _, p := range s.replaced {
-		p.fresh.release()
-		p.again.release()
+		p.fresh.Release()
+		p.again.Release()
 	}
 	s.replaced = nil
 }
@@ -198,11 +177,11 @@ func (s *sharing) stopLocked() {
 		if p.log != nil {
 			p.log.Unwatch(s.wake)
 		}
-		if p.fresh.loaded && p.fresh.allowed {
-			p.records.Return(p.fresh.off)
+		if p.fresh.Loaded && p.fresh.Allowed {
+			p.records.Return(p.fresh.Offset)
 		}
-		p.fresh.release()
-		p.again.release()
+		p.fresh.Release()
+		p.again.Release()
 	}
 }
 
@@ -247,17 +226,17 @@ func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
 	}
 	p.moves++
 	s.stampLocked(p)
-	p.fresh.loaded, p.again.loaded = false, false
+	p.fresh.Loaded, p.again.Loaded = false, false
 	s.renewLocked(p, min(p.records.Position(), end), done)
 }
 
 // nextLocked returns the offset that is read next, and where from.
-func (p *sharedPartition) nextLocked() (from *source, at record.Offset, ok bool) {
+func (p *sharedPartition) nextLocked() (from *source.Source, at record.Offset, ok bool) {
 	if off, ok := p.records.Again(); ok {
 		return &p.again, off, true
 	}
-	if p.fresh.loaded {
-		return &p.fresh, p.fresh.off, true
+	if p.fresh.Loaded {
+		return &p.fresh, p.fresh.Offset, true
 	}
 	at = p.records.Next()
 	return &p.fresh, at, p.log.HighWatermark() > at && !p.records.Full()
@@ -274,15 +253,15 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 		if !ok || p.removed || ctx.Err() != nil {
 			return
 		}
-		if !from.loaded || from.off != at {
+		if !from.Loaded || from.Offset != at {
 			err := s.readLocked(ctx, p, from, at)
 			switch {
 			case p.removed || ctx.Err() != nil:
 				return
-			case g.storing > 0, from == &p.fresh && from.filter != s.filter.text: // it may have passed records that a new filter selects
-				from.loaded = false
+			case g.storing > 0, from == &p.fresh && from.Filter != s.filter.Text: // it may have passed records that a new filter selects
+				from.Loaded = false
 				return
-			case from.loaded:
+			case from.Loaded:
 			case s.passLocked(p, from, at, err):
 				continue
 			default:
@@ -297,105 +276,72 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 }
 
 // readLocked reads the record at an offset. It unlocks the group for that, unless the record is in memory.
-func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *source, at record.Offset) error {
+func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *source.Source, at record.Offset) error {
 	filter := s.filter
 	if from == &p.again {
 		if c := p.copyLocked(at); c != nil {
 			s.group.mu.Unlock()
 			defer s.group.mu.Lock()
-			return from.readCopy(ctx, s.group.coordinator.broker, at, c)
+			return from.ReadCopy(ctx, s.group.coordinator.broker, at, c)
 		}
-		if filter.text != "" {
+		if filter.Text != "" {
 			return s.readAgainLocked(ctx, p, at)
 		}
 	}
-	if from.readBuffered(p.log, at, filter) {
+	if from.ReadBuffered(p.log, at, filter) {
 		return nil
 	}
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
-	return from.read(ctx, p.log, at, filter)
+	return from.Read(ctx, p.log, at, filter)
 }
 
 // readAgainLocked reads a record that was read before, whatever the filter selects now. It counts the new records that
 // the filter selects as pending.
 func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at record.Offset) error {
-	f, next, selected := s.filter, p.records.Next(), p.fresh.reader
+	f, next, selected := s.filter, p.records.Next(), p.fresh.Selected
 	s.group.mu.Unlock()
 	defer s.group.mu.Lock()
-	if p.fresh.filter != f.text {
-		selected = f.reader(p.log, next)
+	if p.fresh.Filter != f.Text {
+		selected = f.Reader(p.log, next)
 	}
-	err := p.again.read(ctx, p.log, at, filter{})
+	err := p.again.Read(ctx, p.log, at, source.Filter{})
 	if err == nil {
-		p.again.pending, err = selected.Count(ctx, next)
+		p.again.Pending, err = selected.Count(ctx, next)
 	}
 	return err
-}
-
-// read reads the record at an offset or, from the log's new records, the next one that the filter selects.
-func (s *source) read(ctx context.Context, log *commitlog.Partition, at record.Offset, f filter) error {
-	if s.cur.Partition() != log || s.cur.Offset() != at || s.filter != f.text {
-		s.release()
-		s.cur = cursor.New(log, at)
-		if s.filter = f.text; f.text != "" {
-			s.reader = f.reader(log, at)
-			s.cur.Select(s.reader)
-		}
-	}
-	s.allowed = false
-	end := log.HighWatermark()
-	var err error
-	s.off, s.loaded, err = s.cur.Record(ctx, end, &s.rec)
-	if s.pending = int64(end - s.off - 1); s.loaded && s.reader != nil {
-		s.pending, err = s.reader.Count(ctx, s.off+1)
-	}
-	return err
-}
-
-// readBuffered reads like read if no filter applies and the record is in memory. Otherwise it returns false.
-func (s *source) readBuffered(log *commitlog.Partition, at record.Offset, f filter) bool {
-	if f.text != "" || s.filter != "" || s.cur.Partition() != log || s.cur.Offset() != at {
-		return false
-	}
-	end := log.HighWatermark()
-	off, ok := s.cur.Buffered(end, &s.rec)
-	if ok {
-		s.off, s.loaded, s.allowed, s.pending = off, true, false, int64(end-off-1)
-	}
-	return ok
 }
 
 // passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.
-func (s *sharing) passLocked(p *sharedPartition, from *source, at record.Offset, err error) bool {
+func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.Offset, err error) bool {
 	var damage *logdir.CorruptError
 	var truncated *commitlog.TruncatedError
 	start := p.log.Log().Stats().LogStart
 	log := s.group.coordinator.log
 	copied := from == &p.again && p.copyLocked(at) != nil
 	switch {
-	case copied && from.cur.Partition() == p.log: // the original was deleted meanwhile
-		from.release()
+	case copied && from.Cursor.Partition() == p.log: // the original was deleted meanwhile
+		from.Release()
 	case errors.As(err, &truncated):
-		from.release()
+		from.Release()
 		s.truncateLocked(p)
 	case start > at && !copied:
 		p.records.Trim(start)
 	case errors.As(err, &damage):
 		log.Error("consumer group passes over damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)
-		from.cur.Skip(s.group.coordinator.ctx)
+		from.Cursor.Skip(s.group.coordinator.ctx)
 		if from == &p.again {
 			p.records.Skip(at)
 		} else {
-			p.records.Pass(max(from.cur.Offset(), at+1), true)
+			p.records.Pass(max(from.Cursor.Offset(), at+1), true)
 		}
 	case err != nil:
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
 		return false
 	case from == &p.again:
 		p.records.Skip(at)
-	case from.cur.Offset() > at: // there are no records, only marks
-		p.records.Pass(from.cur.Offset(), false)
+	case from.Cursor.Offset() > at: // there are no records, only marks
+		p.records.Pass(from.Cursor.Offset(), false)
 	default:
 		return false
 	}
@@ -415,31 +361,31 @@ func hashKey(rules *group.Rules, r *record.Record) uint64 {
 }
 
 // sendLocked sends the record of a source to a member. It returns false if none has room.
-func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bool {
-	if from == &p.fresh && !from.allowed {
-		if from.off < p.records.Next() || !p.records.Read(from.off, hashKey(&s.group.set.Records.Rules, &from.rec)) {
-			from.loaded = false
+func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.Time) bool {
+	if from == &p.fresh && !from.Allowed {
+		if from.Offset < p.records.Next() || !p.records.Read(from.Offset, hashKey(&s.group.set.Records.Rules, &from.Record)) {
+			from.Loaded = false
 			return true
 		}
-		from.allowed = true
+		from.Allowed = true
 	}
-	if from == &p.fresh && from.filter != s.filter.text { // it was read before the filter was changed
-		if s.filter.text != "" && !group.MatchesAny(s.filter.patterns, jetstream.Subject(&from.rec, p.at.Topic)) {
-			p.records.Ack(from.off)
+	if from == &p.fresh && from.Filter != s.filter.Text { // it was read before the filter was changed
+		if s.filter.Text != "" && !group.MatchesAny(s.filter.Patterns, jetstream.Subject(&from.Record, p.at.Topic)) {
+			p.records.Ack(from.Offset)
 			s.changedLocked(p, now)
 		}
 	}
-	if p.records.State(from.off) != group.Available { // it was acknowledged or deleted in the meantime
-		from.loaded = false
+	if p.records.State(from.Offset) != group.Available { // it was acknowledged or deleted in the meantime
+		from.Loaded = false
 		return true
 	}
 	for {
-		id, ok := s.chooseLocked(p, from.off)
+		id, ok := s.chooseLocked(p, from.Offset)
 		if !ok {
 			return false
 		}
 		m := s.consumers[id]
-		s.out = Delivery{Log: p.log, Offset: from.off, Record: &from.rec, Reply: s.subjectLocked(p, from)}
+		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from)}
 		s.out.Number, s.out.Explicit = s.delivered+1, s.group.set.Records.Explicit
 		sent := m.to.Send(&s.out)
 		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
@@ -452,9 +398,9 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bo
 			s.leaveLocked(m)
 		default:
 			s.delivered++
-			p.records.Deliver(now, from.off, id)
+			p.records.Deliver(now, from.Offset, id)
 			if !s.group.set.Records.Explicit {
-				m.noteSent(p, from.off)
+				m.noteSent(p, from.Offset)
 			}
 			switch sent {
 			case SentComplete:
@@ -463,7 +409,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source, now time.Time) bo
 				m.asked = true
 				s.leaveLocked(m)
 			}
-			from.loaded = false
+			from.Loaded = false
 			return !s.blockSatedLocked(m)
 		}
 	}

@@ -53,7 +53,7 @@ func (g *Group) summary(ctx context.Context) answer.Summary {
 // filterLag corrects the lag in the summary of a group that gets only some subjects.
 func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 	g.mu.Lock()
-	filtered := g.share != nil && g.share.filter.text != ""
+	filtered := g.share != nil && g.share.filter.Text != ""
 	g.mu.Unlock()
 	if filtered && s.Lag > 0 {
 		if lag, err := g.coordinator.Lag(ctx, s.Name); err == nil {
@@ -152,7 +152,7 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcod
 func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
 	oldest = max(lag.Offset, lag.LogStart)
 	g.mu.Lock()
-	if g.share == nil || g.share.filter.text == "" || log == nil || lag.Lag == 0 {
+	if g.share == nil || g.share.filter.Text == "" || log == nil || lag.Lag == 0 {
 		g.mu.Unlock()
 		return oldest, nil
 	}
@@ -163,7 +163,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	}
 	f := g.share.filter
 	g.mu.Unlock()
-	own := f.reader(log, oldest)
+	own := f.Reader(log, oldest)
 	count := func(from record.Offset) (n int64) {
 		if err == nil {
 			n, err = own.Count(ctx, from)

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -200,7 +201,7 @@ func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 func (s *sharing) setMembers() {
 	set := &s.group.set.Records
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
-	if f := newFilter(set, s.ends, s.group.coordinator.subjects); s.filter.index == nil || s.filter.text != f.text {
+	if f := source.NewFilter(set, s.ends, s.group.coordinator.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}
 }

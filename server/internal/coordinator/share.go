@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -39,7 +40,7 @@ type sharing struct {
 	deferred  []Ack                     // see deferLocked
 	delays    map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
 
-	filter filter
+	filter source.Filter
 	saving
 	apiConsumer
 	replies
@@ -85,7 +86,7 @@ type sharedPartition struct {
 	pausedUntil time.Time            // the log cannot be read, or the owner has asked for a pause
 	partitionOwner
 
-	fresh, again source // used by the goroutine
+	fresh, again source.Source // used by the goroutine
 }
 
 // Receiver is a queue subscription. Its methods are called with the group locked: they must not block or call the

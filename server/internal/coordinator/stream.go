@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -119,7 +120,7 @@ func (s *StreamConsumer) Progress(ctx context.Context) Progress {
 	g.coordinator.refreshLogs(ctx, g)
 	c, unread := g.progress()
 	for _, at := range unread {
-		n, err := at.filter.count(ctx, at.log, at.next)
+		n, err := at.filter.Count(ctx, at.log, at.next)
 		if err != nil {
 			g.coordinator.log.Warn("the records that wait for a consumer cannot be counted", "group", g.meta.Name, "err", err)
 		}
@@ -132,7 +133,7 @@ func (s *StreamConsumer) Progress(ctx context.Context) Progress {
 type unread struct {
 	log    *commitlog.Partition
 	next   record.Offset
-	filter filter
+	filter source.Filter
 }
 
 // progress returns the progress without the records that were not read, and where these begin.
@@ -155,7 +156,7 @@ func (g *Group) progress() (c Progress, rest []unread) {
 		c.Unacknowledged += open.Delivered
 		c.Redelivered += p.records.Redelivered()
 		c.AckFloor.Stream = max(c.AckFloor.Stream, sequenceBefore(p, position))
-		if s.filter.text == "" {
+		if s.filter.Text == "" {
 			above += uint64(max(open.Next-position, 0))
 		} else {
 			above += uint64(open.Delivered)

@@ -1,0 +1,81 @@
+// Package source reads the records that a consumer group delivers, and counts those that follow.
+package source
+
+import (
+	"context"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+)
+
+// Source reads the records of one partition. One goroutine uses it. The zero value is ready.
+type Source struct {
+	Cursor  cursor.Cursor
+	Record  record.Record // the record that was read last; valid until the next read
+	Offset  record.Offset
+	Loaded  bool // Record was not sent yet
+	Allowed bool // the group has allowed to deliver it
+
+	Filter   string               // of the cursor
+	Selected *subjectindex.Reader // finds the records that the filter selects; nil: all are selected
+	Pending  int64                // later records in the partition
+}
+
+// Release frees the buffers, and forgets the record.
+func (s *Source) Release() {
+	if s.Cursor.Partition() != nil {
+		s.Cursor.Release()
+	}
+	*s = Source{}
+}
+
+// Read reads the record at an offset or, from the log's new records, the next one that the filter selects.
+func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.Offset, f Filter) error {
+	if s.Cursor.Partition() != log || s.Cursor.Offset() != at || s.Filter != f.Text {
+		s.Release()
+		s.Cursor = cursor.New(log, at)
+		if s.Filter = f.Text; f.Text != "" {
+			s.Selected = f.Reader(log, at)
+			s.Cursor.Select(s.Selected)
+		}
+	}
+	s.Allowed = false
+	end := log.HighWatermark()
+	var err error
+	s.Offset, s.Loaded, err = s.Cursor.Record(ctx, end, &s.Record)
+	if s.Pending = int64(end - s.Offset - 1); s.Loaded && s.Selected != nil {
+		s.Pending, err = s.Selected.Count(ctx, s.Offset+1)
+	}
+	return err
+}
+
+// ReadBuffered reads like Read if no filter applies and the record is in memory. Otherwise it returns false.
+func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filter) bool {
+	if f.Text != "" || s.Filter != "" || s.Cursor.Partition() != log || s.Cursor.Offset() != at {
+		return false
+	}
+	end := log.HighWatermark()
+	off, ok := s.Cursor.Buffered(end, &s.Record)
+	if ok {
+		s.Offset, s.Loaded, s.Allowed, s.Pending = off, true, false, int64(end-off-1)
+	}
+	return ok
+}
+
+// ReadCopy reads the record at an offset from its dead letter. Without an error, Loaded is false if that was deleted.
+func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, at record.Offset, c *group.Copy) error {
+	s.Loaded = false
+	log, err := deadletter.Open(ctx, b, *c)
+	if log == nil {
+		return err
+	}
+	err = s.Read(ctx, log, c.Offset, Filter{})
+	s.Loaded, s.Offset = s.Loaded && s.Offset == c.Offset, at
+	deadletter.Strip(&s.Record)
+	return err
+}
