@@ -28,7 +28,7 @@ type ScratchRequest struct {
 type SwapRequest struct {
 	Partition Partition
 	Instance  string
-	Segment   Segment // the new one; its batches have all offsets of [Base, Next)
+	Segment   Segment // the new one; it has no gaps, except below Opened.GapsBelow
 	Dev, Ino  uint64  // of the scratch file
 	Entries   []Entry // index entries of the new segment; the store may ignore them
 }

@@ -163,8 +163,8 @@ type Opened struct {
 	// LostStart means that the first segments are missing, although no call has deleted them. LogStart is behind them.
 	// The store reports this until the next Trim or Restart.
 	LostStart bool
-	// Epochs is the epoch checkpoint, if the store has Description.Replicated. Epochs and offsets ascend strictly. The
-	// last entry is the epoch of new records.
+	// Epochs is the epoch checkpoint, if the store has Description.Replicated or Compacts. Epochs and offsets ascend
+	// strictly. The last entry is the epoch of new records.
 	Epochs []EpochStart
 	// Ages is optional. It says for each of Sealed, and then for the active segment, how long ago its last record was
 	// written, by the retention clock. The core passes this on to replicas that copy the segment.

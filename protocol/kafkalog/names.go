@@ -60,6 +60,20 @@ func ParseSegmentName(name string) (record.Offset, bool) {
 	return record.Offset(base), true
 }
 
+// SwapName is the name of a file of ours that takes the place of the segments with the offsets [base, next). It exists
+// only until they are removed.
+func SwapName(base, next record.Offset) string {
+	return offsetName(base) + "-" + offsetName(next) + ".swap"
+}
+
+// ParseSwapName returns the offsets in a result of SwapName, and false for any other name.
+func ParseSwapName(name string) (base, next record.Offset, ok bool) {
+	first, second, _ := strings.Cut(strings.TrimSuffix(name, ".swap"), "-")
+	base, _ = ParseSegmentName(first + LogSuffix)
+	next, _ = ParseSegmentName(second + LogSuffix)
+	return base, next, base < next && name == SwapName(base, next)
+}
+
 // PartitionDir is the name of a partition's directory: "orders-2".
 func PartitionDir(topic string, id partition.ID) string {
 	return topic + "-" + strconv.FormatInt(int64(id), 10)

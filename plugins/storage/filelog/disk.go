@@ -281,6 +281,7 @@ func (d disk) lastAside(to string) (last string, _ error) {
 const (
 	tmpSuffix   = vfs.TmpSuffix                 // a file that is being written
 	spareName   = "next" + kafkalog.SpareSuffix // the next segment, still empty
+	scratchName = "scratch" + tmpSuffix         // becomes a segment with Swap
 	cutInfix    = ".cut-"                       // bytes that recovery removed from a segment
 	pendingName = "cut-pending"                 // exists during a cut that loses acknowledged records
 	restartName = "restart-pending"             // exists while all records are removed; holds the new log start
@@ -293,6 +294,7 @@ type content struct {
 	segments []found // ascending by base
 	spare    bool    // next.spare exists and is empty
 	pending  bool    // cut-pending exists
+	swapping bool    // Scratch or Swap has left a file
 }
 
 // found is a segment file on disk.
@@ -312,6 +314,8 @@ func (d disk) list(dir string) (content, error) {
 		base, isSegment := kafkalog.ParseSegmentName(e.Name())
 		if !isSegment && e.Name() != spareName {
 			c.pending = c.pending || e.Name() == pendingName
+			_, _, isSwap := kafkalog.ParseSwapName(e.Name())
+			c.swapping = c.swapping || isSwap || e.Name() == scratchName
 			continue
 		}
 		info, err := d.fs.Stat(filepath.Join(dir, e.Name()))

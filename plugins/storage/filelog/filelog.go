@@ -247,7 +247,7 @@ func (s *Store) Describe(context.Context) (storage.Description, error) {
 	if err != nil {
 		return storage.Description{}, fmt.Errorf("canary: %w", err)
 	}
-	return storage.Description{Name: Name, Version: Version, Durability: s.durability(), Canary: &Lent{file: f}, Replicated: true}, nil
+	return storage.Description{Name: Name, Version: Version, Durability: s.durability(), Canary: &Lent{file: f}, Replicated: true, Compacts: true}, nil
 }
 
 // durability returns the word for acknowledgements after a sync. A file system in memory makes no data durable.

@@ -26,6 +26,15 @@ func (s *Store) Locate(ctx context.Context, r storage.LocateRequest) (storage.Ex
 			return storage.Extent{}, fmt.Errorf("locate %s@%d: %w", p.name, r.Offset, err)
 		}
 		e, err := s.locate(ctx, r, place{part: p, segment: g, known: found})
+		if p.isReplaced(g) { // the file and the description may not belong together
+			if err == nil {
+				_ = e.File.Close() // only read
+			}
+			if err := s.awaitSwap(ctx, p); err != nil {
+				return storage.Extent{}, fmt.Errorf("locate %s@%d: %w", p.name, r.Offset, err)
+			}
+			continue
+		}
 		if err == nil {
 			return e, nil
 		}

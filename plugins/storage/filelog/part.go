@@ -56,6 +56,7 @@ type segment struct {
 	// When the first and the last record were written, in milliseconds of the retention clock. The core reports writes
 	// with a delay of up to a second. Retention decides by stamp.
 	since, stamp int64
+	replaced     bool // by a Swap, which may still be changing the files
 }
 
 // grow applies the core's report of how far it has written.

@@ -16,6 +16,11 @@ import (
 func (s *Store) reattach(r storage.OpenRequest) (storage.Opened, state, error) {
 	dir := s.disk.partition(r.Partition.String())
 	c, err := s.compare(dir, r)
+	if err == nil && c.swapping {
+		if err = s.disk.resumeSwap(dir); err == nil {
+			c, err = s.disk.list(dir)
+		}
+	}
 	if err != nil {
 		return storage.Opened{}, state{}, err
 	}

@@ -92,6 +92,9 @@ func (s *Store) recover(ctx context.Context, r storage.OpenRequest) (opened stor
 	if err != nil {
 		return storage.Opened{}, state{}, err
 	}
+	if err := s.disk.resumeSwap(s.disk.partition(r.Partition.String())); err != nil {
+		return storage.Opened{}, state{}, err
+	}
 	if err := s.restartIfDue(ctx, r); err != nil {
 		return storage.Opened{}, state{}, err
 	}

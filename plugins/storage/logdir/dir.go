@@ -222,6 +222,9 @@ func (d *Dir) Attach(ctx context.Context, p *Plugin) error {
 	if _, ok := p.Store.(storage.Replicator); !ok {
 		desc.Replicated = false
 	}
+	if _, ok := p.Store.(storage.Compactor); !ok {
+		desc.Compacts = false
+	}
 
 	d.mu.Lock()
 	wasFenced := d.fence != nil

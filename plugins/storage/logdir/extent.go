@@ -49,6 +49,9 @@ func (l *Log) Extent(ctx context.Context, off, end record.Offset, limit int64) (
 			return nil, fmt.Errorf("read %s@%d: %w", l.part, off, ErrMoved)
 		}
 		e, err := l.extent(ctx, s, size, bounds{off: off, end: end, limit: limit})
+		if errors.Is(err, ErrMoved) && !l.has(s) {
+			continue
+		}
 		if errors.Is(err, ErrEnd) && !last {
 			off = next // compaction removed the last batches of this segment: continue in the next one
 			continue

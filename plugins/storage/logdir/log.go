@@ -244,6 +244,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 		l.dir.files.unreserve()
 		return err
 	}
+	l.endSwapLocked(func(s *segment) bool { return s.isAmong(a.Sealed) })
 	var old []*segment
 	if l.state != stateParked || !l.isAsParkedLocked(a) {
 		old = l.replaceLocked(a)

@@ -22,6 +22,8 @@ import (
 // Mend checks the segment from its start, because damaged headers can lead a reader to a wrong position. It overwrites
 // only damaged batches, so a crash cannot add damage.
 func (l *Log) Mend(ctx context.Context, damage *CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error {
+	l.use.rewriting.Lock()
+	defer l.use.rewriting.Unlock()
 	m := mender{log: l, damage: damage, fetch: fetch}
 	if err := m.run(ctx); err != nil {
 		return fmt.Errorf("mend segment %d of %s: %w", damage.Segment, l.part, err)

@@ -16,6 +16,7 @@ type activeUse struct {
 	paused     bool       // no append may begin, because the log is being parked, sealed or truncated
 	appended   int64      // bytes of all appends so far
 	syncing    sync.Mutex // a token, held during a sync; see Log.syncActive
+	rewriting  sync.Mutex // a token, held during Replace and Mend
 	pluginEnds int        // number of plugin processes in a row that ended while they opened this log
 }
 
@@ -181,7 +182,7 @@ func (l *Log) resetParked() bool {
 	for i, s := range old {
 		l.segments[i] = &segment{
 			base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, maxOffset: s.maxOffset,
-			times: s.times, written: s.written, index: s.index, inode: s.inode, path: s.path, parked: i == len(old)-1,
+			times: s.times, written: s.written, index: s.index, inode: s.inode, path: s.path, successor: s.successor, parked: i == len(old)-1,
 		}
 	}
 	l.mu.Unlock()

@@ -16,7 +16,8 @@ import (
 // ErrEnd means that a reader has reached the given end. More records may follow later.
 var ErrEnd = errors.New("end of what may be read")
 
-// ErrMoved means that the log was opened again during the read. A new reader at the same offset can continue.
+// ErrMoved means that the log was opened again during the read, or that the segment was replaced.
+// A new reader at the same offset can continue.
 var ErrMoved = errors.New("log was re-opened; read again")
 
 // CorruptError describes damaged bytes in a log. Reader.Skip continues after them.
@@ -67,6 +68,9 @@ func (l *Log) NewReader(ctx context.Context, from record.Offset) (*Reader, error
 		return nil, err
 	}
 	_, at, err := l.open(ctx, ctx, s, from)
+	if errors.Is(err, ErrMoved) && !l.has(s) {
+		return l.NewReader(ctx, from)
+	}
 	if errors.Is(err, storage.ErrDamaged) { // Next finds and reports the damage
 		return &Reader{log: l, seg: s, at: s.base, next: from}, nil
 	}

@@ -352,6 +352,7 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 	case l.file == nil:
 		return errors.New("files were closed while the plugin took them over")
 	}
+	l.endSwapLocked(func(s *segment) bool { return s.isAmong(a.Sealed) })
 	l.lease, l.state, l.outage = a.Lease.Epoch, stateAttached, outage{}
 	l.notes.replay()
 	return nil

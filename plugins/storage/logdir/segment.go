@@ -28,12 +28,13 @@ type segment struct {
 	maxTimestamp int64
 	maxOffset    record.Offset // last offset of the first batch with maxTimestamp; only for an active segment
 	times
-	written time.Time               // time of the last write, or of opening by this core; zero if sealed before
-	index   []place                 // ascending; batches that this core has written
-	ends    map[record.Offset]int64 // file positions where sequential readers continue, by offset; at most endsMax
-	inode   inode                   // zero if the segment was sealed before this core opened the log
-	path    string                  // of the active segment's file when it was lent; empty: it has none
-	missing bool                    // see Log.MissingFile
+	written   time.Time               // time of the last write, or of opening by this core; zero if sealed before
+	index     []place                 // ascending; batches that this core has written
+	ends      map[record.Offset]int64 // file positions where sequential readers continue, by offset; at most endsMax
+	inode     inode                   // zero if the segment was sealed before this core opened the log
+	path      string                  // of the active segment's file when it was lent; empty: it has none
+	missing   bool                    // see Log.MissingFile
+	successor *segment                // takes its place in a swap that is pending or has happened
 
 	// Guarded by Budget.mu.
 	file   vfs.File      // nil: not open
@@ -126,6 +127,9 @@ func (s *segment) floor(off record.Offset) (place, bool) {
 // errParked means that the log is parked. The caller opens it again and repeats the lookup.
 var errParked = errors.New("segment is not lent")
 
+// errSwapped means that a lookup has overlapped a swap that did not happen. The caller repeats it.
+var errSwapped = errors.New("segment was about to be replaced")
+
 // open returns the file of s and the start of a batch at or below off. If the file is closed, it gets a new one from
 // the plugin. It waits for a free descriptor until the second context ends. The caller must release s.
 func (l *Log) open(ctx, room context.Context, s *segment, off record.Offset) (vfs.File, place, error) {
@@ -136,6 +140,9 @@ func (l *Log) open(ctx, room context.Context, s *segment, off record.Offset) (vf
 func (l *Log) openSince(ctx, room context.Context, s *segment, r storage.LocateRequest) (vfs.File, place, error) {
 	for {
 		f, at, err := l.openOnce(ctx, room, s, r)
+		if errors.Is(err, errSwapped) {
+			continue
+		}
 		if !errors.Is(err, errParked) {
 			return f, at, err
 		}
@@ -170,6 +177,15 @@ func (l *Log) openOnce(ctx, room context.Context, s *segment, r storage.LocateRe
 		}
 	}
 	e, err := l.locate(ctx, room, s, r)
+	if err == nil || errors.Is(err, storage.ErrBadAnswer) || errors.Is(err, storage.ErrDamaged) {
+		if swapped, failed := l.awaitSwap(ctx, s); swapped {
+			if err == nil {
+				_ = e.File.Close() // only read
+				l.dir.files.unreserve()
+			}
+			err = cmp.Or(failed, errSwapped)
+		}
+	}
 	if err != nil {
 		if l.parked() && (errors.Is(err, storage.ErrNotOpen) || active && errors.Is(err, storage.ErrOffsetOutOfRange)) {
 			err = errParked

@@ -37,6 +37,8 @@ func checkDescription(d storage.Description) error {
 		return bad("files that are pinned, and no files")
 	case d.Replicated && (d.Streams || d.Pinned):
 		return bad("replicas in a store without durable files")
+	case d.Compacts && (d.Streams || d.Pinned):
+		return bad("compaction in a store without durable files")
 	case d.SegmentRecords < 0:
 		return bad("segments of %d records", d.SegmentRecords)
 	}

@@ -30,16 +30,19 @@ const (
 
 	methodBegin = "begin"
 	methodMend  = "mend"
+
+	methodScratch = "scratch"
+	methodSwap    = "swap"
 )
 
 // deadlineOf returns the time limit of a call, even if its caller would wait longer. Open may scan a whole log on a
-// slow disk, so its limit applies to the time without progress. Truncate copies up to a segment and Room writes the
-// reserve, so they get more time. All other calls are a few small operations.
+// slow disk, so its limit applies to the time without progress. Truncate copies up to a segment, Room writes the
+// reserve, and Scratch and Swap delete files, so they get more time. All other calls are a few small operations.
 func deadlineOf(method string) time.Duration {
 	switch method {
 	case methodOpen:
 		return 30 * time.Second
-	case methodTruncate, methodAdoptable, methodRoom:
+	case methodTruncate, methodAdoptable, methodRoom, methodScratch, methodSwap:
 		return time.Minute
 	}
 	return 5 * time.Second
@@ -121,6 +124,7 @@ func (c *client) Describe(ctx context.Context) (d storage.Description, err error
 			d = storage.Description{
 				Name: a.GetName(), Version: a.GetVersion(), Durability: a.GetDurability(),
 				Streams: a.GetStreams(), Pinned: a.GetPinned(), SegmentRecords: a.GetSegmentRecords(), Replicated: a.GetReplicated(),
+				Compacts: a.GetCompacts(),
 			}
 			if d.Canary, err = c.receiveFile(ctx, a.GetCanaryLend()); err != nil {
 				return err

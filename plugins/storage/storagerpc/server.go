@@ -44,9 +44,11 @@ func (s *server) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*s
 		return nil, toStatus(err)
 	}
 	_, replicates := s.impl.(storage.Replicator) // a wrapper may pass on the description without the calls
+	_, compacts := s.impl.(storage.Compactor)
 	return &storagepb.DescribeResponse{
 		Name: d.Name, Version: d.Version, Durability: d.Durability, CanaryLend: id,
 		Streams: d.Streams, Pinned: d.Pinned, SegmentRecords: d.SegmentRecords, Replicated: d.Replicated && replicates,
+		Compacts: d.Compacts && compacts,
 	}, nil
 }
 

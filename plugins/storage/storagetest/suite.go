@@ -78,10 +78,15 @@ func CasesFor(d storage.Description) []Case {
 		return cases
 	case d.Pinned:
 		return slices.DeleteFunc(Cases(), func(c Case) bool { return c.Outlives })
-	case d.Replicated:
-		return append(Cases(), ReplicaCases()...)
 	}
-	return Cases()
+	cases := Cases()
+	if d.Replicated {
+		cases = append(cases, ReplicaCases()...)
+	}
+	if d.Compacts {
+		cases = append(cases, CompactorCases()...)
+	}
+	return cases
 }
 
 // Cases returns the suite for stores that lend files which outlive them.

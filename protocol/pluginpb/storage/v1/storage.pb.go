@@ -137,6 +137,7 @@ type DescribeResponse struct {
 	Pinned         bool                   `protobuf:"varint,6,opt,name=pinned,proto3" json:"pinned,omitempty"`                                       // what it lends lasts as long as somebody has it open
 	SegmentRecords int64                  `protobuf:"varint,7,opt,name=segment_records,json=segmentRecords,proto3" json:"segment_records,omitempty"` // bound on the records of a segment; 0: none of its own
 	Replicated     bool                   `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`                               // the store can hold replicas
+	Compacts       bool                   `protobuf:"varint,9,opt,name=compacts,proto3" json:"compacts,omitempty"`                                   // the store can replace sealed segments
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -223,6 +224,13 @@ func (x *DescribeResponse) GetSegmentRecords() int64 {
 func (x *DescribeResponse) GetReplicated() bool {
 	if x != nil {
 		return x.Replicated
+	}
+	return false
+}
+
+func (x *DescribeResponse) GetCompacts() bool {
+	if x != nil {
+		return x.Compacts
 	}
 	return false
 }
@@ -691,7 +699,7 @@ type Opened struct {
 	Sealed        []*Segment             `protobuf:"bytes,3,rep,name=sealed,proto3" json:"sealed,omitempty"`                         // ascending, without gaps
 	Cut           *Cut                   `protobuf:"bytes,4,opt,name=cut,proto3" json:"cut,omitempty"`                               // absent: recovery removed nothing
 	GapsBelow     int64                  `protobuf:"varint,5,opt,name=gaps_below,json=gapsBelow,proto3" json:"gaps_below,omitempty"` // below that offset batches may be missing: it was compacted elsewhere
-	Epochs        []*EpochStart          `protobuf:"bytes,6,rep,name=epochs,proto3" json:"epochs,omitempty"`                         // the epoch checkpoint; only from stores that can hold replicas
+	Epochs        []*EpochStart          `protobuf:"bytes,6,rep,name=epochs,proto3" json:"epochs,omitempty"`                         // the epoch checkpoint; only from stores that can hold replicas or replace segments
 	LostStart     bool                   `protobuf:"varint,7,opt,name=lost_start,json=lostStart,proto3" json:"lost_start,omitempty"` // the first segments are missing, although no call has deleted them
 	AgesNs        []int64                `protobuf:"varint,8,rep,packed,name=ages_ns,json=agesNs,proto3" json:"ages_ns,omitempty"`   // optional: for each sealed segment and the active one, the time since its last record was written
 	unknownFields protoimpl.UnknownFields
@@ -2568,6 +2576,222 @@ func (x *MendResponse) GetLend() uint64 {
 	return 0
 }
 
+type ScratchRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Instance      string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScratchRequest) Reset() {
+	*x = ScratchRequest{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScratchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScratchRequest) ProtoMessage() {}
+
+func (x *ScratchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScratchRequest.ProtoReflect.Descriptor instead.
+func (*ScratchRequest) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ScratchRequest) GetPartition() *Partition {
+	if x != nil {
+		return x.Partition
+	}
+	return nil
+}
+
+func (x *ScratchRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+type ScratchResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lend          uint64                 `protobuf:"varint,1,opt,name=lend,proto3" json:"lend,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScratchResponse) Reset() {
+	*x = ScratchResponse{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScratchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScratchResponse) ProtoMessage() {}
+
+func (x *ScratchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScratchResponse.ProtoReflect.Descriptor instead.
+func (*ScratchResponse) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ScratchResponse) GetLend() uint64 {
+	if x != nil {
+		return x.Lend
+	}
+	return 0
+}
+
+type SwapRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     *Partition             `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Instance      string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	Segment       *Segment               `protobuf:"bytes,3,opt,name=segment,proto3" json:"segment,omitempty"` // the new one
+	Dev           uint64                 `protobuf:"varint,4,opt,name=dev,proto3" json:"dev,omitempty"`        // of the scratch file
+	Ino           uint64                 `protobuf:"varint,5,opt,name=ino,proto3" json:"ino,omitempty"`
+	Entries       []*Entry               `protobuf:"bytes,6,rep,name=entries,proto3" json:"entries,omitempty"` // a store may ignore them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwapRequest) Reset() {
+	*x = SwapRequest{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwapRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwapRequest) ProtoMessage() {}
+
+func (x *SwapRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwapRequest.ProtoReflect.Descriptor instead.
+func (*SwapRequest) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *SwapRequest) GetPartition() *Partition {
+	if x != nil {
+		return x.Partition
+	}
+	return nil
+}
+
+func (x *SwapRequest) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *SwapRequest) GetSegment() *Segment {
+	if x != nil {
+		return x.Segment
+	}
+	return nil
+}
+
+func (x *SwapRequest) GetDev() uint64 {
+	if x != nil {
+		return x.Dev
+	}
+	return 0
+}
+
+func (x *SwapRequest) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *SwapRequest) GetEntries() []*Entry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+type SwapResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwapResponse) Reset() {
+	*x = SwapResponse{}
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwapResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwapResponse) ProtoMessage() {}
+
+func (x *SwapResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_protocol_pluginpb_storage_v1_storage_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwapResponse.ProtoReflect.Descriptor instead.
+func (*SwapResponse) Descriptor() ([]byte, []int) {
+	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP(), []int{42}
+}
+
 var File_protocol_pluginpb_storage_v1_storage_proto protoreflect.FileDescriptor
 
 const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
@@ -2577,7 +2801,7 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\tR\atopicId\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x05R\x02id\"\x11\n" +
-	"\x0fDescribeRequest\"\xfc\x01\n" +
+	"\x0fDescribeRequest\"\x98\x02\n" +
 	"\x10DescribeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1e\n" +
@@ -2591,7 +2815,8 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\x0fsegment_records\x18\a \x01(\x03R\x0esegmentRecords\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\b \x01(\bR\n" +
-	"replicated\"\x98\x03\n" +
+	"replicated\x12\x1a\n" +
+	"\bcompacts\x18\t \x01(\bR\bcompacts\"\x98\x03\n" +
 	"\vOpenRequest\x12=\n" +
 	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +
@@ -2762,7 +2987,21 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x127\n" +
 	"\asegment\x18\x03 \x01(\v2\x1d.trunkline.storage.v1.SegmentR\asegment\"\"\n" +
 	"\fMendResponse\x12\x12\n" +
-	"\x04lend\x18\x01 \x01(\x04R\x04lend2\x9c\t\n" +
+	"\x04lend\x18\x01 \x01(\x04R\x04lend\"k\n" +
+	"\x0eScratchRequest\x12=\n" +
+	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\"%\n" +
+	"\x0fScratchResponse\x12\x12\n" +
+	"\x04lend\x18\x01 \x01(\x04R\x04lend\"\xfc\x01\n" +
+	"\vSwapRequest\x12=\n" +
+	"\tpartition\x18\x01 \x01(\v2\x1f.trunkline.storage.v1.PartitionR\tpartition\x12\x1a\n" +
+	"\binstance\x18\x02 \x01(\tR\binstance\x127\n" +
+	"\asegment\x18\x03 \x01(\v2\x1d.trunkline.storage.v1.SegmentR\asegment\x12\x10\n" +
+	"\x03dev\x18\x04 \x01(\x04R\x03dev\x12\x10\n" +
+	"\x03ino\x18\x05 \x01(\x04R\x03ino\x125\n" +
+	"\aentries\x18\x06 \x03(\v2\x1b.trunkline.storage.v1.EntryR\aentries\"\x0e\n" +
+	"\fSwapResponse2\xc3\n" +
+	"\n" +
 	"\aStorage\x12Y\n" +
 	"\bDescribe\x12%.trunkline.storage.v1.DescribeRequest\x1a&.trunkline.storage.v1.DescribeResponse\x12O\n" +
 	"\x04Open\x12!.trunkline.storage.v1.OpenRequest\x1a\".trunkline.storage.v1.OpenResponse0\x01\x12M\n" +
@@ -2777,7 +3016,9 @@ const file_protocol_pluginpb_storage_v1_storage_proto_rawDesc = "" +
 	"\tAdoptable\x12&.trunkline.storage.v1.AdoptableRequest\x1a'.trunkline.storage.v1.AdoptableResponse\x12M\n" +
 	"\x04Room\x12!.trunkline.storage.v1.RoomRequest\x1a\".trunkline.storage.v1.RoomResponse\x12P\n" +
 	"\x05Begin\x12\".trunkline.storage.v1.BeginRequest\x1a#.trunkline.storage.v1.BeginResponse\x12M\n" +
-	"\x04Mend\x12!.trunkline.storage.v1.MendRequest\x1a\".trunkline.storage.v1.MendResponseBJZHgithub.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1;storagepbb\x06proto3"
+	"\x04Mend\x12!.trunkline.storage.v1.MendRequest\x1a\".trunkline.storage.v1.MendResponse\x12V\n" +
+	"\aScratch\x12$.trunkline.storage.v1.ScratchRequest\x1a%.trunkline.storage.v1.ScratchResponse\x12M\n" +
+	"\x04Swap\x12!.trunkline.storage.v1.SwapRequest\x1a\".trunkline.storage.v1.SwapResponseBJZHgithub.com/trunkline-mq/trunkline/protocol/pluginpb/storage/v1;storagepbb\x06proto3"
 
 var (
 	file_protocol_pluginpb_storage_v1_storage_proto_rawDescOnce sync.Once
@@ -2791,7 +3032,7 @@ func file_protocol_pluginpb_storage_v1_storage_proto_rawDescGZIP() []byte {
 	return file_protocol_pluginpb_storage_v1_storage_proto_rawDescData
 }
 
-var file_protocol_pluginpb_storage_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_protocol_pluginpb_storage_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_protocol_pluginpb_storage_v1_storage_proto_goTypes = []any{
 	(*Partition)(nil),         // 0: trunkline.storage.v1.Partition
 	(*DescribeRequest)(nil),   // 1: trunkline.storage.v1.DescribeRequest
@@ -2832,6 +3073,10 @@ var file_protocol_pluginpb_storage_v1_storage_proto_goTypes = []any{
 	(*BeginResponse)(nil),     // 36: trunkline.storage.v1.BeginResponse
 	(*MendRequest)(nil),       // 37: trunkline.storage.v1.MendRequest
 	(*MendResponse)(nil),      // 38: trunkline.storage.v1.MendResponse
+	(*ScratchRequest)(nil),    // 39: trunkline.storage.v1.ScratchRequest
+	(*ScratchResponse)(nil),   // 40: trunkline.storage.v1.ScratchResponse
+	(*SwapRequest)(nil),       // 41: trunkline.storage.v1.SwapRequest
+	(*SwapResponse)(nil),      // 42: trunkline.storage.v1.SwapResponse
 }
 var file_protocol_pluginpb_storage_v1_storage_proto_depIdxs = []int32{
 	0,  // 0: trunkline.storage.v1.OpenRequest.partition:type_name -> trunkline.storage.v1.Partition
@@ -2864,39 +3109,47 @@ var file_protocol_pluginpb_storage_v1_storage_proto_depIdxs = []int32{
 	34, // 27: trunkline.storage.v1.BeginResponse.epochs:type_name -> trunkline.storage.v1.EpochStart
 	0,  // 28: trunkline.storage.v1.MendRequest.partition:type_name -> trunkline.storage.v1.Partition
 	11, // 29: trunkline.storage.v1.MendRequest.segment:type_name -> trunkline.storage.v1.Segment
-	1,  // 30: trunkline.storage.v1.Storage.Describe:input_type -> trunkline.storage.v1.DescribeRequest
-	3,  // 31: trunkline.storage.v1.Storage.Open:input_type -> trunkline.storage.v1.OpenRequest
-	13, // 32: trunkline.storage.v1.Storage.Roll:input_type -> trunkline.storage.v1.RollRequest
-	15, // 33: trunkline.storage.v1.Storage.Locate:input_type -> trunkline.storage.v1.LocateRequest
-	17, // 34: trunkline.storage.v1.Storage.Note:input_type -> trunkline.storage.v1.NoteRequest
-	20, // 35: trunkline.storage.v1.Storage.Close:input_type -> trunkline.storage.v1.CloseRequest
-	22, // 36: trunkline.storage.v1.Storage.Delete:input_type -> trunkline.storage.v1.DeleteRequest
-	24, // 37: trunkline.storage.v1.Storage.Expire:input_type -> trunkline.storage.v1.ExpireRequest
-	26, // 38: trunkline.storage.v1.Storage.Trim:input_type -> trunkline.storage.v1.TrimRequest
-	28, // 39: trunkline.storage.v1.Storage.Truncate:input_type -> trunkline.storage.v1.TruncateRequest
-	30, // 40: trunkline.storage.v1.Storage.Adoptable:input_type -> trunkline.storage.v1.AdoptableRequest
-	32, // 41: trunkline.storage.v1.Storage.Room:input_type -> trunkline.storage.v1.RoomRequest
-	35, // 42: trunkline.storage.v1.Storage.Begin:input_type -> trunkline.storage.v1.BeginRequest
-	37, // 43: trunkline.storage.v1.Storage.Mend:input_type -> trunkline.storage.v1.MendRequest
-	2,  // 44: trunkline.storage.v1.Storage.Describe:output_type -> trunkline.storage.v1.DescribeResponse
-	6,  // 45: trunkline.storage.v1.Storage.Open:output_type -> trunkline.storage.v1.OpenResponse
-	14, // 46: trunkline.storage.v1.Storage.Roll:output_type -> trunkline.storage.v1.RollResponse
-	16, // 47: trunkline.storage.v1.Storage.Locate:output_type -> trunkline.storage.v1.LocateResponse
-	19, // 48: trunkline.storage.v1.Storage.Note:output_type -> trunkline.storage.v1.NoteResponse
-	21, // 49: trunkline.storage.v1.Storage.Close:output_type -> trunkline.storage.v1.CloseResponse
-	23, // 50: trunkline.storage.v1.Storage.Delete:output_type -> trunkline.storage.v1.DeleteResponse
-	25, // 51: trunkline.storage.v1.Storage.Expire:output_type -> trunkline.storage.v1.ExpireResponse
-	27, // 52: trunkline.storage.v1.Storage.Trim:output_type -> trunkline.storage.v1.TrimResponse
-	29, // 53: trunkline.storage.v1.Storage.Truncate:output_type -> trunkline.storage.v1.TruncateResponse
-	31, // 54: trunkline.storage.v1.Storage.Adoptable:output_type -> trunkline.storage.v1.AdoptableResponse
-	33, // 55: trunkline.storage.v1.Storage.Room:output_type -> trunkline.storage.v1.RoomResponse
-	36, // 56: trunkline.storage.v1.Storage.Begin:output_type -> trunkline.storage.v1.BeginResponse
-	38, // 57: trunkline.storage.v1.Storage.Mend:output_type -> trunkline.storage.v1.MendResponse
-	44, // [44:58] is the sub-list for method output_type
-	30, // [30:44] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	0,  // 30: trunkline.storage.v1.ScratchRequest.partition:type_name -> trunkline.storage.v1.Partition
+	0,  // 31: trunkline.storage.v1.SwapRequest.partition:type_name -> trunkline.storage.v1.Partition
+	11, // 32: trunkline.storage.v1.SwapRequest.segment:type_name -> trunkline.storage.v1.Segment
+	18, // 33: trunkline.storage.v1.SwapRequest.entries:type_name -> trunkline.storage.v1.Entry
+	1,  // 34: trunkline.storage.v1.Storage.Describe:input_type -> trunkline.storage.v1.DescribeRequest
+	3,  // 35: trunkline.storage.v1.Storage.Open:input_type -> trunkline.storage.v1.OpenRequest
+	13, // 36: trunkline.storage.v1.Storage.Roll:input_type -> trunkline.storage.v1.RollRequest
+	15, // 37: trunkline.storage.v1.Storage.Locate:input_type -> trunkline.storage.v1.LocateRequest
+	17, // 38: trunkline.storage.v1.Storage.Note:input_type -> trunkline.storage.v1.NoteRequest
+	20, // 39: trunkline.storage.v1.Storage.Close:input_type -> trunkline.storage.v1.CloseRequest
+	22, // 40: trunkline.storage.v1.Storage.Delete:input_type -> trunkline.storage.v1.DeleteRequest
+	24, // 41: trunkline.storage.v1.Storage.Expire:input_type -> trunkline.storage.v1.ExpireRequest
+	26, // 42: trunkline.storage.v1.Storage.Trim:input_type -> trunkline.storage.v1.TrimRequest
+	28, // 43: trunkline.storage.v1.Storage.Truncate:input_type -> trunkline.storage.v1.TruncateRequest
+	30, // 44: trunkline.storage.v1.Storage.Adoptable:input_type -> trunkline.storage.v1.AdoptableRequest
+	32, // 45: trunkline.storage.v1.Storage.Room:input_type -> trunkline.storage.v1.RoomRequest
+	35, // 46: trunkline.storage.v1.Storage.Begin:input_type -> trunkline.storage.v1.BeginRequest
+	37, // 47: trunkline.storage.v1.Storage.Mend:input_type -> trunkline.storage.v1.MendRequest
+	39, // 48: trunkline.storage.v1.Storage.Scratch:input_type -> trunkline.storage.v1.ScratchRequest
+	41, // 49: trunkline.storage.v1.Storage.Swap:input_type -> trunkline.storage.v1.SwapRequest
+	2,  // 50: trunkline.storage.v1.Storage.Describe:output_type -> trunkline.storage.v1.DescribeResponse
+	6,  // 51: trunkline.storage.v1.Storage.Open:output_type -> trunkline.storage.v1.OpenResponse
+	14, // 52: trunkline.storage.v1.Storage.Roll:output_type -> trunkline.storage.v1.RollResponse
+	16, // 53: trunkline.storage.v1.Storage.Locate:output_type -> trunkline.storage.v1.LocateResponse
+	19, // 54: trunkline.storage.v1.Storage.Note:output_type -> trunkline.storage.v1.NoteResponse
+	21, // 55: trunkline.storage.v1.Storage.Close:output_type -> trunkline.storage.v1.CloseResponse
+	23, // 56: trunkline.storage.v1.Storage.Delete:output_type -> trunkline.storage.v1.DeleteResponse
+	25, // 57: trunkline.storage.v1.Storage.Expire:output_type -> trunkline.storage.v1.ExpireResponse
+	27, // 58: trunkline.storage.v1.Storage.Trim:output_type -> trunkline.storage.v1.TrimResponse
+	29, // 59: trunkline.storage.v1.Storage.Truncate:output_type -> trunkline.storage.v1.TruncateResponse
+	31, // 60: trunkline.storage.v1.Storage.Adoptable:output_type -> trunkline.storage.v1.AdoptableResponse
+	33, // 61: trunkline.storage.v1.Storage.Room:output_type -> trunkline.storage.v1.RoomResponse
+	36, // 62: trunkline.storage.v1.Storage.Begin:output_type -> trunkline.storage.v1.BeginResponse
+	38, // 63: trunkline.storage.v1.Storage.Mend:output_type -> trunkline.storage.v1.MendResponse
+	40, // 64: trunkline.storage.v1.Storage.Scratch:output_type -> trunkline.storage.v1.ScratchResponse
+	42, // 65: trunkline.storage.v1.Storage.Swap:output_type -> trunkline.storage.v1.SwapResponse
+	50, // [50:66] is the sub-list for method output_type
+	34, // [34:50] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_protocol_pluginpb_storage_v1_storage_proto_init() }
@@ -2914,7 +3167,7 @@ func file_protocol_pluginpb_storage_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_protocol_pluginpb_storage_v1_storage_proto_rawDesc), len(file_protocol_pluginpb_storage_v1_storage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   39,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -42,6 +42,8 @@ const (
 	Storage_Room_FullMethodName      = "/trunkline.storage.v1.Storage/Room"
 	Storage_Begin_FullMethodName     = "/trunkline.storage.v1.Storage/Begin"
 	Storage_Mend_FullMethodName      = "/trunkline.storage.v1.Storage/Mend"
+	Storage_Scratch_FullMethodName   = "/trunkline.storage.v1.Storage/Scratch"
+	Storage_Swap_FullMethodName      = "/trunkline.storage.v1.Storage/Swap"
 )
 
 // StorageClient is the client API for Storage service.
@@ -66,6 +68,9 @@ type StorageClient interface {
 	// Begin and Mend are called only if DescribeResponse.replicated is set.
 	Begin(ctx context.Context, in *BeginRequest, opts ...grpc.CallOption) (*BeginResponse, error)
 	Mend(ctx context.Context, in *MendRequest, opts ...grpc.CallOption) (*MendResponse, error)
+	// Scratch and Swap are called only if DescribeResponse.compacts is set.
+	Scratch(ctx context.Context, in *ScratchRequest, opts ...grpc.CallOption) (*ScratchResponse, error)
+	Swap(ctx context.Context, in *SwapRequest, opts ...grpc.CallOption) (*SwapResponse, error)
 }
 
 type storageClient struct {
@@ -225,6 +230,26 @@ func (c *storageClient) Mend(ctx context.Context, in *MendRequest, opts ...grpc.
 	return out, nil
 }
 
+func (c *storageClient) Scratch(ctx context.Context, in *ScratchRequest, opts ...grpc.CallOption) (*ScratchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ScratchResponse)
+	err := c.cc.Invoke(ctx, Storage_Scratch_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageClient) Swap(ctx context.Context, in *SwapRequest, opts ...grpc.CallOption) (*SwapResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SwapResponse)
+	err := c.cc.Invoke(ctx, Storage_Swap_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StorageServer is the server API for Storage service.
 // All implementations must embed UnimplementedStorageServer
 // for forward compatibility.
@@ -247,6 +272,9 @@ type StorageServer interface {
 	// Begin and Mend are called only if DescribeResponse.replicated is set.
 	Begin(context.Context, *BeginRequest) (*BeginResponse, error)
 	Mend(context.Context, *MendRequest) (*MendResponse, error)
+	// Scratch and Swap are called only if DescribeResponse.compacts is set.
+	Scratch(context.Context, *ScratchRequest) (*ScratchResponse, error)
+	Swap(context.Context, *SwapRequest) (*SwapResponse, error)
 	mustEmbedUnimplementedStorageServer()
 }
 
@@ -298,6 +326,12 @@ func (UnimplementedStorageServer) Begin(context.Context, *BeginRequest) (*BeginR
 }
 func (UnimplementedStorageServer) Mend(context.Context, *MendRequest) (*MendResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Mend not implemented")
+}
+func (UnimplementedStorageServer) Scratch(context.Context, *ScratchRequest) (*ScratchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Scratch not implemented")
+}
+func (UnimplementedStorageServer) Swap(context.Context, *SwapRequest) (*SwapResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Swap not implemented")
 }
 func (UnimplementedStorageServer) mustEmbedUnimplementedStorageServer() {}
 func (UnimplementedStorageServer) testEmbeddedByValue()                 {}
@@ -565,6 +599,42 @@ func _Storage_Mend_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Storage_Scratch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ScratchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).Scratch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Storage_Scratch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).Scratch(ctx, req.(*ScratchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Storage_Swap_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SwapRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServer).Swap(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Storage_Swap_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServer).Swap(ctx, req.(*SwapRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Storage_ServiceDesc is the grpc.ServiceDesc for Storage service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -623,6 +693,14 @@ var Storage_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Mend",
 			Handler:    _Storage_Mend_Handler,
+		},
+		{
+			MethodName: "Scratch",
+			Handler:    _Storage_Scratch_Handler,
+		},
+		{
+			MethodName: "Swap",
+			Handler:    _Storage_Swap_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

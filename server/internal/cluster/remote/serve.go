@@ -187,6 +187,8 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 			return all, nil
 		case err != nil && len(all) > 0:
 			return all, nil // the next request reports the error
+		case errors.Is(err, logdir.ErrMoved) && !p.IsRemote(): // the cleaner has replaced the segment
+			return read(ctx, p, from, limit)
 		case isDamage(err):
 			return nil, &skipError{err, r.Skip(ctx)}
 		case err != nil:

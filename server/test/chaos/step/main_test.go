@@ -131,7 +131,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 	kills := plan(t, rand.New(rand.NewPCG(seed, 0)))
 	served, truncated := make([][]kill, lanes), []kill(nil)
 	for i, k := range kills {
-		if k.group() == "truncate" {
+		if k.group() == "truncate" || k.group() == "swap" {
 			truncated = append(truncated, k)
 		} else {
 			served[i%lanes] = append(served[i%lanes], k)

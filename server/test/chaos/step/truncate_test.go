@@ -64,7 +64,7 @@ func (a *account) judge(t *testing.T) {
 	}
 }
 
-// runTruncated kills a core that truncates its log, and its plugin.
+// runTruncated kills a core that truncates its log and merges segments, and its plugin.
 func runTruncated(t *testing.T, kills []kill) {
 	data, program, f := t.TempDir(), buildCore(t), newFuse(t)
 	a, killed, epochs := &account{cutting: -1}, map[string]int{}, 0
@@ -108,7 +108,7 @@ func runTruncated(t *testing.T, kills []kill) {
 	}
 	c.waitMore("READY", 0)
 	c.end()
-	t.Logf("%d kills in truncation: %v", len(kills), killed)
+	t.Logf("%d kills in truncations and swaps: %v", len(kills), killed)
 }
 
 func buildCore(t *testing.T) string {

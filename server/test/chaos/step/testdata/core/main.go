@@ -1,5 +1,5 @@
-// Command core is the core's side of one leased log, with the shipped store as its plugin: it appends, and truncates,
-// until it is killed. A server of one broker never truncates a log under a living core, so there is none to be killed.
+// Command core is the core's side of one leased log, with the shipped store as its plugin: it appends, merges segments
+// and truncates, until it is killed. A server of one broker never truncates a log under a living core, so there is none to be killed.
 //
 //	core DATA SERVER EPOCH
 //
@@ -15,6 +15,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"os"
@@ -134,6 +135,11 @@ func (w *writer) tell(ctx context.Context) error {
 			fmt.Println("READY")
 			return nil
 		}
+		if errors.Is(err, logdir.ErrMoved) { // the next plugin has completed a swap
+			if r, err = w.log.NewReader(ctx, r.Offset()); err == nil {
+				continue
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -161,6 +167,9 @@ func (w *writer) turn(ctx context.Context) error {
 		}
 		fmt.Println("A")
 	}
+	if err := w.merge(ctx); err != nil {
+		return w.again(ctx, err)
+	}
 	next := max(0, w.log.End()-record.Offset(rand.IntN(70)))
 	w.epoch++
 	fmt.Println("T", next)
@@ -169,6 +178,25 @@ func (w *writer) turn(ctx context.Context) error {
 	}
 	fmt.Println("D")
 	return nil
+}
+
+// merge replaces the last sealed segments by one with the same records.
+func (w *writer) merge(ctx context.Context) error {
+	all := w.log.Segments()
+	if len(all) < 3 {
+		return nil
+	}
+	base, next := all[len(all)-3].Base, all[len(all)-1].Base
+	return w.log.Replace(ctx, base, next, func(to io.Writer) error {
+		r, err := w.log.NewReader(ctx, base)
+		for err == nil && r.Offset() < next {
+			var b record.Batch
+			if b, err = r.Next(ctx, next); err == nil {
+				_, err = to.Write(b)
+			}
+		}
+		return err
+	})
 }
 
 // again waits until the plugin's successor has opened the log.
