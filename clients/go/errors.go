@@ -146,7 +146,7 @@ func (e *ServerError) family() error {
 		return ErrOffsetOutOfRange
 	case errcode.Corrupt:
 		return ErrCorrupt
-	case errcode.LineTooLong:
+	case errcode.LineTooLong, errcode.KeyRequired:
 		return ErrInvalid
 	case errcode.NotAllowed, errcode.NotAuthenticated:
 		return ErrNotAllowed

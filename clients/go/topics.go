@@ -49,7 +49,9 @@ type Partition struct {
 	Replicas  []int32     `json:"replicas"`
 	ISR       []int32     `json:"isr"`
 	*Log
-	Error errcode.Code `json:"error,omitempty"`
+	// Cleaning is set by TopicInfo for a compacted topic, and for a stream with removed messages.
+	Cleaning *Cleaning    `json:"cleaning,omitempty"`
+	Error    errcode.Code `json:"error,omitempty"`
 }
 
 // Log is the extent of a partition's log. Invariant: Start <= HighWatermark <= End; records [Start, HighWatermark) can
@@ -60,6 +62,14 @@ type Log struct {
 	End           Offset `json:"log_end"`
 	Bytes         int64  `json:"bytes"`
 	Segments      int    `json:"segments"`
+}
+
+// Cleaning is the state of the cleaner for a partition. With several replicas, it is that of the one furthest behind.
+type Cleaning struct {
+	State      string `json:"state"`               // idle, waiting, running or failed
+	DirtyBytes int64  `json:"dirty_bytes"`         // wait for a pass
+	LastPass   string `json:"last_pass,omitempty"` // its end, in RFC 3339
+	Error      string `json:"error,omitempty"`
 }
 
 // CreateTopic creates a topic. When it returns nil, the topic is durable. It returns ErrExists if the name is in use.
@@ -123,6 +133,17 @@ func (c *Client) TrimTopic(ctx context.Context, addr string) (string, error) {
 		return "", fmt.Errorf("trim %s: %w", addr, err)
 	}
 	return string(a.Detail), nil
+}
+
+// CompactTopic starts a pass of the cleaner over a topic, and does not wait for its end. TopicInfo shows its state.
+func (c *Client) CompactTopic(ctx context.Context, name string) error {
+	if err := checkField("topic name", name); err != nil {
+		return err
+	}
+	if _, _, err := c.ask(ctx, "TOPIC COMPACT "+name); err != nil {
+		return fmt.Errorf("compact topic %s: %w", name, err)
+	}
+	return nil
 }
 
 // DeleteTopic deletes a topic and all its records. It returns ErrNotFound if the topic does not exist, unless the

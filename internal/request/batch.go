@@ -3,8 +3,10 @@ package request
 import (
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
@@ -55,6 +57,30 @@ const (
 	unpackedMax    = 64 << 20
 	recordBytesMin = 7
 )
+
+// keyReaders keeps the memory of the codecs between the calls of CheckKeys.
+var keyReaders = sync.Pool{New: func() any { return new(codec.Reader) }}
+
+// CheckKeys refuses batches for a compacted topic unless each record has a key. They must have passed CheckBatches.
+func CheckKeys(topic string, b []byte) *errcode.Error {
+	records := keyReaders.Get().(*codec.Reader)
+	defer keyReaders.Put(records)
+	var r record.Record
+	for at := 0; at < len(b); {
+		size := record.Batch(b[at:]).Size()
+		records.Reset(b[at:at+size], record.BatchBytesMax)
+		for _, ok := records.Next(&r); ok; _, ok = records.Next(&r) {
+			if r.Key == nil {
+				return setting.KeyRequired(topic)
+			}
+		}
+		if err := records.Err(); err != nil { // the cleaner would stop at it
+			return badBatch(at, err)
+		}
+		at += size
+	}
+	return nil
+}
 
 func badBatch(at int, err error) *errcode.Error {
 	return errcode.Wrap(errcode.BadBatch, err, fmt.Sprintf("the batch at byte %d of the payload: %v", at, err),

@@ -23,6 +23,8 @@ type (
 	Offsets struct{ At address.Address }
 	// TrimTopic deletes the records of a partition before a position.
 	TrimTopic struct{ To address.Address }
+	// CompactTopic starts the cleaner for a topic.
+	CompactTopic struct{ Name string }
 	// DeleteTopic deletes a topic and its records.
 	DeleteTopic struct{ Name string }
 )
@@ -89,6 +91,9 @@ func (c subcommand) parseTopic() (any, *errcode.Error) {
 			err = errcode.New(errcode.BadAddress, "TOPIC TRIM names no partition or no position", "use TOPIC TRIM "+usage)
 		}
 		return TrimTopic{to}, err
+	case "COMPACT":
+		name, err := c.name()
+		return CompactTopic{name}, err
 	case "DELETE":
 		name, err := c.name()
 		return DeleteTopic{name}, err

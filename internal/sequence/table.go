@@ -155,3 +155,21 @@ func (t *Table) Due() time.Time {
 	}
 	return time.UnixMilli(t.oldest).Add(Lifetime)
 }
+
+// Remembered has the offsets at which the oldest and the newest remembered batch of a producer begin.
+type Remembered struct{ Oldest, Newest record.Offset }
+
+// Remembered describes all producers by their ids.
+func (t *Table) Remembered() map[int64]Remembered {
+	all := make(map[int64]Remembered, len(t.producers))
+	for id, p := range t.producers {
+		r := Remembered{Newest: p.batches[0].base}
+		for _, b := range p.batches {
+			if b.records > 0 {
+				r.Oldest = b.base
+			}
+		}
+		all[id] = r
+	}
+	return all
+}

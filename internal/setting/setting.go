@@ -5,6 +5,8 @@ package setting
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -38,9 +40,14 @@ type Topic struct {
 	// Subjects has the patterns of the subjects that the topic records, joined by commas; empty: none.
 	Subjects string
 	// DuplicateWindow is how long the id of a record is remembered, so that the record is not stored again; 0: not at all.
-	DuplicateWindow time.Duration
-	Replicas        int // 0: the broker chooses when it creates the topic
-	MinInSync       int // 0: see InSyncMin
+	DuplicateWindow   time.Duration
+	Replicas          int // 0: the broker chooses when it creates the topic
+	MinInSync         int // 0: see InSyncMin
+	Cleanup           Cleanup
+	CompactLag        time.Duration // younger records are not compacted
+	CompactTombstones time.Duration // how long a tombstone stays after the older records of its key have gone
+	// UsesCompaction is true once one of these three has differed from its default. The logs may be cleaned then.
+	UsesCompaction bool
 	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
 	Restoring bool
 }
@@ -53,7 +60,7 @@ func Defaults() Topic {
 	return Topic{
 		Sync: SyncBatch, RetentionTime: 7 * 24 * time.Hour, RetentionBytes: -1,
 		SegmentBytes: 1 << 30, SegmentTime: 7 * 24 * time.Hour, MessageBytes: 1 << 20,
-		DuplicateWindow: 2 * time.Minute,
+		DuplicateWindow: 2 * time.Minute, CompactTombstones: tombstonesDefault,
 	}
 }
 
@@ -89,6 +96,9 @@ func rules() []rule {
 		{"duplicate.window", readDuplicateWindow, func(t *Topic) any { return windowText(t.DuplicateWindow) }},
 		{"replicas", func(t *Topic, v string) bool { return readCount(&t.Replicas, v) }, func(t *Topic) any { return max(t.Replicas, 1) }},
 		{"min.insync", func(t *Topic, v string) bool { return readCount(&t.MinInSync, v) }, func(t *Topic) any { return t.InSyncMin() }},
+		{"cleanup", readCleanup, func(t *Topic) any { return cleanupNames[t.Cleanup] }},
+		{"compact.lag", func(t *Topic, v string) bool { return readTime(&t.CompactLag, v) }, func(t *Topic) any { return windowText(t.CompactLag) }},
+		{"compact.tombstones", func(t *Topic, v string) bool { return readTime(&t.CompactTombstones, v) }, func(t *Topic) any { return windowText(t.CompactTombstones) }},
 	}
 }
 
@@ -107,6 +117,7 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 		if !r.read(t, value) {
 			return address.SettingError(key, value, topicsetting.Range(key))
 		}
+		t.UsesCompaction = t.UsesCompaction || t.IsCompacted() || t.CompactLag != 0 || t.CompactTombstones != tombstonesDefault
 		return nil
 	}
 	keys = append(keys, elsewhere...)
@@ -122,6 +133,11 @@ func (t *Topic) Show() map[string]any {
 	}
 	if t.Subjects == "" {
 		delete(shown, "subjects")
+	}
+	if !t.UsesCompaction { // earlier versions refuse these keys
+		delete(shown, "cleanup")
+		delete(shown, "compact.lag")
+		delete(shown, "compact.tombstones")
 	}
 	return shown
 }
@@ -149,9 +165,9 @@ func (t *Topic) Text() map[string]string {
 // that are older than the setting, and they continue to store every record.
 func Parse(texts map[string]string) (Topic, error) {
 	t := Defaults()
-	t.DuplicateWindow, t.Replicas = 0, 1
-	for key, value := range texts {
-		if key == restoringKey {
+	t.DuplicateWindow, t.Replicas, t.UsesCompaction = 0, 1, texts["cleanup"] != ""
+	for _, key := range slices.Sorted(maps.Keys(texts)) { // cleanup comes before the retention that it resets
+		if value := texts[key]; key == restoringKey {
 			t.Restoring = true
 		} else if err := t.Set(key, value); err != nil {
 			return t, err

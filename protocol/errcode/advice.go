@@ -144,6 +144,8 @@ var advice = map[Code]Advice{
 		"Compare it with /v1/openapi.yaml. Encode a slash in a name as %2F."},
 	BadMethod: {"An HTTP request has a method that its path does not offer. curl sends POST with -d, and otherwise GET.",
 		"Use a method from the header Allow of the answer."},
+	KeyRequired: {"The topic is compacted: it keeps the newest record of each key. A record without a key is refused, and with it the other records of its PRODUCE.",
+		"Give each record a key, as in trunkline pub TOPIC --key KEY. Or turn compaction off with trunkline topic alter TOPIC --set cleanup=delete."},
 	UserExists: {"USER ADD names a user that the server has already.",
 		"Choose another name, or change the user with trunkline user passwd or trunkline user alter."},
 }

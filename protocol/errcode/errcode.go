@@ -62,6 +62,7 @@ const (
 	UserExists             Code = "USER_EXISTS"
 	UnknownRoute           Code = "UNKNOWN_ROUTE"
 	BadMethod              Code = "BAD_METHOD"
+	KeyRequired            Code = "KEY_REQUIRED"
 )
 
 // Outcome says whether a failed publish has written its record.
@@ -135,6 +136,7 @@ var Table = []Info{
 	{Code: UserExists, Text: "a user of this name exists", HTTP: 400, JetStream: 10003},
 	{Code: UnknownRoute, Text: "the HTTP API has no such path", HTTP: 404, JetStream: 10003},
 	{Code: BadMethod, Text: "the path of the HTTP API has no such method", HTTP: 405, JetStream: 10003},
+	{Code: KeyRequired, Text: "a record for a compacted topic has no key", HTTP: 400, JetStream: 10003},
 }
 
 // Lookup returns the row of c, and false for a code this version does not know.

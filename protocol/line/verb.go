@@ -85,7 +85,7 @@ var verbs = [verbCount]struct {
 	Send:       {"SEND", text, 0, 0, "SEND <address> <text>", true},
 	Get:        {"GET", fields, 0, 0, "GET <address> [count]", true},
 	Quit:       {"QUIT", fields, 0, 0, "QUIT", true},
-	Topic:      {"TOPIC", fields, 0, 0, "TOPIC CREATE|LIST|INFO|ALTER|TRIM|DELETE …", true},
+	Topic:      {"TOPIC", fields, 0, 0, "TOPIC CREATE|LIST|INFO|ALTER|TRIM|COMPACT|DELETE …", true},
 	Metadata:   {"METADATA", fields, 0, 0, "METADATA [topic…]", true},
 	Produce:    {"PRODUCE", payload, 1, 5, "PRODUCE <topic>/<partition> [acks=0|1|all] [timeout=<time>] [plan=<version>] [chain=<number>] <#bytes>", true},
 	Fetch:      {"FETCH", maybe, 0, 0, "FETCH <topic>/<partition>@<offset>… [max=<size>] [wait=<time>] [min=<size>], or FETCH <#bytes> and JSON", true},

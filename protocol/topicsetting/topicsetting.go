@@ -35,6 +35,12 @@ func All() []Setting {
 			Effect: "Records are deleted this long after the server wrote them, at most a quarter of that time (or a minute) later."},
 		{Key: "retention.bytes", Default: "-1", Range: "a size, or -1 for no limit",
 			Effect: "Maximum size of a partition; the oldest records are deleted beyond it. A partition may exceed it by a quarter, or hold 64 KiB."},
+		{Key: "cleanup", Default: "delete", Range: "delete, compact, or compact,delete",
+			Effect: "Whether records are deleted by retention, when a later one has the same key, or both. compact turns retention off. With compaction, each record needs a key."},
+		{Key: "compact.lag", Default: "0", Range: "a time, or 0",
+			Effect: "Records stay at least this long after the server wrote them, even if a later one has the same key."},
+		{Key: "compact.tombstones", Default: "1d", Range: "a time, or 0",
+			Effect: "How long a record with a null value stays after compaction has removed the older records of its key."},
 		{Key: "segment.bytes", Default: "1GiB", Range: "64KiB to 2147483647",
 			Effect: "Maximum size of a segment file, unless a single batch is larger. Retention may end a segment earlier."},
 		{Key: "segment.time", Default: "7d", Range: "a time from 1s",
@@ -65,7 +71,7 @@ func Range(key string) string {
 // Help lists the settings for a terminal, with lines of at most width columns.
 func Help(width int) string {
 	var b strings.Builder
-	const indent = 20
+	const indent = 21
 	for _, s := range All() {
 		text := s.Effect + " Values: " + s.Range + "."
 		if s.Default != "" {

@@ -26,7 +26,7 @@ import (
 )
 
 func (a *app) topicCommand() *cobra.Command {
-	topic := a.group("topic", "Create, list, show, change, copy, trim and delete topics")
+	topic := a.group("topic", "Create, list, show, change, copy, trim, compact and delete topics")
 	var config trunkline.TopicConfig
 	var settings []string
 	var store string
@@ -59,7 +59,7 @@ func (a *app) topicCommand() *cobra.Command {
 	create.Flags().StringArrayVar(&settings, "set", nil, "a setting, `key=value`, as listed above; may repeat")
 	completeSetFlag(create, true)
 	create.DisableFlagsInUseLine = true
-	topic.AddCommand(create, a.alterCommand(), a.trimCommand(), a.removeCommand(), a.offsetsCommand(), a.copyCommand(), &cobra.Command{
+	topic.AddCommand(create, a.alterCommand(), a.trimCommand(), a.compactCommand(), a.removeCommand(), a.offsetsCommand(), a.copyCommand(), &cobra.Command{
 		Use: "ls", Short: "List topics", Args: argCount(0, 0), RunE: a.connected(a.listTopics),
 	}, &cobra.Command{
 		Use: "info NAME", Short: "Show a topic and its partitions", Args: argCount(1, 1), RunE: a.connected(a.describeTopic),
@@ -547,7 +547,11 @@ func (a *app) describeTopic(ctx context.Context, c *trunkline.Client, args []str
 	if replicated {
 		head += "\tEPOCH\tREPLICAS\tIN SYNC"
 	}
-	fmt.Fprintln(w, "PARTITION\t"+head+"\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t")
+	tail := ""
+	if slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool { return p.Cleaning != nil }) {
+		tail = "DIRTY BYTES\tCLEANER\t"
+	}
+	fmt.Fprintln(w, "PARTITION\t"+head+"\tLOG START\tHIGH WATERMARK\tLOG END\tBYTES\tSEGMENTS\t"+tail)
 	for _, p := range t.Partitions {
 		brokers := clustercmd.ListBrokers([]int32{p.Leader})
 		if replicated {
@@ -557,9 +561,16 @@ func (a *app) describeTopic(ctx context.Context, c *trunkline.Client, args []str
 			fmt.Fprintf(w, "%d\t%s\t%s\t\t\t\t\t\n", p.Partition, brokers, p.Error)
 			continue
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%d\t%d\t\n", p.Partition, brokers, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
+		fmt.Fprintf(w, "%d\t%s\t%d\t%d\t%d\t%d\t%d\t", p.Partition, brokers, p.Start, p.HighWatermark, p.End, p.Bytes, p.Segments)
+		if p.Cleaning != nil {
+			fmt.Fprintf(w, "%d\t%s\t", p.Cleaning.DirtyBytes, p.Cleaning.State)
+		}
+		fmt.Fprintln(w)
 	}
 	err = w.Flush()
+	if failure := cleaningFailure(t); failure != nil {
+		a.note("%v", failure)
+	}
 	for _, note := range clustercmd.ReplicaNotes(ctx, c, t) {
 		a.note("%s", note)
 	}

@@ -37,6 +37,8 @@ func (c *conn) carryOut(r any) (any, *errcode.Error) {
 		return r.Name, s.alterLocked(r)
 	case request.TrimTopic:
 		return c.trimTopic(r.To)
+	case request.CompactTopic:
+		return nil, errNoCompaction()
 	case request.DeleteTopic:
 		return r.Name, s.deleteLocked(r.Name)
 	case request.ListTopics:

@@ -82,6 +82,8 @@ func (t *topic) check(set *setting.Topic) error {
 		return err
 	}
 	switch {
+	case set.UsesCompaction:
+		return errNoCompaction()
 	case t.store == "memory" && set.RetentionBytes < 0:
 		return errcode.New(errcode.BadSetting, "a topic on the store memory needs retention.bytes, because memory is limited",
 			"say how much each partition may keep, such as retention.bytes=64MiB")
@@ -238,4 +240,8 @@ func (c *conn) metadata(names []string) answer.Metadata {
 		}
 	}
 	return m
+}
+
+func errNoCompaction() *errcode.Error {
+	return errcode.New(errcode.NotSupported, "this server does not compact topics", "it is a fake one, for tests")
 }

@@ -37,7 +37,24 @@ type Partition struct {
 	Error  string `json:"error,omitempty"`
 	Reason string `json:"reason,omitempty"`
 	*Extent
+	Cleaning *Cleaning `json:"cleaning,omitempty"` // only in TOPIC INFO, and only if the cleaner works on the topic
 }
+
+// Cleaning is the state of the cleaner for a partition. With several replicas, it is that of the one furthest behind.
+type Cleaning struct {
+	State      string `json:"state"`
+	DirtyBytes int64  `json:"dirty_bytes"`         // wait for a pass
+	LastPass   string `json:"last_pass,omitempty"` // its end; empty: none since the start of the broker
+	Error      string `json:"error,omitempty"`
+}
+
+// The states of Cleaning.
+const (
+	CleaningIdle    = "idle"
+	CleaningWaiting = "waiting" // for a pass that was requested
+	CleaningRunning = "running"
+	CleaningFailed  = "failed"
+)
 
 // Extent describes the log of a partition. METADATA omits it.
 type Extent struct {

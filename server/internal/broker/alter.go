@@ -21,6 +21,8 @@ import (
 // fits returns an error for settings that the topic's store does not support.
 func fits(d storage.Description, s setting.Topic) *errcode.Error {
 	switch {
+	case s.IsCompacted() && !d.Compacts:
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("the store %s does not support compaction", d.Name), "leave cleanup out, or choose storage=filelog")
 	case d.Pinned && s.RetentionBytes < 0:
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("a topic on the store %s needs retention.bytes, because memory is limited", d.Name),
 			"say how much each partition may keep, such as retention.bytes=64MiB")
@@ -28,7 +30,7 @@ func fits(d storage.Description, s setting.Topic) *errcode.Error {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("the store %[2]s does not support sync=%[1]s, because it always stores records before it acknowledges them", s.Sync, d.Name),
 			"leave sync out, or choose sync=batch")
 	}
-	return nil
+	return s.CheckCleanup()
 }
 
 // queueSegmentMin is the least size to which its limit reduces the segments of a queue. One open job keeps all later ones.
@@ -51,7 +53,7 @@ func logSettings(t *Topic) logdir.Settings {
 func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
-		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime,
+		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(),
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 	}
 }
@@ -152,6 +154,13 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	}
 	set, err := b.nextSettings(ctx, store, t, a)
 	if err != nil {
+		return err
+	}
+	stream := t.Meta.Stream
+	if a.Stream != nil {
+		stream = a.Stream
+	}
+	if err := b.prepareCleanup(&set, stream); err != nil {
 		return err
 	}
 	next, err := b.replan(ctx, t, a)

@@ -34,6 +34,8 @@ func (b *Broker) BackupTopics(ctx context.Context) (all backup.Topics, _ error) 
 		case isInternal(meta.Name) || meta.State != catalog.Live:
 		case t == nil || t.Meta.ID != meta.ID || t.Meta.Partitions < meta.Partitions:
 			return all, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is not served by this broker", meta.Name), "try again; the server's log says if it is offline")
+		case t.Set.UsesCompaction:
+			return all, errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is compacted, and a backup of it could be incomplete", meta.Name), "copy the data directory while the server is stopped")
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:

@@ -20,6 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
 
@@ -29,6 +30,8 @@ type Options struct {
 	Creation       Creation           // can be changed by Tune
 	Cluster        Cluster            // nil: there are no other brokers. Start asks Joined whether that is so
 	Snapshots      dedup.Dir          // of producers and message ids
+	Cleaner        *cleaner.Cleaner   // nil: one with a small limit of memory
+	Progress       cleaner.Dir        // of the cleaner
 	PublishTimeout time.Duration
 	Logger         *slog.Logger
 	ObserveWrite   func(records, bytes int, took time.Duration, err error) // called after each write to a log; nil: not at all
@@ -81,6 +84,9 @@ type Broker struct {
 
 // New returns a broker that is not started.
 func New(o Options) (*Broker, error) {
+	if o.Cleaner == nil {
+		o.Cleaner = cleaner.New(o.Logger, cleaner.Limits{Memory: 1 << 20})
+	}
 	b := &Broker{
 		opt: settings{Options: o}, log: o.Logger,
 		changes: changes{token: make(chan struct{}, 1), over: make(chan struct{})}, reconcileDue: make(chan struct{}, 1), ready: make(chan struct{}),
@@ -131,7 +137,7 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.runRetention, b.reconcileLoop, b.reopener.run, b.called.Run}
+	tasks := []func(context.Context) error{b.runRetention, b.runCleaner, b.reconcileLoop, b.reopener.run, b.called.Run}
 	if b.opt.Cluster != nil {
 		tasks = append(tasks, b.follow)
 	}

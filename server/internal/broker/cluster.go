@@ -153,6 +153,10 @@ const (
 	commandReload = "reload"
 	// commandRestores does nothing. Brokers that cannot restore a backup refuse it.
 	commandRestores = "restores"
+	// commandCleaning asks for the state of the cleaner in the broker's replicas of a topic.
+	commandCleaning = "cleaning"
+	// commandCompact also requests a pass over them.
+	commandCompact = "compact"
 )
 
 // Carry carries out a command of another broker, and returns its result if it has one.
@@ -171,6 +175,8 @@ func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 		return b.handle(ctx, c.Name, c.Survey)
 	case commandRestores:
 		return nil, nil
+	case commandCleaning, commandCompact:
+		return b.ownCleaning(c.Topic, c.Name == commandCompact), nil
 	case commandHealth:
 		return b.Health(), nil
 	case commandUsage:
@@ -282,7 +288,7 @@ func (b *Broker) openRemote(t *Topic, first int) {
 		if !b.isSole(&t.Meta, i) {
 			name := t.name(i)
 			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Parts[i].Leader), commitlog.Options{
-				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t), Logger: b.log, Snapshots: b.opt.Snapshots,
+				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t), Logger: b.log, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 				Durable: "disk", Observe: b.opt.ObserveWrite, // only stores on disk have replicas
 			})
 		}

@@ -165,6 +165,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err := fits(d, n.Set); err != nil {
 		return nil, err
 	}
+	if err := b.prepareCleanup(&n.Set, n.Stream); err != nil {
+		return nil, err
+	}
 	if err := b.chooseReplicas(ctx, store, d, name, &n); err != nil {
 		return nil, err
 	}

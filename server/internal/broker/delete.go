@@ -103,7 +103,7 @@ func (b *Broker) dropLocked(t *Topic) {
 			_ = p.Log().Close(context.Background()) // it does not fail or block
 		}
 	}
-	if err := b.opt.Snapshots.Remove(t.Meta.ID); err != nil {
+	if err := errors.Join(b.opt.Snapshots.Remove(t.Meta.ID), b.opt.Progress.Remove(t.Meta.ID)); err != nil {
 		b.log.Warn("snapshots of a deleted topic remain until the next start", "topic", t.Meta.Name, "err", err)
 	}
 }

@@ -47,6 +47,7 @@ const (
 	problemOpenStore    = "metadata_open"
 	problemCertificate  = "expiring_certificates"
 	problemRestoring    = "unfinished_restores"
+	problemCleaner      = "uncleaned_logs"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -56,7 +57,7 @@ const ProblemAccess = "access"
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, ProblemAccess}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -133,6 +134,7 @@ func (b *Broker) Health() (h Health) {
 			add(ProblemAccess, false, []string{w.What}, w.Fix)
 		}
 	}
+	add(problemCleaner, false, b.opt.Cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
 	missing, disagreeing := b.called.Problems()
 	add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
 	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+

@@ -87,7 +87,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	b.logCut(name, cut)
 	p := commitlog.Open(name, l, commitlog.Options{
 		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
-		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots,
+		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 	})
 	if missing := p.MissingFiles(); missing != nil {
 		b.log.Error("records are missing", "partition", name.Address(), "err", missing)

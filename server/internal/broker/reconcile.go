@@ -40,7 +40,7 @@ func (b *Broker) reconcile(ctx context.Context) error {
 				defer b.forget(t)
 			}
 		}
-		if err := b.opt.Snapshots.Retain(ids); err != nil {
+		if err := errors.Join(b.opt.Snapshots.Retain(ids), b.opt.Progress.Retain(ids)); err != nil {
 			b.log.Warn("snapshots of deleted topics remain until the next start", "err", err)
 		}
 		b.called.Retain(contents.Topics)

@@ -78,6 +78,9 @@ func (b *Broker) mayMove(ctx context.Context, t *Topic, next nextPlan, accepted 
 		what = fmt.Sprintf("%d of %d recent keys of %s (%d%%) would move to other partitions, out of order with their earlier records",
 			moved, keys.Len(), t.Meta.Name, (200*moved+keys.Len())/(2*keys.Len()))
 	}
+	if t.Set.IsCompacted() {
+		what += "; compaction never removes the records that such a key leaves in its old partition"
+	}
 	return errcode.New(errcode.BadSetting, what, "add the setting accept_reorder=true to accept that")
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
@@ -14,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -26,6 +28,7 @@ func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broke
 			SyncParallel: cfg.Storage.SyncParallel, OpenFiles: openFiles(cfg), Reserve: cfg.Storage.Reserve, Memory: cfg.Storage.Memory,
 			JournalMax: cfg.Storage.Journal,
 		},
+		Cleaner: cleaner.New(log, cleanerLimits(cfg)), Progress: cleaner.Dir{Path: filepath.Join(data.Path, "cleaner"), Logger: log},
 		Creation: creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, Logger: log,
 	}
 }
@@ -33,6 +36,10 @@ func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broke
 // creation returns the broker's settings that a reload may change.
 func creation(cfg config.Config) broker.Creation {
 	return broker.Creation{Auto: cfg.Topics.AutoCreate, Max: cfg.Topics.AutoCreateMax, Partitions: cfg.Topics.Partitions}
+}
+
+func cleanerLimits(cfg config.Config) cleaner.Limits {
+	return cleaner.Limits{Memory: cfg.Storage.CleanerMemory, Rate: cfg.Storage.CleanerRate}
 }
 
 // metadataOptions say which metadata plugin is started, and how.

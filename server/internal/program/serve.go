@@ -230,6 +230,7 @@ func (p *program) reload(s *servers, b *broker.Broker) {
 	p.level.Set(p.cfg.Log.Level)
 	s.lameDuck = p.cfg.Limits.LameDuck
 	b.Tune(creation(p.cfg))
+	b.Cleaner().Tune(cleanerLimits(p.cfg))
 	s.tune(p.cfg, p.log)
 	for _, c := range next.Changes {
 		p.log.Info("configuration changed", "key", c.Key, "old", c.Old, "new", c.New)

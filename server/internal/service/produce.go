@@ -34,6 +34,9 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog
 		return err
 	}
 	n, err := request.CheckBatches(r.Batches, t.Set.MessageBytes)
+	if err == nil && t.Set.IsCompacted() {
+		err = request.CheckKeys(t.Meta.Name, r.Batches)
+	}
 	if err == nil && sequence.IsNumbered(r.Batches) {
 		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(record.Batch(r.Batches).ProducerID()))
 	}

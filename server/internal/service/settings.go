@@ -76,7 +76,7 @@ func (c *Client) AlterTopic(ctx context.Context, r request.AlterTopic, stream js
 		change.Settings = func(t *setting.Topic) *errcode.Error {
 			before := *t
 			err := cmp.Or(r.Settings.Apply(t.Set), c.check(t, before.Patterns()))
-			if err == nil && (IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1)) {
+			if err == nil && (IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1) || t.CompactsMore(&before)) {
 				err = c.Authorize(Delete, Topic(r.Name))
 			}
 			return err
@@ -99,6 +99,15 @@ func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *er
 	}
 	change := broker.Alteration{Settings: func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) }}
 	return metadataError(c.broker.AlterGroupsTopic(ctx, change))
+}
+
+// CompactTopic starts a pass of the cleaner over all replicas of a topic. It removes only what the settings allow.
+func (c *Client) CompactTopic(ctx context.Context, name string) *errcode.Error {
+	t, err := c.topic(Alter, name)
+	if err != nil {
+		return err
+	}
+	return c.broker.Compact(ctx, t)
 }
 
 // DeleteTopic deletes a topic and its records.

@@ -4,6 +4,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 )
 
 // Status counts what one broker has.
@@ -13,6 +14,7 @@ type Status struct {
 	StoredBytes int64          // in its open logs
 	Problems    map[string]int // by kind; it has all kinds
 	InCluster   bool
+	Cleaner     cleaner.Totals
 }
 
 // Status returns the numbers of this broker. It waits for no other process.
@@ -21,7 +23,7 @@ func (c *Client) Status() (Status, *errcode.Error) {
 		return Status{}, err
 	}
 	all := c.broker.Topics()
-	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster()}
+	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster(), Cleaner: c.broker.Cleaner().Totals()}
 	s.Partitions, s.StoredBytes = c.countPartitions(all)
 	for _, kind := range broker.ProblemKinds() {
 		s.Problems[kind] = 0

@@ -51,7 +51,12 @@ func (c *Client) Topic(name string) (answer.Topic, *errcode.Error) {
 	if err != nil {
 		return answer.Topic{}, err
 	}
-	return c.svc.describe(t, refresh(t), t.Partition), nil
+	states := c.broker.Cleaning(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
+	d := c.svc.describe(t, refresh(t), t.Partition)
+	for i := range states {
+		d.Partitions[i].Cleaning = &states[i]
+	}
+	return d, nil
 }
 
 // Metadata returns the named topics, or all without a name. The client reaches this broker at host and port.

@@ -53,6 +53,7 @@ func jsonCases() []jsonCase {
 		{"group restore", `group restore --yes -s "$DAMAGED"`},
 		{"group rm", "group rm g --dry-run --json; trunkline group rm g"},
 		{"topic trim", "topic trim t/0@1 --dry-run --json; trunkline topic trim t/0@1"},
+		{"topic compact", "topic create kept --set cleanup=compact > /dev/null; trunkline topic compact kept"},
 		{"log verify", `log verify "$DATA/logs/t-0" --json; cp -r "$DATA/logs/t-0" x-0; printf x | dd of=x-0/00000000000000000000.log bs=1 seek=60 conv=notrunc; trunkline log verify x-0`},
 		{"log dump", `log dump "$DATA/logs/t-0" --records --json; trunkline log dump x-0`},
 		{"log repair", `log repair x-0 --to repaired`},

@@ -27,7 +27,9 @@ func page(t *testing.T, s *harness.Server, path string) string {
 
 // metricNames never change: dashboards and alerts use them.
 var metricNames = []string{
-	"trunkline_build_info", "trunkline_connections", "trunkline_connections_total", "trunkline_disk_free_bytes", "trunkline_disk_size_bytes",
+	"trunkline_build_info", "trunkline_cleaner_dirty_bytes", "trunkline_cleaner_failures_total", "trunkline_cleaner_freed_bytes_total",
+	"trunkline_cleaner_passes_total", "trunkline_cleaner_read_bytes_total",
+	"trunkline_connections", "trunkline_connections_total", "trunkline_disk_free_bytes", "trunkline_disk_size_bytes",
 	"trunkline_failed_logins_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records", "trunkline_group_lag_seconds",
 	"trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes", "trunkline_plugin_restarts_total",
 	"trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total", "trunkline_received_messages_total",

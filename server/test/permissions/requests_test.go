@@ -107,6 +107,8 @@ var rows = []row{
 	{"TOPIC ALTER D subjects=D.*,private.b", "alter topic:D; consume topic:private.b", "+OK"},
 	{"TOPIC ALTER __groups min.insync=1", runsCluster, ""},
 	{"TOPIC TRIM doomed/0@1", "delete topic:doomed", "+OK"},
+	{"TOPIC ALTER doomed cleanup=compact", "alter topic:doomed; delete topic:doomed", ""},
+	{"TOPIC COMPACT orders", "alter topic:orders", "BAD_SETTING"},
 	{"TOPIC DELETE doomed", "delete topic:doomed", "+OK"},
 
 	{"GROUP LIST", "describe group:clerks", shown + `"clerks"`},
@@ -215,6 +217,7 @@ var rows = []row{
 	{`PATCH /v1/topics/missing {"settings":{"sync":"never"}}`, "alter topic:missing", "UNKNOWN_TOPIC"},
 	{"DELETE /v1/topics/missing", "delete topic:missing", "UNKNOWN_TOPIC"},
 	{"/v1/topics/orders/offsets", "describe topic:orders", "high_watermark"},
+	{"POST /v1/topics/missing/compact", "alter topic:missing", "UNKNOWN_TOPIC"},
 	{"POST /v1/topics/missing/trim?partition=0&before=1", "delete topic:missing", "UNKNOWN_TOPIC"},
 	{"/v1/groups", "describe group:clerks", shown + `"clerks"`},
 	{`POST /v1/groups {"name":"clerks"}`, "create group:clerks", "GROUP_EXISTS"},

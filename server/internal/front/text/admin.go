@@ -51,6 +51,8 @@ func (s *Server) administer(ctx context.Context, by caller, r any) (any, *errcod
 	case request.TrimTopic:
 		start, err := client.TrimTopic(ctx, &r.To, now)
 		return string(address.AppendAddress(nil, string(r.To.Topic), r.To.Partition, start)), err
+	case request.CompactTopic:
+		return r.Name, client.CompactTopic(ctx, r.Name)
 	case request.DeleteTopic:
 		return r.Name, client.DeleteTopic(ctx, r.Name)
 	case request.Metadata:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -151,7 +152,7 @@ func (g *writeGroup) completeEach() {
 // Extend adds a copy of r to the newest run of the pending group, if that run belongs to completion and there is room.
 // Otherwise it returns false, and the caller starts a new run with Publish.
 func (p *Partition) Extend(r *record.Record, completion Completion) bool {
-	if p.tooLarge(r) {
+	if p.tooLarge(r) || p.lacksKey(r) {
 		return false
 	}
 	bound := record.EncodedBound(r)
@@ -182,6 +183,9 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 		return errcode.New(errcode.TooLarge,
 			fmt.Sprintf("record exceeds the topic's message.bytes of %d", p.set.Load().MessageBytes),
 			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", p.Name.Topic))
+	}
+	if p.lacksKey(r) {
+		return setting.KeyRequired(p.Name.Topic)
 	}
 	bound := record.EncodedBound(r)
 	fence := fenceOf(completion)
@@ -335,6 +339,8 @@ func (p *Partition) addWaiterLocked(g *writeGroup, c waiter) {
 		p.work.Signal()
 	}
 }
+
+func (p *Partition) lacksKey(r *record.Record) bool { return r.Key == nil && p.set.Load().KeyRequired }
 
 // tooLarge reports whether key, value and headers of r together exceed the topic's limit. The subject that a topic
 // records does not count.

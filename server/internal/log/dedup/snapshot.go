@@ -151,10 +151,12 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
 	return newest, nil
 }
 
-// matches reports whether the log has the last batch of the state.
+// matches reports whether the log has the last batch of the state, or what the cleaner has left of it.
 func (s *State) matches(ctx context.Context, l Log) (found bool, err error) {
 	if l.Stats().LogStart < s.end && s.end <= l.End() {
-		err = l.Scan(ctx, s.end-1, s.end, func(b record.Batch) { found = markOf(b) == s.last })
+		err = l.Scan(ctx, s.end-1, s.end, func(b record.Batch) {
+			found = markOf(b) == s.last || b.Epoch() == s.last.epoch && b.Count() <= b.LastDelta()
+		})
 	}
 	return found, err
 }

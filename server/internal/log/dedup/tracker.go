@@ -24,7 +24,7 @@ type Options struct {
 // Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed,
 // so that a start does not wait for this.
 //
-// IsReady, Await, Drop, Stop, IsDue and the methods for trimmed records are safe for concurrent use. The other methods and the State belong to the
+// IsReady, HoldsIDs, Await, Drop, Stop, IsDue and the methods for trimmed records are safe for concurrent use. The other methods and the State belong to the
 // owner: the goroutine that may change the log at that time.
 type Tracker struct {
 	opt       Options
@@ -57,6 +57,9 @@ var (
 
 // IsReady reports whether there is a state.
 func (t *Tracker) IsReady() bool { return t.state.Load() != nil }
+
+// HoldsIDs reports whether there is a state, and it has ids.
+func (t *Tracker) HoldsIDs() bool { return t.IsReady() && !t.noIDs.Load() }
 
 // Await returns when there is a state. It fails after the timeout, or when stop is closed. The rebuild continues then.
 func (t *Tracker) Await(l Log, stop <-chan struct{}) error {

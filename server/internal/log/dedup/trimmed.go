@@ -141,19 +141,20 @@ func (t *Tracker) appendTrimmed(ids []byte) error {
 		e.ms = e.timeAtMost(time.Now()).UnixMilli()
 		kept = e.append(kept)
 	}
-	return replaceFile(file, append(kept, ids...))
+	return ReplaceFile(file, append(kept, ids...))
 }
 
-// replaceFile writes a file of a partition durably, as a whole or not at all.
-func replaceFile(file string, content []byte) error {
+// ReplaceFile writes a file of a partition durably, as a whole or not at all.
+func ReplaceFile(file string, content []byte) error {
 	dir := filepath.Dir(file)
-	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(file+".new", content, 0o644), syncPath(file+".new")); err != nil {
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(file+".new", content, 0o644), SyncPath(file+".new")); err != nil {
 		return errors.Join(err, os.Remove(file+".new"))
 	}
-	return errors.Join(os.Rename(file+".new", file), syncPath(dir), syncPath(filepath.Dir(dir)), syncPath(filepath.Dir(filepath.Dir(dir))))
+	return errors.Join(os.Rename(file+".new", file), SyncPath(dir), SyncPath(filepath.Dir(dir)), SyncPath(filepath.Dir(filepath.Dir(dir))))
 }
 
-func syncPath(path string) error {
+// SyncPath syncs a file or a directory.
+func SyncPath(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err

@@ -130,6 +130,9 @@ type Storage struct {
 	OpenFiles    int   // file descriptors for segments; 0: those that connections do not need
 	Reserve      int64 // bytes; -1: the store decides
 	Memory       int64 // bytes that topics in memory may hold together
+
+	CleanerMemory int64
+	CleanerRate   int64 // bytes per second; 0: no limit
 }
 
 // Log selects the level and format of the log.

@@ -45,7 +45,7 @@ func defaults() Config {
 		Topics:  Topics{AutoCreate: true, AutoCreateMax: 10000, Partitions: 1},
 		Limits: Limits{Connections: 10000, ControlLine: 4096, Payload: 1 << 20, Pending: 8 << 20, PendingTotal: 256 << 20, WriteDeadline: 10 * time.Second, PublishTimeout: 10 * time.Second,
 			PingInterval: 2 * time.Minute, LameDuck: LameDuck{Grace: 10 * time.Second, Spread: 2 * time.Minute}},
-		Storage: Storage{SyncParallel: 64, Journal: 64 << 10, Reserve: -1, Memory: 256 << 20},
+		Storage: Storage{SyncParallel: 64, Journal: 64 << 10, Reserve: -1, Memory: 256 << 20, CleanerMemory: 128 << 20, CleanerRate: 200 << 20},
 		Plugins: Plugins{BreakerWindow: time.Minute},
 		Log:     Log{Level: slog.LevelInfo, Format: "auto"},
 	}
@@ -167,6 +167,7 @@ topics: {auto_create: false, auto_create_max: 5, defaults: {partitions: 6}}
 subjects: {live: ["live.>", "a.*"]}
 limits: {connections: 10, control_line: 8KiB, payload: 64KiB, pending: 1MiB, pending_total: 64MiB, write_deadline: 500ms, publish_timeout: 1m, subscriptions: 7, ping_interval: 1s, lame_duck_grace: 2s, lame_duck_spread: 3s}
 storage: {sync_parallel: 2, journal: 4KiB, open_files: 4096, reserve: 1MiB, memory: 1GiB}
+cleaner: {memory: 2MiB, rate: 3MiB}
 plugins: {dir: /p, breaker_crashes: 5, breaker_window: 30s}
 bridges: [{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]
 log: {level: debug, format: json}
@@ -181,7 +182,7 @@ log: {level: debug, format: json}
 		Topics:    Topics{AutoCreateMax: 5, Partitions: 6}, LiveSubjects: []string{"live.>", "a.*"},
 		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
 			Subscriptions: 7, PingInterval: time.Second, LameDuck: LameDuck{Grace: 2 * time.Second, Spread: 3 * time.Second}},
-		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
+		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30, CleanerMemory: 2 << 20, CleanerRate: 3 << 20}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
 		Bridges: []bridge.Config{{Name: "b", NATS: "nats://n", Import: []bridge.Import{{Stream: "S", To: "t"}}}},
 		Log:     Log{Level: slog.LevelDebug, Format: "json"},
 	}
@@ -195,7 +196,7 @@ log: {level: debug, format: json}
 		"TRUNKLINE_ETCD_SERVERS=", "TRUNKLINE_ETCD_PREFIX=/e", "TRUNKLINE_ETCD_COMPACT_AFTER=2h", "TRUNKLINE_ETCD_MAX_TXN_OPS=256", "TRUNKLINE_ETCD_USER=u", "TRUNKLINE_ETCD_PASSWORD=p",
 		"TRUNKLINE_ETCD_CA_FILE=/ca", "TRUNKLINE_ETCD_CERT_FILE=/c", "TRUNKLINE_ETCD_KEY_FILE=/k", "TRUNKLINE_CLUSTER_SESSION=3s",
 		"TRUNKLINE_TLS_CERT_FILE=/tc", "TRUNKLINE_TLS_KEY_FILE=/tk", "TRUNKLINE_TLS_CA_FILE=/ta", "TRUNKLINE_TLS_HANDSHAKE_FIRST=true", "TRUNKLINE_TLS_ALLOW_PLAIN=true",
-		"TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2s", "TRUNKLINE_CLUSTER_CA_FILE=/ba", "TRUNKLINE_CLUSTER_OLD_SECRET_FILE=/o",
+		"TRUNKLINE_CLEANER_MEMORY=2MiB", "TRUNKLINE_CLEANER_RATE=3MiB", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2s", "TRUNKLINE_CLUSTER_CA_FILE=/ba", "TRUNKLINE_CLUSTER_OLD_SECRET_FILE=/o",
 		"TRUNKLINE_AUTH_ADMIN=root", "TRUNKLINE_AUTH_ADMIN_PASSWORD=pw", "TRUNKLINE_AUTH_ADMIN_PASSWORD_FILE=", "TRUNKLINE_AUTH_ANONYMOUS_USER=old", "TRUNKLINE_AUTH_OPEN_HTTP=true", "TRUNKLINE_AUTH_TIMEOUT=3s",
 		"TRUNKLINE_ZOOKEEPER_CA_FILE=/za", "TRUNKLINE_ZOOKEEPER_CERT_FILE=/zc", "TRUNKLINE_ZOOKEEPER_KEY_FILE=/zk",
 		"TRUNKLINE_RACK=r1", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_REPLACE_AFTER=1m", "TRUNKLINE_CLUSTER_MOVE_RATE=1MiB",

@@ -74,7 +74,8 @@ func keys() []key {
 			onOff(func(c *Config) *bool { return &c.Cluster.Balance })},
 		{"cluster.replace_after", "30m", "", "Time after which the replicas of a dead broker are rebuilt on others.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.ReplaceAfter }, time.Second, 365*24*time.Hour)},
-		{"cluster.move_rate", "50MiB", "", "Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0: no limit.", rate()},
+		{"cluster.move_rate", "50MiB", "", "Maximum bytes per second that this broker sends, and receives, for replicas that move or are added. 0: no limit.",
+			rate(func(c *Config) *int64 { return &c.Cluster.MoveRate })},
 
 		{"replica.lag.max", "4s", "", "How long a follower may be behind before the leader goes on without it. Keep it below limits.publish_timeout.",
 			span(func(c *Config) *time.Duration { return &c.Cluster.ReplicaLagMax }, 100*time.Millisecond, 10*time.Minute)},
@@ -121,6 +122,11 @@ func keys() []key {
 			reserve()},
 		{"storage.memory", "256MiB", "", "Maximum memory for all topics with storage=memory. Publishing beyond it fails with STORAGE_FULL.",
 			size(func(c *Config) *int64 { return &c.Storage.Memory }, 1<<20, 1<<40)},
+
+		{"cleaner.memory", "128MiB", "", "Maximum memory for the keys of a pass of compaction, at 64 bytes per key. With more keys, the cleaner needs several passes.",
+			size(func(c *Config) *int64 { return &c.Storage.CleanerMemory }, 64<<10, 1<<40)},
+		{"cleaner.rate", "200MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0: no limit.",
+			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
 	}, pluginKeys(), []key{
 		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/bridges.md.", bridges()},
 
@@ -320,12 +326,12 @@ func onOff(at func(*Config) *bool) kind {
 	})
 }
 
-// rate reads cluster.move_rate: 0, or a size that may end with "/s".
-func rate() kind {
-	limit := size(func(c *Config) *int64 { return &c.Cluster.MoveRate }, 1<<10, 1<<40)
+// rate reads 0, or a size that may end with "/s".
+func rate(at func(*Config) *int64) kind {
+	limit := size(at, 1<<10, 1<<40)
 	return parsed("0, or "+limit.bounds, func(c *Config, s string) error {
 		if s == "0" {
-			c.Cluster.MoveRate = 0
+			*at(c) = 0
 			return nil
 		}
 		return limit.set(c, strings.TrimSuffix(s, "/s"))

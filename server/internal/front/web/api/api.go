@@ -41,6 +41,7 @@ var routes = []route{
 	{"DELETE", "/v1/topics/{topic}", "", false, command("TOPIC DELETE {topic}")},
 	{"GET", "/v1/topics/{topic}/offsets", "partition at", false, offsets},
 	{"POST", "/v1/topics/{topic}/trim", "partition before", false, trim},
+	{"POST", "/v1/topics/{topic}/compact", "", false, command("TOPIC COMPACT {topic}")},
 
 	{"GET", "/v1/groups", "", false, command("GROUP LIST")},
 	{"POST", "/v1/groups", "", true, create("GROUP")},

@@ -119,6 +119,15 @@ paths:
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Trimmed"}}}}
         default: {$ref: "#/components/responses/Error"}
+  /v1/topics/{topic}/compact:
+    parameters: [{$ref: "#/components/parameters/topic"}]
+    post:
+      operationId: compactTopic
+      tags: [topics]
+      summary: Start the cleaner for a topic; the description of the topic shows its state
+      responses:
+        "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Named"}}}}
+        default: {$ref: "#/components/responses/Error"}
   /v1/groups:
     get:
       operationId: listGroups
@@ -525,6 +534,14 @@ components:
         log_end: {type: integer, format: int64}
         bytes: {type: integer, format: int64}
         segments: {type: integer}
+        cleaning:
+          type: object
+          required: [state, dirty_bytes]
+          properties:
+            state: {type: string, enum: [idle, waiting, running, failed]}
+            dirty_bytes: {type: integer, format: int64}
+            last_pass: {type: string, format: date-time}
+            error: {type: string}
     Offset:
       type: object
       required: [partition, offset, timestamp, log_start, high_watermark]

@@ -47,6 +47,9 @@ func (t topicRow) Replicas() int {
 	return len(t.Partitions[0].Replicas)
 }
 
+// IsCleaned reports whether the cleaner works on the topic.
+func (t topicRow) IsCleaned() bool { return len(t.Partitions) > 0 && t.Partitions[0].Cleaning != nil }
+
 // Retention returns how long records are kept.
 func (t topicRow) Retention() string {
 	if kept := t.setting("retention.time"); kept != "-1" {
@@ -173,7 +176,8 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 	changed := func(prefix string) bool {
 		return slices.ContainsFunc(changes, func(f field) bool { return strings.HasPrefix(f.Key, prefix) })
 	}
-	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition")})
+	v.set(data{"Changes": changes, "Retains": changed("retention."), "Reorders": changed("partition"),
+		"Compacts": changed("compact.") || slices.ContainsFunc(changes, func(f field) bool { return f.Key == "cleanup" && f.Value != f.Default })})
 	if !v.isPost() {
 		return v.show(nil)
 	}

@@ -86,6 +86,11 @@ var (
 	topics          = desc("topics", "Topics.")
 	partitions      = desc("partitions", "Partitions that this broker leads by state: online, offline, or opening after a start.", "state")
 	storedBytes     = desc("stored_bytes", "Size of all logs that are open.")
+	cleanerPasses   = desc("cleaner_passes_total", "Passes of the cleaner that have ended without an error.")
+	cleanerFailures = desc("cleaner_failures_total", "Passes of the cleaner that have failed.")
+	cleanerRead     = desc("cleaner_read_bytes_total", "Bytes that the cleaner has read from logs.")
+	cleanerFreed    = desc("cleaner_freed_bytes_total", "Disk space that the cleaner has freed.")
+	cleanerDirty    = desc("cleaner_dirty_bytes", "Bytes of compacted topics that wait for the cleaner, and the estimated size of removed messages.")
 	brokerUp        = desc("broker_up", "1 if this broker can reach the other one. Only in a cluster.", "broker")
 	metadataUp      = desc("metadata_up", "1 if topics can be created and changed. Only in a cluster.")
 	underReplicated = desc("under_replicated_partitions", "Partitions of the cluster with a replica that is down or not in sync. Only in a cluster.")
@@ -161,6 +166,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(partitions, float64(n), state)
 	}
 	gauge(storedBytes, float64(status.StoredBytes))
+	counter(cleanerPasses, status.Cleaner.Passes)
+	counter(cleanerFailures, status.Cleaner.Failures)
+	counter(cleanerRead, status.Cleaner.ReadBytes)
+	counter(cleanerFreed, status.Cleaner.FreedBytes)
+	gauge(cleanerDirty, float64(status.Cleaner.DirtyBytes))
 	for kind, n := range status.Problems {
 		gauge(problems, float64(n), kind)
 	}

@@ -1,0 +1,85 @@
+package program
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+)
+
+func (a *app) compactCommand() *cobra.Command {
+	var noWait bool
+	cmd := &cobra.Command{
+		Use: "compact NAME [--no-wait]", Short: "Run the cleaner for a topic now", DisableFlagsInUseLine: true,
+		Long: "Free the space of replaced records in a topic with cleanup=compact, or of removed messages in a stream. The server\n" +
+			"also does this by itself. The command waits for all replicas whose brokers run; an interrupt does not stop them.",
+		Args: argCount(1, 1), ValidArgsFunction: a.completeTopics,
+		RunE: a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
+			return a.compactTopic(ctx, c, args[0], !noWait)
+		}),
+	}
+	cmd.Flags().BoolVar(&noWait, "no-wait", false, "only start the cleaner; topic info shows its state")
+	return cmd
+}
+
+// compactedJSON is the result of topic compact.
+type compactedJSON struct {
+	Topic       string `json:"topic"`
+	Done        bool   `json:"done"`
+	BytesBefore int64  `json:"bytes_before"`
+	Bytes       int64  `json:"bytes"`
+}
+
+func (a *app) compactTopic(ctx context.Context, c *trunkline.Client, name string, wait bool) error {
+	t, err := c.TopicInfo(ctx, name)
+	if err == nil {
+		err = c.CompactTopic(ctx, name)
+	}
+	if err != nil {
+		return err
+	}
+	r := compactedJSON{Topic: name}
+	_, r.BytesBefore = held(t)
+	for pause := 10 * time.Millisecond; wait && !r.Done; pause = min(2*pause, time.Second) {
+		if err := backoff.Sleep(ctx, pause); err != nil {
+			return err
+		}
+		if t, err = c.TopicInfo(ctx, name); err != nil {
+			return err
+		}
+		r.Done = !slices.ContainsFunc(t.Partitions, func(p trunkline.Partition) bool {
+			return p.Cleaning != nil && (p.Cleaning.State == "waiting" || p.Cleaning.State == "running")
+		})
+	}
+	if err := cleaningFailure(t); wait && err != nil {
+		return err
+	}
+	if n := countOffline(t); wait && n > 0 {
+		return fmt.Errorf("%d partitions of %s are offline, and were not cleaned: %w", n, name, trunkline.ErrUnavailable)
+	}
+	switch _, r.Bytes = held(t); {
+	case a.json:
+		return a.printJSON(r)
+	case wait:
+		_, err = fmt.Fprintf(a.out, "compacted %s from %s to %s\n", name, humanize.IBytes(uint64(r.BytesBefore)), humanize.IBytes(uint64(r.Bytes)))
+	default:
+		_, err = fmt.Fprintf(a.out, "started the cleaner for %s\n", name)
+	}
+	return err
+}
+
+// cleaningFailure returns the error of the first partition whose last pass has failed, or nil.
+func cleaningFailure(t *trunkline.Topic) error {
+	for _, p := range t.Partitions {
+		if p.Cleaning != nil && p.Cleaning.Error != "" {
+			return fmt.Errorf("%s/%d is not cleaned: %s", t.Name, p.Partition, p.Cleaning.Error)
+		}
+	}
+	return nil
+}

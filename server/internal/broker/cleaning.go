@@ -1,0 +1,124 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
+)
+
+// Cleaner returns the cleaner of this broker's replicas.
+func (b *Broker) Cleaner() *cleaner.Cleaner { return b.opt.Cleaner }
+
+// prepareCleanup returns an error if a topic cannot get these settings of compaction. stream is that of catalog.Topic.
+func (b *Broker) prepareCleanup(set *setting.Topic, stream json.RawMessage) *errcode.Error {
+	switch {
+	case !set.UsesCompaction:
+		return nil
+	case set.IsCompacted() && len(stream) > 0:
+		return errcode.New(errcode.BadSetting, "a topic cannot both be compacted and have the configuration of a JetStream stream",
+			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
+	}
+	return b.PrepareRemovals("compaction")
+}
+
+// cleaningJob returns the rules for a partition of t, or false if the cleaner has nothing to do with it.
+func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
+	if t.Set.Restoring || !t.Set.IsCompacted() {
+		return cleaner.Job{}, false
+	}
+	rules := compact.Rules{Retention: t.Set.RetentionTime, SegmentBytes: logSettings(t).Bounded().SegmentBytes}
+	rules.Lag, rules.Tombstones = t.Set.CompactLag, t.Set.CompactTombstones
+	return cleaner.Job{Partition: p, Rules: rules, IDWindow: t.Set.DuplicateWindow}, true
+}
+
+// cleanedPartitions returns the open partitions of t that have rules for the cleaner.
+func (t *Topic) cleanedPartitions() (all []*commitlog.Partition) {
+	for p := range t.open() {
+		if _, ok := cleaningJob(t, p); ok {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+func (b *Broker) runCleaner(ctx context.Context) error {
+	b.opt.Cleaner.Run(ctx, func() (all []*commitlog.Partition) {
+		for _, t := range b.allTopics() {
+			all = append(all, t.cleanedPartitions()...)
+		}
+		return all
+	}, func(p *commitlog.Partition) (cleaner.Job, bool) {
+		if t := b.lookup([]byte(p.Name.Topic)); t != nil && t.Meta.ID == p.Name.TopicID && !b.RetentionPaused() {
+			return cleaningJob(t, p)
+		}
+		return cleaner.Job{}, false
+	})
+	return nil
+}
+
+// Compact requests a pass over the replicas of a topic, at all brokers that answer.
+func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
+	t.RefreshAll(ctx)
+	if !t.isCleaned() {
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s is not compacted, and has no removed messages", t.Meta.Name),
+			"to keep only the newest record of each key, set cleanup=compact")
+	}
+	if b.RetentionPaused() {
+		return errcode.New(errcode.BadSetting, "the cleaner is paused, because the recovered metadata may have old settings", "check them, then run trunkline cluster confirm")
+	}
+	b.ownCleaning(t.Meta.Name, true)
+	askOthers[json.RawMessage](ctx, b, Command{Name: commandCompact, Topic: t.Meta.Name})
+	return nil
+}
+
+func (t *Topic) isCleaned() bool { return t.Set.IsCompacted() || len(t.cleanedPartitions()) > 0 }
+
+// ownCleaning returns the states of this broker's replicas by partition. With start, it first requests a pass.
+func (b *Broker) ownCleaning(topic string, start bool) map[int]answer.Cleaning {
+	all := make(map[int]answer.Cleaning)
+	if t := b.Lookup([]byte(topic)); t != nil {
+		for _, p := range t.cleanedPartitions() {
+			if a, ok := t.Assignment(int(p.Name.ID)); ok && !slices.Contains(a.Replicas, b.ID()) {
+				continue
+			}
+			if start {
+				b.opt.Cleaner.Request(p)
+			}
+			if s, ok := b.opt.Cleaner.Status(p); ok {
+				all[int(p.Name.ID)] = s
+			}
+		}
+	}
+	return all
+}
+
+// Cleaning returns the state of each partition at all brokers that answer, or nil if the topic is not cleaned.
+func (b *Broker) Cleaning(ctx context.Context, t *Topic) []answer.Cleaning {
+	if !t.isCleaned() {
+		return nil
+	}
+	byBroker := askOthers[map[int]answer.Cleaning](ctx, b, Command{Name: commandCleaning, Topic: t.Meta.Name})
+	byBroker[b.ID()] = b.ownCleaning(t.Meta.Name, false)
+	all := make([]answer.Cleaning, len(t.partitions))
+	for id := range all {
+		var replicas []answer.Cleaning
+		for broker, states := range byBroker {
+			if s, ok := states[id]; ok {
+				if s.Error != "" && b.InCluster() {
+					s.Error = fmt.Sprintf("broker %d: %s", broker, s.Error)
+				}
+				replicas = append(replicas, s)
+			}
+		}
+		all[id] = cleaner.FurthestBehind(replicas)
+	}
+	return all
+}

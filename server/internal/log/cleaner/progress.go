@@ -1,0 +1,82 @@
+package cleaner
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+)
+
+// Dir is a commitlog.ProgressStore with a file <topic id>/<partition>.json for each log. The zero Dir stores nothing.
+type Dir struct {
+	Path   string
+	Logger *slog.Logger
+}
+
+// progressFile is the content of a file. CRC is the CRC-32 (IEEE) of the bytes of Progress.
+type progressFile struct {
+	Version  int             `json:"version"`
+	CRC      uint32          `json:"crc32"`
+	Progress json.RawMessage `json:"progress"`
+}
+
+const progressVersion = 1
+
+func (d Dir) file(p storage.Partition) string {
+	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.json", p.ID))
+}
+
+// Load implements commitlog.ProgressStore.
+func (d Dir) Load(p storage.Partition) (progress commitlog.Progress, _ error) {
+	if d.Path == "" {
+		return progress, nil
+	}
+	text, err := os.ReadFile(d.file(p))
+	if errors.Is(err, fs.ErrNotExist) {
+		return progress, nil
+	} else if err != nil {
+		return progress, err
+	}
+	var f progressFile
+	if json.Unmarshal(text, &f) != nil || f.Version != progressVersion || f.CRC != crc32.ChecksumIEEE(f.Progress) || json.Unmarshal(f.Progress, &progress) != nil {
+		d.Logger.Error("progress of the cleaner is damaged; it starts over, and the next backup needs an empty directory", "file", d.file(p))
+		return commitlog.Progress{}, nil
+	}
+	return progress, nil
+}
+
+// Save implements commitlog.ProgressStore.
+func (d Dir) Save(p storage.Partition, progress commitlog.Progress) error {
+	switch {
+	case d.Path == "":
+		return nil
+	case reflect.ValueOf(progress).IsZero():
+		if err := os.Remove(d.file(p)); errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		return dedup.SyncPath(filepath.Dir(d.file(p)))
+	}
+	inner, err := json.Marshal(progress)
+	if err != nil {
+		return err
+	}
+	text, _ := json.Marshal(progressFile{progressVersion, crc32.ChecksumIEEE(inner), inner}) // inner is valid
+	return dedup.ReplaceFile(d.file(p), text)
+}
+
+// Remove deletes the files of a topic whose partitions are closed.
+func (d Dir) Remove(topicID string) error { return dedup.Dir(d.Path).Remove(topicID) }
+
+// Retain deletes the files of all topics except the given ones.
+func (d Dir) Retain(topicIDs map[string]bool) error { return dedup.Dir(d.Path).Retain(topicIDs) }

@@ -1,0 +1,245 @@
+package compact
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+)
+
+// Log is what a pass needs of a log.
+type Log interface {
+	// Scan calls visit with the checked batches that have offsets in [from, end), until it returns an error.
+	Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch) error) error
+	// Begin stores that records will be removed because of later ones below reach, and tombstones below purged.
+	Begin(reach, purged record.Offset) error
+	// Replace replaces the segments with the offsets [base, next) by the written batches.
+	Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error
+	// Finish stores the new View.Cleaned and View.Marks.
+	Finish(cleaned record.Offset, marks []Mark) error
+}
+
+// Producers are the idempotent producers that a log remembers.
+type Producers struct {
+	// Oldest has the offset of the oldest batch that is needed to continue the sequence numbers of each producer id.
+	Oldest map[int64]record.Offset
+	End    record.Offset // later batches are not considered
+}
+
+// KeyBytes is the most memory that a pass needs for one key.
+const KeyBytes = 64
+
+// Pass is one run of the cleaner over a log.
+type Pass struct {
+	View
+	Log       Log
+	Producers Producers
+	KeysMax   int
+	Thorough  bool             // see Plan
+	Clock     func() time.Time // for the end of the pass
+
+	thinner codec.Thinner
+	seeds   [2]maphash.Seed
+	newest  map[keyHash]record.Offset
+}
+
+// keyHash has 128 bits and random seeds, because a record is lost if its key collides with another one.
+type keyHash [2]uint64
+
+func (p *Pass) hash(key []byte) keyHash {
+	return keyHash{maphash.Bytes(p.seeds[0], key), maphash.Bytes(p.seeds[1], key)}
+}
+
+// Run carries out a pass. more is true if there were more keys than KeysMax, so that another pass must follow. After an
+// error or a crash, the log lacks only records that it may lack.
+func (pl *Planner) Run(ctx context.Context, p *Pass) (more bool, _ error) {
+	defer p.thinner.Close()
+	if p.Thorough {
+		pl.since = time.Time{}
+	}
+	if p.Removed != nil {
+		return false, pl.dropRemoved(ctx, p)
+	}
+	pl.since = time.Time{}
+	return p.dropReplaced(ctx)
+}
+
+// dropReplaced keeps the newest record of each key. A tombstone goes in a later pass than the older records of its key,
+// so that no crash leaves these without it.
+func (p *Pass) dropReplaced(ctx context.Context) (more bool, _ error) {
+	ripe := p.ripe()
+	if len(ripe) == 0 {
+		return false, nil
+	}
+	end := ripe[len(ripe)-1].Next
+	reach, err := p.readKeys(ctx, end)
+	purge := p.purgeBelow()
+	if err != nil || reach < p.Cleaned || reach == p.Cleaned && purge == 0 {
+		return false, err
+	}
+	if err := p.Log.Begin(reach, purge); err != nil {
+		return false, err
+	}
+	tombstonesEnd := record.Offset(0)
+	keep := func(o record.Offset, r *record.Record) bool {
+		switch {
+		case o >= reach || r.Key == nil || o == p.Limit-1: // readers wait for the last record
+			return true
+		case p.newest[p.hash(r.Key)] > o || r.Value == nil && o < purge:
+			return false
+		case r.Value == nil:
+			tombstonesEnd = o + 1
+		}
+		return true
+	}
+	for _, g := range p.groups(ripe) {
+		if g[0].Base >= reach {
+			break
+		}
+		if _, err := p.rewrite(ctx, g, keep); err != nil {
+			return false, err
+		}
+	}
+	return reach < end, p.Log.Finish(reach, p.nextMarks(purge, tombstonesEnd))
+}
+
+var errFull = errors.New("there is no room for another key")
+
+// readKeys finds the newest offset of each key from Cleaned on. It returns the offset at which it has stopped.
+func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Offset, _ error) {
+	p.seeds, p.newest = [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, make(map[keyHash]record.Offset)
+	var records codec.Reader
+	defer records.Close()
+	var r record.Record
+	err := p.Log.Scan(ctx, max(p.Cleaned, p.Start), end, func(b record.Batch) error {
+		if b.Control() {
+			return nil
+		}
+		records.Reset(b, record.BatchBytesMax)
+		for o, ok := records.Next(&r); ok; o, ok = records.Next(&r) {
+			if r.Key == nil || o < p.Cleaned {
+				continue
+			}
+			key := p.hash(r.Key)
+			if len(p.newest) >= p.KeysMax {
+				if _, known := p.newest[key]; !known {
+					reach = o
+					return errFull
+				}
+			}
+			p.newest[key] = o
+		}
+		return records.Err()
+	})
+	if errors.Is(err, errFull) {
+		return reach, nil
+	}
+	return end, err
+}
+
+// marksPerPeriod bounds the marks. Tombstones may stay longer by this part of Rules.Tombstones.
+const marksPerPeriod = 16
+
+// nextMarks returns the marks after a pass that has left tombstones in [purged, end).
+func (p *Pass) nextMarks(purged, end record.Offset) []Mark {
+	marks := slices.DeleteFunc(slices.Clone(p.Marks), func(m Mark) bool { return m.Cleaned <= purged })
+	n, now := len(marks), p.Clock()
+	if end == 0 || n > 0 && end <= marks[n-1].Cleaned {
+		return marks
+	}
+	// While another replica is away, no mark is used up. Then only the newest one moves.
+	if period := p.Tombstones / marksPerPeriod; n > 2*marksPerPeriod || n > 0 && marks[n-1].Time.Truncate(period).Equal(now.Truncate(period)) {
+		marks = marks[:n-1]
+	}
+	return append(marks, Mark{end, now})
+}
+
+// dropRemoved rewrites the segments in which enough records are removed.
+func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
+	if pl.stored == nil {
+		pl.stored = make(map[record.Offset]count)
+	}
+	maps.DeleteFunc(pl.stored, func(_ record.Offset, c count) bool { return c.next <= p.Start })
+	keep := func(o record.Offset, _ *record.Record) bool { return o == p.Limit-1 || !p.Removed.Has(o) }
+	for _, g := range p.groups(p.ripe()) {
+		if err := pl.countRecords(ctx, p, g); err != nil {
+			return err
+		}
+		if garbage := pl.garbage(&p.View, g...); garbage == 0 || !p.Thorough && !p.isWorthwhile(garbage, sizeOf(g)) {
+			continue
+		}
+		next := g[len(g)-1].Next
+		if err := p.Log.Begin(next, 0); err != nil {
+			return err
+		}
+		kept, err := p.rewrite(ctx, g, keep)
+		for _, s := range g {
+			delete(pl.stored, s.Base)
+		}
+		if err != nil {
+			return err
+		}
+		pl.stored[g[0].Base] = count{next, kept}
+	}
+	return nil
+}
+
+// countRecords reads the segments that may have been cleaned before a restart.
+func (pl *Planner) countRecords(ctx context.Context, p *Pass, segments []Segment) error {
+	for _, s := range segments {
+		if _, known := pl.recordsIn(&p.View, s); known || pl.garbage(&p.View, s) == 0 {
+			continue
+		}
+		c := count{next: s.Next}
+		err := p.Log.Scan(ctx, max(s.Base, p.Start), s.Next, func(b record.Batch) error {
+			if !b.Control() {
+				c.records += int64(b.Count())
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		pl.stored[s.Base] = c
+	}
+	return nil
+}
+
+// rewrite replaces adjacent segments by one with the records that keep selects, and returns their number.
+func (p *Pass) rewrite(ctx context.Context, g []Segment, keep func(record.Offset, *record.Record) bool) (kept int64, _ error) {
+	base, next := g[0].Base, g[len(g)-1].Next
+	var anonymous record.Batch
+	err := p.Log.Replace(ctx, base, next, func(w io.Writer) error {
+		return p.Log.Scan(ctx, max(base, p.Start), next, func(b record.Batch) (err error) {
+			if b.Control() {
+				_, err = w.Write(b)
+				return err
+			}
+			if b, err = p.thinner.Thin(b, keep); err != nil {
+				return err
+			}
+			oldest, remembered := p.Producers.Oldest[b.ProducerID()]
+			switch {
+			case b.ProducerID() >= 0 && b.BaseOffset() >= p.Producers.End, remembered && b.BaseOffset() >= oldest:
+				// After a restart, the sequence numbers are taken from these headers.
+			case b.Count() == 0:
+				return nil
+			case b.ProducerID() >= 0 && !remembered && !b.Transactional():
+				// Its later batches may go, and then this one would give the producer an old sequence number.
+				anonymous = append(anonymous[:0], b...)
+				anonymous.SetProducer(-1, -1, -1)
+				b = anonymous
+			}
+			kept += int64(b.Count())
+			_, err = w.Write(b)
+			return err
+		})
+	})
+	return kept, err
+}
