@@ -23,7 +23,7 @@ func TestNewestRecordsStayWithMoreKeysThanMemory(t *testing.T) {
 	s.update(0, 1, "three")
 	s.compactTo(3000)
 	s.run("trunkline topic info t", 0, "CLEANER", "idle", "compact.tombstones")
-	s.run("trunkline get t@earliest | wc -l", 0, "3000")
+	s.run("trunkline get t -c 5000 | wc -l", 0, "3000")
 	expect(t, s.page("/topics/t/partitions"), "to clean")
 	expect(t, s.page("/metrics"), "\ntrunkline_cleaner_failures_total 0\n")
 
