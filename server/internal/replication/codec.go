@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // A request of peer.KindFetch. All integers are big-endian:
@@ -34,7 +35,16 @@ import (
 //	| throttled bytes | age of the last record | age of the first record |
 //	| 4               | 4, below 2^31          | 4                       |
 //	+-----------------+------------------------+-------------------------+
+//
+// If the batches are from the cleaned part of a log, the kind is replyCleaned, and a commitlog.Origin precedes them.
+// Only brokers of level 5 have such logs.
+//
+//	+-------+-------+--------+
+//	| clean | reach | purged |
+//	| 8     | 8     | 8      |
+//	+-------+-------+--------+
 const (
+	originBytes  = 3 * 8
 	topicIDBytes = 32
 	marksBytes   = 3 * 8
 	requestBytes = topicIDBytes + 4 + 8 + 4 + 4 + 8 + marksBytes
@@ -50,7 +60,11 @@ type marks struct {
 }
 
 func (m marks) append(dst []byte) []byte {
-	for _, n := range []record.Offset{m.highWatermark, m.start, m.segment} {
+	return appendOffsets(dst, m.highWatermark, m.start, m.segment)
+}
+
+func appendOffsets(dst []byte, offsets ...record.Offset) []byte {
+	for _, n := range offsets {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(n))
 	}
 	return dst
@@ -100,6 +114,9 @@ const (
 	replyRefused
 )
 
+// replyCleaned is the form of replyRecords with an origin. It occurs only in encoded answers.
+const replyCleaned replyKind = 16
+
 // reply is the head of an answer.
 type reply struct {
 	kind   replyKind
@@ -110,6 +127,8 @@ type reply struct {
 	// For replyRecords, in place of epoch and offset.
 	throttled int // bytes of the batches that count for the rate of moves
 	age       logdir.Age
+
+	origin commitlog.Origin // for replyRecords
 }
 
 func (r reply) encode() []byte {
@@ -118,18 +137,28 @@ func (r reply) encode() []byte {
 		r.epoch, r.offset = record.Epoch(r.throttled), min(seconds(r.age.Last), math.MaxInt32)<<32|min(seconds(r.age.First), math.MaxUint32)
 	}
 	b := binary.BigEndian.AppendUint32(append(make([]byte, 0, replyBytes), byte(r.kind)), uint32(r.epoch))
-	return r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.offset)))
+	b = r.marks.append(binary.BigEndian.AppendUint64(b, uint64(r.offset)))
+	if r.origin != (commitlog.Origin{}) {
+		b[0] = byte(replyCleaned)
+		b = appendOffsets(b, r.origin.Clean, r.origin.Reach, r.origin.Purged)
+	}
+	return b
 }
 
 func parseReply(b []byte) (r reply, data []byte, _ error) {
-	if len(b) < replyBytes || replyKind(b[0]) > replyRefused || offsetAt(b[5:]) < 0 {
+	cleaned := len(b) >= replyBytes+originBytes && replyKind(b[0]) == replyCleaned
+	if len(b) < replyBytes || !cleaned && replyKind(b[0]) > replyRefused || offsetAt(b[5:]) < 0 {
 		return r, nil, fmt.Errorf("%w: an answer of %d bytes", errCodec, len(b))
 	}
 	r = reply{kind: replyKind(b[0]), epoch: epochAt(b[1:]), offset: offsetAt(b[5:]), marks: marksAt(b[13:])}
+	if data = b[replyBytes:]; cleaned {
+		r.origin = commitlog.Origin{Clean: offsetAt(data), Reach: offsetAt(data[8:]), Purged: offsetAt(data[16:])}
+		r.kind, data = replyRecords, data[originBytes:]
+	}
 	if r.kind == replyRecords {
 		r.throttled, r.age = int(r.epoch), logdir.Age{First: time.Duration(uint32(r.offset)) * time.Second, Last: time.Duration(r.offset>>32) * time.Second}
 	}
-	return r, b[replyBytes:], nil
+	return r, data, nil
 }
 
 var errInsideBatch = errors.New("the log ends inside a batch of the leader")

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 func batchAt(base record.Offset, epoch record.Epoch) []byte {
@@ -60,4 +61,15 @@ func FuzzMessagesAreEncodedAsTheyWereParsed(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestReplyFromACleanedLogCarriesItsOrigin(t *testing.T) {
+	want := reply{marks: marks{9, 1, 2}, origin: commitlog.Origin{Clean: 5, Reach: 7, Purged: 3}}
+	encoded := want.encode()
+	if got, data, err := parseReply(append(encoded, "batches"...)); got != want || string(data) != "batches" || err != nil {
+		t.Errorf("got %+v, %q, %v", got, data, err)
+	}
+	if _, _, err := parseReply(encoded[:len(encoded)-1]); err == nil {
+		t.Error("a part of the origin was accepted")
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -29,6 +30,9 @@ type description struct {
 	LastEpochStart record.Offset `json:"last_epoch_start"`
 	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
 	IntactStart    bool          `json:"intact_start"` // see local.lostStart
+
+	commitlog.Origin
+	Cleaned record.Offset `json:"cleaned,omitempty"` // see commitlog.Progress
 }
 
 // longest returns the first log with the newest records. An empty log has no epoch, so that only its end counts.
@@ -107,6 +111,8 @@ func (d *driver) describe() (l description) {
 			LastEpoch: m.LastEpoch(), LastEpochStart: m.LastEpochStart(), PriorEpoch: m.EpochAt(m.LastEpochStart() - 1),
 		}
 	})
+	progress := d.replica.Progress()
+	l.Origin, l.Cleaned = progress.Origin(), progress.Cleaned
 	return l
 }
 

@@ -160,6 +160,11 @@ func (d *driver) applyAssignment() {
 			d.following.retry = time.After(verifyPause)
 			return
 		}
+		if err := d.replica.PrepareLead(); err != nil {
+			d.part.log.Error("replica cannot lead yet; will retry", "err", err)
+			d.following.retry = time.After(reopenPauses.Max)
+			return
+		}
 		l.unverified = false
 		l.lostStart.Store(false)
 	}

@@ -46,7 +46,7 @@ func (f *following) reset() {
 }
 
 // request sends a request to the leader. It needs no deadline of its own: the leader keeps it until there are records,
-// and the connection ends when the leader is silent. The only error is errRefetch.
+// and the connection ends when the leader is silent. After an error, the log is fetched again.
 func (d *driver) request(e replica.Fetch) error {
 	if e.Epoch != d.assignment.Epoch || d.postpone(e) {
 		return nil
@@ -56,7 +56,7 @@ func (d *driver) request(e replica.Fetch) error {
 		d.fetchFailed(peer.ErrAway)
 		return nil
 	}
-	if err := d.compareStart(e); errors.Is(err, errRefetch) {
+	if err := d.compareStart(e); d.part.local.refetch {
 		return err
 	} else if err != nil {
 		d.fetchFailed(err)
@@ -99,6 +99,9 @@ func newInbox() *inbox {
 //
 // The records are missing after a loss of files, or if an unclean election has reused offsets below an empty log.
 func (d *driver) compareStart(e replica.Fetch) error {
+	if d.replica.Progress().MayLackValues(e.Offset, d.assignment.Unclean) {
+		return d.refetch(errNewerValuesLost)
+	}
 	l, start := &d.part.local, d.log.LogStart()
 	_, inSync := d.assignment.Entry(d.self.Broker)
 	mayBeReused := e.LastEpoch < 0 && start > 0 && !inSync && d.assignment.Unclean > l.compared
@@ -164,6 +167,12 @@ func (d *driver) receive(a answer) error {
 	case replyOutOfRange:
 		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
 	default:
+		if err = d.prepareCopy(r, g); errors.Is(err, commitlog.ErrTombstones) {
+			return d.refetch(err)
+		} else if err != nil {
+			d.fetchFailed(err)
+			return nil
+		}
 		d.beginPause(r.throttled)
 		err = d.append(r.marks, g)
 		if err == nil && g.Next >= r.highWatermark && (len(g.Bytes) == 0 || record.Batch(g.Bytes).Epoch() == f.fetch.Epoch) {
@@ -232,6 +241,9 @@ func (d *driver) cut(next record.Offset) error {
 	if d.log.LogStart() < next && next < d.log.GapsBelow() { // a log cannot end with a gap
 		d.part.local.refetch = true
 		return errRefetch
+	}
+	if d.log.LogStart() < next && next < min(d.replica.Progress().Reach, d.log.End()) {
+		return d.refetch(errNewerValuesLost)
 	}
 	d.part.log.Info("replica is cut to match its leader", "from", int64(d.log.End()), "to", int64(next))
 	if err := d.part.lowerCommitted(next); err != nil {

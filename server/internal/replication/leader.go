@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -195,7 +196,7 @@ func (d *driver) sendStored(f *fetch, own marks, next record.Offset) {
 	bytesMax := min(min(credit, answerBytesMax)+throttle.current().portion(), answerBytesMax)
 	pooled := readBuffers.Get().(*[answerBytesMax]byte)
 	defer readBuffers.Put(pooled)
-	batches := pooled[:0]
+	batches, origin := pooled[:0], d.replica.Progress().Origin()
 	err := d.read(max(f.Offset, d.log.LogStart()), min(next, d.log.End()), func(b record.Batch) bool {
 		fits := len(batches) == 0 || len(batches)+len(b) <= bytesMax && b.NextOffset()-f.Offset <= groupOffsetsMax
 		if fits {
@@ -207,7 +208,13 @@ func (d *driver) sendStored(f *fetch, own marks, next record.Offset) {
 		f.refuse(err)
 		return
 	}
-	head := reply{marks: own, throttled: d.spend(f, credit, len(batches))}
+	if origin = origin.Until(d.replica.Progress().Origin()); origin.Reach <= f.Offset {
+		origin = commitlog.Origin{}
+	} else if origin.Purged > origin.Clean {
+		f.refuse(logdir.ErrMoved) // two passes of the cleaner have overtaken the read
+		return
+	}
+	head := reply{marks: own, throttled: d.spend(f, credit, len(batches)), origin: origin}
 	if !throttle.wait(d.ctx, f.from.From.Gone(), sending, head.throttled) {
 		f.refuse(errNotOpen)
 		return
@@ -241,6 +248,9 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 		var b record.Batch
 		gapEnd := end
 		if b, err = r.Next(ctx, end); err == nil {
+			if b.IsGap() && b.BaseOffset() < from { // the cleaner has merged batches of which a follower may have some
+				b = record.Gap(from, b.NextOffset(), b.Epoch())
+			}
 			gapEnd, err = min(b.BaseOffset(), end), d.checkEpoch(b)
 		} else if errors.Is(err, logdir.ErrEnd) {
 			b, err = nil, nil

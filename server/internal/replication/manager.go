@@ -172,7 +172,7 @@ func New(o Options) (*Manager, error) {
 // Start starts the background work. The topics that existed at the start of the broker must be set.
 func (m *Manager) Start() {
 	m.checkpoint.forgetLoaded()
-	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.electEarly, m.move, m.scrub, m.restoreFiles, m.saveRegularly} {
+	for _, task := range []func(context.Context){m.assignments.watch, m.assignments.writeAll, m.gossip, m.tick, m.electEarly, m.move, m.scrub, m.restoreFiles, m.pollCleaned, m.saveRegularly} {
 		m.tasks.Go(func() { task(m.ctx) })
 	}
 }

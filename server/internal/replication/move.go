@@ -173,6 +173,9 @@ func (p *part) deleteCopy() error {
 	if err := p.topic.Load().DeleteLog(ctx, p.served.Name); err != nil {
 		return fmt.Errorf("delete the copy after a move: %w", err)
 	}
+	if err := p.served.ForgetProgress(); err != nil {
+		return err
+	}
 	l := &p.local
 	l.end, l.epoch, l.compared, l.lost, l.unverified, l.refetch = 0, -1, 0, false, false, false
 	l.lostStart.Store(false)

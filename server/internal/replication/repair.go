@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -172,16 +173,50 @@ func (d *driver) repair(damage *logdir.CorruptError) error {
 	if damage.Offset >= d.describe().HighWatermark {
 		return errors.New("the damaged records are not committed, so those of the leader may be others")
 	}
-	return d.log.Mend(d.part.work, damage, func(_ context.Context, from record.Offset) ([]byte, error) {
-		served := d.part.served
-		if err := served.Refresh(d.ctx); err != nil {
-			return nil, err
+	err := d.log.Mend(d.part.work, damage, func(_ context.Context, from record.Offset) (batches []byte, _ error) {
+		if d.replica.Progress().Reach > damage.Segment {
+			return nil, errCleaned
 		}
-		if !served.IsRemote() {
-			return nil, errors.New("no other replica leads")
+		origin, err := d.readLeader(func(l commitlog.Log, end record.Offset) (err error) {
+			batches, err = d.readBatches(d.ctx, l, from, end)
+			return err
+		})
+		if err == nil && origin.Reach > from {
+			return nil, errCleaned
 		}
-		return d.readBatches(d.ctx, served.Log(), from, min(served.HighWatermark(), d.describe().HighWatermark))
+		return batches, err
 	})
+	if errors.Is(err, errCleaned) { // Mend has restored a missing file, and written only batches that fit
+		return d.rewrite(damage)
+	}
+	return err
+}
+
+// readLeader calls read with the log of another broker that leads, and the end of the records that both have committed.
+func (d *driver) readLeader(read func(l commitlog.Log, end record.Offset) error) (o commitlog.Origin, _ error) {
+	served := d.part.served
+	if err := served.Refresh(d.ctx); err != nil {
+		return o, err
+	}
+	a := d.part.assignment.Load()
+	if !served.IsRemote() {
+		return o, errors.New("no other replica leads")
+	}
+	before, err := d.part.describeAt(d.ctx, a.Leader.Broker)
+	if err == nil {
+		err = read(served.Log(), min(served.HighWatermark(), d.describe().HighWatermark))
+	}
+	if err != nil {
+		return o, err
+	}
+	after, err := d.part.describeAt(d.ctx, a.Leader.Broker)
+	if err != nil {
+		return o, err
+	}
+	if after.Epoch != a.Epoch || d.part.assignment.Load().Epoch != a.Epoch {
+		return o, replica.ErrOtherEpoch
+	}
+	return before.Until(after.Origin), nil
 }
 
 // readBatches returns the first batches of [from, end), at least one. It fills the gaps of the leader's log.

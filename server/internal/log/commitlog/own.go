@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -62,10 +63,11 @@ var _ rewritable = lent{}
 
 // cleaning is the Progress of a partition's replica on this broker.
 type cleaning struct {
-	saving   sync.Mutex               // a token, held while the progress is loaded or changed
-	progress atomic.Pointer[Progress] // nil: not loaded yet
-	era      atomic.Uint64            // grows when the log may get other records at its offsets
-	replaced atomic.Uint64
+	saving     sync.Mutex               // a token, held while the progress is loaded or changed
+	progress   atomic.Pointer[Progress] // nil: not loaded yet
+	era        atomic.Uint64            // grows when the log may get other records at its offsets
+	replaced   atomic.Uint64
+	purgeLimit atomic.Int64 // see Replica.PurgeLimit
 }
 
 // Replacements grows after segments of this broker's replica may have been replaced.
@@ -118,31 +120,46 @@ type Own struct {
 	// PurgeLimit is the lowest Progress.Cleaned of all replicas. Tombstones from there on must stay.
 	PurgeLimit record.Offset
 
-	part *Partition
-	log  rewritable
-	era  uint64
+	part    *Partition
+	log     rewritable
+	era     uint64
+	replica *Replica // nil: there is no other one
 }
 
 // Own returns the log of this broker's replica as it is now.
 func (p *Partition) Own() (*Own, error) {
 	o := &Own{part: p, era: p.cleaning.era.Load()}
-	r := p.route.Load()
-	switch {
-	case r.isReplicated():
-		return nil, fmt.Errorf("%w: it has several replicas", ErrNotCleanable)
-	case r.role != roleLeading || p.closedBy() != nil:
+	l, committed := p.ownLog(o)
+	if l == nil || p.closedBy() != nil {
 		return nil, ErrNoReplica
 	}
 	var ok bool
-	if o.log, ok = r.log.(rewritable); !ok || !o.log.Compacts() {
+	if o.log, ok = l.(rewritable); !ok || !o.log.Compacts() {
 		return nil, fmt.Errorf("%w: its store cannot replace segments", ErrNotCleanable)
 	}
 	var err error
 	if o.Progress, err = p.Progress(); err != nil {
 		return nil, err
 	}
-	o.Limit, o.PurgeLimit = min(p.HighWatermark(), o.log.Durable()), o.Progress.Cleaned
+	o.Limit, o.PurgeLimit = min(committed, l.Durable()), o.Progress.Cleaned
+	if o.replica != nil {
+		o.PurgeLimit = min(o.PurgeLimit, o.replica.PurgeLimit())
+	}
 	return o, nil
+}
+
+// ownLog returns the log of this broker, or nil, and its high watermark. It sets o.replica.
+func (p *Partition) ownLog(o *Own) (Log, record.Offset) {
+	p.inFlight.mu.Lock()
+	defer p.inFlight.mu.Unlock()
+	if r := p.inFlight.replica; r != nil && r.driver != nil && !r.machine.IsClosed() {
+		o.replica = r
+		return r.log, r.machine.HighWatermark()
+	}
+	if r := p.route.Load(); r.role == roleLeading && !r.isReplicated() {
+		return r.log, p.HighWatermark()
+	}
+	return nil, 0
 }
 
 // Log returns the log for reading. A reader of a replaced segment gets logdir.ErrMoved.
@@ -163,7 +180,11 @@ func (o *Own) Roll(ctx context.Context) error {
 }
 
 func (o *Own) check() error {
-	if o.part.cleaning.era.Load() != o.era || o.part.closedBy() != nil {
+	closed := o.part.closedBy() != nil
+	if o.replica != nil {
+		o.replica.Inspect(func(m *replica.Replica) { closed = closed || m.IsClosed() })
+	}
+	if closed || o.part.cleaning.era.Load() != o.era {
 		return logdir.ErrMoved
 	}
 	return nil

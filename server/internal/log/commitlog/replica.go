@@ -74,6 +74,9 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 	if err != nil {
 		return nil, fmt.Errorf("read the leader epochs: %w", err)
 	}
+	if err := p.fitProgress(a.Log, a.Assignment.Leader == a.Self); err != nil {
+		return nil, err
+	}
 	state := replica.Log{Next: a.Log.End(), HighWatermark: max(a.HighWatermark, a.Log.LogStart()), Epoch: a.Epoch}
 	for _, s := range starts {
 		state.Epochs = append(state.Epochs, replica.EpochStart{Epoch: s.Epoch, Start: s.Start})
@@ -311,5 +314,8 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 	if end := r.log.End(); err == nil && end != next {
 		err = fmt.Errorf("the log was cut at %d, because %d is inside a batch", end, next)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return r.part.fitProgress(r.copy, false)
 }
