@@ -11,11 +11,11 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
 )
 
-// harmFiles harms a random segment of a running broker: of the load, of the work queue, or of the groups.
+// harmFiles harms a random segment of a running broker: of the load, the table, the work queue, or the groups.
 func (n *nemesis) harmFiles(harm func(file string) error) {
 	n.WaitReplicated()
 	partition := n.random.IntN(partitions)
-	logs := []string{n.either.Dir(topic, partition), n.either.Dir(topic, partition), n.either.Dir(queue, 0), n.either.Dir("__groups", 0)}
+	logs := []string{n.either.Dir(topic, partition), n.either.Dir(topic, partition), n.either.Dir(table, 0), n.either.Dir(queue, 0), n.either.Dir("__groups", 0)}
 	log := logs[n.random.IntN(len(logs))]
 	files, _ := filepath.Glob(filepath.Join(log, "*.log"))
 	if len(files) == 0 {

@@ -22,6 +22,7 @@ type workload struct {
 	t       *testing.T
 	history *history
 	jobs    *jobs
+	table   state
 	// Both functions wait for the clients, and may be called more than once.
 	stopProducers, stop func()
 }
@@ -30,7 +31,8 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 	var producers, readers sync.WaitGroup
 	reading, endReading := context.WithCancel(context.Background())
 	producing, endProducing := context.WithCancel(reading)
-	w := &workload{t: t, history: h}
+	w := &workload{t: t, history: h, table: state{values: map[string]string{}}}
+	c.CreateTopic(table, "partitions=1 replicas=3 min.insync=2 segment.bytes=64KiB cleanup=compact compact.tombstones=1s")
 	w.stopProducers = func() { endProducing(); producers.Wait() }
 	w.stop = func() { endReading(); producers.Wait(); readers.Wait() }
 	client, err := trunkline.Dial(t.Context(), c.URL(), trunkline.WithBackoff(20*time.Millisecond, 500*time.Millisecond))
@@ -46,6 +48,7 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 		readers.Go(func() { w.watchPositions(reading, b) })
 	}
 	producers.Go(func() { w.produce(producing, client) })
+	producers.Go(func() { w.table.write(producing, t, client) })
 	w.jobs = startQueue(t, c, func(reader bool, run func(context.Context)) {
 		if reader {
 			readers.Go(func() { run(reading) })
@@ -262,6 +265,7 @@ func (w *workload) finish(c *proxied.Cluster) {
 	}
 	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
 	failOn(t, w.jobs.check(t))
+	failOn(t, w.table.check(t, c))
 	w.stop()
 	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {
 		t.Error("a part of the workload has recorded nothing")
