@@ -50,6 +50,8 @@ type Topic struct {
 	UsesCompaction bool
 	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
 	Restoring bool
+	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.
+	Stream Stream
 }
 
 // restoringKey stores Topic.Restoring. Earlier versions refuse the key, so they do not serve such a topic either.

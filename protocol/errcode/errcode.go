@@ -52,6 +52,8 @@ const (
 	StaleGeneration        Code = "STALE_GENERATION"
 	UnknownBridge          Code = "UNKNOWN_BRIDGE"
 	ExpectationFailed      Code = "EXPECTATION_FAILED"
+	StreamFull             Code = "STREAM_FULL"
+	StreamSealed           Code = "STREAM_SEALED"
 	SequenceGap            Code = "SEQUENCE_GAP"
 	SequenceUnknown        Code = "SEQUENCE_UNKNOWN"
 	ProducerFenced         Code = "PRODUCER_FENCED"
@@ -126,6 +128,8 @@ var Table = []Info{
 	{Code: StaleGeneration, Text: "the client does not own the partition in its consumer group any more", HTTP: 409, JetStream: 10013},
 	{Code: UnknownBridge, Text: "there is no such bridge", HTTP: 404, JetStream: 10003},
 	{Code: ExpectationFailed, Text: "the log does not end as the record's headers expect", HTTP: 400, JetStream: 10071},
+	{Code: StreamFull, Text: "the stream has reached a limit, and refuses new messages", HTTP: 503, JetStream: 10077},
+	{Code: StreamSealed, Text: "the stream is sealed", HTTP: 400, JetStream: 10109},
 	{Code: SequenceGap, Text: "an earlier batch of the producer is missing", HTTP: 409, JetStream: 10077},
 	{Code: SequenceUnknown, Text: "the partition cannot determine whether it has the batch already", Outcome: Unknown, HTTP: 409, JetStream: 10077},
 	{Code: ProducerFenced, Text: "the producer id has a newer epoch", HTTP: 409, JetStream: 10077},

@@ -17,6 +17,8 @@ const (
 	codeWrongLastID       = 10070
 	codeWrongLastSequence = 10071
 	codeFailed            = 10077
+	codeRollupFailed      = 10111
+	codeTTLInvalid        = 10165
 	codeTTLDisabled       = 10166
 	codeCounterDisabled   = 10168
 	codeBatchDisabled     = 10174
@@ -33,6 +35,9 @@ const (
 	streamHeader       = "Nats-Expected-Stream"
 	lastSequenceHeader = "Nats-Expected-Last-Sequence"
 	lastIDHeader       = "Nats-Expected-Last-Msg-Id"
+
+	subjectSequenceHeader = "Nats-Expected-Last-Subject-Sequence"
+	expectedSubjectHeader = "Nats-Expected-Last-Subject-Sequence-Subject"
 )
 
 // asking lists the headers that request a feature that this server lacks. A name that ends in * is a prefix.
@@ -56,6 +61,8 @@ type Conditions struct {
 	Stream       []byte // name of the stream, see AppendStream
 	LastID       []byte // id of the last record in the stream
 	LastSequence []byte // decimal sequence number of the last record in the stream; 0 for an empty one
+	// LastOfSubject is like LastSequence for the records of Subject, or else for those of the record's own subject.
+	LastOfSubject, Subject []byte
 }
 
 // Any reports whether there are conditions.
@@ -63,7 +70,7 @@ func (c *Conditions) Any() bool { return len(c.ID) > 0 || c.Expects() }
 
 // Expects reports whether there are conditions other than ID.
 func (c *Conditions) Expects() bool {
-	return len(c.Stream) > 0 || len(c.LastID) > 0 || len(c.LastSequence) > 0
+	return len(c.Stream) > 0 || len(c.LastID) > 0 || len(c.LastSequence) > 0 || len(c.LastOfSubject) > 0
 }
 
 // CheckHeaders refuses a record whose headers request a JetStream feature that this server lacks. Ignoring the request
@@ -76,13 +83,25 @@ func CheckHeaders(r *record.Record) (Refusal, bool) {
 // ReadConditions sets c from the headers of a record, which c then refers to. It refuses the same records as
 // CheckHeaders.
 func ReadConditions(r *record.Record, c *Conditions) (Refusal, bool) {
+	return ReadStreamConditions(r, c, nil)
+}
+
+// ReadStreamConditions is ReadConditions for a stream. Unless stream is nil, it also accepts expectations about subjects,
+// and the headers that the stream allows.
+func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Refusal, bool) {
 	*c = Conditions{}
 	for i := range r.Headers {
 		h := &r.Headers[i]
 		if !bytes.HasPrefix(h.Key, headerPrefix) {
 			continue
 		}
-		if field := c.field(h.Key); field != nil {
+		if name := string(h.Key); stream != nil && (name == RollupHeader || name == TTLHeader) {
+			if err := stream.check(h); err != nil {
+				return Refuse(err), true
+			}
+			continue
+		}
+		if field := c.field(h.Key); field != nil && (stream != nil || field != &c.LastOfSubject && field != &c.Subject) {
 			if *field == nil { // of several headers with the same name, JetStream reads the first one
 				*field = h.Value
 			}
@@ -110,6 +129,10 @@ func (c *Conditions) field(name []byte) *[]byte {
 		return &c.LastSequence
 	case lastIDHeader:
 		return &c.LastID
+	case subjectSequenceHeader:
+		return &c.LastOfSubject
+	case expectedSubjectHeader:
+		return &c.Subject
 	}
 	return nil
 }
@@ -137,6 +160,15 @@ func (c *Conditions) CheckStream(topic string, partitions int) *errcode.Error {
 
 // Next returns the offset that the record must get according to LastSequence. It returns -1 if any offset will do.
 func (c *Conditions) Next() (record.Offset, *errcode.Error) {
+	if _, ok := parseSequence(c.LastOfSubject); !ok && len(c.LastOfSubject) > 0 {
+		return 0, errcode.New(errcode.BadHeaders, fmt.Sprintf("%.64q in %s is no sequence number", c.LastOfSubject, subjectSequenceHeader),
+			"send the seq of the subject's last message, or 0 if it has none")
+	}
+	for token := range bytes.SplitSeq(c.Subject, []byte{'.'}) {
+		if t := string(token); t == "*" || t == ">" {
+			return 0, errcode.New(errcode.NotSupported, "a wildcard in "+expectedSubjectHeader+" is not offered by this server", "name one subject")
+		}
+	}
 	if len(c.LastSequence) == 0 {
 		return -1, nil
 	}
@@ -146,6 +178,35 @@ func (c *Conditions) Next() (record.Offset, *errcode.Error) {
 			"send the seq of the last acknowledgement, or 0 for an empty stream")
 	}
 	return record.Offset(n), nil // the first record has offset 0 and sequence number 1
+}
+
+func parseSequence(text []byte) (n record.Offset, ok bool) {
+	for _, c := range text {
+		if c < '0' || c > '9' {
+			return 0, false
+		}
+		n = n*10 + record.Offset(c-'0')
+	}
+	return n, len(text) > 0 && len(text) <= 18
+}
+
+// ExpectedOfSubject returns the offset that a stored record of a topic expects of the last message of a subject; -1: it
+// has no message. The subject is nil if the record expects nothing of one.
+func ExpectedOfSubject(r *record.Record, topic string) (subject []byte, last record.Offset) {
+	var c Conditions
+	for i := len(r.Headers) - 1; i >= 0; i-- {
+		if field := c.field(r.Headers[i].Key); field != nil {
+			*field = r.Headers[i].Value
+		}
+	}
+	n, ok := parseSequence(c.LastOfSubject)
+	switch {
+	case !ok:
+		return nil, 0
+	case len(c.Subject) > 0:
+		return c.Subject, n - 1
+	}
+	return Subject(r, topic), n - 1
 }
 
 // number is JetStream's err_code for an error whose Code stands for several of them.

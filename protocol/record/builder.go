@@ -2,6 +2,7 @@ package record
 
 import (
 	"encoding/binary"
+	"math"
 	"math/bits"
 )
 
@@ -73,6 +74,9 @@ func (b *Builder) Size() int { return len(b.buf) }
 
 // Count is the number of records so far.
 func (b *Builder) Count() int32 { return b.count }
+
+// BaseTimestamp is the time of the first record; 0 without records.
+func (b *Builder) BaseTimestamp() int64 { return b.base }
 
 // MaxTimestamp is the latest time of any record so far; 0 without records.
 func (b *Builder) MaxTimestamp() int64 { return b.max }
@@ -175,4 +179,10 @@ func appendBytes(dst, p []byte) []byte {
 	}
 	dst = binary.AppendVarint(dst, int64(len(p)))
 	return append(dst, p...)
+}
+
+// SetFragment writes the header of b, whose other bytes are some consecutive records of an uncompressed batch with this
+// base offset and base timestamp. The result is only for an Iterator: it has no checksum.
+func (b Batch) SetFragment(base Offset, timestamp int64, records int32) {
+	(&Builder{buf: b, count: records, base: timestamp}).header(base, base+math.MaxInt32, -1)
 }

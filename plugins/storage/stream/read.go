@@ -277,6 +277,9 @@ func ReadExtent(ctx context.Context, s Source, in Bounds) (*Extent, error) {
 	return e, nil
 }
 
+// ExtentOf returns the extent of one or more whole batches.
+func ExtentOf(batches []byte) *Extent { return &Extent{record.Batch(batches).BaseOffset(), batches} }
+
 // Place returns the offset of the first record and the size in bytes.
 func (e *Extent) Place() (record.Offset, int64) { return e.base, int64(len(e.bytes)) }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
 // fits returns an error for settings that the topic's store does not support.
@@ -46,7 +47,7 @@ func logSettings(t *Topic) logdir.Settings {
 	}
 	return logdir.Settings{
 		SegmentBytes: s.SegmentBytes, SegmentTime: s.SegmentTime, Sync: logdir.Sync{Mode: modes[s.Sync], Interval: s.SyncEvery},
-		Retention: &logdir.Retention{Time: s.RetentionTime, Bytes: s.RetentionBytes},
+		Retention: &logdir.Retention{Time: t.Set.StoreAge(), Bytes: s.RetentionBytes},
 	}
 }
 
@@ -55,6 +56,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 	return commitlog.Settings{
 		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(),
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
+		Limits: view.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact,
 	}
 }
 
@@ -167,6 +169,12 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err != nil {
 		return err
 	}
+	if a.Stream != nil {
+		set.Stream = setting.ParseStream(a.Stream)
+	}
+	if err := b.prepareStream(set.Stream, next.Partitions); err != nil {
+		return err
+	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
 		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Maker.Broker, name), "try again")
 	}
@@ -243,6 +251,7 @@ func (b *Broker) rewrite(ctx context.Context, store metadata.Store, t *Topic, ch
 // replaceLocked serves a topic with new metadata and settings. The caller has opened any new partitions.
 func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) (*Topic, error) {
 	next := *t
+	set.Stream = setting.ParseStream(meta.Stream)
 	next.Meta, next.Set, next.altered = meta, set, make(chan struct{})
 	if meta.Plan != t.Meta.Plan || t.Plan.Plan() != meta.Plan {
 		evaluator, err := partition.NewEvaluator(meta.Plan)

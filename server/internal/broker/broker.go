@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Options configure a broker.
@@ -29,6 +30,7 @@ type Options struct {
 	Plugins        pluginpool.Options // New sets the callbacks and the logger
 	Creation       Creation           // can be changed by Tune
 	Cluster        Cluster            // nil: there are no other brokers. Start asks Joined whether that is so
+	Removals       removal.Dir        // of streams
 	Snapshots      dedup.Dir          // of producers and message ids
 	Cleaner        *cleaner.Cleaner   // nil: one with a small limit of memory
 	Progress       cleaner.Dir        // of the cleaner

@@ -162,6 +162,9 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err != nil {
 		return nil, err
 	}
+	if err := b.prepareStream(setting.ParseStream(n.Stream), n.Partitions); err != nil {
+		return nil, err
+	}
 	if err := fits(d, n.Set); err != nil {
 		return nil, err
 	}

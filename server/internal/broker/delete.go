@@ -136,5 +136,8 @@ func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store,
 			return err
 		}
 	}
+	if err := b.opt.Removals.Remove(grave.ID); err != nil {
+		return err
+	}
 	return catalog.Bury(ctx, store, grave, self)
 }

@@ -88,6 +88,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	p := commitlog.Open(name, l, commitlog.Options{
 		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
 		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
+		Removals: b.opt.Removals, KeepLimits: b.RetentionPaused,
 	})
 	if missing := p.MissingFiles(); missing != nil {
 		b.log.Error("records are missing", "partition", name.Address(), "err", missing)

@@ -143,7 +143,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	if err != nil {
 		return nil, err
 	}
-	if meta.State != catalog.Live {
+	if set.Stream = setting.ParseStream(meta.Stream); meta.State != catalog.Live {
 		if err := b.makeEverywhere(ctx, &meta, 0); err != nil {
 			return nil, err
 		}

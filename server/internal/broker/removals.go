@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -27,4 +28,12 @@ func (b *Broker) PrepareRemovals(feature string) *errcode.Error {
 		return errcode.New(errcode.StorageUnavailable, err.Error(), "nothing was changed; check the disk")
 	}
 	return nil
+}
+
+// prepareStream checks the stream that a topic with some partitions is about to store.
+func (b *Broker) prepareStream(s setting.Stream, partitions int32) *errcode.Error {
+	if err := s.CheckPartitions(partitions); err != nil || s.Exact == "" {
+		return err
+	}
+	return b.PrepareRemovals("a stream with exact limits")
 }

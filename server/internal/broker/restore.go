@@ -159,6 +159,7 @@ func (b *Broker) createRestoredLocked(ctx context.Context, r *backup.RestoreTopi
 	set.Replicas = min(set.Replicas, most)
 	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
 	// Retention deletes whole segments, so they must be as small as it will need them.
+	set.Stream = setting.ParseStream(r.Stream)
 	set.SegmentBytes = max(logSettings(&Topic{Meta: catalog.Topic{Stream: r.Stream}, Set: set}).Bounded().SegmentBytes, setting.SegmentBytesMin)
 	set.Restoring, set.AppendTime, set.Sync, set.SyncEvery, set.RetentionTime = true, false, setting.SyncBatch, 0, 0
 	if !d.Pinned {
@@ -267,7 +268,7 @@ func (b *Broker) EndRestore(ctx context.Context, r *backup.RestoreTopic, set set
 		if fault != nil {
 			return s, fault
 		}
-		if start := p.Log().Stats().LogStart; start > want.Start {
+		if start := p.Log().Stats().LogStart; start > want.Start && !t.Set.IsExact() { // those trim removed records
 			s.Notes = append(s.Notes, fmt.Sprintf("%s lacks the offsets %d to %d, which its store has not kept", p.Address(), want.Start, start-1))
 		}
 	}

@@ -79,7 +79,7 @@ type retentionCheck struct {
 func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 	checks := make(map[*commitlog.Partition]retentionCheck, len(w.checks))
 	for _, t := range topics {
-		rule := logdir.Retention{Time: t.Set.RetentionTime, Bytes: retentionBytes(t)}
+		rule := logdir.Retention{Time: t.Set.StoreAge(), Bytes: retentionBytes(t)}
 		for p := range t.open() {
 			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() {
 				continue
@@ -109,9 +109,9 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 }
 
 // retentionBytes returns the size to which a store limits the partitions of a topic. A store would also count the
-// acknowledged records of a queue, so package streams applies that limit.
+// removed records of a stream and the acknowledged ones of a queue, so it does not apply their limits.
 func retentionBytes(t *Topic) int64 {
-	if t.Set.RetentionBytes >= 0 && t.Meta.IsQueue() {
+	if t.Set.RetentionBytes >= 0 && (t.Set.IsExact() || t.Meta.IsQueue()) {
 		return -1
 	}
 	return t.Set.RetentionBytes
@@ -122,7 +122,7 @@ func (b *Broker) expire(ctx context.Context, t *Topic, p *commitlog.Partition) b
 	ctx, cancel := context.WithTimeout(ctx, expireTimeout)
 	defer cancel()
 	before := p.Log().Stats().LogStart
-	start, err := p.Log().Expire(ctx, t.Set.RetentionTime, retentionBytes(t), p.HighWatermark())
+	start, err := p.Log().Expire(ctx, t.Set.StoreAge(), retentionBytes(t), p.HighWatermark())
 	switch {
 	case err != nil && ctx.Err() == nil:
 		b.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)

@@ -323,7 +323,7 @@ func (n *Node) serve(r *peer.Request) {
 			defer r.Free()
 			r.Answer(n.carry(r.Body))
 		})
-	case peer.KindAppend, peer.KindRead, peer.KindState, peer.KindSince, peer.KindFollow, peer.KindTrim:
+	case peer.KindAppend, peer.KindRead, peer.KindState, peer.KindSince, peer.KindFollow, peer.KindTrim, peer.KindAsk:
 		n.own.Serve(r)
 	case peer.KindLive, peer.KindInterest:
 		n.subjects.Serve(r)

@@ -206,6 +206,7 @@ var knows = map[string][]string{
 	"github.com/segmentio/kafka-go":         {},
 	"github.com/go-rod/rod":                 {},
 	"github.com/prometheus/client_golang":   {"server/internal/front/web/monitor"},
+	"github.com/RoaringBitmap/roaring":      {"server/internal/log/removal"},
 	"go.etcd.io/bbolt":                      {"plugins/metadata/embedded"},
 	"go.etcd.io/etcd":                       {"plugins/metadata/etcd"},
 	"go.uber.org/zap":                       {"plugins/metadata/etcd"},

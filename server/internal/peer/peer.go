@@ -61,6 +61,8 @@ const (
 	KindMoved Kind = 13
 	// KindTrim deletes the first records of a partition.
 	KindTrim Kind = 14
+	// KindAsk is a question about the messages of a stream with limits. Only brokers of level 5 get it.
+	KindAsk Kind = 15
 
 	// KindFetch asks a leader for the records that a follower lacks, and acknowledges the earlier ones.
 	KindFetch Kind = 16
@@ -70,4 +72,6 @@ const (
 	KindAssignments Kind = 18
 	// KindTrimmedIDs asks for the message ids of records that a replica has deleted.
 	KindTrimmedIDs Kind = 19
+	// KindRemovals asks a leader for the removals that a follower lacks, and acknowledges the earlier ones.
+	KindRemovals Kind = 24
 )

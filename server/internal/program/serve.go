@@ -26,6 +26,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -86,6 +87,7 @@ func (p *program) serve() (err error) {
 	settings.Plugins.MayJournal = func() bool { return node == nil || !node.Joined() || !node.AllowsReleased() }
 	settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	settings.ObserveWrite, settings.Plugins.ObserveSync = writes.Observe, writes.ObserveSync
+	settings.Removals = removal.Dir(filepath.Join(data.Path, "removed"))
 	settings.Snapshots = dedup.Dir(filepath.Join(data.Path, "dedup"))
 	b, err := broker.New(settings)
 	if err != nil {

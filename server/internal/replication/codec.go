@@ -112,6 +112,7 @@ const (
 	replyDiverged                    // the epoch ends at the offset
 	replyOutOfRange                  // the leader's first batch begins at the offset
 	replyRefused
+	replyRemovals // the follower must fetch the removals first
 )
 
 // replyCleaned is the form of replyRecords with an origin. It occurs only in encoded answers.
@@ -147,7 +148,7 @@ func (r reply) encode() []byte {
 
 func parseReply(b []byte) (r reply, data []byte, _ error) {
 	cleaned := len(b) >= replyBytes+originBytes && replyKind(b[0]) == replyCleaned
-	if len(b) < replyBytes || !cleaned && replyKind(b[0]) > replyRefused || offsetAt(b[5:]) < 0 {
+	if len(b) < replyBytes || !cleaned && replyKind(b[0]) > replyRemovals || offsetAt(b[5:]) < 0 {
 		return r, nil, fmt.Errorf("%w: an answer of %d bytes", errCodec, len(b))
 	}
 	r = reply{kind: replyKind(b[0]), epoch: epochAt(b[1:]), offset: offsetAt(b[5:]), marks: marksAt(b[13:])}

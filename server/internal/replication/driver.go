@@ -36,6 +36,7 @@ type driver struct {
 	closed    bool
 	trouble   trouble
 	rounds    rounds
+	removals  followerRemovals
 
 	ctx    context.Context // ends with close
 	cancel context.CancelFunc
@@ -200,7 +201,10 @@ func (d *driver) changeInSync(e replica.ChangeInSync) {
 		}
 	}
 	a := p.assignment.Load()
-	if a.Version != e.Version || !p.m.isLeased() || slices.ContainsFunc(e.Live, func(one replica.Incarnation) bool { return !p.m.lives(one) }) {
+	unfit := func(one replica.Incarnation) bool { // later removals wait for it, see AwaitRemovals
+		return !p.m.lives(one) || one != d.self && !d.hasRemovals(one, a.Epoch, d.storedRemovals())
+	}
+	if a.Version != e.Version || !p.m.isLeased() || slices.ContainsFunc(e.Live, unfit) {
 		done()
 		return
 	}

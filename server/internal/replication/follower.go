@@ -164,6 +164,11 @@ func (d *driver) receive(a answer) error {
 	switch r.kind {
 	case replyDiverged:
 		_, err = d.replica.Step(replica.Diverged{Fetch: f.fetch, Last: r.epoch, End: r.offset})
+	case replyRemovals:
+		err = d.fetchRemovals()
+		if d.step(replica.FetchFailed{Fetch: f.fetch}); err == nil {
+			d.step(replica.Tick{})
+		}
 	case replyOutOfRange:
 		_, err = d.replica.Step(replica.OutOfRange{Fetch: f.fetch, Start: r.offset})
 	default:

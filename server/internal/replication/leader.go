@@ -48,6 +48,8 @@ func (m *Manager) Serve(r *peer.Request) {
 		m.serveAssignments(r)
 	case peer.KindTrimmedIDs:
 		m.serveTrimmedIDs(r)
+	case peer.KindRemovals:
+		m.serveRemovals(r)
 	default: // of a later version
 		r.Answer()
 	}
@@ -100,6 +102,10 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 		f.refuse(errNotRegistered) // it could not join the in-sync set, and would delay the others
 		return
 	}
+	if !d.hasRemovals(f.by(), f.Epoch, d.storedRemovals()) {
+		f.from.Answer(reply{kind: replyRemovals}.encode())
+		return
+	}
 	effect, err := d.replica.Step(replica.Requested{By: f.by(), Fetch: f.Fetch})
 	switch e := effect.(type) {
 	case replica.SendDivergence:
@@ -143,7 +149,7 @@ func (d *driver) park(f *fetch) {
 	}
 	missed := false
 	d.replica.Inspect(func(m *replica.Replica) { missed = !m.IsLeader() || m.Written() > f.Offset })
-	if missed {
+	if missed || !d.hasRemovals(f.by(), f.Epoch, d.storedRemovals()) {
 		d.answerParked(false)
 	}
 }

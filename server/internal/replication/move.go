@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -173,7 +174,7 @@ func (p *part) deleteCopy() error {
 	if err := p.topic.Load().DeleteLog(ctx, p.served.Name); err != nil {
 		return fmt.Errorf("delete the copy after a move: %w", err)
 	}
-	if err := p.served.ForgetProgress(); err != nil {
+	if err := errors.Join(p.served.ForgetProgress(), p.served.StoredRemovals().Delete()); err != nil {
 		return err
 	}
 	l := &p.local

@@ -63,6 +63,9 @@ func (p *part) attach() (*driver, error) {
 			return nil, err
 		}
 	}
+	if err := p.checkRemovals(); err != nil {
+		return nil, err
+	}
 	s, a := p.m.session.Load(), p.assignment.Load()
 	if epochs, _ := l.log.Epochs(p.work); len(epochs) > 0 && epochs[len(epochs)-1].Epoch > a.Epoch { // Attach reports the error
 		return nil, fmt.Errorf("the log has records of leader epoch %d, and the metadata end with epoch %d: they are older than the log; "+

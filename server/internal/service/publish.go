@@ -106,7 +106,11 @@ func Refusal(e *errcode.Error) *jetstream.Refusal {
 // record has a partition. A record that expects something of its topic does not create it.
 func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Conditions, *jetstream.Refusal) {
 	p := &r.client.placed
-	if refusal, refused := jetstream.ReadConditions(rec, &p.headers); refused {
+	var stream *jetstream.Allowed
+	if t := r.topic; t != nil && t.IsRecording() {
+		stream = &jetstream.Allowed{Rollups: t.Set.Stream.Config.Rollups, TTLs: t.Set.Stream.Config.TTLs}
+	}
+	if refusal, refused := jetstream.ReadStreamConditions(rec, &p.headers, stream); refused {
 		onHeap := refusal // copied here so that only refusals allocate
 		return nil, &onHeap
 	}
@@ -121,6 +125,9 @@ func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Condi
 		err = request.UnknownTopic(name)
 	default:
 		err = p.headers.CheckStream(r.topic.Meta.Name, int(r.topic.Meta.Partitions))
+		if err == nil && len(p.headers.LastOfSubject) > 0 && !r.topic.Set.IsExact() { // an earlier leader would ignore it
+			err = r.client.broker.CheckRemovals("an expectation about a subject")
+		}
 	}
 	return &p.conditions, Refusal(err)
 }

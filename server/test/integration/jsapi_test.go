@@ -272,8 +272,8 @@ func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
 	defer cancel()
 	for want, c := range map[string]jetstream.StreamConfig{
 		"mirror": {Name: "A", Mirror: &jetstream.StreamSource{Name: "S"}}, "sources": {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S"}}},
-		"key-value": {Name: "KV_a"}, "max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1}, "replicas": {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
-		"discard": {Name: "A", MaxBytes: 1, Discard: jetstream.DiscardNew}, "no_ack": {Name: "A", NoAck: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
+		"max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1, Metadata: map[string]string{"trunkline.partitions": "2"}}, "replicas": {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
+		"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
 	} {
 		if _, err := js.CreateStream(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("stream with %s: %v", want, err)
@@ -420,12 +420,12 @@ func TestLimitOfAStreamIsAppliedAfterAFailedTrim(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, "s", "a", "b")
-	harness.Eventually(t, "the trim is retried", func() bool { return strings.Count(s.Stderr(), "were not deleted; will retry") > 1 })
+	harness.Eventually(t, "the trim is retried", func() bool { return strings.Contains(s.Stderr(), "cannot be applied or stored; will retry") })
+	if _, err := made.GetMsg(t.Context(), 1); !errors.Is(err, jetstream.ErrMsgNotFound) {
+		t.Errorf("the first message is not hidden: %v", err)
+	}
 	if err := os.Remove(checkpoint); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, "the first message is deleted", func() bool {
-		_, err := made.GetMsg(t.Context(), 1)
-		return errors.Is(err, jetstream.ErrMsgNotFound)
-	})
+	harness.Eventually(t, "the first message is deleted", func() bool { return strings.Contains(s.Dial().Ask("GET S/0@0"), "OFFSET_OUT_OF_RANGE") })
 }

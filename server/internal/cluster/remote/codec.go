@@ -15,20 +15,22 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // All requests begin with the partition, and all integers are big-endian:
 //
 //	+----------+-----------+---------+-------+-----------------+------------------
-//	| topic id | partition | known   | run   | user            | more
+//	| topic id | partition | known   | run   | removed         | more
 //	| 16 bytes | 4         | 8       | 8     | length 2, text  |
 //	+----------+-----------+---------+-------+-----------------+------------------
 //
 // known is the number of truncations of the log that the sender knows, in the leader's process with the number run.
-// user is the name of the user behind the request. It is empty, because there are no users yet.
+// removed is the removal.Position of the sender, or empty if it has none. Earlier versions ignore it.
 //
-// An answer is a byte for the outcome, the state of the partition (see state), and data or a fault as JSON.
-const headBytes = 16 + 4 + 8 + 8 + 2 // with an empty user
+// An answer is a byte for the outcome, the state of the partition (see state), and data or a fault as JSON. With
+// outcomeRemoved, an update of the removals and its length in four bytes come between them. In KindMoved it is the rest.
+const headBytes = 16 + 4 + 8 + 8 + 2 // without a position
 
 // errCodec means that a message of another broker cannot be read.
 var errCodec = errors.New("malformed message of a broker")
@@ -44,9 +46,9 @@ func keyOf(p storage.Partition) key { return key{p.TopicID, p.ID} }
 // head is the beginning of a request.
 type head struct {
 	key
-	known uint64
-	run   uint64
-	user  string
+	known   uint64
+	run     uint64
+	removed removal.Position
 }
 
 func (h *head) append(dst []byte) []byte {
@@ -57,7 +59,10 @@ func (h *head) append(dst []byte) []byte {
 	}
 	dst = binary.BigEndian.AppendUint32(dst, uint32(h.id))
 	dst = binary.BigEndian.AppendUint64(dst, h.known)
-	return appendText(binary.BigEndian.AppendUint64(dst, h.run), h.user)
+	if dst = binary.BigEndian.AppendUint64(dst, h.run); h.removed == (removal.Position{}) {
+		return appendText(dst, "")
+	}
+	return h.removed.Append(binary.BigEndian.AppendUint16(dst, removal.PositionBytes))
 }
 
 func parseHead(b []byte) (h head, rest []byte, err error) {
@@ -68,7 +73,8 @@ func parseHead(b []byte) (h head, rest []byte, err error) {
 		key:   key{topicID: hex.EncodeToString(b[:16]), id: partition.ID(binary.BigEndian.Uint32(b[16:]))},
 		known: binary.BigEndian.Uint64(b[20:]), run: binary.BigEndian.Uint64(b[28:]),
 	}
-	h.user, rest, err = cutText(b[36:])
+	position, rest, err := cutText(b[36:])
+	h.removed = removal.PositionAt([]byte(position))
 	if err == nil && h.id < 0 {
 		err = fmt.Errorf("%w: partition %d", errCodec, h.id)
 	}
@@ -141,6 +147,7 @@ const (
 	outcomeOK      byte = 0 // the state and data follow
 	outcomeFailed  byte = 1 // the state and a fault follow
 	outcomeUnknown byte = 2 // the broker does not lead the partition: a fault follows
+	outcomeRemoved byte = 3 // outcomeOK with removals, only in a cluster of level 5
 )
 
 // fault is an error as JSON.

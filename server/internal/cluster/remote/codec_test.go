@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // decoders read the parts of messages. Each returns what it has read.
@@ -26,7 +27,7 @@ var decoders = []func([]byte) (any, error){
 
 // messages has an example for each decoder, and what it means.
 func messages() ([][]byte, []any) {
-	h := head{key: key{"0123456789abcdef0123456789abcdef", 7}, known: 3, run: 4, user: "anna"}
+	h := head{key: key{"0123456789abcdef0123456789abcdef", 7}, known: 3, run: 4, removed: removal.Position{Run: 5, Count: 6}}
 	s := state{run: 1, truncations: 2, fell: -1, opened: 3, start: 4, end: 5, bytes: 6, segments: 7, epoch: 8, age: 9, durability: "disk", down: "full"}
 	e := errcode.New(errcode.StorageFull, "there is no room", "free space")
 	g := commitlog.Forwarded{Records: 2, Batches: append(batch("one"), batch("two")...), Conditions: []commitlog.Conditions{{ID: msgid.ID{1}, Next: 2}, {LastID: msgid.ID{3}}}}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -39,7 +40,11 @@ func (c *client) report(ctx context.Context, h head) {
 	for {
 		s := c.stateOf(p, &h)
 		h.known, h.run = s.truncations, s.run
-		c.peer.Post(peer.KindMoved, me.append(nil), s.append(nil))
+		removed := p.RemovedSince(h.removed)
+		if len(removed) > 0 {
+			h.removed = removal.PositionAt(removed)
+		}
+		c.peer.Post(peer.KindMoved, me.append(nil), s.append(nil), removed)
 		select {
 		case <-wake:
 		case <-ctx.Done():

@@ -3,12 +3,13 @@
 //
 // Everything above package commitlog works with it as with a local partition. So each verb works at every broker, and
 // many small publishes cross as one request. A request is forwarded once: a broker that does not lead the partition
-// refuses it. The head of a request has a field for its user, which costs nothing per record.
+// refuses it.
 package remote
 
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -22,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
 
@@ -73,8 +75,9 @@ type request struct {
 
 // start sends a request. The state in the answer is noted before read gets the rest.
 func (l *Log) start(r request) (cancel func()) {
+	removed := l.bound.RemovedPosition()
 	l.mu.Lock()
-	h := head{key: keyOf(l.part), known: l.known.truncations, run: l.known.run}
+	h := head{key: keyOf(l.part), known: l.known.truncations, run: l.known.run, removed: removed}
 	leader := l.leader
 	p := &pending{to: l.logs.link(leader)}
 	if r.epoch != nil && *r.epoch != l.epoch {
@@ -171,10 +174,19 @@ func (l *Log) open(answer []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+		if rest = after; outcome == outcomeRemoved {
+			if len(rest) < 4 || int(binary.BigEndian.Uint32(rest)) > len(rest)-4 {
+				return nil, fmt.Errorf("%w: the removals are cut off", errCodec)
+			}
+			end := 4 + binary.BigEndian.Uint32(rest)
+			if err := l.noteRemoved(rest[4:end]); err != nil {
+				return nil, err
+			}
+			rest = rest[end:]
+		}
 		l.note(s)
-		rest = after
 	}
-	if outcome == outcomeOK {
+	if outcome == outcomeOK || outcome == outcomeRemoved {
 		return rest, nil
 	}
 	fault, err := parseFault(rest)
@@ -182,6 +194,17 @@ func (l *Log) open(answer []byte) ([]byte, error) {
 		return nil, err
 	}
 	return nil, fault
+}
+
+// noteRemoved applies the leader's removals. It precedes note, so that readers never get a high watermark without them.
+func (l *Log) noteRemoved(update []byte) error {
+	switch err := l.bound.RemovedAtLeader(update); {
+	case errors.Is(err, removal.ErrGap): // a late answer of the former leader has replaced the set
+		l.start(request{kind: peer.KindState, done: func(error) {}})
+	case err != nil:
+		return fmt.Errorf("%w: %w", errCodec, err)
+	}
+	return nil
 }
 
 // note replaces the known state and reports changes to the partition. The connection's reader calls it. Answers to
@@ -229,6 +252,18 @@ func (l *Log) call(ctx context.Context, kind peer.Kind, read func(data []byte) e
 
 // Refresh implements commitlog.Remote.
 func (l *Log) Refresh(ctx context.Context) error { return l.call(ctx, peer.KindState, nil) }
+
+// Ask implements commitlog.Uplink.
+func (l *Log) Ask(ctx context.Context, q commitlog.Question) (reply commitlog.Reply, _ error) {
+	question, _ := json.Marshal(q) // texts and numbers: this cannot fail
+	err := l.call(ctx, peer.KindAsk, func(data []byte) error {
+		if err := json.Unmarshal(data, &reply); err != nil {
+			return fmt.Errorf("%w: %w", errCodec, err)
+		}
+		return nil
+	}, question)
+	return reply, err
+}
 
 // Forward implements commitlog.Remote.
 func (l *Log) Forward(g commitlog.Forwarded, answer func(commitlog.Answer)) {
@@ -284,7 +319,7 @@ const followQueueMax = 64 << 20
 
 func (l *Log) sendFollow(broker int32, on bool) {
 	if to := l.logs.link(broker); to != nil {
-		h := head{key: keyOf(l.part)}
+		h := head{key: keyOf(l.part), removed: l.bound.RemovedPosition()}
 		flag := byte(0)
 		if on {
 			flag = 1

@@ -45,9 +45,6 @@ func (s *Logs) Moved(broker int32, m *peer.Message) {
 	if err == nil {
 		now, rest, err = parseState(rest)
 	}
-	if err == nil {
-		err = checkEnd(rest)
-	}
 	if err != nil {
 		m.Reject(err)
 		return
@@ -55,9 +52,16 @@ func (s *Logs) Moved(broker int32, m *peer.Message) {
 	s.mu.Lock()
 	l := s.all[h.key]
 	s.mu.Unlock()
-	if l != nil && l.Leader() == broker {
-		l.note(now)
+	if l == nil || l.Leader() != broker {
+		return
 	}
+	if len(rest) > 0 {
+		if err := l.noteRemoved(rest); err != nil {
+			m.Reject(err)
+			return
+		}
+	}
+	l.note(now)
 }
 
 // Connected reports that a broker can be reached again.

@@ -3,6 +3,7 @@ package remote
 import (
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -164,6 +165,16 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 	case peer.KindTrim:
 		_, err := p.Log().Trim(ctx, record.Offset(at(0)))
 		return nil, err
+	case peer.KindAsk:
+		var q commitlog.Question
+		if json.Unmarshal(args, &q) != nil {
+			break
+		}
+		reply, err := p.Answer(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(reply)
 	}
 	return nil, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
 }
@@ -215,6 +226,9 @@ func faultOf(p *commitlog.Partition, err error) *errcode.Error {
 // state appends the outcome and the state of a partition.
 func (c *client) state(p *commitlog.Partition, h *head, outcome byte) []byte {
 	s := c.stateOf(p, h)
+	if removed := p.RemovedSince(h.removed); len(removed) > 0 && outcome == outcomeOK {
+		return append(binary.BigEndian.AppendUint32(s.append([]byte{outcomeRemoved}), uint32(len(removed))), removed...)
+	}
 	return s.append([]byte{outcome})
 }
 

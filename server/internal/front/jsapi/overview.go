@@ -34,6 +34,7 @@ type stats struct {
 
 // apiCalls counts requests since the start of the server.
 type apiCalls struct {
+	Level  int   `json:"level"`
 	Total  int64 `json:"total"`
 	Errors int64 `json:"errors"`
 }

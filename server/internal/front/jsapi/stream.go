@@ -55,13 +55,17 @@ const subjectsLimit = 100_000
 // streamInfo answers STREAM.INFO.<stream>.
 func (c call) streamInfo(ctx context.Context) (any, *streams.Fault) {
 	var ask struct {
-		Offset int    `json:"offset"`
-		Filter string `json:"subjects_filter"`
+		Offset  int    `json:"offset"`
+		Filter  string `json:"subjects_filter"`
+		Deleted bool   `json:"deleted_details"`
 	}
 	if fault := c.parse(&ask); fault != nil {
 		return nil, fault
 	}
 	info, fault := c.streams.StreamWithSubjects(ctx, c.Client, c.names[0], ask.Filter)
+	if ask.Deleted && info.State.NumDeleted > 0 {
+		info.State.Deleted = c.streams.Deleted(ctx, c.Client, c.names[0])
+	}
 	if ask.Filter == "" {
 		return info, fault
 	}
@@ -146,8 +150,14 @@ func (c call) getMessage(ctx context.Context) (any, *streams.Fault) {
 }
 
 // deleteMessage answers STREAM.MSG.DELETE.<stream>.
-func (c call) deleteMessage(context.Context) (any, *streams.Fault) {
-	return success{true}, c.streams.DeleteMessage(c.Client, c.names[0])
+func (c call) deleteMessage(ctx context.Context) (any, *streams.Fault) {
+	var ask struct {
+		Seq uint64 `json:"seq"`
+	}
+	if fault := c.parse(&ask); fault != nil {
+		return nil, fault
+	}
+	return success{true}, c.streams.DeleteMessage(ctx, c.Client, c.names[0], ask.Seq)
 }
 
 // noResponders is the status for a subject without subscribers.

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,7 +100,11 @@ func (p *Partition) nextGroup() *writeGroup {
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
 func (p *Partition) write(g *writeGroup, l Log) {
-	p.turn.Lock()
+	v, fault := p.beginWrite(g)
+	if fault != nil {
+		p.resolve(g, Outcome{Err: fault})
+		return
+	}
 	defer p.turn.Unlock()
 	base := l.End()
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
@@ -114,7 +119,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	var ids *msgid.Index
 	var repeated []repetition
 	if len(g.conditions) > 0 {
-		ids = p.checkConditions(g, l, base)
+		ids = p.checkConditions(g, l, base, v)
 	} else if g.numbered {
 		repeated = p.checkSequences(g, l, base)
 	}
@@ -122,7 +127,12 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.resolve(g, Outcome{})
 		return
 	}
-	r, epoch, err := p.reserveOffsets(g, l, base)
+	var r *Replica
+	var epoch record.Epoch
+	err := p.admitBatches(v, g)
+	if err == nil {
+		r, epoch, err = p.reserveOffsets(g, l, base)
+	}
 	if err == nil {
 		err = p.append(r, g, epoch)
 	}
@@ -134,7 +144,9 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.resolve(g, Outcome{Err: p.failure(err)})
 		return
 	}
-	g.reportOffsets(base)
+	if g.reportOffsets(base); v != nil {
+		p.applyWritten(v, g)
+	}
 	p.inFlight.mu.Lock()
 	if g.state == groupAbandoned {
 		g.resolveLocked(Outcome{Err: p.unconfirmed()})
@@ -213,7 +225,7 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 	}
 	g.complete(o)
 	for _, d := range g.duplicates {
-		d.Durability, d.Err = o.Durability, o.Err
+		d.Durability, d.Err = o.Durability, cmp.Or(o.Err, d.Err)
 		d.completion.Resolved(d.Outcome)
 	}
 }
@@ -243,7 +255,10 @@ func (g *writeGroup) setOffsets(base record.Offset, epoch record.Epoch, appendTi
 // failure converts the error of an append for its publishers.
 func (p *Partition) failure(err error) *errcode.Error {
 	var full *logdir.FullError
+	var limit limitError
 	switch {
+	case errors.As(err, &limit):
+		return limit.refusal
 	case errors.As(err, &full) && p.IsReplicated(): // a trim would also empty the replicas that have room
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s on its leader", p.Address()),
 			"nothing was written; try again, because another replica takes over; trunkline doctor names the full disks")
@@ -276,6 +291,9 @@ func (p *Partition) Down() *errcode.Error {
 	down := r.log.Stats().Down
 	if down == nil && p.outage.Load() != nil {
 		down = r.whyUnreadable()
+	}
+	if failure := p.removals.failure.Load(); down == nil && failure != nil {
+		down = *failure
 	}
 	if down == nil {
 		return nil

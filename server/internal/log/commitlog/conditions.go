@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -18,6 +19,10 @@ type Conditions struct {
 	ID     msgid.ID      // if a recent record has the same id, the outcome is that record's position; zero: no id
 	Next   record.Offset // the offset that the record must get; -1: any
 	LastID msgid.ID      // the id of the record before it; zero: any
+
+	// The leader sets these.
+	bySubject bool // the record has a header with an expectation about a subject
+	marker    bool // the record is written only if its subject has no message
 }
 
 // PublishIf is like Publish for a record with conditions. The record is always a run of its own.
@@ -26,6 +31,17 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 	if to := p.route.Load(); c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 && to.role == roleLeading && !p.ids.IsReady() {
 		if err := p.ids.Await(scanner{to.log}, stop); err != nil {
 			return p.idsUnknown(to.log, err)
+		}
+	}
+	if subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic); subject != nil {
+		c.bySubject = true
+		p.removals.bySubject.Store(true)
+		if v := p.currentView(); (v == nil || !v.bySubject) && !p.IsRemote() { // likewise
+			ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
+			defer cancel()
+			if _, err := p.awaitView(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+				return p.failure(err)
+			}
 		}
 	}
 	return p.publish(stop, r, &c, completion)
@@ -52,8 +68,9 @@ type lastRecord struct {
 //
 // The writer checks, because only it knows the outcome of all earlier records. Checking when a record is queued was
 // rejected: a condition may depend on records that are not written after all.
-func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) *msgid.Index {
+func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, v *leaderView) *msgid.Index {
 	k, removed := checker{part: p, now: time.Now(), log: l, prior: p.last, isLeader: sync.OnceValue(p.isCertainLeader)}, 0
+	k.stream = newAdmission(v, g)
 	if p.set.Load().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
 		if state, err := p.ids.Current(scanner{l}); err != nil {
 			k.idsErr = p.idsUnknown(l, err)
@@ -70,12 +87,13 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) *m
 		if off > base && k.prior.next != off {
 			k.prior.next, k.prior.id = off, msgid.ID{} // a record without conditions has no id
 		}
-		if o := k.check(c, off); o != nil {
+		k.stream.seek(c, off)
+		if o, waits := k.check(c, off); o != nil {
 			c.removed = true
 			removed++
 			w := &g.waiters[c.waiter]
 			switch {
-			case !o.Duplicate:
+			case !waits:
 				w.completion.Resolved(*o)
 			case o.Base >= base:
 				g.duplicates = append(g.duplicates, duplicate{w.completion, *o})
@@ -89,6 +107,7 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset) *m
 			k.ids.Add(c.ID, off, k.now)
 		}
 		k.prior.next, k.prior.id = off+1, c.ID
+		k.stream.accept(off)
 	}
 	p.last = k.prior
 	if removed > 0 {
@@ -105,6 +124,7 @@ type checker struct {
 	ids      *msgid.Index   // nil: not in use, or not available
 	idsErr   *errcode.Error // why they are not available
 	prior    lastRecord
+	stream   admission
 	isLeader func() bool // see isCertainLeader; the group shares one answer
 }
 
@@ -118,9 +138,25 @@ func (k *checker) refuse(why *errcode.Error) *Outcome {
 	return &Outcome{N: 1, Err: why}
 }
 
-// check returns the outcome of a record that must not be written at off, or nil. The checks have the order of
-// JetStream's.
-func (k *checker) check(c *conditional, off record.Offset) *Outcome {
+// check returns the outcome of a record that must not be written at off, or nil. If waits is true, the outcome holds only
+// when the record at its Base is committed. The checks have the order of JetStream's.
+func (k *checker) check(c *conditional, off record.Offset) (_ *Outcome, waits bool) {
+	why := k.stream.checkSubject(c, k.part.Name.Topic)
+	if why == nil {
+		if o := k.checkLast(c, off); o != nil {
+			return o, o.Duplicate
+		}
+		if why = k.stream.checkLimits(c); why == nil {
+			return nil, false
+		}
+	}
+	o := k.refuse(why)
+	o.Base = off - 1
+	return o, o.Err == why && off > 0
+}
+
+// checkLast checks the conditions on the last records of the log.
+func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 	p := k.part
 	if c.Next >= 0 && c.Next != off {
 		return k.refuse(jetstream.WrongLastSequence(off))

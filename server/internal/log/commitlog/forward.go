@@ -42,6 +42,8 @@ type Uplink interface {
 	Away() error
 	// Follow makes the leader report when its high watermark moves, or ends that.
 	Follow(on bool)
+	// Ask sends a question to the leader.
+	Ask(ctx context.Context, q Question) (Reply, error)
 }
 
 // Forwarded is a group for another broker. Its slices are valid until the answer.

@@ -152,7 +152,7 @@ func (g *writeGroup) completeEach() {
 // Extend adds a copy of r to the newest run of the pending group, if that run belongs to completion and there is room.
 // Otherwise it returns false, and the caller starts a new run with Publish.
 func (p *Partition) Extend(r *record.Record, completion Completion) bool {
-	if p.tooLarge(r) || p.lacksKey(r) {
+	if p.tooLarge(r) || p.lacksKey(r) || p.mayRefuse() {
 		return false
 	}
 	bound := record.EncodedBound(r)
@@ -179,13 +179,16 @@ func (p *Partition) Publish(stop <-chan struct{}, r *record.Record, completion C
 }
 
 func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Conditions, completion Completion) *errcode.Error {
-	if p.tooLarge(r) {
+	if p.tooLarge(r) && (c == nil || !c.marker) {
 		return errcode.New(errcode.TooLarge,
 			fmt.Sprintf("record exceeds the topic's message.bytes of %d", p.set.Load().MessageBytes),
 			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", p.Name.Topic))
 	}
 	if p.lacksKey(r) {
 		return setting.KeyRequired(p.Name.Topic)
+	}
+	if c == nil && p.mayRefuse() {
+		c = &Conditions{Next: -1}
 	}
 	bound := record.EncodedBound(r)
 	fence := fenceOf(completion)
@@ -201,6 +204,12 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 		g.batch.Append(r)
 		return true
 	})
+}
+
+// mayRefuse reports whether each record needs an outcome of its own, because the stream can be full.
+func (p *Partition) mayRefuse() bool {
+	limits := p.set.Load().Limits
+	return limits != nil && limits.Refuses()
 }
 
 // Batches are whole batches from a client. A batch with a sequence number must be the only one.

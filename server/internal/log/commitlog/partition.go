@@ -24,6 +24,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
 // Options configure a partition.
@@ -33,6 +35,8 @@ type Options struct {
 	Set            Settings
 	Snapshots      dedup.Dir     // of producers and message ids
 	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
+	Removals       removal.Dir
+	KeepLimits     func() bool // reports that Settings.Limits may be old ones; nil: they never are
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 }
@@ -47,6 +51,10 @@ type Settings struct {
 	// SegmentBytes is the size of a segment; 0: larger than any group. A group must fit into one segment, unless it is
 	// a single batch.
 	SegmentBytes int64
+	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
+	Limits *view.Rules
+	// HasStoredRemovals is set if every replica with records must have the file of its removals.
+	HasStoredRemovals bool
 }
 
 // groupBytes returns the largest size of a group.
@@ -78,6 +86,7 @@ type Partition struct {
 	truncations truncations
 	cleaning    cleaning
 	watch       watchers
+	removals    removals
 	ids         *dedup.Tracker // owned by the holder of turn
 	last        lastRecord     // guarded by turn
 }
@@ -110,8 +119,10 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
 	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
 	p.hw.Store(int64(r.opened))
-	p.set.Store(&o.Set)
 	p.ids = p.newTracker()
+	p.removals.stored.Path, p.removals.due = o.Removals.Path(name), make(chan struct{}, 1)
+	p.removals.ctx, p.removals.cancel = context.WithCancel(context.Background())
+	p.Alter(o.Set)
 	return p
 }
 
@@ -169,7 +180,15 @@ func (p *Partition) InMemory() bool {
 }
 
 // Alter changes the settings for new records.
-func (p *Partition) Alter(s Settings) { p.set.Store(&s) }
+func (p *Partition) Alter(s Settings) {
+	if p.set.Store(&s); s.Limits != nil {
+		p.removals.inUse.Store(true)
+		p.wakeKeeper()
+	}
+}
+
+// Limits returns Settings.Limits.
+func (p *Partition) Limits() *view.Rules { return p.set.Load().Limits }
 
 // Tick lets the writer roll an aged segment and free the memory of old ids when no records arrive.
 func (p *Partition) Tick() {
@@ -234,12 +253,15 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
 		defer late.Stop()
 	}
-	p.ids.Stop()
+	if p.ids.Stop(); discard {
+		p.removals.cancel()
+	}
 	for _, g := range dropped {
 		g.complete(Outcome{Err: reason})
 		g.free()
 	}
 	p.writer.Wait()
+	p.stopKeeper()
 	p.turn.Lock()
 	p.ids.Save()
 	p.turn.Unlock()

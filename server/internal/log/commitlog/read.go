@@ -19,7 +19,7 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
-func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil }
+func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil || p.lacksView() }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
 func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error {
@@ -42,7 +42,12 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 		switch {
 		case r.role == roleForwarding && !forward:
 			return p.notLeader()
-		case err == nil && !confirm:
+		case err == nil && p.lacksView():
+			if err = p.awaitRemovals(ctx); err == nil {
+				continue
+			}
+			again = isLeaderGone(err)
+		case err == nil && (!confirm || r.remote == nil):
 		case err == nil && r.role == roleLeading:
 			p.awaitAnswered(ctx)
 			err = r.driver.Confirm(ctx)
@@ -61,6 +66,17 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 		what := fmt.Sprintf("%s cannot be read now: %s", p.Address(), errcode.From(err, errcode.StorageUnavailable).What)
 		return cmp.Or(p.closedBy(), errcode.Wrap(errcode.StorageUnavailable, err, what, "try again"))
 	}
+}
+
+// awaitRemovals waits until this leader knows which records are removed.
+func (p *Partition) awaitRemovals(ctx context.Context) error {
+	if !p.lacksView() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+	defer cancel()
+	_, err := p.awaitView(ctx)
+	return err
 }
 
 // confirmTime limits how long the writer waits until it may refuse a request.
@@ -117,6 +133,9 @@ func (p *Partition) awaitAnswered(ctx context.Context) {
 // Records returns a reader of the log that starts with the batch that contains off. When the leader has changed, it
 // returns logdir.ErrMoved.
 func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
+	if err := p.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+		return nil, err
+	}
 	r := p.route.Load()
 	reader, err := r.log.Reader(ctx, off)
 	if err != nil {
@@ -125,9 +144,17 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 	return &routedReader{Reader: reader, part: p, route: r}, nil
 }
 
-// Extent works like Log.Extent. After damage it returns logdir.ErrMoved, if another replica has taken over.
+// Extent works like Log.Extent, without the removed records. After damage it returns logdir.ErrMoved, if another
+// replica has taken over.
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
+	if err := p.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+		return nil, err
+	}
 	r := p.route.Load()
+	// The first batch may begin before off. Readers drop those records.
+	if removed := p.Removed(); off < min(end, removed.End()) && off >= r.log.LogStart() && removed.Live(off, end) < int64(end-off) {
+		return p.thinExtent(ctx, off, end, limit)
+	}
 	e, err := r.log.Extent(ctx, off, end, limit)
 	if err != nil {
 		return nil, p.readFailed(ctx, r, err)

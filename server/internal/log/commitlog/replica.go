@@ -24,13 +24,14 @@ type Replica struct {
 	written func()           // for logdir.Group
 }
 
-// Driver does the work of a Replica that needs other brokers or the metadata store. Only Confirm may block.
+// Driver does the work of a Replica that needs other brokers or the metadata store. Only Confirm and
+// AwaitRemovals may block.
 type Driver interface {
 	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
 	Queue(e replica.Effect)
 	// Wake reports the end of a replica.Rest, and returns the lease. It must not call the Replica.
 	Wake() (lease time.Time)
-	// Written reports that the leader has new records for its followers.
+	// Written reports that the leader has new records or removals for its followers.
 	Written()
 	// Failed reports that the log has refused an append of the leader.
 	Failed(err error)
@@ -38,6 +39,8 @@ type Driver interface {
 	Damaged(damage *logdir.CorruptError) bool
 	// Confirm returns nil if no other leader has committed records before the call. It may wait for other brokers.
 	Confirm(ctx context.Context) error
+	// AwaitRemovals returns nil when every replica that can become the leader has the stored removals of this one.
+	AwaitRemovals(ctx context.Context) error
 }
 
 // soleReplica returns a leader without followers. The store has stored the log's epoch.

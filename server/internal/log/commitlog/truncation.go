@@ -101,7 +101,9 @@ func (p *Partition) fallLocked(end record.Offset) {
 // known yet.
 func (p *Partition) showRecovered() {
 	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
-		p.raiseHighWatermark(p.Log(), end)
+		if p.raiseHighWatermark(p.Log(), end); p.Removed() != nil {
+			p.wakeKeeper()
+		}
 		p.watch.wake()
 	}
 }
@@ -111,5 +113,5 @@ func (p *Partition) showRecovered() {
 func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
 	p.truncations.mu.Lock()
 	defer p.truncations.mu.Unlock()
-	p.hw.Store(int64(max(p.HighWatermark(), min(next, l.End()))))
+	p.moveHighWatermarkLocked(max(p.HighWatermark(), min(next, l.End())))
 }

@@ -101,8 +101,9 @@ func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bo
 		case !ok || off >= end:
 			return off, false
 		case off >= c.next:
-			c.next = off + 1
-			return off, true
+			if c.next = off + 1; !c.part.Removed().Has(off) {
+				return off, true
+			}
 		}
 	}
 }
@@ -122,18 +123,29 @@ func (c *Cursor) selected(ctx context.Context, end record.Offset, r *record.Reco
 			c.next = max(c.next, end)
 			return 0, false, nil
 		}
-		if c.reader != nil && next > c.reader.Offset() && (next > c.reader.Offset()+seekRecords || c.reader.Offset() < c.part.Log().LogStart()) {
-			c.Release() // the records in between are many, or were deleted
+		if live := c.part.Removed().Next(next); live > next {
+			c.next = min(live, end)
+			continue
 		}
-		c.next = next
+		c.jump(next)
 		off, ok, err := c.read(ctx, end, r)
 		if err != nil || ok && off == next {
 			return off, ok, err
 		}
-		c.filter.Missing(ctx, next)
+		if !c.part.Removed().Has(next) {
+			c.filter.Missing(ctx, next)
+		}
 		c.Release()
 		c.next = next + 1
 	}
+}
+
+// jump moves forward to next.
+func (c *Cursor) jump(next record.Offset) {
+	if c.reader != nil && next > c.reader.Offset() && (next > c.reader.Offset()+seekRecords || c.reader.Offset() < c.part.Log().LogStart()) {
+		c.Release() // the records in between are many, or were deleted
+	}
+	c.next = next
 }
 
 // idle releases the cursor's buffers, but not its place in the log.
@@ -161,6 +173,9 @@ func (c *Cursor) read(ctx context.Context, end record.Offset, r *record.Record) 
 				return 0, false, &logdir.CorruptError{Partition: c.part.Name, Offset: c.next, Err: err}
 			}
 			c.next = max(c.next, c.reader.Offset())
+		}
+		if removed := c.part.Removed(); c.next < min(end, removed.End()) {
+			c.jump(min(removed.Next(c.next), end))
 		}
 		if c.next >= end {
 			c.idle()
@@ -263,7 +278,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	case address.Latest:
 		return end, nil
 	case address.LastN:
-		return max(stats.LogStart, end-record.Offset(pos.N)), nil
+		return p.Removed().Last(stats.LogStart, max(stats.LogStart, end), pos.N), nil
 	case address.Offset:
 		if off := record.Offset(pos.N); off >= stats.LogStart && off <= end {
 			return off, nil

@@ -21,7 +21,7 @@ func decode[T any](t *testing.T, text string) (c T) {
 
 func TestStreamConfigRefusesWhatTopicsCannotDo(t *testing.T) {
 	for text, want := range map[string]string{
-		`{"name":"S","max_age":1}`:                             "max_age",
+		`{"name":"S","max_age":1}`:                             "max age",
 		`{"name":"S","metadata":{"trunkline.partitions":"x"}}`: "is no number",
 	} {
 		c := decode[StreamConfig](t, text)

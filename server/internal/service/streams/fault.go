@@ -44,6 +44,8 @@ const (
 	codeInvalidJSON     = 10025
 	codeNoMessage       = 10037
 	codeInvalidConfig   = 10052
+	codeNoSequence      = 10043
+	codeDeleteFailed    = 10057
 	codeStreamExists    = 10058
 	codeNoStream        = 10059
 	codeOverlap         = 10065

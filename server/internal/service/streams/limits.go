@@ -37,7 +37,7 @@ func (s *Service) keepLimits() {
 			clear(checked)
 			clear(retryAt)
 			for _, t := range s.broker.Topics() {
-				if len(t.Meta.Stream) > 0 && hasLimits(stored(t).Config) {
+				if len(t.Meta.Stream) > 0 && hasLimits(t) {
 					limited = append(limited, t)
 				}
 			}
@@ -68,8 +68,9 @@ func (s *Service) runs(t *broker.Topic) bool {
 	return s.role.opt.Groups.Known(catalog.StreamGroups(t.Meta.Name)) == s.home
 }
 
-func hasLimits(c StreamConfig) bool {
-	return c.MaxMsgs > 0 || c.Retention != "" && c.Retention != retentionLimits
+// hasLimits reports whether a stream has limits that the leaders of its partitions do not apply.
+func hasLimits(t *broker.Topic) bool {
+	return t.Set.Stream.Config.MaxMsgs > 0 && !t.Set.IsExact() || t.Meta.IsQueue()
 }
 
 // limitState returns a text that differs after a change of what the limits of a stream depend on.
@@ -97,7 +98,7 @@ func (s *Service) limitState(t *broker.Topic) string {
 // retried, for example because the leader of a partition or of the groups is changing.
 func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) {
 	t = t.Current()
-	if !hasLimits(stored(t).Config) {
+	if !hasLimits(t) {
 		return true
 	}
 	if s.broker.RetentionPaused() {

@@ -9,12 +9,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -39,12 +41,6 @@ type Message struct {
 	Header  []byte    `json:"hdrs,omitempty"` // a whole block, or nil
 	Data    []byte    `json:"data,omitempty"`
 	Time    time.Time `json:"time"`
-}
-
-// DeleteMessage refuses to delete a single message.
-func (s *Service) DeleteMessage(c *service.Client, stream string) *Fault {
-	_, fault := s.open(c, service.Delete, stream)
-	return cmp.Or(fault, Refused("deleting single messages is", "a log is deleted from its start only; purge up to a sequence"))
 }
 
 // Get returns the message that a request selects.
@@ -75,15 +71,20 @@ func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask
 // read returns the message at an offset.
 func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, off record.Offset) (Message, *Fault) {
 	p, err := t.Partition(id)
-	if err != nil {
+	switch {
+	case err != nil && err.Code == errcode.UnknownPartition || off < 0:
 		return Message{}, ErrNoMessage
+	case err != nil:
+		return Message{}, faultOf(err)
+	case t.Set.IsExact():
+		return ask(ctx, t, p, commitlog.Question{Action: commitlog.AskRecord, Offsets: []record.Offset{off}})
 	}
 	if off >= p.HighWatermark() {
 		if err := p.Refresh(ctx); err != nil {
 			return Message{}, faultOf(err)
 		}
 	}
-	if off < 0 || off >= p.HighWatermark() {
+	if off >= p.HighWatermark() {
 		return Message{}, ErrNoMessage
 	}
 	from := cursor.New(p, off)
@@ -99,6 +100,18 @@ func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, of
 	return messageOf(t, id, off, &r), nil
 }
 
+// ask returns the message with which the leader of an exact stream answers.
+func ask(ctx context.Context, t *broker.Topic, p *commitlog.Partition, q commitlog.Question) (Message, *Fault) {
+	switch reply, err := p.Ask(ctx, q); {
+	case err != nil:
+		return Message{}, faultOf(err)
+	case reply.Record == nil:
+		return Message{}, ErrNoMessage
+	default:
+		return messageOf(t, p.Name.ID, reply.Offset, reply.Record), nil
+	}
+}
+
 func messageOf(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record) Message {
 	subject, header := jetstream.AppendPublished(nil, t.Meta.Name, r)
 	return Message{
@@ -109,41 +122,55 @@ func messageOf(t *broker.Topic, id partition.ID, off record.Offset, r *record.Re
 
 // last returns the newest message of a subject or pattern.
 func (s *Service) last(ctx context.Context, t *broker.Topic, subject string) (Message, *Fault) {
+	if p, _ := t.Partition(0); p != nil && t.Meta.Partitions == 1 && p.Limits() != nil && p.Limits().BySubject() && !address.HasWildcard(subject) {
+		return ask(ctx, t, p, commitlog.Question{Action: commitlog.AskLast, Subject: []byte(subject)})
+	}
 	newest, found := Message{}, ErrNoMessage
-	for _, p := range extents(ctx, t) {
-		if fault := awaitLeader(ctx, p.log); fault != nil {
-			return newest, fault
-		}
-		off, ok, err := s.index.Of(p.log).Last(ctx, subject)
-		if err != nil {
-			return newest, faultOf(cursor.ReadFailed(p.log, err))
-		}
-		if !ok {
-			continue
-		}
-		m, fault := s.read(ctx, t, p.log.Name.ID, off)
-		if fault == nil && (found != nil || m.Time.After(newest.Time)) {
+	all, fault := present(ctx, t)
+	if fault != nil {
+		return newest, fault
+	}
+	for _, p := range all {
+		switch m, fault := s.search(ctx, t, p.log, func() (record.Offset, bool, error) { return s.index.Of(p.log).Last(ctx, subject) }); {
+		case fault == nil && (found != nil || m.Time.After(newest.Time)):
 			newest, found = m, nil
+		case fault != nil && fault != ErrNoMessage:
+			return newest, fault
 		}
 	}
 	return newest, found
 }
 
+// search returns the message that find selects. It calls find again if that message was removed meanwhile.
+func (s *Service) search(ctx context.Context, t *broker.Topic, p *commitlog.Partition, find func() (record.Offset, bool, error)) (Message, *Fault) {
+	for missed := record.Offset(-1); ; {
+		off, ok, err := find()
+		switch {
+		case err != nil:
+			return Message{}, faultOf(cursor.ReadFailed(p, err))
+		case !ok || off == missed:
+			return Message{}, ErrNoMessage
+		}
+		if m, fault := s.read(ctx, t, p.Name.ID, off); fault != ErrNoMessage {
+			return m, fault
+		}
+		missed = off
+	}
+}
+
 // following returns the first message of a subject or pattern from a sequence on, in the partition of that sequence.
 func (s *Service) following(ctx context.Context, t *broker.Topic, subject string, seq uint64) (Message, *Fault) {
-	id := jetstream.PartitionOf(seq)
-	p, fault := t.Partition(id)
-	if fault != nil {
+	p, err := t.Partition(jetstream.PartitionOf(seq))
+	if err != nil && err.Code == errcode.UnknownPartition {
 		return Message{}, ErrNoMessage
+	} else if err == nil {
+		err = p.Refresh(ctx)
 	}
-	off, ok, err := s.index.Of(p).NewReader([]string{subject}).Next(ctx, max(jetstream.OffsetOf(seq), p.Log().Stats().LogStart))
-	switch {
-	case err != nil:
-		return Message{}, faultOf(cursor.ReadFailed(p, err))
-	case !ok:
-		return Message{}, ErrNoMessage
+	if err != nil {
+		return Message{}, faultOf(err)
 	}
-	return s.read(ctx, t, id, off)
+	selected := s.index.Of(p).NewReader([]string{subject})
+	return s.search(ctx, t, p, func() (record.Offset, bool, error) { return selected.Next(ctx, jetstream.OffsetOf(seq)) })
 }
 
 // firstSince returns the first message of a subject or pattern from a time on.

@@ -8,15 +8,13 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -51,19 +49,6 @@ type StreamInfo struct {
 	Time    time.Time    `json:"ts"`
 }
 
-// StreamState counts the messages of a stream.
-type StreamState struct {
-	Messages    int64            `json:"messages"`
-	Bytes       int64            `json:"bytes"`
-	FirstSeq    uint64           `json:"first_seq"`
-	FirstTime   time.Time        `json:"first_ts"`
-	LastSeq     uint64           `json:"last_seq"`
-	LastTime    time.Time        `json:"last_ts"`
-	NumSubjects int              `json:"num_subjects,omitempty"`
-	Subjects    map[string]int64 `json:"subjects,omitempty"`
-	Consumers   int              `json:"consumer_count"`
-}
-
 // extent is the part of a partition that exists.
 type extent struct {
 	log        *commitlog.Partition
@@ -89,6 +74,21 @@ func extents(ctx context.Context, t *broker.Topic) []extent {
 	return all
 }
 
+// present returns all partitions of a topic with everything that was acknowledged before, or why one is not available.
+func present(ctx context.Context, t *broker.Topic) (all []extent, _ *Fault) {
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, err := t.Partition(id)
+		if err == nil {
+			err = p.Refresh(ctx)
+		}
+		if err != nil {
+			return nil, faultOf(err)
+		}
+		all = append(all, extent{log: p, start: p.Log().LogStart(), end: p.HighWatermark()})
+	}
+	return all, nil
+}
+
 // awaitLeader waits through a change of a partition's leader, for requests that must not use a stale high watermark.
 func awaitLeader(ctx context.Context, p *commitlog.Partition) *Fault {
 	if p.IsReplicated() {
@@ -101,54 +101,20 @@ func awaitLeader(ctx context.Context, p *commitlog.Partition) *Fault {
 
 func (s *Service) describe(ctx context.Context, t *broker.Topic) StreamInfo {
 	s.applyLimits(ctx, t)
-	info := describeLogs(ctx, t)
+	info := s.describeLogs(ctx, t)
 	if consumers, err := s.groups.Consumers(ctx, t.Meta.Name); err == nil {
 		info.State.Consumers = len(consumers)
 	}
 	return info
 }
 
-// describeLogs describes a stream without its consumers.
-func describeLogs(ctx context.Context, t *broker.Topic) StreamInfo {
-	info := StreamInfo{Config: configOf(t), Created: stored(t).Created, Time: time.Now().UTC()}
-	state := &info.State
-	for i, p := range extents(ctx, t) {
-		state.Messages += int64(p.end - p.start)
-		state.Bytes += p.bytes
-		if i == 0 && p.end > 0 {
-			state.FirstSeq = jetstream.Sequence(0, p.start)
-		}
-		if p.end > 0 {
-			state.LastSeq = max(state.LastSeq, jetstream.Sequence(p.log.Name.ID, p.end-1))
-		}
-		if p.end > p.start {
-			first, last := timeAt(ctx, p.log, p.start), timeAt(ctx, p.log, p.end-1)
-			if state.FirstTime.IsZero() || first.Before(state.FirstTime) {
-				state.FirstTime = first
-			}
-			if last.After(state.LastTime) {
-				state.LastTime = last
-			}
-		}
-	}
-	return info
-}
-
-// timeAt returns the timestamp of a record, or the zero time if it cannot be read.
-func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time.Time {
-	from := cursor.New(p, off)
-	defer from.Release()
-	var r record.Record
-	if _, ok, err := from.Record(ctx, p.HighWatermark(), &r); !ok || err != nil {
-		return time.Time{}
-	}
-	return time.UnixMilli(r.Timestamp).UTC()
-}
-
 // checkStream sets the defaults of a configuration and checks it.
 func (s *Service) checkStream(c *StreamConfig) *Fault {
 	c.setDefaults()
 	fault := c.check()
+	if fault == nil && c.needsExact() {
+		fault = faultOf(s.broker.CheckRemovals("a stream with rules for subjects, rollups, times to live or discard new"))
+	}
 	if fault == nil && c.Replicas > 1 && !s.broker.InCluster() {
 		fault = newFault(500, codeReplicas, "replicas > 1 not supported in non-clustered mode")
 	}
@@ -167,14 +133,23 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	case t != nil && !c.describes(t):
 		return info, false, newFault(400, codeStreamExists, "stream name already in use with a different configuration")
 	case t != nil:
-		return s.describe(ctx, t), false, nil
+		if s.wantsExact(&c) && t.Set.Stream.Exact != setting.Exact && client.May(service.Alter, service.Topic(t.Meta.Name)) {
+			_ = s.makeExact(ctx, t) // an earlier version has created it; it works as before meanwhile
+		}
+		return s.describe(ctx, t.Current()), false, nil
+	case c.Sealed:
+		return info, false, newFault(500, codeInvalidConfig, "stream configuration for create can not be sealed")
+	}
+	stream := storedStream{Created: time.Now().UTC(), Config: c}
+	if s.wantsExact(&c) {
+		stream.Exact = setting.Exact
 	}
 	r, err := request.ParseCreateTopic(c.Name, append(c.settings(), fmt.Sprintf("partitions=%d", c.partitions())))
 	if err == nil {
 		err = s.home.Claim(ctx, catalog.StreamGroups(c.Name))
 	}
 	if err == nil {
-		err = client.CreateTopic(ctx, r, storedStream{Created: time.Now().UTC(), Config: c}.encode())
+		err = client.CreateTopic(ctx, r, stream.encode())
 	}
 	t, fault = s.topic(c.Name)
 	switch {
@@ -198,7 +173,9 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	s.altering.Lock()
 	defer s.altering.Unlock()
 	next := stored(t.Current())
-	next.Config = c
+	if next.Config = c; next.Exact == "" && s.wantsExact(&c) {
+		next.Exact = setting.ExactStarting
+	}
 	switch now := configOf(t); {
 	case !t.IsRecording():
 		return info, Refused("a change of a topic that does not record subjects is", "use trunkline topic alter")
@@ -206,6 +183,10 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not change retention policy")
 	case c.Storage != now.Storage:
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not change storage type")
+	case now.Sealed && !c.Sealed:
+		return info, newFault(500, codeInvalidConfig, "stream configuration update can not unseal a sealed stream")
+	case now.AllowTTL && !c.AllowTTL:
+		return info, newFault(500, codeInvalidConfig, "message TTL status can not be disabled")
 	case now.DenyDelete && !c.DenyDelete:
 		return info, newFault(500, codeInvalidConfig, "stream configuration update can not cancel deny message deletes")
 	case now.DenyPurge && !c.DenyPurge:
@@ -214,7 +195,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		return info, newFault(500, codeInvalidConfig, "the number of partitions is changed with trunkline topic alter")
 	}
 	r, err := request.ParseAlterTopic(t.Meta.Name, c.settings())
-	if err == nil && service.IsLower(c.MaxMsgs, configOf(t).MaxMsgs) { // AlterTopic checks the other limits
+	if now := configOf(t); err == nil && (service.IsLower(c.MaxMsgs, now.MaxMsgs) || service.IsLower(c.MaxMsgsPer, now.MaxMsgsPer) ||
+		service.IsLower(c.MaxAge, now.MaxAge) || c.AllowRollup && !now.AllowRollup) { // AlterTopic checks the other limits
 		err = client.Authorize(service.Delete, service.Topic(t.Meta.Name))
 	}
 	if err == nil {
@@ -225,6 +207,11 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	}
 	if err != nil {
 		return info, streamFault(err)
+	}
+	if next.Exact != "" {
+		if fault := s.settleLocked(ctx, t); fault != nil {
+			s.log.Warn("the replicas of a stream have not confirmed its new limits yet", "stream", t.Meta.Name, "err", fault.Description)
+		}
 	}
 	return s.describe(ctx, t.Current()), nil
 }
@@ -241,7 +228,7 @@ func (s *Service) Stream(ctx context.Context, c *service.Client, stream string, 
 	}
 	info, _, err := s.StreamWithConsumers(ctx, c, stream, ask)
 	if err != nil {
-		info = describeLogs(ctx, t)
+		info = s.describeLogs(ctx, t)
 	}
 	return info, nil
 }
@@ -256,7 +243,7 @@ func (s *Service) StreamWithSubjects(ctx context.Context, c *service.Client, str
 	if fault != nil {
 		return info, fault
 	}
-	if info = s.describe(ctx, t); filter == "" && (!t.IsRecording() || info.State.Messages > subjectsCounted) {
+	if info = s.describe(ctx, t); filter == "" && (!t.IsRecording() || info.State.NumSubjects > 0 || info.State.Messages > subjectsCounted) {
 		return info, nil
 	}
 	subjects, fault := s.subjects(ctx, t, cmp.Or(filter, ">"))
@@ -288,7 +275,7 @@ func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, st
 	if s.groups.Runs() {
 		s.applyLimits(ctx, t)
 	}
-	info = describeLogs(ctx, t)
+	info = s.describeLogs(ctx, t)
 	info.State.Consumers = len(all)
 	return info, all, nil
 }
@@ -345,50 +332,4 @@ func (s *Service) DeleteStream(ctx context.Context, client *service.Client, stre
 		}
 	}
 	return nil
-}
-
-// PurgeRequest selects the messages to delete; the zero value selects all.
-type PurgeRequest struct {
-	Seq    uint64 `json:"seq"` // the first that stays
-	Keep   uint64 `json:"keep"`
-	Filter string `json:"filter"`
-}
-
-// Purge deletes the oldest messages of a stream, and returns their number.
-func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, ask PurgeRequest) (int64, *Fault) {
-	t, fault := s.open(c, service.Delete, stream)
-	switch {
-	case fault != nil:
-		return 0, fault
-	case ask.Seq > 0 && ask.Keep > 0:
-		return 0, ErrBadRequest
-	case ask.Filter != "" && ask.Filter != ">":
-		return 0, Refused("purging by subject is", "records of a log are deleted from its start only; use seq or keep")
-	case stored(t).Config.DenyPurge:
-		return 0, newFault(500, 10110, "message purge not permitted")
-	case t.Meta.Partitions > 1 && ask.Seq+ask.Keep > 0:
-		return 0, Refused("seq and keep for a stream with several partitions are", "use trunkline topic trim")
-	}
-	purged := int64(0)
-	for _, p := range extents(ctx, t) {
-		if fault := awaitLeader(ctx, p.log); fault != nil {
-			return 0, fault
-		}
-		p.end = p.log.HighWatermark()
-		to := p.end
-		switch {
-		case ask.Seq > 0:
-			to = min(record.Offset(ask.Seq-1), p.end)
-		case ask.Keep > 0:
-			to = p.end - record.Offset(min(ask.Keep, uint64(p.end)))
-		}
-		if to <= p.start {
-			continue
-		}
-		if _, err := s.broker.Trim(ctx, p.log, to); err != nil {
-			return 0, faultOf(errcode.From(err, errcode.StorageUnavailable))
-		}
-		purged += int64(to - p.start)
-	}
-	return purged, nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -32,6 +33,7 @@ type StreamConfig struct {
 	Replicas     int      `json:"num_replicas"`
 	Duplicates   int64    `json:"duplicate_window,omitempty"` // ns
 	Compression  string   `json:"compression,omitempty"`
+	MarkerTTL    int64    `json:"subject_delete_marker_ttl,omitempty"` // ns
 
 	streamFlags
 	Limits   json.RawMessage   `json:"consumer_limits,omitempty"`
@@ -40,12 +42,14 @@ type StreamConfig struct {
 
 // streamFlags are the parts of a StreamConfig that allow or forbid requests.
 type streamFlags struct {
-	AllowDirect  bool `json:"allow_direct"`
-	DenyDelete   bool `json:"deny_delete"`
-	DenyPurge    bool `json:"deny_purge"`
-	MirrorDirect bool `json:"mirror_direct"`
-	Sealed       bool `json:"sealed"`
-	AllowRollup  bool `json:"allow_rollup_hdrs"`
+	AllowDirect   bool `json:"allow_direct"`
+	DenyDelete    bool `json:"deny_delete"`
+	DenyPurge     bool `json:"deny_purge"`
+	MirrorDirect  bool `json:"mirror_direct"`
+	Sealed        bool `json:"sealed"`
+	AllowRollup   bool `json:"allow_rollup_hdrs"`
+	AllowTTL      bool `json:"allow_msg_ttl,omitempty"`
+	DiscardNewPer bool `json:"discard_new_per_subject,omitempty"`
 }
 
 // partitionsKey is the name in metadata for the number of partitions.
@@ -74,6 +78,12 @@ func (c *StreamConfig) setDefaults() {
 		orElse(limit, -1)
 	}
 	orElse(&c.MaxConsumers, -1)
+	if c.MarkerTTL > 0 { // a marker is a rollup with a time to live
+		c.AllowTTL, c.AllowRollup, c.DenyPurge = true, true, false
+	}
+	if c.Sealed {
+		c.MaxAge, c.MarkerTTL, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, 0, "new", true, true, false
+	}
 	if c.Duplicates == 0 {
 		c.Duplicates = int64(duplicatesDefault)
 		if c.MaxAge > 0 {
@@ -91,26 +101,30 @@ func orElse[T comparable](v *T, value T) {
 
 // check refuses what topics cannot do.
 func (c *StreamConfig) check() *Fault {
-	limited := c.MaxMsgs > 0 || c.MaxBytes > 0
+	invalid := func(text string) *Fault { return newFault(500, codeInvalidConfig, text) }
 	switch {
-	case strings.HasPrefix(c.Name, "KV_"), strings.HasPrefix(c.Name, "OBJ_"):
-		return Refused("key-value and object stores are", "keep them in NATS; a topic keeps every record, and a consumer reads the newest ones")
 	case address.ValidTopic(c.Name) != nil || strings.Contains(c.Name, "."):
 		return newFault(500, codeInvalidConfig, fmt.Sprintf("the stream name %q is not allowed: use A-Z a-z 0-9 _ -", c.Name))
 	case c.Retention != retentionLimits && c.Retention != retentionInterest && c.Retention != retentionWork:
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the retention %q is unknown: use limits, interest or workqueue", c.Retention))
-	case c.Discard == "new" && limited:
-		return Refused(`"discard":"new" is`, "old messages make room for new ones; set max_bytes so that it is enough")
+	case c.Discard != "old" && c.Discard != "new":
+		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the discard policy %q is unknown: use old or new", c.Discard))
 	case c.Storage != "file" && c.Storage != "memory":
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the storage %q is unknown: use file or memory", c.Storage))
-	case c.MaxMsgsPer > 0:
-		return Refused("max_msgs_per_subject is", "limit the stream by max_age, max_bytes or max_msgs")
 	case c.Compression != "":
 		return Refused("compression is", "leave it out, or let producers send compressed batches")
-	case c.Sealed, c.AllowRollup:
-		return Refused("sealed and allow_rollup_hdrs are", "leave them out")
-	case c.MaxAge > 0 && c.MaxAge < int64(time.Second):
-		return Refused("a max_age below a second is", "choose 1s or more")
+	case c.DiscardNewPer && c.Discard != "new":
+		return invalid("discard new per subject requires discard new policy to be set")
+	case c.DiscardNewPer && c.MaxMsgsPer <= 0:
+		return invalid("discard new per subject requires max msgs per subject > 0")
+	case c.AllowRollup && c.DenyPurge:
+		return invalid("roll-ups require the purge permission")
+	case c.MaxAge != 0 && c.MaxAge < int64(100*time.Millisecond):
+		return invalid("max age needs to be >= 100ms")
+	case c.MarkerTTL != 0 && c.MarkerTTL < int64(time.Second):
+		return invalid("subject delete marker TTL must be at least 1 second")
+	case c.partitions() > 1 && (c.MaxMsgsPer > 0 || c.AllowRollup):
+		return Refused("max_msgs_per_subject and rollups on a stream with several partitions are", "leave "+partitionsKey+" out")
 	}
 	if text := c.Metadata[partitionsKey]; text != "" {
 		if _, err := strconv.ParseUint(text, 10, 16); err != nil {
@@ -118,6 +132,17 @@ func (c *StreamConfig) check() *Fault {
 		}
 	}
 	return nil
+}
+
+// needsExact reports whether the stream cannot be had without removals from the middle of its log.
+func (c *StreamConfig) needsExact() bool {
+	return c.MaxMsgsPer > 0 || c.AllowRollup || c.AllowTTL || c.Sealed || c.Discard == "new" && (c.MaxMsgs > 0 || c.MaxBytes > 0) ||
+		c.MaxAge > 0 && c.MaxAge < int64(setting.RetentionTimeMin)
+}
+
+// removes reports whether the stream removes messages by itself.
+func (c *StreamConfig) removes() bool {
+	return c.needsExact() || c.MaxMsgs > 0 || c.MaxBytes > 0 || c.MaxAge > 0 || c.Retention != retentionLimits
 }
 
 // partitions returns the number of partitions that the stream is created with.
@@ -130,7 +155,7 @@ func (c *StreamConfig) partitions() int64 {
 func (c *StreamConfig) settings() []string {
 	age, bytes, sync := "-1", c.MaxBytes, "batch"
 	if c.MaxAge > 0 {
-		age = address.FormatDuration(time.Duration(c.MaxAge))
+		age = address.FormatDuration(max(time.Duration(c.MaxAge), setting.RetentionTimeMin))
 	}
 	if bytes > 0 {
 		bytes = max(bytes/c.partitions(), 1)
@@ -154,8 +179,9 @@ func (c *StreamConfig) settings() []string {
 
 // storedStream is what a topic's metadata holds for this package.
 type storedStream struct {
-	Created time.Time    `json:"created"`
-	Config  StreamConfig `json:"config"`
+	Created time.Time         `json:"created"`
+	Config  StreamConfig      `json:"config"`
+	Exact   setting.Exactness `json:"exact,omitempty"`
 	// Uncounted has for each partition an offset below which records do not count for the limits, see ReadersChange.
 	Uncounted map[partition.ID]record.Offset `json:"uncounted,omitempty"`
 }
@@ -184,7 +210,7 @@ func configOf(t *broker.Topic) StreamConfig {
 		c.Subjects = []string{t.Meta.Name}
 	}
 	c.Replicas = max(t.Set.Replicas, 1)
-	c.MaxAge, c.MaxBytes = int64(t.Set.RetentionTime), t.Set.RetentionBytes
+	c.MaxAge, c.MaxBytes = int64(t.Set.MaxAge()), t.Set.RetentionBytes
 	if c.MaxBytes > 0 {
 		c.MaxBytes *= int64(t.Meta.Partitions)
 	}

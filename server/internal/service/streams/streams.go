@@ -41,6 +41,7 @@ type Role struct {
 	stop        chan struct{} // closed by Close
 	tasks       taskset.Set
 	lastCourier atomic.Uint64
+	tallies     tallies
 
 	mu       sync.Mutex
 	services map[*roster.Home]*Service // of the present terms

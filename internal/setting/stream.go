@@ -1,0 +1,70 @@
+package setting
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Exactness says whether records can leave the middle of a stream's log. It never goes back.
+type Exactness string
+
+// Without one of these, only the start of the log is deleted, some time after a limit was exceeded.
+const (
+	ExactStarting Exactness = "starting" // replicas may not have stored their removals yet
+	Exact         Exactness = "on"
+)
+
+// Stream has the parts of a stream's stored configuration that its partitions apply.
+type Stream struct {
+	Exact  Exactness `json:"exact"`
+	Config struct {
+		Retention     string        `json:"retention"`
+		Discard       string        `json:"discard"`
+		Storage       string        `json:"storage"`
+		MaxMsgs       int64         `json:"max_msgs"`
+		PerSubject    int64         `json:"max_msgs_per_subject"`
+		MaxAge        time.Duration `json:"max_age"`
+		MarkerTTL     time.Duration `json:"subject_delete_marker_ttl"`
+		DiscardNewPer bool          `json:"discard_new_per_subject"`
+		Rollups       bool          `json:"allow_rollup_hdrs"`
+		TTLs          bool          `json:"allow_msg_ttl"`
+		Sealed        bool          `json:"sealed"`
+	} `json:"config"`
+}
+
+// ParseStream returns the zero value for a topic that JetStream's API has not created.
+func ParseStream(stored json.RawMessage) (s Stream) {
+	if len(stored) > 0 {
+		_ = json.Unmarshal(stored, &s) // the server has written it
+	}
+	return s
+}
+
+// IsExact reports whether records can leave the middle of the log.
+func (t *Topic) IsExact() bool { return t.Stream.Exact != "" }
+
+// MaxAge returns RetentionTime, or the age of a stream that is below its minimum.
+func (t *Topic) MaxAge() time.Duration {
+	if age := t.Stream.Config.MaxAge; age > 0 && t.RetentionTime == RetentionTimeMin {
+		return min(age, RetentionTimeMin)
+	}
+	return t.RetentionTime
+}
+
+// StoreAge returns the age at which a store deletes the records of a topic. Some messages of a stream may stay longer.
+func (t *Topic) StoreAge() time.Duration {
+	if c := &t.Stream.Config; c.TTLs || c.Sealed {
+		return 0
+	}
+	return t.RetentionTime
+}
+
+// CheckPartitions returns an error if the stream cannot have so many partitions.
+func (s *Stream) CheckPartitions(n int32) *errcode.Error {
+	if c := &s.Config; n > 1 && (c.PerSubject > 0 || c.Rollups) {
+		return errcode.New(errcode.BadSetting, "a stream with max_msgs_per_subject or rollups has only one partition", "leave the partitions at 1")
+	}
+	return nil
+}

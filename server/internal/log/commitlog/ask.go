@@ -1,0 +1,257 @@
+package commitlog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/point"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+)
+
+// Question is a request about the messages of a stream with limits, which only the leader can answer. It travels as JSON.
+type Question struct {
+	Action  Action          `json:"action"`
+	Subject []byte          `json:"subject,omitempty"`
+	Offsets []record.Offset `json:"offsets,omitempty"` // ascending
+}
+
+// Action is what a Question asks for.
+type Action string
+
+// The actions.
+const (
+	AskUsage  Action = "usage"
+	AskRecord Action = "record" // the message at the first offset
+	AskLast   Action = "last"   // the newest message of the subject; the rules must need view.View.BySubject
+	// AskRemove removes the messages at the offsets, if there are any. All removals so far are then stored by the in-sync
+	// replicas.
+	AskRemove Action = "remove"
+)
+
+// Reply is the leader's answer to a Question.
+type Reply struct {
+	Usage  view.Usage     `json:"usage,omitzero"`
+	Offset record.Offset  `json:"offset,omitempty"`
+	Record *record.Record `json:"record,omitempty"` // nil: there is no such message
+}
+
+// Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
+func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error) {
+	limited := &Deadline{Parent: ctx, Limit: p.opt.PublishTimeout}
+	defer limited.Cancel()
+	for begin := time.Now(); ; {
+		var reply Reply
+		var err error
+		r := p.route.Load()
+		if r.role != roleLeading {
+			reply, err = r.remote.Ask(limited, q)
+		} else if fault := p.RefreshLeader(limited); fault != nil {
+			err = fault
+		} else {
+			reply, err = p.Answer(limited, q)
+		}
+		if err == nil {
+			return reply, nil
+		}
+		if !isLeaderGone(err) || !r.isReplicated() && !errors.Is(err, errViewEnded) || !p.awaitRoute(limited, r, begin) {
+			if fault, ok := errors.AsType[*errcode.Error](err); ok {
+				return reply, fault
+			}
+			return reply, cmp.Or(p.closedBy(), p.viewFailed(err, "try again"))
+		}
+	}
+}
+
+// Answer answers a question at the leader, after RefreshLeader.
+func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
+	if p.set.Load().Limits == nil {
+		return Reply{}, p.viewFailed(errors.New("its leader does not have the new settings yet"), "try again")
+	}
+	switch {
+	case q.Action == AskRemove:
+		return Reply{}, p.remove(ctx, q.Offsets)
+	case q.Action == AskUsage:
+		v, err := p.lockView(ctx, true)
+		if err != nil {
+			return Reply{}, err
+		}
+		usage, end := v.Usage(), v.End()
+		p.turn.Unlock()
+		return Reply{Usage: usage}, p.awaitCertain(ctx, v, end)
+	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
+		return p.get(ctx, &q)
+	}
+	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
+}
+
+// awaitCertain waits until no failover can take back the removals so far, or the records below end.
+func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.Offset) error {
+	if err := p.awaitCommitted(ctx, v, end); err != nil {
+		return err
+	}
+	if d, open := p.route.Load().driver, v.unconfirmed.Load(); d != nil && open > 0 {
+		p.turn.Lock() // the removals are being stored meanwhile
+		stored := !v.mustStore
+		p.turn.Unlock()
+		if err := d.AwaitRemovals(ctx); err != nil {
+			return err
+		}
+		if stored {
+			v.unconfirmed.CompareAndSwap(open, 0)
+		}
+	}
+	return nil
+}
+
+// get reads one message. It waits for the writer only if that message may have expired, or if the view is out of date.
+func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error) {
+	v, err := p.awaitView(ctx)
+	for fresh, missed := false, record.Offset(-1); err == nil; fresh = true {
+		now := time.Now().UnixMilli()
+		v.mu.RLock()
+		end, damage, expiring := v.End(), v.damage, v.due <= now
+		outdated := *v.Rules() != p.rulesFor(v.Rules()) || q.Action == AskLast && !v.bySubject
+		if reply = (Reply{Offset: -1}); q.Action == AskLast && v.bySubject {
+			reply.Offset = v.Last(q.Subject)
+		} else if q.Action == AskRecord && q.Offsets[0] < p.HighWatermark() && !p.Removed().Has(q.Offsets[0]) {
+			reply.Offset = q.Offsets[0]
+		}
+		v.mu.RUnlock()
+		if reply.Offset >= 0 || q.Action == AskRecord {
+			end = reply.Offset + 1
+		}
+		if err = p.awaitCertain(ctx, v, end); err == nil && reply.Offset >= 0 {
+			reply.Record, err = p.readRecord(ctx, v, reply.Offset)
+		}
+		switch {
+		case err != nil:
+			return reply, err
+		case reply.Record != nil && expiring:
+			v.mu.RLock()
+			outdated = outdated || v.MayExpire(reply.Record, now)
+			v.mu.RUnlock()
+		case reply.Offset < 0 && q.Action == AskLast && damage != nil && p.Removed().Next(0) <= damage.Offset:
+			return reply, errcode.Wrap(errcode.Corrupt, damage, fmt.Sprintf("the subject may have its message in a damaged part of the log: %v", damage),
+				"publish the message again, or run trunkline log repair")
+		case reply.Record == nil && reply.Offset > missed: // it was replaced and cleaned, or trimmed
+			missed, outdated, fresh = reply.Offset, true, false
+		}
+		if !outdated || fresh {
+			return reply, nil
+		}
+		if v, err = p.lockView(ctx, true); err == nil {
+			p.turn.Unlock()
+		}
+	}
+	return reply, err
+}
+
+// readRecord returns a copy of the record at an offset of the leader's log, or nil.
+func (p *Partition) readRecord(ctx context.Context, v *leaderView, off record.Offset) (*record.Record, error) {
+	r, err := v.points.Read(ctx, pointLog{v.log}, off)
+	if damage, ok := errors.AsType[*logdir.CorruptError](err); ok {
+		if errors.Is(p.readFailed(ctx, p.route.Load(), err), logdir.ErrMoved) {
+			return nil, errViewEnded
+		}
+		return nil, errcode.Wrap(errcode.Corrupt, err, damage.Error(), "publish the message again, or run trunkline log repair")
+	}
+	if !p.holds(v) {
+		return nil, errViewEnded
+	}
+	return r, err
+}
+
+// removeMax limits the offsets in one Question, and so the time for which the writer waits.
+const removeMax = 1 << 16
+
+// Remove removes the messages at some offsets of a stream with limits. When it returns nil, the in-sync replicas have stored
+// that, and all earlier removals. After an error, they may be removed or not.
+func (p *Partition) Remove(ctx context.Context, offsets []record.Offset) error {
+	for offsets = slices.Compact(slices.Sorted(slices.Values(offsets))); ; {
+		n := min(len(offsets), removeMax)
+		if _, err := p.Ask(ctx, Question{Action: AskRemove, Offsets: offsets[:n]}); err != nil {
+			return err
+		}
+		if offsets = offsets[n:]; len(offsets) == 0 {
+			return nil
+		}
+	}
+}
+
+func (p *Partition) remove(ctx context.Context, offsets []record.Offset) error {
+	v, err := p.lockView(ctx, true)
+	if err != nil {
+		return err
+	}
+	if err = p.canCommit(); err == nil {
+		err = p.awaitCommitted(ctx, v, v.End())
+	}
+	if err != nil || len(offsets) > 0 && v.Rules().Sealed {
+		p.turn.Unlock()
+		return cmp.Or[error](err, jetstream.Sealed())
+	}
+	v.unconfirmed.Add(1)
+	v.mustStore = true
+	var unread offsetList
+	v.mu.Lock()
+	for _, off := range offsets {
+		if !v.Remove(off, nil) {
+			unread = append(unread, off)
+		}
+	}
+	v.mu.Unlock()
+	err = p.scan(ctx, v, unread, removal.Range{To: v.End()}, v.Remove)
+	p.show(v) // first, because the view reads no removed record again
+	if err = cmp.Or(err, p.settle(ctx, v)); err == nil {
+		err = p.store(ctx, v)
+	}
+	p.turn.Unlock()
+	if p.wakeKeeper(); err == nil {
+		err = p.awaitCertain(ctx, v, 0)
+	}
+	if err != nil && !isLeaderGone(err) {
+		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the removal in %s is not stored by all replicas yet: %v", p.Address(), err),
+			"the messages may return after a restart; try again")
+	}
+	return err
+}
+
+// canCommit returns why the leader could not commit a record now, or nil.
+func (p *Partition) canCommit() error {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.replica == nil || f.replica.driver == nil {
+		return nil
+	}
+	f.replica.wakeLocked()
+	switch err := f.replica.machine.CanPublish(time.Now(), replica.AcksAll); {
+	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, replica.ErrClosed):
+		return ErrNotLeader
+	case err != nil:
+		return p.failure(err)
+	}
+	return nil
+}
+
+// pointLog makes a Log a point.Log.
+type pointLog struct{ Log }
+
+func (l pointLog) Files() *logdir.Log {
+	files, _ := l.Log.(lent)
+	return files.Log
+}
+
+func (l pointLog) Batches(ctx context.Context, from record.Offset) (point.Reader, error) {
+	return l.Reader(ctx, from)
+}

@@ -1,0 +1,207 @@
+package commitlog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+)
+
+// The keeper is a goroutine of a partition with a view. It builds the view, expires messages, stores the removals and
+// trims the log.
+const (
+	keepPause = 20 * time.Millisecond // between two rounds
+	// storeEvery is the time after which removals are stored that follow from the log. A later leader reads about as much again.
+	storeEvery = 2 * time.Second
+	keepRetry  = time.Second // after a failure
+	// storeWait limits how long the keeper holds up the writer while it waits for the followers.
+	storeWait = 250 * time.Millisecond
+	trimTime  = 30 * time.Second
+)
+
+// wakeKeeper starts the keeper, or its next round.
+func (p *Partition) wakeKeeper() {
+	s := &p.removals
+	s.keeper.Do(func() { s.tasks.Go(func() { p.keep(s.ctx) }) })
+	select {
+	case s.due <- struct{}{}:
+	default:
+	}
+}
+
+func (p *Partition) stopKeeper() {
+	p.removals.keeper.Do(func() {})
+	p.removals.cancel()
+	p.removals.tasks.Wait()
+}
+
+func (p *Partition) keep(ctx context.Context) {
+	timer, reported := time.NewTimer(0), ""
+	defer timer.Stop()
+	for {
+		r := p.route.Load()
+		wait, err := p.tend(ctx, r)
+		pause := keepPause
+		switch {
+		case err == nil || ctx.Err() != nil:
+			reported = ""
+		case errors.Is(err, errViewEnded):
+			wait = 0
+		case errors.Is(err, errNotReady):
+			wait = keepRetry
+		default:
+			if wait, pause = 0, keepRetry; err.Error() != reported {
+				reported = err.Error()
+				p.opt.Logger.Error("the limits of a stream cannot be applied or stored; will retry", "partition", p.Address(), "err", err)
+			}
+		}
+		for _, due := range [...]chan struct{}{nil, p.removals.due} {
+			timer.Reset(pause)
+			select {
+			case <-ctx.Done():
+				return
+			case <-r.changed:
+			case <-due:
+			case <-timer.C:
+			}
+			pause = wait - pause
+		}
+	}
+}
+
+// tend does one round, and returns the time until the next one is due.
+func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
+	s := &p.removals
+	if p.currentView() == nil {
+		p.turn.Lock()
+		s.view.Store(nil)
+		p.turn.Unlock()
+		if s.failure.Store(nil); r.role != roleLeading || r.began.IsZero() {
+			return time.Hour, nil
+		}
+		err := p.buildView(ctx, r)
+		if err != nil && !errors.Is(err, errViewEnded) {
+			s.failure.Store(&err)
+		}
+		if p.watch.wake(); err != nil {
+			return 0, err
+		}
+	}
+	p.turn.Lock()
+	v := p.currentView()
+	if v == nil {
+		p.turn.Unlock()
+		return 0, errViewEnded
+	}
+	err := p.catchUp(ctx, v)
+	var first record.Offset
+	if err == nil && p.storeDue(v) <= 0 {
+		short, cancel := context.WithTimeout(ctx, storeWait)
+		err = p.store(short, v)
+		cancel()
+		first = min(s.shown.Next(v.start), p.HighWatermark()) // also after an error, because this makes room on a full disk
+	}
+	wait := min(p.storeDue(v), time.Duration(min(v.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
+	markers, ttl := v.markers, v.Rules().MarkerTTL
+	v.markers = nil
+	p.turn.Unlock()
+	for _, subject := range markers {
+		p.addMarker(v, subject, ttl)
+	}
+	if first > v.log.LogStart() && p.holds(v) {
+		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
+		defer cancel()
+		_, trimErr := v.log.Trim(trim, first)
+		err = cmp.Or(err, trimErr)
+	}
+	return wait, err
+}
+
+// storeDue returns the time until the removals of a view are to be stored. The caller holds turn.
+func (p *Partition) storeDue(v *leaderView) time.Duration {
+	shown, stored := p.removals.shown.Position(), p.removals.stored.Position()
+	switch {
+	case !v.exact || !v.mustStore && shown == stored && v.storedEnd == v.End() && p.removals.shown.Next(v.start) == v.start:
+		return math.MaxInt64
+	case v.mustStore || shown.Count-stored.Count > removal.RecentMax/4:
+		return 0
+	}
+	return storeEvery - time.Since(v.storedAt)
+}
+
+// marking is the completion of a marker.
+type marking struct {
+	part  *Partition
+	since record.Epoch
+}
+
+// LeaderEpoch implements Fenced.
+func (m marking) LeaderEpoch() record.Epoch { return m.since }
+
+// Resolved implements Completion.
+func (m marking) Resolved(o Outcome) {
+	if o.Err != nil && jetstream.Number(o.Err) == 0 { // otherwise the subject has a new message
+		m.part.opt.Logger.Warn("an expired message got no marker", "partition", m.part.Address(), "err", o.Err)
+	}
+}
+
+func (p *Partition) addMarker(v *leaderView, subject []byte, ttl time.Duration) {
+	r, done := jetstream.Marker(subject, ttl, time.Now().UnixMilli()), marking{p, v.since}
+	done.Resolved(Outcome{Err: p.publish(p.removals.ctx.Done(), &r, &Conditions{Next: -1, marker: true}, done)})
+}
+
+// awaitView waits until the leader has a view, with subjects if the partition needs them.
+func (p *Partition) awaitView(ctx context.Context) (v *leaderView, _ error) {
+	woken := false
+	err := p.await(ctx, func() (bool, error) {
+		if v = p.currentView(); v != nil && (v.bySubject || !p.removals.bySubject.Load()) {
+			return true, nil
+		}
+		if p.IsRemote() {
+			return false, ErrNotLeader
+		}
+		if err := p.removals.failure.Load(); err != nil {
+			return false, *err
+		}
+		if !woken {
+			woken = true
+			p.wakeKeeper()
+		}
+		return false, nil
+	})
+	return v, err
+}
+
+// lacksView reports whether readers must wait, because the leader does not know yet which records are removed.
+func (p *Partition) lacksView() bool {
+	return p.set.Load().Limits != nil && !p.IsRemote() && p.currentView() == nil
+}
+
+// lockView takes turn, and returns the view as it is now. That is nil if the partition needs none. After an error, it
+// does not hold turn.
+func (p *Partition) lockView(ctx context.Context, needed bool) (*leaderView, error) {
+	for {
+		p.turn.Lock()
+		if v := p.currentView(); v != nil {
+			err := p.catchUp(ctx, v)
+			if err == nil {
+				return v, nil
+			} else if !errors.Is(err, errViewEnded) {
+				p.turn.Unlock()
+				return nil, err
+			}
+		}
+		if !needed && p.set.Load().Limits == nil {
+			return nil, nil
+		}
+		p.turn.Unlock()
+		if _, err := p.awaitView(ctx); err != nil {
+			return nil, err
+		}
+	}
+}

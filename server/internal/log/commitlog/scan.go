@@ -1,0 +1,119 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+)
+
+// selection returns the first wanted offset from one on.
+type selection interface {
+	Next(from record.Offset) record.Offset
+}
+
+// seekRecords is the number of unwanted records from which on a reader searches the next one in the log.
+const seekRecords = 1 << 10
+
+// recordScanner walks the records of batches. It keeps its memory from one to the next.
+type recordScanner struct {
+	batch  codec.Reader
+	record record.Record
+}
+
+// each calls visit for the records of a batch until it returns false, and reports whether it has always returned true.
+func (s *recordScanner) each(b record.Batch, visit func(record.Offset, *record.Record) bool) (bool, error) {
+	if b.Control() {
+		return true, nil
+	}
+	s.batch.Reset(b, record.BatchBytesMax)
+	defer s.release()
+	for off, ok := s.batch.Next(&s.record); ok; off, ok = s.batch.Next(&s.record) {
+		if !visit(off, &s.record) {
+			return false, nil
+		}
+	}
+	return true, s.batch.Err()
+}
+
+// release drops the references to the last batch.
+func (s *recordScanner) release() {
+	s.batch.Reset(nil, 0)
+	clear(s.record.Headers[:cap(s.record.Headers)])
+	s.record.Key, s.record.Value = nil, nil
+}
+
+// scan calls visit for the selected records in a range of the leader's log, with the view's lock held, until it returns
+// false. A damaged record is passed as an empty one, so that it is not taken for a removed one. The caller holds turn, or
+// builds the view.
+func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
+	var r Reader
+	idle := func() {
+		if r != nil {
+			r.Idle()
+		}
+		r = nil
+	}
+	defer idle()
+	next, more := want.Next(in.From), true
+	pass := func(off record.Offset, rec *record.Record) bool {
+		if off > next {
+			next = want.Next(off)
+		}
+		if off == next && off < in.To {
+			more, next = visit(off, rec), want.Next(off+1)
+		}
+		return more
+	}
+	for more && next < in.To {
+		var b record.Batch
+		err := ctx.Err()
+		if !p.holds(v) {
+			return errViewEnded
+		}
+		if err == nil && (r == nil || next > r.Offset()+seekRecords) {
+			idle()
+			r, err = v.log.Reader(ctx, next)
+		}
+		if err == nil {
+			b, err = r.Next(ctx, in.To)
+		}
+		damage, damaged := errors.AsType[*logdir.CorruptError](err)
+		switch {
+		case err == nil:
+			v.mu.Lock()
+			_, err = v.scanner.each(b, pass)
+			v.mu.Unlock()
+			if damaged = err != nil; damaged {
+				damage = &logdir.CorruptError{Partition: p.Name, Offset: next, Err: err}
+			}
+		case errors.Is(err, logdir.ErrEnd):
+			return nil
+		case errors.Is(err, logdir.ErrMoved):
+			idle()
+			continue
+		case errors.Is(err, storage.ErrOffsetOutOfRange) && v.log.LogStart() > next:
+			idle()
+			next = want.Next(v.log.LogStart())
+			continue
+		case !damaged || r == nil:
+			return err
+		}
+		if damaged {
+			if d := p.route.Load().driver; d != nil && d.Damaged(damage) {
+				return damage // another replica takes over
+			}
+			end := min(r.Skip(ctx), in.To)
+			v.mu.Lock()
+			for v.damage = damage; next < end && pass(next, &record.Record{}); {
+			}
+			v.mu.Unlock()
+		}
+		next = want.Next(max(next, r.Offset()))
+	}
+	return nil
+}

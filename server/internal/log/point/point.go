@@ -1,0 +1,203 @@
+// Package point reads single records. A reader of the log takes 64 KiB or a whole batch for that, and may have to ask the
+// storage plugin. So an Index remembers small pieces of what a reader has checked, with their places and checksums.
+package point
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"hash/crc32"
+	"slices"
+	"sort"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+)
+
+const (
+	pieceBytes = 2 << 10 // a piece ends after as many
+	// learnBytes is how much of the log a search indexes.
+	learnBytes = 48 << 10
+	// piecesMax limits an Index to 16 MiB, for half a GiB of the log. A full one starts over.
+	piecesMax = 1 << 18
+)
+
+// Log is the log of a leader.
+type Log interface {
+	End() record.Offset
+	Batches(ctx context.Context, from record.Offset) (Reader, error)
+	// Files returns nil for a store without files.
+	Files() *logdir.Log
+}
+
+// Reader reads batches, like logdir.Reader.
+type Reader interface {
+	Next(ctx context.Context, end record.Offset) (record.Batch, error)
+	Idle()
+}
+
+// piece is a sequence of whole batches, or of the records of one uncompressed batch.
+type piece struct {
+	first, next    record.Offset
+	position, size int32
+	sum            uint32
+	records        int32 // 0: it has whole batches
+	base           record.Offset
+	timestamp      int64 // base timestamp of the batch
+}
+
+// Index reads the records of one log. It is safe for concurrent use, and the zero value is ready.
+type Index struct {
+	mu     sync.RWMutex
+	pieces []piece // ascending
+}
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	buffers    = sync.Pool{New: func() any { return new([]byte) }}
+)
+
+// Read returns a copy of the record at a committed offset, or nil if the log has none.
+func (x *Index) Read(ctx context.Context, l Log, off record.Offset) (*record.Record, error) {
+	if r, ok := x.readPiece(l.Files(), off); ok {
+		return r, nil
+	}
+	for {
+		r, err := x.search(ctx, l, off)
+		if errors.Is(err, storage.ErrOffsetOutOfRange) || errors.Is(err, logdir.ErrEnd) {
+			return nil, nil
+		} else if !errors.Is(err, logdir.ErrMoved) {
+			return r, err
+		}
+	}
+}
+
+// after returns the first piece that ends after an offset. The caller holds mu.
+func (x *Index) after(off record.Offset) int {
+	return sort.Search(len(x.pieces), func(i int) bool { return x.pieces[i].next > off })
+}
+
+func (x *Index) readPiece(files *logdir.Log, off record.Offset) (_ *record.Record, ok bool) {
+	var p piece
+	x.mu.RLock()
+	if i := x.after(off); i < len(x.pieces) && x.pieces[i].first <= off {
+		p = x.pieces[i]
+	}
+	x.mu.RUnlock()
+	if p.size == 0 || files == nil {
+		return nil, false
+	}
+	buf := buffers.Get().(*[]byte)
+	if p.size <= learnBytes {
+		defer buffers.Put(buf)
+	}
+	*buf = slices.Grow((*buf)[:0], record.HeaderBytes+int(p.size))[:record.HeaderBytes+p.size]
+	b := record.Batch((*buf)[record.HeaderBytes:])
+	if !files.Peek(b, off, int64(p.position)) || crc32.Checksum(b, castagnoli) != p.sum {
+		return nil, false
+	}
+	if p.records > 0 {
+		b = *buf
+		b.SetFragment(p.base, p.timestamp, p.records)
+	} else {
+		for b.NextOffset() <= off {
+			b = b[b.Size():]
+		}
+	}
+	r, err := find(b[:b.Size()], off)
+	return r, err == nil
+}
+
+// find returns a copy of the record at an offset, or nil.
+func find(b record.Batch, off record.Offset) (*record.Record, error) {
+	var reader codec.Reader
+	defer reader.Close()
+	r := new(record.Record)
+	for reader.Reset(b, record.BatchBytesMax); !b.Control(); {
+		at, ok := reader.Next(r)
+		if !ok || at > off {
+			break
+		}
+		if at == off {
+			r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
+			for i, h := range r.Headers {
+				r.Headers[i] = record.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)}
+			}
+			return r, nil
+		}
+	}
+	return nil, reader.Err()
+}
+
+// search reads the record with a reader, and indexes the batches from there on.
+func (x *Index) search(ctx context.Context, l Log, off record.Offset) (*record.Record, error) {
+	reader, err := l.Batches(ctx, off)
+	if err != nil {
+		return nil, err
+	}
+	defer reader.Idle()
+	end := l.End()
+	b, err := reader.Next(ctx, end)
+	if err != nil {
+		return nil, err
+	}
+	r, err := find(b, off)
+	if err != nil {
+		return nil, &logdir.CorruptError{Offset: off, Err: err}
+	}
+	if files, ok := reader.(*logdir.Reader); ok {
+		var pieces []piece
+		for read := 0; err == nil && read < learnBytes; b, err = reader.Next(ctx, end) {
+			pieces, read = cut(pieces, b, int32(files.Position())-int32(len(b))), read+len(b)
+		}
+		x.insert(pieces)
+	}
+	return r, nil
+}
+
+// cut adds a batch at a position to the pieces.
+func cut(pieces []piece, b record.Batch, position int32) []piece {
+	if n := len(pieces); n > 0 && len(b) <= pieceBytes {
+		if p := &pieces[n-1]; p.records == 0 && p.size < pieceBytes && p.position+p.size == position {
+			p.next, p.size, p.sum = b.NextOffset(), p.size+int32(len(b)), crc32.Update(p.sum, castagnoli, b)
+			return pieces
+		}
+	}
+	if len(b) <= 2*pieceBytes || b.Count() < 2 || b.Codec() != record.CodecNone || b.AppendTime() || b.Control() {
+		return append(pieces, piece{first: b.BaseOffset(), next: b.NextOffset(), position: position, size: int32(len(b)), sum: crc32.Checksum(b, castagnoli)})
+	}
+	var r record.Record
+	p, from := piece{first: b.BaseOffset(), base: b.BaseOffset(), timestamp: b.BaseTimestamp()}, record.HeaderBytes
+	for it := record.NewIterator(b); ; {
+		off, ok := it.Next(&r)
+		if !ok {
+			return pieces
+		}
+		if p.records++; it.Position()-from >= pieceBytes || it.Position() == len(b) {
+			p.next, p.position, p.size, p.sum = off+1, position+int32(from), int32(it.Position()-from), crc32.Checksum(b[from:it.Position()], castagnoli)
+			pieces = append(pieces, p)
+			p.first, p.records, from = off+1, 0, it.Position()
+		}
+	}
+}
+
+// insert replaces the pieces with the same offsets.
+func (x *Index) insert(pieces []piece) {
+	if len(pieces) == 0 {
+		return
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if len(x.pieces) >= piecesMax {
+		x.pieces = nil
+	}
+	from, next := x.after(pieces[0].first), pieces[len(pieces)-1].next
+	to := x.after(next)
+	if to < len(x.pieces) && x.pieces[to].first < next { // it stays for its later records
+		x.pieces[to].first = next
+	}
+	x.pieces = slices.Replace(x.pieces, from, to, pieces...)
+}

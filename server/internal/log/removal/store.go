@@ -1,0 +1,219 @@
+package removal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+)
+
+// Dir is the directory with the stores of a broker. With the empty Dir, nothing is saved.
+type Dir string
+
+// Path returns the file of a partition. Its suffix is the version of the format.
+func (d Dir) Path(p storage.Partition) string {
+	if d == "" {
+		return ""
+	}
+	return filepath.Join(string(d), p.TopicID, fmt.Sprintf("%d.removed-1", p.ID))
+}
+
+// Remove deletes the files of a deleted topic.
+func (d Dir) Remove(topicID string) error {
+	if d == "" || topicID == "" {
+		return nil
+	}
+	return os.RemoveAll(filepath.Join(string(d), topicID))
+}
+
+// The file is a sequence of frames. Integers are big-endian, and checksums are CRC-32C:
+//
+//	0        4                 8                      12            16
+//	+--------+-----------------+----------------------+-------------+------+--------+
+//	| length | crc of the rest | crc of these 8 bytes | note length | note | update |
+//	+--------+-----------------+----------------------+-------------+------+--------+
+//
+// The part from byte 12 on is a change. The first frame has the whole set, and arrives by a rename. So a crash can
+// only tear a last frame that is not the first.
+const frameHeadBytes = 12
+
+// rewriteBytes is by how much the later frames may exceed the first before the file is written again.
+const rewriteBytes = 256 << 10
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func frame(change []byte) []byte {
+	be := binary.BigEndian
+	b := be.AppendUint32(be.AppendUint32(nil, uint32(len(change))), crc32.Checksum(change, castagnoli))
+	return append(be.AppendUint32(b, crc32.Checksum(b, castagnoli)), change...)
+}
+
+// cutFrame returns the change in the first frame, or nil. torn reports whether a crash explains that.
+func cutFrame(b []byte) (change []byte, torn bool) {
+	be := binary.BigEndian
+	if len(b) < frameHeadBytes {
+		return nil, true
+	}
+	if crc32.Checksum(b[:8], castagnoli) != be.Uint32(b[8:]) {
+		return nil, !hasFrame(b)
+	}
+	size, rest := int(be.Uint32(b)), b[frameHeadBytes:]
+	if size > len(rest) || crc32.Checksum(rest[:size], castagnoli) != be.Uint32(b[4:]) {
+		return nil, size >= len(rest)
+	}
+	return rest[:size], false
+}
+
+// hasFrame reports whether b has the head of a frame anywhere.
+func hasFrame(b []byte) bool {
+	for ; len(b) >= frameHeadBytes; b = b[1:] {
+		if crc32.Checksum(b[:8], castagnoli) == binary.BigEndian.Uint32(b[8:]) {
+			return true
+		}
+	}
+	return false
+}
+
+// Change begins the argument of Store.Save. The caller appends an update.
+func Change(note []byte) []byte {
+	return append(binary.BigEndian.AppendUint32(nil, uint32(len(note))), note...)
+}
+
+func parseChange(b []byte) (note []byte, u update, err error) {
+	if len(b) < 4 || int(binary.BigEndian.Uint32(b)) > len(b)-4 {
+		return nil, u, ErrMalformed
+	}
+	end := 4 + binary.BigEndian.Uint32(b)
+	u, err = parseUpdate(b[end:])
+	return slices.Clone(b[4:end]), u, err
+}
+
+// Store has the durable removals of one replica, and a note that belongs to their position. It is safe for concurrent use.
+// The zero value with a Path is ready for Load.
+type Store struct {
+	Path string
+	Feed // changed only by the methods of Store
+
+	turn        sync.Mutex // a token, held while the file is used; it guards the fields below
+	exists      bool       // the file was read or written
+	note        []byte
+	first, size int // bytes of the first frame and of the file; 0: the file must be written again
+}
+
+// ErrDamaged means that the file cannot be used. Its removed records would return.
+var ErrDamaged = errors.New("the list of removed records is damaged")
+
+// Load reads the file once, and reports whether there is one. An empty file has no removals.
+func (s *Store) Load() (exists bool, _ error) {
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	if s.exists || s.Path == "" {
+		return s.exists, nil
+	}
+	b, err := os.ReadFile(s.Path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return true, err
+	}
+	var read Feed
+	var note []byte
+	for at := 0; at < len(b); {
+		change, torn := cutFrame(b[at:])
+		if torn && at > 0 {
+			break
+		}
+		var u update
+		if note, u, err = parseChange(change); err != nil || read.apply(&u) != nil {
+			return true, fmt.Errorf("%w at byte %d of %s", ErrDamaged, at, s.Path)
+		}
+		at += frameHeadBytes + len(change)
+	}
+	s.exists, s.note = true, note // size stays 0, so a torn end is never continued
+	return true, s.Apply(read.Whole(nil))
+}
+
+// Note returns the note of the last Save.
+func (s *Store) Note() []byte {
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	return s.note
+}
+
+// Export returns the change for another Store with a position, or nil if that one is up to date.
+func (s *Store) Export(since Position) []byte {
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	if since == s.Position() {
+		return nil
+	}
+	return s.Since(Change(s.note), since)
+}
+
+// Save makes a change durable, and then applies it. After an error, the next Load may find it all the same.
+func (s *Store) Save(change []byte) error {
+	note, u, err := parseChange(change)
+	if err != nil {
+		return err
+	}
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	switch at := s.Position(); {
+	case at.Includes(u.to) && at != Position{}:
+		return nil
+	case !u.continues(at):
+		return ErrGap
+	case u.whole:
+		err = s.replace(frame(change), nil)
+	case s.size == 0 || s.size > 2*s.first+rewriteBytes:
+		err = s.replace(frame(s.Whole(Change(s.note))), frame(change))
+	default:
+		err = s.append(frame(change))
+	}
+	if err != nil {
+		s.size = 0
+		return fmt.Errorf("save the list of removed records: %w", err)
+	}
+	s.exists, s.note = true, note
+	return s.apply(&u)
+}
+
+func (s *Store) replace(first, second []byte) error {
+	if s.first, s.size = len(first), len(first)+len(second); s.Path == "" {
+		return nil
+	}
+	return dedup.ReplaceFile(s.Path, append(first, second...))
+}
+
+func (s *Store) append(b []byte) error {
+	if s.size += len(b); s.Path == "" {
+		return nil
+	}
+	f, err := os.OpenFile(s.Path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// Delete forgets all removals and deletes the file.
+func (s *Store) Delete() error {
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	if s.Path != "" {
+		if err := os.Remove(s.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	s.exists, s.note, s.size = false, nil, 0
+	return s.apply(&update{whole: true})
+}

@@ -1,0 +1,109 @@
+// Package view applies the limits of a stream to the records of one partition, and decides which of them are removed. It
+// has no clock and no I/O: the leader passes it each record and the time.
+//
+// The same records and rules give the same removals. So a view is rebuilt from the stored removals, their Note and the
+// records after it.
+package view
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Rules are the limits of one partition. Zero means no limit.
+type Rules struct {
+	MaxMsgs    int64         `json:"max_msgs,omitempty"`
+	MaxBytes   int64         `json:"max_bytes,omitempty"`
+	PerSubject int64         `json:"per_subject,omitempty"`
+	MaxAge     time.Duration `json:"max_age,omitempty"`
+	// MarkerTTL is the time to live of the marker that follows when the last message of a subject expires; 0: none follows.
+	MarkerTTL time.Duration `json:"marker_ttl,omitempty"`
+
+	DiscardNew    bool `json:"discard_new,omitempty"`     // MaxMsgs and MaxBytes refuse new messages
+	DiscardNewPer bool `json:"discard_new_per,omitempty"` // PerSubject does, too
+	Sealed        bool `json:"sealed,omitempty"`
+	InMemory      bool `json:"in_memory,omitempty"` // sizes are those of JetStream's store in memory
+	jetstream.Allowed
+}
+
+// RulesOf returns the rules for each partition of a stream, or nil if it is not exact.
+func RulesOf(set *setting.Topic, partitions int32) *Rules {
+	if !set.IsExact() {
+		return nil
+	}
+	c := &set.Stream.Config
+	r := &Rules{InMemory: c.Storage == "memory", Allowed: jetstream.Allowed{Rollups: c.Rollups, TTLs: c.TTLs}}
+	if set.Restoring {
+		return r
+	}
+	r.PerSubject, r.DiscardNew, r.DiscardNewPer = max(c.PerSubject, 0), c.Discard == "new", c.DiscardNewPer
+	if r.Sealed = c.Sealed; r.Sealed {
+		return r
+	}
+	r.MaxAge, r.MarkerTTL = set.MaxAge(), c.MarkerTTL
+	// A queue first removes its acknowledged messages, so package streams applies these limits. They would remove open jobs.
+	if c.Retention == "limits" || r.DiscardNew {
+		if c.MaxMsgs > 0 {
+			r.MaxMsgs = max(c.MaxMsgs/int64(partitions), 1)
+		}
+		if set.RetentionBytes >= 0 {
+			r.MaxBytes = max(set.RetentionBytes, 1)
+		}
+	}
+	return r
+}
+
+// BySubject reports whether the rules need a view with all messages by subject.
+func (r *Rules) BySubject() bool { return r.PerSubject > 0 || r.Rollups || r.TTLs }
+
+// Refuses reports whether the rules can refuse a message.
+func (r *Rules) Refuses() bool {
+	return r.Sealed || r.DiscardNewPer || r.DiscardNew && (r.MaxMsgs > 0 || r.MaxBytes > 0)
+}
+
+// Note is the part of a view that is stored with its removals.
+type Note struct {
+	Rules    Rules         `json:"rules"`
+	End      record.Offset `json:"end"`                 // of the records that the view has seen
+	Bytes    int64         `json:"bytes"`               // of the messages below End that are not removed
+	LastTime int64         `json:"last_time,omitempty"` // timestamp of the last of these records
+	// Each record below Estimated counts with SizeEach bytes. So a large log need not be read when it gets its limits.
+	Estimated record.Offset `json:"estimated,omitempty"`
+	SizeEach  int64         `json:"size_each,omitempty"`
+	Arrivals  []Arrival     `json:"arrivals,omitempty"` // ascending
+}
+
+// Arrival says that the records from an offset on count as written no earlier than a time, in milliseconds. Otherwise a
+// record with an old timestamp of its client would be too old at once.
+type Arrival struct {
+	From record.Offset `json:"from"`
+	Time int64         `json:"time"`
+}
+
+// arrivalsPerAge limits the arrivals within MaxAge. A record may live longer by this share of it.
+const arrivalsPerAge = 64
+
+// Arrive notes that a record with a timestamp is about to be added. It returns true if the Note must be stored first.
+func (v *View) Arrive(timestamp, now int64) bool {
+	n := &v.note
+	age := n.Rules.MaxAge.Milliseconds()
+	if age == 0 || timestamp >= now-min(age/4, max(1000, age/arrivalsPerAge)) || n.writtenAt(n.End, timestamp) >= now {
+		return false
+	}
+	n.Arrivals = slices.DeleteFunc(n.Arrivals, func(a Arrival) bool { return a.Time+age < now || a.From == n.End })
+	n.Arrivals = append(n.Arrivals, Arrival{n.End, now + age/arrivalsPerAge})
+	return true
+}
+
+// writtenAt returns the time from which the age of a record counts.
+func (n *Note) writtenAt(off record.Offset, timestamp int64) int64 {
+	if i, _ := slices.BinarySearchFunc(n.Arrivals, off+1, func(a Arrival, off record.Offset) int { return cmp.Compare(a.From, off) }); i > 0 {
+		return max(timestamp, n.Arrivals[i-1].Time)
+	}
+	return timestamp
+}

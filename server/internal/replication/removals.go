@@ -1,0 +1,147 @@
+package replication
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/peer"
+)
+
+// The removals of a stream take no offsets, so they travel beside the log. The leader answers a fetch with replyRemovals
+// until the follower has stored them. So a follower that lacks some neither gets nor acknowledges later records.
+
+// removalsRequest is the body of peer.KindRemovals, as JSON. The answer is the result of removal.Store.Export. A single
+// byte means that the broker does not lead in this epoch.
+type removalsRequest struct {
+	catalog.PartID
+	Incarnation int64            `json:"incarnation"`
+	Epoch       record.Epoch     `json:"epoch"`
+	Stored      removal.Position `json:"stored"`
+}
+
+// followerRemovals has the last request of each follower. Guarded by driver.mu.
+type followerRemovals struct {
+	byBroker map[int32]removalsRequest
+	changed  chan struct{} // closed at the next request; nil: no caller waits
+}
+
+// hasRemovals reports whether a follower has stored the removals up to a position.
+func (d *driver) hasRemovals(by replica.Incarnation, epoch record.Epoch, want removal.Position) bool {
+	if want == (removal.Position{}) {
+		return true
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := d.removals.byBroker[by.Broker]
+	return r.Epoch == epoch && (r.Incarnation == by.Number || by.Number == 0) && r.Stored.Includes(want)
+}
+
+func (d *driver) storedRemovals() removal.Position { return d.part.served.StoredRemovals().Position() }
+
+func (m *Manager) serveRemovals(r *peer.Request) {
+	var q removalsRequest
+	if err := json.Unmarshal(r.Body, &q); err != nil {
+		r.Reject(err)
+		return
+	}
+	d := m.driver(q.PartID)
+	if d == nil || !d.leads() || d.part.assignment.Load().Epoch != q.Epoch {
+		r.Answer([]byte{0})
+		return
+	}
+	d.mu.Lock()
+	if d.removals.byBroker == nil {
+		d.removals.byBroker = make(map[int32]removalsRequest)
+	}
+	if d.removals.byBroker[r.From.Broker] = q; d.removals.changed != nil {
+		close(d.removals.changed)
+		d.removals.changed = nil
+	}
+	d.mu.Unlock()
+	if q.Stored.Includes(d.storedRemovals()) {
+		r.Answer()
+	} else if !d.spawn(func() { r.Answer(d.part.served.StoredRemovals().Export(q.Stored)) }) {
+		r.Answer([]byte{0})
+	}
+}
+
+// fetchRemovals stores the leader's removals, and reports that.
+func (d *driver) fetchRemovals() error {
+	ctx, cancel := context.WithTimeout(d.ctx, pluginTime)
+	defer cancel()
+	for store := d.part.served.StoredRemovals(); ; {
+		question, _ := json.Marshal(removalsRequest{d.part.id, d.self.Number, d.following.fetch.Epoch, store.Position()}) // cannot fail
+		answer, err := d.following.link.Call(ctx, peer.KindRemovals, question)
+		size := len(answer.Body)
+		switch {
+		case err != nil || size == 0:
+		case size == 1:
+			err = replica.ErrOtherEpoch
+		default:
+			err = store.Save(answer.Body)
+		}
+		if answer.Free(); err != nil {
+			return fmt.Errorf("fetch the removed messages: %w", err)
+		} else if size == 0 {
+			return nil
+		}
+	}
+}
+
+// rivalsPause is the time after which AwaitRemovals looks whether a silent follower has left the in-sync set.
+const rivalsPause = 20 * time.Millisecond
+
+var errRemovalsUnconfirmed = errors.New("its followers have not confirmed the removed messages")
+
+// AwaitRemovals implements commitlog.Driver.
+func (d *driver) AwaitRemovals(ctx context.Context) error {
+	for want := d.storedRemovals(); d.part.active.Load() == d; {
+		d.mu.Lock()
+		if d.removals.changed == nil {
+			d.removals.changed = make(chan struct{})
+		}
+		changed := d.removals.changed
+		d.mu.Unlock()
+		epoch, rivals, err := d.rivals()
+		if err != nil {
+			return err
+		}
+		if now := d.storedRemovals(); now.Run != want.Run {
+			want = now
+		}
+		if !slices.ContainsFunc(rivals, func(broker int32) bool { return !d.hasRemovals(replica.Incarnation{Broker: broker}, epoch, want) }) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-time.After(rivalsPause):
+		case <-ctx.Done():
+			return errRemovalsUnconfirmed
+		}
+	}
+	return commitlog.ErrNotLeader
+}
+
+// checkRemovals withdraws a replica whose removals are lost. It gets those of the leader.
+func (p *part) checkRemovals() error {
+	cause := p.served.CheckRemovals(p.local.log)
+	if cause == nil {
+		return nil
+	}
+	if err := p.withdraw(p.local.log.End(), false); errors.Is(err, errLastInSync) {
+		return cause
+	} else if err != nil {
+		return err
+	}
+	p.log.Warn("replica fetches the list of removed messages again", "reason", cause)
+	return p.served.StoredRemovals().Delete()
+}

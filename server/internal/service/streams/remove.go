@@ -1,0 +1,190 @@
+package streams
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// wantsExact reports whether a configuration makes its stream exact. Other streams become so with their first removal.
+func (s *Service) wantsExact(c *StreamConfig) bool {
+	return c.removes() && s.broker.CheckRemovals("") == nil
+}
+
+// makeExact lets records leave the middle of a stream's log.
+func (s *Service) makeExact(ctx context.Context, t *broker.Topic) *Fault {
+	if t.Set.Stream.Exact == setting.Exact {
+		return nil
+	}
+	if len(t.Meta.Stream) == 0 {
+		return Refused("removing single messages from a topic that was not created as a stream is", "purge up to a sequence, or use trunkline topic trim")
+	}
+	if err := s.broker.CheckRemovals("removing single messages"); err != nil {
+		return faultOf(err)
+	}
+	s.altering.Lock()
+	defer s.altering.Unlock()
+	if fault := s.advanceLocked(ctx, t, "", setting.ExactStarting); fault != nil {
+		return fault
+	}
+	return s.settleLocked(ctx, t)
+}
+
+// settleLocked returns when the replicas of an exact stream have stored its limits and removals. The caller holds altering.
+func (s *Service) settleLocked(ctx context.Context, t *broker.Topic) *Fault {
+	all, fault := present(ctx, t)
+	for i := 0; fault == nil && i < len(all); i++ {
+		fault = removalFault(all[i].log.Remove(ctx, nil))
+	}
+	if fault != nil {
+		return fault
+	}
+	return s.advanceLocked(ctx, t, setting.ExactStarting, setting.Exact)
+}
+
+func (s *Service) advanceLocked(ctx context.Context, t *broker.Topic, from, to setting.Exactness) *Fault {
+	next := stored(t.Current())
+	if next.Exact != from {
+		return nil
+	}
+	next.Exact = to
+	if err := s.broker.AlterTopic(ctx, t.Meta.Name, broker.Alteration{Stream: next.encode()}); err != nil {
+		return faultOf(errcode.From(err, errcode.MetadataUnavailable))
+	}
+	return nil
+}
+
+func removalFault(err error) *Fault {
+	if err == nil {
+		return nil
+	}
+	return faultOf(errcode.From(err, errcode.StorageUnavailable))
+}
+
+// DeleteMessage removes one message.
+func (s *Service) DeleteMessage(ctx context.Context, c *service.Client, stream string, seq uint64) *Fault {
+	t, fault := s.open(c, service.Delete, stream)
+	switch {
+	case fault != nil:
+		return fault
+	case t.Set.Stream.Config.Sealed:
+		return faultOf(jetstream.Sealed())
+	case stored(t).Config.DenyDelete:
+		return newFault(500, codeDeleteFailed, "message delete not permitted")
+	}
+	id, off := jetstream.PartitionOf(seq), jetstream.OffsetOf(seq)
+	switch _, fault := s.read(ctx, t, id, off); {
+	case fault == ErrNoMessage:
+		return s.notDeleted(ctx, t, seq)
+	case fault != nil && fault.Code != 500: // a damaged message can be deleted
+		return fault
+	}
+	if fault := s.makeExact(ctx, t); fault != nil {
+		return fault
+	}
+	p, err := t.Partition(id)
+	if err != nil {
+		return faultOf(err)
+	}
+	return removalFault(p.Remove(ctx, []record.Offset{off}))
+}
+
+// notDeleted returns the error for a message that does not exist. An earlier attempt with an unknown outcome may have removed it,
+// so that is made certain first.
+func (s *Service) notDeleted(ctx context.Context, t *broker.Topic, seq uint64) *Fault {
+	if p, _ := t.Partition(jetstream.PartitionOf(seq)); p != nil && t.Set.IsExact() {
+		if fault := removalFault(p.Remove(ctx, nil)); fault != nil {
+			return fault
+		}
+	}
+	return newFault(400, codeNoSequence, fmt.Sprintf("sequence %d not found", seq))
+}
+
+// PurgeRequest selects the messages to delete; the zero value selects all.
+type PurgeRequest struct {
+	Seq    uint64 `json:"seq"` // the first that stays
+	Keep   uint64 `json:"keep"`
+	Filter string `json:"filter"`
+}
+
+// Purge deletes the oldest messages of a stream or of some subjects, and returns their number.
+func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, ask PurgeRequest) (purged int64, _ *Fault) {
+	t, fault := s.open(c, service.Delete, stream)
+	purge := s.purgeStart
+	switch {
+	case fault != nil:
+	case ask.Seq > 0 && ask.Keep > 0, ask.Filter != "" && !address.ValidSubject(ask.Filter):
+		fault = ErrBadRequest
+	case t.Set.Stream.Config.Sealed:
+		fault = faultOf(jetstream.Sealed())
+	case stored(t).Config.DenyPurge:
+		fault = newFault(500, 10110, "message purge not permitted")
+	case t.Meta.Partitions > 1 && (ask.Seq > 0 || ask.Keep > 0):
+		fault = Refused("seq and keep for a stream with several partitions are", "use trunkline topic trim")
+	case ask.Filter != "" && ask.Filter != ">":
+		purge, fault = s.purgeSubjects, s.makeExact(ctx, t)
+	}
+	if fault != nil {
+		return 0, fault
+	}
+	all, fault := present(ctx, t)
+	for i := 0; fault == nil && i < len(all); i++ {
+		var n int64
+		if ask.Seq > 0 {
+			all[i].end = record.Offset(min(ask.Seq-1, uint64(all[i].end)))
+		}
+		n, fault = purge(ctx, all[i], ask)
+		purged += n
+	}
+	return purged, fault
+}
+
+// purgeStart trims a partition, which also works on a full disk.
+func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (int64, *Fault) {
+	removed := p.log.Removed()
+	to := removed.Last(p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
+	n := removed.Live(p.start, to)
+	if to > p.start {
+		if _, err := s.broker.Trim(ctx, p.log, to); err != nil {
+			return 0, removalFault(err)
+		}
+	}
+	if p.log.Limits() == nil {
+		return n, nil
+	}
+	return n, removalFault(p.log.Remove(ctx, nil))
+}
+
+// purgeStep is the number of messages that a purge removes at once.
+const purgeStep = 1 << 16
+
+func (s *Service) purgeSubjects(ctx context.Context, p extent, ask PurgeRequest) (purged int64, _ *Fault) {
+	selected := s.index.Of(p.log).NewReader([]string{ask.Filter})
+	var offsets []record.Offset
+	for from := p.start; ; {
+		off, more, err := selected.Next(ctx, from)
+		if err != nil {
+			return purged, faultOf(cursor.ReadFailed(p.log, err))
+		}
+		if more = more && off < p.end; more && !p.log.Removed().Has(off) {
+			offsets = append(offsets, off)
+		}
+		from = off + 1
+		if n := len(offsets) - int(min(ask.Keep, uint64(len(offsets)))); !more || n == purgeStep {
+			if fault := removalFault(p.log.Remove(ctx, offsets[:n])); fault != nil {
+				return purged, fault
+			}
+			if purged, offsets = purged+int64(n), offsets[n:]; !more {
+				return purged, nil
+			}
+		}
+	}
+}
