@@ -30,11 +30,6 @@ func (p *Partition) applyRule(rule func(Progress) (Progress, error)) error {
 func (p *Partition) fitProgress(l Copy, leads bool) error {
 	p.cleaning.era.Add(1)
 	p.cleaning.purgeLimit.Store(0)
-	if _, err := p.Progress(); err != nil {
-		p.opt.Logger.Warn("the replica counts as not cleaned, and as lacking tombstones", "partition", p.Address(), "err", err)
-		sealed, _ := l.SegmentOf(l.End())
-		p.cleaning.progress.Store(&Progress{Reach: sealed, Purged: sealed, Copied: sealed})
-	}
 	return p.applyRule(func(progress Progress) (Progress, error) { return progress.fitted(spanOf(l), leads), nil })
 }
 
