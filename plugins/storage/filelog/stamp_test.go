@@ -2,6 +2,7 @@ package filelog_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -207,5 +208,41 @@ func TestActiveSegmentKeepsItsAgeOverRestarts(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestMergedSegmentHasTheAgeOfItsYoungestPart(t *testing.T) {
+	dir, part := t.TempDir(), storagetest.Part()
+	clock := &handClock{wall: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+	var s *filelog.Store
+	restartADayLater := func() (*storagetest.Writer, storage.Opened) {
+		var err error
+		if s, err = filelog.New(filelog.Options{Data: dir, Clock: clock}); err != nil {
+			t.Fatal(err)
+		}
+		clock.wall, clock.elapsed = clock.wall.AddDate(0, 0, 1), clock.elapsed+24*time.Hour
+		return storagetest.NewWriter(t, s, storagetest.Creating(part, "core"))
+	}
+	for range 2 {
+		w, _ := restartADayLater()
+		w.Append("x")
+		w.Roll()
+		stop(t, s)
+	}
+	restartADayLater()
+	lent, err := s.Scratch(t.Context(), storage.ScratchRequest{Partition: part, Instance: "core"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := lent.(*filelog.Lent).VFS()
+	_, err = file.WriteAt(record.Gap(0, 2, 1), 0)
+	info, _ := file.Stat() // Swap refuses a wrong result
+	merged := storage.Segment{Next: 2, Size: info.Size, MaxTimestamp: -1}
+	err = errors.Join(err, lent.Close(), s.Swap(t.Context(), storage.SwapRequest{Partition: part, Instance: "core", Segment: merged, Dev: info.Dev, Ino: info.Ino}))
+	stop(t, s)
+	_, opened := restartADayLater()
+	defer stop(t, s)
+	if err != nil || len(opened.Sealed) != 1 || opened.Ages[0] != 48*time.Hour {
+		t.Errorf("segments %v with the ages %v; %v", opened.Sealed, opened.Ages, err)
 	}
 }

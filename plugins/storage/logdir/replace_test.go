@@ -266,3 +266,25 @@ func TestReadersFindEveryKeptRecordWhileSegmentsAreReplaced(t *testing.T) {
 		Log: open(kafkalog.SegmentName(0)), Size: fileSize(t, b.segmentPath(0)), Index: open(kafkalog.IndexName(0)), TimeIndex: open(kafkalog.TimeIndexName(0)),
 	}))
 }
+
+func TestReplaceFillsTheGapsOfAnAdoptedLog(t *testing.T) {
+	b := newBench(t)
+	l := b.adoptGaps()
+	noError(t, l.Replace(t.Context(), 0, 60, only(sparse(5, 6, 5), sparse(31, 40, 32))))
+	noError(t, l.Close(t.Context()))
+	b.restartCore()
+	want(t, read(t, b.open(false, 1<<20), 0), "v5", "v32", "v60", "v70")
+}
+
+func TestReplaceRepairsASegmentThatWasSealedWithDamage(t *testing.T) {
+	f := newFollower(t)
+	f.flip(12, 8)
+	noError(t, f.log.Roll(t.Context()))
+	noError(t, f.log.Replace(t.Context(), 12, 18, only(f.batches[6:]...)))
+	checkpoint := filepath.Join(f.data, "logs", kafkalog.RecoveryPointCheckpointName)
+	eventually(t, "the recovery point passes the segment", func() bool {
+		text, _ := os.ReadFile(checkpoint) // it is missing at first
+		return strings.Contains(string(text), "t 0 18\n")
+	})
+	f.wantCleaned(false)
+}

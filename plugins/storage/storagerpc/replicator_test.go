@@ -24,11 +24,11 @@ func TestCheckEpochsRejectsImpossibleCheckpoints(t *testing.T) {
 	}
 }
 
-// describedOnly sets Description.Replicated without implementing storage.Replicator.
+// describedOnly describes optional calls that it does not implement.
 type describedOnly struct{ storage.Plugin }
 
 func (describedOnly) Describe(context.Context) (storage.Description, error) {
-	return storage.Description{Replicated: true}, nil
+	return storage.Description{Replicated: true, Compacts: true}, nil
 }
 
 func TestStoreWithoutReplicatorHoldsNoReplicas(t *testing.T) {
@@ -40,5 +40,17 @@ func TestStoreWithoutReplicatorHoldsNoReplicas(t *testing.T) {
 	_, mendErr := s.Mend(t.Context(), nil)
 	if status.Code(beginErr) != codes.Unimplemented || status.Code(mendErr) != codes.Unimplemented {
 		t.Errorf("Begin: %v; Mend: %v", beginErr, mendErr)
+	}
+}
+
+func TestStoreWithoutCompactorReplacesNoSegments(t *testing.T) {
+	s := &server{impl: describedOnly{}}
+	if d, err := s.Describe(t.Context(), nil); err != nil || d.GetCompacts() {
+		t.Errorf("description %v, %v", d, err)
+	}
+	_, scratchErr := s.Scratch(t.Context(), nil)
+	_, swapErr := s.Swap(t.Context(), nil)
+	if status.Code(scratchErr) != codes.Unimplemented || status.Code(swapErr) != codes.Unimplemented {
+		t.Errorf("Scratch: %v; Swap: %v", scratchErr, swapErr)
 	}
 }
