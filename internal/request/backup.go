@@ -11,13 +11,21 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // Backup is a request for a part of a backup.
 type Backup struct {
-	Word  string // LIST, GROUP or TOPICS
+	Word  string // LIST, GROUP, TOPICS, LOG or READ
 	Group string
+	// Cleaned is true if the client of TOPICS can copy logs with backup.Log.Cleaned.
+	Cleaned bool
+
+	// The log of LOG and READ, and the offset of READ.
+	TopicID   string
+	Partition partition.ID
+	From      record.Offset
 }
 
 // ParseBackup parses BACKUP.
@@ -31,14 +39,37 @@ func ParseBackup(cmd *line.Command) (r Backup, err *errcode.Error) {
 		}
 	}
 	switch r.Word = c.word; r.Word {
-	case "LIST", "TOPICS":
+	case "LIST":
 		err = c.noArgs()
+	case "TOPICS":
+		if r.Cleaned = len(c.args) == 1 && c.args[0] == "cleaned"; !r.Cleaned {
+			err = c.noArgs()
+		}
+	case "LOG", "READ":
+		err = r.parseLog(c)
 	case "GROUP":
 		r.Group, err = c.name()
 	default:
 		err = c.unknown()
 	}
 	return r, err
+}
+
+func (r *Backup) parseLog(c subcommand) *errcode.Error {
+	usage, args := "<topic id> <partition> <offset>", c.args
+	if r.Word == "LOG" {
+		usage, args = "<topic id> <partition>", append(args, "0")
+	}
+	if len(args) != 3 {
+		return c.miscounted(usage)
+	}
+	id, badID := strconv.ParseUint(args[1], 10, 31)
+	from, badOffset := strconv.ParseUint(args[2], 10, 63)
+	if badID != nil || badOffset != nil {
+		return errcode.New(errcode.BadArgs, "a partition or an offset is no number", "use BACKUP "+r.Word+" "+usage)
+	}
+	r.TopicID, r.Partition, r.From = args[0], partition.ID(id), record.Offset(from)
+	return nil
 }
 
 // RestoreBytesMax limits the body of a RESTORE with its parts. The largest batch must fit.

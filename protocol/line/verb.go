@@ -104,7 +104,7 @@ var verbs = [verbCount]struct {
 	Auth:       {"AUTH", rest, 0, 0, "AUTH <user> <password>, or AUTH <token>", true},
 	User:       {"USER", fields, 0, 0, "USER ADD|ALTER|DELETE|LIST|INFO …", true},
 	ACL:        {"ACL", fields, 0, 0, "ACL ADD|DELETE|LIST|TEST …", true},
-	Backup:     {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS …", true},
+	Backup:     {"BACKUP", fields, 0, 0, "BACKUP LIST|GROUP|TOPICS|LOG|READ …", true},
 	Restore:    {"RESTORE", payload, 2, 2, "RESTORE CHECK|BEGIN|WRITE|GROUP|END|USERS|PART … <#bytes>", true},
 	Peer:       {name: "PEER", shape: rest},
 }

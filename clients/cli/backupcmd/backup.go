@@ -74,8 +74,8 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 	if err := b.readGroups(ctx, r, list.Groups); err != nil {
 		return nil, err
 	}
-	var all backup.Topics
-	if err := b.ask(ctx, b.client, "BACKUP TOPICS", nil, &all); err != nil {
+	all, err := b.topics(ctx)
+	if err != nil {
 		return nil, err
 	}
 	for _, name := range all.Restoring {
@@ -96,6 +96,14 @@ func (b *backingUp) attempt(ctx context.Context) (*run, error) {
 		return nil, err
 	}
 	return r, b.confirm(ctx, r)
+}
+
+func (b *backingUp) topics(ctx context.Context) (all backup.Topics, _ error) {
+	err := b.ask(ctx, b.client, "BACKUP TOPICS cleaned", nil, &all)
+	if errors.Is(err, errcode.Of(errcode.BadArgs)) { // the server has no cleaner
+		err = b.ask(ctx, b.client, "BACKUP TOPICS", nil, &all)
+	}
+	return all, err
 }
 
 // whereLost returns what becomes of records that only the previous run has.
@@ -158,8 +166,8 @@ func (b *backingUp) readGroups(ctx context.Context, r *run, names []string) erro
 
 // confirm checks that the records are from the logs that the run describes, and fits the groups to them.
 func (b *backingUp) confirm(ctx context.Context, r *run) error {
-	var all backup.Topics
-	if err := b.ask(ctx, b.client, "BACKUP TOPICS", nil, &all); err != nil {
+	all, err := b.topics(ctx)
+	if err != nil {
 		return err
 	}
 	now := make(map[string][]backup.Log)
@@ -178,6 +186,9 @@ func (b *backingUp) confirm(ctx context.Context, r *run) error {
 		for id, l := range t.Logs {
 			if id >= len(now[t.ID]) || now[t.ID][id].Epoch != l.Epoch {
 				return fmt.Errorf("%s/%d may have lost records: %w", t.Name, id, errChanged)
+			}
+			if now[t.ID][id].Cleaned && !l.Cleaned {
+				return fmt.Errorf("the cleaner may have begun with %s/%d: %w", t.Name, id, errChanged)
 			}
 		}
 	}

@@ -40,6 +40,10 @@ type copying struct {
 	reading bool          // the present consumer has returned batches
 	paused  bool          // the present consumer is not needed any more
 	out     *os.File      // the last of files, while it is written
+
+	// Only for a log that the cleaner may change.
+	reach record.Offset    // see backup.CleanedLog
+	holes [2]record.Offset // includes all offsets without a record that the present round has read
 }
 
 func (c *copying) address() string { return fmt.Sprintf("%s/%d", c.topic.Name, c.id) }
@@ -93,7 +97,15 @@ func (b *backingUp) copyRecords(ctx context.Context, r *run) error {
 	var syncs errgroup.Group
 	syncs.SetLimit(syncsAtOnce)
 	var err error
-	for rest := slices.Clone(all); err == nil; {
+	var rest []*copying
+	for _, c := range all {
+		if !c.log.Cleaned {
+			rest = append(rest, c)
+		} else if err == nil {
+			err = b.copyCleaned(ctx, c, &syncs)
+		}
+	}
+	for err == nil {
 		if rest = slices.DeleteFunc(rest, (*copying).isDone); len(rest) == 0 {
 			break
 		}
@@ -320,9 +332,10 @@ func (b *backingUp) store(c *copying, batches []byte, syncs *errgroup.Group) err
 		if err != nil {
 			return fmt.Errorf("%s from offset %d on: %w: %w", c.address(), c.next, trunkline.ErrCorrupt, err)
 		}
+		c.noteHoles(batch)
 		switch batches = batches[n:]; {
 		case c.probing:
-			if c.probing = false; identify(batch) != c.files[len(c.files)-1].Last {
+			if c.probing = false; !c.endsWith(batch) {
 				return b.dropLast(c)
 			}
 		case batch.NextOffset() <= c.next:

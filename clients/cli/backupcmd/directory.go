@@ -19,8 +19,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 )
 
-// format is the version of the files.
-const format = 1
+// The versions of the files. Only a run with removed messages has the second, so earlier programs read all others.
+const format, formatRemovals = 1, 2
 
 // Names in a backup directory.
 const (
@@ -59,6 +59,10 @@ type run struct {
 type topic struct {
 	backup.Topic
 	Files [][]file `json:"files"` // by partition, in the order of their offsets
+}
+
+func (t topic) hasRemovals() bool {
+	return slices.ContainsFunc(t.Logs, func(l backup.Log) bool { return len(l.Removed) > 0 })
 }
 
 // missed is the offsets [From, To), which the server deleted before a run copied them.
@@ -278,8 +282,8 @@ func readJSON(path string, into any) error {
 	}
 	var e envelope
 	switch err = json.Unmarshal(text, &e); {
-	case e.Format > format:
-		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, format)
+	case e.Format > formatRemovals:
+		return fmt.Errorf("%s has format %d, and this program reads %d; use a newer version", path, e.Format, formatRemovals)
 	case err == nil && (e.Format < 1 || crc32.Checksum(e.Content, castagnoli) != e.CRC):
 		err = errors.New("it fails its checksum")
 	case err == nil:
@@ -299,12 +303,15 @@ func writeJSON(path string, content any) error {
 	if err := encoder.Encode(content); err != nil {
 		return err
 	}
-	inner := strings.TrimSpace(text.String())
+	inner, version := strings.TrimSpace(text.String()), format
+	if r, ok := content.(*run); ok && slices.ContainsFunc(r.Topics, topic.hasRemovals) {
+		version = formatRemovals
+	}
 	f, err := os.OpenFile(path+newSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(f, "{\"format\":%d,\"crc32c\":%d,\"content\":%s}\n", format, crc32.Checksum([]byte(inner), castagnoli), inner)
+	_, err = fmt.Fprintf(f, "{\"format\":%d,\"crc32c\":%d,\"content\":%s}\n", version, crc32.Checksum([]byte(inner), castagnoli), inner)
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
 		err = os.Rename(f.Name(), path)
 	}

@@ -22,8 +22,9 @@ type file struct {
 	Name  string        `json:"name"`
 	Next  record.Offset `json:"next"` // the offset after its last batch
 	Bytes int64         `json:"bytes"`
-	CRC   uint32        `json:"crc32c"`      // unlike those of the batches, it covers their offsets
-	Last  uint32        `json:"last_crc32c"` // see identify
+	CRC   uint32        `json:"crc32c"`               // unlike those of the batches, it covers their offsets
+	Last  uint32        `json:"last_crc32c"`          // see identify
+	Epoch *record.Epoch `json:"last_epoch,omitempty"` // of its last batch; earlier versions leave it out
 }
 
 // identify returns the checksum of a batch's header, which has its offsets, leader epoch and own checksum. If a server
@@ -33,6 +34,9 @@ func identify(b record.Batch) uint32 { return crc32.Checksum(b[:record.HeaderByt
 // add accounts for a batch at the end.
 func (f *file) add(b record.Batch) {
 	f.Next, f.Bytes, f.CRC, f.Last = b.NextOffset(), f.Bytes+int64(len(b)), crc32.Update(f.CRC, castagnoli, b), identify(b)
+	if f.Epoch == nil || *f.Epoch != b.Epoch() {
+		f.Epoch = new(b.Epoch())
+	}
 }
 
 // fileName has what a run needs to continue with the files that it wrote before an interruption.

@@ -32,8 +32,9 @@ type restoring struct {
 // target is a topic of the backup with its state at the server.
 type target struct {
 	backup.RestoreTopic
-	files [][]file
-	state backup.RestoreProgress // after BEGIN
+	files   [][]file
+	removed []backup.Ranges        // by partition
+	state   backup.RestoreProgress // after BEGIN
 }
 
 // run restores the records, then the groups, and only then has the topics served: a stream without its consumers would
@@ -90,7 +91,10 @@ func (r *restoring) choose() (*run, error) {
 			}
 		}
 		one := &target{RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + from.Began.Format(time.RFC3339Nano)}, files: t.Files}
-		one.Settings = maps.Clone(t.Settings)
+		one.Settings, one.Logs = maps.Clone(t.Settings), slices.Clone(t.Logs)
+		for i := range one.Logs { // the server does not need them
+			one.removed, one.Logs[i].Removed = append(one.removed, one.Logs[i].Removed), nil
+		}
 		for _, pair := range r.settings {
 			key, value, _ := strings.Cut(pair, "=")
 			one.Settings[key] = value

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 )
 
 // writersAtOnce is the number of partitions that are restored at the same time, each over its own connection.
@@ -111,7 +112,9 @@ func (w *writer) writeAll(ctx context.Context) error {
 	place := backup.Place{Topic: w.topic.Name, Partition: partition.ID(w.id), TopicID: w.topic.state.ID}
 	head, _ := json.Marshal(backup.RestoreWrite{Place: place, Start: w.log.Start}) // texts and numbers: this cannot fail
 	w.body, w.headBytes, w.next, w.records = append(head, '\n'), len(head)+1, w.confirmed, 0
-	dir := w.dir.topicPath(w.topic.ID)
+	dir, removed := w.dir.topicPath(w.topic.ID), w.topic.removed[w.id]
+	var thinner codec.Thinner
+	defer thinner.Close()
 	for _, f := range w.topic.files[w.id] {
 		if f.Next <= w.next {
 			continue
@@ -120,9 +123,15 @@ func (w *writer) writeAll(ctx context.Context) error {
 			return unusable(w.topic.Name, err)
 		}
 		from := w.next
-		err := readBatches(ctx, filepath.Join(dir, f.Name), func(b record.Batch) error {
+		err := readBatches(ctx, filepath.Join(dir, f.Name), func(b record.Batch) (err error) {
 			if b.NextOffset() <= from {
 				return nil
+			}
+			if removed.Count(b.BaseOffset(), b.NextOffset()) > 0 {
+				b, err = thinner.Thin(b, func(o record.Offset, _ *record.Record) bool { return removed.Count(o, o+1) == 0 })
+				if err != nil || b.Count() == 0 {
+					return err
+				}
 			}
 			if err := w.fill(ctx, b.BaseOffset()); err != nil {
 				return err

@@ -47,7 +47,27 @@ type Log struct {
 	End   record.Offset `json:"end"`
 	// Epoch is the last leader epoch at whose beginning the log may have lost records that readers had seen.
 	Epoch record.Epoch `json:"epoch"`
+	// Cleaned is true if records can leave the middle of the log. Copy it with BACKUP LOG and BACKUP READ.
+	Cleaned bool `json:"cleaned,omitempty"`
+	// Removed has the messages of a stream that readers do not get. Only BACKUP LOG sets it.
+	Removed Ranges `json:"removed,omitempty"`
 }
+
+// CleanedLog is the result of BACKUP LOG. Except for Log, it describes the replica that BACKUP READ uses.
+type CleanedLog struct {
+	Log
+	Bytes       int64        `json:"bytes"`
+	LeaderEpoch record.Epoch `json:"leader_epoch"` // changes when another replica is used
+	// Compacted: no record is replaced by a later one below this offset.
+	Compacted record.Offset `json:"compacted"`
+	// Reach: records may be missing because of later ones with their keys below this offset.
+	Reach record.Offset `json:"reach"`
+	// Purged: tombstones below this offset may be missing.
+	Purged record.Offset `json:"purged"`
+}
+
+// Batches is the result of BACKUP READ, which is not JSON.
+type Batches []byte
 
 // Group is a consumer group without its members.
 type Group struct {

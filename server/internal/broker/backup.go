@@ -17,8 +17,9 @@ import (
 )
 
 // BackupTopics describes all topics for a backup. It takes their names from the metadata store, and fails if a topic or
-// a partition is offline, so nothing is left out silently.
-func (b *Broker) BackupTopics(ctx context.Context) (all backup.Topics, _ error) {
+// a partition is offline, so nothing is left out silently. Without cleaned, it refuses logs whose copy by FETCH could
+// bring removed records back.
+func (b *Broker) BackupTopics(ctx context.Context, cleaned bool) (all backup.Topics, _ error) {
 	store, err := b.Metadata(ctx)
 	if err != nil {
 		return all, err
@@ -34,8 +35,6 @@ func (b *Broker) BackupTopics(ctx context.Context) (all backup.Topics, _ error) 
 		case isInternal(meta.Name) || meta.State != catalog.Live:
 		case t == nil || t.Meta.ID != meta.ID || t.Meta.Partitions < meta.Partitions:
 			return all, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is not served by this broker", meta.Name), "try again; the server's log says if it is offline")
-		case t.Set.UsesCompaction:
-			return all, errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is compacted, and a backup of it could be incomplete", meta.Name), "copy the data directory while the server is stopped")
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:
@@ -49,6 +48,10 @@ func (b *Broker) BackupTopics(ctx context.Context) (all backup.Topics, _ error) 
 			tasks.Go(func() (err error) {
 				if err = ctx.Err(); err == nil {
 					all.Topics[i].Logs[id], err = t.backupLog(ctx, id)
+				}
+				if err == nil && !cleaned && t.hasHoles(id) {
+					err = errcode.New(errcode.NotSupported, fmt.Sprintf("topic %s is compacted or has removed messages, which this client cannot back up", t.Meta.Name),
+						"use the program trunkline of the server's version")
 				}
 				return err
 			})
@@ -123,7 +126,7 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	default:
 		l.Epoch = a.Unclean
 	}
-	l.End = p.HighWatermark()
+	l.End, l.Cleaned = p.HighWatermark(), t.Set.UsesCompaction || removedOf(p) != nil
 	l.Start = min(p.Log().Stats().LogStart, l.End)
 	return l, nil
 }

@@ -157,6 +157,8 @@ const (
 	commandCleaning = "cleaning"
 	// commandCompact also requests a pass over them.
 	commandCompact = "compact"
+	// commandProgress asks the leader of a partition how far its log is cleaned.
+	commandProgress = "progress"
 )
 
 // Carry carries out a command of another broker, and returns its result if it has one.
@@ -177,6 +179,8 @@ func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
 		return nil, nil
 	case commandCleaning, commandCompact:
 		return b.ownCleaning(c.Topic, c.Name == commandCompact), nil
+	case commandProgress:
+		return b.leaderProgress(c.Topic, c.Partition)
 	case commandHealth:
 		return b.Health(), nil
 	case commandUsage:

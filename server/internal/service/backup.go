@@ -41,8 +41,12 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 	case "GROUP":
 		return c.svc.opt.Groups.Export(ctx, r.Group)
 	case "TOPICS":
-		all, err := c.broker.BackupTopics(ctx)
+		all, err := c.broker.BackupTopics(ctx, r.Cleaned)
 		return all, metadataError(err)
+	case "LOG":
+		return c.broker.BackupLog(ctx, r.TopicID, r.Partition)
+	case "READ":
+		return c.broker.BackupRead(ctx, r.TopicID, r.Partition, r.From)
 	}
 	list, err := c.backupList(ctx)
 	c.Audit("BACKUP LIST", cmp.Or(metadataError(err), &errcode.Error{}).Code)

@@ -39,6 +39,11 @@ func TestGroupsDoNotSkipRecordsThatReplaceLostOnes(t *testing.T) {
 
 // beforeFirst returns the address of a proxy. When a client first sends a verb, it calls do and ends all connections.
 func beforeFirst(t *testing.T, server, verb string, do func()) string {
+	return intercept(t, server, verb, func() bool { do(); return true })
+}
+
+// intercept is like beforeFirst, but the connections end only if do returns true.
+func intercept(t *testing.T, server, verb string, do func() bool) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	var once sync.Once
@@ -59,7 +64,12 @@ func beforeFirst(t *testing.T, server, verb string, do func()) string {
 				for buf := make([]byte, 4<<10); ; {
 					n, err := client.Read(buf)
 					if strings.Contains(string(buf[:n]), verb) {
-						once.Do(func() { do(); cut(); err = net.ErrClosed })
+						once.Do(func() {
+							if do() {
+								cut()
+								err = net.ErrClosed
+							}
+						})
 					}
 					if err != nil {
 						return

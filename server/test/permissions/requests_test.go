@@ -137,6 +137,7 @@ var rows = []row{
 	{"BRIDGE LIST", seesCluster, "bridges"}, {"BRIDGE INFO none", seesCluster, "UNKNOWN_BRIDGE"},
 
 	{"BACKUP LIST", admin, "root"}, {"BACKUP GROUP clerks", admin, "positions"}, {"BACKUP TOPICS", admin, "orders"},
+	{"BACKUP LOG id 0", admin, "UNKNOWN_TOPIC"}, {"BACKUP READ id 0 0", admin, "UNKNOWN_TOPIC"},
 	{"RESTORE CHECK 0 2\r\n{}", admin, "+OK"}, {"RESTORE PART 0 1\r\n{", admin, "+OK"}, {"RESTORE BEGIN 0 2\r\n{}", admin, "BAD_NAME"},
 	{"RESTORE WRITE 0 2\r\n{}", admin, "BAD_BATCH"}, {"RESTORE GROUP 0 2\r\n{}", admin, "BAD_NAME"},
 	{"RESTORE END 0 12\r\n{\"name\":\"a\"}", admin, "has not begun"}, {"RESTORE USERS 0 2\r\n{}", admin, "added"},

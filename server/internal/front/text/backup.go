@@ -2,6 +2,7 @@ package text
 
 import (
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
@@ -14,6 +15,10 @@ func (c *conn) handleBackup(cmd *line.Command) {
 	var result any
 	if err == nil {
 		result, err = c.client.Backup(c.ctx, r)
+	}
+	if batches, ok := result.(backup.Batches); ok && err == nil {
+		c.box.Answer(func(dst []byte) []byte { return line.AppendData(dst, batches) })
+		return
 	}
 	c.reply(cmd, result, err)
 }

@@ -1,0 +1,116 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+func removedOf(p *commitlog.Partition) backup.LiveSet { return nil }
+
+// hasHoles reports whether records may have left the middle of a log. In a queue, its groups have that information too.
+func (t *Topic) hasHoles(id partition.ID) bool {
+	p := t.at(int(id))
+	if set := removedOf(p); set != nil && !t.Meta.IsQueue() {
+		end := p.HighWatermark()
+		first := min(set.Next(p.Log().LogStart()), end)
+		return t.Set.UsesCompaction || set.Live(first, end) < int64(end-first)
+	}
+	return t.Set.UsesCompaction
+}
+
+func (b *Broker) backedUp(ctx context.Context, topicID string, id partition.ID) (*Topic, *commitlog.Partition, *errcode.Error) {
+	t := b.byID(topicID)
+	if t == nil || b.Lookup([]byte(t.Meta.Name)) == nil {
+		return nil, nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("no topic has the id %q", request.Clip(topicID)), "BACKUP TOPICS lists them")
+	}
+	p, fault := t.present(ctx, id)
+	return t, p, fault
+}
+
+// BackupLog describes a log that the cleaner may change.
+func (b *Broker) BackupLog(ctx context.Context, topicID string, id partition.ID) (l backup.CleanedLog, _ *errcode.Error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	t, p, fault := b.backedUp(ctx, topicID, id)
+	if fault != nil {
+		return l, fault
+	}
+	var err error
+	var removed backup.Ranges
+	if set := removedOf(p); set != nil { // before the end, which then includes the records that have caused the removals
+		removed = backup.Missing(set, p.Log().LogStart(), p.HighWatermark())
+	}
+	if a, _ := t.Assignment(int(id)); err == nil && t.Set.UsesCompaction && p.IsRemote() {
+		err = b.opt.Cluster.Ask(ctx, a.Leader, Command{Name: commandProgress, Topic: t.Meta.Name, Partition: id}, &l)
+	} else if err == nil && t.Set.UsesCompaction {
+		l, err = b.leaderProgress(t.Meta.Name, id)
+	}
+	if err == nil {
+		l.Log, err = t.backupLog(ctx, id)
+	}
+	if err != nil {
+		return l, errcode.From(err, errcode.StorageUnavailable)
+	}
+	l.Removed, l.Bytes = removed, p.Log().Stats().Bytes
+	return l, nil
+}
+
+// leaderProgress returns how far the cleaner has come in a log that this broker leads.
+func (b *Broker) leaderProgress(topic string, id partition.ID) (l backup.CleanedLog, _ error) {
+	t := b.Lookup([]byte(topic))
+	if t == nil {
+		return l, request.UnknownTopic(topic)
+	}
+	p, fault := t.Partition(id)
+	if fault != nil {
+		return l, fault
+	}
+	progress, err := p.Progress()
+	leadership := p.Leadership()
+	if !leadership.Leads {
+		return l, errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" has changed", "try again")
+	}
+	return backup.CleanedLog{LeaderEpoch: leadership.Since, Compacted: progress.Cleaned, Reach: progress.Reach, Purged: progress.Purged}, err
+}
+
+// backupReadBytes is the size after which BackupRead adds no further batch.
+const backupReadBytes = 2 << 20
+
+// BackupRead returns committed batches, from the one that contains an offset on. Unlike FETCH, it includes removed
+// messages. Otherwise a message that is replaced during a backup would be missing, together with its successor.
+func (b *Broker) BackupRead(ctx context.Context, topicID string, id partition.ID, from record.Offset) (all backup.Batches, _ *errcode.Error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, p, fault := b.backedUp(ctx, topicID, id)
+	if fault != nil {
+		return nil, fault
+	}
+	for end := p.HighWatermark(); from < end; {
+		r, err := p.Records(ctx, from)
+		for err == nil && len(all) < backupReadBytes {
+			var batch record.Batch
+			if batch, err = r.Next(ctx, end); err == nil {
+				all = append(all, batch...)
+			}
+		}
+		if r != nil {
+			r.Idle()
+		}
+		if len(all) > 0 || errors.Is(err, logdir.ErrEnd) { // the next call meets the error again
+			break
+		} else if !errors.Is(err, logdir.ErrMoved) || ctx.Err() != nil {
+			return nil, cursor.ReadFailed(p, err)
+		}
+	}
+	return all, nil
+}
