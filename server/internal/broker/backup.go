@@ -126,7 +126,7 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	default:
 		l.Epoch = a.Unclean
 	}
-	l.End, l.Cleaned = p.HighWatermark(), t.Set.UsesCompaction || removedOf(p) != nil
+	l.End, l.Cleaned = p.HighWatermark(), t.Set.UsesCompaction || t.Set.IsExact() || p.Removed() != nil
 	l.Start = min(p.Log().Stats().LogStart, l.End)
 	return l, nil
 }

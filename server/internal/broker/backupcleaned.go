@@ -15,12 +15,10 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-func removedOf(p *commitlog.Partition) backup.LiveSet { return nil }
-
 // hasHoles reports whether records may have left the middle of a log. In a queue, its groups have that information too.
 func (t *Topic) hasHoles(id partition.ID) bool {
 	p := t.at(int(id))
-	if set := removedOf(p); set != nil && !t.Meta.IsQueue() {
+	if set := p.Removed(); set != nil && !t.Meta.IsQueue() {
 		end := p.HighWatermark()
 		first := min(set.Next(p.Log().LogStart()), end)
 		return t.Set.UsesCompaction || set.Live(first, end) < int64(end-first)
@@ -47,12 +45,12 @@ func (b *Broker) BackupLog(ctx context.Context, topicID string, id partition.ID)
 	}
 	var err error
 	var removed backup.Ranges
-	if set := removedOf(p); set != nil { // before the end, which then includes the records that have caused the removals
+	if set := p.Removed(); set != nil { // before the end, which then includes the records that have caused the removals
 		removed = backup.Missing(set, p.Log().LogStart(), p.HighWatermark())
 	}
-	if a, _ := t.Assignment(int(id)); err == nil && t.Set.UsesCompaction && p.IsRemote() {
+	if a, _ := t.Assignment(int(id)); t.Set.UsesCompaction && p.IsRemote() {
 		err = b.opt.Cluster.Ask(ctx, a.Leader, Command{Name: commandProgress, Topic: t.Meta.Name, Partition: id}, &l)
-	} else if err == nil && t.Set.UsesCompaction {
+	} else if t.Set.UsesCompaction {
 		l, err = b.leaderProgress(t.Meta.Name, id)
 	}
 	if err == nil {

@@ -31,11 +31,14 @@ func (b *Broker) prepareCleanup(set *setting.Topic, stream json.RawMessage) *err
 
 // cleaningJob returns the rules for a partition of t, or false if the cleaner has nothing to do with it.
 func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
-	if t.Set.Restoring || !t.Set.IsCompacted() {
+	rules := compact.Rules{Lag: t.Set.CompactLag, Tombstones: t.Set.CompactTombstones}
+	switch {
+	case t.Set.Restoring, !t.Set.IsCompacted() && p.Removed() == nil:
 		return cleaner.Job{}, false
+	case !t.Set.IsCompacted():
+		rules = compact.Rules{Removed: p.RemovedForGood()}
 	}
-	rules := compact.Rules{Retention: t.Set.RetentionTime, SegmentBytes: logSettings(t).Bounded().SegmentBytes}
-	rules.Lag, rules.Tombstones = t.Set.CompactLag, t.Set.CompactTombstones
+	rules.Retention, rules.SegmentBytes = t.Set.StoreAge(), logSettings(t).Bounded().SegmentBytes
 	return cleaner.Job{Partition: p, Rules: rules, IDWindow: t.Set.DuplicateWindow}, true
 }
 
@@ -66,6 +69,8 @@ func (b *Broker) runCleaner(ctx context.Context) error {
 
 // Compact requests a pass over the replicas of a topic, at all brokers that answer.
 func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
 	t.RefreshAll(ctx)
 	if !t.isCleaned() {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s is not compacted, and has no removed messages", t.Meta.Name),
@@ -74,12 +79,21 @@ func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
 	if b.RetentionPaused() {
 		return errcode.New(errcode.BadSetting, "the cleaner is paused, because the recovered metadata may have old settings", "check them, then run trunkline cluster confirm")
 	}
+	for p := range t.open() {
+		if p.Removed() != nil { // the cleaner sees only stored removals
+			if err := p.Remove(ctx, nil); err != nil {
+				return errcode.From(err, errcode.StorageUnavailable)
+			}
+		}
+	}
 	b.ownCleaning(t.Meta.Name, true)
 	askOthers[json.RawMessage](ctx, b, Command{Name: commandCompact, Topic: t.Meta.Name})
 	return nil
 }
 
-func (t *Topic) isCleaned() bool { return t.Set.IsCompacted() || len(t.cleanedPartitions()) > 0 }
+func (t *Topic) isCleaned() bool {
+	return t.Set.IsCompacted() || t.Set.IsExact() || len(t.cleanedPartitions()) > 0
+}
 
 // ownCleaning returns the states of this broker's replicas by partition. With start, it first requests a pass.
 func (b *Broker) ownCleaning(topic string, start bool) map[int]answer.Cleaning {

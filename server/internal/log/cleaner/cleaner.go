@@ -225,7 +225,7 @@ func (c *Cleaner) visit(ctx context.Context, j Job, holds func() bool) {
 	more, err := w.run(ctx, force)
 
 	c.mu.Lock()
-	t.status.State, t.hasLog = "", !errors.Is(err, commitlog.ErrNoReplica)
+	t.status.State, t.hasLog = "", !errors.Is(err, commitlog.ErrNoReplica) && !errors.Is(err, commitlog.ErrNotCleanable)
 	failed := false
 	switch {
 	case !t.hasLog:

@@ -337,3 +337,19 @@ func TestStreamLosesExactlyItsRemovedRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestTrimmedStartOfAStreamIsSealedAtOnceAndFreedLater(t *testing.T) {
+	m := newModel(t, Rules{SegmentBytes: 1000, Removed: removedSet{}})
+	for range 20 {
+		m.add(0, -1, "k", "v")
+	}
+	m.Start = 18
+	if m.clean(false); len(m.Segments) != 2 || m.written > 0 || m.clean(false) {
+		t.Fatalf("there are %d segments, and %d bytes were written", len(m.Segments), m.written)
+	}
+	m.Now = m.Now.Add(time.Hour)
+	m.clean(false)
+	if m.expect(18, 19); m.clean(true) {
+		t.Error("another pass is due")
+	}
+}

@@ -171,7 +171,9 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 		if err := pl.countRecords(ctx, p, g); err != nil {
 			return err
 		}
-		if garbage := pl.garbage(&p.View, g...); garbage == 0 || !p.Thorough && !p.isWorthwhile(garbage, sizeOf(g)) {
+		garbage := pl.garbage(&p.View, g...)
+		due := p.isWorthwhile(garbage, sizeOf(g)-pl.trimmed(&p.View, g[0]))
+		if !due && !(p.Thorough && (garbage > 0 || pl.isMostlyTrimmed(&p.View, g[0]))) {
 			continue
 		}
 		next := g[len(g)-1].Next

@@ -110,7 +110,7 @@ func (p *Planner) Plan(v *View, force bool) (plan Plan) {
 	}
 	if force || v.Now.Sub(p.since) >= v.quietTime() {
 		plan.Run, plan.Thorough = true, true
-		plan.Roll = v.Removed == nil || p.garbage(v, active) > 0
+		plan.Roll = plan.Roll || v.Removed == nil || p.garbage(v, active) > 0
 	}
 	plan.Roll = plan.Roll && mayRoll
 	return plan
@@ -147,11 +147,31 @@ func (v *View) dirtyBytes(segments []Segment) (n int64) {
 func (p *Planner) planRemovals(v *View, candidates []Segment) (plan Plan, pending bool) {
 	for _, g := range v.groups(candidates) {
 		garbage := p.garbage(v, g...)
-		if plan.DirtyBytes += garbage; v.isWorthwhile(garbage, sizeOf(g)) {
+		if plan.DirtyBytes += garbage; v.isWorthwhile(garbage, sizeOf(g)-p.trimmed(v, g[0])) {
 			plan.Run, plan.Roll = true, g[len(g)-1].Base == v.Segments[len(v.Segments)-1].Base
 		}
 	}
+	if first := v.Segments[0]; p.isMostlyTrimmed(v, first) {
+		plan.DirtyBytes += p.trimmed(v, first)
+		if len(v.Segments) == 1 && len(candidates) == 1 { // once it is sealed, later trims may delete it without a copy
+			plan.Run, plan.Roll = true, true
+		}
+	}
 	return plan, plan.DirtyBytes > 0
+}
+
+// trimmed estimates the bytes of a segment that are below the start of the log.
+func (p *Planner) trimmed(v *View, s Segment) int64 {
+	stored, known := p.recordsIn(v, s)
+	if all := p.allIn(s); known && stored < all {
+		return int64(float64(s.Bytes) * float64(all-stored) / float64(all))
+	}
+	return 0
+}
+
+// isMostlyTrimmed reports whether the trimmed part of a segment is larger than the rest of the log.
+func (p *Planner) isMostlyTrimmed(v *View, s Segment) bool {
+	return v.isWorthwhile(p.trimmed(v, s), sizeOf(v.Segments))
 }
 
 // garbage estimates the bytes of the removed records in segments. It is 0 only if there are none.
@@ -183,7 +203,7 @@ func (p *Planner) allIn(s Segment) int64 {
 
 // recordsIn returns how many records a segment has at most from the start of the log on.
 func (p *Planner) recordsIn(v *View, s Segment) (n int64, known bool) {
-	return min(p.allIn(s), int64(s.Next-max(s.Base, v.Start))), p.stored[s.Base].next == s.Next || s.Base >= v.Reach
+	return min(p.allIn(s), int64(max(0, s.Next-max(s.Base, v.Start)))), p.stored[s.Base].next == s.Next || s.Base >= v.Reach
 }
 
 // ripe returns the first segments, which a pass may replace.

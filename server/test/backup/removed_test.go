@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+)
+
+// bucket creates the stream S, which keeps the newest message of each subject. put takes pairs such as "a=1".
+func bucket(t *testing.T, server *harness.Server) (l *harness.Line, put func(pairs string)) {
+	l = dialNATS(server)
+	api(t, l, "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"],"max_msgs_per_subject":1}`)
+	return l, func(pairs string) {
+		for pair := range strings.FieldsSeq(pairs) {
+			l.Send(fmt.Sprintf("PUB s.%s _INBOX.a %d\r\n%s\r\n", pair[:1], len(pair), pair))
+			if _, ack := message(l); strings.Contains(ack, "error") {
+				t.Fatal(ack)
+			}
+		}
+	}
+}
+
+func (s *site) expectMessages(want string) {
+	s.t.Helper()
+	var got []string
+	for _, r := range s.read("S")[0] {
+		got = append(got, fmt.Sprintf("%d:%s", r.Offset, r.Value))
+	}
+	if strings.Join(got, " ") != want {
+		s.t.Fatalf("the stream has %v, want %s", got, want)
+	}
+}
+
+func TestRemovedMessagesOfEarlierRunsStayRemoved(t *testing.T) {
+	t.Parallel()
+	source, other := harness.Start(t), harness.Start(t)
+	from, to, dir := connect(t, source.Client), connect(t, other.Client), t.TempDir()
+	l, put := bucket(t, source)
+	put("a=1 b=1 c=1 d=1")
+	from.summary("trunkline backup " + dir)
+	put("d=2 e=1")
+	api(t, l, "STREAM.MSG.DELETE.S", `{"seq":2}`)
+	api(t, l, "STREAM.MSG.DELETE.S", `{"seq":6}`)
+	from.run("trunkline topic compact S && trunkline log dump --records "+source.Data+"/logs/S-0 | grep -c '[bd]=1'", 1)
+	if sum := from.summary("trunkline backup " + dir); sum.Records != 2 || len(sum.Notes) > 0 {
+		t.Errorf("the second run is %+v", sum)
+	}
+	from.run("head -c 12 "+dir+"/runs/000002.json", 0, `{"format":2`)
+	to.run("trunkline restore "+dir, 0)
+	to.expectMessages("0:a=1 2:c=1 4:d=2")
+	if info := api(t, dialNATS(other), "STREAM.INFO.S", ""); !strings.Contains(info, `"messages":3,`) || !strings.Contains(info, `"last_seq":6,`) {
+		t.Errorf("the restored stream is %s", info)
+	}
+	to.run("trunkline topic rm S && trunkline restore --run 1 "+dir, 0)
+	to.expectMessages("0:a=1 1:b=1 2:c=1 3:d=1")
+}
+
+func TestMessageThatIsReplacedDuringARunLeavesNoSubjectOut(t *testing.T) {
+	for name, c := range map[string]struct{ pairs, command, want string }{
+		"hidden":  {"b=2", "true", "0:a=1 1:b=1 2:c=1"},
+		"cleaned": {"b=2", "trunkline topic compact S", "0:a=1 2:c=1 3:b=2"},
+		"trimmed": {"a=2", "trunkline topic trim S/0@1", "1:b=1 2:c=1 3:a=2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			source := harness.Start(t)
+			from, to, dir := connect(t, source.Client), connect(t, harness.Start(t).Client), t.TempDir()
+			_, put := bucket(t, source)
+			put("a=1 b=1 c=1")
+			from.run("trunkline backup "+dir+" -s "+intercept(t, source.Client, "BACKUP READ", func() bool {
+				put(c.pairs)
+				from.run(c.command, 0)
+				return false
+			}), 0)
+			to.run("trunkline restore "+dir, 0)
+			to.expectMessages(c.want)
+		})
+	}
+}
