@@ -98,6 +98,16 @@ func (r *Records) keepCopied(start record.Offset) {
 	}
 }
 
+// passOver finishes offsets at which the log has no records. Those with copies stay open.
+func (r *Records) passOver(one Range) {
+	for off := range r.copies {
+		if _, open := r.open.get(off); !open && off >= one.From && off < one.To && !r.isPassed(off) {
+			r.revive(off, 0)
+		}
+	}
+	r.finishRange(one)
+}
+
 func (r *Records) dropCopy(off record.Offset) {
 	if _, ok := r.copies[off]; ok {
 		delete(r.copies, off)

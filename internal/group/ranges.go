@@ -60,6 +60,17 @@ func (r Ranges) Remove(off record.Offset) Ranges {
 	return slices.Replace(r, i, i+1, rest...)
 }
 
+// Without returns a new set with the offsets that are not in other.
+func (r Ranges) Without(other Ranges) (rest Ranges) {
+	for _, one := range r {
+		for i := other.search(one.From + 1); i < len(other) && other[i].From < one.To; i++ {
+			rest, one.From = rest.Add(Range{one.From, other[i].From}), other[i].To
+		}
+		rest = rest.Add(one)
+	}
+	return rest
+}
+
 // From returns the set without the offsets below off. It reuses r.
 func (r Ranges) From(off record.Offset) Ranges {
 	n := 0

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"math/bits"
 	"slices"
 	"time"
 
@@ -206,7 +207,7 @@ func (r *Records) Full() bool { return r.held >= HeldMax }
 // Offsets that were passed over hold no records. key is a hash of the record's key; 0: it has none.
 func (r *Records) Read(off record.Offset, key uint64) (deliver bool) {
 	if next := r.Next(); off > next {
-		r.finishRange(Range{next, off})
+		r.passOver(Range{next, off})
 	}
 	r.next = off + 1
 	if r.isPassed(off) {
@@ -459,7 +460,28 @@ func (r *Records) Pass(off record.Offset, damaged bool) {
 		r.skipped += int64(off - next)
 	}
 	r.next = off
-	r.finishRange(Range{next, off})
+	r.passOver(Range{next, off})
+}
+
+// Remove reports that a record has left the middle of the log. It is done, unless it has a Copy.
+func (r *Records) Remove(off record.Offset) {
+	if _, copied := r.copies[off]; !copied {
+		r.close(off)
+	}
+	if !r.isPassed(off) {
+		r.passOver(Range{off, off + 1})
+	}
+}
+
+// RemoveOpen calls Remove for each open record that is removed.
+func (r *Records) RemoveOpen(isRemoved func(record.Offset) bool) {
+	for at, c := range r.open.chunks {
+		for used := c.used; used != 0; used &= used - 1 {
+			if off := at*chunkRecords + record.Offset(bits.TrailingZeros32(used)); isRemoved(off) {
+				r.Remove(off)
+			}
+		}
+	}
 }
 
 // Abandon ends the use of r, because the group continues at another position. What is in flight counts no longer.

@@ -337,7 +337,7 @@ func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte 
 	}
 	pending := from.Pending
 	if from == &p.again && s.filter.Text == "" { // later records that were not delivered yet, as for any other delivery
-		pending = max(int64(p.log.HighWatermark()-p.records.Next()), 0)
+		pending = source.Pending(p.log, p.records.Next())
 	}
 	d := jetstream.Delivery{
 		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.at.ID, Offset: from.Offset,

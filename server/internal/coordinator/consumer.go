@@ -21,6 +21,9 @@ import (
 type Streams interface {
 	// GaveUp reports a record that a consumer does not deliver again. The group is locked, so it must not block.
 	GaveUp(GivenUp)
+	// Acknowledged reports that the progress of a group in a topic is stored. It must not block, and calls answer unless the
+	// term ends.
+	Acknowledged(topic string, answer func())
 	// Imported reports a consumer that was restored from a backup.
 	Imported(StreamConsumer)
 	// ReadersChange is called before a group of a topic is created or deleted, or gets another filter. Acknowledged
@@ -132,10 +135,19 @@ func (s *sharing) blockSatedLocked(m *Consumer) bool {
 	return sated
 }
 
-// trimLocked ends the deliveries of a consumer whose records were deleted, so that they do not count for its limit.
+// trimLocked ends the deliveries of records that were removed, so that they do not count for the group's limit. A
+// consumer also does that for records below the start of the log.
 func (s *sharing) trimLocked(p *sharedPartition) {
-	if s.consumer != "" && p.log != nil && !s.group.restored[p.at] {
-		p.records.Trim(p.log.Log().Stats().LogStart)
+	if p.log == nil || s.group.restored[p.at] {
+		return
+	}
+	if s.consumer != "" {
+		p.records.Trim(source.First(p.log))
+	}
+	// With share=partitions, the acknowledgement of a removed record still counts for the earlier ones.
+	if removed := p.log.Removed(); removed.Version() != p.removals && s.group.sharesRecords() {
+		p.removals = removed.Version()
+		p.records.RemoveOpen(removed.Has)
 	}
 }
 

@@ -255,6 +255,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 		}
 		if !from.Loaded || from.Offset != at {
 			err := s.readLocked(ctx, p, from, at)
+			from.Loaded = from.Loaded && (from == &p.fresh || from.Offset == at) // otherwise the record has left the log
 			switch {
 			case p.removed || ctx.Err() != nil:
 				return
@@ -338,8 +339,11 @@ func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.
 	case err != nil:
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
 		return false
-	case from == &p.again:
+	case copied:
 		p.records.Skip(at)
+	case from == &p.again:
+		from.Release()
+		p.records.Remove(at)
 	case from.Cursor.Offset() > at: // there are no records, only marks
 		p.records.Pass(from.Cursor.Offset(), false)
 	default:
@@ -374,6 +378,10 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 			p.records.Ack(from.Offset)
 			s.changedLocked(p, now)
 		}
+	}
+	if _, copied := p.records.Copies()[from.Offset]; !copied && p.log.Removed().Has(from.Offset) {
+		p.records.Remove(from.Offset)
+		s.changedLocked(p, now)
 	}
 	if p.records.State(from.Offset) != group.Available { // it was acknowledged or deleted in the meantime
 		from.Loaded = false

@@ -243,7 +243,14 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	}
 	lag.LogStart, lag.HighWatermark = part.Log().Stats().LogStart, part.HighWatermark()
 	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
-	lag.Lag += max(int64(lag.HighWatermark-max(lag.Offset, lag.LogStart))-lag.Done, 0)
+	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
+	left := removed.Live(from, lag.HighWatermark)
+	if g.share != nil && g.share.parts[p.Partition] != nil {
+		for _, r := range g.share.parts[p.Partition].records.DoneAbove() {
+			left -= removed.Live(max(r.From, from), r.To)
+		}
+	}
+	lag.Lag += max(left, 0)
 	return lag, part
 }
 

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -27,16 +28,14 @@ func (s *sharing) changedLocked(p *sharedPartition, now time.Time) {
 // saveLocked stores the progress of all partitions that have changed. done is called once, if it is not nil.
 func (s *sharing) saveLocked(done func(*errcode.Error)) {
 	s.saveAt = time.Time{}
-	if waiting := s.waiting; len(waiting) > 0 {
+	if waiting := s.waiting; len(waiting) > 0 || s.consumer != "" {
 		s.waiting = nil
 		first := done
 		done = func(err *errcode.Error) {
 			if first != nil {
 				first(err)
 			}
-			for _, f := range waiting {
-				f(err)
-			}
+			s.answerAcks(waiting, err)
 		}
 	}
 	if s.group.deleted {
@@ -70,6 +69,21 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 		s.unsaved, e.Redriven = false, s.redriven
 	}
 	s.storeLocked(e, done)
+}
+
+// answerAcks answers the acknowledgements that have waited until the progress was stored.
+func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error) {
+	answer := func() {
+		for _, f := range waiting {
+			f(err)
+		}
+	}
+	if to := s.group.coordinator.streams.Load(); to != nil && s.consumer != "" && err == nil {
+		topic, _, _ := strings.Cut(s.group.meta.Name, ":")
+		(*to).Acknowledged(topic, answer)
+	} else {
+		answer()
+	}
 }
 
 func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
@@ -201,7 +215,9 @@ func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 func (s *sharing) setMembers() {
 	set := &s.group.set.Records
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
-	if f := source.NewFilter(set, s.ends, s.group.coordinator.subjects); s.filter.Text != f.Text {
+	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
+	t := s.group.coordinator.broker.Lookup([]byte(topic))
+	if f := source.NewFilter(set, s.ends, s.consumer != "" && t != nil && t.Set.UsesCompaction, s.group.coordinator.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}
 }

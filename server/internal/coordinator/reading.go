@@ -104,7 +104,7 @@ func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartiti
 }
 
 // PrepareTrim returns nil when the progress that Readings has reported is stored, and no other broker ran the groups.
-// It first moves the groups with a filter to an offset below which they have nothing to read. Otherwise groups would
+// It first moves the groups to an offset below which they have nothing to read. Otherwise groups would
 // report finished records as skipped when these are deleted.
 //
 // A full disk is no error, because the trim may be needed to make room.
@@ -112,7 +112,7 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 	for _, g := range c.all() {
 		g.mu.Lock()
 		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: id}); p != nil {
-			if g.set.Records.Filter != "" && p.records.Next() < finished {
+			if p.records.Next() < finished {
 				p.records.Pass(finished, false)
 				p.changed = true
 				g.share.signal()

@@ -78,6 +78,7 @@ type sharedPartition struct {
 	records     *group.Records
 	log         *commitlog.Partition // nil: not opened
 	truncations uint64               // of log, as far as they are known to records
+	removals    uint64               // the same for the version of its removed records
 	skipped     int64                // before records was created
 	moves       int64                // how often the position was moved
 	stamp       int64                // generation in reply subjects

@@ -147,7 +147,7 @@ func (g *Group) progress() (c Progress, rest []unread) {
 		log, start := g.logOf(p), record.Offset(0)
 		if log != nil { // trimLocked has no effect before the group has opened the log
 			s.trimLocked(p)
-			start = log.Log().Stats().LogStart
+			start = source.First(log)
 		}
 		open, position, next := p.records.Deliveries(), max(p.records.Position(), start), max(p.records.Next(), start)
 		if next >= s.skip.From && next < s.skip.To {

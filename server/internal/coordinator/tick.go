@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 )
 
 const (
@@ -335,7 +336,7 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		}
 		switch {
 		case g.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
-			start[id] = p.Log().Stats().LogStart
+			start[id] = source.First(p)
 		case g.undecided[at]: // the group has begun before the partition was opened
 			start[id] = p.Opened()
 		default:

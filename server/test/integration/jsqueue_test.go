@@ -120,7 +120,7 @@ func TestAcknowledgedJobsDoNotEvictAnOpenOne(t *testing.T) {
 			t.Errorf("%+v: without the consumer, the stream begins at %d", config, first)
 		}
 		publish(t, js, name+".b", large, large, large, large, large)
-		if now := state(t, made); now.Msgs != 3 {
+		if now := state(t, made); config.MaxMsgs > 0 && now.Msgs != 3 || config.MaxBytes > 0 && now.Msgs != 2 {
 			t.Errorf("%+v: open jobs exceed the limit: %+v", config, now)
 		}
 	}

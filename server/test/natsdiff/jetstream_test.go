@@ -28,8 +28,7 @@ const steps = 80
 
 // The differences that the manual lists. The steps avoid the first ones, or the comparison leaves them out.
 const (
-	queueCounts     = "counts of queues"
-	repeatedJobs    = "repeated jobs"
+	removedMessages = "removed messages"
 	changedFilter   = "changed filter"
 	failedMessages  = "failed messages"
 	redeliveryOrder = "order of redeliveries"
@@ -42,7 +41,7 @@ const (
 )
 
 // untested are the differences in what the steps never ask for.
-var untested = []string{"exact limits", "stored bytes", "restarts", "times", "own headers", "refused updates"}
+var untested = []string{"limits of queues", "erasing", "stored bytes", "restarts", "times", "own headers", "refused updates"}
 
 // readDifferences returns the first column of the manual's table.
 func readDifferences(t *testing.T) map[string]bool {
@@ -61,7 +60,7 @@ func readDifferences(t *testing.T) map[string]bool {
 }
 
 func TestManualListsTheAcceptedDifferences(t *testing.T) {
-	known := append([]string{queueCounts, repeatedJobs, changedFilter, failedMessages, redeliveryOrder, lateReports, positions, noWait, pendingLimit, purgeBeyond, otherAdvisories}, untested...)
+	known := append([]string{removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports, positions, noWait, pendingLimit, purgeBeyond, otherAdvisories}, untested...)
 	slices.Sort(known)
 	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
 		t.Errorf("manual: %q\ntest:   %q", listed, known)
@@ -209,15 +208,16 @@ func (s *side) advisoryList(others bool) string {
 // run is the sequence of one seed.
 type run struct {
 	*rand.Rand
-	t         *testing.T
-	accepts   map[string]bool
-	sides     [2]*side // nats-server and this server
-	history   []string
-	stream    string
-	config    object
-	published int
-	hasFailed bool // a message has exceeded max_deliver
-	consumers map[string]*consumer
+	t          *testing.T
+	accepts    map[string]bool
+	sides      [2]*side // nats-server and this server
+	history    []string
+	stream     string
+	config     object
+	published  int
+	terminated []uint64 // sequences
+	removes    bool     // the steps include limits, rollups and other removals from the middle
+	consumers  map[string]*consumer
 }
 
 // consumer is what the steps know of a consumer.
@@ -273,10 +273,7 @@ func (r *run) converge(what string, read func(*side) string) {
 
 func (r *run) compareState() {
 	r.t.Helper()
-	fields := []string{"state.last_seq", "state.consumer_count"}
-	if !r.isQueue() || !r.accepts[queueCounts] {
-		fields = append(fields, "state.messages", "state.first_seq", "state.num_subjects")
-	}
+	fields := []string{"state.last_seq", "state.consumer_count", "state.messages", "state.first_seq", "state.num_subjects", "state.num_deleted"}
 	r.converge("stream", func(s *side) string { return s.api("STREAM.INFO."+r.stream, nil, fields...) })
 	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
 		c := r.consumers[name]
@@ -287,10 +284,10 @@ func (r *run) compareState() {
 		if !c.failed || !r.accepts[failedMessages] {
 			fields = append(fields, "num_redelivered")
 		}
-		if !c.filtered || !r.accepts[positions] {
+		if !c.filtered && !r.removes || !r.accepts[positions] {
 			fields = append(fields, "delivered.stream_seq")
 		}
-		if !c.filtered && !c.reordered || !r.accepts[positions] {
+		if !c.filtered && !r.removes && !c.reordered || !r.accepts[positions] {
 			fields = append(fields, "ack_floor.stream_seq")
 		}
 		r.converge("consumer "+name, func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, fields...) })

@@ -20,11 +20,23 @@ func (r *run) isQueue() bool { return r.config["retention"] != "limits" }
 func (r *run) subject() string { return r.stream + "." + oneOf(r, "a", "b", "c") }
 
 func (r *run) createStream() {
+	r.removes = r.IntN(3) > 0
 	r.config = object{
 		"name": r.stream, "subjects": []string{r.stream + ".*"}, "allow_direct": true,
 		"retention": oneOf(r, "limits", "limits", "workqueue", "interest"), "storage": oneOf(r, "file", "memory"),
+		"allow_rollup_hdrs": r.removes && r.IntN(3) > 0,
 	}
+	maps.Copy(r.config, r.limits())
 	r.api("STREAM.CREATE."+r.stream, r.config, "config.retention")
+}
+
+// limits returns random limits of a stream.
+func (r *run) limits() object {
+	all := object{"max_msgs": -1, "max_bytes": -1, "max_msgs_per_subject": -1, "discard": oneOf(r, "old", "old", "new")}
+	for n := r.IntN(3); n > 0 && r.removes; n-- {
+		maps.Copy(all, oneOf(r, object{"max_msgs": 2 + r.IntN(6)}, object{"max_bytes": 200 + r.IntN(300)}, object{"max_msgs_per_subject": 1 + r.IntN(3)}))
+	}
+	return all
 }
 
 // step sends one random request.
@@ -35,9 +47,11 @@ func (r *run) step() {
 	switch n := r.IntN(100); {
 	case n < 28:
 		r.publish()
-	case n < 31:
+	case n < 30:
 		r.purge()
-	case n < 33:
+	case n < 32 && r.removes:
+		r.deleteMessage()
+	case n < 34:
 		r.updateStream()
 	case n < 39:
 		r.get()
@@ -57,7 +71,11 @@ func (r *run) step() {
 func (r *run) publish() {
 	subject := r.subject()
 	header := oneOf(r, nil, nil, nats.Header{"A": {"1", "2"}}, nats.Header{"Nats-Msg-Id": {fmt.Sprint(r.IntN(5))}},
-		nats.Header{"Key": {subject}, "Nats-Subject": {"z"}}, nats.Header{"Key": {"k"}, "Timestamp": {"2020-01-01T00:00:00Z"}})
+		nats.Header{"Key": {subject}, "Nats-Subject": {"z"}}, nats.Header{"Key": {"k"}, "Timestamp": {"2020-01-01T00:00:00Z"}},
+		oneOf(r, nil, nats.Header{"Nats-Rollup": {oneOf(r, "sub", "sub", "all")}}, nats.Header{"Nats-Expected-Last-Subject-Sequence": {fmt.Sprint(r.IntN(r.published + 1))}}))
+	if header["Nats-Rollup"] != nil && (r.config["max_msgs"] != -1 || r.config["max_bytes"] != -1) && r.accepts[removedMessages] {
+		header = nil
+	}
 	r.published++
 	r.both(fmt.Sprint("publish ", subject, " ", header), func(s *side) string {
 		return pick(s.request(subject, header, fmt.Append(nil, "m", r.published)).Data, "stream", "seq", "duplicate")
@@ -65,7 +83,12 @@ func (r *run) publish() {
 }
 
 func (r *run) purge() {
+	bySubject := r.removes && r.IntN(2) == 0
 	for name, c := range r.consumers {
+		if c.config["deliver_policy"] == "last_per_subject" { // afterwards, nats-server counts only the last of its new messages
+			return
+		}
+		bySubject = bySubject && (r.info(name).NumAckPending == 0 || !r.accepts[removedMessages])
 		if c.config["deliver_subject"] != nil && isFull(r.info(name)) && r.accepts[pendingLimit] || len(c.due) > 0 && r.accepts[redeliveryOrder] {
 			return
 		}
@@ -75,35 +98,49 @@ func (r *run) purge() {
 	}
 	seq := 1 + r.IntN(r.published+2)
 	if r.accepts[purgeBeyond] {
-		var info nats.StreamInfo
-		r.sides[0].decode("STREAM.INFO."+r.stream, &info)
-		if seq = min(seq, int(info.State.LastSeq)+1); info.State.LastSeq == 0 {
+		last := r.lastSeq()
+		if seq = min(seq, int(last)+1); last == 0 {
 			return
 		}
 	}
 	body := oneOf(r, object{}, object{"seq": seq}, object{"keep": 1 + r.IntN(4)})
-	fields := []string{"success", "purged"}
-	if r.isQueue() && r.accepts[queueCounts] {
-		fields = fields[:1]
-		delete(body, "keep")
+	if bySubject {
+		body["filter"] = r.subject()
 	}
-	r.api("STREAM.PURGE."+r.stream, body, fields...)
+	r.api("STREAM.PURGE."+r.stream, body, "success", "purged")
+}
+
+func (r *run) lastSeq() uint64 {
+	var info nats.StreamInfo
+	r.sides[0].decode("STREAM.INFO."+r.stream, &info)
+	return info.State.LastSeq
+}
+
+func (r *run) deleteMessage() {
+	seq := 1 + r.IntN(r.published+1)
+	r.both(fmt.Sprint("delete ", seq), func(s *side) string {
+		// For a missing message, nats-server has one number for each type of storage.
+		return strings.Replace(s.api("STREAM.MSG.DELETE."+r.stream, object{"seq": seq, "no_erase": true}, "success"), "10043", "10057", 1)
+	})
 }
 
 func (r *run) updateStream() {
 	config := maps.Clone(r.config)
 	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
-		object{"description": "new"}, object{"max_consumers": 2}, object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2}, object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+	if config["max_msgs"] != r.config["max_msgs"] || config["max_bytes"] != r.config["max_bytes"] {
+		config["discard"] = "old"
+	}
 	if r.api("STREAM.UPDATE."+r.stream, config, "config.subjects", "config.deny_purge", "config.deny_delete", "config.max_consumers", "config.description") {
 		r.config = config
 	}
 }
 
 func (r *run) get() {
-	if r.isQueue() && r.accepts[queueCounts] {
+	seq := 1 + r.IntN(r.published+3)
+	if r.isQueue() && slices.Contains(r.terminated, uint64(seq)) && r.accepts[failedMessages] {
 		return
 	}
-	seq := 1 + r.IntN(r.published+3)
 	body := oneOf(r, object{"seq": seq}, object{"last_by_subj": r.subject()}, object{"seq": seq, "next_by_subj": r.subject()},
 		object{"start_time": oneOf(r, "2021-01-01T00:00:00Z", "2200-01-01T00:00:00Z"), "next_by_subj": r.subject()})
 	r.api("STREAM.MSG.GET."+r.stream, body, "message.subject", "message.seq", "message.data")
@@ -114,26 +151,12 @@ func (r *run) get() {
 	})
 }
 
-// keepsFinished reports whether the manual allows new readers of the stream to get other messages than in JetStream.
-func (r *run) keepsFinished() bool {
-	if !r.isQueue() || !r.accepts[repeatedJobs] {
-		return false
-	}
-	stored := func(s *side) string {
-		return s.api("STREAM.INFO."+r.stream, object{"subjects_filter": ">"}, "state.subjects", "state.first_seq")
-	}
-	return r.hasFailed || stored(r.sides[0]) != stored(r.sides[1])
-}
-
 func (r *run) filter() object {
 	return oneOf(r, object{}, object{"filter_subject": r.subject()}, object{"filter_subject": r.subject()},
 		object{"filter_subjects": []string{r.stream + ".a", r.stream + ".b"}})
 }
 
 func (r *run) createConsumer(name string) {
-	if r.keepsFinished() {
-		return
-	}
 	config := object{"durable_name": name, "ack_policy": "none"}
 	if r.IntN(6) > 0 {
 		maps.Copy(config, object{"ack_policy": oneOf(r, "explicit", "explicit", "explicit", "all"), "ack_wait": never, "max_deliver": oneOf(r, -1, -1, 1, 2, 3), "max_ack_pending": oneOf(r, 0, 1, 2, 5, 200_000)})
@@ -143,8 +166,17 @@ func (r *run) createConsumer(name string) {
 	maps.Copy(config, oneOf(r, nil, nil, nil, nil, object{"deliver_policy": oneOf(r, "new", "last", "last_per_subject")},
 		object{"deliver_policy": "by_start_sequence", "opt_start_seq": 1 + r.IntN(r.published+3)},
 		object{"deliver_policy": "by_start_time", "opt_start_time": "2021-01-01T00:00:00Z"}))
+	if r.accepts[removedMessages] && r.removes && config["ack_policy"] == "all" {
+		config["ack_policy"] = "explicit"
+	}
+	if seq, ok := config["opt_start_seq"].(int); ok && r.config["retention"] == "interest" && r.accepts[removedMessages] {
+		config["opt_start_seq"] = min(seq, int(r.lastSeq())+1)
+	}
 	if r.IntN(4) == 0 {
 		config["deliver_subject"] = fmt.Sprint("push.", r.stream, ".", len(r.history))
+		if r.removes { // after a removal has made room, nats-server may deliver before it has counted the new message
+			delete(config, "max_ack_pending")
+		}
 		for _, s := range r.sides {
 			s.pushed[name] = s.subscribe(config["deliver_subject"].(string))
 		}
@@ -170,11 +202,11 @@ func (r *run) updateConsumer(name string, c *consumer) {
 	switch n := r.IntN(4); {
 	case n == 0:
 		maps.Copy(config, oneOf(r, object{"mem_storage": true}, object{"max_waiting": 7}, object{"description": "new"}, object{"deliver_policy": "new"}))
-	case n == 1 && r.mayChangeFilter(name):
+	case n == 1 && config["deliver_policy"] != "last_per_subject" && r.mayChangeFilter(name):
 		delete(config, "filter_subjects")
 		config["filter_subject"] = oneOf(r, r.subject(), r.stream+".*") // after it has lost its filter, nats-server counts no new messages
 		c.filtered = true
-	case config["ack_policy"] == "none":
+	case config["ack_policy"] == "none", r.removes && config["deliver_subject"] != nil:
 		return
 	case n == 2 && len(c.due) == 0:
 		config["max_deliver"] = oneOf(r, -1, 2, 4)
@@ -196,10 +228,10 @@ func (r *run) mayChangeFilter(name string) bool {
 	if r.accepts[changedFilter] && (r.config["retention"] == "workqueue" || position(r.sides[0]) != position(r.sides[1])) {
 		return false
 	}
-	if r.accepts[changedFilter] && r.isQueue() && r.info(name).NumAckPending > 0 {
+	if r.accepts[changedFilter] && (r.isQueue() || r.removes) && r.info(name).NumAckPending > 0 {
 		return false
 	}
-	return !r.keepsFinished()
+	return true
 }
 
 // limitBatch returns how many of n messages a request may ask for, so that it does not reach max_ack_pending.
@@ -258,7 +290,7 @@ func (r *run) acknowledge(name string, c *consumer) {
 		return
 	case report == "-NAK" && len(c.due) > 0 && slices.Max(slices.Collect(maps.Keys(c.due))) > d.seq && r.accepts[redeliveryOrder]:
 		return
-	case fails && (report != "-NAK" || len(c.due) > 0) && r.accepts[failedMessages]: // nats-server notices it only at the next delivery
+	case fails && (report != "-NAK" || len(c.due) > 0 || r.isQueue()) && r.accepts[failedMessages]: // nats-server notices it only at the next delivery
 		return
 	}
 	purged := r.isDeleted(d.seq)
@@ -273,6 +305,9 @@ func (r *run) acknowledge(name string, c *consumer) {
 		c.held = slices.DeleteFunc(c.held, func(other delivery) bool { return ends(other.seq) })
 		maps.DeleteFunc(c.due, func(seq uint64, _ bool) bool { return ends(seq) })
 	}
+	if strings.HasPrefix(report, "+TERM") {
+		r.terminated = append(r.terminated, d.seq)
+	}
 	c.reordered = c.reordered || nak
 	what := fmt.Sprintf("%q for %+v", report, d)
 	if report == "+NXT" {
@@ -283,7 +318,7 @@ func (r *run) acknowledge(name string, c *consumer) {
 	switch {
 	case !nak || purged:
 	case fails:
-		c.failed, r.hasFailed = true, true
+		c.failed = true
 		if !pushes {
 			r.pull(name, c)
 		}

@@ -17,10 +17,11 @@ type Filter struct {
 	index    *subjectindex.Set
 }
 
-// NewFilter returns the filter of a group. Below the ends, it selects only the last record of each subject.
-func NewFilter(set *group.RecordSettings, ends []record.Offset, index *subjectindex.Set) Filter {
+// NewFilter returns the filter of a group. Below the ends, it selects only the last record of each subject. With
+// compacted, it always uses the index, which alone can count the records of such a topic.
+func NewFilter(set *group.RecordSettings, ends []record.Offset, compacted bool, index *subjectindex.Set) Filter {
 	f := Filter{Text: set.Filter, Patterns: set.Patterns(), index: index}
-	if f.Text == "" && len(ends) > 0 {
+	if f.Text == "" && (len(ends) > 0 || compacted) {
 		f.Text, f.Patterns = ">", []string{">"}
 	}
 	for _, end := range ends {
@@ -45,12 +46,24 @@ func (f *Filter) Reader(log *commitlog.Partition, from record.Offset) *subjectin
 // Count returns the number of selected records from an offset on.
 func (f *Filter) Count(ctx context.Context, log *commitlog.Partition, from record.Offset) (int64, error) {
 	if f.Text == "" {
-		return Count(log, from, log.HighWatermark()), nil
+		return Pending(log, from), nil
 	}
 	return f.index.Of(log).Count(ctx, f.Patterns, f.latestOf(log, from), from)
 }
 
-// Count returns the number of records in [from, end).
-func Count(_ *commitlog.Partition, from, end record.Offset) int64 {
-	return int64(max(end-from, 0))
+// First returns the offset of the first record that is neither deleted nor removed, or the high watermark.
+func First(log *commitlog.Partition) record.Offset {
+	start := log.Log().Stats().LogStart
+	return max(start, min(log.Removed().Next(start), log.HighWatermark()))
+}
+
+// Pending returns the number of records from an offset on.
+func Pending(log *commitlog.Partition, from record.Offset) int64 {
+	for {
+		end := log.HighWatermark()
+		// A record that is replaced leaves the count when the high watermark passes its successor.
+		if n := log.Removed().Live(from, end); n > 0 || end == log.HighWatermark() {
+			return n
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
@@ -24,6 +25,15 @@ type Source struct {
 	Filter   string               // of the cursor
 	Selected *subjectindex.Reader // finds the records that the filter selects; nil: all are selected
 	Pending  int64                // later records in the partition
+	counted  counted
+}
+
+// counted is what Pending was last counted from.
+type counted struct {
+	removed   *removal.Set
+	version   uint64
+	from, end record.Offset
+	records   int64
 }
 
 // Release frees the buffers, and forgets the record.
@@ -48,8 +58,10 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 	end := log.HighWatermark()
 	var err error
 	s.Offset, s.Loaded, err = s.Cursor.Record(ctx, end, &s.Record)
-	if s.Pending = int64(end - s.Offset - 1); s.Loaded && s.Selected != nil {
+	if s.Loaded && s.Selected != nil {
 		s.Pending, err = s.Selected.Count(ctx, s.Offset+1)
+	} else if s.Loaded {
+		s.count(log, end)
 	}
 	return err
 }
@@ -62,9 +74,25 @@ func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filt
 	end := log.HighWatermark()
 	off, ok := s.Cursor.Buffered(end, &s.Record)
 	if ok {
-		s.Offset, s.Loaded, s.Allowed, s.Pending = off, true, false, int64(end-off-1)
+		s.Offset, s.Loaded, s.Allowed = off, true, false
+		s.count(log, end)
 	}
 	return ok
+}
+
+// count sets Pending without a filter. While nothing is removed, it only counts the difference to the last call.
+func (s *Source) count(log *commitlog.Partition, end record.Offset) {
+	removed := log.Removed()
+	from, last, version := s.Offset+1, s.counted, removed.Version()
+	if last.removed == removed && last.version == version && last.from <= from && from <= last.end && last.end <= end {
+		s.Pending = last.records + removed.Live(last.end, end) - removed.Live(last.from, from)
+	} else {
+		s.Pending = removed.Live(from, end)
+	}
+	s.counted = counted{removed, version, from, end, s.Pending}
+	if s.Pending <= 0 {
+		s.Pending = Pending(log, from)
+	}
 }
 
 // ReadCopy reads the record at an offset from its dead letter. Without an error, Loaded is false if that was deleted.

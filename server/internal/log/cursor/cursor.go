@@ -40,11 +40,19 @@ type Cursor struct {
 	batch       codec.Reader
 	in          bool   // batch has unread records
 	filter      Filter // nil: all records are selected
+	all         bool   // removed records are returned, too
 }
 
 // New returns a cursor whose first record is the one at offset next, or the first one after it.
 func New(p *commitlog.Partition, next record.Offset) Cursor {
 	return Cursor{part: p, next: next, truncations: p.Truncations()}
+}
+
+// WithRemoved works like New, but the cursor also returns the removed records that the log still has.
+func WithRemoved(p *commitlog.Partition, next record.Offset) Cursor {
+	c := New(p, next)
+	c.all = true
+	return c
 }
 
 // Select makes the cursor skip all records that f does not select; nil selects all. Call it before the first read.
@@ -101,7 +109,7 @@ func (c *Cursor) inBatch(end record.Offset, r *record.Record) (record.Offset, bo
 		case !ok || off >= end:
 			return off, false
 		case off >= c.next:
-			if c.next = off + 1; !c.part.Removed().Has(off) {
+			if c.next = off + 1; c.all || !c.part.Removed().Has(off) {
 				return off, true
 			}
 		}
@@ -174,7 +182,7 @@ func (c *Cursor) read(ctx context.Context, end record.Offset, r *record.Record) 
 			}
 			c.next = max(c.next, c.reader.Offset())
 		}
-		if removed := c.part.Removed(); c.next < min(end, removed.End()) {
+		if removed := c.part.Removed(); !c.all && c.next < min(end, removed.End()) {
 			c.jump(min(removed.Next(c.next), end))
 		}
 		if c.next >= end {
@@ -274,7 +282,7 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 	switch pos.Kind {
 	case address.Earliest:
-		return stats.LogStart, nil
+		return max(stats.LogStart, min(p.Removed().Next(stats.LogStart), end)), nil
 	case address.Latest:
 		return end, nil
 	case address.LastN:

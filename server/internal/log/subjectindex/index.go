@@ -51,6 +51,7 @@ type Index struct {
 	oldest record.Offset // there is no file of a range below
 
 	truncations atomic.Uint64        // those of the partition that the index has followed
+	cleaned     atomic.Int64         // the result of cleanedNow for which the files are valid
 	tail        atomic.Pointer[tail] // the newest range; nil: the index is not open
 	used        atomic.Bool          // since look was called
 
@@ -149,9 +150,40 @@ func (x *Index) path(base record.Offset) string {
 // newest returns the tail, or nil if the index is not open. complete reports whether the index has all records below
 // the high watermark.
 func (x *Index) newest() (t *tail, complete bool) {
-	truncations := x.truncations.Load() // before tail, because refresh stores it after tail
+	truncations, cleaned := x.truncations.Load(), x.cleaned.Load() // before tail, because refresh stores them after tail
 	t = x.tail.Load()
-	return t, t != nil && truncations == x.part.Truncations() && t.read() >= x.part.HighWatermark()
+	return t, t != nil && truncations == x.part.Truncations() && cleaned == x.cleanedNow() && t.read() >= x.part.HighWatermark()
+}
+
+// cleanedNow returns how far this broker has compacted the log by keys. With an error of the cleaner's state, or without
+// a replica here, Reader.Missing finds the changes.
+func (x *Index) cleanedNow() int64 {
+	if x.part.Removed() != nil {
+		return 0
+	}
+	p, _ := x.part.Progress()
+	return int64(p.Cleaned)
+}
+
+// cleanedFile is the name of the file with Index.cleaned, as a decimal number. Without it, that is 0.
+const cleanedFile = "cleaned"
+
+// followCleaner removes all files unless they were written after the last compaction.
+func (x *Index) followCleaner(cleaned int64) error {
+	path := filepath.Join(x.dir, cleanedFile)
+	text, _ := os.ReadFile(path)
+	if stored, _ := strconv.ParseInt(string(text), 10, 64); stored == cleaned {
+		return nil
+	}
+	bases, err := x.files()
+	if err != nil {
+		return err
+	}
+	x.removeWrong(bases...)
+	if os.MkdirAll(x.dir, 0o750) == nil {
+		_ = replaceFile(path, strconv.AppendInt(nil, cleaned, 10)) // a failure only repeats the work
+	}
+	return nil
 }
 
 // catchUp indexes all records below the high watermark and returns the tail.
@@ -225,7 +257,7 @@ func (x *Index) emptyTail(off record.Offset) *tail {
 func (x *Index) newTail(off record.Offset) *tail {
 	t := x.emptyTail(off)
 	t.skip(x.start())
-	t.log = cursor.New(x.part, t.read())
+	t.log = cursor.WithRemoved(x.part, t.read())
 	return t
 }
 
@@ -233,9 +265,16 @@ func (x *Index) newTail(off record.Offset) *tail {
 func (x *Index) refresh(ctx context.Context) (*tail, error) {
 	t, truncations, start := x.tail.Load(), x.part.Truncations(), x.start()
 	end, cut := x.part.TruncatedSince(x.truncations.Load())
+	cleaned := x.cleanedNow()
 	switch {
-	case t == nil:
-		var err error
+	case t == nil || cleaned != x.cleaned.Load():
+		if cleaned != x.cleaned.Load() {
+			x.cuts++
+		}
+		err := x.followCleaner(cleaned)
+		if err != nil {
+			return nil, err
+		}
 		if t, err = x.open(ctx); err != nil {
 			return nil, err
 		}
@@ -253,6 +292,7 @@ func (x *Index) refresh(ctx context.Context) (*tail, error) {
 	x.trim(start)
 	x.tail.Store(t)
 	x.truncations.Store(truncations)
+	x.cleaned.Store(cleaned)
 	return t, nil
 }
 
@@ -422,6 +462,9 @@ func (x *Index) files() ([]record.Offset, error) {
 	}
 	var bases []record.Offset
 	for _, e := range entries {
+		if e.Name() == cleanedFile {
+			continue
+		}
 		base, err := strconv.ParseInt(e.Name(), 10, 64)
 		if err != nil || base < 0 || base%int64(x.records) != 0 {
 			_ = os.Remove(filepath.Join(x.dir, e.Name()))
@@ -453,7 +496,7 @@ func (x *Index) load(h *header) *tail {
 		}
 	}
 	t.skip(h.end)
-	t.unchanged, t.log = true, cursor.New(x.part, h.end)
+	t.unchanged, t.log = true, cursor.WithRemoved(x.part, h.end)
 	return t
 }
 

@@ -27,7 +27,7 @@ func (l *Latest) load(ctx context.Context, x *Index, f filter) error {
 	for l != nil && l.found.Load() == nil {
 		var found []record.Offset
 		seen := make(map[string]struct{})
-		err := x.each(ctx, f, func(s span, subject []byte, records []uint32) bool {
+		err := x.each(ctx, f, x.part.Removed(), func(s span, subject []byte, records []uint32) bool {
 			records = records[:place(records, l.end-s.base)]
 			if len(subject) == 0 { // damaged
 				for _, r := range records {

@@ -3,9 +3,11 @@ package subjectindex
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // readersMax is the number of Readers that Count keeps. One that selects most records needs 1 MB.
@@ -46,7 +48,7 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 		numbers := make(map[string]int) // of subjects; a lookup allocates nothing
 		var counts []int64
 		start := x.start()
-		err := x.each(ctx, f, func(s span, subject []byte, records []uint32) bool {
+		err := x.each(ctx, f, x.part.Removed(), func(s span, subject []byte, records []uint32) bool {
 			n := int64(len(records) - place(records, start-s.base))
 			if len(subject) == 0 || n == 0 {
 				return true
@@ -73,40 +75,52 @@ func (x *Index) Subjects(ctx context.Context, pattern string, limit int) (map[st
 }
 
 // Last returns the newest record whose subject matches a pattern, and false if there is none.
-func (x *Index) Last(ctx context.Context, pattern string) (off record.Offset, ok bool, err error) {
-	f := newFilter([]string{pattern})
-	for {
-		err := x.each(ctx, f, func(s span, subject []byte, records []uint32) bool {
-			if newest := s.base + record.Offset(records[len(records)-1]); len(subject) > 0 && (!ok || newest > off) {
-				off, ok = newest, true
+func (x *Index) Last(ctx context.Context, pattern string) (record.Offset, bool, error) {
+	f, removed := newFilter([]string{pattern}), x.part.Removed()
+	for before := record.Offset(-1); ; {
+		off, newest := record.Offset(-1), record.Offset(-1) // newest may be removed
+		err := x.each(ctx, f, nil, func(s span, subject []byte, records []uint32) bool {
+			for i := len(records) - 1; i >= 0 && len(subject) > 0 && s.base+record.Offset(records[i]) > off; i-- {
+				at := s.base + record.Offset(records[i])
+				if newest = max(newest, at); !removed.Has(at) {
+					off = at
+				}
 			}
-			return !ok
+			return off < 0
 		})
-		if !errors.Is(err, errMoved) {
-			return off, ok && err == nil && off >= x.start(), err
+		switch {
+		case errors.Is(err, errMoved):
+		case err == nil && newest != off && newest != before: // a record that was not indexed yet may have replaced it
+			before = newest
+		default:
+			return max(off, 0), err == nil && off >= x.start(), err
 		}
-		off, ok = 0, false
 	}
 }
 
 // each calls visit for the selected subjects of each range, from the newest to the oldest one, and ends after a range
-// in which visit has returned false.
-func (x *Index) each(ctx context.Context, f filter, visit func(s span, subject []byte, records []uint32) bool) error {
+// in which visit has returned false. It leaves out the records in removed.
+func (x *Index) each(ctx context.Context, f filter, removed *removal.Set, visit func(s span, subject []byte, records []uint32) bool) error {
 	t, err := x.catchUp(ctx)
 	if err != nil {
 		return err
 	}
 	x.used.Store(true)
 	more := true
-	t.find(f, func(subject []byte, records []uint32) {
-		more = visit(t.span, subject, records) && more
-	})
+	in := func(s span) visitor {
+		return func(subject []byte, records []uint32) {
+			if s.base < removed.End() {
+				records = slices.DeleteFunc(records, func(at uint32) bool { return removed.Has(s.base + record.Offset(at)) })
+			}
+			more = (len(records) == 0 || visit(s, subject, records)) && more
+		}
+	}
+	t.find(f, in(t.span))
 	for s := t.span; more && s.base > x.start(); {
-		s = x.rangeOf(s.base - 1)
-		err := x.find(ctx, s, f, func(subject []byte, records []uint32) {
-			more = visit(s, subject, records) && more
-		})
-		if err != nil {
+		if s = x.rangeOf(s.base - 1); x.part.Removed().Live(s.base, s.end) == 0 {
+			continue
+		}
+		if err := x.find(ctx, s, f, in(s)); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
 // Reader finds the records whose subject matches one of several patterns. It remembers what it has found, so that
@@ -27,7 +28,20 @@ type Reader struct {
 	found []uint32 // selected records of here, as distance from its base
 	later int      // selected records of the complete ranges after here; -1: not known
 	none  span     // offsets without selected records
+
+	live liveCount
 }
+
+// liveCount has the selected records of a partition with removals. Their numbers by range would not stay valid.
+type liveCount struct {
+	span    // of the records that were added
+	removed *removal.Set
+	tally   removal.Tally
+	added   int // records
+}
+
+// liveBehind is how many offsets before the last counted one a liveCount keeps, for callers with other positions.
+const liveBehind = 1 << 22
 
 // NewReader returns a reader for the records whose subjects match a pattern, in which * and > are wildcards.
 func (x *Index) NewReader(patterns []string) *Reader { return x.NewLatestReader(patterns, nil) }
@@ -47,7 +61,11 @@ func (r *Reader) Next(ctx context.Context, from record.Offset) (off record.Offse
 		t, complete := r.index.newest()
 		if t != nil {
 			r.use(t)
-			off, ok, err = r.next(ctx, from)
+			removed := r.index.part.Removed()
+			if off, ok, err = r.next(ctx, removed.Next(max(from, 0))); ok && removed.Has(off) {
+				from = off + 1
+				continue
+			}
 			if ok || err != nil && !errors.Is(err, errMoved) {
 				return off, ok, err
 			}
@@ -62,20 +80,24 @@ func (r *Reader) Next(ctx context.Context, from record.Offset) (off record.Offse
 }
 
 // Missing reports that the log does not have the record off, which Next has returned. This happens after the log was
-// repaired. The records around it are indexed again.
+// repaired or cleaned. The records around it are indexed again.
 func (r *Reader) Missing(ctx context.Context, off record.Offset) { r.index.forget(ctx, off) }
 
 // Count returns the number of selected records at or after from and below the high watermark. It counts each damaged
 // place as one record.
 func (r *Reader) Count(ctx context.Context, from record.Offset) (int64, error) {
-	for {
+	for added := -1; ; {
 		t, err := r.catchUp(ctx)
 		if err != nil {
 			return 0, err
 		}
 		r.use(t)
 		n, err := r.count(ctx, from)
-		if !errors.Is(err, errMoved) {
+		switch {
+		case errors.Is(err, errMoved):
+		case n == 0 && err == nil && r.live.added != added && r.recent.next < r.index.part.HighWatermark():
+			added = r.live.added // a record that is not indexed yet may have replaced the last one
+		default:
 			return int64(n), err
 		}
 	}
@@ -98,16 +120,16 @@ func (r *Reader) Newest(ctx context.Context, n int64) (record.Offset, error) {
 }
 
 func (r *Reader) newest(ctx context.Context, n int64) (record.Offset, error) {
-	start, oldest := r.index.start(), r.recent.next
+	start, oldest, removed := r.index.start(), r.recent.next, r.index.part.Removed()
 	for s, found := r.tail, r.recent.records; ; found = r.found {
-		found = found[place(found, start-s.base):]
-		if int64(len(found)) >= n {
-			return s.base + record.Offset(found[int64(len(found))-n]), nil
+		for _, at := range slices.Backward(found[place(found, start-s.base):]) {
+			if off := s.base + record.Offset(at); !removed.Has(off) {
+				if oldest, n = off, n-1; n <= 0 {
+					return off, nil
+				}
+			}
 		}
-		if len(found) > 0 {
-			oldest = s.base + record.Offset(found[0])
-		}
-		if n -= int64(len(found)); s.base <= start {
+		if s.base <= start {
 			return oldest, nil
 		}
 		s = r.index.rangeOf(s.base - 1)
@@ -132,7 +154,7 @@ func (r *Reader) use(t *tail) {
 	if t.id != r.id {
 		if t.cuts != r.cuts {
 			clear(r.counts)
-			r.here = span{}
+			r.here, r.live = span{}, liveCount{}
 		}
 		start := r.index.start()
 		maps.DeleteFunc(r.counts, func(base record.Offset, _ int) bool { return base+r.index.records <= start })
@@ -176,6 +198,9 @@ func (r *Reader) next(ctx context.Context, from record.Offset) (record.Offset, b
 
 func (r *Reader) count(ctx context.Context, from record.Offset) (int, error) {
 	from = max(from, r.index.start())
+	if removed := r.index.part.Removed(); removed != nil {
+		return r.countLive(ctx, removed, from)
+	}
 	if from >= r.tail.base {
 		return len(r.recent.records) - place(r.recent.records, from-r.tail.base), nil
 	}
@@ -199,6 +224,38 @@ func (r *Reader) count(ctx context.Context, from record.Offset) (int, error) {
 		r.later = later
 	}
 	return len(r.found) - place(r.found, from-s.base) + r.later + len(r.recent.records), nil
+}
+
+// countLive counts the selected records that are not removed.
+func (r *Reader) countLive(ctx context.Context, removed *removal.Set, from record.Offset) (int, error) {
+	c := &r.live
+	if c.removed != removed || from < c.base || from > c.end+liveBehind {
+		*c = liveCount{span: span{from, from}, removed: removed}
+	}
+	c.base = max(c.base, from-liveBehind)
+	c.tally.Forget(c.base)
+	for c.end < r.recent.next {
+		s, found := r.index.rangeOf(c.end), r.recent.records
+		switch {
+		case s.base >= r.tail.base:
+			s = span{r.tail.base, r.recent.next}
+		case removed.Live(c.end, s.end) == 0:
+			found = nil
+		case s == r.here:
+			found = r.found
+		default:
+			var err error
+			if found, err = r.search(ctx, s, nil); err != nil {
+				return 0, err
+			}
+		}
+		for _, at := range found[place(found, c.end-s.base):] {
+			c.tally.Add(s.base + record.Offset(at))
+			c.added++
+		}
+		c.end = s.end
+	}
+	return int(c.tally.Count(removed, from)), nil
 }
 
 // place returns the index of the first record that is not below distance.

@@ -3,8 +3,9 @@
 //
 // Publishing is not involved: an Index reads the log behind the writer. It divides the offsets into ranges. A complete
 // range is one immutable file, and the newest range, the tail, is in memory. All files can be built again from the log,
-// so they are not synced, and a damaged one is replaced. Offsets that have no record, for example after compaction, do
-// no harm.
+// so they are not synced, and a damaged one is replaced. Offsets that have no record do no harm. Removed records stay in
+// the files, because they return if the record that has replaced them is lost; searches leave them out. After the cleaner
+// has compacted a log by keys, it is indexed again.
 //
 // One goroutine of the Set indexes the partitions that were given to Follow. The others are indexed by the first request
 // that needs them.

@@ -6,11 +6,13 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 )
 
@@ -19,8 +21,12 @@ import (
 // its own offset and only ascends.
 type jobs struct {
 	extent
-	groups  *roster.Readers
-	readers []reader
+	truncations uint64 // of the log, before the groups were read
+	groups      *roster.Readers
+	removed     *removal.Set // nil: no record has left the middle of the log
+	exact       bool         // bytes are counted and limited as in JetStream
+	inMemory    bool         // the stream has that storage type, with which JetStream counts other bytes
+	readers     []reader
 	// selected finds the records that some group selects. It is nil unless the others exist and are open.
 	selected *subjectindex.Reader
 }
@@ -37,12 +43,13 @@ type size struct{ messages, bytes int64 }
 
 // openJobs returns the jobs as they are now. The extent must be older, so that all its records existed at one time.
 func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent) (*jobs, error) {
+	truncations := p.log.Truncations()
 	groups, fault := s.role.opt.Groups.Readers(ctx, t, p.log.Name.ID)
 	if fault != nil {
 		return nil, errNotReady
 	}
 	readings := groups.All
-	j, work := &jobs{extent: p, groups: groups}, t.Meta.Retention() == catalog.RetentionWork
+	j, work := &jobs{extent: p, truncations: truncations, groups: groups, removed: p.log.Removed()}, t.Meta.Retention() == catalog.RetentionWork
 	var patterns []string
 	for _, r := range readings {
 		one := reader{done: r.Done, open: r.Open}
@@ -61,11 +68,11 @@ func (s *Service) openJobs(ctx context.Context, t *broker.Topic, p extent) (*job
 }
 
 // next returns the first record in [from, end) that the group selects and has not acknowledged, or else end.
-func (r *reader) next(ctx context.Context, from, end record.Offset) (record.Offset, error) {
+func (r *reader) next(ctx context.Context, removed *removal.Set, from, end record.Offset) (record.Offset, error) {
 	if i, _ := slices.BinarySearch(r.open, from); i < len(r.open) {
 		end = min(end, r.open[i])
 	}
-	for from < end {
+	for from = removed.Next(from); from < end; from = removed.Next(from) {
 		i, _ := slices.BinarySearchFunc(r.done, from, func(one group.Range, off record.Offset) int { return cmp.Compare(one.To, off+1) })
 		if i < len(r.done) && r.done[i].From <= from {
 			from = r.done[i].To
@@ -99,13 +106,13 @@ func (s search) Next(ctx context.Context, from record.Offset) (first record.Offs
 	first = s.end
 	for i := range s.readers {
 		if s.ahead[i] < from {
-			if s.ahead[i], err = s.readers[i].next(ctx, from, s.end); err != nil {
+			if s.ahead[i], err = s.readers[i].next(ctx, s.removed, from, s.end); err != nil {
 				return 0, false, err
 			}
 		}
 		first = min(first, s.ahead[i])
 	}
-	for ; s.selected != nil && from < first; from++ {
+	for from = s.removed.Next(from); s.selected != nil && from < first; from = s.removed.Next(from + 1) {
 		if off, ok, err := s.selected.Next(ctx, from); !ok || off != from {
 			return from, err == nil, err
 		}
@@ -120,7 +127,7 @@ func (search) Missing(context.Context, record.Offset) {}
 func (s search) Newest(context.Context, int64) (record.Offset, error) { return s.end, nil }
 
 // each calls visit for the open records from an offset on, until it returns false. Only with read does it read the
-// records, and pass the bytes of their headers and value.
+// records, and pass their bytes.
 func (j *jobs) each(ctx context.Context, from record.Offset, read bool, visit func(off record.Offset, bytes int64) bool) error {
 	open, cur := j.search(), cursor.New(j.log, from)
 	defer cur.Release()
@@ -133,14 +140,22 @@ func (j *jobs) each(ctx context.Context, from record.Offset, read bool, visit fu
 		} else {
 			from, ok, err = open.Next(ctx, from)
 		}
-		bytes := len(r.Value)
-		for _, h := range r.Headers {
-			bytes += len(h.Key) + len(h.Value)
-		}
-		if err != nil || !ok || !visit(from, int64(bytes)) {
+		if err != nil || !ok || !visit(from, j.sizeOf(&r)) {
 			return err
 		}
 	}
+}
+
+func (j *jobs) sizeOf(r *record.Record) int64 {
+	if j.exact {
+		m := jetstream.ReadStored(r, []byte(j.log.Name.Topic), jetstream.Allowed{})
+		return int64(m.Size(j.inMemory))
+	}
+	bytes := len(r.Value)
+	for _, h := range r.Headers {
+		bytes += len(h.Key) + len(h.Value)
+	}
+	return int64(bytes)
 }
 
 // first returns the first open record, or the end. All earlier records are finished.
@@ -160,10 +175,10 @@ func (j *jobs) count(ctx context.Context, from record.Offset, read bool) (open s
 }
 
 // evict returns the offset after the oldest open records that exceed a limit, or 0 if there are none. It counts the
-// records from an offset on. As with retention.bytes, at least the permitted bytes remain.
+// records from an offset on. Unless the stream is exact, at least the permitted bytes remain.
 func (j *jobs) evict(ctx context.Context, from record.Offset, most size) (to record.Offset, _ error) {
 	read := most.bytes >= 0 && j.bytes > most.bytes
-	if !read && (most.messages < 0 || int64(j.end-from) <= most.messages) {
+	if !read && (most.messages < 0 || j.removed.Live(from, j.end) <= most.messages) {
 		return 0, nil
 	}
 	open, err := j.count(ctx, from, read)
@@ -172,7 +187,7 @@ func (j *jobs) evict(ctx context.Context, from record.Offset, most size) (to rec
 	}
 	err = j.each(ctx, from, read, func(off record.Offset, bytes int64) bool {
 		open = size{open.messages - 1, open.bytes - bytes}
-		exceeds := most.messages >= 0 && open.messages >= most.messages || read && open.messages > 0 && open.bytes >= most.bytes
+		exceeds := most.messages >= 0 && open.messages >= most.messages || read && (j.exact && open.bytes+bytes > most.bytes || open.messages > 0 && open.bytes >= most.bytes)
 		if exceeds {
 			to = off + 1
 		}

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -36,6 +37,7 @@ func (s *Service) keepLimits() {
 			version, limited = now, limited[:0]
 			clear(checked)
 			clear(retryAt)
+			s.queues.forget(s.broker)
 			for _, t := range s.broker.Topics() {
 				if len(t.Meta.Stream) > 0 && hasLimits(t) {
 					limited = append(limited, t)
@@ -70,7 +72,13 @@ func (s *Service) runs(t *broker.Topic) bool {
 
 // hasLimits reports whether a stream has limits that the leaders of its partitions do not apply.
 func hasLimits(t *broker.Topic) bool {
-	return t.Set.Stream.Config.MaxMsgs > 0 && !t.Set.IsExact() || t.Meta.IsQueue()
+	return t.Set.Stream.Config.MaxMsgs > 0 && !t.Set.IsExact() || isQueue(t)
+}
+
+// isQueue works like catalog.Topic.IsQueue, without parsing the configuration.
+func isQueue(t *broker.Topic) bool {
+	retention := t.Set.Stream.Config.Retention
+	return retention != "" && retention != retentionLimits
 }
 
 // limitState returns a text that differs after a change of what the limits of a stream depend on.
@@ -88,7 +96,7 @@ func (s *Service) limitState(t *broker.Topic) string {
 			empty = empty && p.HighWatermark() == p.Log().Stats().LogStart
 		}
 	}
-	if !empty && t.Meta.IsQueue() {
+	if !empty && isQueue(t) {
 		state = strconv.AppendUint(append(state, ' '), s.role.opt.Groups.Changes(s.ctx), 36)
 	}
 	return string(state)
@@ -124,7 +132,7 @@ var errNotReady = errors.New("the consumers or the partition are not available")
 
 // limit trims one partition.
 func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
-	if p.start == p.end {
+	if p.start == p.end || t.Set.Stream.Config.Sealed {
 		return nil
 	}
 	stream := stored(t)
@@ -133,6 +141,7 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 		most.messages = max(n/int64(t.Meta.Partitions), 1)
 	}
 	finished, to := p.start, p.end-record.Offset(most.messages)
+	var failed error
 	var groups *roster.Readers // nil: acknowledgements delete nothing
 	if stream.Config.Retention != retentionLimits {
 		jobs, err := s.openJobs(ctx, t, p)
@@ -143,6 +152,12 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 		if finished, err = jobs.first(ctx); err != nil {
 			return err
 		}
+		if t.Set.IsExact() {
+			failed = s.removeFinished(ctx, jobs, finished) // a trim may still make room on a full disk
+		}
+		if jobs.exact = t.Set.IsExact(); jobs.exact && most.bytes >= 0 {
+			jobs.bytes, jobs.inMemory = s.usage(ctx, t, new(p)).Bytes, stream.Config.Storage == "memory"
+		}
 		// ReadersChange stores its offset before the readers change, so it is read after them.
 		if to, err = jobs.evict(ctx, max(finished, stored(t.Current()).Uncounted[p.log.Name.ID]), most); err != nil {
 			return err
@@ -150,21 +165,22 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 	}
 	switch to = max(to, finished); {
 	case to <= p.start:
-		return nil
+		return failed
 	case p.log.IsReplicated() && p.log.Down() != nil:
 		return errNotReady
 	case groups != nil && groups.PrepareTrim(ctx, finished) != nil:
 		return errNotReady
 	}
 	_, err := s.broker.Trim(ctx, p.log, to)
-	return err
+	return cmp.Or(err, failed)
 }
 
-// ReadersChange implements coordinator.Streams. Only the groups store which jobs after an open one are acknowledged. After
-// the change, these jobs could look open and evict it. So the records that exist now no longer count for the limits.
+// ReadersChange implements coordinator.Streams. It removes the finished jobs, which could look open after the change.
+// They would then be delivered again, and evict open ones. If they cannot be removed, the records that exist now no longer
+// count for the limits.
 func (s *Service) ReadersChange(ctx context.Context, topic string) *errcode.Error {
 	t := s.broker.Lookup([]byte(topic))
-	if t == nil || !t.Meta.IsQueue() || stored(t).Config.MaxMsgs <= 0 && t.Set.RetentionBytes < 0 {
+	if t == nil || !isQueue(t) || t.Set.IsExact() && s.applyLimits(ctx, t) || stored(t).Config.MaxMsgs <= 0 && t.Set.RetentionBytes < 0 {
 		return nil
 	}
 	s.altering.Lock()

@@ -45,7 +45,7 @@ type Message struct {
 
 // Get returns the message that a request selects.
 func (s *Service) Get(ctx context.Context, c *service.Client, stream string, ask GetRequest) (Message, *Fault) {
-	t, fault := s.open(c, service.Consume, stream)
+	t, fault := s.openSwept(ctx, c, service.Consume, stream)
 	switch {
 	case fault != nil:
 		return Message{}, fault

@@ -71,7 +71,7 @@ func removalFault(err error) *Fault {
 
 // DeleteMessage removes one message.
 func (s *Service) DeleteMessage(ctx context.Context, c *service.Client, stream string, seq uint64) *Fault {
-	t, fault := s.open(c, service.Delete, stream)
+	t, fault := s.openSwept(ctx, c, service.Delete, stream)
 	switch {
 	case fault != nil:
 		return fault
@@ -117,7 +117,7 @@ type PurgeRequest struct {
 
 // Purge deletes the oldest messages of a stream or of some subjects, and returns their number.
 func (s *Service) Purge(ctx context.Context, c *service.Client, stream string, ask PurgeRequest) (purged int64, _ *Fault) {
-	t, fault := s.open(c, service.Delete, stream)
+	t, fault := s.openSwept(ctx, c, service.Delete, stream)
 	purge := s.purgeStart
 	switch {
 	case fault != nil:

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
@@ -132,6 +133,7 @@ type Service struct {
 	changing   sync.Mutex // held while a storedConsumer is replaced
 	altering   sync.Mutex // held while a storedStream is replaced
 	advisories advisories
+	queues     queues
 	pushWake   chan struct{} // one element: there are new push consumers
 
 	mu       sync.Mutex
@@ -147,6 +149,7 @@ func newService(r *Role, h *roster.Home) *Service {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.advisories.wake = make(chan struct{}, 1)
+	s.queues.swept, s.queues.waiting = make(map[storage.Partition]*sweep), make(map[string][]func())
 	s.groups.SetStreams(s)
 	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories, s.followAccess} {
 		s.tasks.Go(func() {

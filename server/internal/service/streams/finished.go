@@ -1,0 +1,156 @@
+package streams
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// This file removes the finished jobs of work queues and interest streams, also those after an open one.
+
+// queues is the state of that work. It is safe for concurrent use.
+type queues struct {
+	mu      sync.Mutex
+	swept   map[storage.Partition]*sweep
+	waiting map[string][]func() // acknowledgements that wait for a sweep, by topic; a goroutine runs for each key
+}
+
+// sweep is what was known when the finished jobs of a partition were last removed. It does not change.
+type sweep struct {
+	readings    []coordinator.Reading
+	end         record.Offset
+	truncations uint64
+}
+
+// changedSince returns the offsets at which jobs may have finished since an earlier sweep, which may be nil. So a long
+// backlog is searched only once.
+func (s *sweep) changedSince(last *sweep) (all group.Ranges) {
+	sameReader := func(a, b coordinator.Reading) bool { return a.Group == b.Group && slices.Equal(a.Patterns, b.Patterns) }
+	if last == nil || last.truncations != s.truncations || !slices.EqualFunc(last.readings, s.readings, sameReader) {
+		return group.Ranges{{To: s.end}}
+	}
+	all = all.Add(group.Range{From: last.end, To: s.end})
+	for i, r := range s.readings {
+		for _, done := range r.Done.Without(last.readings[i].Done) {
+			all = all.Add(done)
+		}
+	}
+	return all
+}
+
+// removeMax is the number of offsets in one removal.
+const removeMax = 1 << 16
+
+// removeFinished removes the finished jobs. first is the offset of the first open one.
+func (s *Service) removeFinished(ctx context.Context, j *jobs, first record.Offset) error {
+	q, name := &s.queues, j.log.Name
+	q.mu.Lock()
+	last := q.swept[name]
+	q.mu.Unlock()
+	now := &sweep{j.groups.All, j.end, j.truncations}
+	var batch []record.Offset
+	prepared := false
+	flush := func() error {
+		if len(batch) == 0 {
+			return nil
+		}
+		if !prepared && j.groups.PrepareTrim(ctx, first) != nil {
+			return errNotReady
+		}
+		err := j.log.Remove(ctx, batch)
+		batch, prepared = nil, true
+		return err
+	}
+	open, next := j.search(), record.Offset(-1)
+	for _, r := range now.changedSince(last) {
+		for off := j.removed.Next(max(r.From, j.start)); off < min(r.To, j.end); off = j.removed.Next(off + 1) {
+			var err error
+			if next < off {
+				next, _, err = open.Next(ctx, off)
+			}
+			if err == nil && off < next {
+				if batch = append(batch, off); len(batch) == removeMax {
+					err = flush()
+				}
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	if err := flush(); err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.swept[name] = now
+	return nil
+}
+
+// openSwept works like open for a request about messages, which must not find finished jobs.
+func (s *Service) openSwept(ctx context.Context, c *service.Client, action service.Action, stream string) (*broker.Topic, *Fault) {
+	t, fault := s.open(c, action, stream)
+	if fault == nil && t.Set.IsExact() && isQueue(t) {
+		s.applyLimits(ctx, t)
+	}
+	return t, fault
+}
+
+// Acknowledged implements coordinator.Streams. If a queue refuses or replaces messages when it is full, the finished jobs
+// are removed at once, and before the answer. Otherwise a client would find no room for its next message.
+func (s *Service) Acknowledged(topic string, answer func()) {
+	t := s.broker.Lookup([]byte(topic))
+	if t == nil || !isQueue(t) || !t.Set.IsExact() || !limitsPublishes(t) {
+		answer()
+		return
+	}
+	q := &s.queues
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all, runs := q.waiting[topic]
+	if q.waiting[topic] = append(all, answer); runs {
+		return
+	}
+	s.tasks.Go(func() {
+		for all := q.take(topic); len(all) > 0; all = q.take(topic) {
+			s.applyLimits(s.ctx, t) // the acknowledgements are stored, so a failure only delays the removal
+			for _, answer := range all {
+				answer()
+			}
+		}
+	})
+}
+
+func limitsPublishes(t *broker.Topic) bool {
+	c := &t.Set.Stream.Config
+	return c.PerSubject > 0 || c.Discard == "new" && (c.MaxMsgs > 0 || t.Set.RetentionBytes >= 0)
+}
+
+// take returns the acknowledgements that wait. Without any, the goroutine of the topic must end.
+func (q *queues) take(topic string) []func() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	all := q.waiting[topic]
+	if q.waiting[topic] = nil; len(all) == 0 {
+		delete(q.waiting, topic)
+	}
+	return all
+}
+
+// forget drops the sweeps of the topics that do not exist any more.
+func (q *queues) forget(b *broker.Broker) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	maps.DeleteFunc(q.swept, func(p storage.Partition, _ *sweep) bool {
+		t := b.Lookup([]byte(p.Topic))
+		return t == nil || t.Meta.ID != p.TopicID
+	})
+}
