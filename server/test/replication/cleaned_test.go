@@ -101,6 +101,13 @@ func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 	c.awaitCopies("it is fetched again", isPurged, c.follower)
 	check(t, hasAll(c.follower.Server.Stderr(), "has removed tombstones"))
 	c.WaitInSync("t")
+
+	t.Log("new replicas copy a log whose tombstones are gone")
+	c.must(c.leader, "TOPIC ALTER timer replicas=3")
+	c.leader.WaitFor("timer", "three replicas are in sync", func(p proxied.Partition) bool { return len(p.ISR) == 3 })
+	for _, b := range c.Brokers {
+		proxied.Await(t, "the copy is complete", func() error { return b.Replay("timer", 0).Compare(map[string]string{"kept": "last"}) })
+	}
 }
 
 func TestCleanedLogsAreRepairedFromEachOther(t *testing.T) {
