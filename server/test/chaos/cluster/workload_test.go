@@ -22,6 +22,7 @@ type workload struct {
 	t       *testing.T
 	history *history
 	jobs    *jobs
+	buckets *buckets
 	table   state
 	// Both functions wait for the clients, and may be called more than once.
 	stopProducers, stop func()
@@ -56,6 +57,7 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 			producers.Go(func() { run(producing) })
 		}
 	})
+	w.buckets = startBuckets(t, c, func(run func(context.Context)) { producers.Go(func() { run(producing) }) })
 	proxied.Await(t, "the consumer starts", func() error {
 		consumer, err := client.NewConsumer(reading, []string{topic + "@earliest"})
 		if err == nil {
@@ -265,6 +267,7 @@ func (w *workload) finish(c *proxied.Cluster) {
 	}
 	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
 	failOn(t, w.jobs.check(t))
+	failOn(t, w.buckets.check(t))
 	failOn(t, w.table.check(t, c))
 	w.stop()
 	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {

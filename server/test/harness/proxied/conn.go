@@ -167,8 +167,11 @@ func (c *Conn) Get(topic string, partition int, from int64) (records []Record, _
 			return records, err
 		}
 		fields := strings.Fields(head)
-		if len(fields) != 4 || fields[0] != "MSG" {
+		if len(fields) < 4 || fields[0] != "MSG" && fields[0] != "HMSG" {
 			return records, fmt.Errorf("GET: %s", head)
+		}
+		for header := head; fields[0] == "HMSG" && header != "" && err == nil; {
+			header, err = c.ReadLine()
 		}
 		value, err := c.ReadLine()
 		if err != nil {

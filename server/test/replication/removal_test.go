@@ -1,0 +1,104 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
+	c := proxied.Start(t, proxied.Options{})
+	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	js, _ := jetstream.New(nc) // only options fail
+	retry := func(what string, try func(context.Context) error) {
+		t.Helper()
+		proxied.Await(t, what, func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			return try(ctx)
+		})
+	}
+	var stream jetstream.Stream
+	retry("the stream is created", func(ctx context.Context) (err error) {
+		stream, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, MaxMsgsPerSubject: 2, Replicas: 3})
+		return err
+	})
+	publish := func(values ...string) {
+		for _, v := range values {
+			retry(v+" is published", func(ctx context.Context) error {
+				_, err := js.Publish(ctx, "s."+v[:1], []byte(v), jetstream.WithMsgID(v))
+				return err
+			})
+		}
+	}
+	remove := func(sequence uint64) {
+		retry("a message is deleted", func(ctx context.Context) error {
+			_ = stream.DeleteMsg(ctx, sequence) // a second attempt finds no message
+			if _, err := stream.GetMsg(ctx, sequence); !errors.Is(err, jetstream.ErrMsgNotFound) {
+				return fmt.Errorf("the get returns %v", err)
+			}
+			return nil
+		})
+	}
+	// killLeader checks what the others read afterwards.
+	killLeader := func(want string) (dead *proxied.Broker) {
+		t.Helper()
+		dead = c.Broker(c.WaitInSync("S")[0].Leader)
+		dead.Kill()
+		for _, b := range c.Others(dead) {
+			var got []string
+			for _, r := range b.ReadAll("S", 0) {
+				got = append(got, r.Value)
+			}
+			if fmt.Sprint(got) != want {
+				t.Fatalf("after the end of broker %d, broker %d reads %v; want %s", dead.ID, b.ID, got, want)
+			}
+		}
+		return dead
+	}
+
+	publish("k1", "a1", "a2", "a3", "b1")
+	remove(4)
+	publish("b2", "b3")
+	away := killLeader("[k1 a2 b2 b3]")
+	remove(6)
+	publish("c1")
+	away.Start()
+	forgetful := killLeader("[k1 a2 b3 c1]")
+	if err := os.RemoveAll(filepath.Join(forgetful.Server.Data, "removed")); err != nil {
+		t.Fatal(err)
+	}
+	forgetful.Start()
+	c.WaitInSync("S")
+	for _, b := range []*proxied.Broker{away, forgetful} { // each leads once
+		for tries := 0; c.WaitInSync("S")[0].Leader != b.ID && tries < 2; tries++ {
+			killLeader("[k1 a2 b3 c1]").Start()
+		}
+	}
+
+	// Without a follower, a deletion is not answered with success.
+	leader := c.Broker(c.WaitInSync("S")[0].Leader)
+	if files, _ := filepath.Glob(filepath.Join(forgetful.Server.Data, "removed", "*", "*")); len(files) != 1 {
+		t.Errorf("the replica without its list has %v", files)
+	}
+	proxied.Kill(slices.Clone(c.Others(leader))...)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if err := stream.DeleteMsg(ctx, 1); err == nil {
+		t.Error("the leader alone has deleted a message")
+	}
+}
