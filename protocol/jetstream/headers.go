@@ -40,18 +40,19 @@ const (
 	expectedSubjectHeader = "Nats-Expected-Last-Subject-Sequence-Subject"
 )
 
-// asking lists the headers that request a feature that this server lacks. A name that ends in * is a prefix.
+// asking lists the headers that request a feature that this server or the topic lacks. A name that ends in * is a prefix.
 var asking = []struct {
 	name    string
 	errCode int
 	what    string
 }{
-	{"Nats-Expected-*", codeBadRequest, "this expectation of what was published before is"},
-	{"Nats-TTL", codeTTLDisabled, "a time to live for each record is"},
-	{"Nats-Rollup", codeBadRequest, "rollup is"},
-	{"Nats-Batch-*", codeBatchDisabled, "atomic batches are"},
-	{"Nats-Schedule*", codeScheduleDisabled, "schedules are"},
-	{"Nats-Incr", codeCounterDisabled, "counters are"},
+	{subjectSequenceHeader + "*", codeBadRequest, "an expectation about a subject needs a topic that records subjects"},
+	{"Nats-Expected-*", codeBadRequest, "this expectation of what was published before is not offered yet"},
+	{TTLHeader, codeTTLDisabled, "a time to live for each record needs a stream that allows it"},
+	{RollupHeader, codeBadRequest, "rollup needs a stream that allows it"},
+	{"Nats-Batch-*", codeBatchDisabled, "atomic batches are not offered yet"},
+	{"Nats-Schedule*", codeScheduleDisabled, "schedules are not offered yet"},
+	{"Nats-Incr", codeCounterDisabled, "counters are not offered yet"},
 }
 
 // Conditions are the conditions under which a record is stored. They are headers of the record. A header without a
@@ -111,7 +112,7 @@ func ReadStreamConditions(r *record.Record, c *Conditions, stream *Allowed) (Ref
 			if !means(a.name, h.Key) {
 				continue
 			}
-			e := errcode.New(errcode.NotSupported, a.what+" not offered yet", "publish without the header "+string(h.Key))
+			e := errcode.New(errcode.NotSupported, a.what, "publish without the header "+string(h.Key))
 			return Refusal{HTTP: 400, ErrCode: a.errCode, Err: e}, true
 		}
 	}

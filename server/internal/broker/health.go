@@ -48,6 +48,7 @@ const (
 	problemCertificate  = "expiring_certificates"
 	problemRestoring    = "unfinished_restores"
 	problemCleaner      = "uncleaned_logs"
+	problemLimits       = "stream_limits"
 )
 
 // ProblemAccess is the kind of problems with logins.
@@ -57,7 +58,7 @@ const ProblemAccess = "access"
 func ProblemKinds() []string {
 	return []string{problemDiskFull, problemDiskFrozen, problemDiskFailed, problemMissingFiles, problemReplica, problemInDoubt, problemRefusing,
 		problemQuarantine, problemNoTopic, problemUnreachable, problemMetadataLost, problemCopy, problemBackend, problemBridge, problemGivenUp, problemUnconfirmed, problemMoves, problemMovedAway,
-		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, ProblemAccess}
+		problemPartitioner, problemMovedKeys, problemStore, problemOutdated, problemCertificate, problemOpenStore, problemRestoring, problemCleaner, problemLimits, ProblemAccess}
 }
 
 // Health is what only a broker itself can see.
@@ -135,6 +136,7 @@ func (b *Broker) Health() (h Health) {
 		}
 	}
 	add(problemCleaner, false, b.opt.Cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
+	add(problemLimits, true, b.failedLimits(), "it is retried by itself; check the disk")
 	missing, disagreeing := b.called.Problems()
 	add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
 	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+

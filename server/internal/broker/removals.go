@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -36,4 +37,16 @@ func (b *Broker) prepareStream(s setting.Stream, partitions int32) *errcode.Erro
 		return err
 	}
 	return b.PrepareRemovals("a stream with exact limits")
+}
+
+func (b *Broker) failedLimits() (all []string) {
+	for _, t := range b.allTopics() {
+		for p := range t.open() {
+			if err := p.LimitsFailed(); err != nil {
+				all = append(all, err.Error())
+			}
+		}
+	}
+	slices.Sort(all)
+	return all
 }

@@ -108,7 +108,8 @@ func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Condi
 	p := &r.client.placed
 	var stream *jetstream.Allowed
 	if t := r.topic; t != nil && t.IsRecording() {
-		stream = &jetstream.Allowed{Rollups: t.Set.Stream.Config.Rollups, TTLs: t.Set.Stream.Config.TTLs}
+		c := &t.Set.Stream.Config // the leader of a sealed stream has the better reason for a refusal
+		stream = &jetstream.Allowed{Rollups: c.Rollups || c.Sealed, TTLs: c.TTLs}
 	}
 	if refusal, refused := jetstream.ReadStreamConditions(rec, &p.headers, stream); refused {
 		onHeap := refusal // copied here so that only refusals allocate

@@ -186,6 +186,11 @@ func TestLostListOfRemovalsIsReported(t *testing.T) {
 				t.Errorf("%q: %s", ask, got)
 			}
 		}
+		harness.Eventually(t, "the problem is listed", func() bool {
+			l := s.Dial()
+			l.Ask("CLUSTER INFO")
+			return strings.Contains(l.Read(), "stream_limits")
+		})
 	}
 	must(t, os.WriteFile(files[0], good, 0o600))
 	harness.Eventually(t, "the restored file is used", func() bool { return !strings.HasPrefix(s.Dial().Ask("GET S/0@0"), "-ERR") })
@@ -300,7 +305,7 @@ func TestObjectsAreReplacedDeletedAndSealed(t *testing.T) {
 	}
 	must(t, store.Delete(t.Context(), "b"))
 	must(t, store.Seal(t.Context()))
-	_, err = js.Publish(t.Context(), "$O.o.C.x", nil)
+	_, err = js.PublishMsg(t.Context(), &nats.Msg{Subject: "$O.o.M.x", Header: nats.Header{"Nats-Rollup": {"sub"}}})
 	wantAPIError(t, err, 10109)
 	s.Kill()
 	s.Restart()

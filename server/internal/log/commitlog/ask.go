@@ -189,6 +189,8 @@ func (p *Partition) Remove(ctx context.Context, offsets []record.Offset) error {
 }
 
 func (p *Partition) remove(ctx context.Context, offsets []record.Offset) error {
+	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+	defer cancel()
 	v, err := p.lockView(ctx, true)
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"time"
 
@@ -41,7 +42,7 @@ func (p *Partition) stopKeeper() {
 }
 
 func (p *Partition) keep(ctx context.Context) {
-	timer, reported := time.NewTimer(0), ""
+	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		r := p.route.Load()
@@ -49,14 +50,14 @@ func (p *Partition) keep(ctx context.Context) {
 		pause := keepPause
 		switch {
 		case err == nil || ctx.Err() != nil:
-			reported = ""
+			p.removals.trouble.Store(nil)
 		case errors.Is(err, errViewEnded):
 			wait = 0
 		case errors.Is(err, errNotReady):
 			wait = keepRetry
 		default:
-			if wait, pause = 0, keepRetry; err.Error() != reported {
-				reported = err.Error()
+			wait, pause = 0, keepRetry
+			if before := p.removals.trouble.Swap(&err); before == nil || err.Error() != (*before).Error() {
 				p.opt.Logger.Error("the limits of a stream cannot be applied or stored; will retry", "partition", p.Address(), "err", err)
 			}
 		}
@@ -72,6 +73,14 @@ func (p *Partition) keep(ctx context.Context) {
 			pause = wait - pause
 		}
 	}
+}
+
+// LimitsFailed returns why the keeper's last round has failed, or nil.
+func (p *Partition) LimitsFailed() error {
+	if err := p.removals.trouble.Load(); err != nil {
+		return fmt.Errorf("the limits of %s are not applied or not stored: %w", p.Address(), *err)
+	}
+	return nil
 }
 
 // tend does one round, and returns the time until the next one is due.

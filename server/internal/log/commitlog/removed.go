@@ -25,6 +25,7 @@ type removals struct {
 
 	view      atomic.Pointer[leaderView] // changed with turn held; nil: there is none
 	failure   atomic.Pointer[error]      // why the last attempt to build it has failed, or nil
+	trouble   atomic.Pointer[error]      // the same for the keeper's last round
 	bySubject atomic.Bool                // a publisher has had an expectation about a subject
 
 	keeper sync.Once

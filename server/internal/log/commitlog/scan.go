@@ -3,9 +3,12 @@ package commitlog
 import (
 	"context"
 	"errors"
+	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -48,7 +51,7 @@ func (s *recordScanner) release() {
 }
 
 // scan calls visit for the selected records in a range of the leader's log, with the view's lock held, until it returns
-// false. A damaged record is passed as an empty one, so that it is not taken for a removed one. The caller holds turn, or
+// false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds turn, or
 // builds the view.
 func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
 	var r Reader
@@ -109,11 +112,18 @@ func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in 
 			}
 			end := min(r.Skip(ctx), in.To)
 			v.mu.Lock()
-			for v.damage = damage; next < end && pass(next, &record.Record{}); {
+			for v.damage = damage; next < end && pass(next, standIn(next)); {
 			}
 			v.mu.Unlock()
 		}
 		next = want.Next(max(next, r.Offset()))
 	}
 	return nil
+}
+
+// standIn returns a new record with a subject of its own. So limits do not remove a damaged one that may still be restored.
+func standIn(off record.Offset) *record.Record {
+	r := &record.Record{Timestamp: time.Now().UnixMilli()}
+	jetstream.SetSubject(r, fmt.Appendf(nil, " %d", off))
+	return r
 }

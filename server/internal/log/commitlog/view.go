@@ -266,6 +266,7 @@ func (l offsetList) Next(from record.Offset) record.Offset {
 // store saves the removals of a view with its note, and makes the followers fetch them. The caller holds turn, so no
 // record is written while store waits until all are committed.
 func (p *Partition) store(ctx context.Context, v *leaderView) error {
+	v.storedAt = time.Now()
 	if err := p.awaitCommitted(ctx, v, v.End()); err != nil {
 		return err
 	}
@@ -285,7 +286,7 @@ func (p *Partition) store(ctx context.Context, v *leaderView) error {
 		change = shown.Since(removal.Change(note), stored.Position())
 	}
 	p.truncations.mu.Unlock()
-	if v.storedAt = time.Now(); !holds {
+	if !holds {
 		return errViewEnded
 	}
 	if err := stored.Save(change); err != nil {

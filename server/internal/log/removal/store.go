@@ -1,6 +1,7 @@
 package removal
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -126,7 +127,8 @@ func (s *Store) Load() (exists bool, _ error) {
 	}
 	var read Feed
 	var note []byte
-	for at := 0; at < len(b); {
+	at, first := 0, 0
+	for at < len(b) {
 		change, torn := cutFrame(b[at:])
 		if torn && at > 0 {
 			break
@@ -136,8 +138,11 @@ func (s *Store) Load() (exists bool, _ error) {
 			return true, fmt.Errorf("%w at byte %d of %s", ErrDamaged, at, s.Path)
 		}
 		at += frameHeadBytes + len(change)
+		first = cmp.Or(first, at)
 	}
-	s.exists, s.note = true, note // size stays 0, so a torn end is never continued
+	if s.exists, s.note = true, note; at == len(b) { // a torn end is never continued
+		s.first, s.size = first, at
+	}
 	return true, s.Apply(read.Whole(nil))
 }
 
@@ -171,12 +176,12 @@ func (s *Store) Save(change []byte) error {
 		return nil
 	case !u.continues(at):
 		return ErrGap
+	case s.size > 0 && s.size+len(change) <= 2*s.first+rewriteBytes:
+		err = s.append(frame(change))
 	case u.whole:
 		err = s.replace(frame(change), nil)
-	case s.size == 0 || s.size > 2*s.first+rewriteBytes:
-		err = s.replace(frame(s.Whole(Change(s.note))), frame(change))
 	default:
-		err = s.append(frame(change))
+		err = s.replace(frame(s.Whole(Change(s.note))), frame(change))
 	}
 	if err != nil {
 		s.size = 0

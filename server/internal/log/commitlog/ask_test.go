@@ -1,0 +1,45 @@
+package commitlog
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+)
+
+func (*memoryLog) LogStart() record.Offset               { return 0 }
+func (otherBrokers) AwaitRemovals(context.Context) error { return nil }
+
+// A failover can lose a record that is not committed, so no answer may depend on it.
+func TestAnswersAboutASubjectWaitForTheHighWatermark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _, confirm := leadOneFollower(t, &memoryLog{})
+		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &view.Rules{PerSubject: 1}})
+		update := func(value, expected string) Outcomes {
+			r, done := record.Record{Value: []byte(value), Headers: []record.Header{{Key: []byte("Nats-Expected-Last-Subject-Sequence"), Value: []byte(expected)}}}, make(Outcomes, 1)
+			jetstream.SetSubject(&r, []byte("k"))
+			if err := p.part.PublishIf(nil, &r, Conditions{Next: -1}, done); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			return done
+		}
+		update("a", "0")
+		confirm(1)
+		won, lost, got := update("b", "1"), update("c", "1"), make(chan Reply, 1)
+		go func() {
+			reply, _ := p.part.Ask(t.Context(), Question{Action: AskLast, Subject: []byte("k")})
+			got <- reply
+		}()
+		if synctest.Wait(); len(won)+len(lost)+len(got) > 0 || p.part.Removed().Has(0) {
+			t.Fatalf("before the commit: %d, %d and %d answers; the old value is removed: %t", len(won), len(lost), len(got), p.part.Removed().Has(0))
+		}
+		confirm(2)
+		if won, lost, got := <-won, <-lost, <-got; won.Err != nil || jetstream.Number(lost.Err) != 10071 || string(got.Record.Value) != "b" || !p.part.Removed().Has(0) {
+			t.Errorf("after the commit: %+v, %+v, %+v", won, lost, got)
+		}
+	})
+}
