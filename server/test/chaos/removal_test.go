@@ -53,6 +53,7 @@ func TestDeletionOnAFullDiskIsNotConfirmedAndLaterOutlastsAPowerLoss(t *testing.
 	harness.Eventually(t, "messages are taken again", func() bool { _, err := js.Publish("s", nil); return err == nil })
 	s.Kill()
 	d.PowerLoss()
+	d.Remount()
 	s.Restart()
 	js = connect()
 	must(js.GetMsg("S", 1))

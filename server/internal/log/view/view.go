@@ -155,7 +155,7 @@ func (v *View) limitSubject(newest *entry, most int64) {
 
 // Limit removes the oldest messages while there are too many, as far as the view has them. See Wants.
 func (v *View) Limit() {
-	for r := &v.note.Rules; v.window.live > 0 && (r.MaxMsgs > 0 && v.count > r.MaxMsgs || r.MaxBytes > 0 && v.note.Bytes > r.MaxBytes); {
+	for r := &v.note.Rules; !r.DiscardNew && v.window.live > 0 && (r.MaxMsgs > 0 && v.count > r.MaxMsgs || r.MaxBytes > 0 && v.note.Bytes > r.MaxBytes); {
 		v.remove(v.window.oldest())
 	}
 }

@@ -236,8 +236,8 @@ func TestTrialSeesTheEarlierRecordsOfItsGroup(t *testing.T) {
 			t.Errorf("%+v: %q, last %d", step, refusal, last)
 		}
 	}
-	if l.Usage().Messages != 1 {
-		t.Errorf("the view has changed: %+v", l.Usage())
+	if l.SetRules(Rules{MaxBytes: 1, DiscardNew: true}); l.Usage().Messages != 1 {
+		t.Errorf("the trial or a lower limit has changed the view: %+v", l.Usage())
 	}
 }
 
