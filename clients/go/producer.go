@@ -379,6 +379,7 @@ func (h producerHost) Describe(ctx context.Context, topic string) (*producer.Top
 	}
 	out := &producer.Topic{
 		Placement: *h.placement(m, t), Plan: partition.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}, Partitions: len(t.Partitions),
+		Compacted: t.Settings["cleanup"] != nil && t.Settings["cleanup"] != "delete",
 	}
 	if n, ok := t.Settings["message.bytes"].(json.Number); ok {
 		if v, err := n.Int64(); err == nil {

@@ -1,6 +1,7 @@
 package compaction
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -50,6 +52,28 @@ func TestReadersGetTheStateWhileSegmentsAreReplaced(t *testing.T) {
 	s.compactTo(len(s.want))
 }
 
+func TestGroupsAndPositionsPassOverRemovedRecords(t *testing.T) {
+	t.Parallel()
+	s := open(t, harness.Start(t))
+	s.update(0, 100, "one")
+	s.run("trunkline group create t:workers --set share=records --set ack=explicit --set start=earliest", 0)
+	s.run("trunkline group create readers --set start=earliest", 0)
+	for _, group := range []string{"readers", "t:workers --ack"} {
+		s.run("timeout 20 trunkline sub t -c 10 --group "+group, 0)
+	}
+	s.update(0, 99, "two")
+	s.compactTo(100)
+	for _, group := range []string{"readers", "t:workers --ack"} {
+		s.run("timeout 20 trunkline sub t -c 100 -f '%o\\n' --group "+group+" 2> /dev/null | sort -n | sed -n '1p;$p' | xargs", 0, "99 198")
+	}
+	harness.Eventually(t, "the groups have no lag", func() bool {
+		return strings.Contains(s.page("/v1/groups/readers/lag"), `"lag":0`) && strings.Contains(s.page("/v1/groups/t:workers/lag"), `"lag":0`)
+	})
+	s.run("timeout 20 trunkline sub t/0@50 --until 100 -f '<%o>' 2> /dev/null; echo .", 0, "<99>.")
+	s.run("timeout 20 trunkline sub t/0@10 --until 60 -f '<%o>' 2> /dev/null | wc -c", 0, "0")
+	s.run("trunkline get t@1h -c 1 --json", 0, `"offset":99`)
+}
+
 // produce returns a PRODUCE of one batch. The key "" stands for none.
 func produce(t *testing.T, c record.Codec, producer int64, sequence int32, keys ...string) string {
 	var builder record.Builder
@@ -88,7 +112,18 @@ func TestRecordWithoutKeyIsRefused(t *testing.T) {
 	must(t, err)
 	must(t, got.Body.Close())
 	expect(t, got.Status, "400")
-	s.run("trunkline topic alter t --set cleanup=delete && trunkline pub t value", 0, "t/0@4")
+
+	p, err := s.NewProducer()
+	must(t, err)
+	keyed, keyless := &trunkline.Message{Key: []byte("k")}, &trunkline.Message{}
+	must(t, p.Produce(patient(t), "t", keyed, nil))
+	if err := p.Produce(patient(t), "t", keyless, nil); !errors.Is(err, trunkline.ErrInvalid) || !errors.Is(err, errcode.Of(errcode.KeyRequired)) {
+		t.Errorf("the producer returns %v", err)
+	}
+	must(t, p.Flush(patient(t)))
+	s.run("trunkline topic alter t --set cleanup=delete && trunkline pub t value", 0, "t/0@5")
+	_, err = p.ProduceAll(patient(t), "t", keyless)
+	must(t, errors.Join(err, p.Close(patient(t))))
 }
 
 func TestSettingsThatContradictAreRefused(t *testing.T) {

@@ -56,6 +56,7 @@ type Topic struct {
 	Plan         partition.Plan
 	Partitions   int
 	MessageBytes int // limit for a batch; 0: not known
+	Compacted    bool
 	Placement
 }
 

@@ -32,6 +32,7 @@ type topicProducer struct {
 
 	inFlight atomic.Int32 // number of batches that are being delivered
 	active   atomic.Bool  // a batch was sent since the leaders were last requested
+	needsKey atomic.Bool  // the topic was compacted when it was last described
 
 	// mu is read-locked while a record is placed and while a queue dequeues a batch, and write-locked while the plan
 	// changes.
@@ -59,6 +60,13 @@ func (t *topicProducer) add(ctx context.Context, r *record.Record, rec *pending)
 	for {
 		t.mu.RLock()
 		replan := t.replan
+		if replan == nil && t.loaded && r.Key == nil && t.needsKey.Load() {
+			t.mu.RUnlock()
+			if err := t.checkKeyless(ctx, rec); err != nil {
+				return err
+			}
+			continue
+		}
 		if replan == nil && t.loaded {
 			err := t.place(r, rec)
 			t.mu.RUnlock()
@@ -79,6 +87,20 @@ func (t *topicProducer) add(ctx context.Context, r *record.Record, rec *pending)
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// checkKeyless refuses a record without a key if the topic is still compacted. The server would refuse its whole batch.
+func (t *topicProducer) checkKeyless(ctx context.Context, rec *pending) error {
+	m, err := t.producer.host.Describe(ctx, t.name)
+	switch {
+	case err != nil:
+		return err
+	case m != nil && m.Compacted:
+		return t.producer.host.Failure(Failure{Topic: t.name, Partition: rec.to, Err: t.producer.link.Errors.Server(errcode.KeyRequired,
+			fmt.Sprintf("topic %s is compacted, so each record needs a key; add one", t.name), false)})
+	}
+	t.needsKey.Store(false)
+	return nil
 }
 
 // place adds a record to the queue of its partition. mu is held for reading.
@@ -172,6 +194,7 @@ func (t *topicProducer) install(m *Topic) error {
 	}
 	t.queues = t.all[:m.Partitions:m.Partitions]
 	t.route(&m.Placement)
+	t.needsKey.Store(m.Compacted)
 	t.loaded, t.missing, t.plan, t.limit = true, false, plan, limit
 	return nil
 }
