@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -86,8 +87,12 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 
 // reply sends a message to the reply subject of a request.
 func (s *API) reply(r *Request, header, payload []byte) {
-	s.service.Reply(&live.Cache{}, &live.Message{Subject: r.Reply, Header: header, Payload: payload})
+	scratch := caches.Get().(*live.Cache)
+	defer caches.Put(scratch)
+	s.service.Reply(scratch, &live.Message{Subject: r.Reply, Header: header, Payload: payload})
 }
+
+var caches = sync.Pool{New: func() any { return new(live.Cache) }}
 
 // answer is the JSON of an answer: its type, an error or the fields of Body.
 type answer struct {

@@ -2,9 +2,9 @@ package jsapi
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -185,11 +185,14 @@ func (c call) directGet(ctx context.Context) (any, *streams.Fault) {
 	case fault != nil:
 		return c.status("408 Bad Request: " + fault.Description)
 	}
-	header := []byte("NATS/1.0\r\n")
+	header := append(make([]byte, 0, len(m.Header)+len(m.Stream)+len(m.Subject)+128), "NATS/1.0\r\n"...)
 	if len(m.Header) > 0 {
-		header = m.Header[:len(m.Header)-len("\r\n")]
+		header = append(header[:0], m.Header[:len(m.Header)-len("\r\n")]...)
 	}
-	header = fmt.Appendf(header, "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n\r\n", m.Stream, m.Subject, m.Seq, m.Time.Format(time.RFC3339Nano))
+	header = append(append(header, "Nats-Stream: "...), m.Stream...)
+	header = append(append(header, "\r\nNats-Subject: "...), m.Subject...)
+	header = strconv.AppendUint(append(header, "\r\nNats-Sequence: "...), m.Seq, 10)
+	header = append(m.Time.AppendFormat(append(header, "\r\nNats-Time-Stamp: "...), time.RFC3339Nano), "\r\n\r\n"...)
 	c.api.reply(c.Request, header, m.Data)
 	return nil, nil
 }

@@ -3,7 +3,6 @@
 package point
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"hash/crc32"
@@ -57,7 +56,7 @@ type Index struct {
 
 var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
-	buffers    = sync.Pool{New: func() any { return new([]byte) }}
+	scanners   = sync.Pool{New: func() any { return new(scanner) }}
 )
 
 // Read returns a copy of the record at a committed offset, or nil if the log has none.
@@ -90,46 +89,63 @@ func (x *Index) readPiece(files *logdir.Log, off record.Offset) (_ *record.Recor
 	if p.size == 0 || files == nil {
 		return nil, false
 	}
-	buf := buffers.Get().(*[]byte)
-	if p.size <= learnBytes {
-		defer buffers.Put(buf)
+	s := scanners.Get().(*scanner)
+	if p.size <= 4*learnBytes {
+		defer scanners.Put(s)
 	}
-	*buf = slices.Grow((*buf)[:0], record.HeaderBytes+int(p.size))[:record.HeaderBytes+p.size]
-	b := record.Batch((*buf)[record.HeaderBytes:])
+	s.piece = slices.Grow(s.piece[:0], record.HeaderBytes+int(p.size))[:record.HeaderBytes+p.size]
+	b := record.Batch(s.piece[record.HeaderBytes:])
 	if !files.Peek(b, off, int64(p.position)) || crc32.Checksum(b, castagnoli) != p.sum {
 		return nil, false
 	}
 	if p.records > 0 {
-		b = *buf
+		b = s.piece
 		b.SetFragment(p.base, p.timestamp, p.records)
 	} else {
 		for b.NextOffset() <= off {
 			b = b[b.Size():]
 		}
 	}
-	r, err := find(b[:b.Size()], off)
+	r, err := s.find(b[:b.Size()], off)
 	return r, err == nil
 }
 
+// scanner is the memory for walking a batch.
+type scanner struct {
+	piece  []byte
+	batch  codec.Reader
+	record record.Record
+}
+
 // find returns a copy of the record at an offset, or nil.
-func find(b record.Batch, off record.Offset) (*record.Record, error) {
-	var reader codec.Reader
-	defer reader.Close()
-	r := new(record.Record)
-	for reader.Reset(b, record.BatchBytesMax); !b.Control(); {
-		at, ok := reader.Next(r)
+func (s *scanner) find(b record.Batch, off record.Offset) (*record.Record, error) {
+	for s.batch.Reset(b, record.BatchBytesMax); !b.Control(); {
+		at, ok := s.batch.Next(&s.record)
 		if !ok || at > off {
 			break
 		}
 		if at == off {
-			r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
-			for i, h := range r.Headers {
-				r.Headers[i] = record.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)}
-			}
-			return r, nil
+			return clone(&s.record), nil
 		}
 	}
-	return nil, reader.Err()
+	return nil, s.batch.Err()
+}
+
+// clone copies all bytes of a record into one buffer.
+func clone(r *record.Record) *record.Record {
+	all := make([]byte, 0, record.EncodedBound(r))
+	keep := func(b []byte) []byte {
+		if b == nil {
+			return nil
+		}
+		all = append(all, b...)
+		return slices.Clip(all[len(all)-len(b):])
+	}
+	c := &record.Record{Timestamp: r.Timestamp, Key: keep(r.Key), Value: keep(r.Value), Headers: make([]record.Header, len(r.Headers))}
+	for i, h := range r.Headers {
+		c.Headers[i] = record.Header{Key: keep(h.Key), Value: keep(h.Value)}
+	}
+	return c
 }
 
 // search reads the record with a reader, and indexes the batches from there on.
@@ -144,7 +160,9 @@ func (x *Index) search(ctx context.Context, l Log, off record.Offset) (*record.R
 	if err != nil {
 		return nil, err
 	}
-	r, err := find(b, off)
+	var s scanner
+	defer s.batch.Close()
+	r, err := s.find(b, off)
 	if err != nil {
 		return nil, &logdir.CorruptError{Offset: off, Err: err}
 	}

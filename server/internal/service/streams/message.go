@@ -97,6 +97,7 @@ func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, of
 	if !ok || at != off {
 		return Message{}, ErrNoMessage
 	}
+	r.Value = bytes.Clone(r.Value)
 	return messageOf(t, id, off, &r), nil
 }
 
@@ -112,11 +113,12 @@ func ask(ctx context.Context, t *broker.Topic, p *commitlog.Partition, q commitl
 	}
 }
 
+// messageOf keeps the value of r.
 func messageOf(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record) Message {
 	subject, header := jetstream.AppendPublished(nil, t.Meta.Name, r)
 	return Message{
 		Stream: streamName(t), Subject: string(subject), Seq: jetstream.Sequence(id, off), Time: time.UnixMilli(r.Timestamp).UTC(),
-		Header: header, Data: bytes.Clone(r.Value),
+		Header: header, Data: r.Value,
 	}
 }
 
@@ -215,6 +217,7 @@ func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Mess
 			isSource := func(h record.Header) bool { return string(h.Key) == group.HeaderSource && bytes.Equal(h.Value, source) }
 			if slices.ContainsFunc(r.Headers, isSource) && r.Timestamp >= created { // and not of a deleted stream with the same name
 				deadletter.Strip(r)
+				r.Value = bytes.Clone(r.Value)
 				newest, found = messageOf(t, id, off, r), nil
 			}
 		}
