@@ -23,7 +23,6 @@ type target struct {
 	bytesMax   int  // of a batch
 	singly     bool // only the server can choose the partition, so records are sent as HPUB
 	appendTime bool // records get the time of the server
-	needsKey   bool // the topic is compacted
 }
 
 // openTopic describes a topic, and creates it if it does not exist. It returns a permanentError if no topic can have
@@ -55,7 +54,6 @@ func openTopic(ctx context.Context, c *trunkline.Client, name string, config tru
 		return nil, permanentError{fmt.Errorf("%s is a live subject in the server's configuration", name)}
 	}
 	to := &target{bytesMax: c.Info().MaxPayload, singly: t.Plan != nil && t.Plan.Kind == plan.KindCalled, appendTime: t.Settings["timestamps"] == "append"}
-	to.needsKey = strings.Contains(fmt.Sprint(t.Settings["cleanup"]), "compact")
 	if text, ok := t.Settings["message.bytes"].(json.Number); ok {
 		if n, err := text.Int64(); err == nil {
 			to.bytesMax = min(to.bytesMax, int(n))
@@ -117,15 +115,12 @@ func (t *targets) admit(ctx context.Context, topic string, m *trunkline.Message)
 	if to == nil && len(t.known) >= topicsMax && t.isMissing(ctx, topic) {
 		return nil, permanentError{fmt.Errorf("topic %s does not exist, and the import has %d topics already", topic, len(t.known))}
 	}
-	if to == nil || to.size(m) > to.bytesMax || to.needsKey && m.Key == nil { // the settings may have changed
+	if to == nil || to.size(m) > to.bytesMax { // the limit may have been raised
 		var err error
 		if to, err = openTopic(ctx, t.client, topic, trunkline.TopicConfig{}); err != nil {
 			return nil, err
 		}
 		t.known[topic] = to
-		if to.needsKey && m.Key == nil {
-			return nil, permanentError{fmt.Errorf("it has no key, and topic %s is compacted", topic)}
-		}
 		if n := to.size(m); n > to.bytesMax {
 			return nil, permanentError{fmt.Errorf("it has %d bytes as a record, and topic %s allows %d (message.bytes, limits.payload)", n, topic, to.bytesMax)}
 		}
