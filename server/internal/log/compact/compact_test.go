@@ -22,7 +22,7 @@ var errCrash = errors.New("crash")
 // model is a log in memory, with the state that the uncleaned log would give.
 type model struct {
 	View
-	t       *testing.T
+	t       testing.TB
 	batches map[record.Offset][]record.Batch // by the base of their segment
 	planner Planner
 	table   sequence.Table
@@ -32,7 +32,7 @@ type model struct {
 	keysMax int
 }
 
-func newModel(t *testing.T, r Rules) *model {
+func newModel(t testing.TB, r Rules) *model {
 	m := &model{t: t, batches: map[record.Offset][]record.Batch{}, want: map[string]string{}, steps: -1, keysMax: 1000}
 	m.View = View{Rules: r, Now: time.Unix(1e9, 0), Segments: []Segment{{}}}
 	return m
@@ -351,5 +351,45 @@ func TestTrimmedStartOfAStreamIsSealedAtOnceAndFreedLater(t *testing.T) {
 	m.clean(false)
 	if m.expect(18, 19); m.clean(true) {
 		t.Error("another pass is due")
+	}
+}
+
+// BenchmarkPass has the steady state of a busy topic: ten new records for each of its keys.
+func BenchmarkPass(b *testing.B) {
+	const keys, updates, perBatch = 100_000, 1_000_000, 5000
+	m, random := newModel(b, Rules{SegmentBytes: 1 << 30}), rand.New(rand.NewPCG(1, 1))
+	for range updates / perBatch {
+		var pairs []string
+		for range perBatch {
+			pairs = append(pairs, fmt.Sprint("key", random.IntN(keys)), string(make([]byte, 100)))
+		}
+		m.add(0, -1, pairs...)
+	}
+	m.keysMax = keys
+	b.ReportAllocs()
+	for b.Loop() {
+		fresh := *m
+		fresh.Segments, fresh.batches = slices.Clone(m.Segments), maps.Clone(m.batches)
+		fresh.clean(true)
+	}
+	b.ReportMetric(float64(b.Elapsed())/float64(b.N*updates), "ns/record")
+}
+
+func TestManyKeysKeepTheirNewestRecordsAtAnyLimit(t *testing.T) {
+	for _, keysMax := range []int{700, 2999, 3000, 100_000} {
+		m := newModel(t, Rules{SegmentBytes: 1 << 20})
+		m.add(0, -1, "", "no key")
+		for i := range 30 {
+			var pairs []string
+			for j := range 300 {
+				pairs = append(pairs, fmt.Sprint((i*300+j)*7%3000), fmt.Sprint(i))
+			}
+			m.add(0, -1, pairs...)
+		}
+		m.keysMax = keysMax
+		m.clean(true)
+		if state, offsets, _ := m.replay(); !maps.Equal(state, m.want) || len(offsets) != 3001 {
+			t.Errorf("with room for %d keys, %d records remain", keysMax, len(offsets))
+		}
 	}
 }

@@ -3,7 +3,6 @@ package compact
 import (
 	"context"
 	"errors"
-	"hash/maphash"
 	"io"
 	"maps"
 	"slices"
@@ -32,9 +31,6 @@ type Producers struct {
 	End    record.Offset // later batches are not considered
 }
 
-// KeyBytes is the most memory that a pass needs for one key.
-const KeyBytes = 64
-
 // Pass is one run of the cleaner over a log.
 type Pass struct {
 	View
@@ -45,15 +41,15 @@ type Pass struct {
 	Clock     func() time.Time // for the end of the pass
 
 	thinner codec.Thinner
-	seeds   [2]maphash.Seed
-	newest  map[keyHash]record.Offset
+	keys    keyTable // of the records from Cleaned on
+	keyless bool     // one of these records has no key
 }
 
-// keyHash has 128 bits and random seeds, because a record is lost if its key collides with another one.
-type keyHash [2]uint64
-
-func (p *Pass) hash(key []byte) keyHash {
-	return keyHash{maphash.Bytes(p.seeds[0], key), maphash.Bytes(p.seeds[1], key)}
+// rule selects the records that stay. It is called with ascending offsets.
+type rule struct {
+	keeps func(record.Offset, *record.Record) bool
+	// dropsAll reports whether no record of a batch stays, if that is known without reading them.
+	dropsAll func(record.Batch) bool
 }
 
 // Run carries out a pass. more is true if there were more keys than KeysMax, so that another pass must follow. After an
@@ -86,18 +82,29 @@ func (p *Pass) dropReplaced(ctx context.Context) (more bool, _ error) {
 	if err := p.Log.Begin(reach, purge); err != nil {
 		return false, err
 	}
-	tombstonesEnd := record.Offset(0)
-	keep := func(o record.Offset, r *record.Record) bool {
+	tombstonesEnd, newest := record.Offset(0), p.keys.offsets()
+	nextNewest := func(from record.Offset) record.Offset {
+		for len(newest) > 0 && newest[0] < from {
+			newest = newest[1:]
+		}
+		if len(newest) == 0 {
+			return reach
+		}
+		return newest[0]
+	}
+	keep := rule{keeps: func(o record.Offset, r *record.Record) bool {
 		switch {
 		case o >= reach || r.Key == nil || o == p.Limit-1: // readers wait for the last record
 			return true
-		case p.newest[p.hash(r.Key)] > o || r.Value == nil && o < purge:
+		case o < p.Cleaned && p.keys.has(r.Key), o >= p.Cleaned && nextNewest(o) != o, r.Value == nil && o < purge:
 			return false
 		case r.Value == nil:
 			tombstonesEnd = o + 1
 		}
 		return true
-	}
+	}, dropsAll: func(b record.Batch) bool {
+		return !p.keyless && b.BaseOffset() >= p.Cleaned && nextNewest(b.BaseOffset()) >= b.NextOffset()
+	}}
 	for _, g := range p.groups(ripe) {
 		if g[0].Base >= reach {
 			break
@@ -113,7 +120,16 @@ var errFull = errors.New("there is no room for another key")
 
 // readKeys finds the newest offset of each key from Cleaned on. It returns the offset at which it has stopped.
 func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Offset, _ error) {
-	p.seeds, p.newest = [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, make(map[keyHash]record.Offset)
+	p.keys = newKeyTable(p.KeysMax)
+	entries := make([]keySlot, 0, 256)
+	flush := func() error {
+		if n := p.keys.add(entries); n < len(entries) {
+			reach = entries[n].next - 1
+			return errFull
+		}
+		entries = entries[:0]
+		return nil
+	}
 	var records codec.Reader
 	defer records.Close()
 	var r record.Record
@@ -123,20 +139,18 @@ func (p *Pass) readKeys(ctx context.Context, end record.Offset) (reach record.Of
 		}
 		records.Reset(b, record.BatchBytesMax)
 		for o, ok := records.Next(&r); ok; o, ok = records.Next(&r) {
-			if r.Key == nil || o < p.Cleaned {
+			if p.keyless = p.keyless || r.Key == nil; r.Key == nil || o < p.Cleaned {
 				continue
 			}
-			key := p.hash(r.Key)
-			if len(p.newest) >= p.KeysMax {
-				if _, known := p.newest[key]; !known {
-					reach = o
-					return errFull
-				}
+			if entries = append(entries, p.keys.entry(r.Key, o)); len(entries) == cap(entries) && flush() != nil {
+				return errFull
 			}
-			p.newest[key] = o
 		}
 		return records.Err()
 	})
+	if err == nil {
+		err = flush()
+	}
 	if errors.Is(err, errFull) {
 		return reach, nil
 	}
@@ -166,7 +180,12 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 		pl.stored = make(map[record.Offset]count)
 	}
 	maps.DeleteFunc(pl.stored, func(_ record.Offset, c count) bool { return c.next <= p.Start })
-	keep := func(o record.Offset, _ *record.Record) bool { return o == p.Limit-1 || !p.Removed.Has(o) }
+	keep := rule{
+		keeps: func(o record.Offset, _ *record.Record) bool { return o == p.Limit-1 || !p.Removed.Has(o) },
+		dropsAll: func(b record.Batch) bool {
+			return b.NextOffset() < p.Limit && p.Removed.Live(b.BaseOffset(), b.NextOffset()) == 0
+		},
+	}
 	for _, g := range p.groups(p.ripe()) {
 		if err := pl.countRecords(ctx, p, g); err != nil {
 			return err
@@ -214,16 +233,19 @@ func (pl *Planner) countRecords(ctx context.Context, p *Pass, segments []Segment
 }
 
 // rewrite replaces adjacent segments by one with the records that keep selects, and returns their number.
-func (p *Pass) rewrite(ctx context.Context, g []Segment, keep func(record.Offset, *record.Record) bool) (kept int64, _ error) {
+func (p *Pass) rewrite(ctx context.Context, g []Segment, keep rule) (kept int64, _ error) {
 	base, next := g[0].Base, g[len(g)-1].Next
-	var anonymous record.Batch
+	var anonymous, empty record.Batch
 	err := p.Log.Replace(ctx, base, next, func(w io.Writer) error {
 		return p.Log.Scan(ctx, max(base, p.Start), next, func(b record.Batch) (err error) {
 			if b.Control() {
 				_, err = w.Write(b)
 				return err
 			}
-			if b, err = p.thinner.Thin(b, keep); err != nil {
+			if keep.dropsAll(b) {
+				empty = b.AppendEmpty(empty[:0])
+				b = empty
+			} else if b, err = p.thinner.Thin(b, keep.keeps); err != nil {
 				return err
 			}
 			oldest, remembered := p.Producers.Oldest[b.ProducerID()]
