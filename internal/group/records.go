@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"math/bits"
 	"slices"
 	"time"
@@ -50,6 +51,7 @@ type openRecord struct {
 	due       int64    // nanoseconds since the epoch; 0: never. Without pointers the map costs the garbage collector nothing
 	key       uint64   // 0: the record has no key
 	number    uint64   // of the delivery among those of the group
+	first     uint64   // number of its first delivery; 0: there was none since r was created
 	sequence  int64    // of the delivery among those of the member
 }
 
@@ -162,6 +164,7 @@ type Deliveries struct {
 	Delivered   int           // records that were delivered at least once
 	Undelivered int           // records that were not
 	Next        record.Offset // no record from here on was delivered
+	Since       uint64        // deliveries of the group from the first one of any of these records on
 }
 
 // Deliveries counts the records that were read and are not done.
@@ -169,7 +172,9 @@ func (r *Records) Deliveries() Deliveries {
 	d := Deliveries{Next: r.Next()}
 	for _, off := range r.open.offsets() {
 		if o, _ := r.open.get(off); o.attempts > 0 {
-			d.Delivered++
+			if d.Delivered++; o.first > 0 {
+				d.Since = max(d.Since, r.members.deliveries-o.first+1)
+			}
 			continue
 		}
 		d.Undelivered++
@@ -271,6 +276,7 @@ func (r *Records) Deliver(now time.Time, off record.Offset, to Consumer) (attemp
 	o.state, o.consumer, o.doubtful = InFlight, to, false
 	o.attempts++
 	r.members.noteDelivery(now.UnixNano(), &o, r.holdFor(&o))
+	o.first = cmp.Or(o.first, o.number)
 	if r.stopping {
 		r.retried = append(r.retried, off)
 	}

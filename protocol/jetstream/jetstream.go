@@ -7,6 +7,7 @@ package jetstream
 import (
 	"encoding/json"
 	"strconv"
+	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -96,8 +97,12 @@ func AppendError(dst []byte, r Refusal) []byte {
 		ErrCode     int    `json:"err_code"`
 		Description string `json:"description"`
 	}
+	description := r.Err.Text()
+	if !strings.HasPrefix(description, wrongLastText) { // programs read the revision of a key from the start of this one
+		description = string(r.Err.Code) + ": " + description
+	}
 	text, _ := json.Marshal(struct { // cannot fail: numbers and a string
 		Error fault `json:"error"`
-	}{fault{r.HTTP, r.ErrCode, string(r.Err.Code) + ": " + r.Err.Text()}})
+	}{fault{r.HTTP, r.ErrCode, description}})
 	return append(dst, text...)
 }

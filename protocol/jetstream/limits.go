@@ -150,7 +150,9 @@ func Sealed() *errcode.Error {
 	return errcode.New(errcode.StreamSealed, "invalid operation on sealed stream", "use another stream")
 }
 
+const wrongLastText = "wrong last sequence: "
+
 // WrongLastOfSubject is the error for a record whose subject ends at another offset than expected; -1: it has no message.
 func WrongLastOfSubject(last record.Offset) *errcode.Error {
-	return expectation(codeWrongLastSequence, fmt.Sprintf("wrong last sequence: %d", last+1), "read the subject's last message, then correct "+subjectSequenceHeader)
+	return expectation(codeWrongLastSequence, fmt.Sprint(wrongLastText, int64(last+1)), "read the subject's last message, then correct "+subjectSequenceHeader)
 }

@@ -142,7 +142,7 @@ func (g *Group) progress() (c Progress, rest []unread) {
 	defer g.mu.Unlock()
 	s := g.share
 	c.Delivered.Consumer = s.delivered
-	above := uint64(0) // deliveries of records above the floor
+	above := uint64(0) // deliveries after the floor
 	for _, p := range s.list {
 		log, start := g.logOf(p), record.Offset(0)
 		if log != nil { // trimLocked has no effect before the group has opened the log
@@ -156,11 +156,7 @@ func (g *Group) progress() (c Progress, rest []unread) {
 		c.Unacknowledged += open.Delivered
 		c.Redelivered += p.records.Redelivered()
 		c.AckFloor.Stream = max(c.AckFloor.Stream, sequenceBefore(p, position))
-		if s.filter.Text == "" {
-			above += uint64(max(open.Next-position, 0))
-		} else {
-			above += uint64(open.Delivered)
-		}
+		above = max(above, open.Since)
 		c.Delivered.Stream = max(c.Delivered.Stream, sequenceBefore(p, max(open.Next, start)))
 		c.Pending += int64(open.Undelivered)
 		if log != nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -120,5 +121,38 @@ func TestNextCoordinatorKeepsTheOpenJobOfALimitedQueue(t *testing.T) {
 	succeed(t, err)
 	if state := made.CachedInfo().State; state.FirstSeq != 1 {
 		t.Errorf("the open job was deleted: %+v", state)
+	}
+}
+
+func TestNextCoordinatorKeepsPausesAndRemovedJobs(t *testing.T) {
+	t.Parallel()
+	brokers := start(t, 3)
+	js, err := newJetStream(dial(t, brokers[0], nats.NoReconnect()))
+	succeed(t, err)
+	made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, Replicas: 3})
+	succeed(t, err)
+	c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", FilterSubject: "w.a"})
+	succeed(t, err)
+	_, err = js.Publish(t.Context(), "w.b", nil)
+	succeed(t, err)
+	pass(t, js, c, "w.a")
+	succeed(t, made.DeleteConsumer(t.Context(), "c"))
+	_, err = made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "all", PauseUntil: new(time.Now().Add(time.Hour))})
+	succeed(t, err)
+	old := coordinator(t, brokers, "W:all")
+	old.Kill()
+	js, err = newJetStream(dial(t, brokers[(slices.Index(brokers, old)+1)%len(brokers)]))
+	succeed(t, err)
+	harness.Eventually(t, "another broker runs the consumer", func() bool {
+		c, err = js.Consumer(t.Context(), "W", "all")
+		return err == nil && c.CachedInfo().NumPending > 0
+	})
+	if info := c.CachedInfo(); !info.Paused || info.NumPending != 1 {
+		t.Errorf("got %+v", info)
+	}
+	_, err = js.ResumeConsumer(t.Context(), "W", "all")
+	succeed(t, err)
+	if m, err := c.Next(jetstream.FetchMaxWait(harness.Patience)); err != nil || m.Subject() != "w.b" {
+		t.Errorf("got %v, %v", m, err)
 	}
 }

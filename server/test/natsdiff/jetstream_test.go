@@ -97,7 +97,8 @@ type side struct {
 	advisories *nats.Subscription
 	advised    []string
 	pushed     map[string]*nats.Subscription // by consumer
-	replies    map[string]string             // reply subjects by delivery.id
+	buckets
+	replies map[string]string // reply subjects by delivery.id
 }
 
 func newSide(t *testing.T, address, stream string) *side {
@@ -273,7 +274,7 @@ func (r *run) converge(what string, read func(*side) string) {
 
 func (r *run) compareState() {
 	r.t.Helper()
-	fields := []string{"state.last_seq", "state.consumer_count", "state.messages", "state.first_seq", "state.num_subjects", "state.num_deleted"}
+	fields := []string{"state.last_seq", "state.consumer_count", "state.messages", "state.first_seq", "state.num_subjects", "state.num_deleted", "state.bytes"}
 	r.converge("stream", func(s *side) string { return s.api("STREAM.INFO."+r.stream, nil, fields...) })
 	for _, name := range slices.Sorted(maps.Keys(r.consumers)) {
 		c := r.consumers[name]
@@ -288,7 +289,7 @@ func (r *run) compareState() {
 			fields = append(fields, "delivered.stream_seq")
 		}
 		if !c.filtered && !r.removes && !c.reordered || !r.accepts[positions] {
-			fields = append(fields, "ack_floor.stream_seq")
+			fields = append(fields, "ack_floor.stream_seq", "ack_floor.consumer_seq")
 		}
 		r.converge("consumer "+name, func(s *side) string { return s.api("CONSUMER.INFO."+r.stream+"."+name, nil, fields...) })
 	}

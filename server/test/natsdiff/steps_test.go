@@ -128,9 +128,6 @@ func (r *run) updateStream() {
 	config := maps.Clone(r.config)
 	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
 		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2}, object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
-	if config["max_msgs"] != r.config["max_msgs"] || config["max_bytes"] != r.config["max_bytes"] {
-		config["discard"] = "old"
-	}
 	if r.api("STREAM.UPDATE."+r.stream, config, "config.subjects", "config.deny_purge", "config.deny_delete", "config.max_consumers", "config.description") {
 		r.config = config
 	}

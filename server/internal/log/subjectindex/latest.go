@@ -3,6 +3,7 @@ package subjectindex
 import (
 	"context"
 	"errors"
+	"hash/maphash"
 	"slices"
 	"sync/atomic"
 
@@ -26,15 +27,18 @@ func (l *Latest) End() record.Offset { return l.end }
 func (l *Latest) load(ctx context.Context, x *Index, f filter) error {
 	for l != nil && l.found.Load() == nil {
 		var found []record.Offset
-		seen := make(map[string]struct{})
+		seen := make(map[[2]uint64]struct{}) // hashes, because a million strings would keep the garbage collector busy
+		seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
 		err := x.each(ctx, f, x.part.Removed(), func(s span, subject []byte, records []uint32) bool {
 			records = records[:place(records, l.end-s.base)]
 			if len(subject) == 0 { // damaged
 				for _, r := range records {
 					found = append(found, s.base+record.Offset(r))
 				}
-			} else if _, known := seen[string(subject)]; !known && len(records) > 0 {
-				seen[string(subject)], found = struct{}{}, append(found, s.base+record.Offset(records[len(records)-1]))
+			} else if known := len(seen); len(records) > 0 {
+				if seen[[2]uint64{maphash.Bytes(seeds[0], subject), maphash.Bytes(seeds[1], subject)}] = struct{}{}; len(seen) > known {
+					found = append(found, s.base+record.Offset(records[len(records)-1]))
+				}
 			}
 			return len(seen) < len(f) || f.wild()
 		})
