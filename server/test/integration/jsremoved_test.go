@@ -107,6 +107,12 @@ func TestJetStreamFullQueueHasRoomAfterAConfirmedAck(t *testing.T) {
 		}
 		wantFetch(t, c, fmt.Sprint("W=", i))
 	}
+	publish(t, js, "W", "waits")
+	made, err := js.UpdateStream(t.Context(), jetstream.StreamConfig{Name: "W", Retention: jetstream.WorkQueuePolicy, MaxMsgs: 1, Discard: jetstream.DiscardNew})
+	must(t, err)
+	if now := state(t, made); now.Msgs != 2 {
+		t.Errorf("a lower limit has removed a job: %+v", now)
+	}
 }
 
 func TestJetStreamRemovedJobIsRedrivenFromItsDeadLetter(t *testing.T) {

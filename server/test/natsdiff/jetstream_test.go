@@ -69,7 +69,7 @@ func TestManualListsTheAcceptedDifferences(t *testing.T) {
 
 // TestJetStreamBehavesAlike sends random requests to both servers. It compares each answer, and the state after it.
 // Use -seed N -seeds 1 to repeat a failure, and a higher -seeds to search for one. Check which server is right: about
-// one seed in 400 meets a wrong num_pending of nats-server after a purge.
+// one seed in 100 meets a wrong count of nats-server after a purge.
 func TestJetStreamBehavesAlike(t *testing.T) {
 	theirs, ours := startNATSWith(t, &natsd.Options{JetStream: true, StoreDir: t.TempDir()}), harness.Start(t, "--nats").Client
 	accepted := readDifferences(t)

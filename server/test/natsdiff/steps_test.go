@@ -73,7 +73,7 @@ func (r *run) publish() {
 	header := oneOf(r, nil, nil, nats.Header{"A": {"1", "2"}}, nats.Header{"Nats-Msg-Id": {fmt.Sprint(r.IntN(5))}},
 		nats.Header{"Key": {subject}, "Nats-Subject": {"z"}}, nats.Header{"Key": {"k"}, "Timestamp": {"2020-01-01T00:00:00Z"}},
 		oneOf(r, nil, nats.Header{"Nats-Rollup": {oneOf(r, "sub", "sub", "all")}}, nats.Header{"Nats-Expected-Last-Subject-Sequence": {fmt.Sprint(r.IntN(r.published + 1))}}))
-	if header["Nats-Rollup"] != nil && (r.config["max_msgs"] != -1 || r.config["max_bytes"] != -1) && r.accepts[removedMessages] {
+	if header["Nats-Rollup"] != nil && (r.config["max_msgs"] != -1 || r.config["max_bytes"] != -1 || r.hasPending()) && r.accepts[removedMessages] {
 		header = nil
 	}
 	r.published++
@@ -83,12 +83,11 @@ func (r *run) publish() {
 }
 
 func (r *run) purge() {
-	bySubject := r.removes && r.IntN(2) == 0
+	bySubject := r.removes && r.IntN(2) == 0 && !(r.hasPending() && r.accepts[removedMessages])
 	for name, c := range r.consumers {
 		if c.config["deliver_policy"] == "last_per_subject" { // afterwards, nats-server counts only the last of its new messages
 			return
 		}
-		bySubject = bySubject && (r.info(name).NumAckPending == 0 || !r.accepts[removedMessages])
 		if c.config["deliver_subject"] != nil && isFull(r.info(name)) && r.accepts[pendingLimit] || len(c.due) > 0 && r.accepts[redeliveryOrder] {
 			return
 		}
@@ -110,6 +109,11 @@ func (r *run) purge() {
 	r.api("STREAM.PURGE."+r.stream, body, "success", "purged")
 }
 
+// hasPending reports whether a consumer waits for an acknowledgement.
+func (r *run) hasPending() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(r.consumers)), func(name string) bool { return r.info(name).NumAckPending > 0 })
+}
+
 func (r *run) lastSeq() uint64 {
 	var info nats.StreamInfo
 	r.sides[0].decode("STREAM.INFO."+r.stream, &info)
@@ -128,6 +132,9 @@ func (r *run) updateStream() {
 	config := maps.Clone(r.config)
 	maps.Copy(config, oneOf(r, object{"deny_purge": r.IntN(2) == 0}, object{"deny_delete": r.IntN(2) == 0}, object{"storage": "file"},
 		r.limits(), r.limits(), object{"description": "new"}, object{"max_consumers": 2}, object{"subjects": []string{r.stream + ".a", r.stream + ".b"}}, object{"subjects": []string{r.stream + ".>"}}))
+	if r.isQueue() { // nats-server keeps acknowledged messages whose subjects have left the stream
+		config["subjects"] = r.config["subjects"]
+	}
 	if r.api("STREAM.UPDATE."+r.stream, config, "config.subjects", "config.deny_purge", "config.deny_delete", "config.max_consumers", "config.description") {
 		r.config = config
 	}
@@ -163,6 +170,9 @@ func (r *run) createConsumer(name string) {
 	maps.Copy(config, oneOf(r, nil, nil, nil, nil, object{"deliver_policy": oneOf(r, "new", "last", "last_per_subject")},
 		object{"deliver_policy": "by_start_sequence", "opt_start_seq": 1 + r.IntN(r.published+3)},
 		object{"deliver_policy": "by_start_time", "opt_start_time": "2021-01-01T00:00:00Z"}))
+	if len(filter) == 0 && config["deliver_policy"] == "last_per_subject" && config["ack_policy"] == "none" { // either error is right
+		config["ack_policy"] = "explicit"
+	}
 	if r.accepts[removedMessages] && r.removes && config["ack_policy"] == "all" {
 		config["ack_policy"] = "explicit"
 	}

@@ -74,7 +74,7 @@ func (t *Trial) Check(r *record.Record) *errcode.Error {
 		return jetstream.Full("messages per subject")
 	case rules.MaxMsgs > 0 && t.count >= rules.MaxMsgs && freed == 0:
 		return jetstream.Full("messages")
-	case rules.MaxBytes > 0 && t.bytes+size >= rules.MaxBytes && freed < size:
+	case rules.MaxBytes > 0 && t.bytes+size > rules.MaxBytes && freed < size:
 		return jetstream.Full("bytes")
 	}
 	return nil

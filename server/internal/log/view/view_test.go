@@ -222,8 +222,8 @@ func TestTrialSeesTheEarlierRecordsOfItsGroup(t *testing.T) {
 		refusal string
 		last    record.Offset
 	}{
-		{"b", 29, "maximum bytes exceeded", -1}, {"b", 19, "", 1}, {"c", 0, "maximum messages exceeded", -1},
-		{"b", 20, "maximum bytes exceeded", 1}, {"b", 19, "", 2}, {"a", 0, "", 3},
+		{"b", 30, "maximum bytes exceeded", -1}, {"b", 29, "", 1}, {"c", 0, "maximum messages exceeded", -1},
+		{"b", 30, "maximum bytes exceeded", 1}, {"b", 19, "", 2}, {"a", 0, "", 3},
 	} {
 		r, refusal := message(step.subject, step.size, 1), ""
 		if err := trial.Check(&r); err != nil {

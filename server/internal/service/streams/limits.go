@@ -140,6 +140,9 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 	if n := stream.Config.MaxMsgs; n > 0 {
 		most.messages = max(n/int64(t.Meta.Partitions), 1)
 	}
+	if t.Set.IsExact() && stream.Config.Discard == "new" { // the leader refuses new messages instead
+		most = size{-1, -1}
+	}
 	finished, to := p.start, p.end-record.Offset(most.messages)
 	var failed error
 	var groups *roster.Readers // nil: acknowledgements delete nothing
