@@ -161,7 +161,7 @@ func (p *Partition) applyWritten(v *leaderView, g *writeGroup) {
 	v.mu.Unlock()
 	ctx := &Deadline{Parent: context.Background(), Limit: p.opt.PublishTimeout}
 	defer ctx.Cancel()
-	_ = p.settle(ctx, v) // the keeper repeats both, and reports a failure
+	_ = p.settle(ctx, v, now) // the keeper repeats both, and reports a failure
 	p.wakeKeeper()
 }
 

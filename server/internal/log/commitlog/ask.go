@@ -32,7 +32,7 @@ type Action string
 const (
 	AskUsage  Action = "usage"
 	AskRecord Action = "record" // the message at the first offset
-	AskLast   Action = "last"   // the newest message of the subject; the rules must need view.View.BySubject
+	AskLast   Action = "last"   // the newest message of the subject
 	// AskRemove removes the messages at the offsets, if there are any. All removals so far are then stored by the in-sync
 	// replicas.
 	AskRemove Action = "remove"
@@ -94,20 +94,22 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
 }
 
-// awaitCertain waits until no failover can take back the removals so far, or the records below end.
+// awaitCertain waits until no crash or failover can take back the removals so far, or the records below end.
 func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.Offset) error {
 	if err := p.awaitCommitted(ctx, v, end); err != nil {
 		return err
 	}
-	if d, open := p.route.Load().driver, v.unconfirmed.Load(); d != nil && open > 0 {
+	if n := v.requested.Load(); n > v.confirmed.Load() {
 		p.turn.Lock() // the removals are being stored meanwhile
 		stored := !v.mustStore
 		p.turn.Unlock()
-		if err := d.AwaitRemovals(ctx); err != nil {
-			return err
+		if d := p.route.Load().driver; d != nil {
+			if err := d.AwaitRemovals(ctx); err != nil {
+				return err
+			}
 		}
 		if stored {
-			v.unconfirmed.CompareAndSwap(open, 0)
+			v.confirmed.Store(n) // a late caller may lower it, which only makes the next one check again
 		}
 	}
 	return nil
@@ -116,6 +118,9 @@ func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.
 // get reads one message. It waits for the writer only if that message may have expired, or if the view is out of date.
 func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error) {
 	v, err := p.awaitView(ctx)
+	if err == nil && q.Action == AskLast && !v.bySubject { // the broker that asks has other settings
+		p.removals.bySubject.Store(true)
+	}
 	for fresh, missed := false, record.Offset(-1); err == nil; fresh = true {
 		now := time.Now().UnixMilli()
 		v.mu.RLock()
@@ -202,7 +207,7 @@ func (p *Partition) remove(ctx context.Context, offsets []record.Offset) error {
 		p.turn.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())
 	}
-	v.unconfirmed.Add(1)
+	v.requested.Add(1)
 	v.mustStore = true
 	var unread offsetList
 	v.mu.Lock()
@@ -214,7 +219,7 @@ func (p *Partition) remove(ctx context.Context, offsets []record.Offset) error {
 	v.mu.Unlock()
 	err = p.scan(ctx, v, unread, removal.Range{To: v.End()}, v.Remove)
 	p.show(v) // first, because the view reads no removed record again
-	if err = cmp.Or(err, p.settle(ctx, v)); err == nil {
+	if err = cmp.Or(err, p.settle(ctx, v, time.Now().UnixMilli())); err == nil {
 		err = p.store(ctx, v)
 	}
 	p.turn.Unlock()

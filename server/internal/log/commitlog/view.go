@@ -34,9 +34,10 @@ type leaderView struct {
 	since       record.Epoch
 	truncations uint64
 
-	points      point.Index
-	pending     pendingRemovals
-	unconfirmed atomic.Int64 // grows with each removal that does not follow from the log; 0: followers have all
+	points  point.Index
+	pending pendingRemovals
+	// requested counts the removals that do not follow from the log. All in-sync replicas have stored the first confirmed ones.
+	requested, confirmed atomic.Int64
 
 	// Guarded by turn.
 	trial     view.Trial
@@ -63,12 +64,12 @@ func (p *Partition) holds(v *leaderView) bool {
 	return r.role == roleLeading && r.log == v.log && r.since == v.since && p.Truncations() == v.truncations && v.exact == (p.set.Load().Limits != nil)
 }
 
-// rulesFor returns the rules for a view that has others so far. After a recovery of the metadata, the settings may be old.
+// rulesFor returns the rules for a view that has others so far, or nil. After a recovery of the metadata, the settings may be old.
 func (p *Partition) rulesFor(before *view.Rules) view.Rules {
 	switch limits := p.set.Load().Limits; {
 	case limits == nil:
 		return view.Rules{PerSubject: 1}
-	case *limits != *before && *before != view.Rules{} && p.opt.KeepLimits != nil && p.opt.KeepLimits():
+	case before != nil && *limits != *before && p.opt.KeepLimits != nil && p.opt.KeepLimits():
 		return *before
 	default:
 		return *limits
@@ -81,7 +82,7 @@ const countedBytesMax = 256 << 20
 // loadView returns a view of the stored removals, and their set.
 func (p *Partition) loadView(l Log, exact bool) (*view.View, *removal.Feed, error) {
 	start, end := l.LogStart(), l.End()
-	note, known := view.Note{Rules: p.rulesFor(&view.Rules{})}, new(removal.Feed)
+	note, known := view.Note{Rules: p.rulesFor(nil)}, new(removal.Feed)
 	if exact {
 		if err := p.CheckRemovals(l); err != nil {
 			return nil, nil, err
@@ -139,7 +140,7 @@ func (p *Partition) buildView(ctx context.Context, r *route) error {
 			err = p.removals.shown.Apply(whole)
 			v.Rebind(&p.removals.shown.Set)
 			v.mustStore = true
-			v.unconfirmed.Store(1)
+			v.requested.Store(1)
 		}
 	}
 	p.truncations.mu.Unlock()
@@ -196,24 +197,31 @@ func (p *Partition) catchUp(ctx context.Context, v *leaderView) error {
 			return err
 		}
 	}
-	if changed {
+	now := time.Now().UnixMilli()
+	if changed { // what the former rules have hidden must not return
+		until := now
+		if p.removals.view.Load() != v { // the last leader would have stored a later expiry, and the age may be raised since long
+			until = min(now, note.Stored+2*storeEvery.Milliseconds())
+		}
+		if err := p.settle(ctx, v, until); err != nil {
+			return err
+		}
 		v.mu.Lock()
-		v.Expire(time.Now().UnixMilli())
 		v.SetRules(rules)
 		v.mu.Unlock()
 		v.mustStore = v.exact
 	}
-	return p.settle(ctx, v)
+	return p.settle(ctx, v, now)
 }
 
-// settle removes what the limits and the time demand, and reads the old records that the view needs for that. The caller
-// holds turn.
-func (p *Partition) settle(ctx context.Context, v *leaderView) error {
+// settle removes what the limits demand at a time in milliseconds, and reads the old records that the view needs for that.
+// The caller holds turn.
+func (p *Partition) settle(ctx context.Context, v *leaderView, now int64) error {
 	defer p.show(v)
 	for {
 		v.mu.Lock()
 		v.Limit()
-		v.due = v.Expire(time.Now().UnixMilli())
+		v.due = v.Expire(now)
 		lapsed := v.Lapsed()
 		from, wants := v.Wants()
 		v.mu.Unlock()
@@ -276,7 +284,9 @@ func (p *Partition) store(ctx context.Context, v *leaderView) error {
 		}
 	}
 	p.show(v)
-	note, _ := json.Marshal(v.Note()) // numbers: this cannot fail
+	n := v.Note()
+	n.Stored = time.Now().UnixMilli()
+	note, _ := json.Marshal(n) // numbers: this cannot fail
 	shown, stored := &p.removals.shown, &p.removals.stored
 	p.truncations.mu.Lock()
 	holds := p.holds(v)

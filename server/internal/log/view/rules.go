@@ -38,13 +38,13 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	}
 	c := &set.Stream.Config
 	r := &Rules{InMemory: c.Storage == "memory", Allowed: jetstream.Allowed{Rollups: c.Rollups, TTLs: c.TTLs}}
+	if c.Sealed {
+		return &Rules{InMemory: r.InMemory, Sealed: !set.Restoring}
+	}
 	if set.Restoring {
 		return r
 	}
 	r.PerSubject, r.DiscardNew, r.DiscardNewPer = max(c.PerSubject, 0), c.Discard == "new", c.DiscardNewPer
-	if r.Sealed = c.Sealed; r.Sealed {
-		return r
-	}
 	r.MaxAge, r.MarkerTTL = set.MaxAge(), c.MarkerTTL
 	// A queue first removes its acknowledged messages, so package streams applies these limits. They would remove open jobs.
 	if c.Retention == "limits" || r.DiscardNew {
@@ -72,6 +72,7 @@ type Note struct {
 	End      record.Offset `json:"end"`                 // of the records that the view has seen
 	Bytes    int64         `json:"bytes"`               // of the messages below End that are not removed
 	LastTime int64         `json:"last_time,omitempty"` // timestamp of the last of these records
+	Stored   int64         `json:"stored,omitempty"`    // when the note was stored, in milliseconds
 	// Each record below Estimated counts with SizeEach bytes. So a large log need not be read when it gets its limits.
 	Estimated record.Offset `json:"estimated,omitempty"`
 	SizeEach  int64         `json:"size_each,omitempty"`

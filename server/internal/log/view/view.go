@@ -173,7 +173,9 @@ func (v *View) forget(off record.Offset, bytes uint32) {
 
 // SetRules applies other rules to the present messages.
 func (v *View) SetRules(r Rules) {
-	v.note.Rules = r
+	if v.note.Rules = r; !r.TTLs {
+		v.deadlines = nil
+	}
 	for i := v.window.head; r.PerSubject > 0 && i < v.window.size; i++ {
 		if e := v.window.at(i); !e.removed && e.newer <= i { // it is the newest of its subject
 			v.limitSubject(e, r.PerSubject)

@@ -1,0 +1,171 @@
+package commitlog
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+)
+
+// Trim keeps all records, so that only the removals hide them.
+func (*memoryLog) Trim(context.Context, record.Offset) (record.Offset, error) { return 0, nil }
+
+// limited is a stream that is opened again with other rules.
+type limited struct {
+	*publisher
+	log       memoryLog
+	dir       removal.Dir
+	recovered bool // see Options.KeepLimits
+}
+
+func openLimited(t *testing.T, rules view.Rules) *limited {
+	s := &limited{publisher: &publisher{t: t}, dir: removal.Dir(t.TempDir())}
+	t.Cleanup(s.close)
+	s.open(rules)
+	return s
+}
+
+func (s *limited) open(rules view.Rules) {
+	s.part = Open(storage.Partition{Topic: "t", TopicID: "id"}, &s.log, Options{
+		PublishTimeout: time.Minute, Set: Settings{MessageBytes: 1 << 20, Limits: &rules}, Removals: s.dir, KeepLimits: func() bool { return s.recovered },
+	})
+	synctest.Wait()
+}
+
+func (s *limited) close() {
+	synctest.Wait()
+	s.part.Close(errcode.New(errcode.ShuttingDown, "over", ""))
+}
+
+func (s *limited) wantMessages(n int64) {
+	s.t.Helper()
+	synctest.Wait()
+	if reply, err := s.part.Ask(s.t.Context(), Question{Action: AskUsage}); err != nil || reply.Usage.Messages != n {
+		s.t.Errorf("got %d messages and %v, want %d", reply.Usage.Messages, err, n)
+	}
+}
+
+func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openLimited(t, view.Rules{MaxMsgs: 2})
+		s.publish("a", "b")
+		synctest.Wait()
+		if err := s.part.Remove(t.Context(), nil); err != nil { // so the next start does not read these
+			t.Fatal(err)
+		}
+		s.publish("c", "d")
+		s.wantMessages(2)
+		s.close() // before the keeper has stored that
+		s.open(view.Rules{MaxMsgs: 9})
+		s.wantMessages(2)
+	})
+}
+
+func TestAgeThatIsRaisedDuringAnOutageKeepsTheMessagesThatHadNotExpired(t *testing.T) {
+	for _, perSubject := range []int64{0, 9} {
+		synctest.Test(t, func(t *testing.T) {
+			s := openLimited(t, view.Rules{MaxAge: time.Hour, PerSubject: perSubject})
+			s.publish("stored as expired")
+			<-time.After(time.Second)
+			s.publish("expired")
+			<-time.After(time.Hour + time.Second/2)
+			s.publish("kept")
+			s.wantMessages(1)
+			s.close()
+			<-time.After(2 * time.Hour)
+			s.open(view.Rules{MaxAge: 9 * time.Hour, PerSubject: perSubject})
+			s.wantMessages(1)
+		})
+	}
+}
+
+func TestRecoveredSettingsDoNotBringALiftedLimitBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openLimited(t, view.Rules{})
+		s.publish("a", "b", "c")
+		s.close()
+		s.recovered = true
+		s.open(view.Rules{MaxMsgs: 1})
+		s.wantMessages(3)
+	})
+}
+
+// Another broker may have newer or older settings than the leader.
+func TestLastMessageIsFoundAlsoIfTheRulesNeedNoSubjects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openLimited(t, view.Rules{})
+		s.publish("a")
+		synctest.Wait()
+		if reply, err := s.part.Ask(t.Context(), Question{Action: AskLast, Subject: []byte("t")}); err != nil || reply.Record == nil {
+			t.Errorf("got %+v, %v", reply, err)
+		}
+	})
+}
+
+func TestSealedStreamRemovesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var set setting.Topic
+		set.Stream.Exact, set.Stream.Config.TTLs, set.RetentionBytes = setting.Exact, true, -1
+		s := openLimited(t, *view.RulesOf(&set, 1))
+		s.publish("a", "b")
+		r := record.Record{Timestamp: time.Now().UnixMilli(), Headers: []record.Header{{Key: []byte(jetstream.TTLHeader), Value: []byte("1m")}}}
+		if err := s.part.Publish(nil, &r, make(Outcomes, 1)); err != nil {
+			t.Fatal(err)
+		}
+		s.wantMessages(3)
+		set.Stream.Config.Sealed, set.Stream.Config.PerSubject = true, 1
+		s.part.Alter(Settings{Limits: view.RulesOf(&set, 1)})
+		<-time.After(2 * time.Minute)
+		s.wantMessages(3)
+	})
+}
+
+// slowFollowers is the Driver of a leader whose followers confirm removals when the test closes a channel.
+type slowFollowers struct {
+	otherBrokers
+	calls chan chan struct{}
+}
+
+func (d slowFollowers) AwaitRemovals(context.Context) error {
+	done := make(chan struct{})
+	d.calls <- done
+	<-done
+	return nil
+}
+
+func TestLateConfirmationDoesNotCountForALaterRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _, confirm := leadOneFollower(t, &memoryLog{})
+		r, d := *p.part.route.Load(), slowFollowers{calls: make(chan chan struct{}, 9)}
+		r.driver = d
+		p.part.route.Store(&r)
+		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &view.Rules{}})
+		p.publish("a", "b")
+		synctest.Wait()
+		confirm(2)
+		ask := func(action Action) (call chan struct{}) {
+			go func() { _, _ = p.part.Ask(t.Context(), Question{Action: action, Offsets: []record.Offset{1}}) }()
+			if synctest.Wait(); len(d.calls) == 0 {
+				t.Error("the answer has not waited for the followers")
+				return make(chan struct{})
+			}
+			return <-d.calls
+		}
+		first, late := ask(AskRecord), ask(AskRecord)
+		close(first)
+		synctest.Wait()
+		removing := ask(AskRemove)
+		close(late)
+		synctest.Wait()
+		close(ask(AskRecord))
+		close(removing)
+	})
+}
