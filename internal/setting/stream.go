@@ -68,3 +68,11 @@ func (s *Stream) CheckPartitions(n int32) *errcode.Error {
 	}
 	return nil
 }
+
+// CheckChange refuses a configuration that was read before the stream became exact. Its removed messages would return.
+func (s *Stream) CheckChange(before *Stream) *errcode.Error {
+	if before.Exact != "" && s.Exact == "" {
+		return errcode.New(errcode.MetadataUnavailable, "another broker changes the stream at the same time", "try again")
+	}
+	return nil
+}

@@ -172,7 +172,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if a.Stream != nil {
 		set.Stream = setting.ParseStream(a.Stream)
 	}
-	if err := b.prepareStream(set.Stream, next.Partitions); err != nil {
+	if err := cmp.Or(set.Stream.CheckChange(&t.Set.Stream), b.prepareStream(set.Stream, next.Partitions)); err != nil {
 		return err
 	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {

@@ -172,7 +172,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 	}
 	s.altering.Lock()
 	defer s.altering.Unlock()
-	next := stored(t.Current())
+	t = t.Current()
+	next := stored(t)
 	if next.Config = c; next.Exact == "" && s.wantsExact(&c) {
 		next.Exact = setting.ExactStarting
 	}
