@@ -273,7 +273,7 @@ func TestJetStreamRefusesWhatTopicsCannotDo(t *testing.T) {
 	for want, c := range map[string]jetstream.StreamConfig{
 		"mirror": {Name: "A", Mirror: &jetstream.StreamSource{Name: "S"}}, "sources": {Name: "A", Sources: []*jetstream.StreamSource{{Name: "S"}}},
 		"max_msgs_per_subject": {Name: "A", MaxMsgsPerSubject: 1, Metadata: map[string]string{"trunkline.partitions": "2"}}, "replicas": {Name: "A", Replicas: 5}, "overlap": {Name: "A", Subjects: []string{">"}},
-		"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
+		"discard": {Name: "A", DiscardNewPerSubject: true}, "no_ack": {Name: "A", NoAck: true}, "mirror direct": {Name: "A", MirrorDirect: true}, "already in use": {Name: "S", Subjects: []string{"s", "t"}},
 	} {
 		if _, err := js.CreateStream(ctx, c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("stream with %s: %v", want, err)

@@ -3,6 +3,8 @@ package integration
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -109,4 +111,22 @@ func TestLastPerSubjectOutlastsARestart(t *testing.T) {
 		t.Errorf("%d messages wait", c.CachedInfo().NumPending)
 	}
 	wantFetch(t, c, "s.b=6", "s.c=7", "s.b=8", "s.b=9")
+}
+
+func TestNewSettingsOfConsumersKeepEarlierVersionsAway(t *testing.T) {
+	t.Parallel()
+	for _, c := range []jetstream.ConsumerConfig{
+		{AckPolicy: jetstream.AckAllPolicy}, {PauseUntil: new(time.Now())}, {DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "S"},
+	} {
+		s := harness.Start(t, "--metadata", "embedded") // a cluster has its level instead
+		_, made := stream(t, s, jetstream.StreamConfig{Name: "S"})
+		for i, config := range []jetstream.ConsumerConfig{{}, c} {
+			consumer(t, made, config)
+			text, err := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
+			if must(t, err); strings.Contains(string(text), "format=5") != (i == 1) {
+				t.Errorf("after %+v: %s", config, text)
+			}
+		}
+		s.Kill()
+	}
 }

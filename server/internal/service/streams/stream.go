@@ -130,6 +130,8 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	switch {
 	case fault != nil:
 		return info, false, fault
+	case t == nil && c.MirrorDirect: // earlier versions have stored it, so other requests accept it
+		return info, false, newFault(500, codeInvalidConfig, "stream has no mirror but does have mirror direct")
 	case t != nil && !c.describes(t):
 		return info, false, newFault(400, codeStreamExists, "stream name already in use with a different configuration")
 	case t != nil:
