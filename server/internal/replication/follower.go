@@ -165,7 +165,9 @@ func (d *driver) receive(a answer) error {
 	case replyDiverged:
 		_, err = d.replica.Step(replica.Diverged{Fetch: f.fetch, Last: r.epoch, End: r.offset})
 	case replyRemovals:
-		err = d.fetchRemovals()
+		if err = d.fetchRemovals(); err != nil {
+			err = errors.Join(err, d.makeRoom(r.start))
+		}
 		if d.step(replica.FetchFailed{Fetch: f.fetch}); err == nil {
 			d.step(replica.Tick{})
 		}

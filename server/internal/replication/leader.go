@@ -103,7 +103,7 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 		return
 	}
 	if !d.hasRemovals(f.by(), f.Epoch, d.storedRemovals()) {
-		f.from.Answer(reply{kind: replyRemovals}.encode())
+		f.from.Answer(reply{kind: replyRemovals, marks: marks{start: d.trimmedTo()}}.encode())
 		return
 	}
 	effect, err := d.replica.Step(replica.Requested{By: f.by(), Fetch: f.Fetch})

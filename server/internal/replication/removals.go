@@ -97,6 +97,17 @@ func (d *driver) fetchRemovals() error {
 	}
 }
 
+// makeRoom deletes the committed records below the leader's start. Otherwise a follower with a full disk could never store
+// the removals, and so would not learn of a trim.
+func (d *driver) makeRoom(start record.Offset) (err error) {
+	if start = min(start, d.following.committed); start > d.log.LogStart() {
+		ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
+		defer cancel()
+		_, err = d.log.Trim(ctx, start)
+	}
+	return err
+}
+
 // rivalsPause is the time after which AwaitRemovals looks whether a silent follower has left the in-sync set.
 const rivalsPause = 20 * time.Millisecond
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -101,4 +102,54 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 	if err := stream.DeleteMsg(ctx, 1); err == nil {
 		t.Error("the leader alone has deleted a message")
 	}
+}
+
+// A purge is what makes room on a full disk.
+func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
+	c := proxied.Start(t, proxied.Options{})
+	nc, err := nats.Connect(c.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	js, _ := jetstream.New(nc) // only options fail
+	proxied.Await(t, "the stream is created", func() error {
+		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", MaxMsgs: 99, Replicas: 3})
+		return err
+	})
+	leader := c.Broker(c.WaitInSync("S")[0].Leader)
+	ask := func(request string) {
+		proxied.Await(t, request, func() error {
+			if a := leader.Ask(request); !strings.HasPrefix(a.Line, "+OK") {
+				return errors.New(a.Line)
+			}
+			return nil
+		})
+	}
+	ask("TOPIC ALTER S segment.bytes=64KiB")
+	for range 5 {
+		proxied.Await(t, "a message is published", func() error {
+			_, err := js.Publish(t.Context(), "S", make([]byte, 40<<10))
+			return err
+		})
+	}
+	follower := c.Others(leader)[0]
+	first, removed := filepath.Join(follower.Dir("S", 0), "00000000000000000000.log"), filepath.Join(follower.Server.Data, "removed")
+	if _, err := os.Stat(first); errors.Join(err, os.Rename(removed, removed+".away"), os.WriteFile(removed, nil, 0o600)) != nil {
+		t.Fatal("the files of the follower are not as expected")
+	}
+	go func() { _, _ = nc.Request("$JS.API.STREAM.MSG.DELETE.S", []byte(`{"seq":5}`), time.Minute) }() // it waits for the follower
+	proxied.Await(t, "the follower fails", func() error {
+		if !strings.Contains(follower.Server.Stderr(), "save the list of removed records") {
+			return errors.New("its log has no such error")
+		}
+		return nil
+	})
+	ask("TOPIC TRIM S/0@latest")
+	proxied.Await(t, "the follower deletes its first segment", func() error {
+		if _, err := os.Stat(first); err == nil {
+			return errors.New("it exists")
+		}
+		return nil
+	})
 }
