@@ -15,6 +15,19 @@ import (
 // CheckBatches validates a client's batches before they are written. They must be complete and undamaged, have
 // consecutive offsets, and use no transactions. It returns the number of offsets that they need.
 func CheckBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
+	return checkBatches(b, messageBytes, "")
+}
+
+// CheckBatchesFor is CheckBatches with the settings of a topic. If that is compacted, each record needs a key.
+func CheckBatchesFor(b []byte, topic string, set *setting.Topic) (int32, *errcode.Error) {
+	if !set.IsCompacted() {
+		topic = ""
+	}
+	return checkBatches(b, set.MessageBytes, topic)
+}
+
+// checkBatches requires keys unless the name of the compacted topic is empty.
+func checkBatches(b []byte, messageBytes int, compacted string) (int32, *errcode.Error) {
 	if len(b) == 0 {
 		return 0, errcode.New(errcode.BadBatch, "PRODUCE carries no batch", "send at least one record batch")
 	}
@@ -32,7 +45,9 @@ func CheckBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
 			return 0, badBatch(at, err)
 		}
 		batch := record.Batch(b[at : at+size])
-		if err := checkBatch(batch); err != nil {
+		if err := checkBatch(batch, compacted != ""); errors.Is(err, errNoKey) {
+			return 0, setting.KeyRequired(compacted)
+		} else if err != nil {
 			return 0, badBatch(at, err)
 		}
 		if batch.Epoch() == record.KeepOffsets { // only RESTORE may ask for that
@@ -58,44 +73,22 @@ const (
 	recordBytesMin = 7
 )
 
-// keyReaders keeps the memory of the codecs between the calls of CheckKeys.
-var keyReaders = sync.Pool{New: func() any { return new(codec.Reader) }}
-
-// CheckKeys refuses batches for a compacted topic unless each record has a key. They must have passed CheckBatches.
-func CheckKeys(topic string, b []byte) *errcode.Error {
-	records := keyReaders.Get().(*codec.Reader)
-	defer keyReaders.Put(records)
-	var r record.Record
-	for at := 0; at < len(b); {
-		size := record.Batch(b[at:]).Size()
-		records.Reset(b[at:at+size], record.BatchBytesMax)
-		for _, ok := records.Next(&r); ok; _, ok = records.Next(&r) {
-			if r.Key == nil {
-				return setting.KeyRequired(topic)
-			}
-		}
-		if err := records.Err(); err != nil { // the cleaner would stop at it
-			return badBatch(at, err)
-		}
-		at += size
-	}
-	return nil
-}
-
 func badBatch(at int, err error) *errcode.Error {
 	return errcode.Wrap(errcode.BadBatch, err, fmt.Sprintf("the batch at byte %d of the payload: %v", at, err),
 		"send Kafka record batches of magic 2")
 }
 
-func checkBatch(b record.Batch) error {
+var errNoKey = errors.New("a record has no key")
+
+func checkBatch(b record.Batch, keyed bool) error {
 	if err := b.Check(); err != nil {
 		return err
 	}
 	switch {
 	case b.Count() < 1 || b.Count() != b.LastDelta()+1:
 		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
-	case b.MaxTimestamp() < 0:
-		return setMaxTimestamp(b)
+	case b.MaxTimestamp() < 0 || keyed && b.Codec() != 0:
+		return checkUnpacked(b, keyed)
 	case b.Codec() != 0:
 		return nil // only consumers decompress the records
 	}
@@ -109,28 +102,36 @@ func checkBatch(b record.Batch) error {
 		if off != want {
 			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
 		}
-		if r.Timestamp > b.MaxTimestamp() {
-			return setMaxTimestamp(b)
+		if r.Timestamp > b.MaxTimestamp() || keyed && r.Key == nil {
+			return checkUnpacked(b, keyed)
 		}
 	}
 }
 
-// setMaxTimestamp is checkBatch for a batch whose largest timestamp is too low. Some libraries send -1, and reads by
-// time would miss the batch.
-func setMaxTimestamp(b record.Batch) error {
+// readers keeps the memory of the codecs between the calls of checkUnpacked.
+var readers = sync.Pool{New: func() any { return new(codec.Reader) }}
+
+// checkUnpacked is checkBatch that also reads compressed records. It raises a largest timestamp that is too low: some
+// libraries send -1, and reads by time would miss the batch.
+func checkUnpacked(b record.Batch, keyed bool) error {
 	var r record.Record
-	var records codec.Reader
+	records := readers.Get().(*codec.Reader)
+	defer readers.Put(records)
 	records.Reset(b, int(codec.BatchLimit(len(b))))
-	defer records.Close()
 	latest := b.MaxTimestamp()
 	for want := b.BaseOffset(); ; want++ {
 		off, ok := records.Next(&r)
 		if !ok {
-			b.SetMaxTimestamp(latest)
+			if latest > b.MaxTimestamp() {
+				b.SetMaxTimestamp(latest)
+			}
 			return records.Err()
 		}
 		if off != want {
 			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
+		}
+		if keyed && r.Key == nil {
+			return errNoKey
 		}
 		latest = max(latest, r.Timestamp)
 	}

@@ -33,10 +33,7 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog
 	if err := r.CheckPlan(t.Meta.Plan.Version); err != nil {
 		return err
 	}
-	n, err := request.CheckBatches(r.Batches, t.Set.MessageBytes)
-	if err == nil && t.Set.IsCompacted() {
-		err = request.CheckKeys(t.Meta.Name, r.Batches)
-	}
+	n, err := request.CheckBatchesFor(r.Batches, t.Meta.Name, &t.Set)
 	if err == nil && sequence.IsNumbered(r.Batches) {
 		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(record.Batch(r.Batches).ProducerID()))
 	}

@@ -125,7 +125,7 @@ func keys() []key {
 
 		{"cleaner.memory", "128MiB", "", "Maximum memory for the keys of a pass of compaction, at 64 bytes per key. With more keys, the cleaner needs several passes.",
 			size(func(c *Config) *int64 { return &c.Storage.CleanerMemory }, 64<<10, 1<<40)},
-		{"cleaner.rate", "200MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0: no limit.",
+		{"cleaner.rate", "100MiB", "", "Maximum bytes per second that the cleaner reads and writes together. 0: no limit.",
 			rate(func(c *Config) *int64 { return &c.Storage.CleanerRate })},
 	}, pluginKeys(), []key{
 		{bridgesKey, []any{}, "", "Bridges to NATS servers. Each copies streams and subjects into topics, and topics to subjects. See docs/bridges.md.", bridges()},
