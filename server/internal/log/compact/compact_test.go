@@ -329,7 +329,9 @@ func TestStreamLosesExactlyItsRemovedRecords(t *testing.T) {
 				want = append(want, o)
 			}
 		}
-		m.expect(want...)
+		if m.expect(want...); m.Reach != m.Limit {
+			t.Fatalf("seed %d: the log may be cut at %d", seed, m.Reach)
+		}
 		before := m.written
 		m.planner = Planner{} // a restart
 		if m.clean(true); m.written != before || m.clean(true) {

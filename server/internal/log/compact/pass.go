@@ -176,9 +176,7 @@ func (p *Pass) nextMarks(purged, end record.Offset) []Mark {
 
 // dropRemoved rewrites the segments in which enough records are removed.
 func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
-	if pl.stored == nil {
-		pl.stored = make(map[record.Offset]count)
-	}
+	pl.begin(&p.View)
 	maps.DeleteFunc(pl.stored, func(_ record.Offset, c count) bool { return c.next <= p.Start })
 	keep := rule{
 		keeps: func(o record.Offset, _ *record.Record) bool { return o == p.Limit-1 || !p.Removed.Has(o) },
@@ -196,7 +194,7 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 			continue
 		}
 		next := g[len(g)-1].Next
-		if err := p.Log.Begin(next, 0); err != nil {
+		if err := p.Log.Begin(p.Limit, 0); err != nil { // any committed record may have caused a removal
 			return err
 		}
 		kept, err := p.rewrite(ctx, g, keep)

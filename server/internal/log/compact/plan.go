@@ -57,6 +57,8 @@ type View struct {
 type Planner struct {
 	since  time.Time               // since when there is work that is not worth a pass; zero: there is none
 	stored map[record.Offset]count // the records in sealed segments, by their base; only with Rules.Removed
+	// uncounted is the end of the segments that may have lost records before the first look. It is set with stored.
+	uncounted record.Offset
 }
 
 type count struct {
@@ -145,6 +147,7 @@ func (v *View) dirtyBytes(segments []Segment) (n int64) {
 }
 
 func (p *Planner) planRemovals(v *View, candidates []Segment) (plan Plan, pending bool) {
+	p.begin(v)
 	for _, g := range v.groups(candidates) {
 		garbage := p.garbage(v, g...)
 		if plan.DirtyBytes += garbage; v.isWorthwhile(garbage, sizeOf(g)-p.trimmed(v, g[0])) {
@@ -158,6 +161,12 @@ func (p *Planner) planRemovals(v *View, candidates []Segment) (plan Plan, pendin
 		}
 	}
 	return plan, plan.DirtyBytes > 0
+}
+
+func (p *Planner) begin(v *View) {
+	if p.stored == nil {
+		p.stored, p.uncounted = make(map[record.Offset]count), min(v.Reach, v.Segments[len(v.Segments)-1].Base)
+	}
 }
 
 // trimmed estimates the bytes of a segment that are below the start of the log.
@@ -203,7 +212,7 @@ func (p *Planner) allIn(s Segment) int64 {
 
 // recordsIn returns how many records a segment has at most from the start of the log on.
 func (p *Planner) recordsIn(v *View, s Segment) (n int64, known bool) {
-	return min(p.allIn(s), int64(max(0, s.Next-max(s.Base, v.Start)))), p.stored[s.Base].next == s.Next || s.Base >= v.Reach
+	return min(p.allIn(s), int64(max(0, s.Next-max(s.Base, v.Start)))), p.stored[s.Base].next == s.Next || s.Base >= p.uncounted
 }
 
 // ripe returns the first segments, which a pass may replace.
