@@ -128,6 +128,51 @@ func TestSealedStreamRemovesNothing(t *testing.T) {
 	})
 }
 
+func (s *limited) publishWith(subject, header, value string) {
+	s.t.Helper()
+	r := record.Record{Timestamp: time.Now().UnixMilli(), Headers: []record.Header{
+		{Key: []byte(jetstream.SubjectHeader), Value: []byte(subject)}, {Key: []byte(header), Value: []byte(value)},
+	}}
+	if err := s.part.Publish(nil, &r, make(Outcomes, 1)); err != nil {
+		s.t.Fatal(err)
+	}
+	synctest.Wait()
+}
+
+func TestRollupWithAWildcardRemovesTheEarlierMatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rules := view.Rules{Allowed: jetstream.Allowed{Rollups: true}}
+		s := openLimited(t, rules)
+		for _, subject := range []string{"t.a.1", "t.b.1", "t.a.2"} {
+			s.publishWith(subject, "Plain", "")
+		}
+		s.publishWith("t.a.*", jetstream.RollupHeader, "sub")
+		s.publishWith("t.a.3", "Plain", "")
+		s.wantMessages(3)
+		s.close()
+		s.open(rules)
+		s.wantMessages(3)
+	})
+}
+
+// PRODUCE stores any header.
+func TestHeadersThatWereNotAllowedNeverTakeEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openLimited(t, view.Rules{})
+		s.publishWith("t.a", jetstream.TTLHeader, "1m")
+		s.publishWith("t.b", jetstream.RollupHeader, "all")
+		s.wantMessages(2)
+		rules := view.Rules{Allowed: jetstream.Allowed{Rollups: true, TTLs: true}}
+		s.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &rules})
+		s.publishWith("t.c", jetstream.TTLHeader, "1m")
+		s.wantMessages(3)
+		s.close()
+		<-time.After(2 * time.Minute)
+		s.open(rules)
+		s.wantMessages(2)
+	})
+}
+
 // slowFollowers is the Driver of a leader whose followers confirm removals when the test closes a channel.
 type slowFollowers struct {
 	otherBrokers

@@ -66,12 +66,8 @@ type cleaning struct {
 	saving     sync.Mutex               // a token, held while the progress is loaded or changed
 	progress   atomic.Pointer[Progress] // nil: not loaded yet
 	era        atomic.Uint64            // grows when the log may get other records at its offsets
-	replaced   atomic.Uint64
-	purgeLimit atomic.Int64 // see Replica.PurgeLimit
+	purgeLimit atomic.Int64             // see Replica.PurgeLimit
 }
-
-// Replacements grows after segments of this broker's replica may have been replaced.
-func (p *Partition) Replacements() uint64 { return p.cleaning.replaced.Load() }
 
 // Progress returns how far this broker's replica is cleaned. Only the first call reads a file.
 func (p *Partition) Progress() (Progress, error) {
@@ -207,7 +203,6 @@ func (o *Own) Begin(reach, purged record.Offset) error {
 // whole batches in the order of their offsets. Offsets that they leave out get empty batches. On a full disk the error
 // is a *logdir.FullError, and the log is unchanged.
 func (o *Own) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
-	defer o.part.cleaning.replaced.Add(1)
 	return o.log.Replace(ctx, base, next, func(w io.Writer) error {
 		if err := o.check(); err != nil {
 			return err

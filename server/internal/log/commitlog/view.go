@@ -218,6 +218,13 @@ func (p *Partition) catchUp(ctx context.Context, v *leaderView) error {
 // The caller holds turn.
 func (p *Partition) settle(ctx context.Context, v *leaderView, now int64) error {
 	defer p.show(v)
+	if end := v.RollsUp(); end > 0 {
+		if err := p.scan(ctx, v, p.Removed(), removal.Range{From: v.start, To: end}, v.RollUp); err != nil {
+			return err
+		}
+		v.RolledUp()
+		v.mustStore = true // a rebuild would apply the limits to later records first
+	}
 	for {
 		v.mu.Lock()
 		v.Limit()

@@ -77,6 +77,9 @@ type Note struct {
 	Estimated record.Offset `json:"estimated,omitempty"`
 	SizeEach  int64         `json:"size_each,omitempty"`
 	Arrivals  []Arrival     `json:"arrivals,omitempty"` // ascending
+	// The headers of earlier records have no effect, because the rules did not allow them.
+	RollupsFrom record.Offset `json:"rollups_from,omitempty"`
+	TTLsFrom    record.Offset `json:"ttls_from,omitempty"`
 }
 
 // Arrival says that the records from an offset on count as written no earlier than a time, in milliseconds. Otherwise a

@@ -3,6 +3,7 @@ package view
 import (
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -25,6 +26,7 @@ type View struct {
 	deadlines deadlines
 	removed   []removal.Range // since Take
 	lapsed    []record.Offset // since Lapsed
+	rollups   []wildRollup    // since RolledUp
 }
 
 // New returns the view of a note. known has its removals, which include all offsets below the start of the log. The
@@ -93,7 +95,7 @@ func (v *View) Take(dst []removal.Range) []removal.Range {
 // describe returns the entry of a record, and what its headers ask for.
 func (v *View) describe(off record.Offset, r *record.Record) (entry, jetstream.Stored) {
 	rules := &v.note.Rules
-	m := jetstream.ReadStored(r, v.topic, rules.Allowed)
+	m := jetstream.ReadStored(r, v.topic, jetstream.Allowed{Rollups: rules.Rollups && off >= v.note.RollupsFrom, TTLs: rules.TTLs && off >= v.note.TTLsFrom})
 	e := entry{offset: off, timestamp: r.Timestamp, bytes: uint32(m.Size(rules.InMemory)), lasting: m.TTL == jetstream.Never, marker: m.Marker}
 	if off < v.note.Estimated {
 		e.bytes = uint32(v.note.SizeEach)
@@ -140,7 +142,9 @@ func (v *View) Add(off record.Offset, r *record.Record, now int64) {
 	if v.note.End = off + 1; v.covered == off && v.hasRoom() {
 		newest, most := v.push(e, &m), v.note.Rules.PerSubject
 		if m.Rollup == jetstream.RollupSubject {
-			most = 1
+			if most = 1; address.HasWildcard(m.Subject) {
+				v.rollups = append(v.rollups, wildRollup{string(m.Subject), off})
+			}
 		}
 		v.limitSubject(newest, most)
 	}
@@ -173,6 +177,12 @@ func (v *View) forget(off record.Offset, bytes uint32) {
 
 // SetRules applies other rules to the present messages.
 func (v *View) SetRules(r Rules) {
+	if r.Rollups && !v.note.Rules.Rollups {
+		v.note.RollupsFrom = v.note.End
+	}
+	if r.TTLs && !v.note.Rules.TTLs {
+		v.note.TTLsFrom = v.note.End
+	}
 	if v.note.Rules = r; !r.TTLs {
 		v.deadlines = nil
 	}
