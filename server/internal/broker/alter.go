@@ -169,9 +169,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err != nil {
 		return err
 	}
-	if a.Stream != nil {
-		set.Stream = setting.ParseStream(a.Stream)
-	}
+	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
 	if err := cmp.Or(set.Stream.CheckChange(&t.Set.Stream), b.prepareStream(set.Stream, next.Partitions)); err != nil {
 		return err
 	}
