@@ -116,7 +116,10 @@ func TestLoadDropsATornEndAndRefusesDamage(t *testing.T) {
 		_, err := s.Load()
 		return s, err
 	}
-	for at := range ends[1] {
+	for at := range good {
+		if _, err := load(good[:at]); at > 0 && !errors.Is(err, ErrDamaged) {
+			t.Errorf("it ends at byte %d: %v", at, err)
+		}
 		flipped := slices.Clone(good)
 		flipped[at] ^= 4
 		if _, err := load(flipped); !errors.Is(err, ErrDamaged) {
@@ -124,7 +127,7 @@ func TestLoadDropsATornEndAndRefusesDamage(t *testing.T) {
 		}
 	}
 	for size := ends[1]; size < ends[2]; size += 5 {
-		s, err := load(good[:size])
+		s, err := load(append(sizeFrame(ends[1]), good[sizeFrameBytes:size]...))
 		if err != nil || s.Live(0, 6) != 4 {
 			t.Fatalf("%d bytes: %v, %d live", size, err, s.Live(0, 6))
 		}

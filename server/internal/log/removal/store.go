@@ -42,9 +42,13 @@ func (d Dir) Remove(topicID string) error {
 //	| length | crc of the rest | crc of these 8 bytes | note length | note | update |
 //	+--------+-----------------+----------------------+-------------+------+--------+
 //
-// The part from byte 12 on is a change. The first frame has the whole set, and arrives by a rename. So a crash can
-// only tear a last frame that is not the first.
-const frameHeadBytes = 12
+// The part from byte 12 on is a change. The first change has the whole set, and arrives by a rename. Before it stands a
+// frame with the synced size of the file in 8 bytes, which is overwritten after each sync. A crash can only tear a last
+// frame beyond that size, so a file that ends earlier is damaged.
+const (
+	frameHeadBytes = 12
+	sizeFrameBytes = frameHeadBytes + 8
+)
 
 // rewriteBytes is by how much the later frames may exceed the first before the file is written again.
 const rewriteBytes = 256 << 10
@@ -56,6 +60,8 @@ func frame(change []byte) []byte {
 	b := be.AppendUint32(be.AppendUint32(nil, uint32(len(change))), crc32.Checksum(change, castagnoli))
 	return append(be.AppendUint32(b, crc32.Checksum(b, castagnoli)), change...)
 }
+
+func sizeFrame(size int) []byte { return frame(binary.BigEndian.AppendUint64(nil, uint64(size))) }
 
 // cutFrame returns the change in the first frame, or nil. torn reports whether a crash explains that.
 func cutFrame(b []byte) (change []byte, torn bool) {
@@ -127,10 +133,13 @@ func (s *Store) Load() (exists bool, _ error) {
 	}
 	var read Feed
 	var note []byte
-	at, first := 0, 0
-	for at < len(b) {
+	at, first, synced := 0, 0, len(b)
+	if size, _ := cutFrame(b); len(size) == 8 {
+		at, synced = sizeFrameBytes, int(binary.BigEndian.Uint64(size))
+	}
+	for at < max(len(b), synced) {
 		change, torn := cutFrame(b[at:])
-		if torn && at > 0 {
+		if torn && at >= synced {
 			break
 		}
 		var u update
@@ -192,22 +201,25 @@ func (s *Store) Save(change []byte) error {
 }
 
 func (s *Store) replace(first, second []byte) error {
-	if s.first, s.size = len(first), len(first)+len(second); s.Path == "" {
+	if s.first, s.size = len(first), sizeFrameBytes+len(first)+len(second); s.Path == "" {
 		return nil
 	}
-	return dedup.ReplaceFile(s.Path, append(first, second...))
+	return dedup.ReplaceFile(s.Path, slices.Concat(sizeFrame(s.size), first, second))
 }
 
 func (s *Store) append(b []byte) error {
 	if s.size += len(b); s.Path == "" {
 		return nil
 	}
-	f, err := os.OpenFile(s.Path, os.O_WRONLY|os.O_APPEND, 0)
+	f, err := os.OpenFile(s.Path, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(b)
-	return errors.Join(err, f.Sync(), f.Close())
+	_, err = f.WriteAt(b, int64(s.size-len(b)))
+	if err = errors.Join(err, f.Sync()); err == nil {
+		_, err = f.WriteAt(sizeFrame(s.size), 0)
+	}
+	return errors.Join(err, f.Close())
 }
 
 // Delete forgets all removals and deletes the file.
