@@ -55,6 +55,7 @@ func (b *backingUp) copyCleaned(ctx context.Context, c *copying, syncs *errgroup
 			b.closeFile(c, syncs)
 			c.rewind(0)
 			safe = max(state.Compacted, state.Purged)
+			state.Unsure = 0
 		}
 		err := b.copyRound(ctx, c, syncs)
 		if err != nil && !errors.Is(err, trunkline.ErrOffsetOutOfRange) { // otherwise the start has moved
@@ -64,7 +65,8 @@ func (b *backingUp) copyCleaned(ctx context.Context, c *copying, syncs *errgroup
 		if failed != nil {
 			return failed
 		}
-		if again = now.Purged > safe || now.LeaderEpoch != state.LeaderEpoch; err == nil && !again && !c.mayLack(&now) {
+		again = now.Purged > safe || now.LeaderEpoch != state.LeaderEpoch || state.Unsure > safe && c.holes[1] > safe
+		if err == nil && !again && !c.mayLack(&now) {
 			return nil
 		}
 		state, safe = now, max(safe, c.next)

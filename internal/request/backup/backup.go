@@ -64,6 +64,8 @@ type CleanedLog struct {
 	Reach record.Offset `json:"reach"`
 	// Purged: tombstones below this offset may be missing.
 	Purged record.Offset `json:"purged"`
+	// Unsure: so may those below this offset, if the server has lost its notes on earlier passes.
+	Unsure record.Offset `json:"unsure,omitempty"`
 }
 
 // Batches is the result of BACKUP READ, which is not JSON.

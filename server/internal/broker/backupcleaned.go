@@ -78,7 +78,10 @@ func (b *Broker) leaderProgress(topic string, id partition.ID) (l backup.Cleaned
 	if !leadership.Leads {
 		return l, errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" has changed", "try again")
 	}
-	return backup.CleanedLog{LeaderEpoch: leadership.Since, Compacted: progress.Cleaned, Reach: progress.Reach, Purged: progress.Purged}, err
+	if progress.Reach == 0 {
+		progress.First = p.HighWatermark()
+	}
+	return backup.CleanedLog{LeaderEpoch: leadership.Since, Compacted: progress.Cleaned, Reach: progress.Reach, Purged: progress.Purged, Unsure: progress.First}, err
 }
 
 // backupReadBytes is the size after which BackupRead adds no further batch.

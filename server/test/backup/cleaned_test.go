@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -115,4 +117,26 @@ func TestTombstoneThatGoesDuringARunDeletesItsKey(t *testing.T) {
 	}), 0)
 	to.run("trunkline restore "+dir, 0)
 	to.expectKeys("t", map[string]string{"b": "1", "c": "1"})
+}
+
+func TestDeletedKeyStaysDeletedIfTheServerLosesTheCleanersFiles(t *testing.T) {
+	t.Parallel()
+	for _, cleanedAgain := range []bool{false, true} {
+		source, to, dir := harness.Start(t), connect(t, harness.Start(t).Client), t.TempDir()
+		from := connect(t, source.Client)
+		from.run("trunkline topic create t --set cleanup=compact --set compact.tombstones=0", 0)
+		from.set("a=1 b=1")
+		from.summary("trunkline backup " + dir)
+		from.set("b c=1")
+		from.compactTo(2)
+		source.Kill()
+		must(t, os.RemoveAll(filepath.Join(source.Data, "cleaner")))
+		source.Restart()
+		if from = connect(t, source.Client); cleanedAgain {
+			from.compactTo(2)
+		}
+		from.summary("trunkline backup " + dir)
+		to.run("trunkline restore "+dir, 0)
+		to.expectKeys("t", map[string]string{"a": "1", "c": "1"})
+	}
 }

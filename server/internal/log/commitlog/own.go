@@ -31,6 +31,8 @@ type Progress struct {
 	Purged record.Offset `json:"purged"`
 	// Copied is like Cleaned for a log that was copied from cleaned ones. It may be above the end of the log.
 	Copied record.Offset `json:"copied"`
+	// First is the end of the log at the first pass. If an earlier Progress was lost, tombstones below it may be missing.
+	First record.Offset `json:"first,omitempty"`
 	// Epoch is that of the last leader whose cleaned records were copied.
 	Epoch record.Epoch `json:"epoch"`
 	// Passes belong to the cleaner. They are dropped when Cleaned falls.
@@ -194,6 +196,9 @@ func (o *Own) Begin(reach, purged record.Offset) error {
 	}
 	return o.part.changeProgress(func(p *Progress) (bool, error) {
 		changed := reach > p.Reach || purged > p.Purged
+		if p.Reach == 0 {
+			p.First = o.Limit
+		}
 		p.Reach, p.Purged = max(p.Reach, reach), max(p.Purged, purged)
 		return changed, o.check()
 	})
