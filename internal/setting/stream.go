@@ -69,10 +69,16 @@ func (s *Stream) CheckPartitions(n int32) *errcode.Error {
 	return nil
 }
 
-// CheckChange refuses a configuration that was read before the stream became exact. Its removed messages would return.
-func (s *Stream) CheckChange(before *Stream) *errcode.Error {
-	if before.Exact != "" && s.Exact == "" {
+// CheckStreamChange refuses a change of a stream's topic that would remove or return messages against its configuration.
+func (t *Topic) CheckStreamChange(before *Topic, grows bool) *errcode.Error {
+	switch s := &t.Stream; {
+	case before.IsExact() && !t.IsExact(): // it was read before the stream became exact
 		return errcode.New(errcode.MetadataUnavailable, "another broker changes the stream at the same time", "try again")
+	case grows && t.IsExact() && s.Config.MaxMsgs > 0:
+		return errcode.New(errcode.BadSetting, "max_msgs is divided among the partitions, so more of them would remove messages",
+			"lift max_msgs, add the partitions, then set a limit whose share is enough for each")
+	case before.Stream.Config.Sealed && !before.Restoring && (t.RetentionTime != before.RetentionTime || t.RetentionBytes != before.RetentionBytes):
+		return errcode.New(errcode.StreamSealed, "the stream is sealed, so limits do not apply to it", "trim or delete the topic to free its space")
 	}
 	return nil
 }

@@ -165,12 +165,12 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if err := b.prepareCleanup(&set, stream); err != nil {
 		return err
 	}
-	next, err := b.replan(ctx, t, a)
-	if err != nil {
+	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
+	if err := cmp.Or(set.CheckStreamChange(&t.Set, a.Partitions > t.Meta.Partitions), b.prepareStream(set.Stream, max(a.Partitions, t.Meta.Partitions))); err != nil {
 		return err
 	}
-	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
-	if err := cmp.Or(set.Stream.CheckChange(&t.Set.Stream), b.prepareStream(set.Stream, next.Partitions)); err != nil {
+	next, err := b.replan(ctx, t, a)
+	if err != nil {
 		return err
 	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
