@@ -46,6 +46,8 @@ type GroupRecords struct {
 	DeadLetterError string `json:"dead_letter_error,omitempty"`
 	// LastGivenUp is when the group has last given up a record. It is zero if that is unknown.
 	LastGivenUp time.Time `json:"last_given_up,omitzero"`
+	// PausedUntil is the end of the pause of a JetStream consumer, or zero.
+	PausedUntil time.Time `json:"paused_until,omitzero"`
 }
 
 // GroupMember describes a member of a consumer group.

@@ -104,6 +104,9 @@ func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 	if err != nil || info.Records == nil { // it was deleted meanwhile
 		return
 	}
+	if until := info.Records.PausedUntil; !until.IsZero() {
+		d.Note("groups", "resume it with a NATS client: nats consumer resume", "%s is paused until %s", g.Name, until.Format(time.RFC3339))
+	}
 	switch topic := info.Settings["dead_letter"]; {
 	case info.Records.DeadLetterError != "":
 		d.Warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile", "%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -187,6 +188,9 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 	fmt.Fprintf(a.out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, words.Records(g.Lag), oldest, state)
 	if r := g.Records; r != nil {
 		fmt.Fprintf(a.out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
+		if !r.PausedUntil.IsZero() {
+			fmt.Fprintf(a.out, "paused until %s\n", r.PausedUntil.Format(time.RFC3339))
+		}
 	}
 	return a.printMembers(g.MemberList)
 }

@@ -49,6 +49,7 @@ type RecordsInfo struct {
 	DeadLetterError string `json:"dead_letter_error,omitempty"` // why dead letters wait to be stored
 
 	LastGivenUp time.Time `json:"last_given_up,omitzero"`
+	PausedUntil time.Time `json:"paused_until,omitzero"`
 }
 
 // MemberInfo describes a member.

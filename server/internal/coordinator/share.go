@@ -536,6 +536,9 @@ func (m *Consumer) Ping() {}
 
 func (s *sharing) infoLocked() *answer.RecordsInfo {
 	info := &answer.RecordsInfo{Lost: s.lost, GivenUp: s.givenUp, StaleAcks: s.staleAcks}
+	if time.Now().Before(s.pauseEnd) {
+		info.PausedUntil = s.pauseEnd.UTC()
+	}
 	if s.givenUpAt != 0 {
 		info.LastGivenUp = time.UnixMilli(s.givenUpAt).UTC()
 	}

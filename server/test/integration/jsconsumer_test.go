@@ -56,6 +56,9 @@ func TestPauseOutlastsAnUpdateAndARestart(t *testing.T) {
 	if pause, err := made.PauseConsumer(t.Context(), "c", time.Now().Add(time.Hour)); err != nil || !pause.Paused || pause.PauseRemaining <= 0 {
 		t.Fatalf("got %+v, %v", pause, err)
 	}
+	if out, _ := harness.NewConsole(t, s.Client).Run(t, "trunkline group info S:c; trunkline doctor"); strings.Count(out, "paused until") != 2 {
+		t.Errorf("the commands do not show the pause:\n%s", out)
+	}
 	wantNone := func(c jetstream.Consumer) {
 		t.Helper()
 		if m, err := c.Next(jetstream.FetchMaxWait(100 * time.Millisecond)); !errors.Is(err, nats.ErrTimeout) || !consumerInfo(t, c).Paused {

@@ -577,6 +577,7 @@ components:
         stale_acks: {type: integer, format: int64}
         dead_letter_error: {type: string}
         last_given_up: {type: string, format: date-time}
+        paused_until: {type: string, format: date-time}
     MemberInfo:
       type: object
       required: [id, connected, topics, partitions]
