@@ -183,9 +183,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		if m.Settings, m.Plan = set.Text(), next.Plan; next.movesKeys {
 			m.Reference = next.reference
 		}
-		if a.Stream != nil {
-			m.Stream = a.Stream
-		}
+		m.Stream = stream
 	})
 	if err != nil {
 		return err
