@@ -157,7 +157,7 @@ var rows = []row{
 	{api("STREAM.UPDATE.D", `{"name":"D","subjects":["D.*"],"description":"new"}`), "alter topic:D", `"new"`},
 	{api("STREAM.UPDATE.D", `{"name":"D","subjects":["D.*"],"max_msgs":9}`), "alter topic:D; delete topic:D", `"max_msgs":9`},
 	{api("STREAM.MSG.GET.S", `{"seq":1}`), "consume topic:S", `"seq":1`},
-	{api("STREAM.MSG.DELETE.D", `{"seq":1}`), "delete topic:D", "not offered"},
+	{api("STREAM.MSG.DELETE.D", `{"seq":1}`), "delete topic:D", `"success":true`},
 	{api("DIRECT.GET.S", `{"seq":1}`), "consume topic:S", treasure},
 	{api("DIRECT.GET.S.S.b", ""), "consume topic:S", treasure},
 	{consumer("D", "new", ""), "consume topic:D; consume group:D:new", "ack_floor"},

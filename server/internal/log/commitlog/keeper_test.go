@@ -133,10 +133,13 @@ func (s *limited) publishWith(subject, header, value string) {
 	r := record.Record{Timestamp: time.Now().UnixMilli(), Headers: []record.Header{
 		{Key: []byte(jetstream.SubjectHeader), Value: []byte(subject)}, {Key: []byte(header), Value: []byte(value)},
 	}}
-	if err := s.part.Publish(nil, &r, make(Outcomes, 1)); err != nil {
+	done := make(Outcomes, 1)
+	if err := s.part.Publish(nil, &r, done); err != nil {
 		s.t.Fatal(err)
 	}
-	synctest.Wait()
+	if o := <-done; o.Err != nil {
+		s.t.Fatal(o.Err)
+	}
 }
 
 func TestRollupWithAWildcardRemovesTheEarlierMatches(t *testing.T) {
