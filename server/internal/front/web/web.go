@@ -45,6 +45,11 @@ func New(ready func() error) *Server {
 	return s
 }
 
+// RenewTimeout starts the time for writing an answer again. A failure shows in that write.
+func RenewTimeout(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout))
+}
+
 // SetAPI sets the handler for the paths below /v1.
 func (s *Server) SetAPI(h http.Handler) { s.api.Store(&h) }
 
