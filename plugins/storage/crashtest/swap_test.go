@@ -80,7 +80,7 @@ func swapPoints(t *testing.T, o crashfs.Options) (points []point, outcomes map[s
 	return slices.DeleteFunc(points, func(p point) bool { return outcomes[p.step][0] == nil }), outcomes
 }
 
-// crashSwap returns what is wrong with the log after a crash.
+// crashSwap crashes a swap, and returns an error if the recovered log is wrong.
 func crashSwap(t *testing.T, p point, seed uint64, outcomes [2][]string) (wrong error) {
 	c := &checker{disk: p.disk.Crash(seed), book: p.book}
 	synctest.Test(t, func(*testing.T) {

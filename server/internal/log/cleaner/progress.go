@@ -48,7 +48,7 @@ func (d Dir) Load(p storage.Partition) (progress commitlog.Progress, _ error) {
 	}
 	var f progressFile
 	if json.Unmarshal(text, &f) != nil || f.Version != progressVersion || f.CRC != crc32.ChecksumIEEE(f.Progress) || json.Unmarshal(f.Progress, &progress) != nil {
-		d.Logger.Error("progress of the cleaner is damaged; it starts over, and the next backup needs an empty directory", "file", d.file(p))
+		d.Logger.Error("progress of the cleaner is damaged; it starts over", "file", d.file(p))
 		return commitlog.Progress{}, nil
 	}
 	return progress, nil

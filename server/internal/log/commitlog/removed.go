@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
@@ -44,9 +43,6 @@ func (p *Partition) Removed() *removal.Set {
 	}
 	return &p.removals.shown.Set
 }
-
-// SyncRemoved returns when Removed has every removal that was answered before the call.
-func (p *Partition) SyncRemoved(ctx context.Context) *errcode.Error { return p.Refresh(ctx) }
 
 // RemovedForGood returns the removals that this broker's replica has stored, or nil like Removed.
 func (p *Partition) RemovedForGood() *removal.Set {

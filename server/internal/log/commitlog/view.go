@@ -167,7 +167,7 @@ func (p *Partition) replay(ctx context.Context, v *leaderView, known *removal.Se
 	return err
 }
 
-// catchUp applies what has happened beside the writer: recovered records, trims, other rules and the time. It returns
+// catchUp applies the changes that bypass the writer: recovered records, trims, other rules and the time. It returns
 // errViewEnded if the view was dropped. The caller holds turn.
 func (p *Partition) catchUp(ctx context.Context, v *leaderView) error {
 	rules, note := p.rulesFor(v.Rules()), view.Note{}

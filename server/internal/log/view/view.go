@@ -238,8 +238,8 @@ func (v *View) Remove(off record.Offset, r *record.Record) (done bool) {
 	return true
 }
 
-// Trim notes that the log begins at an offset. It returns false if the view does not know what was deleted, and so
-// cannot be used any more.
+// Trim notes that the log begins at an offset. It returns false if the sizes of the deleted messages are unknown. The view
+// cannot be used any more then.
 func (v *View) Trim(start record.Offset) bool {
 	if v.covered < start && v.known.Next(v.covered) < min(start, v.note.End) {
 		return false

@@ -23,7 +23,7 @@ type queues struct {
 	waiting map[string][]func() // acknowledgements that wait for a sweep, by topic; a goroutine runs for each key
 }
 
-// sweep is what was known when the finished jobs of a partition were last removed. It does not change.
+// sweep is the state of a partition at the last removal of its finished jobs. It does not change.
 type sweep struct {
 	readings    []coordinator.Reading
 	end         record.Offset
