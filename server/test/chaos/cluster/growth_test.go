@@ -91,7 +91,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	c := proxied.Start(t, proxied.Options{Env: []string{fmt.Sprint("TRUNKLINE_CLUSTER_REPLACE_AFTER=", replaceAfter)}})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
 	// The planner counts the replicas of __groups, and CLUSTER INFO does not. With eleven partitions, both are even.
-	c.CreateTopic("idle", "partitions=6")
+	c.CreateTopic("idle", "partitions=4")
 	h := newHistory()
 	w := startWorkload(t, c, h)
 	n := &nemesis{Cluster: c, t: t, history: h}
