@@ -14,14 +14,18 @@ import (
 )
 
 func (d *Report) plugins(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, 10*Patience) // for its first list, the server hashes all programs
 	defer cancel()
 	plugins, err := c.Plugins(ctx)
 	if d.isForbidden("plugins", err) {
 		return
 	}
 	if err != nil {
-		d.Warn("plugins", "use a newer server", "the server does not tell of its plugins: %v", err)
+		fix := "try again; if it stays, the server's log says more"
+		if errors.Is(err, trunkline.ErrNotSupported) {
+			fix = "use a newer server"
+		}
+		d.Warn("plugins", fix, "the server does not list its plugins: %v", err)
 		return
 	}
 	ready, idle := 0, 0
