@@ -41,6 +41,7 @@ type Request struct {
 	Payload []byte
 	From    live.Receiver // the output of the connection
 	Remote  bool          // the client is connected to another broker
+	Answer  *live.Message // its From and Batch apply to the answer; nil: that is sent at once
 }
 
 const (
@@ -59,6 +60,9 @@ func hasPrefix(subject []byte, prefix string) bool {
 
 // IsNext reports whether a request asks a consumer for messages. It need not wait for earlier publishes.
 func IsNext(subject []byte) bool { return hasPrefix(subject, nextPrefix) }
+
+// IsGet reports whether a request asks for one message, whose answer is not JSON.
+func IsGet(subject []byte) bool { return hasPrefix(subject, apiPrefix+"DIRECT.GET.") }
 
 // Handle carries out a request and answers it.
 func (s *API) Handle(ctx context.Context, r *Request) {
@@ -89,7 +93,13 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 func (s *API) reply(r *Request, header, payload []byte) {
 	scratch := caches.Get().(*live.Cache)
 	defer caches.Put(scratch)
-	s.service.Reply(scratch, &live.Message{Subject: r.Reply, Header: header, Payload: payload})
+	m := r.Answer
+	if m == nil {
+		m = new(live.Message)
+	}
+	m.Subject, m.Header, m.Payload = r.Reply, header, payload
+	s.service.Reply(scratch, m)
+	m.Payload = nil
 }
 
 var caches = sync.Pool{New: func() any { return new(live.Cache) }}

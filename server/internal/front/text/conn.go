@@ -83,7 +83,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.subs.echo.Pauser = c.box
 	c.groups.elsewhere = relay.Sessions{Box: c.box, Stop: c.stop, Owner: c}
 	c.keepalive.active.Store(true)
-	for i, s := range []*livePublisher{&c.live.livePublisher, &c.live.refusals, &c.live.acks.livePublisher} {
+	for i, s := range []*livePublisher{&c.live.livePublisher, &c.live.replies, &c.live.acks.livePublisher} {
 		s.id = c.seen.id<<2 | uint64(i)
 	}
 	return c

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -50,7 +51,12 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	c.flushAcks()
 	if c.prepareRequest(cmd, route, subject) {
 		c.ok()
-		c.srv.opt.JetStream.Handle(c.ctx, &jsapi.Request{Client: c.client, Subject: string(subject), Reply: request.ReplyTo(cmd), Payload: cmd.Payload, From: c.box})
+		r := &jsapi.Request{Client: c.client, Subject: string(subject), Reply: request.ReplyTo(cmd), Payload: cmd.Payload, From: c.box}
+		if s := &c.live.replies; jsapi.IsGet(subject) && !c.opt.Verbose {
+			s.message = live.Message{From: s, Batch: s.batch()}
+			r.Answer = &s.message
+		}
+		c.srv.opt.JetStream.Handle(c.ctx, r)
 	}
 	return true, nil
 }
@@ -59,7 +65,8 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 // the earlier publishes. prepareRequest returns false if the connection has ended.
 func (c *conn) prepareRequest(cmd *line.Command, route service.Route, subject []byte) bool {
 	route.Broadcast(c.liveMessage(cmd, subject))
-	c.flush()
+	c.flushAcks()
+	c.live.flush()
 	return jetstream.IsAck(subject) || jsapi.IsNext(subject) || c.awaitStream(subject)
 }
 
@@ -67,6 +74,10 @@ func (c *conn) prepareRequest(cmd *line.Command, route service.Route, subject []
 // stream, or if the client gets +OK for it, which must precede the answer.
 func (c *conn) awaitStream(subject []byte) bool {
 	name, _ := jsapi.GroupsOf(subject)
+	if !jsapi.IsGet(subject) || name != c.live.stream { // the answers to gets share one write, but wait for no other stream
+		c.live.replies.flush()
+		c.live.stream = name
+	}
 	if name == "" || c.opt.Verbose {
 		return c.box.WaitAnswered(c.stop)
 	}

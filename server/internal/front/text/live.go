@@ -27,7 +27,8 @@ type livePublisher struct {
 // because a connection that does not receive its own messages must still receive these.
 type livePublishers struct {
 	livePublisher               // the client's publishes; used by the reader
-	refusals      livePublisher // errors for refused publishes; used by the reader
+	replies       livePublisher // errors for refused publishes, and answers to gets; used by the reader
+	stream        string        // of the newest request for JetStream's API
 	acks          ackPublisher  // acknowledgements; used by the writer
 }
 
@@ -35,6 +36,16 @@ type livePublishers struct {
 func (c *conn) flush() {
 	c.flushAcks()
 	c.live.flush()
+	c.live.replies.flush()
+}
+
+// flushLast is flush at the end of the input. The reader sends the answers to gets itself, because waking the writer
+// takes longer than a get.
+func (c *conn) flushLast() {
+	if s := &c.live.replies; len(s.unflushed) == 1 && s.unflushed[0] == c.box && c.box.SendNow(c.nc) {
+		s.unflushed, s.round = s.unflushed[:0], s.round+1
+	}
+	c.flush()
 }
 
 // paceMax is the longest time that a publisher waits for slow subscribers after each read from its socket. It is enough

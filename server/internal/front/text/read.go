@@ -74,7 +74,7 @@ func (c *conn) handleAll(cmd *line.Command) error {
 	c.pub.message.NowMS = time.Now().UnixMilli()
 	c.keepalive.lastInput.Store(c.pub.message.NowMS)
 	c.live.paceLeft = paceMax
-	defer c.flush()
+	defer c.flushLast()
 	published, content := int64(0), 0
 	defer func() {
 		c.seen.messages.Add(published)

@@ -50,7 +50,7 @@ func appendAck(dst []byte, a *outbox.Ack) []byte {
 
 // refuseReply sends an error to the reply subject of a publish that was refused before it was queued.
 func (c *conn) refuseReply(reply []byte, r jetstream.Refusal) {
-	s := &c.live.refusals
+	s := &c.live.replies
 	s.message = live.Message{Subject: reply, Payload: jetstream.AppendError(nil, r), From: s, Batch: s.batch()}
 	c.srv.opt.Service.Reply(&s.cache, &s.message)
 	s.flush()

@@ -55,6 +55,8 @@ type Outbox struct {
 	finished bool // no more answers follow: the writer ends after the last byte
 	dead     bool // the socket is of no use any more
 	sealed   bool // the last message is queued: nothing more is accepted, and buf is still sent
+	idle     bool // the writer waits for ready
+	begun    bool // SendNow has sent a part of the first frame in buf
 	paused   int  // calls of Pause without Resume
 
 	live       liveBytes
@@ -162,7 +164,10 @@ func (b *Outbox) sendLastLocked(encode func(dst []byte) []byte) {
 		return
 	}
 	b.sealed = true
-	b.buf, b.live.queued = encode(b.buf[:0]), 0
+	if !b.begun {
+		b.buf = b.buf[:0]
+	}
+	b.buf, b.live.queued = encode(b.buf), 0
 	b.receipts.queued = b.receipts.queued[:0]
 	b.freeLocked()
 	b.ready.Signal()

@@ -39,7 +39,9 @@ func (b *Outbox) Write(nc net.Conn) error {
 	for {
 		b.mu.Lock()
 		for !b.dueLocked() {
+			b.idle = true
 			b.ready.Wait()
+			b.idle = false
 		}
 		switch {
 		case b.dead:
@@ -60,7 +62,7 @@ func (b *Outbox) Write(nc net.Conn) error {
 			b.mu.Unlock()
 			return nil
 		}
-		out, b.buf = b.buf, out[:0]
+		out, b.buf, b.begun = b.buf, out[:0], false
 		receipts, b.receipts.queued = b.receipts.queued, receipts[:0]
 		b.live.sending, b.live.queued = b.live.queued, 0
 		b.pending.sending = len(out)
@@ -84,6 +86,35 @@ func (b *Outbox) Write(nc net.Conn) error {
 			return err
 		}
 	}
+}
+
+// SendNow writes queued frames to the socket in the caller's goroutine, and reports whether none is left. It keeps the
+// lock during the write, which is small and does not wait.
+func (b *Outbox) SendNow(nc net.Conn) bool {
+	socket, ok := b.socketOf(nc)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !ok || !b.idle || b.dead || b.sealed || len(b.buf) > bufferKeep || len(b.receipts.queued) > 0 {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if n := 0; err == nil && raw.Control(func(fd uintptr) { n, _ = syscall.Write(int(fd), b.buf) }) == nil && n > 0 { // the writer reports errors
+		b.buf = append(b.buf[:0], b.buf[n:]...)
+		b.sent.bytes, b.begun, b.live.queued = b.sent.bytes+int64(n), len(b.buf) > 0, min(b.live.queued, len(b.buf))
+		b.countLocked()
+		b.freeLocked()
+	}
+	return len(b.buf) == 0
+}
+
+// socketOf returns the connection if it gives access to its socket and has no quota.
+func (b *Outbox) socketOf(nc net.Conn) (syscall.Conn, bool) {
+	socket, ok := nc.(syscall.Conn)
+	if !ok || b.opt.Pacer != nil && b.opt.Pacer.Slice(math.MaxInt) != math.MaxInt {
+		return nil, false
+	}
+	_, err := socket.SyscallConn()
+	return socket, err == nil
 }
 
 // gatherAcksLocked lets the goroutines of other partitions run that are about to report an outcome, so that their
@@ -246,10 +277,8 @@ var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 // sendExtent lets the kernel send the bytes if the connection gives access to its socket and has no quota. Otherwise
 // it copies them.
 func (b *Outbox) sendExtent(nc net.Conn, e commitlog.Extent) error {
-	if socket, ok := nc.(syscall.Conn); ok && (b.opt.Pacer == nil || b.opt.Pacer.Slice(math.MaxInt) == math.MaxInt) {
-		if _, err := socket.SyscallConn(); err == nil {
-			return e.SendTo(socket, func() error { return nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)) })
-		}
+	if socket, ok := b.socketOf(nc); ok {
+		return e.SendTo(socket, func() error { return nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)) })
 	}
 	buf := copyBuffers.Get().(*[64 << 10]byte)
 	defer copyBuffers.Put(buf)
