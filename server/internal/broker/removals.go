@@ -6,26 +6,45 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// RemovalLevel is the level of a cluster from which records can leave the middle of a log.
-const RemovalLevel = 5
+// Levels of a cluster. A server that is alone has the format of the same number instead.
+const (
+	// RemovalLevel lets records leave the middle of a log.
+	RemovalLevel = datadir.FormatRemovals
+	// KafkaLevel allows the state that only Kafka's clients cause.
+	KafkaLevel = datadir.FormatKafka
+)
 
 // CheckRemovals refuses a feature that needs RemovalLevel while a broker may lack it.
 func (b *Broker) CheckRemovals(feature string) *errcode.Error {
-	if v, joined := b.View(); joined && v.Level < RemovalLevel {
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s needs cluster level %d, and the cluster has level %d", feature, RemovalLevel, v.Level),
+	return b.checkLevel(RemovalLevel, feature)
+}
+
+// PrepareRemovals is CheckRemovals before the feature's state is stored. Afterwards, earlier versions refuse the data.
+func (b *Broker) PrepareRemovals(feature string) *errcode.Error {
+	return b.prepareLevel(RemovalLevel, feature)
+}
+
+// PrepareKafka works like PrepareRemovals for KafkaLevel.
+func (b *Broker) PrepareKafka(feature string) *errcode.Error {
+	return b.prepareLevel(KafkaLevel, feature)
+}
+
+func (b *Broker) checkLevel(level int, feature string) *errcode.Error {
+	if v, joined := b.View(); joined && v.Level < level {
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s needs cluster level %d, and the cluster has level %d", feature, level, v.Level),
 			"upgrade and start all brokers; trunkline cluster info shows them")
 	}
 	return nil
 }
 
-// PrepareRemovals is CheckRemovals before the feature's state is stored. Afterwards, earlier versions refuse the data.
-func (b *Broker) PrepareRemovals(feature string) *errcode.Error {
-	if err := b.CheckRemovals(feature); err != nil || b.opt.Cluster != nil {
+func (b *Broker) prepareLevel(level int, feature string) *errcode.Error {
+	if err := b.checkLevel(level, feature); err != nil || b.opt.Cluster != nil {
 		return err
 	}
-	if err := b.opt.Plugins.Data.MarkRemovals(); err != nil {
+	if err := b.opt.Plugins.Data.Raise(level); err != nil {
 		return errcode.New(errcode.StorageUnavailable, err.Error(), "nothing was changed; check the disk")
 	}
 	return nil

@@ -28,12 +28,14 @@ import (
 // other brokers, refuse the directory. With the first user it becomes FormatUsers, alone or in a cluster, because earlier
 // versions would admit everybody. It is FormatJournal only while the journal may have records that the segments lack.
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
+// It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
 const (
 	FormatAlone    = 1
 	FormatCluster  = 2
 	FormatUsers    = 3
 	FormatJournal  = 4
 	FormatRemovals = 5
+	FormatKafka    = 6
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -58,10 +60,10 @@ type Dir struct {
 	anyNumber bool // see TakesAnyNumber
 	lock      *os.File
 
-	hasUsers    atomic.Bool
-	marking     sync.Mutex // held while the identity is written
-	hasJournal  bool       // guarded by marking
-	hasRemovals bool       // guarded by marking
+	hasUsers   atomic.Bool
+	marking    sync.Mutex // held while the identity is written
+	hasJournal bool       // guarded by marking
+	lasting    int        // 0, FormatRemovals or FormatKafka; guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -241,9 +243,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > FormatRemovals {
+	if format > FormatKafka {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, FormatRemovals)
+			d.Path, format, FormatKafka)
 	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
@@ -258,7 +260,10 @@ func (d *Dir) identify() error {
 	}
 	d.ClusterID, d.BrokerID, d.ID = props["cluster.id"], id, props["directory.id"]
 	d.hasUsers.Store(format == FormatUsers || props["users"] == "true")
-	d.hasJournal, d.hasRemovals = format == FormatJournal || props["journal"] == "true", format == FormatRemovals
+	d.hasJournal = format == FormatJournal || props["journal"] == "true"
+	if format >= FormatRemovals {
+		d.lasting = format
+	}
 	if format == FormatCluster && d.ID == "" {
 		return fmt.Errorf("%s is damaged: it names no directory.id; restore it from a backup, or choose another data directory with --data", path)
 	}
@@ -318,8 +323,8 @@ func (d *Dir) writeIdentity(hasUsers bool) error {
 	if hasUsers {
 		format = FormatUsers
 	}
-	if d.hasRemovals {
-		format, id = FormatRemovals, fmt.Sprintf("%susers=%t\njournal=%t\n", id, hasUsers, d.hasJournal)
+	if d.lasting != 0 {
+		format, id = d.lasting, fmt.Sprintf("%susers=%t\njournal=%t\n", id, hasUsers, d.hasJournal)
 	} else if d.hasJournal {
 		format, id = FormatJournal, fmt.Sprintf("%susers=%t\n", id, hasUsers)
 	}
@@ -341,16 +346,19 @@ func (d *Dir) MarkUsers() error {
 	return err
 }
 
-// MarkRemovals changes the format to FormatRemovals.
-func (d *Dir) MarkRemovals() error {
+// Raise changes the format to FormatRemovals or FormatKafka, unless it is higher.
+func (d *Dir) Raise(format int) error {
 	d.marking.Lock()
 	defer d.marking.Unlock()
-	if d.hasRemovals {
+	before := d.lasting
+	if before >= format {
 		return nil
 	}
-	d.hasRemovals = true
+	d.lasting = format
 	err := d.writeIdentity(d.HasUsers())
-	d.hasRemovals = err == nil
+	if err != nil {
+		d.lasting = before
+	}
 	return err
 }
 

@@ -115,8 +115,10 @@ func TestJournalRaisesTheFormatOnlyWhileItIsInUse(t *testing.T) {
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=1", false, false},
 		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.MarkUsers()) }, "format=4", true, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=3", true, false},
-		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.MarkRemovals()) }, "format=5", true, true},
+		{func(d *Dir) error { return errors.Join(d.MarkJournal(true), d.Raise(FormatRemovals)) }, "format=5", true, true},
 		{func(d *Dir) error { return d.MarkJournal(false) }, "format=5", true, false},
+		{func(d *Dir) error { return d.Raise(FormatKafka) }, "format=6", true, false},
+		{func(d *Dir) error { return d.Raise(FormatRemovals) }, "format=6", true, false},
 	} {
 		for _, change := range []func(d *Dir) error{step.change, func(*Dir) error { return nil }} {
 			d, err := Open(context.Background(), dir, 1, func(string) {})
