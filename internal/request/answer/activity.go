@@ -73,7 +73,8 @@ type Connection struct {
 	ID            uint64    `json:"id"`
 	Address       string    `json:"address"`
 	User          string    `json:"user,omitempty"`
-	Name          string    `json:"name,omitempty"` // from CONNECT, as the next two
+	Protocol      string    `json:"protocol,omitempty"` // "kafka"; empty: the text protocol
+	Name          string    `json:"name,omitempty"`     // from CONNECT, as the next two
 	Lang          string    `json:"lang,omitempty"`
 	Version       string    `json:"version,omitempty"`
 	Start         time.Time `json:"start"`

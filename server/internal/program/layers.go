@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
@@ -38,6 +39,7 @@ type layers struct {
 	budget    *budget.Budget
 	jetStream *jsapi.API
 	clients   *text.Server
+	registry  *registry.Registry
 
 	stop  context.CancelFunc // ends service.Run
 	tasks sync.WaitGroup
@@ -46,23 +48,25 @@ type layers struct {
 // newLayers connects the parts and starts their background work. It completes the options with the parts.
 func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front text.Options) *layers {
 	b, log := o.Broker, o.Logger
-	l := &layers{subjects: subjectindex.NewSet(filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(), balancer: o.Balancer}
+	l := &layers{subjects: subjectindex.NewSet(filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(),
+		registry: new(registry.Registry), balancer: o.Balancer}
 	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
 	o.Groups, o.Subjects, o.Router = l.groups, l.subjects, l.router
-	o.Connections = func() []answer.Connection { return l.clients.Clients(int32(o.BrokerID)) }
+	o.Connections = func() []answer.Connection { return l.registry.Clients(int32(o.BrokerID)) }
 	o.Doctor = func(ctx context.Context, user string) []answer.Finding {
 		return doctor.Inside(ctx, func() (net.Conn, error) { return l.clients.DialAs(user) })
 	}
 	l.service = service.New(o)
 	l.streams = streams.NewRole(streams.Options{Service: l.service, Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
 	l.jetStream = jsapi.New(l.service, l.streams, front.Peers, log)
-	front.Service, front.JetStream, front.Budget = l.service, l.jetStream, l.budget
+	front.Service, front.JetStream, front.Budget, front.Registry = l.service, l.jetStream, l.budget, l.registry
 	l.clients = text.NewServer(front)
 	l.tune(cfg, log)
 	var ctx context.Context
 	ctx, l.stop = context.WithCancel(context.Background())
 	l.tasks.Go(func() { l.service.Run(ctx) })
+	l.tasks.Go(func() { l.registry.Shed(ctx, l.budget) })
 	return l
 }
 
@@ -74,7 +78,8 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	limits := cfg.Limits
 	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser})
 	l.budget.SetMax(int64(max(limits.PendingTotal, 2*limits.Pending))) // so that one connection alone cannot exceed the total
-	l.clients.Tune(text.Tuning{Connections: connections(cfg, log), Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions,
+	l.registry.SetMax(connections(cfg, log))
+	l.clients.Tune(text.Tuning{Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions,
 		LoginTimeout: cfg.Auth.Timeout})
 }
 

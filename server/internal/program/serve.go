@@ -145,7 +145,7 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 		Records: &records.Log{PayloadMax: cfg.Limits.Payload, PublishTimeout: cfg.Limits.PublishTimeout},
 	})
 	s.addPages(monitor.Source{
-		Service: s.service, JetStream: s.jetStream, Clients: s.clients, Identity: options.Identity, Address: listener.Addr().String(), Start: st.begin, Writes: st.writes, Logger: log,
+		Service: s.service, JetStream: s.jetStream, Clients: s.registry, Identity: options.Identity, Address: listener.Addr().String(), Start: st.begin, Writes: st.writes, Logger: log,
 		Certificates: certs.validities,
 	})
 	s.reload, s.settle = func() { p.reload(s, b); p.reloadCertificates(certs); links.apply(p.cfg.Bridges) }, b.EndChanges

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"runtime/debug"
@@ -16,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
+	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/relay"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -70,7 +70,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		parser: line.NewParser(s.opt.Limits),
 		opt:    request.DefaultOptions(),
 	}
-	c.client, c.seen.id, c.seen.start = s.opt.Service.NewClient("", c), s.lastID.Add(1), time.Now()
+	c.client, c.seen.id, c.seen.start = s.opt.Service.NewClient("", c), s.opt.Registry.NextID(), time.Now()
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.login.nonce = newNonce(s.gate)
 	c.log = s.opt.Logger.With("client", nc.RemoteAddr().String())
@@ -152,7 +152,7 @@ func (c *conn) serve(refusal *errcode.Error) {
 		return
 	}
 	if c.writerErr == nil {
-		linger(c.nc, lingerTime)
+		socket.Linger(c.nc)
 	}
 	_ = c.nc.Close()
 	c.log.Debug("connection closed", "reason", errText(reason), "writer", c.writerErr)
@@ -205,21 +205,6 @@ func errText(err error) string {
 func (c *conn) stopReading() {
 	c.halt()
 	_ = c.nc.SetReadDeadline(time.Now())
-}
-
-// lingerTime is how long a client may take to read the reason for which the server closes its connection.
-const lingerTime = 2 * time.Second
-
-// linger closes the sending side and reads until the peer closes its own. Closing a socket with unread input sends a
-// reset, and a reset can discard the last bytes written.
-func linger(nc net.Conn, patience time.Duration) {
-	if half, ok := nc.(interface{ CloseWrite() error }); ok {
-		if half.CloseWrite() != nil {
-			return
-		}
-	}
-	_ = nc.SetReadDeadline(time.Now().Add(patience))
-	_, _ = io.Copy(io.Discard, nc) // returns when the peer closes its side, or at the deadline
 }
 
 func isClosed(c <-chan struct{}) bool {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -43,12 +44,13 @@ func (s *logBuffer) String() string {
 func brokerless(log io.Writer) (*Server, *live.Router) {
 	router := live.NewRouter()
 	o := Options{
-		Service: service.New(service.Options{Router: router}), Budget: budget.New(),
-		Tuning: Tuning{Connections: 10, Pending: 1 << 20, WriteDeadline: patience},
+		Service: service.New(service.Options{Router: router}), Budget: budget.New(), Registry: new(registry.Registry),
+		Tuning: Tuning{Pending: 1 << 20, WriteDeadline: patience},
 		Limits: line.Limits{ControlLine: 4096, Payload: 1 << 20},
 		Logger: slog.New(slog.NewTextHandler(log, nil)),
 	}
 	o.Budget.SetMax(1 << 30)
+	o.Registry.SetMax(100)
 	return NewServer(o), router
 }
 

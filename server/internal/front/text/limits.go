@@ -24,31 +24,11 @@ func (s *Server) expireAll(ctx context.Context) {
 	}
 }
 
-// shed closes connections while the pending data of all connections exceeds the budget. It begins with the connection
-// that has the most. Clients get no error message, because they are not reading. shed returns when ctx ends.
-//
-// An equal share for each connection was rejected: a few fast subscribers of live subjects would reach it long before
-// memory is short.
-func (s *Server) shed(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.opt.Budget.Over():
-		}
-		for s.opt.Budget.Exceeded() {
-			var most *conn
-			bytes := 0
-			for _, c := range s.openConns() {
-				if n := c.box.Counted(); n > bytes {
-					most, bytes = c, n
-				}
-			}
-			if most == nil { // the counted data was sent in the meantime
-				break
-			}
-			most.log.Warn("client disconnected, because limits.pending_total is reached and it has the most bytes queued", "pending", bytes)
-			most.abort()
-		}
-	}
+// Counted implements registry.Conn.
+func (c *conn) Counted() int { return c.box.Counted() }
+
+// Shed implements registry.Conn.
+func (c *conn) Shed(bytes int) {
+	c.log.Warn("client disconnected, because limits.pending_total is reached and it has the most bytes queued", "pending", bytes)
+	c.abort()
 }

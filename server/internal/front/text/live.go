@@ -132,7 +132,7 @@ func (s *subscription) Deliver(m *live.Message) bool {
 	case outbox.Queued:
 		return true
 	case outbox.Overflowed:
-		s.conn.srv.slowConsumers.Add(1)
+		s.conn.srv.opt.Registry.SlowConsumers.Add(1)
 		s.conn.log.Warn("slow subscriber disconnected", "subject", string(s.From.Topic))
 		s.conn.stopReading()
 	}

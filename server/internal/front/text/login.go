@@ -200,21 +200,13 @@ func (c *conn) handleAuth(cmd *line.Command) {
 	c.reply(cmd, c.client.User(), err)
 }
 
-// makeRoomLocked ends the oldest connection that has not logged in, so that strangers cannot fill the server. It reports
-// whether there was one.
-func (s *Server) makeRoomLocked() bool {
-	if !s.gate.NeedsLogin() {
-		return false
-	}
-	var oldest *conn
-	for c := range s.conns {
-		if c.login.session.Load() == nil && c.login.ended.Load() == nil && (oldest == nil || c.seen.id < oldest.seen.id) {
-			oldest = c
-		}
-	}
-	if oldest != nil {
-		oldest.login.ended.Store(access.ErrNoLogin)
-		s.serving.Go(oldest.abort)
-	}
-	return oldest != nil
+// IsStranger implements registry.Conn.
+func (c *conn) IsStranger() bool {
+	return c.login.session.Load() == nil && c.login.ended.Load() == nil && c.srv.gate.NeedsLogin()
+}
+
+// Evict implements registry.Conn.
+func (c *conn) Evict() {
+	c.login.ended.Store(access.ErrNoLogin)
+	c.srv.serving.Go(c.abort)
 }

@@ -22,10 +22,10 @@ func (c *conn) receive(p []byte) (int, error) {
 	return n, err
 }
 
-// Slice implements outbox.Pacer.
+// Slice implements socket.Pacer.
 func (c *conn) Slice(n int) int { return c.login.session.Load().Slice(gate.Out, n) }
 
-// Pace implements outbox.Pacer.
+// Pace implements socket.Pacer.
 func (c *conn) Pace(n int) { c.login.session.Load().Pace(gate.Out, n, c.slowDown) }
 
 // slowDown waits for a quota, and reports whether the connection may wait further. The wait also delays PING and PONG, so

@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 )
 
 // read reads and handles commands until the connection ends. It returns nil if the client or a shutdown has ended it.
@@ -44,7 +45,7 @@ func (c *conn) read() error {
 // refusal is written. awaitConnect returns refusal, or an earlier error.
 func (c *conn) awaitConnect(refusal *errcode.Error) error {
 	var cmd line.Command
-	_ = c.nc.SetReadDeadline(time.Now().Add(lingerTime))
+	_ = c.nc.SetReadDeadline(time.Now().Add(socket.LingerTime))
 	for {
 		ok, fatal := c.parser.Next(&cmd)
 		switch {

@@ -8,12 +8,10 @@ package text
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -24,6 +22,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
+	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 	"github.com/trunkline-mq/trunkline/server/internal/transport"
@@ -33,8 +33,9 @@ import (
 type Options struct {
 	Service      *service.Service
 	JetStream    *jsapi.API
-	Budget       *budget.Budget // memory that all connections together may use for pending data
-	Tuning       Tuning         // initial values; Tune changes them
+	Budget       *budget.Budget     // memory that all connections together may use for pending data
+	Registry     *registry.Registry // of the connections of all protocols
+	Tuning       Tuning             // initial values; Tune changes them
 	Limits       line.Limits
 	Publish      time.Duration // how long a publish may wait for its outcome; 0: for ever
 	PingInterval time.Duration // silence after which a client gets a PING; 0: never
@@ -68,7 +69,6 @@ type Peers interface {
 // Tuning holds the options that can change while the server runs. Limits per connection apply to connections accepted
 // after the change.
 type Tuning struct {
-	Connections   int           // limit for open connections
 	Pending       int           // limit for the pending bytes of one connection
 	WriteDeadline time.Duration // longest time for which a peer may accept no bytes
 	LoginTimeout  time.Duration
@@ -88,18 +88,15 @@ type Identity struct {
 
 // Server accepts connections until it is shut down.
 type Server struct {
-	opt    Options
-	gate   *gate.Gate
-	tuned  atomic.Pointer[Tuning] // current values; opt.Tuning has only the initial ones
-	lastID atomic.Uint64
+	opt   Options
+	gate  *gate.Gate
+	tuned atomic.Pointer[Tuning] // current values; opt.Tuning has only the initial ones
 
-	slowConsumers    atomic.Int64
 	failedHandshakes rate.Sometimes // limits their log lines
 
 	mu      sync.Mutex
 	conns   map[*conn]struct{}
 	closing bool
-	closed  Traffic // traffic of the connections that have ended
 	serving sync.WaitGroup
 }
 
@@ -113,9 +110,6 @@ func NewServer(o Options) *Server {
 // Tune applies changed options.
 func (s *Server) Tune(t Tuning) { s.tuned.Store(&t) }
 
-// acceptRetry is the pause after an accept that failed because the process has too many open files.
-const acceptRetry = 50 * time.Millisecond
-
 // Serve accepts connections from l until l is closed; then it returns nil. It also serves and closes Options.Local.
 func (s *Server) Serve(l net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
@@ -123,7 +117,6 @@ func (s *Server) Serve(l net.Listener) error {
 	watches.Go(func() { s.endLostPulls(ctx) })
 	watches.Go(func() { s.expireAll(ctx) })
 	watches.Go(func() { s.pingIdle(ctx) })
-	watches.Go(func() { s.shed(ctx) })
 	defer func() {
 		s.serving.Wait() // connections may outlive the listener, and expireAll must still time out their publishes
 		stop()
@@ -139,20 +132,7 @@ func (s *Server) Serve(l net.Listener) error {
 }
 
 func (s *Server) accept(l net.Listener) error {
-	for {
-		nc, err := l.Accept()
-		switch {
-		case err == nil:
-			s.serving.Go(func() { s.serve(newConn(s, s.offerTLS(nc))) })
-		case errors.Is(err, net.ErrClosed):
-			return nil
-		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE), errors.Is(err, syscall.ECONNABORTED):
-			s.opt.Logger.Warn("connection not accepted", "err", err)
-			time.Sleep(acceptRetry)
-		default:
-			return fmt.Errorf("accept: %w", err)
-		}
-	}
+	return socket.Accept(l, s.opt.Logger, func(nc net.Conn) { s.serving.Go(func() { s.serve(newConn(s, s.offerTLS(nc))) }) })
 }
 
 // serve runs one connection from its first byte to its last. A refused connection is greeted too, because the
@@ -172,19 +152,18 @@ func (s *Server) add(c *conn) *errcode.Error {
 	if s.closing {
 		return errcode.New(errcode.ShuttingDown, "the server is going down", "connect again later")
 	}
-	if len(s.conns) >= s.tuned.Load().Connections && !c.isLocal() && !s.makeRoomLocked() {
-		return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d connections", len(s.conns)),
-			"close one, or raise limits.connections")
+	if err := s.opt.Registry.Add(c, c.seen.id, c.isLocal()); err != nil {
+		return err
 	}
 	s.conns[c] = struct{}{}
 	return nil
 }
 
 func (s *Server) remove(c *conn) {
+	s.opt.Registry.Remove(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
-	s.closed.add(c.stats().Traffic)
 }
 
 // openConns returns the current connections.

@@ -12,11 +12,11 @@ func TestShedAbortsTheConnectionWithMostPendingBytes(t *testing.T) {
 	small, _ := listener(t, 4<<20)
 	s := small.srv
 	large := newConn(s, small.nc)
-	s.conns[small], s.conns[large] = struct{}{}, struct{}{}
+	_, _ = s.add(small), s.add(large)
 	s.opt.Budget.SetMax(4 << 20)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	go s.shed(ctx)
+	go s.opt.Registry.Shed(ctx, s.opt.Budget)
 	fill := func(c *conn, bytes int) {
 		c.box.Send(func(dst []byte) []byte { return append(dst, make([]byte, bytes)...) })
 	}

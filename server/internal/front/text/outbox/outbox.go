@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -28,15 +29,7 @@ type Options struct {
 	// Stalled is called in the goroutine of a publish that asks for a loan, and may have to wait without one. It may be nil.
 	Stalled func()
 	// Pacer slows the output down; nil: nothing does.
-	Pacer Pacer
-}
-
-// Pacer keeps a rate. The writer's goroutine calls it.
-type Pacer interface {
-	// Slice returns how many of n bytes to write at once.
-	Slice(n int) int
-	// Pace returns when n bytes may be written.
-	Pace(n int)
+	Pacer socket.Pacer
 }
 
 // Outbox is safe for concurrent use.

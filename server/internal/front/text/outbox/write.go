@@ -1,26 +1,16 @@
 package outbox
 
 import (
-	"errors"
-	"fmt"
-	"io"
-	"math"
 	"net"
-	"os"
 	"runtime"
-	"sync"
 	"syscall"
-	"time"
 
+	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-const (
-	// writeBytes is how much one write hands to the socket: small enough that a slow peer shows progress.
-	writeBytes = 256 << 10
-	// bufferKeep is the largest buffer that an idle connection keeps.
-	bufferKeep = 64 << 10
-)
+// bufferKeep is the largest buffer that an idle connection keeps.
+const bufferKeep = 64 << 10
 
 // Write sends the output to nc. It returns nil when everything is sent after Finish, or the reason why the peer cannot be
 // reached. Call it once.
@@ -33,6 +23,8 @@ func (b *Outbox) Write(nc net.Conn) error {
 		b.abandonLocked()
 		b.freeLocked()
 	}()
+	to := b.sender(nc)
+	to.Progress = b.setSending
 	var out []byte
 	var acks []Ack
 	var receipts []receipt
@@ -67,7 +59,7 @@ func (b *Outbox) Write(nc net.Conn) error {
 		b.live.sending, b.live.queued = b.live.queued, 0
 		b.pending.sending = len(out)
 		b.mu.Unlock()
-		sent, err := b.send(nc, out)
+		sent, err := to.Send(out)
 		b.mu.Lock()
 		b.live.sending, b.pending.sending = 0, 0
 		b.sent.bytes += int64(sent)
@@ -91,13 +83,13 @@ func (b *Outbox) Write(nc net.Conn) error {
 // SendNow writes queued frames to the socket in the caller's goroutine, and reports whether none is left. It keeps the
 // lock during the write, which is small and does not wait.
 func (b *Outbox) SendNow(nc net.Conn) bool {
-	socket, ok := b.socketOf(nc)
+	direct, ok := b.sender(nc).Direct()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !ok || !b.idle || b.dead || b.sealed || len(b.buf) > bufferKeep || len(b.receipts.queued) > 0 {
 		return false
 	}
-	raw, err := socket.SyscallConn()
+	raw, err := direct.SyscallConn()
 	if n := 0; err == nil && raw.Control(func(fd uintptr) { n, _ = syscall.Write(int(fd), b.buf) }) == nil && n > 0 { // the writer reports errors
 		b.buf = append(b.buf[:0], b.buf[n:]...)
 		b.sent.bytes, b.begun, b.live.queued = b.sent.bytes+int64(n), len(b.buf) > 0, min(b.live.queued, len(b.buf))
@@ -107,14 +99,8 @@ func (b *Outbox) SendNow(nc net.Conn) bool {
 	return len(b.buf) == 0
 }
 
-// socketOf returns the connection if it gives access to its socket and has no quota.
-func (b *Outbox) socketOf(nc net.Conn) (syscall.Conn, bool) {
-	socket, ok := nc.(syscall.Conn)
-	if !ok || b.opt.Pacer != nil && b.opt.Pacer.Slice(math.MaxInt) != math.MaxInt {
-		return nil, false
-	}
-	_, err := socket.SyscallConn()
-	return socket, err == nil
+func (b *Outbox) sender(nc net.Conn) socket.Sender {
+	return socket.Sender{Conn: nc, Deadline: b.opt.WriteDeadline, Pacer: b.opt.Pacer}
 }
 
 // gatherAcksLocked lets the goroutines of other partitions run that are about to report an outcome, so that their
@@ -140,37 +126,6 @@ func keep(p []byte) []byte {
 func (b *Outbox) dueLocked() bool {
 	b.collectLocked()
 	return b.dead || len(b.buf) > 0 || len(b.acks) > 0 && !b.sealed || b.piecesDueLocked() || b.finished && (b.head == nil || b.sealed)
-}
-
-// send writes p in pieces and returns how many bytes the socket has accepted. It fails if the peer accepts no bytes for the
-// length of the deadline.
-func (b *Outbox) send(nc net.Conn, p []byte) (sent int, _ error) {
-	for len(p) > 0 {
-		size := min(len(p), writeBytes)
-		if pacer := b.opt.Pacer; pacer != nil {
-			size = pacer.Slice(size)
-			pacer.Pace(size)
-		}
-		if err := nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)); err != nil {
-			return sent, err
-		}
-		n, err := nc.Write(p[:size])
-		p = p[n:]
-		sent += n
-		if n == size && len(p) > 0 {
-			b.setSending(len(p))
-		}
-		if errors.Is(err, os.ErrDeadlineExceeded) && n > 0 {
-			continue
-		}
-		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return sent, fmt.Errorf("peer accepted nothing for %s: %w", b.opt.WriteDeadline, err)
-		}
-		if err != nil {
-			return sent, err
-		}
-	}
-	return sent, nil
 }
 
 // setSending records that the writer has sent all but rest bytes.
@@ -252,46 +207,21 @@ func (b *Outbox) writePiecesLocked(nc net.Conn) error {
 // sendPieces releases each extent as soon as it is sent, because other requests may wait for its descriptor.
 func (b *Outbox) sendPieces(nc net.Conn, pieces []Piece) error {
 	for i, p := range pieces {
-		if _, err := b.send(nc, p.Head); err != nil {
+		if _, err := b.sender(nc).Send(p.Head); err != nil {
 			return err
 		}
 		if p.Extent == nil {
 			continue
 		}
-		err := b.sendExtent(nc, p.Extent) // a failure in the middle leaves the peer with a part, so the connection ends
+		err := b.sender(nc).SendExtent(p.Extent)
 		p.Extent.Release()
 		pieces[i].Extent = nil
 		if err != nil {
 			return err
 		}
-		if _, err := b.send(nc, []byte("\r\n")); err != nil {
+		if _, err := b.sender(nc).Send([]byte("\r\n")); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// copyBuffers hold parts of extents on their way to a connection with TLS.
-var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
-
-// sendExtent lets the kernel send the bytes if the connection gives access to its socket and has no quota. Otherwise
-// it copies them.
-func (b *Outbox) sendExtent(nc net.Conn, e commitlog.Extent) error {
-	if socket, ok := b.socketOf(nc); ok {
-		return e.SendTo(socket, func() error { return nc.SetWriteDeadline(time.Now().Add(b.opt.WriteDeadline)) })
-	}
-	buf := copyBuffers.Get().(*[64 << 10]byte)
-	defer copyBuffers.Put(buf)
-	from := e.Reader()
-	for _, left := e.Place(); left > 0; {
-		n, err := io.ReadFull(from, buf[:min(left, int64(len(buf)))])
-		if err == nil {
-			_, err = b.send(nc, buf[:n])
-		}
-		if err != nil {
-			return err
-		}
-		left -= int64(n)
 	}
 	return nil
 }

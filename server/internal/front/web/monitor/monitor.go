@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -24,7 +25,7 @@ import (
 type Source struct {
 	Service   *service.Service
 	JetStream *jsapi.API
-	Clients   *text.Server
+	Clients   *registry.Registry
 	Identity  text.Identity
 	Address   string // HOST:PORT for clients
 	Start     time.Time

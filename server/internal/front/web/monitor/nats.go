@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
-	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -53,7 +53,7 @@ type traffic struct {
 	OutBytes int64 `json:"out_bytes"`
 }
 
-func trafficOf(t text.Traffic) traffic {
+func trafficOf(t registry.Traffic) traffic {
 	return traffic{InMsgs: t.MessagesIn, OutMsgs: t.MessagesOut, InBytes: t.ContentIn, OutBytes: t.ContentOut}
 }
 
@@ -131,7 +131,7 @@ func (s Source) connz(w http.ResponseWriter, r *http.Request, _ *service.Client)
 		http.Error(w, "sort by cid, subs, pending, msgs_to, msgs_from, bytes_to, bytes_from, start, last, idle or uptime", http.StatusBadRequest)
 		return
 	}
-	slices.SortFunc(stats.Open, func(a, b text.ConnStats) int { return cmp.Or(order(a, b), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(stats.Open, func(a, b registry.ConnStats) int { return cmp.Or(order(a, b), cmp.Compare(a.ID, b.ID)) })
 	open := stats.Open[min(page.Offset, len(stats.Open)):]
 	for _, c := range open[:min(page.Limit, len(open))] {
 		ip, port := splitAddress(c.Address)
@@ -146,18 +146,18 @@ func (s Source) connz(w http.ResponseWriter, r *http.Request, _ *service.Client)
 }
 
 // connOrders are the values of sort; the largest come first, except for ids and times.
-var connOrders = map[string]func(a, b text.ConnStats) int{
-	"cid":        func(a, b text.ConnStats) int { return cmp.Compare(a.ID, b.ID) },
-	"subs":       func(a, b text.ConnStats) int { return b.Subscriptions - a.Subscriptions },
-	"pending":    func(a, b text.ConnStats) int { return b.Pending - a.Pending },
-	"msgs_to":    func(a, b text.ConnStats) int { return cmp.Compare(b.MessagesOut, a.MessagesOut) },
-	"msgs_from":  func(a, b text.ConnStats) int { return cmp.Compare(b.MessagesIn, a.MessagesIn) },
-	"bytes_to":   func(a, b text.ConnStats) int { return cmp.Compare(b.ContentOut, a.ContentOut) },
-	"bytes_from": func(a, b text.ConnStats) int { return cmp.Compare(b.ContentIn, a.ContentIn) },
-	"start":      func(a, b text.ConnStats) int { return a.Start.Compare(b.Start) },
-	"uptime":     func(a, b text.ConnStats) int { return a.Start.Compare(b.Start) },
-	"last":       func(a, b text.ConnStats) int { return b.LastActive.Compare(a.LastActive) },
-	"idle":       func(a, b text.ConnStats) int { return a.LastActive.Compare(b.LastActive) },
+var connOrders = map[string]func(a, b registry.ConnStats) int{
+	"cid":        func(a, b registry.ConnStats) int { return cmp.Compare(a.ID, b.ID) },
+	"subs":       func(a, b registry.ConnStats) int { return b.Subscriptions - a.Subscriptions },
+	"pending":    func(a, b registry.ConnStats) int { return b.Pending - a.Pending },
+	"msgs_to":    func(a, b registry.ConnStats) int { return cmp.Compare(b.MessagesOut, a.MessagesOut) },
+	"msgs_from":  func(a, b registry.ConnStats) int { return cmp.Compare(b.MessagesIn, a.MessagesIn) },
+	"bytes_to":   func(a, b registry.ConnStats) int { return cmp.Compare(b.ContentOut, a.ContentOut) },
+	"bytes_from": func(a, b registry.ConnStats) int { return cmp.Compare(b.ContentIn, a.ContentIn) },
+	"start":      func(a, b registry.ConnStats) int { return a.Start.Compare(b.Start) },
+	"uptime":     func(a, b registry.ConnStats) int { return a.Start.Compare(b.Start) },
+	"last":       func(a, b registry.ConnStats) int { return b.LastActive.Compare(a.LastActive) },
+	"idle":       func(a, b registry.ConnStats) int { return a.LastActive.Compare(b.LastActive) },
 }
 
 // subsz answers /subsz.

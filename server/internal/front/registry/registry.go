@@ -1,0 +1,115 @@
+// Package registry keeps the open connections of all protocols. It applies their common limits, and describes them.
+package registry
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+)
+
+// Conn is a connection of any protocol. Its methods are safe for concurrent use, and do not block.
+type Conn interface {
+	Stats() ConnStats
+	// Counted returns how many bytes of the budget the connection uses.
+	Counted() int
+	// Shed closes the connection at once, because it uses these bytes of the budget, which is exceeded.
+	Shed(bytes int)
+	// IsStranger reports whether the connection needs a login, has none, and was not evicted.
+	IsStranger() bool
+	// Evict closes the connection of a stranger.
+	Evict()
+}
+
+// Registry is safe for concurrent use. The zero value has room for no connection; see SetMax.
+type Registry struct {
+	// SlowConsumers counts the clients that were disconnected because they did not read live messages.
+	SlowConsumers atomic.Int64
+
+	lastID atomic.Uint64
+	max    atomic.Int64
+
+	mu     sync.Mutex
+	open   map[Conn]uint64 // with their ids
+	closed Traffic         // of the connections that have ended
+}
+
+// SetMax changes the limit for open connections.
+func (r *Registry) SetMax(connections int) { r.max.Store(int64(connections)) }
+
+// NextID returns the id of a new connection.
+func (r *Registry) NextID() uint64 { return r.lastID.Add(1) }
+
+// Add registers a connection, unless there are too many and it is not exempt from the limit. It first evicts the oldest
+// stranger, so that strangers cannot fill the server.
+func (r *Registry) Add(c Conn, id uint64, exempt bool) *errcode.Error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if int64(len(r.open)) >= r.max.Load() && !exempt {
+		var oldest Conn
+		for other, id := range r.open {
+			if other.IsStranger() && (oldest == nil || id < r.open[oldest]) {
+				oldest = other
+			}
+		}
+		if oldest == nil {
+			return errcode.New(errcode.LimitExceeded, fmt.Sprintf("the server has %d connections", len(r.open)), "close one, or raise limits.connections")
+		}
+		oldest.Evict()
+	}
+	if r.open == nil {
+		r.open = make(map[Conn]uint64)
+	}
+	r.open[c] = id
+	return nil
+}
+
+// Remove ends the registration of a connection.
+func (r *Registry) Remove(c Conn) {
+	traffic := c.Stats().Traffic
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.open, c)
+	r.closed.add(traffic)
+}
+
+// snapshot returns the open connections, and the traffic of all others.
+func (r *Registry) snapshot() ([]Conn, Traffic) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.open)), r.closed
+}
+
+// Shed closes connections while the pending data of all connections exceeds the budget. It begins with the connection
+// that has the most. Clients get no error message, because they are not reading. Shed returns when ctx ends.
+//
+// An equal share for each connection was rejected: a few fast subscribers of live subjects would reach it long before
+// memory is short.
+func (r *Registry) Shed(ctx context.Context, b *budget.Budget) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-b.Over():
+		}
+		for b.Exceeded() {
+			var most Conn
+			bytes := 0
+			all, _ := r.snapshot()
+			for _, c := range all {
+				if n := c.Counted(); n > bytes {
+					most, bytes = c, n
+				}
+			}
+			if most == nil { // the counted data was sent in the meantime
+				break
+			}
+			most.Shed(bytes)
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package registry
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+)
+
+// Traffic counts the input and output of one connection, or of several together.
+type Traffic struct {
+	MessagesIn, MessagesOut int64 // published, and delivered, records and messages
+	ContentIn, ContentOut   int64 // bytes of their headers and payloads
+	BytesIn, BytesOut       int64 // all bytes
+}
+
+func (t *Traffic) add(o Traffic) {
+	t.MessagesIn += o.MessagesIn
+	t.BytesIn += o.BytesIn
+	t.MessagesOut += o.MessagesOut
+	t.BytesOut += o.BytesOut
+	t.ContentIn += o.ContentIn
+	t.ContentOut += o.ContentOut
+}
+
+// ConnStats describes a connection.
+type ConnStats struct {
+	Protocol          string // empty: the text protocol
+	Local             bool   // it comes through the Unix socket
+	Internal          bool   // it comes from another broker, or from the server itself
+	ID                uint64
+	Address           string
+	User              string
+	Name, Lang        string // from CONNECT
+	ClientVersion     string
+	Start, LastActive time.Time
+	Subscriptions     int
+	Pending           int // bytes that wait to be sent
+	Traffic
+}
+
+// Stats describes all connections.
+type Stats struct {
+	Open  []ConnStats
+	Total int64   // connections since the start
+	Sum   Traffic // traffic of all connections since the start
+	// SlowConsumers is the number of clients that were disconnected because they did not read live messages.
+	SlowConsumers int64
+}
+
+// Stats describes the current connections, and counts the traffic since the start.
+func (r *Registry) Stats() Stats {
+	open, closed := r.snapshot()
+	all := Stats{Sum: closed, Total: int64(r.lastID.Load()), SlowConsumers: r.SlowConsumers.Load()}
+	for _, c := range open {
+		one := c.Stats()
+		all.Open = append(all.Open, one)
+		all.Sum.add(one.Traffic)
+	}
+	return all
+}
+
+// Clients describes the connections of clients. It leaves out those of other brokers and of the server itself.
+func (r *Registry) Clients(broker int32) []answer.Connection {
+	all := []answer.Connection{}
+	for _, one := range r.Stats().Open {
+		if one.Internal {
+			continue
+		}
+		if one.Local {
+			one.Address = "local socket"
+		}
+		all = append(all, answer.Connection{
+			Broker: broker, ID: one.ID, Address: one.Address, User: one.User, Protocol: one.Protocol,
+			Name: request.Clip(one.Name), Lang: request.Clip(one.Lang), Version: request.Clip(one.ClientVersion),
+			Start: one.Start.UTC(), IdleSeconds: min(time.Since(one.LastActive), time.Since(one.Start)).Truncate(time.Millisecond).Seconds(),
+			Subscriptions: one.Subscriptions, PendingBytes: one.Pending, BytesIn: one.BytesIn, BytesOut: one.BytesOut,
+		})
+	}
+	return all
+}
