@@ -98,12 +98,14 @@ type Proof struct {
 	NKey, Signature, Nonce string // the signature of the nonce, in base64
 	Token                  string
 	User, Password         string
+	OrToken                bool              // Password may be the user's token
+	Scram                  *Scram            // stands for Password; may be nil
 	Certificate            *x509.Certificate // verified by TLS; may be nil
 }
 
 // HasSecret reports whether the client has sent credentials, apart from its certificate.
 func (p Proof) HasSecret() bool {
-	return p.NKey != "" || p.Token != "" || p.User != "" || p.Password != ""
+	return p.NKey != "" || p.Token != "" || p.User != "" || p.Password != "" || p.Scram != nil
 }
 
 // Verify returns the user that a proof belongs to. The error is for the audit log, and has no text of the client. With
@@ -145,7 +147,10 @@ func (s *Set) verifyPassword(p Proof) (*User, Credential, error) {
 	default:
 		stored = u.Password
 	}
-	if !stored.matches(p.Password) {
+	if token := (Credential{"token", hashToken(p.Password)}); p.OrToken && s.Has(p.User, token) {
+		return u, token, nil
+	}
+	if p.Scram != nil && !p.Scram.matches(stored) || p.Scram == nil && !stored.matches(p.Password) {
 		return u, Credential{}, errors.New(why)
 	}
 	return u, Credential{"password", string(stored.Salt)}, nil

@@ -1,8 +1,11 @@
 package request
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"math"
+	"runtime"
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
@@ -24,6 +27,54 @@ func CheckBatchesFor(b []byte, topic string, set *setting.Topic) (int32, *errcod
 		topic = ""
 	}
 	return checkBatches(b, set.MessageBytes, topic)
+}
+
+// kafkaOverhead is what Kafka's default limit for a batch has in addition to ours.
+const kafkaOverhead = 12
+
+// CheckOpened is CheckBatchesFor for one batch, whose records it also checks if they are compressed.
+func CheckOpened(ctx context.Context, b record.Batch, topic string, set *setting.Topic) (int32, *errcode.Error) {
+	limit := set.MessageBytes
+	if limit == setting.Defaults().MessageBytes {
+		limit += kafkaOverhead
+	}
+	if b.Codec() == record.CodecNone {
+		if !set.IsCompacted() {
+			topic = ""
+		}
+		return checkBatches(b, limit, topic)
+	}
+	var err error
+	for _, lane := range lanes {
+		if len(b) > limit || b.Check() != nil { // checkBatches reports it
+			break
+		}
+		select {
+		case lane.turns <- struct{}{}:
+		case <-ctx.Done():
+			return 0, errcode.New(errcode.StorageUnavailable, "too many compressed batches wait for their check", "nothing was written; try again")
+		}
+		err = checkUnpacked(b, set.IsCompacted(), max(lane.recordMax, limit), lane.total)
+		if <-lane.turns; !errors.Is(err, codec.ErrTooLarge) {
+			break
+		}
+	}
+	if errors.Is(err, errNoKey) {
+		return 0, setting.KeyRequired(topic)
+	} else if err != nil {
+		return 0, badBatch(0, err)
+	}
+	return checkBatches(b, limit, "")
+}
+
+// lanes limit the memory and the processors for compressed batches. Large ones are checked one at a time, so that they
+// delay no usual one.
+var lanes = []struct {
+	turns            chan struct{}
+	recordMax, total int // bytes
+}{
+	{make(chan struct{}, runtime.GOMAXPROCS(0)), 1 << 20, 8 << 20},
+	{make(chan struct{}, 1), 16 << 20, math.MaxInt},
 }
 
 // checkBatches requires keys unless the name of the compacted topic is empty.
@@ -88,7 +139,7 @@ func checkBatch(b record.Batch, keyed bool) error {
 	case b.Count() < 1 || b.Count() != b.LastDelta()+1:
 		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
 	case b.MaxTimestamp() < 0 || keyed && b.Codec() != 0:
-		return checkUnpacked(b, keyed)
+		return checkUnpacked(b, keyed, int(codec.BatchLimit(len(b))), math.MaxInt)
 	case b.Codec() != 0:
 		return nil // only consumers decompress the records
 	}
@@ -103,7 +154,7 @@ func checkBatch(b record.Batch, keyed bool) error {
 			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
 		}
 		if r.Timestamp > b.MaxTimestamp() || keyed && r.Key == nil {
-			return checkUnpacked(b, keyed)
+			return checkUnpacked(b, keyed, int(codec.BatchLimit(len(b))), math.MaxInt)
 		}
 	}
 }
@@ -112,12 +163,12 @@ func checkBatch(b record.Batch, keyed bool) error {
 var readers = sync.Pool{New: func() any { return new(codec.Reader) }}
 
 // checkUnpacked is checkBatch that also reads compressed records. It raises a largest timestamp that is too low: some
-// libraries send -1, and reads by time would miss the batch.
-func checkUnpacked(b record.Batch, keyed bool) error {
+// libraries send -1, and reads by time would miss the batch. recordMax and total limit the bytes that it reads.
+func checkUnpacked(b record.Batch, keyed bool, recordMax, total int) error {
 	var r record.Record
 	records := readers.Get().(*codec.Reader)
 	defer readers.Put(records)
-	records.Reset(b, int(codec.BatchLimit(len(b))))
+	records.Reset(b, recordMax)
 	latest := b.MaxTimestamp()
 	for want := b.BaseOffset(); ; want++ {
 		off, ok := records.Next(&r)
@@ -126,6 +177,9 @@ func checkUnpacked(b record.Batch, keyed bool) error {
 				b.SetMaxTimestamp(latest)
 			}
 			return records.Err()
+		}
+		if total -= record.EncodedBound(&r); total < 0 {
+			return codec.ErrTooLarge
 		}
 		if off != want {
 			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())

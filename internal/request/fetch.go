@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/record"
+
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -36,6 +38,10 @@ type FetchItem struct {
 	TopicID   string // that the topic must have; empty: any
 	Partition partition.ID
 	Position  address.Position
+
+	// Only for requests that must reach the leader.
+	Epoch record.Epoch // of the leader; -1: any
+	Max   int64        // bytes
 }
 
 // AppendName appends topic and partition for an answer. It appends "-" for an invalid name, which could contain a line

@@ -35,8 +35,8 @@ type Number int32
 // Add returns the number that comes a count of records after n.
 func (n Number) Add(records int32) Number { return (n + Number(records)) & math.MaxInt32 }
 
-// isBefore reports whether n is in the half of all numbers that precedes m.
-func (n Number) isBefore(m Number) bool { return (n-m)&math.MaxInt32 > math.MaxInt32/2 }
+// IsBefore reports whether n is in the half of all numbers that precedes m.
+func (n Number) IsBefore(m Number) bool { return (n-m)&math.MaxInt32 > math.MaxInt32/2 }
 
 // Grant returns the text after +OK for a PRODUCERID with the given arguments.
 //
@@ -67,12 +67,17 @@ func CheckOwner(user string, id int64) *errcode.Error {
 	return errcode.New(errcode.NotAllowed, fmt.Sprintf("producer id %d belongs to another user", id), "get an id with PRODUCERID")
 }
 
+// NewID returns a producer id, which belongs to a user unless that is empty.
+func NewID(user string, random uint64) int64 {
+	if user == "" {
+		return int64(random>>2 | 1<<62)
+	}
+	return tagged(user, int64(random>>3|ownedBit))
+}
+
 // GrantTo works like Grant, but the id belongs to a user unless that is empty.
 func GrantTo(user string, args [][]byte, random uint64) (string, *errcode.Error) {
-	fresh := fmt.Sprintf("%d 0", random>>2|1<<62)
-	if user != "" {
-		fresh = fmt.Sprintf("%d 0", tagged(user, int64(random>>3|ownedBit)))
-	}
+	fresh := fmt.Sprintf("%d 0", NewID(user, random))
 	if len(args) == 0 {
 		return fresh, nil
 	}

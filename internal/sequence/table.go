@@ -68,10 +68,23 @@ func (t *Table) Admit(b record.Batch, base record.Offset) Verdict {
 	if err := checkOrder(id, p.batches[0].span, s); err != nil {
 		return Verdict{Err: err}
 	}
+	return t.admit(id, p, batch{s, base})
+}
+
+// AdmitAny works like Admit, but the batch may have any sequence number if its producer is not known.
+func (t *Table) AdmitAny(b record.Batch, base record.Offset) Verdict {
+	id := b.ProducerID()
+	if _, inGroup := t.admitted[id]; inGroup || t.producers[id] != nil {
+		return t.Admit(b, base)
+	}
+	return t.admit(id, producer{}, batch{spanOf(b), base})
+}
+
+func (t *Table) admit(id int64, p producer, b batch) Verdict {
 	if t.admitted == nil {
 		t.admitted = make(map[int64]producer)
 	}
-	p.push(batch{s, base})
+	p.push(b)
 	t.admitted[id] = p
 	return Verdict{}
 }
@@ -91,7 +104,7 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 	case last.records == 0: // the producer may have expired after it wrote this batch
 		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("the partition has no recent batch of producer %d, and sequence %d is not the first", id, s.first),
 			"begin the next epoch with sequence 0")
-	case s.epoch == last.epoch && s.first.isBefore(next):
+	case s.epoch == last.epoch && s.first.IsBefore(next):
 		return errcode.New(errcode.SequenceUnknown, fmt.Sprintf("producer %d has used sequence %d, and this batch is none of its last %d", id, s.first, BatchesMax),
 			fmt.Sprintf("it may be in the log already, continue with sequence %d", next))
 	}

@@ -61,6 +61,7 @@ type ClusterBroker struct {
 	Replicas    int    `json:"replicas,omitempty"`   // partitions that it leads or follows; only in a cluster
 	Incarnation int64  `json:"incarnation,omitempty"`
 	HTTP        string `json:"http,omitempty"`
+	Kafka       string `json:"kafka,omitempty"` // HOST:PORT for Kafka's clients
 	Version     string `json:"version,omitempty"`
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`

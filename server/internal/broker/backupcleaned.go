@@ -27,7 +27,7 @@ func (t *Topic) hasHoles(id partition.ID) bool {
 }
 
 func (b *Broker) backedUp(ctx context.Context, topicID string, id partition.ID) (*Topic, *commitlog.Partition, *errcode.Error) {
-	t := b.byID(topicID)
+	t := b.ByID(topicID)
 	if t == nil || b.Lookup([]byte(t.Meta.Name)) == nil {
 		return nil, nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("no topic has the id %q", request.Clip(topicID)), "BACKUP TOPICS lists them")
 	}

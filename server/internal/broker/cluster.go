@@ -218,7 +218,8 @@ func (b *Broker) ID() int32 {
 	return b.opt.Cluster.Self().Broker
 }
 
-func (b *Broker) byID(topicID string) *Topic {
+// ByID returns the topic with an id, or nil. It may be one of the broker's own.
+func (b *Broker) ByID(topicID string) *Topic {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	if state := b.ids[topicID]; state != nil {
@@ -229,7 +230,7 @@ func (b *Broker) byID(topicID string) *Topic {
 
 // OpenPartition returns a partition for the request of another broker, or nil if it is not open.
 func (b *Broker) OpenPartition(topicID string, id partition.ID) *commitlog.Partition {
-	t := b.byID(topicID)
+	t := b.ByID(topicID)
 	if t == nil || int(id) >= len(t.partitions) {
 		return nil
 	}
@@ -242,7 +243,7 @@ func (b *Broker) awaitPartition(ctx context.Context, topicID string, id partitio
 	var late <-chan time.Time
 	for {
 		_, _, changed, _ := b.ChangedTopics(0)
-		if t := b.byID(topicID); t != nil && int(id) < len(t.partitions) {
+		if t := b.ByID(topicID); t != nil && int(id) < len(t.partitions) {
 			return t
 		}
 		if late == nil {

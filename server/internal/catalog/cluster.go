@@ -166,10 +166,11 @@ func UpdateBroker(ctx context.Context, s metadata.Store, b Broker) (bool, error)
 type LiveBroker struct {
 	ID          int32              `json:"-"`
 	Incarnation int64              `json:"incarnation"`
-	Address     string             `json:"address"`        // HOST:PORT for clients
-	Peers       string             `json:"peers"`          // HOST:PORT for other brokers
-	HTTP        string             `json:"http,omitempty"` // HOST:PORT for monitoring
-	Level       int                `json:"level"`          // highest level that it supports
+	Address     string             `json:"address"`         // HOST:PORT for clients
+	Peers       string             `json:"peers"`           // HOST:PORT for other brokers
+	HTTP        string             `json:"http,omitempty"`  // HOST:PORT for monitoring
+	Kafka       string             `json:"kafka,omitempty"` // HOST:PORT for Kafka's clients
+	Level       int                `json:"level"`           // highest level that it supports
 	Software    string             `json:"version"`
 	Full        bool               `json:"full,omitempty"` // its disk is nearly full
 	Session     metadata.SessionID `json:"-"`

@@ -115,7 +115,7 @@ type members struct {
 }
 
 // Addresses are where others reach this broker, as HOST:PORT.
-type Addresses struct{ Clients, Peers, HTTP string }
+type Addresses struct{ Clients, Peers, HTTP, Kafka string }
 
 var _ broker.Cluster = (*Node)(nil)
 

@@ -160,7 +160,8 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 		n.mu.Unlock()
 	}
 	entry = catalog.LiveBroker{
-		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Level: Level, Software: n.opt.Software,
+		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Kafka: n.opt.Addresses.Kafka,
+		Level: Level, Software: n.opt.Software,
 		Session: session.ID(), Plugins: n.broker.UsablePlugins(),
 	}
 	owner := metadata.NoSession

@@ -135,3 +135,21 @@ func outside(l net.Listener) (address string, found bool) {
 	}
 	return net.JoinHostPort("127.0.0.1", port), false
 }
+
+// kafkaAddress returns the address to which Kafka's clients are sent, or "" without a listener. isGuess reports that the
+// address which a client has used is a better one.
+func kafkaAddress(cfg config.Config, l net.Listener) (address string, isGuess bool) {
+	if l == nil {
+		return "", false
+	}
+	at, _ := l.Addr().(*net.TCPAddr)
+	if cfg.Kafka.Advertise != "" || !at.IP.IsUnspecified() {
+		host, _, _ := net.SplitHostPort(cfg.Kafka.Listen) // a name stays, for certificates
+		return cmp.Or(cfg.Kafka.Advertise, net.JoinHostPort(host, strconv.Itoa(at.Port))), false
+	}
+	if host, _, err := net.SplitHostPort(cfg.Advertise); err == nil {
+		return net.JoinHostPort(host, strconv.Itoa(at.Port)), false
+	}
+	address, _ = outside(l)
+	return address, true
+}

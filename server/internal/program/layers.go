@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/server/internal/front/kafka"
+
 	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -39,14 +41,21 @@ type layers struct {
 	budget    *budget.Budget
 	jetStream *jsapi.API
 	clients   *text.Server
+	kafka     *kafka.Server
 	registry  *registry.Registry
 
 	stop  context.CancelFunc // ends service.Run
 	tasks sync.WaitGroup
 }
 
+// fronts has what the front ends need besides the layers.
+type fronts struct {
+	text.Options
+	kafkaPort net.Listener // may be nil
+}
+
 // newLayers connects the parts and starts their background work. It completes the options with the parts.
-func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front text.Options) *layers {
+func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front fronts) *layers {
 	b, log := o.Broker, o.Logger
 	l := &layers{subjects: subjectindex.NewSet(filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(),
 		registry: new(registry.Registry), balancer: o.Balancer}
@@ -57,11 +66,16 @@ func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front te
 	o.Doctor = func(ctx context.Context, user string) []answer.Finding {
 		return doctor.Inside(ctx, func() (net.Conn, error) { return l.clients.DialAs(user) })
 	}
+	advertise, isGuess := kafkaAddress(cfg, front.kafkaPort)
+	if o.Kafka = advertise; isGuess {
+		advertise = ""
+	}
 	l.service = service.New(o)
 	l.streams = streams.NewRole(streams.Options{Service: l.service, Broker: b, Groups: l.groups, Subjects: l.subjects, Router: l.router, Logger: log})
 	l.jetStream = jsapi.New(l.service, l.streams, front.Peers, log)
 	front.Service, front.JetStream, front.Budget, front.Registry = l.service, l.jetStream, l.budget, l.registry
-	l.clients = text.NewServer(front)
+	l.clients = text.NewServer(front.Options)
+	l.kafka = kafka.NewServer(kafka.Options{Service: l.service, Registry: l.registry, Budget: l.budget, TLS: front.TLS, Advertise: advertise, Publish: front.Publish, Logger: log})
 	l.tune(cfg, log)
 	var ctx context.Context
 	ctx, l.stop = context.WithCancel(context.Background())
@@ -77,7 +91,9 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	}
 	limits := cfg.Limits
 	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser})
-	l.budget.SetMax(int64(max(limits.PendingTotal, 2*limits.Pending))) // so that one connection alone cannot exceed the total
+	total := max(limits.PendingTotal, 2*limits.Pending) // so that one connection alone cannot exceed it
+	l.budget.SetMax(int64(total))
+	l.kafka.Tune(kafka.Tuning{Pending: limits.Pending, PendingTotal: total, WriteDeadline: limits.WriteDeadline, LoginTimeout: cfg.Auth.Timeout})
 	l.registry.SetMax(connections(cfg, log))
 	l.clients.Tune(text.Tuning{Pending: limits.Pending, WriteDeadline: limits.WriteDeadline, Subscriptions: limits.Subscriptions,
 		LoginTimeout: cfg.Auth.Timeout})

@@ -104,7 +104,7 @@ func connections(cfg config.Config, log *slog.Logger) int {
 
 func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *datadir.Dir) service.Options {
 	return service.Options{
-		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.LiveSubjects, PayloadMax: cfg.Limits.Payload,
+		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects, PayloadMax: cfg.Limits.Payload,
 		Bridges: links.status, Logger: links.log,
 	}
 }

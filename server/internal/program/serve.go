@@ -57,7 +57,9 @@ func (p *program) serve() (err error) {
 	defer stop()
 
 	s := &servers{lameDuck: cfg.Limits.LameDuck, failed: make(chan error, 1)}
-	defer func() { err = errors.Join(err, closeListener(s.web), closeListener(s.listener)) }()
+	defer func() {
+		err = errors.Join(err, closeListener(s.web), closeListener(s.listener), closeListener(s.kafkaPort))
+	}()
 	if err := s.openPorts(cfg); err != nil {
 		return err
 	}
@@ -76,7 +78,9 @@ func (p *program) serve() (err error) {
 	s.health.isNot("starting: plugins are started and topics opened")
 	writes, begin := monitor.NewWrites(), time.Now()
 	settings := brokerOptions(cfg, data, log)
-	node, err := newNode(cfg, data, cluster.Options{Addresses: clusterAddresses(cfg, listener, s.web), Listener: listener.Addr(), TLS: certs.tls, Fail: s.fail, Logger: log})
+	addresses := clusterAddresses(cfg, listener, s.web)
+	addresses.Kafka, _ = kafkaAddress(cfg, s.kafkaPort)
+	node, err := newNode(cfg, data, cluster.Options{Addresses: addresses, Listener: listener.Addr(), TLS: certs.tls, Fail: s.fail, Logger: log})
 	if err != nil {
 		return err
 	}
@@ -131,7 +135,7 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 	if node != nil {
 		services.Balancer = node.Balancer(b)
 	}
-	s.layers = newLayers(cfg, data, services, options)
+	s.layers = newLayers(cfg, data, services, fronts{options, s.kafkaPort})
 	defer s.layers.close()
 	if err := s.addFirstAdmin(ctx, cfg.Auth, b.Users()); err != nil {
 		s.streams.Close()
@@ -144,9 +148,13 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 		Service: s.service, Commands: s.clients, Listener: listener.Addr(), Open: cfg.Auth.OpenHTTP,
 		Records: &records.Log{PayloadMax: cfg.Limits.Payload, PublishTimeout: cfg.Limits.PublishTimeout},
 	})
+	kafkaCounts := s.kafka.Counts
+	if s.kafkaPort == nil {
+		kafkaCounts = nil
+	}
 	s.addPages(monitor.Source{
 		Service: s.service, JetStream: s.jetStream, Clients: s.registry, Identity: options.Identity, Address: listener.Addr().String(), Start: st.begin, Writes: st.writes, Logger: log,
-		Certificates: certs.validities,
+		Certificates: certs.validities, Kafka: kafkaCounts,
 	})
 	s.reload, s.settle = func() { p.reload(s, b); p.reloadCertificates(certs); links.apply(p.cfg.Bridges) }, b.EndChanges
 	if node != nil {
@@ -155,7 +163,7 @@ func (p *program) serveStarted(ctx context.Context, s *servers, st started, sign
 		defer node.Close()
 	}
 	defer s.streams.Close() // while the other brokers can be reached
-	s.serveClients()
+	s.serveClients(log)
 	if node != nil {
 		node.Register()
 	}

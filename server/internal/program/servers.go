@@ -115,20 +115,22 @@ func readiness(b *broker.Broker) error {
 // servers holds everything that accepts connections.
 type servers struct {
 	*layers
-	listener net.Listener
-	web      net.Listener // nil: no HTTP
-	http     *web.Server
-	gate     *web.Gate // of the console and the API; nil before the broker serves
-	openHTTP bool      // HTTP is served, with auth.open_http
-	certs    *certificates
-	health   health
-	lameDuck config.LameDuck
-	reload   func()                    // reads the configuration again
-	settle   func()                    // ends changes of topics, which clients wait for
-	farewell func()                    // stops the bridges, which are clients
-	handOver func(ctx context.Context) // makes other brokers the leaders; nil: there is no cluster
-	tasks    errgroup.Group
-	failed   chan error
+	listener     net.Listener
+	web          net.Listener // nil: no HTTP
+	kafkaPort    net.Listener // nil: Kafka's protocol is not offered
+	http         *web.Server
+	gate         *web.Gate // of the console and the API; nil before the broker serves
+	openHTTP     bool      // HTTP is served, with auth.open_http
+	certs        *certificates
+	health       health
+	lameDuck     config.LameDuck
+	reload       func()                    // reads the configuration again
+	settle       func()                    // ends changes of topics, which clients wait for
+	farewell     func()                    // stops the bridges, which are clients
+	handOver     func(ctx context.Context) // makes other brokers the leaders; nil: there is no cluster
+	kafkaClients sync.WaitGroup
+	tasks        errgroup.Group
+	failed       chan error
 }
 
 // fail ends the server. Only the first reason counts.
@@ -146,6 +148,9 @@ func (s *servers) openPorts(cfg config.Config) (err error) {
 		return err
 	}
 	if s.web, err = listenAfter(cfg.Data, "HTTP", "http", cfg.HTTP); err != nil {
+		return err
+	}
+	if s.kafkaPort, err = listenAfter(cfg.Data, "Kafka's clients", "kafka", cfg.Kafka.Listen); err != nil {
 		return err
 	}
 	if s.certs, err = loadCertificates(cfg, clusterAddresses(cfg, s.listener, nil).Peers); err != nil {
@@ -204,7 +209,11 @@ func (s *servers) endHTTP(log *slog.Logger) error {
 	return s.tasks.Wait()
 }
 
-func (s *servers) serveClients() {
+func (s *servers) serveClients(log *slog.Logger) {
+	if s.kafkaPort != nil {
+		s.kafkaClients.Go(func() { s.fail(s.kafka.Serve(s.kafkaPort)) })
+		log.Info("the port for Kafka's clients is ready", "address", s.kafkaPort.Addr().String())
+	}
 	s.tasks.Go(func() error { s.fail(s.clients.Serve(s.listener)); return nil })
 }
 
@@ -226,11 +235,13 @@ func (s *servers) run(signals, hups <-chan os.Signal, log *slog.Logger) error {
 		return nil
 	})
 	second.Go(func() error { s.settle(); return nil })
-	fault = errors.Join(fault, closeListener(s.listener))
+	fault = errors.Join(fault, closeListener(s.listener), closeListener(s.kafkaPort))
+	s.kafka.Shutdown(ctx)
 	var requests sync.WaitGroup
 	requests.Go(func() { s.gate.Shutdown(ctx) })
 	s.clients.Shutdown(ctx)
 	requests.Wait()
+	s.kafkaClients.Wait()
 	cancel()
 	_ = second.Wait()
 	return errors.Join(fault, s.endHTTP(log))

@@ -70,7 +70,9 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 		if b.ID == s.opt.BrokerID && b.Port == 0 {
 			b.Host, b.Port = host, port
 		}
-		if joined {
+		if b.Kafka = m.Kafka; !joined {
+			b.Kafka = s.opt.Kafka
+		} else {
 			b.Replicas, b.Rack, b.Draining, b.Full = held[b.ID], m.Rack, m.Draining, m.Full
 		}
 		if m.Down != nil {

@@ -27,6 +27,7 @@ type Fetch struct {
 	nowMS int64
 
 	client *Client
+	led    bool   // see FetchLed
 	access uint64 // the changes of the rules that Parts reflect
 }
 
@@ -34,7 +35,9 @@ type Fetch struct {
 type Part struct {
 	Batches                 commitlog.Extent // nil: there are no new ones, or they did not fit; the caller releases them
 	Fault                   errcode.Code
-	HighWatermark, LogStart record.Offset // with Batches or Fault; -1: unknown
+	Err                     *errcode.Error // the reason for Fault
+	InMemory                bool           // Batches were copied from the log
+	HighWatermark, LogStart record.Offset  // with Batches or Fault; -1: unknown
 
 	topic       *broker.Topic
 	log         *commitlog.Partition // nil unless locate has found it
@@ -46,8 +49,19 @@ type Part struct {
 func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
 	f := &Fetch{Fetch: r, Parts: make([]Part, len(r.Items)), nowMS: nowMS, client: c, access: c.svc.changes.count.Load()}
 	for i := range r.Items {
-		f.Parts[i].topic, f.Parts[i].Fault = c.fetchFrom(&r.Items[i])
+		var code errcode.Code
+		if f.Parts[i].topic, code = c.fetchFrom(&r.Items[i]); code != "" {
+			f.Parts[i].fail(errcode.New(code, "", ""))
+		}
 	}
+	return f
+}
+
+// FetchLed is Fetch for a client that reads offsets at their leaders, as Lead describes. Each part gets its high
+// watermark, and no batch without a record for the client.
+func (c *Client) FetchLed(r request.Fetch) *Fetch {
+	f := c.Fetch(r, 0)
+	f.led = true
 	return f
 }
 
@@ -79,8 +93,14 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), f.Wait+fetchReadTime)
 	defer cancel()
 	wake := make(chan struct{}, 1)
+	leaders, endLeaders := context.WithTimeout(ctx, leaderWait)
+	defer endLeaders()
 	for i := range f.Parts {
-		f.Parts[i].locate(ctx, &f.Items[i], f.nowMS)
+		if p := &f.Parts[i]; f.led && p.topic != nil {
+			p.locateLed(leaders, f.client, &f.Items[i])
+		} else {
+			p.locate(ctx, &f.Items[i], f.nowMS)
+		}
 		if p := f.Parts[i].log; p != nil {
 			p.Watch(wake)
 			defer p.Unwatch(wake)
@@ -95,7 +115,7 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 		if over || after == gatherAnswer || size >= f.Min {
 			return
 		}
-		f.release()
+		f.Release()
 		var again chan struct{} // closed: call gather again at once; nil: wait for an event
 		if after == gatherAgain {
 			again = make(chan struct{})
@@ -115,12 +135,37 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 	}
 }
 
-func (f *Fetch) release() {
+// Release releases the batches of all parts.
+func (f *Fetch) Release() {
 	for i := range f.Parts {
-		if p := &f.Parts[i]; p.Batches != nil {
-			p.Batches.Release()
-			p.Batches = nil
+		f.Parts[i].Release()
+	}
+}
+
+// Release releases the batches, if there are any.
+func (p *Part) Release() {
+	if p.Batches != nil {
+		p.Batches.Release()
+		p.Batches = nil
+	}
+}
+
+// locateLed is locate for FetchLed. Only a refusal needs the followers' confirmation, because it makes clients jump.
+func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) {
+	at := At{it.Topic, it.Partition, it.Epoch}
+	l, err := c.lead(ctx, p.topic, at)
+	if err == nil {
+		p.log, p.truncations, p.off = l.Log, l.Log.Truncations(), record.Offset(it.Position.N)
+		if l.Log.AwaitReadable(ctx, -1) != nil {
+			err = errNotLeader(at)
+		} else if p.off > l.Log.HighWatermark() || p.off < l.Log.Log().LogStart() {
+			if err = l.Refresh(ctx); err == nil && (p.off > l.Log.Log().End() || p.off < l.Log.Log().LogStart()) {
+				err = errcode.New(errcode.OffsetOutOfRange, "", "")
+			}
 		}
+	}
+	if err != nil {
+		p.fail(err)
 	}
 }
 
@@ -135,12 +180,12 @@ func (p *Part) locate(ctx context.Context, it *request.FetchItem, nowMS int64) {
 		p.off, err = cursor.Seek(ctx, log, it.Position, address.Earliest, nowMS)
 	}
 	if err != nil {
-		p.fail(err.Code)
+		p.fail(err)
 	}
 }
 
-func (p *Part) fail(code errcode.Code) {
-	if p.Fault = code; p.log != nil {
+func (p *Part) fail(err *errcode.Error) {
+	if p.Fault, p.Err = err.Code, err; p.log != nil {
 		p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().Stats().LogStart
 	}
 }
@@ -163,17 +208,26 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 	for i := range f.Parts {
 		p := &f.Parts[i]
 		if p.Fault == "" && isClosed(p.topic.Gone()) {
-			p.fail(errcode.TopicDeleted)
+			p.fail(errcode.New(errcode.TopicDeleted, "", ""))
 		}
-		if p.Fault == "" && (size == 0 || size < f.Max) {
-			n, err := p.read(ctx, f.Max-size, size == 0)
+		limit := f.Max - size
+		if p.Fault == "" && f.led {
+			if limit = min(limit, f.Items[i].Max); p.log.IsRemote() {
+				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
+			}
+			p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().LogStart()
+		}
+		if p.Fault == "" && (size == 0 || limit > 0) {
+			n, err := p.read(ctx, limit, size == 0, f.led)
 			switch noDescriptor := errors.Is(err, logdir.ErrNoDescriptor); {
 			case noDescriptor && size == 0 && after == gatherWait:
 				return size, gatherAgain
 			case noDescriptor:
 				return size, gatherAnswer
 			case err != nil:
-				p.fail(errcode.From(err, errcode.StorageUnavailable).Code)
+				p.fail(errcode.From(err, errcode.StorageUnavailable))
+			case f.led && n > 0 && (p.InMemory || !p.log.IsInLastSegment(p.off)): // it may not have all that exists
+				after = gatherAnswer
 			}
 			size += n
 		}
@@ -194,13 +248,19 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // read sets the new batches of one partition and returns their size. It is 0 if there are no new records or if the first
-// batch exceeds limit. If first is true, one batch may exceed limit.
-func (p *Part) read(ctx context.Context, limit int64, first bool) (int64, error) {
+// batch exceeds limit. If first is true, one batch may exceed limit. dense leaves empty batches out.
+func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64, error) {
 	if to, truncated := p.log.TruncatedSince(p.truncations); truncated && p.off > to {
 		return 0, errcode.New(errcode.OffsetOutOfRange, "", "")
 	}
 	end := p.log.HighWatermark()
-	e, err := p.log.Extent(ctx, p.off, end, limit)
+	var e commitlog.Extent
+	var err error
+	if dense {
+		e, p.InMemory, err = p.log.DenseExtent(ctx, &p.off, end, limit)
+	} else {
+		e, err = p.log.Extent(ctx, p.off, end, limit)
+	}
 	var damage *logdir.CorruptError
 	switch {
 	case errors.Is(err, logdir.ErrEnd):

@@ -34,17 +34,27 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog
 		return err
 	}
 	n, err := request.CheckBatchesFor(r.Batches, t.Meta.Name, &t.Set)
-	if err == nil && sequence.IsNumbered(r.Batches) {
-		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(record.Batch(r.Batches).ProducerID()))
+	if err == nil {
+		err = c.admitBatches(t, r.Batches)
 	}
 	if err != nil {
 		return err
 	}
-	noteKeys(t, r.Batches)
 	done, owner := accept(to)
 	if err := to.Produce(ctx.Done(), commitlog.Batches{Bytes: r.Batches, Records: n, Owner: owner, Link: link, LeaderOnly: r.LeaderOnly}, done); err != nil {
 		done.Resolved(commitlog.Outcome{N: 1, Err: err})
 	}
+	return nil
+}
+
+// admitBatches checks the producer of valid batches, and samples their keys.
+func (c *Client) admitBatches(t *broker.Topic, batches record.Batch) *errcode.Error {
+	if sequence.IsNumbered(batches) {
+		if err := cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(batches.ProducerID())); err != nil {
+			return err
+		}
+	}
+	noteKeys(t, batches)
 	return nil
 }
 
@@ -77,6 +87,12 @@ func (c *Client) ProducerID(args [][]byte) (string, *errcode.Error) {
 	}
 	granted, err := sequence.GrantTo(c.Owner(), args, rand.Uint64()) // the generator is seeded by the operating system
 	return granted, cmp.Or(err, c.broker.CheckIdempotence())
+}
+
+// NewProducerID returns an id as PRODUCERID does without arguments.
+func (c *Client) NewProducerID() (int64, *errcode.Error) {
+	_, err := c.ProducerID(nil)
+	return sequence.NewID(c.Owner(), rand.Uint64()), err
 }
 
 // checkProducer refuses the producer id of another user. With it, a client could fence that producer, or make its

@@ -39,6 +39,7 @@ type Options struct {
 	Router       *live.Router      // delivers messages on live subjects
 	BrokerID     int
 	Cluster      string
+	Kafka        string                                // HOST:PORT for Kafka's clients; empty: there is none
 	LiveSubjects []string                              // patterns of subjects that are never topics
 	PayloadMax   int                                   // bytes of the largest payload that clients can send
 	Bridges      func(context.Context) []bridge.Status // nil: there are none

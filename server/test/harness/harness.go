@@ -69,6 +69,7 @@ type Server struct {
 	Data   string
 	Client string // HOST:PORT
 	HTTP   string
+	Kafka  string   // empty without --kafka
 	Flags  []string // for the next starts, in addition to the arguments
 	// SocketOptions, unless nil, prepares the sockets of later calls of Dial.
 	SocketOptions func(network, address string, c syscall.RawConn) error
@@ -127,6 +128,8 @@ func StartOn(t testing.TB, data string, args ...string) *Server {
 	return s
 }
 
+var kafkaLine = regexp.MustCompile(`Kafka's clients is ready.*address[=":]+([^"\s]+)`)
+
 var readyLine = regexp.MustCompile(`(?m)^ready client=(\S+) http=(\S+) data=(\S+)$`)
 
 // Restart starts the server again on its data; it has ended before. A later start gets other ports.
@@ -171,6 +174,9 @@ func (s *Server) Launch() error {
 	select {
 	case m := <-ready:
 		s.Client, s.HTTP = m[1], m[2]
+		if m = kafkaLine.FindStringSubmatch(s.Stderr()[earlier:]); m != nil {
+			s.Kafka = m[1]
+		}
 		return nil
 	case <-s.exited:
 		return fmt.Errorf("server exited with %d:\n%s", s.code, s.Stderr()[earlier:])

@@ -28,14 +28,18 @@ var scenarios = map[string]func(*world){}
 
 func TestSingleServer(t *testing.T) {
 	t.Parallel()
-	run(t, harness.Start(t))
+	run(t, start(t))
 }
 
 func TestCluster(t *testing.T) {
 	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
 	zk := zookeepertest.Start(t)
-	run(t, harness.Start(t, "--zookeeper", zk.Address), harness.Start(t, "--zookeeper", zk.Address))
+	run(t, start(t, "--zookeeper", zk.Address), start(t, "--zookeeper", zk.Address))
+}
+
+func start(t *testing.T, args ...string) *harness.Server {
+	return harness.Start(t, append(args, "--kafka", "127.0.0.1:0")...)
 }
 
 func run(t *testing.T, brokers ...*harness.Server) {

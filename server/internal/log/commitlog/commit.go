@@ -223,6 +223,9 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 		g.completeEach()
 		return
 	}
+	if b := record.Batch(g.buf); g.whole && o.Err == nil && len(b) > 0 && b.AppendTime() {
+		o.AppendTime = b.MaxTimestamp()
+	}
 	g.complete(o)
 	for _, d := range g.duplicates {
 		d.Durability, d.Err = o.Durability, cmp.Or(o.Err, d.Err)

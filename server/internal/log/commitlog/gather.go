@@ -55,7 +55,8 @@ type Outcome struct {
 	Base       record.Offset
 	N          int
 	Durability string
-	Duplicate  bool // the record was not written, because the one at Base has the same id or sequence number
+	AppendTime int64 // that the leader on this broker has given whole batches, in milliseconds; 0: none
+	Duplicate  bool  // the record was not written, because the one at Base has the same id or sequence number
 	Err        *errcode.Error
 }
 
@@ -105,11 +106,12 @@ func (g *writeGroup) acks() replica.Acks {
 }
 
 type waiter struct {
-	completion Completion
-	n          int32
-	link       Link
-	fence      fence
-	bytes      int // size of its batches; 0 for single records
+	completion  Completion
+	n           int32
+	link        Link
+	fence       fence
+	bytes       int // size of its batches; 0 for single records
+	anySequence bool
 }
 
 // reportOffsets reports the offsets to the completions that need them.
@@ -221,6 +223,8 @@ type Batches struct {
 	Link  Link // after a failed request of the same chain, the batches are not written
 	// LeaderOnly stands for acks=1: the outcome does not wait for other replicas.
 	LeaderOnly bool
+	// AnySequence lets a producer that the partition does not know begin with any sequence number. It needs Fenced.
+	AnySequence bool
 }
 
 // Owner is the owner of lent memory. Free returns the memory.
@@ -269,7 +273,7 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 	if g == nil {
 		return false, false
 	}
-	p.addWaiterLocked(g, waiter{completion, b.Records, b.Link, fenceOf(completion), len(b.Bytes)})
+	p.addWaiterLocked(g, waiter{completion, b.Records, b.Link, fenceOf(completion), len(b.Bytes), b.AnySequence})
 	if b.Owner != nil && len(g.buf) == 0 && len(b.Bytes) >= KeepBytesLeast {
 		g.keep(*b)
 		return true, true

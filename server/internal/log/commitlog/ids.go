@@ -87,7 +87,11 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 		case err != nil:
 			v.Err = p.idsUnknown(l, err)
 		default:
-			if v = state.Producers.Admit(batch, next); v.Err != nil && !isLeader() {
+			admit := state.Producers.Admit
+			if w.anySequence {
+				admit = state.Producers.AdmitAny
+			}
+			if v = admit(batch, next); v.Err != nil && !isLeader() {
 				v.Err = p.inDoubt(v.Err)
 			}
 		}

@@ -299,10 +299,20 @@ func SeekBelow(ctx context.Context, p *commitlog.Partition, pos address.Position
 	}
 }
 
-// seekTime finds the first record not older than ms. An index returns an offset near it, and the records from there are
-// read.
+// seekTime returns the offset of FirstSince, or end.
 func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, *errcode.Error) {
+	off, _, err := FirstSince(ctx, p, ms, end)
+	if err == nil && off < 0 {
+		return end, nil
+	}
+	return max(off, 0), err
+}
+
+// FirstSince returns the offset and the time of the first record below end that is not older than ms, or twice -1. An
+// index returns an offset near it, and the records from there are read.
+func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
 	cur := New(p, p.Log().FirstSince(ctx, ms))
+	defer cur.Release()
 	var r record.Record
 	for {
 		off, ok, err := cur.Record(ctx, end, &r)
@@ -311,11 +321,11 @@ func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.
 		case errors.As(err, &damage):
 			cur.Skip(ctx)
 		case err != nil:
-			return 0, ReadFailed(p, err)
+			return -1, -1, ReadFailed(p, err)
 		case !ok:
-			return end, nil
+			return -1, -1, nil
 		case r.Timestamp >= ms:
-			return off, nil
+			return off, r.Timestamp, nil
 		}
 	}
 }

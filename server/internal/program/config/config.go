@@ -40,8 +40,9 @@ type Config struct {
 
 	Data      string
 	Listen    string
-	HTTP      string    // empty: no HTTP
-	Advertise string    // empty: the address the client reached
+	HTTP      string // empty: no HTTP
+	Advertise string // empty: the address the client reached
+	Kafka     Kafka
 	BrokerID  int32     // -1: the directory or the cluster decides
 	Metadata  string    // MetadataEmbedded, MetadataZookeeper, MetadataEtcd, or the name of a third party's plugin
 	Zookeeper Zookeeper // has servers only if it is the metadata store
@@ -49,14 +50,13 @@ type Config struct {
 	Cluster   Cluster
 	TLS       TLS
 
-	Auth         Auth
-	Topics       Topics
-	LiveSubjects []string
-	Limits       Limits
-	Storage      Storage
-	Plugins      Plugins
-	Bridges      []bridge.Config
-	Log          Log
+	Auth    Auth
+	Topics  Topics
+	Limits  Limits
+	Storage Storage
+	Plugins Plugins
+	Bridges []bridge.Config
+	Log     Log
 
 	Warnings []string // problems that do not prevent the start
 }
@@ -101,6 +101,7 @@ type Topics struct {
 	AutoCreateOwn bool // not by NATS libraries
 	AutoCreateMax int  // no topic is made by a publish when there are so many
 	Partitions    int32
+	LiveSubjects  []string // never become topics
 }
 
 // Limits limits the resources that clients can use. Sizes are in bytes.
@@ -318,8 +319,19 @@ func (l *loader) apply(c *Config) {
 		l.fault("limits.pending%s is less than limits.payload%s: a connection could never be sent the largest payload; raise the one or lower the other",
 			l.from("limits.pending"), l.from("limits.payload"))
 	}
-	if l.sound("listen", "http") && c.HTTP == c.Listen && !strings.HasSuffix(c.Listen, ":0") {
-		l.fault("listen%s and http%s are the same address %s; give each its own port", l.from("listen"), l.from("http"), c.Listen)
+	l.checkPorts(c)
+}
+
+// checkPorts refuses listeners that share an address.
+func (l *loader) checkPorts(c *Config) {
+	names, at := []string{"listen", "http", "kafka.listen"}, []string{c.Listen, c.HTTP, c.Kafka.Listen}
+	for i, name := range names {
+		if j := slices.Index(at, at[i]); j < i && l.sound(name, names[j]) && at[i] != "" && !strings.HasSuffix(at[i], ":0") {
+			l.fault("%s%s and %s%s are the same address %s; give each its own port", names[j], l.from(names[j]), name, l.from(name), at[i])
+		}
+	}
+	if l.sound("kafka.listen") && c.Kafka.Advertise != "" && c.Kafka.Listen == "" {
+		l.warnings = append(l.warnings, "kafka.advertise"+l.from("kafka.advertise")+" has no effect without kafka.listen")
 	}
 }
 

@@ -154,6 +154,7 @@ data: /d
 listen: "[::1]:0"
 http: "-"
 advertise: broker.example:8765
+kafka: {listen: "0.0.0.0:9092", advertise: "broker.example:9092"}
 broker_id: 7
 metadata: zookeeper
 zookeeper: {servers: ["zk1:2181", "zk2:2181"], chroot: /a/b, session: 3s, digest: "user:pass:word", ca_file: /za, cert_file: /zc, key_file: /zk}
@@ -173,13 +174,13 @@ bridges: [{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]
 log: {level: debug, format: json}
 `
 	want := Config{
-		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", BrokerID: 7, Metadata: "zookeeper",
+		Data: "/d", Listen: "[::1]:0", Advertise: "broker.example:8765", Kafka: Kafka{"0.0.0.0:9092", "broker.example:9092"}, BrokerID: 7, Metadata: "zookeeper",
 		Zookeeper: Zookeeper{Servers: []string{"zk1:2181", "zk2:2181"}, Chroot: "/a/b", Session: 3 * time.Second, Digest: "user:pass:word", CAFile: "/za", CertFile: "/zc", KeyFile: "/zk"},
 		Cluster:   Cluster{SecretFile: "/s", OldSecretFile: "/o", CAFile: "/ba", Rack: "r1", ReplaceAfter: time.Minute, MoveRate: 1 << 20, Session: 3 * time.Second, ReplicaLagMax: 7 * time.Second},
 		TLS:       TLS{CertFile: "/tc", KeyFile: "/tk", CAFile: "/ta", HandshakeFirst: "true", AllowPlain: true, HandshakeTimeout: 2 * time.Second},
 		Etcd:      Etcd{Prefix: "/e", CompactAfter: 2 * time.Hour, OperationsMax: 256, User: "u", Password: "p", CAFile: "/ca", CertFile: "/c", KeyFile: "/k"},
 		Auth:      Auth{Admin: "root", AdminPassword: "pw", AnonymousUser: "old", OpenHTTP: true, Timeout: 3 * time.Second},
-		Topics:    Topics{AutoCreateMax: 5, Partitions: 6}, LiveSubjects: []string{"live.>", "a.*"},
+		Topics:    Topics{AutoCreateMax: 5, Partitions: 6, LiveSubjects: []string{"live.>", "a.*"}},
 		Limits: Limits{Connections: 10, ControlLine: 8 << 10, Payload: 64 << 10, Pending: 1 << 20, PendingTotal: 64 << 20, WriteDeadline: 500 * time.Millisecond, PublishTimeout: time.Minute,
 			Subscriptions: 7, PingInterval: time.Second, LameDuck: LameDuck{Grace: 2 * time.Second, Spread: 3 * time.Second}},
 		Storage: Storage{SyncParallel: 2, Journal: 4 << 10, OpenFiles: 4096, Reserve: 1 << 20, Memory: 1 << 30, CleanerMemory: 2 << 20, CleanerRate: 3 << 20}, Plugins: Plugins{Dir: "/p", BreakerCrashes: 5, BreakerWindow: 30 * time.Second},
@@ -205,7 +206,7 @@ log: {level: debug, format: json}
 		"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_PENDING_TOTAL=64MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=500ms", "TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=1m", "TRUNKLINE_LIMITS_SUBSCRIPTIONS=7",
 		"TRUNKLINE_LIMITS_PING_INTERVAL=1s", "TRUNKLINE_LIMITS_LAME_DUCK_GRACE=2s", "TRUNKLINE_LIMITS_LAME_DUCK_SPREAD=3s", "TRUNKLINE_STORAGE_SYNC_PARALLEL=2", "TRUNKLINE_STORAGE_JOURNAL=4KiB",
 		"TRUNKLINE_STORAGE_OPEN_FILES=4096", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_STORAGE_MEMORY=1GiB", "TRUNKLINE_PLUGINS_DIR=/p", "TRUNKLINE_PLUGINS_BREAKER_CRASHES=5", "TRUNKLINE_PLUGINS_BREAKER_WINDOW=30s",
-		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
+		`TRUNKLINE_BRIDGES=[{name: b, nats: "nats://n", import: [{stream: S, to: t}]}]`, "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=debug", "TRUNKLINE_LOG_FORMAT=json"}
 	if len(env) != len(keys()) {
 		t.Errorf("%d variables for %d keys", len(env), len(keys()))
 	}
@@ -307,7 +308,7 @@ func TestFaults(t *testing.T) {
 		{"the line of a key of a bridge", "bridges:\n  - name: b\n    nats: n\n    password: 007123\n", nil, nil, ":4: bridges b: password is not a text"},
 		{"the line of a key of an import", "bridges:\n  - name: b\n    nats: n\n    import:\n      - stream: S\n        to: a b\n", nil, nil, ":6: bridges b: import 1: to: "},
 		{"a bridge from config show", "bridges: [{name: b, nats: n, token: (hidden), import: [{stream: S, to: t}]}]\n", nil, nil, "write the value itself"},
-		{"in the environment", "", nil, []string{"TRUNKLINE_LOG_LEVEL=loud"}, "log.level (from TRUNKLINE_LOG_LEVEL)"},
+		{"in the environment", "", nil, []string{"TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=loud"}, "log.level (from TRUNKLINE_LOG_LEVEL)"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := load(t, test.file, test.args, test.env)
@@ -330,7 +331,7 @@ func TestNoBreakSpaceIsNamedBeforeItsConsequences(t *testing.T) {
 }
 
 func TestValuesAsOtherSystemsWriteThem(t *testing.T) {
-	c, err := load(t, "broker_id: 010\r\ntopics: {auto_create: False}\r\ndata: ~/log\r\n", nil, []string{"HOME=/home/ann\r", "TRUNKLINE_LOG_LEVEL=warn\r"})
+	c, err := load(t, "broker_id: 010\r\ntopics: {auto_create: False}\r\ndata: ~/log\r\n", nil, []string{"HOME=/home/ann\r", "TRUNKLINE_KAFKA_LISTEN=0.0.0.0:9092", "TRUNKLINE_KAFKA_ADVERTISE=broker.example:9092", "TRUNKLINE_LOG_LEVEL=warn\r"})
 	if err != nil || c.BrokerID != 8 || c.Topics.AutoCreate || c.Data != "/home/ann/log" || c.Log.Level != slog.LevelWarn {
 		t.Errorf("%+v, %v", c, err)
 	}

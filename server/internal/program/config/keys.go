@@ -44,13 +44,13 @@ func keys() []key {
 			socket(func(c *Config) *string { return &c.Listen }, false)},
 		{"http", "127.0.0.1:8766", "http", "Address for the console, the HTTP API, metrics and health checks. \"-\" turns HTTP off; port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.HTTP }, true)},
-		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised()},
+		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised(func(c *Config) *string { return &c.Advertise })},
 		{"broker_id", auto, "broker-id", "Number of this broker. auto: a data directory keeps its number. A new one gets 1, or the next free number of its cluster.",
 			brokerID()},
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
 		{"metadata", MetadataEmbedded, "metadata", "Store for topics and their settings: embedded is a file in the data directory. zookeeper is the default if zookeeper.servers is set, and etcd if etcd.servers is.",
 			parsed(MetadataEmbedded+", "+MetadataZookeeper+", "+MetadataEtcd+", or a plugin's name", func(c *Config, s string) error { c.Metadata = s; return nil })},
-	}, tlsKeys(), authKeys(), []key{
+	}, kafkaKeys(), tlsKeys(), authKeys(), []key{
 		{"zookeeper.servers", []string{}, "zookeeper", "Servers of the ZooKeeper ensemble, version 3.5 or later. At its start the broker waits up to 30s for them.",
 			servers(func(c *Config) *[]string { return &c.Zookeeper.Servers }, "zk1:2181", "zk2:2181")},
 		{"zookeeper.chroot", "/trunkline", "", "Path in ZooKeeper for all keys. It is created if it does not exist.", chroot(func(c *Config) *string { return &c.Zookeeper.Chroot })},
@@ -208,9 +208,9 @@ func listenable(s string) error {
 	return nil
 }
 
-func advertised() kind {
+func advertised(at func(*Config) *string) kind {
 	return parsed("HOST:PORT or empty", func(c *Config, s string) error {
-		c.Advertise = s
+		*at(c) = s
 		if s == "" {
 			return nil
 		}
@@ -457,12 +457,12 @@ func subjects() kind {
 		if err != nil {
 			return err
 		}
-		c.LiveSubjects = nil
+		c.Topics.LiveSubjects = nil
 		for _, s := range all {
 			if !address.ValidSubject(s) {
 				return fmt.Errorf("%q is no subject; write tokens joined by dots, * for one token, > at the end for the rest", s)
 			}
-			c.LiveSubjects = append(c.LiveSubjects, s)
+			c.Topics.LiveSubjects = append(c.Topics.LiveSubjects, s)
 		}
 		return nil
 	}}

@@ -143,6 +143,15 @@ func (g *Gate) LogIn(ctx context.Context, address string, p access.Proof) (Login
 	return Login{}, errWrong
 }
 
+// BeginScram answers the first message of SCRAM. LogIn checks the proof in the second one.
+func (g *Gate) BeginScram(mechanism, first string) (*access.Scram, string, *errcode.Error) {
+	x, answer := g.state.Load().users.BeginScram(mechanism, first)
+	if x == nil {
+		return nil, "", errcode.New(errcode.NotAuthenticated, "the first message of SCRAM is malformed", "send it without channel binding, and for the user itself")
+	}
+	return x, answer, nil
+}
+
 // Session is the login of an open connection.
 type Session struct {
 	gate    *Gate

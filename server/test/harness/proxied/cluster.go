@@ -28,6 +28,7 @@ import (
 // Options configure a cluster. The zero value is valid.
 type Options struct {
 	Etcd           bool          // etcd takes the place of ZooKeeper
+	Kafka          bool          // each broker has a port for Kafka's clients
 	Ensemble       bool          // three servers of the metadata store instead of one
 	DiskBytes      int64         // size of an ext4 file system for each broker; 0: plain directories
 	Session        time.Duration // at most 20 s; 0: 3 s
@@ -61,6 +62,7 @@ type Store interface {
 type Broker struct {
 	ID      int
 	Address string          // the advertised address, which is that of its proxy
+	Kafka   string          // the same for Kafka's clients; empty without Options.Kafka
 	Server  *harness.Server // start and end it only through the Broker
 	Disk    *harness.Disk   // nil without Options.DiskBytes
 	t       testing.TB
@@ -123,12 +125,15 @@ func (c *Cluster) newBroker(id int) *Broker {
 		b.Disk = harness.NewDiskOfSize(t, "ext4", o.DiskBytes)
 		root = b.Disk.At
 	}
-	b.Address = c.proxy(t, Clients, id, func() (net.Conn, error) {
-		if !b.running.Load() {
-			return nil, net.ErrClosed
-		}
-		return net.DialTimeout("tcp", listen, time.Second)
-	})
+	proxy := func(listen string) string {
+		return c.proxy(t, Clients, id, func() (net.Conn, error) {
+			if !b.running.Load() {
+				return nil, net.ErrClosed
+			}
+			return net.DialTimeout("tcp", listen, time.Second)
+		})
+	}
+	b.Address = proxy(listen)
 	var keepers []string
 	for _, address := range c.stores {
 		keepers = append(keepers, c.proxy(t, id, ZooKeeper, func() (net.Conn, error) { return net.DialTimeout("tcp", address, time.Second) }))
@@ -139,6 +144,11 @@ func (c *Cluster) newBroker(id int) *Broker {
 		fmt.Sprintf("TRUNKLINE_ZOOKEEPER_SESSION=%dms", o.Session.Milliseconds()),
 		fmt.Sprintf("TRUNKLINE_REPLICA_LAG_MAX=%dms", o.LagMax.Milliseconds()),
 		fmt.Sprintf("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=%dms", o.PublishTimeout.Milliseconds()))
+	if o.Kafka {
+		listen := harness.FreeAddress(t)
+		b.Kafka = proxy(listen)
+		b.Server.Setenv("TRUNKLINE_KAFKA_LISTEN="+listen, "TRUNKLINE_KAFKA_ADVERTISE="+b.Kafka)
+	}
 	b.Server.Setenv(o.Env...)
 	t.Cleanup(b.Kill)
 	return b

@@ -26,6 +26,7 @@ type Source struct {
 	Service   *service.Service
 	JetStream *jsapi.API
 	Clients   *registry.Registry
+	Kafka     func() (requests map[string]int64, refused int64) // see kafka.Server.Counts; nil: there is no such port
 	Identity  text.Identity
 	Address   string // HOST:PORT for clients
 	Start     time.Time

@@ -76,6 +76,8 @@ var (
 	subscriptions   = desc("subscriptions", "Subscriptions of all clients.")
 	pendingBytes    = desc("pending_bytes", "Bytes that wait to be sent to clients.")
 	slowConsumers   = desc("slow_consumers_total", "Clients that were disconnected because they did not read live messages.")
+	kafkaRequests   = desc("kafka_requests_total", "Requests of Kafka's protocol. Only with kafka.listen.", "request")
+	kafkaClosed     = desc("kafka_refused_connections_total", "Connections of Kafka's clients that the server has closed, because of their input or a limit. Only with kafka.listen.")
 	failedLogins    = desc("failed_logins_total", "Logins that have failed.")
 	refusals        = desc("refused_requests_total", "Requests that lacked a permission, and connections above the quota of their user.")
 	quotaWaits      = desc("quota_wait_seconds_total", "Time that the connections of a user have waited for its quota.", "user")
@@ -148,6 +150,13 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(subscriptions, float64(subs))
 	gauge(pendingBytes, float64(pending))
 	counter(slowConsumers, s.SlowConsumers)
+	if c.Kafka != nil {
+		requests, refused := c.Kafka()
+		counter(kafkaClosed, refused)
+		for name, n := range requests {
+			counter(kafkaRequests, n, name)
+		}
+	}
 	counts := c.Service.Gate().Counts()
 	counter(failedLogins, counts.FailedLogins)
 	counter(refusals, counts.Refusals)

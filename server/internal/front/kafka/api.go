@@ -1,0 +1,71 @@
+package kafka
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
+)
+
+// handler carries out a request. Those of one connection run one at a time. The bytes in a request are valid only
+// until its handler returns.
+type handler func(*conn, context.Context, kmsg.Request) kmsg.Response
+
+func serve[R kmsg.Request](f func(*conn, context.Context, R) kmsg.Response) handler {
+	return func(c *conn, ctx context.Context, r kmsg.Request) kmsg.Response { return f(c, ctx, r.(R)) }
+}
+
+// handlers has the offered requests. Package wire has their versions.
+var handlers = map[kmsg.Key]handler{
+	kmsg.ApiVersions:      serve((*conn).apiVersions),
+	kmsg.SASLHandshake:    serve((*conn).saslHandshake),
+	kmsg.SASLAuthenticate: serve((*conn).saslAuthenticate),
+	kmsg.Metadata:         serve((*conn).metadata),
+	kmsg.DescribeCluster:  serve((*conn).describeCluster),
+
+	kmsg.Produce:              nil, // see conn.read
+	kmsg.Fetch:                nil, // see conn.answer
+	kmsg.InitProducerID:       serve((*conn).initProducerID),
+	kmsg.ListOffsets:          serve((*conn).listOffsets),
+	kmsg.OffsetForLeaderEpoch: serve((*conn).offsetForLeaderEpoch),
+
+	// Topics and their configurations.
+
+	// Groups.
+
+	// Refusals.
+	kmsg.DescribeACLs: serve((*conn).describeACLs),
+	kmsg.CreateACLs:   serve((*conn).createACLs),
+	kmsg.DeleteACLs:   serve((*conn).deleteACLs),
+}
+
+// offered lists handlers for ApiVersions.
+var offered []kmsg.ApiVersionsResponseApiKey
+
+func init() { // an initial value would refer to itself through apiVersions
+	for _, key := range slices.Sorted(maps.Keys(handlers)) {
+		lowest, highest := wire.Versions(key)
+		offered = append(offered, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MinVersion: lowest, MaxVersion: highest})
+	}
+}
+
+func isOffered(key kmsg.Key) bool {
+	_, ok := handlers[key]
+	return ok
+}
+
+func (c *conn) apiVersions(_ context.Context, r *kmsg.ApiVersionsRequest) kmsg.Response {
+	if r.Version >= 3 {
+		c.seen.software.Store(&[2]string{r.ClientSoftwareName, r.ClientSoftwareVersion})
+	}
+	return versionsResponse(0)
+}
+
+func versionsResponse(code int16) kmsg.Response {
+	res := kmsg.NewPtrApiVersionsResponse()
+	res.ErrorCode, res.ApiKeys = code, offered
+	return res
+}

@@ -1,0 +1,170 @@
+package kafka
+
+import (
+	"cmp"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+const (
+	// fetchWaitMax ends longer polls, whose clients then ask again.
+	fetchWaitMax = time.Minute
+	// copyBytesMax is the size up to which batches are copied into the answer. That costs less than a call of sendfile.
+	copyBytesMax = 8 << 10
+	// quotaSlices is how many slices of a user's quota one answer may take. A longer one could exceed the client's timeout.
+	quotaSlices = 10
+)
+
+// fetch answers a Fetch. It has no sessions, so each request names all its partitions.
+func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
+	if r.SessionEpoch > 0 && r.Version >= 7 {
+		c.respond(k, &kmsg.FetchResponse{ErrorCode: kerr.FetchSessionIDNotFound.Code})
+		return
+	}
+	ask := request.Fetch{
+		Max: int64(min(int(r.MaxBytes), c.tuned.Pending, quotaSlices*c.Slice(c.tuned.Pending))), Wait: min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
+	}
+	ask.Min = min(int64(r.MinBytes), ask.Max)
+	seen := make(map[service.At]bool, k.Elements)
+	for _, t := range r.Topics {
+		for _, p := range t.Partitions {
+			if at := (service.At{Topic: t.Topic, Partition: partition.ID(p.Partition)}); !seen[at] {
+				seen[at], ask.Items = true, append(ask.Items, request.FetchItem{
+					Topic: at.Topic, Partition: at.Partition, Position: address.Position{Kind: address.Offset, N: p.FetchOffset},
+					Epoch: record.Epoch(p.CurrentLeaderEpoch), Max: int64(p.PartitionMaxBytes),
+				})
+			}
+		}
+	}
+	if len(ask.Items) == 0 {
+		ask.Wait = 0
+	}
+	f := c.client.FetchLed(ask)
+	f.Run(c.gone, nil)
+	defer f.Release()
+	c.sendFetched(k, f)
+}
+
+// sendFetched encodes the response itself, because kmsg needs the batches in memory.
+func (c *conn) sendFetched(k *call, f *service.Fetch) {
+	e := encoder{bytes: kbin.AppendInt32(wire.AppendHeader(nil, &k.Request), 0), version: k.Version} // no throttle time
+	if k.Version >= 7 {
+		e.bytes = kbin.AppendInt32(kbin.AppendInt16(e.bytes, 0), 0) // no error, no session
+	}
+	var topics []int // where each begins in f.Items
+	for i := range f.Items {
+		if i == 0 || f.Items[i].Topic != f.Items[i-1].Topic {
+			topics = append(topics, i)
+		}
+	}
+	e.length(len(topics))
+	topics = append(topics, len(f.Items))
+	places, total, copied := make([]int, len(f.Items)), int64(0), 0 // where the batches of each belong in e.bytes
+	for t, from := range topics[:len(topics)-1] {
+		e.topic(f.Items[from].Topic)
+		e.length(topics[t+1] - from)
+		for i := from; i < topics[t+1]; i++ {
+			size := e.partition(f.Items[i].Partition, &f.Parts[i])
+			if places[i], total = len(e.bytes), total+size; f.Parts[i].InMemory {
+				copied += int(size)
+			}
+			e.end()
+		}
+		e.end()
+	}
+	e.end()
+	wire.SetSize(e.bytes, total)
+	c.memory.add(copied)
+	defer c.memory.add(-copied)
+	c.seen.fetched.Add(total)
+	sent := 0
+	for i := range f.Parts {
+		if p := &f.Parts[i]; p.Batches != nil {
+			c.out.buf, sent = append(c.out.buf, e.bytes[sent:places[i]]...), places[i]
+			if err := c.sendBatches(p.Batches); err != nil {
+				c.abort()
+				return
+			}
+			p.Release() // other requests may wait for its descriptor
+		}
+	}
+	c.out.buf = append(c.out.buf, e.bytes[sent:]...)
+}
+
+func (c *conn) sendBatches(e commitlog.Extent) error {
+	_, size := e.Place()
+	if from := len(c.out.buf); size <= copyBytesMax && from < bufferKeep {
+		c.out.buf = slices.Grow(c.out.buf, int(size))[:from+int(size)]
+		_, err := io.ReadFull(e.Reader(), c.out.buf[from:])
+		return err
+	}
+	c.flush()
+	c.seen.bytesOut.Add(size)
+	return cmp.Or(c.ctx.Err(), c.out.to.SendExtent(e))
+}
+
+// encoder writes the fields of a response to Fetch.
+type encoder struct {
+	bytes   []byte
+	version int16
+}
+
+func (e *encoder) isFlexible() bool { return e.version >= 12 }
+
+func (e *encoder) length(n int) {
+	if e.isFlexible() {
+		e.bytes = kbin.AppendCompactArrayLen(e.bytes, n)
+	} else {
+		e.bytes = kbin.AppendArrayLen(e.bytes, n)
+	}
+}
+
+func (e *encoder) topic(name string) {
+	if e.isFlexible() {
+		e.bytes = kbin.AppendCompactString(e.bytes, name)
+	} else {
+		e.bytes = kbin.AppendString(e.bytes, name)
+	}
+}
+
+// end ends a structure, which has no tagged fields.
+func (e *encoder) end() {
+	if e.isFlexible() {
+		e.bytes = append(e.bytes, 0)
+	}
+}
+
+// partition writes the fields before the batches, and returns the size of these.
+func (e *encoder) partition(id partition.ID, p *service.Part) (size int64) {
+	end, start := int64(p.HighWatermark), int64(p.LogStart)
+	if p.Err != nil {
+		end, start = -1, -1
+	}
+	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), code(p.Err))
+	e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, end), end) // without transactions, all records are stable
+	if e.version >= 5 {
+		e.bytes = kbin.AppendInt64(e.bytes, start)
+	}
+	e.length(0) // aborted transactions
+	if e.version >= 11 {
+		e.bytes = kbin.AppendInt32(e.bytes, -1) // no preferred replica
+	}
+	if p.Batches != nil {
+		_, size = p.Batches.Place()
+	}
+	e.length(int(size)) // never null, which librdkafka cannot read
+	return size
+}

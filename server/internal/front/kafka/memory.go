@@ -1,0 +1,102 @@
+package kafka
+
+import (
+	"math/bits"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// memory counts the bytes of a connection's requests and answers.
+type memory struct {
+	freed chan struct{} // one element: used has fallen
+
+	mu     sync.Mutex
+	share  budget.Share
+	used   int
+	lent   int // to stalled partitions; share does not count them
+	closed bool
+}
+
+// add counts bytes, which may be negative, and returns the sum.
+func (m *memory) add(bytes int) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.used += bytes; !m.closed {
+		m.share.Set(m.used)
+	}
+	if bytes < 0 {
+		signal(m.freed)
+	}
+	return m.used
+}
+
+func (m *memory) close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closed = true
+	m.share.Set(0)
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// lend counts the bytes of a stalled partition's queue, or returns nil if there is no room.
+func (m *memory) lend(bytes, limit int) commitlog.Owner {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.lent+bytes > limit || !m.share.Of.Borrow(bytes) {
+		return nil
+	}
+	m.lent += bytes
+	return loan{m, bytes}
+}
+
+type loan struct {
+	of    *memory
+	bytes int
+}
+
+// Free implements commitlog.Owner.
+func (l loan) Free() {
+	l.of.mu.Lock()
+	defer l.of.mu.Unlock()
+	l.of.share.Of.Repay(l.bytes)
+	l.of.lent -= l.bytes
+}
+
+// frame holds the bytes of a request. Partitions write large batches from there, so it can have several users.
+type frame struct {
+	bytes []byte
+	users atomic.Int32
+}
+
+// frames has a pool for each power of two up to 16 MiB.
+var frames [25]sync.Pool
+
+// newFrame returns an empty frame with one user and room for size bytes, which must be positive.
+func newFrame(size int) (f *frame) {
+	if class := bits.Len(uint(size - 1)); class < len(frames) {
+		f, _ = frames[class].Get().(*frame)
+		size = 1 << class
+	}
+	if f == nil {
+		f = &frame{bytes: make([]byte, 0, size)}
+	}
+	f.users.Store(1)
+	return f
+}
+
+// Free implements commitlog.Owner.
+func (f *frame) Free() {
+	if class := bits.Len(uint(cap(f.bytes) - 1)); f.users.Add(-1) == 0 && class < len(frames) {
+		f.bytes = f.bytes[:0]
+		frames[class].Put(f)
+	}
+}

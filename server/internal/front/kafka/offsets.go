@@ -1,0 +1,94 @@
+package kafka
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// The times in ListOffsets that stand for a position.
+const latest, earliest, largestTime = -1, -2, -3
+
+// lookupsAtOnce limits the partitions of one request that wait for their followers together.
+const lookupsAtOnce = 64
+
+func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg.Response {
+	res := &kmsg.ListOffsetsResponse{Topics: make([]kmsg.ListOffsetsResponseTopic, len(r.Topics))}
+	asked := make(map[service.At]int)
+	for _, t := range r.Topics {
+		for _, p := range t.Partitions {
+			asked[service.At{Topic: t.Topic, Partition: partition.ID(p.Partition)}]++
+		}
+	}
+	var lookups errgroup.Group
+	lookups.SetLimit(lookupsAtOnce)
+	for i, t := range r.Topics {
+		res.Topics[i] = kmsg.ListOffsetsResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))}
+		for j, p := range t.Partitions {
+			at, out := service.At{Topic: t.Topic, Partition: partition.ID(p.Partition)}, &res.Topics[i].Partitions[j]
+			switch *out = (kmsg.ListOffsetsResponseTopicPartition{Partition: p.Partition, Timestamp: -1, Offset: -1, LeaderEpoch: -1}); {
+			case asked[at] > 1:
+				out.ErrorCode = kerr.InvalidRequest.Code
+			case p.Timestamp < largestTime || p.Timestamp == largestTime && r.Version < 7:
+				out.ErrorCode = kerr.UnsupportedVersion.Code
+			default:
+				at.Epoch = record.Epoch(p.CurrentLeaderEpoch)
+				lookups.Go(func() error { out.ErrorCode = code(c.findOffset(ctx, at, p.Timestamp, out)); return nil })
+			}
+		}
+	}
+	_ = lookups.Wait()
+	return res
+}
+
+func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, out *kmsg.ListOffsetsResponseTopicPartition) *errcode.Error {
+	led, err := c.client.Lead(ctx, service.Describe, at)
+	if err == nil {
+		err = led.Refresh(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	var off record.Offset
+	switch ms {
+	case latest:
+		out.Offset, out.LeaderEpoch = int64(led.Log.HighWatermark()), int32(led.Epoch)
+		return nil
+	case earliest:
+		off, err = led.Start(ctx)
+	case largestTime:
+		off, out.Timestamp, err = led.Youngest(ctx)
+	default:
+		off, out.Timestamp, err = led.FirstSince(ctx, ms)
+	}
+	if err == nil && off >= 0 {
+		out.Offset, out.LeaderEpoch = int64(off), int32(led.EpochOf(ctx, off))
+	}
+	return err
+}
+
+func (c *conn) offsetForLeaderEpoch(ctx context.Context, r *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
+	res := kmsg.NewPtrOffsetForLeaderEpochResponse()
+	for _, t := range r.Topics {
+		topic := kmsg.OffsetForLeaderEpochResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			epoch, end := record.Epoch(-1), record.Offset(-1)
+			led, err := c.client.Lead(ctx, service.Describe, service.At{Topic: t.Topic, Partition: partition.ID(p.Partition), Epoch: record.Epoch(p.CurrentLeaderEpoch)})
+			if err == nil {
+				epoch, end, err = led.EndOf(ctx, record.Epoch(p.LeaderEpoch))
+			}
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetForLeaderEpochResponseTopicPartition{
+				ErrorCode: code(err), Partition: p.Partition, LeaderEpoch: int32(epoch), EndOffset: int64(end),
+			})
+		}
+		res.Topics = append(res.Topics, topic)
+	}
+	return res
+}

@@ -1,0 +1,202 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// produced is a Produce whose batches were passed to their partitions.
+type produced struct {
+	request  *kmsg.ProduceRequest
+	outcomes []outcome    // of the batches, in the order of the request
+	open     atomic.Int32 // outcomes that are missing
+	done     chan struct{}
+	deadline time.Time
+}
+
+// outcome receives the result of one batch. It implements commitlog.Fenced, so the batch is never forwarded: an error
+// makes the client find the leader.
+type outcome struct {
+	conn   *conn
+	of     *produced
+	to     service.Led
+	run    *run  // nil: the batch has no sequence number
+	number int64 // in run
+
+	known  atomic.Bool // the next two are set
+	result commitlog.Outcome
+	code   int16
+}
+
+// LeaderEpoch implements commitlog.Fenced.
+func (o *outcome) LeaderEpoch() record.Epoch { return o.to.Since }
+
+// Lend implements commitlog.Lender.
+func (o *outcome) Lend(bytes int) commitlog.Owner {
+	return o.conn.memory.lend(bytes, o.conn.tuned.Pending)
+}
+
+// Resolved implements commitlog.Completion.
+func (o *outcome) Resolved(result commitlog.Outcome) {
+	o.result, o.code = result, cmp.Or(o.code, code(result.Err))
+	if result.Err == nil && o.run != nil {
+		o.run.written.Store(o.number)
+	}
+	if o.known.Store(true); o.of.open.Add(-1) == 0 {
+		close(o.of.done)
+	}
+}
+
+// The bounds for the timeout of a request. Below the lower one, a sync alone could exceed it.
+const produceTimeMin, produceTimeMax = time.Second, 2 * time.Minute
+
+// produce queues the batches of a request at their partitions.
+func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
+	limit, batches := c.srv.opt.Publish, 0
+	if r.TimeoutMillis > 0 {
+		limit = min(max(time.Duration(r.TimeoutMillis)*time.Millisecond, produceTimeMin), produceTimeMax)
+	}
+	for i := range r.Topics {
+		batches += len(r.Topics[i].Partitions)
+	}
+	p := &produced{request: r, outcomes: make([]outcome, batches), done: make(chan struct{}), deadline: time.Now().Add(limit)}
+	p.open.Store(int32(batches))
+	ctx, cancel := context.WithDeadline(c.ctx, p.deadline)
+	defer cancel()
+	next := p.outcomes
+	for _, t := range r.Topics {
+		for _, part := range t.Partitions {
+			o := &next[0]
+			o.conn, o.of, next = c, p, next[1:]
+			if err := c.produceBatch(ctx, t.Topic, &part, o, in); err != nil {
+				o.Resolved(commitlog.Outcome{Err: err})
+			}
+		}
+	}
+	return p
+}
+
+// produceBatch returns an error, or passes the outcome to o.
+func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome, in *frame) (err *errcode.Error) {
+	r, b := o.of.request, record.Batch(part.Records)
+	if refusal, what := refusalOf(r, b); refusal != nil {
+		o.code = refusal.Code
+		return errcode.New(errcode.NotSupported, what, "")
+	}
+	batches := commitlog.Batches{Bytes: b, LeaderOnly: r.Acks != -1}
+	if len(b) >= record.HeaderBytes && sequence.IsNumbered(b) { // also a refused batch counts for those after it
+		batches.AnySequence = c.follow(runKey{topic, part.Partition, b.ProducerID()}, b, o)
+	}
+	if o.to, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch}); err != nil {
+		return err
+	}
+	if batches.Records, err = o.to.Check(ctx, b); err != nil {
+		return err
+	}
+	c.seen.records.Add(int64(batches.Records))
+	c.seen.content.Add(int64(len(b)))
+	if len(b) >= commitlog.KeepBytesLeast {
+		in.users.Add(1)
+		batches.Owner = in
+	}
+	return o.to.Log.Produce(ctx.Done(), batches, o)
+}
+
+// refusalOf applies the rules of the protocol itself.
+func refusalOf(r *kmsg.ProduceRequest, b record.Batch) (*kerr.Error, string) {
+	size, err := record.SizeOf(b)
+	switch {
+	case r.Version < 3:
+		return kerr.UnsupportedVersion, "Produce needs version 3 or later, as in Kafka 0.11"
+	case r.Acks < -1 || r.Acks > 1:
+		return kerr.InvalidRequiredAcks, "acks must be 0, 1 or all"
+	case r.TransactionID != nil && *r.TransactionID != "" || err == nil && size <= len(b) && b.Transactional():
+		return kerr.TransactionalIDAuthorizationFailed, noTransactions
+	case errors.Is(err, record.ErrLength):
+		return kerr.CorruptMessage, err.Error()
+	case err != nil || size != len(b):
+		return kerr.InvalidRecord, "each partition of a Produce needs exactly one record batch of magic 2"
+	case b.Control():
+		return kerr.InvalidRecord, "clients may not write control records"
+	case b.Codec() == record.CodecZstd && r.Version < 7:
+		return kerr.UnsupportedCompressionType, "zstd needs version 7 of Produce"
+	}
+	return nil, ""
+}
+
+const noTransactions = "Trunkline does not offer transactions; remove transactional.id, and keep idempotence on"
+
+// awaitProduced returns the response to a Produce, or nil for acks=0.
+func (c *conn) awaitProduced(p *produced) kmsg.Response {
+	if p.open.Load() > 0 {
+		c.flush()
+		late := time.NewTimer(time.Until(p.deadline))
+		defer late.Stop()
+		select {
+		case <-p.done:
+		case <-late.C:
+		case <-c.ctx.Done():
+		}
+	}
+	res := &kmsg.ProduceResponse{Topics: make([]kmsg.ProduceResponseTopic, len(p.request.Topics))}
+	next := p.outcomes
+	for i, t := range p.request.Topics {
+		res.Topics[i] = kmsg.ProduceResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))}
+		for j := range t.Partitions {
+			part := &res.Topics[i].Partitions[j]
+			next[0].describe(part)
+			if part.Partition, next = t.Partitions[j].Partition, next[1:]; part.ErrorCode != 0 && p.request.Acks == 0 {
+				c.warn(fmt.Errorf("a Produce with acks=0 to %s/%d has failed: %s", request.Clip(t.Topic), part.Partition, *part.ErrorMessage))
+				c.flush()
+				c.abort() // the client has no other way to notice
+				return nil
+			}
+		}
+	}
+	if p.request.Acks == 0 {
+		return nil
+	}
+	return res
+}
+
+func (o *outcome) describe(p *kmsg.ProduceResponseTopicPartition) {
+	p.Default()
+	switch p.BaseOffset = -1; {
+	case !o.known.Load():
+		p.ErrorCode, p.ErrorMessage = kerr.RequestTimedOut.Code, new("the batch has no outcome yet, and may still be written")
+	case o.code != 0:
+		p.ErrorCode, p.ErrorMessage = o.code, message(o.result.Err)
+	default:
+		p.BaseOffset, p.LogStartOffset, p.LogAppendTime = int64(o.result.Base), int64(o.to.Log.Log().LogStart()), cmp.Or(o.result.AppendTime, -1)
+	}
+}
+
+func (c *conn) initProducerID(_ context.Context, r *kmsg.InitProducerIDRequest) kmsg.Response {
+	res := &kmsg.InitProducerIDResponse{ProducerID: -1, ProducerEpoch: -1}
+	switch id, err := c.client.NewProducerID(); {
+	case r.TransactionalID != nil && *r.TransactionalID == "":
+		res.ErrorCode = kerr.InvalidRequest.Code
+	case r.TransactionalID != nil:
+		res.ErrorCode = kerr.TransactionalIDAuthorizationFailed.Code // every client takes it as final
+	case err != nil:
+		res.ErrorCode = kerr.ClusterAuthorizationFailed.Code
+	default:
+		res.ProducerID, res.ProducerEpoch = id, 0
+	}
+	return res
+}

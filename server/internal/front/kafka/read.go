@@ -1,0 +1,205 @@
+package kafka
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
+)
+
+const (
+	// produceBytesMax is the default limit of Kafka's brokers, up to which clients fill their requests.
+	produceBytesMax = 100 << 20
+	// loginBytesMax limits the requests before a login.
+	loginBytesMax = 16 << 10
+	// elementBytes estimates the memory for one element of a request, and for its answer.
+	elementBytes = 512
+	// readBytes is the buffer of a connection. Larger requests are read into their frames.
+	readBytes = 4 << 10
+	// trustedBytes is how much memory a request gets before its bytes have arrived, unless the last one was larger.
+	trustedBytes = 64 << 10
+)
+
+// input is the state of a connection's reader.
+type input struct {
+	ctx      context.Context
+	from     *bufio.Reader
+	inside   bool      // a part of a request has arrived
+	deadline time.Time // of the socket
+	last     int       // bytes of the last request
+	running  *call     // the newest request, unless it is a Produce
+}
+
+// call is a request until it is answered.
+type call struct {
+	wire.Request
+	frame    *frame
+	bytes    int           // in conn.memory
+	produced *produced     // only for a Produce
+	done     chan struct{} // for all others; closed when it was carried out
+	raw      bool          // frame is a message of SASL without a header
+}
+
+// read reads requests until the connection ends, and returns why.
+func (c *conn) read() error {
+	if err := c.secure(); err != nil {
+		return err
+	}
+	for c.in.from = bufio.NewReaderSize(source{c}, readBytes); ; {
+		size, err := c.awaitRequest()
+		if err != nil {
+			return err
+		}
+		k, err := c.readCall(size)
+		if err != nil {
+			return err
+		}
+		if r, ok := k.Body.(*kmsg.ProduceRequest); ok {
+			k.produced = c.produce(r, k.frame)
+		} else {
+			k.done, c.in.running = make(chan struct{}), k
+		}
+		select {
+		case c.answers <- k:
+		case <-c.ctx.Done():
+			return c.ctx.Err()
+		}
+	}
+}
+
+// awaitRequest returns the size of the next request, when the connection has room for it and may send it. It reads
+// while the last request is carried out, so that it notices a client that has gone.
+func (c *conn) awaitRequest() (int, error) {
+	c.in.inside = false
+	if !c.login.isIn() { // the deadline depends on the result
+		c.awaitRunning()
+	}
+	if _, err := c.in.from.Peek(1); err != nil {
+		return 0, err
+	}
+	c.awaitRunning()
+	for c.memory.add(0) > c.tuned.Pending && c.in.ctx.Err() == nil {
+		select {
+		case <-c.memory.freed:
+		case <-c.gone:
+		}
+	}
+	c.in.inside = true
+	head, err := c.in.from.Peek(4)
+	if err = cmp.Or(err, c.in.ctx.Err()); err != nil {
+		return 0, err
+	}
+	size := int(int32(binary.BigEndian.Uint32(head)))
+	if size < 2 || size > produceBytesMax {
+		return 0, fmt.Errorf("the input begins with %q, which is no request of Kafka's protocol with at most %d bytes; is the client meant for another port?", head, produceBytesMax)
+	}
+	if head, err = c.in.from.Peek(6); err != nil {
+		return 0, err
+	}
+	key, limit, setting := kmsg.Key(binary.BigEndian.Uint16(head[4:])), c.tuned.Pending, "limits.pending"
+	if !c.login.isIn() && (c.login.raw || precedesLogin(key)) {
+		limit, setting = loginBytesMax, "the limit before a login"
+	} else if err := c.admit(); err != nil {
+		return 0, err
+	} else if key == kmsg.Produce {
+		limit, setting = c.tuned.PendingTotal/2, "half of limits.pending_total"
+	}
+	if size > limit {
+		return 0, fmt.Errorf("a request of %d bytes exceeds %s", size, setting)
+	}
+	_, err = c.in.from.Discard(4)
+	return size, err
+}
+
+func (c *conn) awaitRunning() {
+	if k := c.in.running; k != nil {
+		select {
+		case <-k.done:
+		case <-c.ctx.Done():
+		}
+		c.in.running = nil
+	}
+}
+
+// readCall reads and decodes a request. After an error the connection ends, so its memory is not returned.
+func (c *conn) readCall(size int) (k *call, err error) {
+	k = &call{frame: newFrame(min(size, max(trustedBytes, c.in.last))), raw: c.login.raw}
+	for {
+		f := k.frame
+		had, room := len(f.bytes), min(size, cap(f.bytes))
+		c.memory.add(room - k.bytes)
+		f.bytes, k.bytes = f.bytes[:room], room
+		if _, err := io.ReadFull(c.in.from, f.bytes[had:]); err != nil {
+			return nil, err
+		}
+		if room == size {
+			break
+		}
+		k.frame = newFrame(min(size, 4*room))
+		k.frame.bytes = append(k.frame.bytes, f.bytes...)
+		f.Free()
+	}
+	c.in.last = size
+	if c.seen.active.Store(time.Now().UnixMilli()); k.raw {
+		return k, nil
+	}
+	switch k.Request, err = wire.Decode(k.frame.bytes); {
+	case err == wire.ErrVersion && k.Key == kmsg.ApiVersions:
+		return k, nil
+	case err == nil && !isOffered(k.Key):
+		err = wire.ErrVersion
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s (key %d), version %d: %w", k.Key.Name(), k.Key, k.Version, err)
+	}
+	if string(k.ClientID) != c.clientID() {
+		c.seen.clientID.Store(new(string(k.ClientID)))
+	}
+	c.srv.counts.requests[k.Key].Add(1)
+	k.bytes += k.Elements * elementBytes
+	c.memory.add(k.Elements * elementBytes)
+	return k, nil
+}
+
+// source reads from the socket within the connection's deadlines and quota.
+type source struct{ *conn }
+
+func (c source) Read(p []byte) (int, error) {
+	var deadline time.Time
+	late := "the client has paused within a request for limits.write_deadline"
+	if c.IsStranger() {
+		deadline, late = c.seen.start.Add(c.tuned.LoginTimeout), "no login has arrived within auth.timeout"
+	} else if c.in.inside {
+		deadline = time.Now().Add(c.tuned.WriteDeadline)
+	}
+	if err := c.readUntil(deadline); err != nil {
+		return 0, err
+	}
+	session := c.login.session.Load()
+	n, err := c.nc.Read(p[:session.Slice(gate.In, len(p))])
+	c.seen.bytesIn.Add(int64(n))
+	session.Pace(gate.In, n, c.slowDown)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = errors.New(late)
+	}
+	return n, err
+}
+
+// readUntil sets the deadline for reads, and returns an error if the reader has to stop.
+func (c *conn) readUntil(t time.Time) error {
+	if !t.Equal(c.in.deadline) {
+		c.in.deadline = t
+		_ = c.nc.SetReadDeadline(t) // the read fails on a closed connection
+	}
+	return c.in.ctx.Err()
+}

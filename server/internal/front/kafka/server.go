@@ -1,0 +1,100 @@
+// Package kafka is the front end for Kafka's protocol. It has one file for each family of requests.
+//
+// Each connection has a reader and a writer. The reader passes the batches of a Produce to their partitions and
+// continues, so that requests share a sync. The writer answers in order, and carries out all other requests.
+package kafka
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/time/rate"
+
+	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
+	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
+)
+
+// Options configure a Server.
+type Options struct {
+	Service   *service.Service
+	Registry  *registry.Registry
+	Budget    *budget.Budget
+	TLS       *transport.TLS // nil: there is none
+	Advertise string         // HOST:PORT for clients; empty: the address to which the client has connected
+	Publish   time.Duration  // how long a Produce without a timeout may wait for its outcome
+	Logger    *slog.Logger
+}
+
+// Tuning holds the options that can change while the server runs. They apply to later connections.
+type Tuning struct {
+	Pending       int           // limit for the bytes of a connection's unanswered requests, and for any request but Produce
+	PendingTotal  int           // of the budget
+	WriteDeadline time.Duration // longest time for which a client may accept no bytes, or pause within a request
+	LoginTimeout  time.Duration
+}
+
+// Server serves connections until it is shut down.
+type Server struct {
+	opt      Options
+	gate     *gate.Gate
+	tuned    atomic.Pointer[Tuning]
+	warnings *rate.Limiter // of closed connections
+	counts   counts
+
+	closing context.Context // ends with the call of Shutdown
+	close   context.CancelFunc
+	cutOff  context.Context // ends when its time is over
+	cut     context.CancelFunc
+	serving sync.WaitGroup
+}
+
+// NewServer returns a server that is not listening yet. Call Tune before Serve.
+func NewServer(o Options) *Server {
+	s := &Server{opt: o, gate: o.Service.Gate(), warnings: rate.NewLimiter(1, 10)}
+	s.closing, s.close = context.WithCancel(context.Background())
+	s.cutOff, s.cut = context.WithCancel(context.Background())
+	return s
+}
+
+// Tune applies changed options.
+func (s *Server) Tune(t Tuning) { s.tuned.Store(&t) }
+
+// Serve accepts connections until l is closed. It returns when they have ended.
+func (s *Server) Serve(l net.Listener) error {
+	err := socket.Accept(l, s.opt.Logger, func(nc net.Conn) { s.serving.Go(newConn(s, nc).run) })
+	if err == nil {
+		s.serving.Wait()
+	}
+	return err
+}
+
+// Shutdown lets every connection send its pending answers and close. It cuts off those that remain when ctx ends. The
+// caller closes the listener first, and waits for Serve.
+func (s *Server) Shutdown(ctx context.Context) {
+	s.close()
+	context.AfterFunc(ctx, s.cut)
+}
+
+// counts are totals since the start.
+type counts struct {
+	requests [kmsg.MaxKey + 1]atomic.Int64
+	refused  atomic.Int64
+}
+
+// Counts returns the number of requests by their name, and of connections that were closed because of their input.
+func (s *Server) Counts() (requests map[string]int64, refused int64) {
+	requests = make(map[string]int64)
+	for _, api := range offered {
+		requests[kmsg.NameForKey(api.ApiKey)] = s.counts.requests[api.ApiKey].Load()
+	}
+	return requests, s.counts.refused.Load()
+}

@@ -1,0 +1,188 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+// At names a partition for a client that sends its requests to the leader itself.
+type At struct {
+	Topic     string
+	Partition partition.ID
+	Epoch     record.Epoch // of the leader, as the client knows it; or AnyEpoch
+}
+
+// AnyEpoch is not compared with the leader's.
+const AnyEpoch record.Epoch = -1
+
+// The causes of errors for an At with another epoch than the leader's.
+var (
+	ErrOldEpoch = errors.New("the client knows an earlier leader epoch")
+	ErrNewEpoch = errors.New("the client knows a later leader epoch")
+)
+
+// Led is the handle for a partition that this broker leads.
+type Led struct {
+	Log   *commitlog.Partition
+	Epoch record.Epoch
+	Since record.Epoch // see commitlog.Fenced
+
+	client *Client
+	topic  *broker.Topic
+}
+
+// leaderWait is how long a request waits for a new leader on this broker. Its other partitions wait meanwhile.
+const leaderWait = 500 * time.Millisecond
+
+// Lead returns a partition for an action. If this broker does not lead it, the error wraps commitlog.ErrNotLeader.
+func (c *Client) Lead(ctx context.Context, action Action, at At) (Led, *errcode.Error) {
+	t, err := c.topic(action, at.Topic)
+	if err == nil && action == Produce && t.IsRecording() {
+		err = c.Authorize(Produce, written(at.Topic, t)...)
+	}
+	if err != nil {
+		return Led{}, err
+	}
+	return c.lead(ctx, t, at)
+}
+
+func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *errcode.Error) {
+	if at.Partition >= 0 && int32(at.Partition) < t.Meta.Partitions {
+		if a, ok := t.Assignment(int(at.Partition)); ok && int(a.Leader) != c.svc.opt.BrokerID {
+			return l, errNotLeader(at)
+		}
+	}
+	if l.Log, err = t.Partition(at.Partition); err != nil {
+		return l, err
+	}
+	l.client, l.topic, l.Epoch = c, t, c.svc.placementOf(t, at.Partition).Epoch
+	if l.Log.IsReplicated() && !l.Log.LeadsIn(l.Epoch) {
+		ctx, cancel := context.WithTimeout(ctx, leaderWait)
+		defer cancel()
+		if l.Log.AwaitLeading(ctx, l.Epoch) != nil {
+			return l, errNotLeader(at)
+		}
+	}
+	leadership := l.Log.Leadership()
+	switch l.Since = leadership.Since; {
+	case !leadership.Leads:
+		err = errNotLeader(at)
+	case at.Epoch >= 0 && at.Epoch < l.Epoch:
+		err = errcode.Wrap(errcode.StorageUnavailable, ErrOldEpoch, ErrOldEpoch.Error(), "try again")
+	case at.Epoch > l.Epoch:
+		err = errcode.Wrap(errcode.StorageUnavailable, ErrNewEpoch, ErrNewEpoch.Error(), "try again")
+	}
+	return l, err
+}
+
+func errNotLeader(at At) *errcode.Error {
+	return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader, fmt.Sprintf("this broker does not lead %s/%d", at.Topic, at.Partition), "ask its leader")
+}
+
+// Check checks a batch that is to be written, and returns the number of its records. It also opens a compressed one,
+// because a consumer of Kafka cannot continue after a batch that it cannot read.
+func (l Led) Check(ctx context.Context, b record.Batch) (int32, *errcode.Error) {
+	n, err := request.CheckOpened(ctx, b, l.topic.Meta.Name, &l.topic.Set)
+	if err == nil {
+		err = l.client.admitBatches(l.topic, b)
+	}
+	return n, err
+}
+
+// Refresh makes the high watermark include everything that was acknowledged before the call.
+func (l Led) Refresh(ctx context.Context) *errcode.Error {
+	ctx, cancel := context.WithTimeout(ctx, refreshTime)
+	defer cancel()
+	if l.Log.RefreshLeader(ctx) != nil { // a leader that its followers do not confirm
+		return errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.Log.Name.ID})
+	}
+	if down := l.Log.Log().Stats().Down; down != nil {
+		return cursor.ReadFailed(l.Log, down)
+	}
+	return nil
+}
+
+// Start returns the first offset for readers.
+func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
+	return cursor.SeekBelow(ctx, l.Log, address.Position{Kind: address.Earliest}, l.Log.HighWatermark(), 0)
+}
+
+// FirstSince returns the offset and the time of the first record that is not older than ms, or twice -1.
+func (l Led) FirstSince(ctx context.Context, ms int64) (record.Offset, int64, *errcode.Error) {
+	return cursor.FirstSince(ctx, l.Log, ms, l.Log.HighWatermark())
+}
+
+// Youngest works like FirstSince for the largest time in the log.
+func (l Led) Youngest(ctx context.Context) (off record.Offset, ms int64, err *errcode.Error) {
+	off, ms, err = l.FirstSince(ctx, 0)
+	for most := int64(math.MaxInt64); err == nil && off >= 0 && ms < most; {
+		middle := most - (most-ms)/2
+		at, found, fault := l.FirstSince(ctx, middle)
+		if err = fault; at >= 0 {
+			off, ms = at, found
+		} else {
+			most = middle - 1
+		}
+	}
+	return off, ms, err
+}
+
+// epochs returns where the leader epochs with records begin. A store need not keep that list.
+func (l Led) epochs(ctx context.Context) ([]logdir.EpochStart, error) {
+	if log, ok := l.Log.Log().(commitlog.Copy); ok {
+		if all, err := log.Epochs(ctx); !errors.Is(err, logdir.ErrNotReplicated) {
+			return all, err
+		}
+	}
+	return nil, nil
+}
+
+// EpochOf returns the leader epoch in which an offset was written, or AnyEpoch if that is unknown.
+func (l Led) EpochOf(ctx context.Context, off record.Offset) record.Epoch {
+	epoch := AnyEpoch
+	all, _ := l.epochs(ctx)
+	for _, e := range all {
+		if e.Start <= off && e.Epoch <= l.Epoch {
+			epoch = e.Epoch
+		}
+	}
+	return epoch
+}
+
+// EndOf returns the end of the records that were written up to a leader epoch, and the epoch of the last of them. With
+// it, a client finds out whether records that it has read were replaced. It returns twice -1 for an impossible epoch.
+func (l Led) EndOf(ctx context.Context, asked record.Epoch) (record.Epoch, record.Offset, *errcode.Error) {
+	log := l.Log.Log()
+	epoch, end := asked, log.End() // before the list, which then has the epochs of all these records
+	all, err := l.epochs(ctx)
+	switch {
+	case err != nil:
+		return -1, -1, cursor.ReadFailed(l.Log, err)
+	case l.Log.IsRemote() || l.Log.Leadership().Since != l.Since:
+		return -1, -1, errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.Log.Name.ID})
+	case asked < 0 || asked > l.Epoch:
+		return -1, -1, nil
+	case asked == l.Epoch:
+		return epoch, end, nil
+	}
+	for _, e := range all {
+		if e.Epoch > asked {
+			return epoch, e.Start, nil
+		}
+		epoch = e.Epoch
+	}
+	return epoch, end, nil
+}

@@ -1,0 +1,119 @@
+package permissions
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+)
+
+func init() { scenarios["kafka"] = tryKafka }
+
+// kafkaRow is a request of Kafka's protocol. A user with all of its rules is not refused, and one that lacks any of
+// them is. Without rules, a login is enough.
+type kafkaRow struct {
+	request kmsg.Request
+	rules   []string
+	before  string // a command of root before each attempt; it may fail
+}
+
+// kafkaRows returns the rows of all requests. The topic kw exists.
+func kafkaRows() []kafkaRow {
+	return []kafkaRow{
+		{request: kafkaconn.Metadata("kw", false), rules: []string{"describe topic:kw"}},
+		{request: kafkaconn.Metadata("kw-new", true), rules: []string{"create topic:kw-new"}},
+		{request: kafkaconn.Produce("kw", 0, kafkaconn.Batch("x")), rules: []string{"produce topic:kw"}},
+		{request: kafkaconn.Fetch("kw", 0, 0), rules: []string{"consume topic:kw"}},
+		{request: kafkaconn.ListOffsets("kw", 0, -1), rules: []string{"describe topic:kw"}},
+		{request: kafkaconn.EndOfEpoch("kw", 0, 0), rules: []string{"describe topic:kw"}},
+		{request: &kmsg.InitProducerIDRequest{Version: 4}},
+		{request: &kmsg.DescribeClusterRequest{Version: 0}},
+		{request: &kmsg.DescribeACLsRequest{Version: 3}},
+		{request: &kmsg.CreateACLsRequest{Version: 3}},
+		{request: &kmsg.DeleteACLsRequest{Version: 3}},
+
+		// Topics and their configurations.
+
+		// Groups.
+	}
+}
+
+func (w *world) dialKafka(b *harness.Server, u user) *kafkaconn.Conn {
+	c := kafkaconn.Dial(w.T, b.Kafka)
+	if code := c.LogIn(u.name, u.token); code != 0 {
+		w.Fatalf("%s cannot log in: %v", u.name, kerr.ErrorForCode(code))
+	}
+	return c
+}
+
+// isRefusedAtKafka reports whether some broker refuses a request for lack of a permission. The others may not lead.
+func (w *world) isRefusedAtKafka(u user, row kafkaRow) (refused bool) {
+	for _, b := range w.brokers {
+		if row.before != "" {
+			w.askAt(b, w.root, row.before)
+		}
+		c := w.dialKafka(b, u)
+		switch kafkaconn.Code(c.Ask(row.request)) {
+		case kerr.TopicAuthorizationFailed.Code, kerr.GroupAuthorizationFailed.Code, kerr.ClusterAuthorizationFailed.Code:
+			refused = true
+		}
+		_ = c.Close()
+	}
+	return refused
+}
+
+func tryKafka(w *world) {
+	w.do("TOPIC CREATE kw")
+	covered := map[kmsg.Key]bool{kmsg.ApiVersions: true, kmsg.SASLHandshake: true, kmsg.SASLAuthenticate: true} // they precede the login
+	for _, row := range kafkaRows() {
+		key := kmsg.Key(row.request.Key())
+		covered[key] = true
+		stranger := kafkaconn.Dial(w.T, w.at.Kafka)
+		stranger.Send(row.request)
+		stranger.AwaitEnd()
+		for i, rule := range row.rules {
+			others := append(slices.Delete(slices.Clone(row.rules), i, i+1), "produce topic:kw-other")
+			if action, on, _ := strings.Cut(rule, " "); action != "describe" && len(row.rules) == 1 {
+				others = append(others, "describe "+on)
+			}
+			if !w.isRefusedAtKafka(w.with(others...), row) {
+				w.Errorf("%s is allowed without %q", key.Name(), rule)
+			}
+		}
+		if w.isRefusedAtKafka(w.with(row.rules...), row) {
+			w.Errorf("%s is refused with %q", key.Name(), row.rules)
+		}
+	}
+	for _, api := range kafkaconn.Dial(w.T, w.at.Kafka).Ask(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys {
+		if !covered[kmsg.Key(api.ApiKey)] {
+			w.Errorf("%s has no row", kmsg.NameForKey(api.ApiKey))
+		}
+	}
+	all := w.dialKafka(w.at, w.with("consume topic:kw")).Ask(&kmsg.MetadataRequest{Version: 12}).(*kmsg.MetadataResponse).Topics
+	if len(all) != 1 || *all[0].Topic != "kw" {
+		w.Errorf("a user with one topic sees %+v", all)
+	}
+	revokeAtKafka(w)
+}
+
+// revokeAtKafka ends a waiting Fetch by a changed rule, and the connection by the removal of its user.
+func revokeAtKafka(w *world) {
+	w.do("TOPIC CREATE kw-revoked")
+	u := w.add("kw-revoked", "consume topic:kw-revoked")
+	leader, _ := strconv.Atoi(w.field(w.do("TOPIC INFO kw-revoked"), "leader"))
+	c, r := w.dialKafka(w.brokers[leader-1], u), kafkaconn.Fetch("kw-revoked", 0, 0)
+	harness.Eventually(w.T, "the leader serves", func() bool { return kafkaconn.Code(c.Ask(r)) == 0 })
+	r.MaxWaitMillis = 60_000
+	c.Send(r)
+	w.acl("DELETE", u, "consume topic:kw-revoked")
+	if res, err := c.Receive(); err != nil || kafkaconn.Code(res) != kerr.TopicAuthorizationFailed.Code {
+		w.Errorf("the poll has ended with %+v, %v", res, err)
+	}
+	w.do("USER DELETE kw-revoked")
+	c.AwaitEnd()
+}
