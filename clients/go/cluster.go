@@ -98,7 +98,8 @@ type ClusterBroker struct {
 	Version     string `json:"version,omitempty"` // of the server; empty if the broker is down for long
 	Rack        string `json:"rack,omitempty"`
 	Draining    bool   `json:"draining,omitempty"`
-	Full        bool   `json:"full,omitempty"` // its disk is nearly full, so it gets no replicas
+	Full        bool   `json:"full,omitempty"`  // its disk is nearly full, so it gets no replicas
+	Kafka       string `json:"kafka,omitempty"` // HOST:PORT for Kafka's clients
 }
 
 // OfflinePartition is a partition that cannot be used now.
@@ -171,6 +172,7 @@ type Connection struct {
 	Address       string    `json:"address"`
 	User          string    `json:"user,omitempty"`
 	Name          string    `json:"name,omitempty"`
+	Protocol      string    `json:"protocol,omitempty"` // "kafka"; empty: the text protocol
 	Lang          string    `json:"lang,omitempty"`
 	Version       string    `json:"version,omitempty"`
 	Start         time.Time `json:"start"`

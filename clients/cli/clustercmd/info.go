@@ -162,6 +162,7 @@ func Examine(c *trunkline.Cluster) []Finding {
 	if c.Level == 0 {
 		return all
 	}
+	all = append(all, examineKafka(c)...)
 	fail := func(fix, what string, args ...any) { all = append(all, Finding{true, fmt.Sprintf(what, args...), fix}) }
 	down := make(map[int32]bool)
 	versions := make(map[string][]string)

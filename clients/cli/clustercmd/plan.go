@@ -40,6 +40,7 @@ type plan struct {
 	// Servers are those of a store that runs already, as HOST:PORT,…; if it is empty, the cluster runs its own.
 	Servers string `json:"zookeeper,omitempty"`
 	Chroot  string `json:"chroot"` // or etcd's prefix
+	Kafka   bool   `json:"kafka,omitempty"`
 
 	dir     string
 	config  string // the brokers' configuration file
@@ -68,6 +69,26 @@ func (p *plan) inside(brokers ...int) string {
 
 func (p *plan) http(broker int) string { return local(p.Port + 2*(broker-1) + 1) }
 
+// kafkaPortDefault is where Kafka's clients look first.
+const kafkaPortDefault = 9092
+
+// kafkaPort returns the first broker's port for Kafka's clients. A cluster with other ports than the default ones may
+// run beside another, so it has these ports after its others.
+func (p *plan) kafkaPort() int {
+	if p.Port == portDefault {
+		return kafkaPortDefault
+	}
+	return p.Port + p.ports() - p.Brokers
+}
+
+// kafka returns the address of a broker for Kafka's clients, or "".
+func (p *plan) kafka(broker int) string {
+	if !p.Kafka {
+		return ""
+	}
+	return local(p.kafkaPort() + broker - 1)
+}
+
 // store returns the name of the metadata store. In small letters it is also that of its plugin and of its flag.
 func (p *plan) store() string {
 	if p.OnEtcd {
@@ -95,13 +116,17 @@ func (p *plan) url() string {
 
 // ports returns the number of ports that the cluster uses, from Port on.
 func (p *plan) ports() int {
+	n := 2 * p.Brokers
+	if p.Kafka && p.Port != portDefault {
+		n += p.Brokers
+	}
 	switch {
 	case p.Servers != "":
-		return 2 * p.Brokers
+		return n
 	case p.OnEtcd: // it also listens for other members
-		return 2*p.Brokers + 2
+		return n + 2
 	}
-	return 2*p.Brokers + 1
+	return n + 1
 }
 
 // busy returns the first of n ports from first on that cannot be listened on, with the reason, or nil.
@@ -118,7 +143,12 @@ func busy(first, n int) (port int, err error) {
 
 // checkPorts returns an error that names other ports if one of the cluster's is in use.
 func (p *plan) checkPorts() error {
-	port, err := busy(p.Port, p.ports())
+	first, n := p.Port, p.ports()
+	port, err := busy(first, n)
+	if err == nil && p.Kafka {
+		first, n = p.kafkaPort(), p.Brokers
+		port, err = busy(first, n)
+	}
 	if err == nil {
 		return nil
 	}
@@ -129,7 +159,7 @@ func (p *plan) checkPorts() error {
 			break
 		}
 	}
-	return fmt.Errorf("the cluster needs the ports %d to %d, and %d cannot be used: %w; %s", p.Port, p.Port+p.ports()-1, port, errors.Unwrap(err), advice)
+	return fmt.Errorf("the cluster needs the ports %d to %d, and %d cannot be used: %w; %s", first, first+n-1, port, errors.Unwrap(err), advice)
 }
 
 // errForeign means that a directory has something else in it.
@@ -198,6 +228,9 @@ func (p *plan) broker(server string, number int, env func(string) string) *progr
 	}
 	if p.OnEtcd && p.Servers != "" { // a trial leaves the history of other programs alone
 		orElse("TRUNKLINE_ETCD_COMPACT_AFTER", "off")
+	}
+	if p.Kafka {
+		settings = append(settings, "TRUNKLINE_KAFKA_LISTEN="+p.kafka(number))
 	}
 	return &program{
 		broker: number, env: settings, log: filepath.Join(p.dir, name+".log"),

@@ -43,6 +43,7 @@ All brokers read the configuration file trunkline.yaml in that directory, and fi
 command prints both paths, and keeps your changes. TRUNKLINE_CONFIG names another file.
 
 Ports: broker 1 has PORT for clients and the next one for HTTP, then the other brokers follow, and then the store.
+With --kafka, Kafka's clients connect to 9092 and the next ports; with another PORT, to those after the store.
 
 The command needs Java and ZooKeeper (Debian: openjdk-17-jre-headless libzookeeper-java). With --metadata etcd it
 needs etcd instead (Debian: etcd-server). With --zookeeper or --etcd it uses servers that run already, where it leaves
@@ -53,6 +54,7 @@ type upOptions struct {
 	brokers, port             int
 	data, server, restart     string
 	metadata, zookeeper, etcd string
+	kafka                     bool
 
 	pause time.Duration              // restart, parsed
 	given func(string) bool          // whether a flag was given
@@ -70,6 +72,7 @@ func (s *Shell) upCommand() *cobra.Command {
 	f.IntVarP(&o.brokers, "brokers", "n", 3, "number `N` of brokers, 1 to 9")
 	f.IntVar(&o.port, "port", portDefault, "first `PORT`; the next ones are used, too")
 	f.StringVar(&o.data, "data", "", "keep the data in `DIR`; default is a temporary directory")
+	f.BoolVar(&o.kafka, "kafka", false, "give each broker a port for Kafka's clients")
 	f.StringVar(&o.metadata, "metadata", "", "`NAME` of the metadata store: zookeeper, the default, or etcd")
 	f.StringVar(&o.etcd, "etcd", "", "use the etcd at `HOST:PORT` instead of starting one")
 	f.StringVar(&o.zookeeper, "zookeeper", "", "use the ZooKeeper at `HOST:PORT` instead of starting one")
@@ -99,7 +102,7 @@ func (o *upOptions) plan() (*plan, error) {
 	if o.brokers < 1 || o.brokers > brokersMax {
 		return nil, o.wrong("a cluster of %d brokers cannot be started; -n takes 1 to %d", o.brokers, brokersMax)
 	}
-	p := &plan{Brokers: o.brokers, Port: o.port}
+	p := &plan{Brokers: o.brokers, Port: o.port, Kafka: o.kafka}
 	if err := o.chooseStore(p); err != nil {
 		return nil, err
 	}
@@ -152,6 +155,9 @@ func (o *upOptions) resume(p *plan) error {
 	p.Chroot = before.Chroot
 	if !o.given("port") {
 		p.Port = before.Port
+	}
+	if !o.given("kafka") {
+		p.Kafka = before.Kafka
 	}
 	if !o.given("brokers") {
 		p.Brokers = before.Brokers
@@ -279,6 +285,7 @@ type startedJSON struct {
 	Data    string       `json:"data"`
 	Config  string       `json:"config"`
 	Plugins string       `json:"plugins,omitempty"`
+	Kafka   string       `json:"kafka,omitempty"` // for bootstrap.servers
 	Brokers []brokerJSON `json:"brokers"`
 }
 
@@ -287,6 +294,7 @@ type brokerJSON struct {
 	Address string `json:"address"`
 	HTTP    string `json:"http"`
 	PID     int    `json:"pid"`
+	Kafka   string `json:"kafka,omitempty"`
 }
 
 // welcome prints what to type next, and the warnings since the start.
@@ -297,13 +305,17 @@ func (s *Shell) welcome(ctx context.Context, o *upOptions, c *cluster) error {
 	out := startedJSON{URL: c.url(), Data: c.dir, Config: c.config, Plugins: c.plugins}
 	last := 0
 	for _, last = range c.running() {
-		out.Brokers = append(out.Brokers, brokerJSON{last, c.clients(last), c.http(last), c.pids[last]})
+		out.Brokers = append(out.Brokers, brokerJSON{last, c.clients(last), c.http(last), c.pids[last], c.kafka(last)})
+		out.Kafka = strings.Trim(out.Kafka+","+c.kafka(last), ",")
 	}
 	var err error
 	if *s.JSON {
 		err = s.PrintJSON(out)
 	} else {
 		console := "Web console:   http://" + c.http(1) + "/\n"
+		if c.Kafka {
+			console += "Kafka:         " + out.Kafka + "\n"
+		}
 		_, err = fmt.Fprint(s.Out, invite(out, commandName(), !hasTopic(ctx, c.inside(c.running()...), exampleTopic)), console, c.places())
 	}
 	end := "Ctrl-C ends the cluster and deletes its data."

@@ -107,6 +107,9 @@ func (d *Report) cluster(ctx context.Context, c *trunkline.Client) {
 	for _, n := range info.Notes {
 		d.Note("security", n.Fix, "%s", n.What)
 	}
+	if i := slices.IndexFunc(info.Brokers, func(b trunkline.ClusterBroker) bool { return b.Kafka != "" }); i >= 0 && len(found) == 0 {
+		d.OK("kafka", "its clients are sent to %s", info.Brokers[i].Kafka)
+	}
 	d.comparePlugins(ctx, c)
 	if info.Level > 0 && len(found) == 0 {
 		if len(info.Brokers) == 1 {

@@ -75,7 +75,7 @@ func (a *app) printClients(all *trunkline.Connections) error {
 	t := a.table()
 	t.row("BROKER", "ADDRESS", "USER", "NAME", "LIBRARY", "AGE", "IDLE", "SUBS", "IN", "OUT", "PENDING")
 	for _, c := range all.Connections {
-		t.row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name), words.Name(strings.TrimSpace(c.Lang+" "+c.Version)),
+		t.row(strconv.Itoa(int(c.Broker)), c.Address, words.Name(c.User), words.Name(c.Name), words.Name(strings.TrimSpace(c.Protocol+" "+c.Lang+" "+c.Version)),
 			words.Age(max(time.Since(c.Start).Seconds(), c.IdleSeconds)), words.Age(c.IdleSeconds), strconv.Itoa(c.Subscriptions), size(c.BytesIn), size(c.BytesOut), size(c.PendingBytes))
 	}
 	return t.flush()

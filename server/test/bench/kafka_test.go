@@ -22,6 +22,7 @@ import (
 // kafkaServers are the logServers of Kafka, with franz-go as their client. Idempotence and acks=all are its defaults.
 type kafkaServers struct {
 	processes
+	franz
 	brokers []*kafkad.Broker
 	client  *kgo.Client
 	cold    bool // the warm-up ended before the JVM's compiler had finished
@@ -33,6 +34,7 @@ func startKafka(tb testing.TB, n int) *kafkaServers {
 		k.brokers = kafkad.StartCluster(tb, java, n, "num.network.threads=3", "num.io.threads=8",
 			"log.segment.delete.delay.ms=100", "log.initial.task.delay.ms=100", "min.insync.replicas="+strconv.Itoa(n/2+1))
 	})
+	k.franz = franz(k.brokers[0].Address)
 	var err error
 	k.client, err = kgo.NewClient(kgo.SeedBrokers(k.brokers[0].Address))
 	must(tb, err)
@@ -107,9 +109,23 @@ func (k *kafkaServers) remove(tb testing.TB, topic string) {
 	}
 }
 
+// franz is the address of a broker, and has the loads of franz-go for it.
+type franz string
+
+// viaKafka are Trunkline's servers with franz-go as their client.
+type viaKafka struct{ *trunklineServers }
+
+func (s viaKafka) connect(ctx context.Context, tb testing.TB, o sending) sender {
+	return franz(s.brokers[0].Kafka).connect(ctx, tb, o)
+}
+
+func (s viaKafka) consume(ctx context.Context, topic string, each func(value []byte) bool) error {
+	return franz(s.brokers[0].Kafka).consume(ctx, topic, each)
+}
+
 // connect gives franz-go room for twice as many bytes as Trunkline's client has.
-func (k *kafkaServers) connect(ctx context.Context, tb testing.TB, o sending) sender {
-	options := []kgo.Opt{kgo.SeedBrokers(k.brokers[0].Address), kgo.ProducerLinger(o.linger), kgo.ProducerBatchMaxBytes(int32(o.batchBytes)),
+func (k franz) connect(ctx context.Context, tb testing.TB, o sending) sender {
+	options := []kgo.Opt{kgo.SeedBrokers(string(k)), kgo.ProducerLinger(o.linger), kgo.ProducerBatchMaxBytes(int32(o.batchBytes)),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(1 << 20), kgo.MaxBufferedBytes(64 << 20),
 		kgo.MetadataMinAge(100 * time.Millisecond)} // the first records of a topic may be refused
 	if o.partitions > 0 {
@@ -127,8 +143,8 @@ func (k *kafkaServers) connect(ctx context.Context, tb testing.TB, o sending) se
 	}
 }
 
-func (k *kafkaServers) consume(ctx context.Context, topic string, each func(value []byte) bool) error {
-	c, err := kgo.NewClient(kgo.SeedBrokers(k.brokers[0].Address), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+func (k franz) consume(ctx context.Context, topic string, each func(value []byte) bool) error {
+	c, err := kgo.NewClient(kgo.SeedBrokers(string(k)), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxPartitionBytes(8<<20))
 	if err != nil {
 		return err

@@ -163,8 +163,20 @@ func (r result) line() string {
 	if r.ratio() < needed {
 		goal = "**missed:** " + goal
 	}
+	if r.kind == bySameClient {
+		goal += r.costGoal("CPU", 0.7, func(s reading) float64 { return s.server }) + r.costGoal("memory", 0.25, func(s reading) float64 { return s.mib })
+	}
 	return fmt.Sprintf("| %s | %s | %s | %s | %s | %s | %s | %s / %s | %s / %s |\n", r.id, r.load, r.beside(), value(r.ours), value(r.theirs),
 		ratio, goal, cpuOf(r.ours), cpuOf(r.theirs), memoryOf(r.ours), memoryOf(r.theirs))
+}
+
+// costGoal compares a cost of the servers with the largest ratio that meets its goal.
+func (r result) costGoal(name string, most float64, cost func(reading) float64) string {
+	ratio := medianOf(r.ours, cost) / medianOf(r.theirs, cost)
+	if ratio > most {
+		return fmt.Sprintf("; **missed:** %s %.2f, not ≤ %v", name, ratio, most)
+	}
+	return fmt.Sprintf("; %s %.2f ≤ %v", name, ratio, most)
 }
 
 // deliveryLine has the percentiles of the records of all rounds.
@@ -229,6 +241,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		{of("5a", 460e3, 900e3, 512), "| ≥ 1.2, or 450 k/s |"},
 		{of("5a", 440e3, 300e3, 512), "| ≥ 1.2, or 450 k/s |"},
 		{of("5a", 440e3, 900e3, 512), "| **missed:** ≥ 1.2, or 450 k/s |"},
+		{of("12a", 2, 1, 0), "| ≥ 1; **missed:** CPU 1.00, not ≤ 0.7; **missed:** memory 1.00, not ≤ 0.25 |"},
 		{of("11b", 1, 25, 0), "| 11b | Kafka × 3 | 25.0 | 25.0 | 25.0 |"},
 	} {
 		must(t, writePage(path, describeRun(1, time.Second), []result{c.result}))
@@ -237,7 +250,7 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 			t.Errorf("want %q and the old text in\n%s", c.want, page)
 		}
 		svg, _ := os.ReadFile(filepath.Join(filepath.Dir(path), chartName))
-		if err := xml.Unmarshal(svg, new(struct{})); err != nil || strings.Contains(string(svg), "missed<") != strings.Contains(c.want, "missed") {
+		if err := xml.Unmarshal(svg, new(struct{})); err != nil || strings.Contains(string(svg), "missed<") != strings.Contains(c.want, "| **missed") {
 			t.Errorf("row %s: %v\n%s", c.id, err, svg)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -161,8 +162,10 @@ func startInside(t testing.TB) *inside {
 	svc, memory := service.New(service.Options{Broker: b, Router: live.NewRouter(), Logger: quiet}), budget.New()
 	svc.Tune(service.Tuning{AutoCreate: true})
 	memory.SetMax(16 << 20)
+	connections := new(registry.Registry)
+	connections.SetMax(10)
 	s := text.NewServer(text.Options{
-		Service: svc, Budget: memory, Tuning: text.Tuning{Connections: 10, Pending: 8 << 20, WriteDeadline: 10 * time.Second},
+		Service: svc, Budget: memory, Registry: connections, Tuning: text.Tuning{Pending: 8 << 20, WriteDeadline: 10 * time.Second},
 		Limits: line.Limits{ControlLine: 4096, Payload: 1 << 20}, Publish: 10 * time.Second, Logger: quiet,
 	})
 	var serving errgroup.Group

@@ -111,6 +111,9 @@ func (c contender) measure(tb testing.TB, round int, length time.Duration) (s re
 
 // contender prepares the load of a row. streams is used if the row needs streams, and otherwise log.
 func (r row) contender(tb testing.TB, log logServers, streams streamServers, length time.Duration) contender {
+	if ours, ok := log.(*trunklineServers); ok && r.kind == bySameClient {
+		log = viaKafka{ours}
+	}
 	if r.onLog != nil {
 		return contender{log.running(), r.onLog(tb, log, length)}
 	}
@@ -246,7 +249,7 @@ func TestEveryLoadIsMeasurable(t *testing.T) {
 	const length = 5 * time.Millisecond
 	ours, nats := startTrunkline(t, copies), startJetStream(t, 1)
 	for _, r := range rows {
-		if !r.isIn("2,3,4,5a,6c,7,9b,10c,11") { // the others differ only in numbers
+		if !r.isIn("2,3,4,5a,6c,7,9b,10c,11,12b") { // the others differ only in numbers
 			continue
 		}
 		all := []contender{r.contender(t, ours, ours.streams(), length)}

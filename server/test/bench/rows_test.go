@@ -28,6 +28,7 @@ type rowKind int
 const (
 	byRate       rowKind = iota
 	byRateOrDisk         // 0.9 of the bare file's rate also meets the goal
+	bySameClient         // both have franz-go; processor time and memory have goals too
 	byLatency            // the goal is the peer's median plus one bare sync
 	byDelivery           // percentiles, without a goal
 )
@@ -52,6 +53,8 @@ var rows = []row{
 	{"10c", "ordered consumer", 1, byRate, 1.5, readInOrder, nil},
 	{"11a", "nats.go", copies, byDelivery, 0, streamDelivery, nil},
 	{"11b", "its own Go client", copies, byDelivery, 0, nil, logDelivery},
+	{"12a", "franz-go: 100 B in batches, 12 partitions", 1, bySameClient, 1, nil, producing{100, 12, 0}.prepare},
+	{"12b", "franz-go: consume 100 B, 12 partitions", 1, bySameClient, 1, nil, consuming(100)},
 }
 
 func (r row) peer() string {

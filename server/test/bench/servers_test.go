@@ -26,11 +26,11 @@ type trunklineServers struct {
 func startTrunkline(tb testing.TB, n int) *trunklineServers {
 	s := &trunklineServers{}
 	s.processes = started(func() {
-		var args []string
+		args := []string{"--kafka", "127.0.0.1:0"}
 		if n > 1 {
 			zk := zookeepertest.Start(tb)
 			tb.Cleanup(zk.Kill) // if the next cluster reused it, it would not be among that cluster's processes
-			args = []string{"--zookeeper", zk.Address}
+			args = append(args, "--zookeeper", zk.Address)
 		}
 		for range n {
 			s.brokers = append(s.brokers, harness.Start(tb, args...))

@@ -638,6 +638,7 @@ components:
         replicas: {type: integer}
         incarnation: {type: integer, format: int64}
         http: {type: string}
+        kafka: {type: string}
         version: {type: string}
         rack: {type: string}
         draining: {type: boolean}
@@ -728,6 +729,7 @@ components:
         address: {type: string}
         user: {type: string}
         name: {type: string}
+        protocol: {type: string}
         lang: {type: string}
         version: {type: string}
         start: {type: string, format: date-time}

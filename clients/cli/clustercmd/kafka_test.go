@@ -1,0 +1,29 @@
+package clustercmd
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+func TestExamineKafkaFindsBrokersThatClientsCannotReach(t *testing.T) {
+	for second, want := range map[string]string{"b:9092": "", "": "has no port", "a:9092": "both send", "127.0.0.1:9092": "only its own machine"} {
+		c := &trunkline.Cluster{Brokers: []trunkline.ClusterBroker{
+			{Broker: trunkline.Broker{ID: 1, Host: "a"}, State: stateRunning, Kafka: "a:9092"},
+			{Broker: trunkline.Broker{ID: 2, Host: "b"}, State: stateRunning, Kafka: second},
+			{Broker: trunkline.Broker{ID: 3}, State: "down"},
+		}}
+		if got := examineKafka(c); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("%q: got %v, want %q", second, got, want)
+		}
+	}
+}
+
+func TestKafkaPortsFollowTheOthersUnlessThoseAreTheDefault(t *testing.T) {
+	usual, other := plan{Brokers: 3, Port: portDefault, Kafka: true}, plan{Brokers: 3, Port: 20000, Kafka: true, OnEtcd: true}
+	if got := fmt.Sprint(usual.kafka(3), " ", other.kafka(1), " ", other.ports()); got != "127.0.0.1:9094 127.0.0.1:20008 11" {
+		t.Error(got)
+	}
+}
