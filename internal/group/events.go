@@ -134,7 +134,7 @@ func (e Commit) apply(g *Group, _ time.Time) error {
 // move sets the position of a partition that has one.
 func (g *Group) move(to Position) {
 	at := g.positions[to.Partition]
-	at.next = to.Next
+	at.next, at.note = to.Next, Note{}
 	g.positions[to.Partition] = at
 }
 
@@ -192,7 +192,7 @@ func (e Trim) apply(g *Group, _ time.Time) error {
 		return nil
 	}
 	at.skipped += int64(e.Next - at.next)
-	at.next = e.Next
+	at.next, at.note = e.Next, Note{}
 	g.positions[e.Partition] = at
 	g.effects = append(g.effects, Save{Positions: []Position{e.Position}})
 	return nil

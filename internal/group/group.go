@@ -52,6 +52,13 @@ type position struct {
 	next    record.Offset
 	topicID string // the position is void if the topic has another id now
 	skipped int64  // records that were deleted before the group read them
+	note    Note
+}
+
+// Note is what one of Kafka's clients has committed with an offset. Any other move of the position removes it.
+type Note struct {
+	Metadata    string        `json:"metadata,omitempty"`
+	ClientEpoch *record.Epoch `json:"client_epoch,omitempty"` // leader epoch of the last record that the client has read
 }
 
 // Errors of Step. The event had no effect.
@@ -195,23 +202,40 @@ type StoredPosition struct {
 	Position
 	TopicID string
 	Skipped int64 // records that were deleted before the group read them
+	Note
 }
 
 // Stored returns what is stored of the position in a partition.
 func (g *Group) Stored(p Partition) StoredPosition {
 	at := g.positions[p]
-	return StoredPosition{Position{p, at.next}, at.topicID, at.skipped}
+	return StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note}
 }
 
 // Positions returns all positions, ordered by topic and partition.
 func (g *Group) Positions() []StoredPosition {
 	all := make([]StoredPosition, 0, len(g.positions))
 	for p, at := range g.positions {
-		all = append(all, StoredPosition{Position{p, at.next}, at.topicID, at.skipped})
+		all = append(all, StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note})
 	}
 	slices.SortFunc(all, func(a, b StoredPosition) int { return comparePartitions(a.Partition, b.Partition) })
 	return all
 }
+
+// Put sets a position that no member owns, in any direction. A negative one removes it.
+func (g *Group) Put(p StoredPosition) {
+	if p.Next < 0 {
+		delete(g.positions, p.Partition)
+		return
+	}
+	at := position{next: p.Next, topicID: p.TopicID, note: p.Note}
+	if old := g.positions[p.Partition]; old.topicID == p.TopicID && old.next <= p.Next {
+		at.skipped = old.skipped + p.Skipped
+	}
+	g.positions[p.Partition] = at
+}
+
+// HasPositions reports whether the group has any position.
+func (g *Group) HasPositions() bool { return len(g.positions) > 0 }
 
 // UserOf returns the user of a member. It is empty if there is no such member, or if it has joined a server without users.
 func (g *Group) UserOf(id string) string {
@@ -246,7 +270,7 @@ func (g *Group) StaticMembers() []StoredMember {
 func (g *Group) Restore(now time.Time, generation Generation, positions []StoredPosition, members []StoredMember) {
 	g.generation = generation
 	for _, p := range positions {
-		g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped}
+		g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note}
 		if g.topics[p.Topic].ID == "" {
 			g.topics[p.Topic] = Topic{Name: p.Topic, ID: p.TopicID}
 		}

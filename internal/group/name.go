@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// nameBytesMax limits the name of a group and the id of a member.
+	// nameBytesMax limits the id of a member, and the name of a group in all versions.
 	nameBytesMax = 64
-	// queueNameBytesMax limits the name of a group for queue subscriptions: a topic or pattern, a colon, and the queue's name.
+	// longNameBytesMax limits the name of a group.
 	// The metadata store allows keys of 1024 bytes, which have up to three for each byte.
-	queueNameBytesMax = 330
+	longNameBytesMax = 330
 )
 
 func isWord(s string) bool {
@@ -38,18 +38,48 @@ func CheckMemberID(id string) *errcode.Error {
 	return nil
 }
 
-// CheckName returns an error unless name can be the name of a group: 1 to 64 of A-Z a-z 0-9 _ -, or the result of
-// QueueName.
+// CheckName returns an error unless name can be the name of a group: the result of QueueName or FromKafka.
 func CheckName(name string) *errcode.Error {
-	if pattern, queue, scoped := strings.Cut(name, ":"); scoped {
-		if len(name) <= queueNameBytesMax && address.ValidSubject(pattern) && isWord(strings.ReplaceAll(queue, "%", "_")) {
-			return nil
-		}
-	} else if len(name) <= nameBytesMax && isWord(name) {
+	if name != "" && len(name) <= longNameBytesMax && FromKafka(ToKafka(name)) == name {
 		return nil
 	}
 	return errcode.New(errcode.BadName, fmt.Sprintf("group name %q is not allowed", name[:min(len(name), nameBytesMax)]),
-		"use 1 to 64 of A-Z a-z 0-9 _ -, such as billing; the group of SUB orders workers is orders:workers")
+		"use 1 to 330 of A-Z a-z 0-9 _ - and dots, such as billing, and %20 for a space; the group of SUB orders workers is orders:workers")
+}
+
+func isQueueName(name string) bool {
+	pattern, queue, scoped := strings.Cut(name, ":")
+	return scoped && address.ValidSubject(pattern) && isWord(strings.ReplaceAll(queue, "%", "_"))
+}
+
+// IsExtended reports whether the versions without Kafka's protocol refuse a valid name.
+func IsExtended(name string) bool {
+	return !isQueueName(name) && (len(name) > nameBytesMax || !isWord(name))
+}
+
+// FromKafka returns the name of the group that Kafka's clients call id. The name of a queue's group stays. In other names,
+// all bytes except A-Z a-z 0-9 _ - and dots are written as % and two hex digits. So is a leading dot, because of URLs.
+func FromKafka(id string) string {
+	if isQueueName(id) {
+		return id
+	}
+	var name []byte
+	for i := range len(id) {
+		if c := id[i]; isWordByte(c) || c == '.' && i > 0 {
+			name = append(name, c)
+		} else {
+			name = fmt.Appendf(name, "%%%02X", c)
+		}
+	}
+	return string(name)
+}
+
+// ToKafka is the inverse of FromKafka.
+func ToKafka(name string) string {
+	if isQueueName(name) {
+		return name
+	}
+	return UnescapeQueue(name)
 }
 
 // UnescapeQueue returns the name of a queue as the client has written it, from the part of QueueName behind the colon.

@@ -36,7 +36,16 @@ type Group struct {
 	Settings map[string]string `json:"settings"`
 	Settled  bool              `json:"settled"`           // every partition has the owner that it should have
 	Records  *RecordsInfo      `json:"records,omitempty"` // with queue subscriptions
+	Kafka    *KafkaInfo        `json:"kafka,omitempty"`   // while Kafka's clients are the members
 	Details  []MemberInfo      `json:"member_list"`
+}
+
+// KafkaInfo describes a group whose members use Kafka's protocol.
+type KafkaInfo struct {
+	State            string  `json:"state"`
+	Type             string  `json:"protocol_type"`               // such as consumer or connect
+	Protocol         string  `json:"protocol"`                    // for consumers, their assignor
+	RebalanceSeconds float64 `json:"rebalance_seconds,omitempty"` // how long the present rebalance has lasted
 }
 
 // RecordsInfo describes what queue subscriptions have received.

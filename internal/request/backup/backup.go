@@ -73,11 +73,12 @@ type Batches []byte
 
 // Group is a consumer group without its members.
 type Group struct {
-	Name     string            `json:"name"`
-	Settings map[string]string `json:"settings,omitempty"`
-	Consumer json.RawMessage   `json:"consumer,omitempty"`
-	Owner    string            `json:"owner,omitempty"`
-	State    State             `json:"state"`
+	Name      string            `json:"name"`
+	Settings  map[string]string `json:"settings,omitempty"`
+	Consumer  json.RawMessage   `json:"consumer,omitempty"`
+	Owner     string            `json:"owner,omitempty"`
+	Transient bool              `json:"transient,omitempty"` // it is deleted when it has no members and no positions
+	State     State             `json:"state"`
 }
 
 // State is the progress of a group. Its keys are those of the entries in __groups.
@@ -105,6 +106,8 @@ type Position struct {
 	Done    [][2]record.Offset `json:"done,omitempty"`
 	Tried   [][4]int64         `json:"tried,omitempty"`
 	Copies  []Copies           `json:"copies,omitempty"`
+	// Metadata is from one of Kafka's clients. Its leader epoch is left out, because a restored log has other ones.
+	Metadata string `json:"metadata,omitempty"`
 }
 
 // Copies has redriven records, each with the offset of its dead letter.

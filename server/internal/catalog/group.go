@@ -18,12 +18,13 @@ const groupsPrefix = "/groups/"
 
 // Group is a consumer group as the metadata store keeps it. Its members and positions are elsewhere.
 type Group struct {
-	Name     string            `json:"name"`
-	ID       string            `json:"id"` // 32 hex digits; differs after the group was deleted and created again
-	Settings map[string]string `json:"settings,omitempty"`
-	Consumer json.RawMessage   `json:"consumer,omitempty"` // configuration that JetStream's API has got; nil: the API did not create the group
-	Owner    string            `json:"owner,omitempty"`    // the user whose rights dead letters need; empty: there were no users
-	Version  metadata.Version  `json:"-"`
+	Name      string            `json:"name"`
+	ID        string            `json:"id"` // 32 hex digits; differs after the group was deleted and created again
+	Settings  map[string]string `json:"settings,omitempty"`
+	Consumer  json.RawMessage   `json:"consumer,omitempty"`  // configuration that JetStream's API has got; nil: the API did not create the group
+	Owner     string            `json:"owner,omitempty"`     // the user whose rights dead letters need; empty: there were no users
+	Transient bool              `json:"transient,omitempty"` // one of Kafka's clients has created it, and it ends with its members and positions
+	Version   metadata.Version  `json:"-"`
 }
 
 // key returns the group's key. Names of queue groups have bytes that keys cannot have, and dots: these are written as a dot

@@ -48,7 +48,7 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 			}
 		}
 	}
-	return backup.Group{Name: name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, State: state}, nil
+	return backup.Group{Name: name, Settings: g.meta.Settings, Consumer: g.meta.Consumer, Owner: g.meta.Owner, Transient: g.meta.Transient, State: state}, nil
 }
 
 // correctPositions moves positions back whose records were lost. A group otherwise does that at their first use.
@@ -94,7 +94,12 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	if err != nil {
 		return result, errcode.From(err, errcode.BadSetting)
 	}
-	g, _, fault := c.ensureGroup(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner})
+	if slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool { return p.Metadata != "" }) {
+		if fault := c.broker.PrepareKafka("the metadata of group " + from.Name); fault != nil {
+			return result, fault
+		}
+	}
+	g, _, fault := c.ensureGroup(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
 	if fault != nil {
 		return result, fault
 	}

@@ -268,12 +268,15 @@ func (c *Coordinator) Wait(ctx context.Context) *errcode.Error {
 			}
 		case <-ctx.Done():
 			if c.isReplicated() {
-				return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
+				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
 			}
-			return errcode.New(errcode.StorageUnavailable, "the consumer groups are not loaded yet", "try again; the server's log says what they wait for")
+			return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; the server's log says what they wait for")
 		}
 	}
 }
+
+// ErrLoading is the cause of the error of Wait after loadWait.
+var ErrLoading = errors.New("the consumer groups are not loaded yet")
 
 // roleWait is how long a request waits for this broker to become the coordinator. The broker that has sent the request
 // may have seen the election first.
@@ -357,6 +360,11 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	}
 	if fault := c.prepareConsumer(&meta); fault != nil {
 		return nil, false, fault
+	}
+	if meta.Transient || group.IsExtended(name) {
+		if fault := c.broker.PrepareKafka("group " + name); fault != nil {
+			return nil, false, fault
+		}
 	}
 	if fault := c.claim(ctx, name); fault != nil {
 		return nil, false, fault
@@ -454,7 +462,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	if fault != nil {
 		return fault
 	}
-	meta.Settings, meta.Owner = set.Text(), cmp.Or(next.Owner, meta.Owner)
+	meta.Settings, meta.Owner, meta.Transient = set.Text(), cmp.Or(next.Owner, meta.Owner), false
 	if consumer != nil {
 		meta.Consumer = consumer
 	}
@@ -465,6 +473,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	defer g.mu.Unlock()
 	before := g.set.Records.Rules
 	g.meta.Settings, g.meta.Consumer, g.meta.Owner, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Owner, meta.Version, set
+	g.meta.Transient = false // the settings are worth keeping
 	if g.share != nil {
 		g.share.alterLocked(before)
 	}
@@ -492,7 +501,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
-	return g.delete(ctx, store, force)
+	return g.delete(ctx, store, func() bool { return !force && len(g.members)+g.kafka.members() > 0 })
 }
 
 // leavingTime is how long a deletion waits for subscriptions that have ended.
@@ -515,7 +524,8 @@ func (g *Group) awaitLeaving() {
 	}
 }
 
-func (g *Group) delete(ctx context.Context, store metadata.Store, force bool) *errcode.Error {
+// delete deletes the group unless it is in use. inUse is called with the group locked.
+func (g *Group) delete(ctx context.Context, store metadata.Store, inUse func() bool) *errcode.Error {
 	g.awaitLeaving()
 	if err := g.coordinator.readersChange(ctx, g.topicsRead()...); err != nil {
 		return err
@@ -527,7 +537,7 @@ func (g *Group) delete(ctx context.Context, store metadata.Store, force bool) *e
 	case g.deleted: // another group may have the name now
 		defer g.mu.Unlock()
 		return g.errDeleted()
-	case len(g.members) > 0 && !force:
+	case inUse():
 		defer g.mu.Unlock()
 		return g.errActive()
 	}
@@ -570,12 +580,13 @@ func (g *Group) afterDelete(err error) {
 		m.Fence(g.meta.Name, "the group was deleted")
 		delete(g.members, id)
 	}
+	g.expelKafkaLocked(everyone)
 	g.stopTimer()
 }
 
 // errActive says that the group has members. Some may be away and still have their partitions.
 func (g *Group) errActive() *errcode.Error {
-	n := max(len(g.members), g.state.Members())
+	n := max(len(g.members), g.state.Members(), g.kafka.members())
 	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
 }
 

@@ -115,7 +115,7 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no position in topic %.64s", name, topic), "GROUP LAG shows its topics")
 	case g.sharesRecords():
 		fault = errcode.New(errcode.BadArgs, fmt.Sprintf("all members of group %s read topic %s", name, topic), "GROUP SEEK moves its positions")
-	case g.readsLocked(topic) && (len(g.members) > 0 || g.state.Members() > 0):
+	case g.readsLocked(topic) && (len(g.members) > 0 || g.state.Members() > 0), g.kafka.subscribes(topic):
 		fault = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, topic), "stop it first")
 	}
 	if fault != nil {
@@ -126,6 +126,7 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 	g.updateTopicsLocked(time.Now())
 	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
 	g.changed = true
+	g.scheduleLocked(0) // it may expire now
 	stored := make(chan *errcode.Error, 1)
 	g.snapshotLocked(func(err *errcode.Error) { stored <- err })
 	g.mu.Unlock()
@@ -144,6 +145,9 @@ func (g *Group) forget(ref topicRef) {
 	}
 	g.changed = true
 	g.runLocked(effects)
+	if g.meta.Transient {
+		g.scheduleLocked(0)
+	}
 }
 
 func (s *sharing) forgetLocked(ref topicRef) {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -51,7 +52,8 @@ type Group struct {
 	next     time.Time // when timer fires; zero: it does not
 	idleFrom time.Time // when the last member left
 	deleted  bool
-	share    *sharing // nil: members share partitions, and none was a queue subscription
+	share    *sharing    // nil: members share partitions, and none was a queue subscription
+	kafka    *kafkaGroup // nil: none of Kafka's clients has used the group
 	topicNews
 	starts
 	checkpointed
@@ -122,6 +124,9 @@ func (g *Group) begin() {
 	if g.set.Inactive > 0 {
 		g.scheduleLocked(g.set.Inactive)
 	}
+	if g.meta.Transient {
+		g.scheduleLocked(0)
+	}
 }
 
 // Limits of a session.
@@ -166,6 +171,8 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 		return nil, 0, c.ended()
 	case g.deleted:
 		return nil, 0, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "join again")
+	case g.kafka.members() > 0:
+		return nil, 0, g.errKafka()
 	case len(g.members) >= membersMax:
 		return nil, 0, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", name, len(g.members)), "use another group")
 	}
@@ -193,10 +200,14 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	return &Membership{group: g, member: m, ID: r.Member}, g.state.Generation(), nil
 }
 
-// Expel ends the memberships of clients that have lost the permission since their Join.
-func (c *Coordinator) Expel() {
+// Expel ends the memberships of clients that have lost the permission since their Join. Kafka's members outlive their
+// connections, so refused decides about them by their user.
+func (c *Coordinator) Expel(refused func(user, group string) bool) {
 	for _, g := range c.all() {
 		g.mu.Lock()
+		if c.Runs() {
+			g.expelKafkaLocked(func(m *classic.Member) bool { return refused(m.User, g.meta.Name) })
+		}
 		for id, s := range g.sessions {
 			if m := g.members[id]; m != nil && s.refusal != nil && c.Runs() {
 				if err := s.refusal(); err != nil {

@@ -64,6 +64,9 @@ func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 
 func (g *Group) summaryLocked() answer.Summary {
 	s := answer.Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: int64(g.state.Generation()), Members: len(g.members)}
+	if n := g.kafka.members(); n > 0 {
+		s.Members, s.Generation = n, int64(g.kafka.state.Head().Generation)
+	}
 	if b := g.coordinator.broker; b.InCluster() {
 		id := b.ID()
 		s.Broker, s.Home = &id, g.coordinator.address()
@@ -90,6 +93,9 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.Group, *err
 	info := answer.Group{Summary: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, Details: g.membersLocked()}
 	if g.share != nil {
 		info.Records = g.share.infoLocked()
+	}
+	if g.kafka.members() > 0 {
+		g.kafka.describe(&info)
 	}
 	g.mu.Unlock()
 	g.filterLag(ctx, &info.Summary)
@@ -224,7 +230,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		}
 	}
 	lag := answer.PartitionLag{
-		Topic: p.Topic, Partition: p.ID, Member: g.state.Owner(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
+		Topic: p.Topic, Partition: p.ID, Member: cmp.Or(g.state.Owner(p.Partition), g.kafka.owner(p.Partition)), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
 	if g.share != nil {
 		g.share.lagLocked(&lag)

@@ -31,6 +31,8 @@ const (
 	snapshotBytes = 16 << 20
 	// positionsPerEntry limits the size of most entries.
 	positionsPerEntry = 2000
+	// positionBytes is how much metadata counts as one more position.
+	positionBytes = 100
 	// entryBytesMax is enough for the members of a group that reads 100,000 partitions.
 	entryBytesMax = 32 << 20
 )
@@ -308,13 +310,23 @@ func (j *journal) snapshot() error {
 
 // snapshotLocked stores everything about the group.
 func (g *Group) snapshotLocked(done func(*errcode.Error)) {
-	positions := g.state.Positions()
-	parts := len(positions)/positionsPerEntry + 1
+	chunks, weight := make([][]entry.Position, 1), 0
+	for _, p := range g.state.Positions() {
+		if weight >= positionsPerEntry {
+			chunks, weight = append(chunks, nil), 0
+		}
+		weight += 1 + len(p.Metadata)/positionBytes
+		chunks[len(chunks)-1] = append(chunks[len(chunks)-1], g.completePosition(p))
+	}
+	parts := len(chunks)
 	first := g.entryLocked(nil, true)
 	first.Snapshot, first.Undecided = true, g.undecidedLocked()
 	if g.share != nil {
 		first.Lost, first.GivenUp, first.Redriven = g.share.lost, g.share.givenUp, g.share.redriven
 		first.GivenUpAt = g.share.givenUpAt
+	}
+	if g.kafka != nil {
+		first.Classic = g.kafka.saved
 	}
 	remaining := parts
 	var mu sync.Mutex
@@ -334,11 +346,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 		if parts > 1 {
 			e.Part, e.Parts = part, parts
 		}
-		n := min(len(positions), positionsPerEntry)
-		for _, p := range positions[:n] {
-			e.Positions = append(e.Positions, g.completePosition(p))
-		}
-		positions = positions[n:]
+		e.Positions = chunks[part-1]
 		g.coordinator.journal.append(g.meta.ID, e, one)
 		e = entry.Entry{}
 	}
@@ -421,7 +429,7 @@ func (g *Group) completePosition(p group.StoredPosition) entry.Position {
 }
 
 func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
-	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped}
+	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note}
 	if g.share != nil && len(g.share.delays) > 0 {
 		if until := g.share.delays[entry.LogID{TopicID: p.TopicID, ID: p.ID}]; time.Until(until) > 0 {
 			e.Delay = until.UnixMilli()
@@ -488,6 +496,10 @@ func (g *Group) restore(s *entry.State) {
 		positions = append(positions, p)
 	}
 	g.state.Restore(time.Now(), s.Generation, positions, s.Members)
+	if s.Classic != nil {
+		g.kafka = newKafkaGroup(s.Classic)
+		g.runKafkaLocked()
+	}
 	g.restored, g.ends = make(map[group.Partition]bool), s.Ends
 	if g.coordinator.broker.InCluster() {
 		g.epochs = s.Epochs

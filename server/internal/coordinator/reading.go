@@ -34,7 +34,7 @@ func (c *Coordinator) Reads(t *broker.Topic) bool {
 				return true
 			}
 		}
-		return g.readsLocked(t.Meta.Name)
+		return g.readsLocked(t.Meta.Name) || g.kafka.subscribes(t.Meta.Name)
 	})
 }
 
@@ -62,7 +62,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	defer g.mu.Unlock()
 	at := group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}
 	begun := g.state.HasPosition(at, t.Meta.ID)
-	if !begun && !g.readsLocked(at.Topic) {
+	if !begun && !g.readsLocked(at.Topic) && !g.kafka.subscribes(at.Topic) {
 		return nil, true
 	}
 	r := &Reading{Group: g.meta.ID, Patterns: g.set.Records.Patterns()}

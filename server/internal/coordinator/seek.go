@@ -46,7 +46,7 @@ func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (an
 		g.mu.Unlock()
 		return moves, nil
 	}
-	if len(g.members) > 0 && !r.Force {
+	if len(g.members)+g.kafka.members() > 0 && !r.Force {
 		defer g.mu.Unlock()
 		return moves, g.errActive()
 	}
@@ -55,6 +55,7 @@ func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (an
 		defer g.mu.Unlock()
 		return moves, g.errActive()
 	}
+	g.expelKafkaLocked(everyone) // they read positions only after they have joined
 	if g.share != nil {
 		g.share.seekLocked(to)
 	}

@@ -261,6 +261,8 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 		return nil, c.ended()
 	case g.deleted:
 		return nil, errJustDeleted(g.meta.Name)
+	case g.kafka.members() > 0:
+		return nil, g.errKafka()
 	case len(g.members) >= membersMax:
 		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", g.meta.Name, len(g.members)), "use another group")
 	}

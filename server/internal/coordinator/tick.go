@@ -61,6 +61,10 @@ func (g *Group) tick() {
 	now := time.Now()
 	g.next = time.Time{}
 	g.checkMembersLocked(now)
+	if g.kafka != nil {
+		g.kafka.state.Tick(now)
+		g.runKafkaLocked()
+	}
 	switch {
 	case g.stale, len(g.news) > 0 && !g.listed:
 		g.updateTopicsLocked(now)
@@ -108,24 +112,44 @@ func (g *Group) checkMembersLocked(now time.Time) {
 	}
 }
 
-// expireLocked deletes a group that had no members for longer than its setting inactive_threshold.
+// transientTime is how long a transient group exists without members and positions.
+const transientTime = time.Minute
+
+// lifeLeftLocked returns how long the group exists if it stays unused. It returns false if it does not expire.
+func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
+	life := g.set.Inactive
+	if g.meta.Transient && !g.state.HasPositions() {
+		if life = transientTime; g.inherited && g.kafka.isUntouched() { // restarts must not prolong it
+			life = 0
+		}
+	} else if life == 0 {
+		return 0, false
+	}
+	return life - now.Sub(g.idleFrom), len(g.members)+g.kafka.members() == 0
+}
+
+// expireLocked deletes a group that had no members for too long.
 func (g *Group) expireLocked(now time.Time) {
-	if g.set.Inactive == 0 || len(g.members) > 0 {
+	if _, expires := g.lifeLeftLocked(now); !expires {
 		return
 	}
 	if g.isBusyLocked(now) {
 		g.idleFrom = now
 	}
-	if left := g.set.Inactive - now.Sub(g.idleFrom); left > 0 {
-		g.scheduleLocked(left)
+	c, name := g.coordinator, g.meta.Name
+	if left, _ := g.lifeLeftLocked(now); left > 0 || !c.Runs() { // Restore may be about to set its positions
+		g.scheduleLocked(max(left, 0))
 		return
 	}
-	c, name := g.coordinator, g.meta.Name
 	c.log.Info("consumer group has had no members for too long", "group", name, "inactive_threshold", g.set.Inactive.String())
+	used := func() bool {
+		left, expires := g.lifeLeftLocked(time.Now())
+		return !expires || g.meta.Transient && left > 0
+	}
 	c.tasks.Go(func() {
 		store, err := c.confirmedStore(c.ctx)
 		if err == nil {
-			if fault := g.delete(c.ctx, store, false); fault != nil { // not by name: that may be another group now
+			if fault := g.delete(c.ctx, store, used); fault != nil { // not by name: that may be another group now
 				err = fault
 			}
 		}

@@ -90,6 +90,7 @@ var layers = map[string][]string{
 	"internal/access":         {"protocol"},
 	"internal/backoff":        {},
 	"internal/buildinfo":      {},
+	"internal/classic":        {"protocol"},
 	"internal/group":          {"protocol"},
 	"internal/sequence":       {"protocol"},
 	"internal/msgid":          {"protocol"},

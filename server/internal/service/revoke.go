@@ -51,7 +51,9 @@ func (s *Service) SetAccess(users *access.Set) {
 	}
 	if s.opt.Groups != nil {
 		for _, home := range s.opt.Groups.Homes() {
-			home.Current().Expel()
+			home.Current().Expel(func(user, name string) bool {
+				return s.Refusal(ActingUser(user), Consume, groupAndTopics(name)...) != nil
+			})
 		}
 	}
 }

@@ -40,6 +40,23 @@ func kafkaRows() []kafkaRow {
 		// Topics and their configurations.
 
 		// Groups.
+		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "kw.g"}, rules: []string{"describe group:kw.g"}},
+		{request: &kmsg.JoinGroupRequest{Version: 9, Group: "kw.g"}, rules: []string{"consume group:kw.g"}},
+		{request: &kmsg.JoinGroupRequest{Version: 9, Group: "kw:q"}, rules: []string{"consume group:kw:q", "consume topic:kw"}},
+		{request: &kmsg.SyncGroupRequest{Version: 4, Group: "kw.g"}, rules: []string{"consume group:kw.g"}},
+		{request: &kmsg.HeartbeatRequest{Version: 4, Group: "kw g"}, rules: []string{"consume group:kw%20g"}},
+		{request: &kmsg.LeaveGroupRequest{Version: 5, Group: "kw.g"}, rules: []string{"consume group:kw.g"}},
+		{request: &kmsg.OffsetCommitRequest{Version: 9, Group: "kw.g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+			{Topic: "kw", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{}}},
+		}}, rules: []string{"consume group:kw.g", "consume topic:kw"}},
+		{request: &kmsg.OffsetFetchRequest{Version: 7, Group: "kw.g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "kw", Partitions: []int32{0}}}},
+			rules: []string{"describe group:kw.g", "describe topic:kw"}},
+		{request: &kmsg.OffsetDeleteRequest{Group: "kw.g", Topics: []kmsg.OffsetDeleteRequestTopic{
+			{Topic: "kw", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}},
+		}}, rules: []string{"alter group:kw.g", "consume topic:kw"}},
+		{request: &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"kw.g"}}, rules: []string{"describe group:kw.g"}},
+		{request: &kmsg.ListGroupsRequest{Version: 5}},
+		{request: &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{"kw.g"}}, rules: []string{"delete group:kw.g"}},
 	}
 }
 

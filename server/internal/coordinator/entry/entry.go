@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -31,7 +32,8 @@ type Entry struct {
 	Redriven   deadletter.Ends `json:"redriven,omitempty"`    // empty: as before
 	// Undecided has partitions that were offline when the group began to read them. Empty: as before. Those with a
 	// position do not count.
-	Undecided []Place `json:"undecided,omitempty"`
+	Undecided []Place         `json:"undecided,omitempty"`
+	Classic   *classic.Record `json:"classic,omitempty"` // the members with Kafka's protocol; nil: as before
 }
 
 // Member is a member that has chosen its id.
@@ -58,6 +60,7 @@ type Position struct {
 	Skipped int64         `json:"skipped,omitempty"`
 	End     record.Offset `json:"end,omitempty"`           // of a log in memory
 	Delay   int64         `json:"delayed_until,omitempty"` // with share=partitions; milliseconds since the epoch
+	group.Note
 
 	// With share=records.
 	Done     [][2]record.Offset `json:"done,omitempty"`  // more records from Next on that are done, as [from, to)

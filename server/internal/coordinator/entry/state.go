@@ -1,9 +1,11 @@
 package entry
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -33,6 +35,7 @@ type State struct {
 	Topics        []string
 	Lost, GivenUp int64
 	GivenUpAt     int64
+	Classic       *classic.Record
 
 	snapshot *State // incomplete
 	parts    int    // of snapshot
@@ -70,6 +73,7 @@ func (s *State) change(e Entry) {
 	if len(e.Undecided) > 0 {
 		s.Undecided = e.Undecided
 	}
+	s.Classic = cmp.Or(e.Classic, s.Classic)
 	s.Generation = max(s.Generation, group.Generation(e.Generation))
 	if e.Members != nil {
 		s.Members, s.Topics = nil, e.Topics
@@ -91,7 +95,7 @@ func (s *State) change(e Entry) {
 		for _, off := range p.Uncopied {
 			delete(s.Copies[at], off)
 		}
-		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped}
+		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped, Note: p.Note}
 		s.Moves[at], s.Epochs[LogID{p.TopicID, p.Partition}] = p.Moves, p.Epoch
 		if s.Ends[at] = p.End; p.End == 0 {
 			delete(s.Ends, at)

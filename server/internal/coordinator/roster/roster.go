@@ -139,6 +139,18 @@ func (r *Roster) Known(group string) *Home {
 //
 // The name is empty for a request about all groups. The home is then nil if there are several, and any broker answers.
 func (r *Roster) Locate(ctx context.Context, group string, create bool) (*Home, *errcode.Error) {
+	h, fault := r.Find(ctx, group, create)
+	if fault == errHomeUnknown {
+		// Requests that need no group still work. That broker looks the home up again, and refuses a request for another one.
+		return r.home(0), nil
+	}
+	return h, fault
+}
+
+var errHomeUnknown = errcode.New(errcode.MetadataUnavailable, "the broker that runs the group is not known, because the metadata store does not answer", "try again")
+
+// Find works like Locate, but fails if the home is not certain.
+func (r *Roster) Find(ctx context.Context, group string, create bool) (*Home, *errcode.Error) {
 	slot := catalog.SlotOf(group)
 	if id, ok := r.slots.get(slot); ok && group != "" || !r.broker.InCluster() {
 		return r.home(id), nil
@@ -152,7 +164,12 @@ func (r *Roster) Locate(ctx context.Context, group string, create bool) (*Home, 
 	case group == "":
 		return nil, nil
 	}
-	return r.home(r.findHome(ctx, slot, create)), nil
+	err = r.findHome(ctx, slot, create)
+	id, known := r.slots.get(slot)
+	if err != nil && !known {
+		return nil, errHomeUnknown
+	}
+	return r.home(id), nil
 }
 
 // SaveDeliveries calls the method of all coordinators of this broker.

@@ -2,6 +2,7 @@ package roster
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -78,11 +79,10 @@ const (
 	followRetry = time.Second
 )
 
-// findHome asks the metadata store for the home of a slot. Without an answer it returns partition 0, so that requests
-// which need no group still work. That broker looks the home up again, and refuses a request for another one.
-func (r *Roster) findHome(ctx context.Context, slot catalog.Slot, create bool) partition.ID {
+// findHome asks the metadata store for the home of a slot, and caches it if there is one.
+func (r *Roster) findHome(ctx context.Context, slot catalog.Slot, create bool) error {
 	if view, _ := r.broker.View(); view.Away != nil {
-		return 0
+		return errHomeUnknown
 	}
 	ctx, cancel := context.WithTimeout(ctx, findTime)
 	defer cancel()
@@ -97,14 +97,20 @@ func (r *Roster) findHome(ctx context.Context, slot catalog.Slot, create bool) p
 		}
 		best, release := r.slots.reserve(running)
 		defer release()
-		_, _ = r.claim(ctx, slot, best)
-	} else if store, err := r.broker.Metadata(ctx); err == nil {
-		if id, err := catalog.Home(ctx, store, slot); err == nil {
-			r.slots.put(slot, id)
-		}
+		_, err := r.claim(ctx, slot, best)
+		return err
 	}
-	id, _ := r.slots.get(slot)
-	return id
+	store, err := r.broker.Metadata(ctx)
+	if err != nil {
+		return err
+	}
+	id, err := catalog.Home(ctx, store, slot)
+	if err == nil {
+		r.slots.put(slot, id)
+	} else if errors.Is(err, metadata.ErrNotFound) {
+		return nil
+	}
+	return err
 }
 
 // claim stores the home of a slot unless it has one, and returns the one that it has then.

@@ -35,6 +35,17 @@ var handlers = map[kmsg.Key]handler{
 	// Topics and their configurations.
 
 	// Groups.
+	kmsg.FindCoordinator: serve((*conn).findCoordinator),
+	kmsg.JoinGroup:       serve((*conn).joinGroup),
+	kmsg.SyncGroup:       serve((*conn).syncGroup),
+	kmsg.Heartbeat:       serve((*conn).heartbeat),
+	kmsg.LeaveGroup:      serve((*conn).leaveGroup),
+	kmsg.OffsetCommit:    serve((*conn).offsetCommit),
+	kmsg.OffsetFetch:     serve((*conn).offsetFetch),
+	kmsg.OffsetDelete:    serve((*conn).offsetDelete),
+	kmsg.DescribeGroups:  serve((*conn).describeGroups),
+	kmsg.ListGroups:      serve((*conn).listGroups),
+	kmsg.DeleteGroups:    serve((*conn).deleteGroups),
 
 	// Refusals.
 	kmsg.DescribeACLs: serve((*conn).describeACLs),

@@ -1,0 +1,153 @@
+package coordinator
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/classic"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// KafkaCommit is an OffsetCommit whose positions are in topics that exist.
+type KafkaCommit struct {
+	classic.Identity
+	Generation int32                  // negative: the client is no member
+	Positions  []group.StoredPosition // a negative offset removes the position
+}
+
+// CommitKafka sets positions, and creates the group if necessary. They are stored on return.
+func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommit) (code classic.Code, _ *errcode.Error) {
+	g, err := c.openKafka(ctx, name, r.Generation < 0)
+	if err != nil {
+		return code, err
+	}
+	stored := make(chan *errcode.Error, 1)
+	err = g.withKafka(func(k *kafkaGroup, now time.Time) {
+		if code = g.mayCommitLocked(now, &r); code != classic.OK {
+			return
+		}
+		if g.takeOverLocked(now); k.state.Has(r.ID) && k.saved != nil {
+			k.committed[r.ID] = now
+		}
+		g.putLocked(r.Positions, stored)
+	})
+	if err != nil || code != classic.OK {
+		return code, err
+	}
+	return code, awaitStored(ctx, stored)
+}
+
+func (g *Group) mayCommitLocked(now time.Time, r *KafkaCommit) classic.Code {
+	switch {
+	case g.sharesRecords():
+		return classic.InconsistentProtocol
+	case g.isOursLocked():
+		return classic.UnknownMember
+	}
+	return g.kafka.state.MayCommit(now, r.Identity, r.Generation)
+}
+
+func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Error {
+	select {
+	case err := <-stored:
+		return err
+	case <-ctx.Done():
+		return errUnconfirmed
+	}
+}
+
+// putLocked sets or removes positions, and sends the outcome to a channel with room.
+func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Error) {
+	var save group.Save
+	for _, p := range all {
+		g.takeElectionLocked(p.Partition) // the new position refers to the present log
+		if log := g.openLog(p); log != nil {
+			g.resumeLocked(p.Partition, log)
+			start, old := log.Log().Stats().LogStart, g.state.Stored(p.Partition)
+			if old.Next < start && start <= p.Next {
+				p.Skipped = int64(start - old.Next)
+			}
+		}
+		delete(g.restored, p.Partition)
+		g.state.Put(p)
+		save.Positions = append(save.Positions, p.Position)
+	}
+	done := func(err *errcode.Error) { stored <- err }
+	if !slices.ContainsFunc(all, func(p group.StoredPosition) bool { return p.Next < 0 }) {
+		g.saveLocked(save, done)
+		return
+	}
+	g.changed = true
+	g.snapshotLocked(done)
+	g.scheduleLocked(0) // it may expire now
+}
+
+// openLog returns the log of a position, or nil if it is not open.
+func (g *Group) openLog(p group.StoredPosition) *commitlog.Partition {
+	t := g.coordinator.broker.Lookup([]byte(p.Topic))
+	if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
+		return nil
+	}
+	log, _ := t.Open(p.ID)
+	return log
+}
+
+// PositionsForKafka works like StoredPositions, but first moves those back whose records were lost.
+func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
+	if err := c.Wait(ctx); err != nil { // find does not check the role before that
+		return nil, err
+	}
+	g, err := c.find(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.restored) > 0 {
+		g.mu.Unlock()
+		c.refreshLogs(ctx, g)
+		g.mu.Lock()
+	}
+	for _, p := range g.state.Positions() {
+		if log := g.openLog(p); log != nil {
+			g.resumeLocked(p.Partition, log)
+		}
+	}
+	return g.state.Positions(), nil
+}
+
+// DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to them.
+func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {
+	g, err := c.find(ctx, name)
+	if err == nil {
+		err = c.readersChange(ctx, g.topicsRead()...)
+	}
+	if err != nil {
+		return nil, code, err
+	}
+	kept, stored := make(map[string]bool), make(chan *errcode.Error, 1)
+	err = g.withKafka(func(k *kafkaGroup, now time.Time) {
+		if g.isOursLocked() || k.members() > 0 && k.state.Head().Type != classic.Consumer {
+			code = classic.NotEmpty
+			return
+		}
+		var removed []group.StoredPosition
+		for _, p := range all {
+			if _, ok := kept[p.Topic]; !ok {
+				kept[p.Topic] = k.subscribes(p.Topic)
+			}
+			if !kept[p.Topic] {
+				removed = append(removed, group.StoredPosition{Position: group.Position{Partition: p, Next: -1}})
+			}
+		}
+		g.takeOverLocked(now)
+		g.putLocked(removed, stored)
+	})
+	if err != nil || code != classic.OK {
+		return nil, code, err
+	}
+	return kept, code, awaitStored(ctx, stored)
+}

@@ -1,0 +1,78 @@
+package kafka
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/classic"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// groupType is Kafka's name for groups whose clients assign the work.
+const groupType = "classic"
+
+func (c *conn) listGroups(ctx context.Context, r *kmsg.ListGroupsRequest) kmsg.Response {
+	passes := func(filter []string, value string) bool {
+		return len(filter) == 0 || slices.ContainsFunc(filter, func(one string) bool { return strings.EqualFold(strings.TrimSpace(one), value) })
+	}
+	all, err := c.client.ListKafkaGroups(ctx)
+	res := &kmsg.ListGroupsResponse{ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)}
+	if res.ErrorCode == kerr.NotCoordinator.Code { // clients repeat this request only after the other codes
+		res.ErrorCode = kerr.CoordinatorLoadInProgress.Code
+	}
+	for _, g := range all {
+		if passes(r.StatesFilter, string(g.State)) && passes(r.TypesFilter, groupType) {
+			res.Groups = append(res.Groups, kmsg.ListGroupsResponseGroup{Group: group.ToKafka(g.Name), ProtocolType: g.Type, GroupState: string(g.State), GroupType: groupType})
+		}
+	}
+	return res
+}
+
+func (c *conn) describeGroups(ctx context.Context, r *kmsg.DescribeGroupsRequest) kmsg.Response {
+	res, seen := kmsg.NewPtrDescribeGroupsResponse(), make(map[string]bool)
+	for _, id := range r.Groups {
+		if seen[id] { // a short request must not cause a huge response
+			continue
+		}
+		seen[id] = true
+		name, g := group.FromKafka(id), kmsg.NewDescribeGroupsResponseGroup()
+		v, err := c.client.DescribeKafkaGroup(ctx, name)
+		if err != nil && (err.Code == errcode.UnknownGroup || err.Code == errcode.BadName) {
+			v.State, err = "Dead", nil
+		}
+		g.Group, g.ErrorCode, g.State, g.ProtocolType = id, c.groupCode(classic.OK, err, kerr.GroupIDNotFound), string(v.State), v.Type
+		if r.IncludeAuthorizedOperations && err == nil {
+			g.AuthorizedOperations = c.operations(service.Group(name))
+		}
+		if v.State == classic.Stable {
+			g.Protocol = v.Protocol
+		}
+		for _, m := range v.Members {
+			host, _, _ := net.SplitHostPort(m.Address) // empty without an address
+			one := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: nullable(m.Instance), ClientID: m.Client, ClientHost: "/" + host}
+			if v.State == classic.Stable {
+				one.ProtocolMetadata, _ = m.Metadata(v.Protocol)
+				one.MemberAssignment = m.Assignment
+			}
+			g.Members = append(g.Members, one)
+		}
+		res.Groups = append(res.Groups, g)
+	}
+	return res
+}
+
+func (c *conn) deleteGroups(ctx context.Context, r *kmsg.DeleteGroupsRequest) kmsg.Response {
+	res := kmsg.NewPtrDeleteGroupsResponse()
+	for _, id := range r.Groups {
+		err := c.client.DeleteKafkaGroup(ctx, group.FromKafka(id))
+		res.Groups = append(res.Groups, kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)})
+	}
+	return res
+}

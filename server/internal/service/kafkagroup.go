@@ -1,0 +1,300 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/trunkline-mq/trunkline/internal/classic"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// This file has the requests of Kafka's group protocol. They are not relayed: clients find the coordinator themselves.
+// Names are those of group.FromKafka. A member has no handle, so each of its requests is authorised.
+
+// KafkaView is a group as Kafka's tools see it.
+type KafkaView = coordinator.KafkaView
+
+// ErrLoading is the cause of errors while this broker loads the groups.
+var ErrLoading = coordinator.ErrLoading
+
+// FindCoordinator returns the broker that runs a group, which need not exist.
+func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errcode.Error) {
+	if err := c.Authorize(Describe, Group(name)); err != nil {
+		return 0, err
+	}
+	valid := group.CheckName(name) == nil
+	home, err := c.svc.opt.Groups.Find(ctx, cmp.Or(name, "."), valid && c.mayPlace(name)) // an empty name would mean all groups
+	if err != nil {
+		return 0, err
+	}
+	at, elsewhere, err := home.Elsewhere(ctx)
+	if !elsewhere {
+		at.Broker = int32(c.svc.opt.BrokerID)
+	}
+	return at.Broker, err
+}
+
+// coordinating authorises a request and returns the coordinator of its group, or ErrMoved if another broker has that.
+func (c *Client) coordinating(ctx context.Context, action Action, name string) (*coordinator.Coordinator, *errcode.Error) {
+	needed := []Resource{Group(name)}
+	if action == Consume {
+		needed = groupAndTopics(name)
+	}
+	if err := cmp.Or(c.Authorize(action, needed...), group.CheckName(name)); err != nil {
+		return nil, err
+	}
+	home, err := c.svc.opt.Groups.Find(ctx, name, false)
+	if err != nil {
+		return nil, err
+	}
+	if !c.leads(home) {
+		return nil, ErrMoved
+	}
+	return home.Current(), nil
+}
+
+func (c *Client) leads(home *Home) bool {
+	leader, _ := home.Leader()
+	return !c.broker.InCluster() || leader == c.broker.ID()
+}
+
+// printable returns a client's text in a form that is short and safe to show.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '_'
+		}
+		return r
+	}, text[:min(len(text), classic.NameBytesMax)])
+}
+
+// JoinGroup adds a member or lets it take part in a rebalance. It waits for the other members until ctx ends.
+func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (classic.Answer, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, name)
+	if err != nil {
+		return classic.Answer{}, err
+	}
+	j.User, j.Address, j.Client = c.Owner(), c.Address(), printable(j.Client)
+	id := datadir.RandomID()
+	j.FreshID = fmt.Sprintf("%s-%s-%s-%s-%s-%s", printable(cmp.Or(j.Instance, j.Client)), id[:8], id[8:12], id[12:16], id[16:20], id[20:])
+	if j.Type == classic.Consumer && len(j.Protocols) > 0 {
+		// A subscription keeps records in streams, so it needs the permission.
+		j.Topics = slices.DeleteFunc(classic.Subscription(j.Protocols[0].Metadata), func(topic string) bool {
+			return address.ValidTopic(topic) != nil && c.broker.Lookup([]byte(topic)) == nil || !c.May(Consume, Topic(topic))
+		})
+	}
+	a, err := at.JoinKafka(ctx, name, j)
+	return a, cmp.Or(c.refusal(Consume, groupAndTopics(name)...), err) // the rules may have changed meanwhile
+}
+
+// SyncGroup returns a member's assignment. It waits for the leader until ctx ends.
+func (c *Client) SyncGroup(ctx context.Context, name string, s classic.Sync) (classic.Answer, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, name)
+	if err != nil {
+		return classic.Answer{}, err
+	}
+	return at.SyncKafka(ctx, name, s)
+}
+
+// Heartbeat renews a member's session.
+func (c *Client) Heartbeat(ctx context.Context, name string, who classic.Identity, generation int32) (classic.Code, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, name)
+	if err != nil {
+		return classic.OK, err
+	}
+	return at.HeartbeatKafka(ctx, name, who, generation)
+}
+
+// LeaveGroup removes members.
+func (c *Client) LeaveGroup(ctx context.Context, name string, all []classic.Identity) ([]classic.Code, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, name)
+	if err != nil {
+		return nil, err
+	}
+	return at.LeaveKafka(ctx, name, all)
+}
+
+// Offset is a position in a request or answer about several. Err concerns its topic or partition.
+type Offset struct {
+	group.Position
+	group.Note
+	Err *errcode.Error
+}
+
+// OffsetMetadataBytesMax limits the text that is committed with an offset. It is Kafka's default.
+const OffsetMetadataBytesMax = 4096
+
+var errMetadataSize = errcode.New(errcode.TooLarge, fmt.Sprintf("the metadata of an offset has more than %d bytes", OffsetMetadataBytesMax), "commit less")
+
+// consumable returns the topic of a partition that exists and that the client may consume.
+func (c *Client) consumable(p group.Partition) (*broker.Topic, *errcode.Error) {
+	t, err := c.topic(Consume, p.Topic)
+	if err == nil && (p.ID < 0 || int32(p.ID) >= t.Meta.Partitions) {
+		err = errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s has no partition %d", p.Topic, p.ID), "TOPIC INFO shows its partitions")
+	}
+	return t, err
+}
+
+// CommitOffsets stores the offsets that it does not give an Err. The results apply to all of those.
+func (c *Client) CommitOffsets(ctx context.Context, name string, by classic.Identity, generation int32, all []Offset) (classic.Code, *errcode.Error) {
+	at, err := c.coordinating(ctx, Consume, name)
+	if err != nil {
+		return classic.OK, err
+	}
+	commit := coordinator.KafkaCommit{Identity: by, Generation: generation}
+	for i := range all {
+		o := &all[i]
+		var t *broker.Topic
+		if t, o.Err = c.consumable(o.Partition); o.Err == nil {
+			o.Err = checkOffset(ctx, t, o)
+		}
+		if o.Err == nil {
+			o.Metadata = strings.ToValidUTF8(o.Metadata, string(unicode.ReplacementChar)) // as JSON stores it
+			commit.Positions = append(commit.Positions, group.StoredPosition{Position: o.Position, TopicID: t.Meta.ID, Note: c.plausible(t, o.Position, o.Note)})
+		}
+	}
+	if len(commit.Positions) == 0 {
+		return classic.OK, nil
+	}
+	return at.CommitKafka(ctx, name, commit)
+}
+
+// checkOffset accepts an offset beyond the end, as Kafka does, unless the topic would then delete records unread.
+func checkOffset(ctx context.Context, t *broker.Topic, o *Offset) *errcode.Error {
+	if len(o.Metadata) > OffsetMetadataBytesMax {
+		return errMetadataSize
+	}
+	if !t.Meta.IsQueue() {
+		return nil
+	}
+	log, err := t.Partition(o.ID)
+	if err == nil && o.Next > log.HighWatermark() {
+		err = log.Refresh(ctx)
+	}
+	if err == nil && o.Next > log.HighWatermark() {
+		err = errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", log.Address(), log.HighWatermark(), o.Next), "commit a lower offset")
+	}
+	return err
+}
+
+// plausible removes a leader epoch that the partition has not reached. Java's consumer would wait for it for ever.
+func (c *Client) plausible(t *broker.Topic, p group.Position, n group.Note) group.Note {
+	if e := n.ClientEpoch; e != nil && (*e < 0 || *e > c.svc.placementOf(t, p.ID).Epoch) {
+		n.ClientEpoch = nil
+	}
+	return n
+}
+
+// NoOffset stands for a partition without a position.
+const NoOffset record.Offset = -1
+
+// FetchOffsets returns the positions in partitions, in their order. With nil it returns all that the client may describe.
+func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Partition) (all []Offset, _ *errcode.Error) {
+	var stored []group.StoredPosition
+	at, err := c.coordinating(ctx, Describe, name)
+	if err == nil {
+		stored, err = at.PositionsForKafka(ctx, name)
+	}
+	if err != nil && err.Code != errcode.UnknownGroup && err.Code != errcode.BadName {
+		return nil, err
+	}
+	found := make(map[group.Partition]Offset)
+	for _, p := range stored {
+		t := c.broker.Lookup([]byte(p.Topic))
+		if t != nil && t.Meta.ID != p.TopicID || c.isHidden(p.Topic) {
+			continue
+		}
+		o := Offset{Position: p.Position, Note: group.Note{Metadata: p.Metadata}}
+		if t != nil && int32(p.ID) < t.Meta.Partitions { // else it is not served now; without the position, the client would reset it
+			o.Note = c.plausible(t, p.Position, p.Note)
+		}
+		if found[p.Partition] = o; asked == nil {
+			all = append(all, o)
+		}
+	}
+	for _, p := range asked {
+		o, ok := found[p]
+		if !ok {
+			o = Offset{Position: group.Position{Partition: p, Next: NoOffset}, Err: c.Authorize(Describe, Topic(p.Topic))}
+		}
+		all = append(all, o)
+	}
+	return all, nil
+}
+
+// DeleteOffsets removes the positions that it does not give an Err. GROUP_ACTIVE means that members read the topic.
+func (c *Client) DeleteOffsets(ctx context.Context, name string, all []Offset) (_ classic.Code, err *errcode.Error) {
+	defer func() { c.Audit("OffsetDelete "+request.Clip(name), cmp.Or(err, &errcode.Error{}).Code) }()
+	at, err := c.coordinating(ctx, Alter, name)
+	if err != nil {
+		return classic.OK, err
+	}
+	var parts []group.Partition
+	for i := range all {
+		if _, all[i].Err = c.consumable(all[i].Partition); all[i].Err == nil {
+			parts = append(parts, all[i].Partition)
+		}
+	}
+	kept, code, err := at.DeleteKafkaPositions(ctx, name, parts)
+	for i, o := range all {
+		if o.Err == nil && kept[o.Topic] {
+			all[i].Err = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, o.Topic), "stop it first")
+		}
+	}
+	return code, err
+}
+
+// ListKafkaGroups returns the groups that this broker runs and the client may describe, without their members.
+func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaView, _ *errcode.Error) {
+	for _, home := range c.svc.opt.Groups.Homes() {
+		if c.leads(home) {
+			some, err := home.Current().ListKafka(ctx)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, some...)
+		}
+	}
+	return slices.DeleteFunc(all, func(v KafkaView) bool { return !c.May(Describe, Group(v.Name)) }), nil
+}
+
+// DescribeKafkaGroup returns a group with its members. The bytes of consumers name only topics that the client may describe.
+func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaView, *errcode.Error) {
+	at, err := c.coordinating(ctx, Describe, name)
+	if err != nil {
+		return KafkaView{}, err
+	}
+	v, err := at.DescribeKafka(ctx, name)
+	for i := 0; i < len(v.Members) && v.Type == classic.Consumer; i++ {
+		m := &v.Members[i]
+		metadata, _ := m.Metadata(v.Protocol)
+		topics, parts := classic.Subscription(metadata), classic.Assigned(m.Assignment)
+		hidden := func(p group.Partition) bool { return c.isHidden(p.Topic) }
+		if slices.ContainsFunc(topics, c.isHidden) || slices.ContainsFunc(parts, hidden) {
+			m.Protocols = []classic.Protocol{{Name: v.Protocol, Metadata: classic.EncodeSubscription(slices.DeleteFunc(topics, c.isHidden))}}
+			m.Assignment = classic.EncodeAssignment(slices.DeleteFunc(parts, hidden))
+		}
+	}
+	return v, err
+}
+
+// DeleteKafkaGroup deletes a group without members.
+func (c *Client) DeleteKafkaGroup(ctx context.Context, name string) (err *errcode.Error) {
+	defer func() { c.Audit("GROUP DELETE "+request.Clip(name), cmp.Or(err, &errcode.Error{}).Code) }()
+	at, err := c.coordinating(ctx, Delete, name)
+	if err != nil {
+		return err
+	}
+	return at.Delete(ctx, name, false)
+}
