@@ -175,6 +175,9 @@ func (n *Network) serve(l *link) {
 // dialer.
 func (n *Network) identify(l *link) io.Reader {
 	in := bufio.NewReader(l.near)
+	if begin, _ := in.Peek(1); string(begin) != "P" { // Kafka's protocol has no lines
+		return in
+	}
 	first, _ := in.ReadBytes('\n') // the next read fails too
 	var hello struct {
 		Broker       int
