@@ -378,7 +378,7 @@ func TestWhatWillNotPassIsNotTriedAgain(t *testing.T) {
 		"above message.bytes":      {"t", Message{Value: make([]byte, 3000)}, ErrTooLarge},
 		"above the server's limit": {"t", Message{Value: make([]byte, 6000)}, ErrTooLarge},
 		"no such partition":        {"t/2", Message{}, ErrNotFound},
-		"no topic's name":          {"a..b", Message{}, ErrInvalid},
+		"no topic's name":          {"a!b", Message{}, ErrInvalid},
 		"a position":               {"t@3", Message{}, ErrInvalid},
 		"no partition's number":    {"t/x", Message{}, ErrInvalid},
 		"two keys":                 {"t#k", Message{Key: []byte("l")}, ErrInvalid},

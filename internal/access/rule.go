@@ -85,6 +85,8 @@ func ParseResource(text string) (Resource, *errcode.Error) {
 	case kind == "topic" && slips.MatchString(name):
 		return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q would match only a subject with exactly these characters", text),
 			"add one rule for each topic, without a partition; * and > stand for whole tokens, as in topic:orders.>")
+	case kind == "topic" && address.ValidTopic(name) == nil && !strings.HasSuffix(name, "."): // a shell makes that of orders.>
+		return Resource{kind, name}, nil
 	case kind == "topic" && address.ValidSubject(name), kind == "group" && isGroupPattern(name):
 		return Resource{kind, name}, nil
 	}

@@ -117,7 +117,7 @@ func (s *Settings) Set(key, value string) *errcode.Error {
 		}
 		valid = setNumber(&s.Records.DeliverMax, value, deliverMaxLimit)
 	case "dead_letter":
-		valid = value == "" || address.ValidTopic(value) == nil
+		valid = value == "" || address.ValidPlainTopic(value) == nil
 		s.Records.DeadLetter = value
 	case "order":
 		valid = value == "none" || value == "key"

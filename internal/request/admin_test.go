@@ -35,7 +35,7 @@ func TestParseAdminReturnsTypedRequests(t *testing.T) {
 func TestParseAdminRefusesBadArguments(t *testing.T) {
 	for text, want := range map[string]errcode.Code{
 		"TOPIC":                                  errcode.BadArgs,
-		"TOPIC CREATE a..b":                      errcode.BadName,
+		"TOPIC CREATE ..":                        errcode.BadName,
 		"TOPIC CREATE a partitions":              errcode.BadArgs,
 		"TOPIC CREATE a partitions=0":            errcode.BadSetting,
 		"TOPIC CREATE a partitioner=":            errcode.BadSetting,

@@ -47,7 +47,7 @@ type FetchItem struct {
 // AppendName appends topic and partition for an answer. It appends "-" for an invalid name, which could contain a line
 // end or be long.
 func (it *FetchItem) AppendName(dst []byte) []byte {
-	if !address.ValidSubject(it.Topic) || len(it.Topic) > address.TopicBytesMax {
+	if !address.ValidSubject(it.Topic) && address.ValidTopic(it.Topic) != nil || len(it.Topic) > address.TopicBytesMax {
 		return append(dst, '-')
 	}
 	return strconv.AppendInt(append(append(dst, it.Topic...), '/'), int64(it.Partition), 10)

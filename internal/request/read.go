@@ -2,6 +2,7 @@ package request
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -37,6 +38,9 @@ func ParseGet(cmd *line.Command, literal bool) (r Get, err *errcode.Error) {
 	return r, nil
 }
 
+// ErrBadSubject is the cause if ParseSub refuses only the subject. The request is complete then.
+var ErrBadSubject = errors.New("invalid subject")
+
 // Sub is a request for a subscription. It has memory of its own, because a subscription outlives its command.
 type Sub struct {
 	From  address.Address
@@ -55,7 +59,7 @@ func ParseSub(cmd *line.Command, literal bool) (r Sub, err *errcode.Error) {
 		r.Queue = string(cmd.Args[1])
 	}
 	if r.From, err = ReadAddress(bytes.Clone(cmd.Args[0]), literal); err == nil && !address.ValidSubject(r.From.Topic) {
-		err = errcode.New(errcode.BadAddress, fmt.Sprintf("%q is no subject", Clip(r.From.Topic)), "join tokens with single dots; > stands last")
+		err = errcode.Wrap(errcode.BadAddress, ErrBadSubject, fmt.Sprintf("%q is no subject", Clip(r.From.Topic)), "join tokens with single dots; > stands last")
 	}
 	return r, err
 }

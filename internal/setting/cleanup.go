@@ -25,8 +25,15 @@ const tombstonesDefault = 24 * time.Hour
 // IsCompacted reports whether only the newest record of each key must stay.
 func (t *Topic) IsCompacted() bool { return t.Cleanup != CleanupDelete }
 
-// CheckCleanup refuses limits of retention that would have no effect.
+func (t *Topic) noteCompaction() {
+	t.UsesCompaction = t.UsesCompaction || t.IsCompacted() || t.CompactLag != 0 || t.CompactTombstones != tombstonesDefault
+}
+
+// CheckCleanup refuses limits that would have no effect.
 func (t *Topic) CheckCleanup() *errcode.Error {
+	if t.CompactLagMax != 0 && t.CompactLagMax < t.CompactLag {
+		return errcode.New(errcode.BadSetting, "compact.lag.max is less than compact.lag", "raise it, or lower compact.lag")
+	}
 	if t.Cleanup == CleanupCompact && (t.RetentionTime != 0 || t.RetentionBytes >= 0) {
 		return errcode.New(errcode.BadSetting, "a topic with cleanup=compact keeps the newest record of each key for ever",
 			"choose cleanup=compact,delete, or -1 for retention.time and retention.bytes")

@@ -48,6 +48,9 @@ type Topic struct {
 	CompactTombstones time.Duration // how long a tombstone stays after the older records of its key have gone
 	// UsesCompaction is true once one of these three has differed from its default. The logs may be cleaned then.
 	UsesCompaction bool
+	CompactLagMax  time.Duration // a record of this age starts a pass of the cleaner; 0: no limit
+	// Kafka has the configurations that Kafka's clients have set, as a URL's query. See KafkaConfigs.
+	Kafka string
 	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
 	Restoring bool
 	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.
@@ -101,6 +104,8 @@ func rules() []rule {
 		{"cleanup", readCleanup, func(t *Topic) any { return cleanupNames[t.Cleanup] }},
 		{"compact.lag", func(t *Topic, v string) bool { return readTime(&t.CompactLag, v) }, func(t *Topic) any { return windowText(t.CompactLag) }},
 		{"compact.tombstones", func(t *Topic, v string) bool { return readTime(&t.CompactTombstones, v) }, func(t *Topic) any { return windowText(t.CompactTombstones) }},
+		{"compact.lag.max", readForever(func(t *Topic) *time.Duration { return &t.CompactLagMax }), func(t *Topic) any { return foreverText(t.CompactLagMax) }},
+		{"kafka", readKafka, func(t *Topic) any { return t.kafkaText() }},
 	}
 }
 
@@ -119,7 +124,7 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 		if !r.read(t, value) {
 			return address.SettingError(key, value, topicsetting.Range(key))
 		}
-		t.UsesCompaction = t.UsesCompaction || t.IsCompacted() || t.CompactLag != 0 || t.CompactTombstones != tombstonesDefault
+		t.noteCompaction()
 		return nil
 	}
 	keys = append(keys, elsewhere...)
@@ -135,6 +140,12 @@ func (t *Topic) Show() map[string]any {
 	}
 	if t.Subjects == "" {
 		delete(shown, "subjects")
+	}
+	if shown["kafka"] == "" {
+		delete(shown, "kafka")
+	}
+	if t.CompactLagMax == 0 {
+		delete(shown, "compact.lag.max")
 	}
 	if !t.UsesCompaction { // earlier versions refuse these keys
 		delete(shown, "cleanup")

@@ -83,7 +83,7 @@ func (c *Config) Check() error {
 	if err := c.checkConnection(); err != nil {
 		return err
 	}
-	if err := address.ValidTopic(c.DeadLetterTopic()); err != nil {
+	if err := address.ValidPlainTopic(c.DeadLetterTopic()); err != nil {
 		return fmt.Errorf("dead_letter: %w", plain(err))
 	}
 	if len(c.Import)+len(c.Export) == 0 {
@@ -184,7 +184,7 @@ func (in *Import) check() error {
 		return fmt.Errorf("to: %w", err)
 	}
 	if name, fixed := to.Fixed(); fixed {
-		if err := address.ValidTopic(name); err != nil {
+		if err := address.ValidPlainTopic(name); err != nil {
 			return fmt.Errorf("to: %w", plain(err))
 		}
 	}
@@ -198,8 +198,8 @@ func (out *Export) check() error {
 	switch {
 	case out.Topic == "":
 		return fmt.Errorf("topic is missing; name the topic to export")
-	case !address.HasWildcard(out.Topic) && address.ValidTopic(out.Topic) != nil:
-		return fmt.Errorf("topic: %w", plain(address.ValidTopic(out.Topic)))
+	case !address.HasWildcard(out.Topic) && address.ValidPlainTopic(out.Topic) != nil:
+		return fmt.Errorf("topic: %w", plain(address.ValidPlainTopic(out.Topic)))
 	case !address.ValidSubject(out.Topic):
 		return fmt.Errorf("topic %.64q is no pattern; write tokens joined by dots, * for one token, > at the end for the rest", out.Topic)
 	case out.Subject == "":

@@ -12,7 +12,8 @@ const TopicBytesMax = 249
 
 // Subjects that are always live: reply subjects of NATS libraries and their service discovery.
 const (
-	inboxPattern   = "_INBOX.>"
+	inboxPrefix    = "_INBOX."
+	inboxPattern   = inboxPrefix + ">"
 	servicePattern = "$SRV.>"
 )
 
@@ -23,16 +24,32 @@ const (
 	noFlaw flaw = iota
 	flawEmpty
 	flawLong
-	flawToken
 	flawByte
-	flawOurs
 	flawInbox
+	flawReserved
+	// The following ones are allowed in Kafka. A topic with such a name is never created by a publish.
+	flawToken
+	flawOurs
 )
 
 const nameHint = "use tokens of A-Z a-z 0-9 _ - joined by single dots, at most 249 bytes, such as orders.eu"
 
-// ValidTopic returns nil for a valid topic name and otherwise a BAD_NAME error with the reason.
+// groupsTopic is the name of the server's own topic.
+const groupsTopic = "__groups"
+
+// ValidTopic returns nil for a name that a topic can have, and otherwise a BAD_NAME error with the reason.
 func ValidTopic(name string) error {
+	if findFlaw(name) >= flawToken {
+		return nil
+	}
+	return ValidPlainTopic(name)
+}
+
+// IsPlain reports whether ValidPlainTopic accepts a name.
+func IsPlain[T string | []byte](name T) bool { return findFlaw(name) == noFlaw }
+
+// ValidPlainTopic is ValidTopic for a topic that is created on demand. It also refuses empty tokens and a leading __.
+func ValidPlainTopic(name string) error {
 	var what string
 	switch findFlaw(name) {
 	case noFlaw:
@@ -45,9 +62,10 @@ func ValidTopic(name string) error {
 		what = fmt.Sprintf("topic name %q has an empty token", clip(name))
 	case flawByte:
 		what = fmt.Sprintf("topic name %q has a character that is not allowed", clip(name))
+	case flawReserved:
+		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q is reserved", name), "choose another name")
 	case flawOurs:
-		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with __", clip(name)),
-			"choose another name: these are the server's own")
+		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with __", clip(name)), "choose another name, or create the topic first")
 	case flawInbox:
 		return errcode.New(errcode.BadName, fmt.Sprintf("topic name %q begins with _INBOX.", clip(name)),
 			"choose another name: these are for replies and never stored")
@@ -62,14 +80,11 @@ func findFlaw[T string | []byte](name T) flaw {
 	case len(name) > TopicBytesMax:
 		return flawLong
 	}
-	token := 0
+	token, hasEmpty := 0, false
 	for i := range len(name) {
-		c := name[i]
-		switch {
-		case c == '.' && token == 0:
-			return flawToken
+		switch c := name[i]; {
 		case c == '.':
-			token = 0
+			token, hasEmpty = 0, hasEmpty || token == 0
 		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '_', c == '-':
 			token++
 		default:
@@ -77,12 +92,14 @@ func findFlaw[T string | []byte](name T) flaw {
 		}
 	}
 	switch {
-	case token == 0:
+	case string(name) == "." || string(name) == ".." || string(name) == groupsTopic:
+		return flawReserved
+	case len(name) >= len(inboxPrefix) && string(name[:len(inboxPrefix)]) == inboxPrefix:
+		return flawInbox
+	case hasEmpty || token == 0:
 		return flawToken
 	case len(name) >= 2 && name[0] == '_' && name[1] == '_':
 		return flawOurs
-	case Match(inboxPattern, name):
-		return flawInbox
 	}
 	return noFlaw
 }
@@ -94,7 +111,7 @@ func Fold(name string) string { return strings.ReplaceAll(name, ".", "_") }
 // IsLive reports whether a subject can never be a topic: replies, service discovery, subjects that match one of
 // patterns, and invalid topic names.
 func IsLive(subject []byte, patterns []string) bool {
-	if findFlaw(subject) != noFlaw || Match(servicePattern, subject) {
+	if f := findFlaw(subject); f != noFlaw && f < flawToken || Match(servicePattern, subject) {
 		return true
 	}
 	for _, p := range patterns {
@@ -136,7 +153,7 @@ func ValidSubject[T string | []byte](subject T) bool {
 }
 
 // Match reports whether a subject without wildcards matches a pattern. * matches one token, and > at the end matches
-// one or more.
+// one or more. A name with an empty token matches only itself.
 func Match[P, S string | []byte](pattern P, subject S) bool {
 	p, s := 0, 0
 	for {
@@ -145,7 +162,7 @@ func Match[P, S string | []byte](pattern P, subject S) bool {
 		}
 		pEnd, sEnd := tokenEnd(pattern, p), tokenEnd(subject, s)
 		if sEnd == s {
-			return false
+			return len(subject) > 0 && string(pattern) == string(subject)
 		}
 		single := pEnd == p+1
 		switch {

@@ -15,13 +15,24 @@ func TestValidTopic(t *testing.T) {
 		}
 	}
 	for name, why := range map[string]string{
-		"": "empty", strings.Repeat("x", TopicBytesMax+1): "250 bytes", strings.Repeat("x", 300): "300 bytes", ".": "empty token", "..": "empty token",
-		".a": "empty token", "a.": "empty token", "a..b": "empty token", "__x": "begins with __", "__": "begins with __", "a/b": "not allowed", "../../etc": "empty token",
+		"": "empty", strings.Repeat("x", TopicBytesMax+1): "250 bytes", strings.Repeat("x", 300): "300 bytes", ".": "reserved", "..": "reserved",
+		".a": "empty token", "a.": "empty token", "a..b": "empty token", "__x": "begins with __", "__": "begins with __", "a/b": "not allowed", "../../etc": "not allowed",
 		"a b": "not allowed", "a\x00": "not allowed", "a*": "not allowed", "a.>": "not allowed", "é": "not allowed", "a\n": "not allowed", "a#k": "not allowed",
 		"a@1": "not allowed", "$SRV": "not allowed", "_INBOX.x": "_INBOX",
 	} {
 		var e *errcode.Error
-		if err := ValidTopic(name); !errors.As(err, &e) || e.Code != errcode.BadName || !strings.Contains(e.What, why) || e.Hint == "" {
+		if err := ValidPlainTopic(name); !errors.As(err, &e) || e.Code != errcode.BadName || !strings.Contains(e.What, why) || e.Hint == "" {
+			t.Errorf("%q: %v", name, err)
+		}
+	}
+}
+
+func TestValidTopicAcceptsTheNamesOfKafka(t *testing.T) {
+	for name, want := range map[string]bool{
+		"a..b": true, ".a": true, "a.": true, "...": true, "__x": true, "__": true, strings.Repeat(".", 249): true,
+		".": false, "..": false, "__groups": false, "_INBOX.": false, "_INBOX..a": false, "../a": false, "a..*": false, strings.Repeat(".", 250): false,
+	} {
+		if err := ValidTopic(name); (err == nil) != want || IsPlain(name) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
@@ -37,7 +48,7 @@ func TestIsLive(t *testing.T) {
 	patterns := []string{"live.>", "metrics.*.cpu", "exact"}
 	for subject, want := range map[string]bool{
 		"orders": false, "orders.live": false, "live": false, "live.a": true, "live.a.b": true, "metrics.x.cpu": true, "metrics.x.y.cpu": false, "metrics.x": false,
-		"exact": true, "exact.a": false, "_INBOX.a": true, "_INBOX.a.b": true, "$SRV.PING": true, "$JS.API": true, "a b": true, "__x": true, strings.Repeat("x", 250): true, "": true, "a..b": true,
+		"exact": true, "exact.a": false, "_INBOX.a": true, "_INBOX.a.b": true, "$SRV.PING": true, "$JS.API": true, "a b": true, "__x": false, "__groups": true, strings.Repeat("x", 250): true, "": true, "a..b": false,
 	} {
 		if got := IsLive([]byte(subject), patterns); got != want {
 			t.Errorf("%q: %v", subject, got)
@@ -53,7 +64,7 @@ func TestMatch(t *testing.T) {
 		{"a", "a", true}, {"a", "b", false}, {"a", "a.b", false}, {"a.b", "a", false}, {"*", "a", true}, {"*", "a.b", false}, {"*.b", "a.b", true}, {"a.*", "a.b", true},
 		{"a.*", "a", false}, {"a.*.c", "a.b.c", true}, {">", "a", true}, {">", "a.b.c", true}, {"a.>", "a", false}, {"a.>", "a.b", true}, {"a.>", "a.b.c", true}, {"a.>", "b.c", false},
 		{"*.>", "a.b", true}, {"*.>", "a", false}, {"a*", "a*", true}, {"a*", "ab", false}, {"a>", "a>", true}, {"", "", false}, {">", "", false}, {"*", "", false}, {"a.>", "a.", false},
-		{"a.>", "a..b", false}, {">.a", "x.a", false}, {"a.b", "a.b.", false}, {"a.", "a.", false}, {"orders.**", "orders.eu", false},
+		{"a.>", "a..b", false}, {">.a", "x.a", false}, {"a.b", "a.b.", false}, {"a.", "a.", true}, {"orders.**", "orders.eu", false},
 	} {
 		if got := Match(test.pattern, []byte(test.subject)); got != test.want {
 			t.Errorf("%q on %q: %v", test.pattern, test.subject, got)
@@ -84,7 +95,7 @@ func FuzzSubjects(f *testing.F) {
 		if ValidSubject(subject) && !HasWildcard(subject) && (!Match(subject, subject) || !Match(">", subject)) {
 			t.Fatalf("%q does not match itself", subject)
 		}
-		if (ValidTopic(subject) == nil) != (findFlaw([]byte(subject)) == noFlaw) || ValidTopic(subject) == nil && !ValidSubject(subject) {
+		if (ValidPlainTopic(subject) == nil) != IsPlain([]byte(subject)) || IsPlain(subject) && !ValidSubject(subject) {
 			t.Fatalf("%q is a topic and no subject", subject)
 		}
 	})

@@ -39,6 +39,8 @@ func All() []Setting {
 			Effect: "Whether records are deleted by retention, when a later one has the same key, or both. compact turns retention off. With compaction, each record needs a key."},
 		{Key: "compact.lag", Default: "0", Range: "a time, or 0",
 			Effect: "Records stay at least this long after the server wrote them, even if a later one has the same key."},
+		{Key: "compact.lag.max", Default: "-1", Range: "a time from 1s and from compact.lag, or -1 for no limit",
+			Effect: "A record of this age starts compaction, however little there is to do."},
 		{Key: "compact.tombstones", Default: "1d", Range: "a time, or 0",
 			Effect: "How long a record with a null value stays after compaction has removed the older records of its key."},
 		{Key: "segment.bytes", Default: "1GiB", Range: "64KiB to 2147483647",
@@ -53,6 +55,8 @@ func All() []Setting {
 			Effect: "How long a record is not stored again if it is published with the same Nats-Msg-Id. Off for topics of earlier versions."},
 		{Key: "subjects", Range: "up to 100 subjects or patterns that do not overlap, joined by commas, such as sensors.>",
 			Effect: "The topic records what is published to these subjects, which stay live as in NATS. Each record keeps its subject."},
+		{Key: "kafka", Range: "name=value pairs joined by &, in at most 2000 bytes",
+			Effect: "The configurations that Kafka's clients have set, which are shown to them again. It changes no other setting."},
 		{Key: "adopt", Default: "false", Range: "true or false", Fixed: true,
 			Effect: "Whether the topic is made from directories below adopt in the data directory, such as those of a Kafka broker."},
 	}

@@ -112,7 +112,7 @@ func (a *app) benchKindCommand(kind benchKind) *cobra.Command {
 		if !kind.produces() {
 			return checkStored(&to)
 		}
-		return checkName(&to, f.live)
+		return a.checkName(&to, f.live)
 	}
 	cmd.RunE = a.connected(func(ctx context.Context, c *trunkline.Client, args []string) error {
 		if cmd.Flags().Changed("partitions") {

@@ -33,6 +33,13 @@ func (a *app) dialled(do func(ctx context.Context, c *trunkline.Client, args []s
 			return err
 		}
 		defer c.Close()
+		for name, refusal := range a.ifMissing {
+			if _, err := c.TopicInfo(cmd.Context(), name); errors.Is(err, trunkline.ErrNotFound) {
+				return refusal
+			} else if err != nil {
+				return err
+			}
+		}
 		return meantTopic(cmd.Context(), c, args, do(cmd.Context(), c, args))
 	}
 }

@@ -91,8 +91,8 @@ func (a *app) pubCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		a.toldLive = address.ValidTopic(string(to.Topic)) != nil // the command line says so
-		return checkName(&to, f.live)
+		a.toldLive = address.ValidPlainTopic(string(to.Topic)) != nil // the command line says so
+		return a.checkName(&to, f.live)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.lines || f.records { // for long: it outlives the server's restarts

@@ -37,6 +37,9 @@ type app struct {
 	json    bool
 	started bool // a command has started, so later errors are not usage errors
 
+	// ifMissing has the errors for names that are valid only if their topics exist.
+	ifMissing map[string]error
+
 	toldLive bool // the note about live subjects was printed
 }
 
@@ -209,20 +212,28 @@ func isLive(name string) bool {
 
 // checkName refuses a name that no topic can have, because the server would treat it as a live subject and store
 // nothing. Names that are always live, $… and _INBOX.…, need no --live.
-func checkName(addr *address.Address, live bool) error {
+func (a *app) checkName(addr *address.Address, live bool) error {
 	name := string(addr.Topic)
 	if live || isLive(name) {
 		return nil
 	}
-	err := address.ValidTopic(name)
-	if fault, ok := errors.AsType[*errcode.Error](err); ok {
-		return &usageError{errcode.New(fault.Code, fault.What, fault.Hint+"; --live allows a live subject, whose messages are not stored")}
+	fault, ok := errors.AsType[*errcode.Error](address.ValidPlainTopic(name))
+	if !ok {
+		return nil
 	}
+	err := &usageError{errcode.New(fault.Code, fault.What, fault.Hint+"; --live allows a live subject, whose messages are not stored")}
+	if address.ValidTopic(name) != nil {
+		return err
+	}
+	if a.ifMissing == nil {
+		a.ifMissing = make(map[string]error)
+	}
+	a.ifMissing[name] = err
 	return nil
 }
 
 // checkPattern is checkName for a subscription, whose name may have wildcards.
-func checkPattern(addr *address.Address, live bool) error {
+func (a *app) checkPattern(addr *address.Address, live bool) error {
 	tokens := strings.Split(string(addr.Topic), ".")
 	for i, token := range tokens {
 		switch {
@@ -234,7 +245,10 @@ func checkPattern(addr *address.Address, live bool) error {
 		}
 	}
 	plain := address.Address{Topic: []byte(strings.Join(tokens, "."))}
-	return checkName(&plain, live)
+	if address.HasWildcard(addr.Topic) && address.ValidSubject(addr.Topic) && address.ValidTopic(string(plain.Topic)) == nil {
+		return nil
+	}
+	return a.checkName(&plain, live)
 }
 
 // argCount is cobra.RangeArgs with the command's own line in the message.

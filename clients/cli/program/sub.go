@@ -61,7 +61,7 @@ func (a *app) subCommand() *cobra.Command {
 			return err
 		}
 		p.left, p.bounded = f.count, f.count > 0
-		all, err = checkAddresses(args, func(addr *address.Address) error { return checkPattern(addr, live) })
+		all, err = checkAddresses(args, func(addr *address.Address) error { return a.checkPattern(addr, live) })
 		p.names = namesIn(all)
 		if err == nil && cmd.Flags().Changed("group") {
 			err = checkGroupReading(group, all, live || p.end != nil)

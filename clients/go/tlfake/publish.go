@@ -142,7 +142,7 @@ func (c *conn) isLive(cmd *line.Command, a *address.Address, reply []byte) (bool
 		return false, nil
 	}
 	bare := !a.HasKey && a.Partition == partition.None
-	never := address.IsLive(a.Topic, nil) || c.server.topics[string(a.Topic)] != nil
+	never := !address.IsPlain(a.Topic) || c.server.topics[string(a.Topic)] != nil
 	switch {
 	case never && !bare:
 		return false, errcode.New(errcode.BadAddress, fmt.Sprintf("%q is a live subject and has neither keys nor partitions", request.Clip(a.Topic)),

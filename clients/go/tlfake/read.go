@@ -36,7 +36,7 @@ func (c *conn) get(cmd *line.Command) (string, *errcode.Error) {
 		return "", err
 	}
 	a, count := ask.From, ask.Count
-	if recorder, _ := c.server.recorderLocked(string(a.Topic)); recorder == nil && !address.HasWildcard(a.Topic) && address.IsLive(a.Topic, nil) {
+	if recorder, _ := c.server.recorderLocked(string(a.Topic)); recorder == nil && !address.HasWildcard(a.Topic) && !address.IsPlain(a.Topic) {
 		return "", errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(a.Topic)),
 			"SUB it before it is published to, or name a topic")
 	}
@@ -191,7 +191,7 @@ func (c *conn) newSub(cmd *line.Command) (*sub, *errcode.Error) {
 		conn: c, sid: r.SID, addr: a, name: string(a.Topic), asked: r.Text, group: r.Queue, bare: r.IsBare(),
 		feeds: map[string]*feed{}, stop: make(chan struct{}),
 	}
-	never := !address.HasWildcard(s.name) && address.IsLive(a.Topic, nil)
+	never := !address.HasWildcard(s.name) && !address.IsPlain(a.Topic)
 	return s, r.CheckPosition(!never || len(c.server.recordersLocked(s.name)) > 0)
 }
 

@@ -23,6 +23,9 @@ var (
 
 // createLocked creates a topic.
 func (s *Server) createLocked(r request.CreateTopic) (*topic, *errcode.Error) {
+	if err := address.ValidPlainTopic(r.Name); err != nil {
+		return nil, errcode.From(err, errcode.BadName)
+	}
 	t := &topic{server: s, name: r.Name, set: r.Set, store: cmp.Or(r.Storage, "filelog")}
 	t.set.Replicas = max(t.set.Replicas, 1)
 	switch {
@@ -62,7 +65,7 @@ func (s *Server) ensureLocked(name string, id partition.ID) (*topic, *errcode.Er
 	if t := s.topics[name]; t != nil {
 		return t, nil
 	}
-	if err := address.ValidTopic(name); err != nil {
+	if err := address.ValidPlainTopic(name); err != nil {
 		return nil, errcode.From(err, errcode.BadName)
 	}
 	if !s.opt.autoCreate {

@@ -28,7 +28,7 @@ type target struct {
 // openTopic describes a topic, and creates it if it does not exist. It returns a permanentError if no topic can have
 // this name.
 func openTopic(ctx context.Context, c *trunkline.Client, name string, config trunkline.TopicConfig) (*target, error) {
-	if err := address.ValidTopic(name); err != nil {
+	if err := address.ValidPlainTopic(name); err != nil {
 		return nil, permanentError{err}
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

@@ -23,7 +23,7 @@ var errAdopt = fmt.Errorf("cannot be adopted: %w", fs.ErrInvalid)
 
 // Adoptable implements storage.Keeper.
 func (s *Store) Adoptable(ctx context.Context, topic string) (storage.Adoption, error) {
-	if storage.ValidTopic(topic) != nil || topic[0] == '.' {
+	if storage.ValidTopic(topic) != nil {
 		return storage.Adoption{}, fmt.Errorf("%w: topic name %q", ErrInvalid, topic)
 	}
 	entries, err := s.disk.fs.ReadDir(s.disk.adoptable())

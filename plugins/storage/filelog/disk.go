@@ -345,13 +345,10 @@ func segmentPath(dir string, base record.Offset) string {
 	return filepath.Join(dir, kafkalog.SegmentName(base))
 }
 
-// check refuses names that lead out of the directory or that the store uses itself.
+// check refuses names that lead out of the directory. The store's own files do not end in a partition's number.
 func check(p storage.Partition) error {
 	if err := p.Valid(); err != nil {
 		return err
-	}
-	if p.Topic[0] == '.' {
-		return fmt.Errorf("%w: topic name %q", ErrInvalid, p.Topic)
 	}
 	if strings.ToLower(p.TopicID) != p.TopicID {
 		return fmt.Errorf("%w: topic id %q", ErrInvalid, p.TopicID)

@@ -26,7 +26,7 @@ func (b *Broker) Activity() answer.Activity {
 			records, bytes := p.Written()
 			sum.WrittenRecords += records
 			sum.WrittenBytes += bytes
-			stored := t.storedBytes(i)
+			stored := t.StoredBytes(i)
 			if own.Stored += stored; !p.IsRemote() {
 				sum.Records += max(0, int64(p.HighWatermark()-p.Log().LogStart()))
 				sum.Bytes, leads = sum.Bytes+stored, true

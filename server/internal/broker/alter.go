@@ -110,6 +110,7 @@ type Alteration struct {
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
 	AcceptReorder bool
 	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
+	DryRun        bool            // the change is only checked
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -162,7 +163,11 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if a.Stream != nil {
 		stream = a.Stream
 	}
-	if err := b.prepareCleanup(&set, stream); err != nil {
+	need := b.prepareLevel
+	if a.DryRun {
+		need = b.checkLevel
+	}
+	if err := admit(name, &set, stream, need); err != nil {
 		return err
 	}
 	set.Stream = setting.ParseStream(stream) // a.Settings may have replaced all settings
@@ -170,7 +175,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	next, err := b.replan(ctx, t, a)
-	if err != nil {
+	if err != nil || a.DryRun {
 		return err
 	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
-	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -17,21 +16,9 @@ import (
 // Cleaner returns the cleaner of this broker's replicas.
 func (b *Broker) Cleaner() *cleaner.Cleaner { return b.opt.Cleaner }
 
-// prepareCleanup returns an error if a topic cannot get these settings of compaction. stream is that of catalog.Topic.
-func (b *Broker) prepareCleanup(set *setting.Topic, stream json.RawMessage) *errcode.Error {
-	switch {
-	case !set.UsesCompaction:
-		return nil
-	case set.IsCompacted() && len(stream) > 0:
-		return errcode.New(errcode.BadSetting, "a topic cannot both be compacted and have the configuration of a JetStream stream",
-			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
-	}
-	return b.PrepareRemovals("compaction")
-}
-
 // cleaningJob returns the rules for a partition of t, or false if the cleaner has nothing to do with it.
 func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
-	rules := compact.Rules{Lag: t.Set.CompactLag, Tombstones: t.Set.CompactTombstones}
+	rules := compact.Rules{Lag: t.Set.CompactLag, LagMax: t.Set.CompactLagMax, Tombstones: t.Set.CompactTombstones}
 	switch {
 	case t.Set.Restoring, !t.Set.IsCompacted() && p.Removed() == nil:
 		return cleaner.Job{}, false

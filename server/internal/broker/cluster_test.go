@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -121,6 +123,18 @@ func TestIdempotenceWaitsForTheLevelOfTheCluster(t *testing.T) {
 		b.opt.Cluster = clusterOfLevel{level: level}
 		if err := b.CheckIdempotence(); (err == nil) != (level == 2) {
 			t.Errorf("level %d: %v", level, err)
+		}
+	}
+}
+
+func TestNamesAndSettingsOfKafkaWaitForTheLevelOfTheCluster(t *testing.T) {
+	b := &Broker{}
+	for _, level := range []int{KafkaLevel - 1, KafkaLevel} {
+		b.opt.Cluster = clusterOfLevel{level: level}
+		for name, set := range map[string]setting.Topic{"__x": {}, "a..b": {}, "stored": {Kafka: "flush.ms=1"}, "lag": {CompactLagMax: time.Hour}, "plain": {}, GroupsTopic: {}} {
+			if err := admit(name, &set, nil, b.prepareLevel); (err == nil) != (level == KafkaLevel || name == "plain" || name == GroupsTopic) {
+				t.Errorf("%s at level %d: %v", name, level, err)
+			}
 		}
 	}
 }

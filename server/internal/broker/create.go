@@ -137,12 +137,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 }
 
 func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*Topic, error) {
-	if t := b.lookup([]byte(name)); t != nil && t.Set.Restoring {
-		return nil, errcode.New(errcode.TopicExists, errRestoring(name).What, errRestoring(name).Hint)
-	} else if t != nil {
-		return nil, errExists(name)
-	}
-	if err := b.checkSubjects(name, n.Set); err != nil {
+	if err := b.checkNew(name, &n); err != nil {
 		return nil, err
 	}
 	store, err := b.Metadata(ctx)
@@ -168,7 +163,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	if err := fits(d, n.Set); err != nil {
 		return nil, err
 	}
-	if err := b.prepareCleanup(&n.Set, n.Stream); err != nil {
+	if err := admit(name, &n.Set, n.Stream, b.prepareLevel); err != nil {
 		return nil, err
 	}
 	if err := b.chooseReplicas(ctx, store, d, name, &n); err != nil {

@@ -21,10 +21,15 @@ import (
 // a deleted topic would use the old number of partitions for a new topic of the same name. A time as the version was
 // rejected, because it repeats when a clock is set back.
 func (b *Broker) DeleteTopic(ctx context.Context, name string) error {
+	return b.DeleteTopicWithID(ctx, name, "")
+}
+
+// DeleteTopicWithID is DeleteTopic that spares a topic with another id, unless id is empty.
+func (b *Broker) DeleteTopicWithID(ctx context.Context, name, id string) error {
 	err := b.change(ctx, func(ctx context.Context) error {
-		if t := b.LookupStored([]byte(name)); t != nil {
+		if t := b.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
 			return b.deleteLocked(ctx, t)
-		} else if b.giveUpAdoptionLocked(ctx, name) {
+		} else if id == "" && b.giveUpAdoptionLocked(ctx, name) {
 			return nil
 		}
 		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")

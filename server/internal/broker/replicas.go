@@ -31,6 +31,14 @@ const SecurityLevel = 4
 // replicasDefault is the number of replicas in a cluster with that many brokers.
 const replicasDefault = 3
 
+// DefaultReplicas returns the replicas of a new topic that so many brokers can store.
+func DefaultReplicas(brokers int) int {
+	if brokers >= replicasDefault {
+		return replicasDefault
+	}
+	return 1
+}
+
 // replicasMax returns how many replicas a topic on a store can have, and the error for a higher number.
 func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
 	switch view, joined := b.View(); {
@@ -67,10 +75,8 @@ func (b *Broker) chooseReplicas(ctx context.Context, store metadata.Store, d sto
 		set.Replicas = min(most, replicasDefault)
 	case set.Replicas > most:
 		return tooMany
-	case set.Replicas == 0 && most >= replicasDefault:
-		set.Replicas = replicasDefault
 	case set.Replicas == 0:
-		set.Replicas = 1
+		set.Replicas = DefaultReplicas(most)
 	}
 	return n.Set.CheckReplicas()
 }

@@ -216,9 +216,9 @@ func (b *Broker) allTopics() []*Topic {
 	return all
 }
 
-// isInternal reports whether a topic holds the broker's own data. Clients cannot use these names.
+// isInternal reports whether a topic holds the broker's own data. Clients cannot use its name.
 func isInternal[T string | []byte](name T) bool {
-	return len(name) > 2 && name[0] == '_' && name[1] == '_'
+	return string(name) == GroupsTopic
 }
 
 // change runs f when no other change of topics is running, for at most changeTimeout.

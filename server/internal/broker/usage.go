@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 // askTime limits the wait for the answers of all other brokers.
@@ -59,7 +60,7 @@ func (b *Broker) usage() Usage {
 	for _, t := range b.allTopics() {
 		logs := make([]int64, len(t.partitions))
 		for i := range logs {
-			logs[i] = t.storedBytes(i)
+			logs[i] = t.StoredBytes(i)
 			if why := b.whyUncopyable(t, partition.ID(i)); why != "" {
 				u.Faults[t.name(i).Address()] = why
 			}
@@ -69,8 +70,8 @@ func (b *Broker) usage() Usage {
 	return u
 }
 
-// storedBytes returns the size of this broker's copy of a partition, if that is open.
-func (t *Topic) storedBytes(id int) int64 {
+// StoredBytes returns the size of this broker's copy of a partition, if that is open.
+func (t *Topic) StoredBytes(id int) int64 {
 	switch p := t.at(id); {
 	case p != nil && p.IsReplicated():
 		return t.state.replicas.Bytes(catalog.PartID{TopicID: t.Meta.ID, Partition: id})
@@ -79,6 +80,9 @@ func (t *Topic) storedBytes(id int) int64 {
 	}
 	return 0
 }
+
+// Data returns the data directory.
+func (b *Broker) Data() *datadir.Dir { return b.opt.Plugins.Data }
 
 // whyUncopyable returns why this broker, as the leader, cannot send a partition to a new replica, or "".
 func (b *Broker) whyUncopyable(t *Topic, id partition.ID) string {

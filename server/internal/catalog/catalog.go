@@ -222,11 +222,16 @@ func create(ctx context.Context, s metadata.Store, t *Topic) error {
 	if !isConflict(err) || lostFloor(err) {
 		return err
 	}
-	holder, err := s.Get(ctx, name)
-	if err == nil && string(holder.Value) != t.Name {
+	return cmp.Or(CheckCollision(ctx, s, t.Name), ErrExists)
+}
+
+// CheckCollision returns ErrCollision if it finds a topic whose name differs only in . against _, and otherwise nil.
+func CheckCollision(ctx context.Context, s metadata.Store, name string) error {
+	holder, err := s.Get(ctx, namesPrefix+address.Fold(name))
+	if err == nil && string(holder.Value) != name {
 		return fmt.Errorf("%w with %s", ErrCollision, holder.Value)
 	}
-	return ErrExists
+	return nil
 }
 
 // planFloor reads the highest plan version of a deleted topic, and returns with it the guard that it is still that.

@@ -18,7 +18,7 @@ import (
 // the first record. Relative positions refer to nowMS.
 func (c *Client) Read(ctx context.Context, addr *address.Address, nowMS int64) (all []cursor.Cursor, _ *errcode.Error) {
 	from, err := c.source(Consume, addr.Topic)
-	if err != nil && err.Code == errcode.UnknownTopic && address.IsLive(addr.Topic, c.svc.opt.LiveSubjects) {
+	if err != nil && err.Code == errcode.UnknownTopic && (address.IsLive(addr.Topic, c.svc.opt.LiveSubjects) || !address.IsPlain(addr.Topic)) {
 		err = errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(addr.Topic)),
 			"SUB it before it is published to, or name a topic")
 	}

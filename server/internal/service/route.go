@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -19,7 +20,7 @@ import (
 type Route struct {
 	client   *Client
 	topic    *broker.Topic // nil: no topic of that name
-	live     bool          // the subject is always live, so no topic can have this name
+	live     bool          // the subject is live, and no publish creates a topic with this name
 	recorded bool          // the subject is live, and topic records it
 	noCreate bool          // there is no topic, and the client may not create it
 }
@@ -157,6 +158,11 @@ func (c *Client) IsStored(subject []byte) bool {
 	return recorder != nil || c.broker.Lookup(subject) != nil
 }
 
+// HasTopic reports whether a topic exists that the client may describe.
+func (c *Client) HasTopic(name []byte) bool {
+	return c.broker.Lookup(name) != nil && c.May(Describe, Topic(string(name)))
+}
+
 // lookup finds and caches a route.
 func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	recorder, pattern := c.broker.Recorder(subject)
@@ -177,6 +183,7 @@ func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	}
 	if r.live = address.IsLive(subject, c.svc.opt.LiveSubjects); !r.live {
 		r.topic = c.broker.Lookup(subject)
+		r.live = r.topic == nil && !address.IsPlain(subject)
 	}
 	if r.topic != nil && r.topic.IsRecording() && c.dialect.SubjectsOnly {
 		r.topic, r.live = nil, true
@@ -227,7 +234,9 @@ func (r Route) ensureTopic(ctx context.Context, name []byte, id partition.ID) (t
 	c := r.client
 	switch t = r.topic; {
 	case t != nil:
-	case r.live && address.ValidTopic(string(name)) == nil:
+	case !address.IsPlain(name):
+		return nil, cmp.Or(c.Authorize(Create, Topic(string(name))), errcode.From(address.ValidPlainTopic(string(name)), errcode.BadName))
+	case r.live:
 		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", request.Clip(name)), "publish to it with PUB, or name a topic")
 	default:
 		if t, fault = c.createOnDemand(ctx, string(name), id); fault != nil {

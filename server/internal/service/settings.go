@@ -73,16 +73,21 @@ func (c *Client) AlterTopic(ctx context.Context, r request.AlterTopic, stream js
 	}
 	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: stream}
 	if len(r.Settings) > 0 {
-		change.Settings = func(t *setting.Topic) *errcode.Error {
-			before := *t
-			err := cmp.Or(r.Settings.Apply(t.Set), c.check(t, before.Patterns()))
-			if err == nil && (IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1) || t.CompactsMore(&before)) {
-				err = c.Authorize(Delete, Topic(r.Name))
-			}
-			return err
-		}
+		change.Settings = c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
 	return c.concealCollision(metadataError(c.broker.AlterTopic(ctx, r.Name, change)), r.Name)
+}
+
+// checked adds the checks of their result to a change of a topic's settings.
+func (c *Client) checked(name string, change func(*setting.Topic) *errcode.Error) func(*setting.Topic) *errcode.Error {
+	return func(t *setting.Topic) *errcode.Error {
+		before := *t
+		err := cmp.Or(change(t), c.check(t, before.Patterns()))
+		if err == nil && (IsLower(t.RetentionTime, before.RetentionTime) || IsLower(t.RetentionBytes+1, before.RetentionBytes+1) || t.CompactsMore(&before)) {
+			err = c.Authorize(Delete, Topic(name))
+		}
+		return err
+	}
 }
 
 // IsLower reports whether a limit was lowered, which deletes records. Only positive numbers are limits.

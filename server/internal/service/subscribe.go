@@ -81,7 +81,7 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 	if !never {
 		s.topicSub = live.NewSub(live.Options{Pattern: name, Subscriber: (*watcher)(s)})
 	}
-	if r.IsBare() && !o.RecordsOnly {
+	if r.IsBare() && !o.RecordsOnly && address.ValidSubject(name) {
 		s.liveSub = live.NewSub(live.Options{Pattern: name, QueueGroup: r.Queue, Subscriber: to, NotFrom: o.NotFrom})
 	}
 	return s, nil

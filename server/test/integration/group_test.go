@@ -273,7 +273,7 @@ func TestInternalTopicIsHidden(t *testing.T) {
 	expect(t, l, "ASSIGN g 1 t/0@0")
 	for _, verb := range []string{
 		"TOPIC INFO __groups", "TOPIC DELETE __groups", "TOPIC ALTER __groups sync=never", "TOPIC TRIM __groups/0@latest", "SEND __groups x",
-		"GET __groups", "OFFSETS __groups", "JOIN h __groups", "TOPIC CREATE __groups", "TOPIC CREATE __other",
+		"GET __groups", "OFFSETS __groups", "JOIN h __groups", "TOPIC CREATE __groups", "TOPIC CREATE _.groups",
 	} {
 		request(t, l, verb, "-ERR …")
 	}

@@ -38,6 +38,18 @@ func kafkaRows() []kafkaRow {
 		{request: &kmsg.DeleteACLsRequest{Version: 3}},
 
 		// Topics and their configurations.
+		{request: kafkaconn.CreateTopic("kw-made", 1, 1), rules: []string{"create topic:kw-made"}},
+		{request: kafkaconn.CreatePartitions("kw-made", 2), rules: []string{"alter topic:kw-made"}},
+		{request: kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeTopic, "kw-made"), rules: []string{"describe topic:kw-made"}},
+		{request: kafkaconn.DescribeConfigs(kmsg.ConfigResourceTypeBroker, "1"), rules: []string{"describe cluster"}},
+		{request: kafkaconn.AlterConfigs("kw-made", "segment.ms=60000"), rules: []string{"alter topic:kw-made"}},
+		{request: kafkaconn.ChangeConfigs("kw-made", kmsg.IncrementalAlterConfigOpSet, "retention.ms=-1"), rules: []string{"alter topic:kw-made"}},
+		{request: kafkaconn.AlterConfigs("kw-made"), rules: []string{"alter topic:kw-made", "delete topic:kw-made"}, before: "TOPIC ALTER kw-made retention.time=-1"},
+		{request: kafkaconn.ChangeConfigs("kw-made", kmsg.IncrementalAlterConfigOpAppend, "cleanup.policy=compact"), rules: []string{"alter topic:kw-made", "delete topic:kw-made"}},
+		{request: kafkaconn.DeleteRecords("kw-made", 0, -1), rules: []string{"delete topic:kw-made"}},
+		{request: kafkaconn.DeleteTopics("kw-made"), rules: []string{"delete topic:kw-made"}},
+		{request: kafkaconn.CreateTopic(".kw..made", 1, 1), rules: []string{"create topic:.kw..made"}},
+		{request: &kmsg.DescribeLogDirsRequest{Version: 4}, rules: []string{"describe cluster"}},
 
 		// Groups.
 		{request: &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: "kw.g"}, rules: []string{"describe group:kw.g"}},

@@ -33,6 +33,14 @@ var handlers = map[kmsg.Key]handler{
 	kmsg.OffsetForLeaderEpoch: serve((*conn).offsetForLeaderEpoch),
 
 	// Topics and their configurations.
+	kmsg.CreateTopics:            serve((*conn).createTopics),
+	kmsg.DeleteTopics:            serve((*conn).deleteTopics),
+	kmsg.CreatePartitions:        serve((*conn).createPartitions),
+	kmsg.DeleteRecords:           serve((*conn).deleteRecords),
+	kmsg.DescribeLogDirs:         serve((*conn).describeLogDirs),
+	kmsg.DescribeConfigs:         serve((*conn).describeConfigs),
+	kmsg.AlterConfigs:            serve((*conn).alterConfigs),
+	kmsg.IncrementalAlterConfigs: serve((*conn).incrementalAlterConfigs),
 
 	// Groups.
 	kmsg.FindCoordinator: serve((*conn).findCoordinator),

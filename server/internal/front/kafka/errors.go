@@ -24,6 +24,11 @@ var causes = []struct {
 	{replica.ErrTooFewInSync, kerr.NotEnoughReplicas},
 	{service.ErrOldEpoch, kerr.FencedLeaderEpoch},
 	{service.ErrNewEpoch, kerr.UnknownLeaderEpoch},
+	{service.ErrPartitionCount, kerr.InvalidPartitions},
+	{service.ErrReplicaCount, kerr.InvalidReplicationFactor},
+	{service.ErrAssignment, kerr.InvalidReplicaAssignment},
+	{service.ErrCompacted, kerr.PolicyViolation},
+	{errOfCluster, kerr.ClusterAuthorizationFailed},
 	{record.ErrCRC, kerr.CorruptMessage},
 	{codec.ErrTooLarge, kerr.MessageTooLarge},
 }

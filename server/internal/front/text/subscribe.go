@@ -2,6 +2,7 @@ package text
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -77,7 +78,11 @@ func (c *conn) refuseSub(cmd *line.Command, limit int) {
 
 func (c *conn) newSubscription(cmd *line.Command) (_ *subscription, err *errcode.Error) {
 	s := &subscription{conn: c}
-	if s.Sub, err = request.ParseSub(cmd, c.opt.Literal); err != nil {
+	s.Sub, err = request.ParseSub(cmd, c.opt.Literal)
+	if err != nil && errors.Is(err, request.ErrBadSubject) && s.Queue == "" && !c.opt.Library && c.client.HasTopic(s.From.Topic) { // it has an empty token
+		err = nil
+	}
+	if err != nil {
 		return nil, err
 	}
 	s.out, s.f = c.box.NewStream(s), answer.Framer{Opt: c.opt, SID: s.SID}

@@ -6,6 +6,7 @@ package compact
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -35,6 +36,7 @@ type Removed interface {
 type Rules struct {
 	Removed      Removed       // nil: the newest record of each key stays
 	Lag          time.Duration // younger records are not removed, and replace no others
+	LagMax       time.Duration // a record of this age makes any work worth a pass; 0: no limit
 	Tombstones   time.Duration // how long a tombstone stays after the older records of its key have gone
 	Retention    time.Duration // 0: segments never expire
 	SegmentBytes int64
@@ -110,12 +112,17 @@ func (p *Planner) Plan(v *View, force bool) (plan Plan) {
 	if p.since.IsZero() {
 		p.since = v.Now
 	}
-	if force || v.Now.Sub(p.since) >= v.quietTime() {
+	if force || v.isOverdue(candidates) || v.Now.Sub(p.since) >= v.quietTime() {
 		plan.Run, plan.Thorough = true, true
 		plan.Roll = plan.Roll || v.Removed == nil || p.garbage(v, active) > 0
 	}
 	plan.Roll = plan.Roll && mayRoll
 	return plan
+}
+
+// isOverdue reports whether a segment that was not compared yet has a record of the age LagMax.
+func (v *View) isOverdue(segments []Segment) bool {
+	return v.LagMax > 0 && slices.ContainsFunc(segments, func(s Segment) bool { return s.Next > v.Cleaned && v.Now.Sub(s.First) >= v.LagMax })
 }
 
 func (v *View) quietTime() time.Duration {

@@ -103,7 +103,7 @@ func orElse[T comparable](v *T, value T) {
 func (c *StreamConfig) check() *Fault {
 	invalid := func(text string) *Fault { return newFault(500, codeInvalidConfig, text) }
 	switch {
-	case address.ValidTopic(c.Name) != nil || strings.Contains(c.Name, "."):
+	case address.ValidPlainTopic(c.Name) != nil || strings.Contains(c.Name, "."):
 		return newFault(500, codeInvalidConfig, fmt.Sprintf("the stream name %q is not allowed: use A-Z a-z 0-9 _ -", c.Name))
 	case c.Retention != retentionLimits && c.Retention != retentionInterest && c.Retention != retentionWork:
 		return newFault(400, codeInvalidJSON, fmt.Sprintf("invalid JSON: the retention %q is unknown: use limits, interest or workqueue", c.Retention))

@@ -119,7 +119,7 @@ func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Er
 // addressOf refuses a name that no command could have. As a recorded subject, it would break the frames of subscribers.
 func addressOf(topic string, id *partition.ID) (address.Address, *errcode.Error) {
 	addr := address.ParseLiteral([]byte(topic))
-	if !address.ValidSubject(topic) || len(topic) > address.TopicBytesMax {
+	if !address.ValidSubject(topic) && address.ValidTopic(topic) != nil || len(topic) > address.TopicBytesMax {
 		return addr, errcode.New(errcode.BadName, fmt.Sprintf("%q is no name of a topic or subject", request.Clip(topic)),
 			fmt.Sprintf("join words with single dots, without blanks, in at most %d bytes", address.TopicBytesMax))
 	}

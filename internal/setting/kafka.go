@@ -1,0 +1,259 @@
+package setting
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// The settings decide what a topic does. Topic.Kafka only adds what Kafka's clients expect to read back: which keys they
+// have set, values beyond the range of a setting, and keys without an effect. An entry counts while its setting agrees.
+
+// kafkaBytesMax limits Topic.Kafka, because values in the metadata store should be below 4 KiB.
+const kafkaBytesMax = 2000
+
+// KafkaConfig is a configuration of a topic as Kafka's clients see it.
+type KafkaConfig struct {
+	Name, Value string
+	Default     string
+	BrokerName  string // of the default; may be empty
+	Setting     string // that it stands for; empty: it has no effect
+	Type        KafkaType
+	IsSet       bool
+}
+
+// KafkaConfigs returns all configurations of the topic, ordered by name.
+func (t *Topic) KafkaConfigs() (all []KafkaConfig) {
+	set := t.kafkaSet()
+	for i := range kafkaKeys {
+		k := &kafkaKeys[i]
+		c := KafkaConfig{Name: k.name, Default: k.defaultFor(t), BrokerName: k.broker, Setting: k.setting, Type: k.kind}
+		if c.Value, c.IsSet = set[k.name]; !c.IsSet {
+			c.Value = c.Default
+		}
+		if c.IsSet || !k.retired {
+			all = append(all, c)
+		}
+	}
+	slices.SortFunc(all, func(a, b KafkaConfig) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}
+
+func (k *kafkaKey) defaultFor(t *Topic) string {
+	if k.setting == "" {
+		return k.initial
+	}
+	d := Defaults()
+	d.Replicas = t.Replicas
+	return k.get(&d)
+}
+
+// applies reports whether the key has an effect on the topic. Kafka keeps the retention of a compacted topic for later.
+func (k *kafkaKey) applies(t *Topic) bool {
+	return k.setting != "" && (t.Cleanup != CleanupCompact || !strings.HasPrefix(k.name, "retention."))
+}
+
+// kafkaStored returns the entries of t.Kafka that the settings agree with.
+func (t *Topic) kafkaStored() map[string]string {
+	all := make(map[string]string)
+	stored, _ := url.ParseQuery(t.Kafka) // readKafka has checked it
+	for name, values := range stored {
+		k, _ := findKafkaKey(name)
+		if with := *t; k.applies(t) {
+			if k.set(&with, values[0]); k.get(&with) != k.get(t) {
+				continue
+			}
+		}
+		all[name] = values[0]
+	}
+	return all
+}
+
+// kafkaSet returns the configurations that were set, under Kafka's names or as settings.
+func (t *Topic) kafkaSet() map[string]string {
+	all := t.kafkaStored()
+	for i := range kafkaKeys {
+		k := &kafkaKeys[i]
+		if _, stored := all[k.name]; !stored && k.applies(t) && k.get(t) != k.defaultFor(t) {
+			all[k.name] = k.get(t)
+		}
+	}
+	return all
+}
+
+func (t *Topic) kafkaText() string {
+	if t.Kafka == "" {
+		return ""
+	}
+	return encodeKafka(t.kafkaStored())
+}
+
+func encodeKafka(configs map[string]string) string {
+	query := url.Values{}
+	for name, value := range configs {
+		query.Set(name, value)
+	}
+	return strings.ReplaceAll(query.Encode(), "%2C", ",")
+}
+
+func readKafka(t *Topic, text string) bool {
+	query, err := url.ParseQuery(text)
+	if err != nil || len(text) > kafkaBytesMax {
+		return false
+	}
+	for name, values := range query {
+		k, fault := findKafkaKey(name)
+		if fault != nil {
+			return false
+		}
+		if value, fault := k.normalize(values[0]); fault != nil || value != values[0] || len(values) > 1 {
+			return false
+		}
+	}
+	t.Kafka = text
+	return true
+}
+
+// KafkaOp is the kind of a KafkaChange, with the number that Kafka's protocol has for it.
+type KafkaOp int8
+
+// The kinds. The last two change the items of a list.
+const (
+	KafkaSet KafkaOp = iota
+	KafkaDelete
+	KafkaAppend
+	KafkaSubtract
+)
+
+// KafkaChange changes one configuration.
+type KafkaChange struct {
+	Op          KafkaOp
+	Name, Value string
+}
+
+// String returns a short text for the audit log.
+func (c KafkaChange) String() string {
+	if c.Op == KafkaDelete {
+		return "-" + clip(c.Name)
+	}
+	return clip(c.Name) + map[KafkaOp]string{KafkaAppend: "+", KafkaSubtract: "-"}[c.Op] + "=" + clip(c.Value)
+}
+
+// ChangeKafka applies changes. With replace, all other configurations get their defaults; settings that Kafka lacks stay.
+func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool) *errcode.Error {
+	before, next := t.kafkaSet(), make(map[string]string)
+	if !replace {
+		maps.Copy(next, before)
+	}
+	for _, c := range changes {
+		if err := c.apply(t, next); err != nil {
+			return err
+		}
+	}
+	text := encodeKafka(next)
+	if len(text) > kafkaBytesMax {
+		return errcode.New(errcode.BadSetting, fmt.Sprintf("the configurations of a topic have at most %d bytes together", kafkaBytesMax), "leave out those without an effect")
+	}
+	was := *t
+	for i := range kafkaKeys {
+		k := &kafkaKeys[i]
+		value, isSet := next[k.name]
+		switch {
+		case !k.applies(t), k.applies(&was) && value == before[k.name]: // a setting may be more exact than its configuration
+		case !isSet && k.setting == "min.insync":
+			t.MinInSync = 0 // its default changes with the replicas
+		default:
+			k.set(t, cmp.Or(value, k.defaultFor(t)))
+		}
+	}
+	t.Kafka = text
+	t.noteCompaction()
+	return nil
+}
+
+func (c KafkaChange) apply(t *Topic, configs map[string]string) (err *errcode.Error) {
+	k, err := findKafkaKey(c.Name)
+	switch {
+	case c.Op == KafkaDelete: // as in Kafka, also of an unknown key
+		delete(configs, c.Name)
+		return nil
+	case err != nil:
+		return err
+	case c.Op != KafkaSet && k.kind != KafkaList:
+		return errcode.New(errcode.BadSetting, k.name+" is no list, so it has no items to append or subtract", "set it")
+	case c.Op == KafkaAppend:
+		c.Value = cmp.Or(configs[k.name], k.defaultFor(t)) + "," + c.Value
+	case c.Op == KafkaSubtract:
+		gone := items(c.Value)
+		c.Value = strings.Join(slices.DeleteFunc(items(cmp.Or(configs[k.name], k.defaultFor(t))), func(item string) bool { return slices.Contains(gone, item) }), ",")
+	}
+	configs[k.name], err = k.normalize(c.Value)
+	return err
+}
+
+func findKafkaKey(name string) (*kafkaKey, *errcode.Error) {
+	if i := slices.IndexFunc(kafkaKeys, func(k kafkaKey) bool { return k.name == name }); i >= 0 {
+		return &kafkaKeys[i], nil
+	}
+	return nil, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %q is unknown", clip(name)), "use a configuration of Apache Kafka's topics")
+}
+
+// items splits a list, and leaves out empty and repeated items. It stops when they cannot be stored any more.
+func items(list string) (all []string) {
+	for item := range strings.SplitSeq(list, ",") {
+		if item = strings.TrimSpace(item); item != "" && !slices.Contains(all, item) {
+			all = append(all, item)
+		}
+		if len(all) > kafkaBytesMax/2 {
+			break
+		}
+	}
+	return all
+}
+
+// normalize checks a value, and returns it as Kafka would show it.
+func (k *kafkaKey) normalize(given string) (string, *errcode.Error) {
+	value, hint := strings.TrimSpace(given), ""
+	switch k.kind {
+	case KafkaInt, KafkaLong:
+		most := int64(math.MaxInt64)
+		if k.kind == KafkaInt {
+			most = math.MaxInt32
+		}
+		n, err := strconv.ParseInt(value, 10, 64)
+		if value = fmt.Sprint(n); err != nil || n < k.min || n > most {
+			hint = fmt.Sprintf("choose a whole number from %d to %d", k.min, most)
+		}
+	case KafkaDouble:
+		if f, err := strconv.ParseFloat(value, 64); err != nil || !(f >= 0 && f <= 1) {
+			hint = "choose a number from 0 to 1"
+		}
+	case KafkaBoolean:
+		if value = strings.ToLower(value); value != "true" && value != "false" {
+			hint = "choose true or false"
+		}
+	case KafkaList:
+		value = strings.Join(items(value), ",")
+	case KafkaString:
+	}
+	parts := []string{value}
+	if k.kind == KafkaList {
+		parts = strings.Split(value, ",")
+	}
+	if k.only != nil && slices.ContainsFunc(parts, func(part string) bool { return !slices.Contains(k.only, part) }) {
+		if hint = "choose from " + strings.Join(k.only, ", "); k.why != "" {
+			hint = k.why + "; leave it out"
+		}
+	}
+	if hint != "" {
+		return "", errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s is not allowed", k.name, clip(given)), hint)
+	}
+	return value, nil
+}

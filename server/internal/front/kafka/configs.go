@@ -1,0 +1,148 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+var errOfCluster = errors.New("not allowed for the cluster")
+
+// ofCluster marks the refusal of an action on the cluster, for which Kafka has its own code. It returns nil for nil.
+func ofCluster(err *errcode.Error) *errcode.Error {
+	if err == nil {
+		return nil
+	}
+	return errcode.Wrap(err.Code, errOfCluster, err.What, err.Hint)
+}
+
+// configured is what has configurations.
+type configured struct {
+	kind kmsg.ConfigResourceType
+	name string
+}
+
+func (c *conn) describeConfigs(_ context.Context, r *kmsg.DescribeConfigsRequest) kmsg.Response {
+	res := kmsg.NewPtrDescribeConfigsResponse()
+	seen := make(map[configured]bool) // so that a small request cannot have a huge response
+	for _, asked := range r.Resources {
+		of := configured{asked.ResourceType, asked.ResourceName}
+		if seen[of] {
+			continue
+		}
+		seen[of] = true
+		all, err := c.configsOf(of)
+		one := kmsg.DescribeConfigsResponseResource{ResourceType: of.kind, ResourceName: of.name, ErrorCode: code(err), ErrorMessage: message(err)}
+		for _, k := range all {
+			if len(asked.ConfigNames) == 0 || slices.Contains(asked.ConfigNames, k.Name) {
+				one.Configs = append(one.Configs, describeConfig(r, k, of.kind))
+			}
+		}
+		res.Resources = append(res.Resources, one)
+	}
+	return res
+}
+
+func (c *conn) configsOf(of configured) ([]setting.KafkaConfig, *errcode.Error) {
+	if of.kind == kmsg.ConfigResourceTypeTopic {
+		return c.client.TopicConfigs(of.name)
+	}
+	if of.kind != kmsg.ConfigResourceTypeBroker {
+		return nil, errcode.New(errcode.NotSupported, "only topics and brokers have configurations here", "")
+	}
+	all, err := c.client.BrokerConfigs()
+	switch self := fmt.Sprint(c.srv.opt.Service.BrokerID()); {
+	case err != nil, of.name == "": // no name stands for the dynamic defaults of all brokers
+		return nil, ofCluster(err)
+	case of.name != self:
+		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("this is broker %s, not %.20q", self, of.name), "ask that broker")
+	}
+	return all, nil
+}
+
+func sourceOf(k setting.KafkaConfig, kind kmsg.ConfigResourceType) kmsg.ConfigSource {
+	switch {
+	case !k.IsSet:
+		return kmsg.ConfigSourceDefaultConfig
+	case kind == kmsg.ConfigResourceTypeBroker:
+		return kmsg.ConfigSourceStaticBrokerConfig
+	}
+	return kmsg.ConfigSourceDynamicTopicConfig
+}
+
+func describeConfig(r *kmsg.DescribeConfigsRequest, k setting.KafkaConfig, kind kmsg.ConfigResourceType) kmsg.DescribeConfigsResponseResourceConfig {
+	type synonym = kmsg.DescribeConfigsResponseResourceConfigConfigSynonym
+	isTopic := kind == kmsg.ConfigResourceTypeTopic
+	d := kmsg.DescribeConfigsResponseResourceConfig{Name: k.Name, Value: &k.Value, ReadOnly: !isTopic, Source: sourceOf(k, kind), ConfigType: kmsg.ConfigType(k.Type)}
+	if r.IncludeSynonyms && (k.IsSet || !isTopic) {
+		d.ConfigSynonyms = append(d.ConfigSynonyms, synonym{Name: k.Name, Value: &k.Value, Source: d.Source})
+	}
+	if r.IncludeSynonyms && k.BrokerName != "" {
+		d.ConfigSynonyms = append(d.ConfigSynonyms, synonym{Name: k.BrokerName, Value: &k.Default, Source: kmsg.ConfigSourceDefaultConfig})
+	}
+	if r.IncludeDocumentation && isTopic {
+		if d.Documentation = new("It has no effect in Trunkline."); k.Setting != "" {
+			d.Documentation = new("It stands for Trunkline's setting " + k.Setting + ".")
+		}
+	}
+	return d
+}
+
+func (c *conn) alterConfigs(ctx context.Context, r *kmsg.AlterConfigsRequest) kmsg.Response {
+	res := kmsg.NewPtrAlterConfigsResponse()
+	for of, err := range once(ctx, r.Resources, func(r *kmsg.AlterConfigsRequestResource) configured {
+		return configured{r.ResourceType, r.ResourceName}
+	}) {
+		all := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: of.ResourceType, ResourceName: of.ResourceName}
+		for _, k := range of.Configs {
+			all.Configs = append(all.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: k.Name, Value: k.Value})
+		}
+		if err == nil {
+			err = c.alter(ctx, &all, service.ConfigChange{Replace: true, DryRun: r.ValidateOnly})
+		}
+		res.Resources = append(res.Resources, kmsg.AlterConfigsResponseResource{
+			ResourceType: of.ResourceType, ResourceName: of.ResourceName, ErrorCode: code(err), ErrorMessage: message(err),
+		})
+	}
+	return res
+}
+
+func (c *conn) incrementalAlterConfigs(ctx context.Context, r *kmsg.IncrementalAlterConfigsRequest) kmsg.Response {
+	res := kmsg.NewPtrIncrementalAlterConfigsResponse()
+	for of, err := range once(ctx, r.Resources, func(r *kmsg.IncrementalAlterConfigsRequestResource) configured {
+		return configured{r.ResourceType, r.ResourceName}
+	}) {
+		if err == nil {
+			err = c.alter(ctx, of, service.ConfigChange{DryRun: r.ValidateOnly})
+		}
+		res.Resources = append(res.Resources, kmsg.IncrementalAlterConfigsResponseResource{
+			ResourceType: of.ResourceType, ResourceName: of.ResourceName, ErrorCode: code(err), ErrorMessage: message(err),
+		})
+	}
+	return res
+}
+
+// alter adds the changes of a resource to ask, and applies them.
+func (c *conn) alter(ctx context.Context, of *kmsg.IncrementalAlterConfigsRequestResource, ask service.ConfigChange) *errcode.Error {
+	if of.ResourceType != kmsg.ConfigResourceTypeTopic {
+		return errcode.New(errcode.NotSupported, "only the configurations of topics can be changed here", "change those of a broker in its file")
+	}
+	seen := make(map[string]bool)
+	for _, k := range of.Configs {
+		change := setting.KafkaChange{Op: setting.KafkaOp(k.Op), Name: k.Name, Value: *cmp.Or(k.Value, new(""))}
+		if seen[k.Name] || change.Op < setting.KafkaSet || change.Op > setting.KafkaSubtract || k.Value == nil && change.Op != setting.KafkaDelete {
+			return errcode.New(errcode.BadArgs, fmt.Sprintf("the change of %.64q is repeated, is of an unknown kind, or has no value", k.Name), "")
+		}
+		seen[k.Name], ask.Changes = true, append(ask.Changes, change)
+	}
+	ask.Topic = of.ResourceName
+	return c.client.AlterConfigs(ctx, ask)
+}

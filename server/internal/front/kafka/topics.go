@@ -1,0 +1,201 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"iter"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
+)
+
+// once yields the first item with each key, and the error for it if it must not be carried out: because the request has
+// the key again, or because the time of the request is over.
+func once[T any, K comparable](ctx context.Context, all []T, key func(*T) K) iter.Seq2[*T, *errcode.Error] {
+	return func(yield func(*T, *errcode.Error) bool) {
+		count := make(map[K]int, len(all))
+		for i := range all {
+			count[key(&all[i])]++
+		}
+		for i := range all {
+			k, err := key(&all[i]), overdue(ctx)
+			if count[k] > 1 {
+				err = errcode.New(errcode.BadArgs, "the request has this name more than once", "leave out the duplicates")
+			}
+			if count[k] > 0 && !yield(&all[i], err) {
+				return
+			}
+			delete(count, k)
+		}
+	}
+}
+
+var errOverdue = errcode.New(errcode.Timeout, "the earlier parts of the request have used up its time", "send this part again")
+
+func overdue(ctx context.Context) *errcode.Error {
+	if ctx.Err() != nil {
+		return errOverdue
+	}
+	return nil
+}
+
+func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) kmsg.Response {
+	res := kmsg.NewPtrCreateTopicsResponse()
+	described := 0
+	for t, err := range once(ctx, r.Topics, func(t *kmsg.CreateTopicsRequestTopic) string { return t.Topic }) {
+		var made service.CreatedTopic
+		ask, invalid := newTopic(t)
+		if err = cmp.Or(err, invalid); err == nil {
+			made, err = c.client.CreateKafkaTopic(ctx, ask, r.ValidateOnly)
+		}
+		one := kmsg.NewCreateTopicsResponseTopic()
+		if one.Topic, one.ErrorCode, one.ErrorMessage = t.Topic, code(err), message(err); err == nil {
+			one.TopicID, one.NumPartitions, one.ReplicationFactor = topicID(made.ID), made.Partitions, int16(made.Set.Replicas)
+			if described++; described > describedMax {
+				one.ConfigErrorCode = kerr.PolicyViolation.Code
+			} else {
+				one.Configs = createdConfigs(&made.Set)
+			}
+		}
+		res.Topics = append(res.Topics, one)
+	}
+	return res
+}
+
+// describedMax limits the new topics whose configurations a response has. They are 100 times the size of their request.
+const describedMax = 1000
+
+func createdConfigs(t *setting.Topic) (all []kmsg.CreateTopicsResponseTopicConfig) {
+	for _, k := range t.KafkaConfigs() {
+		all = append(all, kmsg.CreateTopicsResponseTopicConfig{Name: k.Name, Value: &k.Value, Source: int8(sourceOf(k, kmsg.ConfigResourceTypeTopic))})
+	}
+	return all
+}
+
+func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.KafkaTopic, *errcode.Error) {
+	ask := service.KafkaTopic{Name: t.Topic, Partitions: t.NumPartitions, Replicas: int(t.ReplicationFactor)}
+	for _, k := range t.Configs {
+		if k.Value == nil {
+			return ask, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %.64q has no value", k.Name), "leave it out")
+		}
+		ask.Configs = append(ask.Configs, setting.KafkaChange{Name: k.Name, Value: *k.Value})
+	}
+	if len(t.ReplicaAssignment) == 0 {
+		return ask, nil
+	}
+	if t.NumPartitions != -1 || t.ReplicationFactor != -1 {
+		return ask, errcode.New(errcode.BadArgs, "the topic has both an assignment and a number of partitions or replicas", "send -1 for both numbers")
+	}
+	ask.Partitions, ask.Assignment = int32(len(t.ReplicaAssignment)), make([][]int32, len(t.ReplicaAssignment))
+	for _, a := range t.ReplicaAssignment {
+		if a.Partition < 0 || a.Partition >= ask.Partitions || ask.Assignment[a.Partition] != nil {
+			return ask, errcode.Wrap(errcode.BadSetting, service.ErrAssignment, "the partitions of the assignment are not numbered from 0 without gaps", "leave it out")
+		}
+		ask.Assignment[a.Partition] = a.Replicas
+	}
+	return ask, nil
+}
+
+func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) kmsg.Response {
+	for _, name := range r.TopicNames {
+		r.Topics = append(r.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+	}
+	type key struct {
+		name string
+		id   [16]byte
+	}
+	res := kmsg.NewPtrDeleteTopicsResponse()
+	for t, err := range once(ctx, r.Topics, func(t *kmsg.DeleteTopicsRequestTopic) key { return key{*cmp.Or(t.Topic, new("")), t.TopicID} }) {
+		one, hasID := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}, t.TopicID != [16]byte{}
+		switch {
+		case err != nil:
+		case hasID == (t.Topic != nil):
+			err = errcode.New(errcode.BadArgs, "the topic has both a name and an id, or neither", "send one of them")
+		case hasID:
+			var name string
+			id := hex.EncodeToString(t.TopicID[:])
+			if name, err = c.client.TopicName(id); err == nil {
+				one.Topic, err = &name, c.client.DeleteKafkaTopic(ctx, name, id)
+			}
+		default:
+			err = c.client.DeleteKafkaTopic(ctx, *t.Topic, "")
+		}
+		if one.ErrorCode, one.ErrorMessage = code(err), message(err); hasID && one.ErrorCode == kerr.UnknownTopicOrPartition.Code {
+			one.ErrorCode = kerr.UnknownTopicID.Code
+		}
+		res.Topics = append(res.Topics, one)
+	}
+	return res
+}
+
+func (c *conn) createPartitions(ctx context.Context, r *kmsg.CreatePartitionsRequest) kmsg.Response {
+	res := kmsg.NewPtrCreatePartitionsResponse()
+	for t, err := range once(ctx, r.Topics, func(t *kmsg.CreatePartitionsRequestTopic) string { return t.Topic }) {
+		ask := service.KafkaTopic{Name: t.Topic, Partitions: t.Count}
+		for _, a := range t.Assignment {
+			ask.Assignment = append(ask.Assignment, a.Replicas)
+		}
+		if err == nil {
+			err = c.client.AddPartitions(ctx, ask, r.ValidateOnly)
+		}
+		res.Topics = append(res.Topics, kmsg.CreatePartitionsResponseTopic{Topic: t.Topic, ErrorCode: code(err), ErrorMessage: message(err)})
+	}
+	return res
+}
+
+func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) kmsg.Response {
+	res := kmsg.NewPtrDeleteRecordsResponse()
+	for _, t := range r.Topics {
+		one := kmsg.DeleteRecordsResponseTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			start, err := record.Offset(0), overdue(ctx)
+			if err == nil {
+				start, err = c.client.DeleteRecords(ctx, t.Topic, partition.ID(p.Partition), record.Offset(p.Offset))
+			}
+			if err != nil {
+				start = -1
+			}
+			one.Partitions = append(one.Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: p.Partition, LowWatermark: int64(start), ErrorCode: code(err)})
+		}
+		res.Topics = append(res.Topics, one)
+	}
+	return res
+}
+
+func (c *conn) describeLogDirs(_ context.Context, r *kmsg.DescribeLogDirsRequest) kmsg.Response {
+	res := kmsg.NewPtrDescribeLogDirsResponse()
+	d, err := c.client.LogDir()
+	if res.ErrorCode = code(ofCluster(err)); err != nil {
+		return res
+	}
+	asked := make(map[service.StoredReplica]bool)
+	for _, t := range r.Topics {
+		for _, id := range t.Partitions {
+			asked[service.StoredReplica{Topic: t.Topic, Partition: partition.ID(id)}] = true
+		}
+	}
+	dir := kmsg.NewDescribeLogDirsResponseDir()
+	if dir.Dir = d.Path; d.Size > 0 {
+		dir.TotalBytes, dir.UsableBytes = d.Size, d.Free
+	}
+	for _, p := range d.Replicas {
+		if r.Topics != nil && !asked[service.StoredReplica{Topic: p.Topic, Partition: p.Partition}] {
+			continue
+		}
+		if n := len(dir.Topics); n == 0 || dir.Topics[n-1].Topic != p.Topic {
+			dir.Topics = append(dir.Topics, kmsg.DescribeLogDirsResponseDirTopic{Topic: p.Topic})
+		}
+		t := &dir.Topics[len(dir.Topics)-1]
+		t.Partitions = append(t.Partitions, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: int32(p.Partition), Size: p.Bytes})
+	}
+	res.Dirs = append(res.Dirs, dir)
+	return res
+}

@@ -1,0 +1,93 @@
+package service
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// BrokerID returns the id of this broker.
+func (s *Service) BrokerID() int32 { return int32(s.opt.BrokerID) }
+
+// BrokerConfigs describes this broker under Kafka's names, for tools that look for defaults and features there.
+func (c *Client) BrokerConfigs() (all []setting.KafkaConfig, _ *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return nil, err
+	}
+	view, _ := c.broker.View()
+	topic, rack := setting.Defaults(), ""
+	topic.Replicas = broker.DefaultReplicas(len(slices.DeleteFunc(slices.Clone(view.Members), func(m broker.Member) bool { return m.Draining })))
+	for _, m := range view.Members {
+		if m.ID == c.svc.BrokerID() {
+			rack = m.Rack
+		}
+	}
+	add := func(name string, kind setting.KafkaType, value any, isSet bool) {
+		all = append(all, setting.KafkaConfig{Name: name, Value: fmt.Sprint(value), Type: kind, IsSet: isSet})
+	}
+	for _, k := range topic.KafkaConfigs() {
+		if k.BrokerName != "" {
+			add(k.BrokerName, k.Type, k.Value, false)
+		}
+	}
+	add("log.retention.hours", setting.KafkaInt, int(topic.RetentionTime.Hours()), false)
+	add("log.cleaner.enable", setting.KafkaBoolean, true, false)
+	add("delete.topic.enable", setting.KafkaBoolean, true, false)
+	add("default.replication.factor", setting.KafkaInt, topic.Replicas, false)
+	add("inter.broker.protocol.version", setting.KafkaString, "3.9", false) // consoles choose their requests by it
+	add("broker.id", setting.KafkaInt, c.svc.BrokerID(), true)
+	add("node.id", setting.KafkaInt, c.svc.BrokerID(), true)
+	add("log.dirs", setting.KafkaString, c.logDir(), true)
+	add("num.partitions", setting.KafkaInt, c.broker.Creation().Partitions, true)
+	add("auto.create.topics.enable", setting.KafkaBoolean, c.svc.tuned.Load().AutoCreate, true)
+	if rack != "" {
+		add("broker.rack", setting.KafkaString, rack, true)
+	}
+	slices.SortFunc(all, func(a, b setting.KafkaConfig) int { return strings.Compare(a.Name, b.Name) })
+	return all, nil
+}
+
+func (c *Client) logDir() string {
+	path := filepath.Join(c.broker.Data().Path, "logs")
+	if absolute, err := filepath.Abs(path); err == nil {
+		return absolute
+	}
+	return path
+}
+
+// LogDir describes the replicas of this broker, in all stores.
+type LogDir struct {
+	Path       string
+	Free, Size int64 // bytes of its disk; 0: unknown
+	Replicas   []StoredReplica
+}
+
+// StoredReplica is this broker's copy of a partition.
+type StoredReplica struct {
+	Topic     string
+	Partition partition.ID
+	Bytes     int64
+}
+
+// LogDir returns this broker's replicas of the topics that the client may describe, ordered by topic and partition.
+func (c *Client) LogDir() (LogDir, *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return LogDir{}, err
+	}
+	d := LogDir{Path: c.logDir()}
+	d.Free, d.Size = c.broker.Data().Disk()
+	for _, t := range c.visibleTopics() {
+		for id := range partition.ID(t.Meta.Partitions) {
+			if slices.Contains(c.svc.placementOf(t, id).Replicas, c.svc.BrokerID()) {
+				d.Replicas = append(d.Replicas, StoredReplica{t.Meta.Name, id, t.StoredBytes(int(id))})
+			}
+		}
+	}
+	return d, nil
+}
