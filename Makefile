@@ -27,6 +27,7 @@ TEST_PACKAGES = $(strip \
 	$(if $(shell command -v gcc 2>/dev/null),,gcc libc6-dev) \
 	$(if $(shell nc -h 2>&1 | grep OpenBSD),,netcat-openbsd) \
 	$(if $(shell command -v curl 2>/dev/null),,curl) \
+	$(if $(shell command -v kcat 2>/dev/null),,kcat) \
 	$(if $(shell command -v openssl 2>/dev/null),,openssl) \
 	$(if $(shell command -v protoc 2>/dev/null),,protobuf-compiler) \
 	$(if $(shell command -v mkfs.ext4 2>/dev/null),,e2fsprogs) \
@@ -55,7 +56,7 @@ JOBS := raced/others plain/replication plain/cluster raced/integration raced/cha
 	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/etcd plain/stores plain/cli plain/chaos/step \
 	plain/integration
 # The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
-PLAIN_OTHERS := $(addprefix server/test/,backup kafka chaos bench fault natsdiff chaos/groups console readme permissions httpapi) server/internal/lint \
+PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients chaos bench fault natsdiff chaos/groups console readme permissions httpapi) server/internal/lint \
 	plugins/storage/crashtest plugins/metadata/metadatatest plugins/sdk/plugintest
 
 # Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
