@@ -71,7 +71,11 @@ func (s *Server) Ports() *strings.Replacer {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return strings.NewReplacer("8765", client, "8766", web)
+	ports := []string{"8765", client, "8766", web}
+	if s.Kafka != "" {
+		ports = append(ports, "127.0.0.1:9092", s.Kafka)
+	}
+	return strings.NewReplacer(ports...)
 }
 
 // Console is where commands are run: a directory of its own, with the binaries in the path and in bin.

@@ -105,6 +105,17 @@ var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|
 // downloadLine is a command that needs a package registry.
 var downloadLine = regexp.MustCompile(`(?m)^\$ (go mod tidy|\S*pip install)`)
 
+// usesKafka reports whether a block needs the port for Kafka's clients.
+func usesKafka(b block) bool { return b.kind == "console" && strings.Contains(b.text, "kcat -b ") }
+
+// lacksKcat reports whether a block is left out because make test needs neither kcat nor nc. Later blocks must not depend
+// on such a block.
+func lacksKcat(b block) bool {
+	_, noKcat := exec.LookPath("kcat")
+	_, noNC := exec.LookPath("nc")
+	return usesKafka(b) && (noKcat != nil || noNC != nil) && !testenv.Required()
+}
+
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	for _, page := range pages {
@@ -162,6 +173,9 @@ func prepare(t *testing.T, page, home string) (*harness.Server, *harness.Console
 	if bridge >= 0 {
 		args = []string{"-c", besideNATS(t, all[bridge].text)}
 	}
+	if slices.ContainsFunc(all, usesKafka) {
+		args = append(args, "--kafka", harness.FreeAddress(t))
+	}
 	s := harness.StartOn(t, filepath.Join(home, "trunkline"), args...)
 	console := newConsole(t, s.Client)
 	if bridge >= 0 {
@@ -207,7 +221,7 @@ func playPage(t *testing.T, page string) {
 				t.Fatal(err)
 			}
 		}
-		if b.kind != "console" || (page == "README.md" || page == "docs/moves.md") && clusterLine.MatchString(b.text) {
+		if b.kind != "console" || lacksKcat(b) || (page == "README.md" || page == "docs/moves.md") && clusterLine.MatchString(b.text) {
 			continue
 		}
 		for _, step := range harness.Steps(t, b.text) {
@@ -240,7 +254,7 @@ func playPage(t *testing.T, page string) {
 			if downloadLine.MatchString("$ " + step.Command) { // its output depends on caches
 				step.Want, step.Code = "…", "0"
 			}
-			step.Command = strings.ReplaceAll(step.Command, "/var/lib", home)
+			step.Command = strings.NewReplacer("/var/lib", home, "go run github.com/", `go -C "$TRUNKLINE" run github.com/`).Replace(step.Command)
 			console.Play(t, []harness.Step{step}, here)
 		}
 	}
