@@ -16,7 +16,7 @@ type watchers struct {
 	byName *live.Router // finds them by the name of a topic
 
 	mu         sync.Mutex
-	positioned map[*Subscription]struct{} // with a partition or a position: they also read recorded subjects
+	positioned map[*Subscription]struct{} // with a partition or a position: they also read recorded subjects; or with an empty token
 	started    map[*Subscription]struct{} // all, for changes of the rules
 }
 
@@ -30,7 +30,7 @@ func (w *watchers) add(s *Subscription) {
 	if s.topicSub != nil {
 		w.byName.Add(s.topicSub)
 	}
-	if !s.ask.IsBare() {
+	if !s.ask.IsBare() || !address.ValidSubject(s.name) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.positioned[s] = struct{}{}
@@ -62,13 +62,14 @@ func (w *watchers) list() []*Subscription {
 	return slices.Collect(maps.Keys(w.started))
 }
 
-// reportSubjects starts feeds of a new topic for the subscriptions that read some of its subjects.
+// reportSubjects starts feeds of a new topic for the subscriptions that read some of its subjects, or have its name
+// with an empty token, which byName does not find.
 func (w *watchers) reportSubjects(t *broker.Topic) {
 	w.mu.Lock()
 	all := slices.Collect(maps.Keys(w.positioned))
 	w.mu.Unlock()
 	for _, s := range all {
-		if s.readsSubjects(t) {
+		if s.readsSubjects(t) || s.name == t.Meta.Name && !address.ValidSubject(s.name) {
 			s.addTopic(t)
 		}
 	}
@@ -84,7 +85,7 @@ func (s *Service) watchTopics(ctx context.Context) {
 			return
 		}
 		known[t.Meta.Name] = t.Meta.ID
-		if t.IsRecording() {
+		if t.IsRecording() || !address.ValidSubject(name) {
 			s.watchers.reportSubjects(t)
 		}
 		if !address.IsLive(name, s.opt.LiveSubjects) {

@@ -197,6 +197,16 @@ func TestConfigsComeBackAsTheyWereSet(t *testing.T) {
 	}
 }
 
+// Without the configuration, so little work waits for a minute.
+func TestMaxCompactionLagStartsTheCleaner(t *testing.T) {
+	s := start(t)
+	succeed(t, s.Kafka, kafkaconn.CreateTopic("t", 1, 1, "cleanup.policy=compact", "max.compaction.lag.ms=1"))
+	for _, value := range []string{"old", "new"} {
+		do(t, s, "SEND t#k "+value)
+	}
+	harness.Eventually(t, "the old record is gone", func() bool { return !strings.Contains(trunkline(t, s, "get", "t"), "old") })
+}
+
 func trunkline(t *testing.T, s *harness.Server, args ...string) string {
 	t.Helper()
 	out, err := command(t, s, args...).CombinedOutput()
@@ -267,7 +277,7 @@ func TestNamesOfKafkaWorkEverywhere(t *testing.T) {
 	backup, restored := t.TempDir(), start(t)
 	trunkline(t, s, "backup", backup)
 	trunkline(t, restored, "restore", backup)
-	poll(t, newClient(t, restored.Kafka, kgo.ConsumeTopics(append(names, "__copy")...)), 2*len(names)+2)
+	poll(t, newClient(t, restored.Kafka, kgo.ConsumerGroup("all"), kgo.ConsumeTopics(append(names, "__copy")...)), 2*len(names)+2)
 	if code := restored.Term(); code != 0 {
 		t.Fatalf("the server has ended with %d", code)
 	}
@@ -275,6 +285,20 @@ func TestNamesOfKafkaWorkEverywhere(t *testing.T) {
 	for _, name := range names {
 		trunkline(t, restored, "get", name)
 		do(t, restored, "TOPIC DELETE "+name)
+	}
+}
+
+func TestSubscriptionToAnEmptyTokenFindsItsTopicAgain(t *testing.T) {
+	s := start(t)
+	do(t, s, "TOPIC CREATE a..b")
+	l := s.Dial()
+	if got := l.Ask("SUB a..b 1"); got != "+OK" {
+		t.Fatal(got)
+	}
+	for _, command := range []string{"TOPIC DELETE a..b", "TOPIC CREATE a..b", "SEND a..b x"} {
+		do(t, s, command)
+	}
+	for !strings.HasPrefix(l.Read(), "MSG a..b/0@0 ") { // after the report of the deletion
 	}
 }
 
