@@ -32,7 +32,16 @@ type GroupInfo struct {
 	// Settled is true if no partition is about to move to another member.
 	Settled    bool          `json:"settled"`
 	Records    *GroupRecords `json:"records,omitempty"` // nil if the members share partitions
+	Kafka      *GroupKafka   `json:"kafka,omitempty"`   // nil unless the members use Kafka's protocol
 	MemberList []GroupMember `json:"member_list"`
+}
+
+// GroupKafka describes a group whose members use Kafka's protocol.
+type GroupKafka struct {
+	State            string  `json:"state"`                       // Stable, PreparingRebalance or CompletingRebalance
+	ProtocolType     string  `json:"protocol_type"`               // such as consumer or connect
+	Protocol         string  `json:"protocol"`                    // for consumers, their assignor
+	RebalanceSeconds float64 `json:"rebalance_seconds,omitempty"` // how long the present rebalance has lasted
 }
 
 // GroupRecords describes what the members of a group have received that share records.

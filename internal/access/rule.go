@@ -69,6 +69,7 @@ func (r Resource) String() string {
 const resourceBytesMax = 512
 
 // allGroups is the name in a rule that stands for every group. After a topic and a colon it stands for the topic's groups.
+// After a dot or hyphen it stands for any rest, because Kafka's programs invent names such as connect-orders.
 const allGroups = ">"
 
 // slips finds a list, a partition, or a wildcard within a token. These are valid in a subject, but a rule that denies one
@@ -96,6 +97,8 @@ func ParseResource(text string) (Resource, *errcode.Error) {
 func isGroupPattern(name string) bool {
 	if topic, all := strings.CutSuffix(name, ":"+allGroups); all {
 		name = group.QueueName(topic, "any")
+	} else if strings.HasSuffix(name, "."+allGroups) || strings.HasSuffix(name, "-"+allGroups) {
+		name = strings.TrimSuffix(name, allGroups)
 	}
 	return name == allGroups || group.CheckName(name) == nil
 }

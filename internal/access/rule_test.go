@@ -33,6 +33,7 @@ func TestDecide(t *testing.T) {
 		{"produce topic:a, !describe topic:>", "produce topic:a", "describe topic:a"},
 		{"consume group:a.*:q", "consume group:a.*:q", "consume group:a.b:q"},
 		{"consume group:a:>, !consume group:a:x", "consume group:a:q", "consume group:a:x, consume group:a, consume group:ab:q"},
+		{"consume group:a->, !consume group:a-x.>", "consume group:a-b, consume group:a-x", "consume group:a, consume group:ab, consume group:a-x.y"},
 		{"alter group:>, alter cluster", "alter group:a, alter group:a:q, describe cluster", "delete group:a, alter topic:a"},
 		{"!produce topic:>, !consume topic:>", "produce topic:_INBOX.a.1, consume topic:_INBOX.a, consume topic:_INBOX.a.>", "produce topic:a"},
 		{
@@ -69,6 +70,7 @@ func TestConsumesSome(t *testing.T) {
 
 func TestParseResource(t *testing.T) {
 	for text, want := range map[string]bool{"group:>": true, "group:a.b:>": true, "group:a.*:q": true, "group:a>": false, "group::>": false, "group:a:*": false,
+		"group:a.>": true, "group:a->": true, "group:a.b": true, "group:a%20b": true, "group:.>": false, "group:a.*": false,
 		"topic:>": true, "topic:*.a.>": true, "topic:$a/b": true, "topic:a,b": false, "topic:a*": false, "topic:*a": false, "topic:a>": false, "topic:a/0": false} {
 		if _, err := ParseResource(text); (err == nil) != want {
 			t.Errorf("%s: %v", text, err)

@@ -161,6 +161,11 @@ func (d *Report) unread(now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 // may be nil.
 func (d *Report) compareLag(before, now *trunkline.GroupLag, info *trunkline.GroupInfo) {
 	found := len(d.findings)
+	if info != nil && info.Kafka != nil && info.Kafka.RebalanceSeconds > lagSecondsMax {
+		d.Warn("groups", "trunkline group info "+now.Name+" shows the members; one that does not poll holds up the others for its max.poll.interval.ms",
+			"%s has been rebalancing for %s", now.Name, words.Age(info.Kafka.RebalanceSeconds))
+		return
+	}
 	if info != nil {
 		d.unread(now, info)
 	}

@@ -45,3 +45,13 @@ func TestCompareLagReportsIdleMembersOrGrowth(t *testing.T) {
 		})
 	}
 }
+
+func TestCompareLagReportsLongRebalanceOfKafkaMembers(t *testing.T) {
+	var d Report
+	lag := &trunkline.GroupLag{Name: "g"}
+	d.compareLag(lag, lag, &trunkline.GroupInfo{Kafka: &trunkline.GroupKafka{RebalanceSeconds: 2}})
+	d.compareLag(lag, lag, &trunkline.GroupInfo{Kafka: &trunkline.GroupKafka{RebalanceSeconds: 40}})
+	if len(d.findings) != 1 || d.findings[0].What != "g has been rebalancing for 40s" {
+		t.Errorf("got %+v", d.findings)
+	}
+}

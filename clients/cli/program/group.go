@@ -192,6 +192,9 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 			fmt.Fprintf(a.out, "paused until %s\n", r.PausedUntil.Format(time.RFC3339))
 		}
 	}
+	if k := g.Kafka; k != nil {
+		fmt.Fprintf(a.out, "Kafka's protocol: %s, type %s, assignor %s\n", k.State, words.Name(k.ProtocolType), words.Name(k.Protocol))
+	}
 	return a.printMembers(g.MemberList)
 }
 

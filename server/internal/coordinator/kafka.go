@@ -89,7 +89,7 @@ func (k *kafkaGroup) describe(info *answer.Group) {
 }
 
 func (g *Group) errKafka() *errcode.Error {
-	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members that use Kafka's protocol", g.meta.Name, g.kafka.members()),
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has %d members that use Kafka's protocol", g.meta.Name, g.kafka.members()),
 		"stop them first, or use another group; the members of a group use one protocol at a time")
 }
 

@@ -91,7 +91,7 @@ func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (cl
 	if j.Type == classic.Consumer && len(j.Protocols) > 0 {
 		// A subscription keeps records in streams, so it needs the permission.
 		j.Topics = slices.DeleteFunc(classic.Subscription(j.Protocols[0].Metadata), func(topic string) bool {
-			return address.ValidTopic(topic) != nil && c.broker.Lookup([]byte(topic)) == nil || !c.May(Consume, Topic(topic))
+			return address.ValidTopic(topic) != nil || !c.May(Consume, Topic(topic))
 		})
 	}
 	a, err := at.JoinKafka(ctx, name, j)
@@ -227,6 +227,8 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 		o, ok := found[p]
 		if !ok {
 			o = Offset{Position: group.Position{Partition: p, Next: NoOffset}, Err: c.Authorize(Describe, Topic(p.Topic))}
+		} else {
+			found[p] = Offset{Position: o.Position} // repetitions must not multiply the metadata
 		}
 		all = append(all, o)
 	}

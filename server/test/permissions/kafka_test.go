@@ -128,6 +128,7 @@ func tryKafka(w *world) {
 		w.Errorf("a user with one topic sees %+v", all)
 	}
 	revokeAtKafka(w)
+	revokeKafkaMember(w)
 }
 
 // revokeAtKafka ends a waiting Fetch by a changed rule, and the connection by the removal of its user.
@@ -145,4 +146,22 @@ func revokeAtKafka(w *world) {
 	}
 	w.do("USER DELETE kw-revoked")
 	c.AwaitEnd()
+}
+
+// revokeKafkaMember ends a membership by a changed rule, long before its session.
+func revokeKafkaMember(w *world) {
+	u := w.add("kw-member", "consume group:kw-revoked->")
+	join := &kmsg.JoinGroupRequest{
+		Version: 3, Group: "kw-revoked-1", SessionTimeoutMillis: 600_000, RebalanceTimeoutMillis: 600_000, ProtocolType: "any",
+		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "any"}},
+	}
+	harness.Eventually(w.T, "the member has joined", func() bool {
+		return slices.ContainsFunc(w.brokers, func(b *harness.Server) bool {
+			c := w.dialKafka(b, u)
+			defer c.Close()
+			return kafkaconn.Code(c.Ask(join)) == 0
+		})
+	})
+	w.acl("DELETE", u, "consume group:kw-revoked->")
+	harness.Eventually(w.T, "the member is expelled", func() bool { return w.field(w.do("GROUP INFO kw-revoked-1"), "members") == "0" })
 }

@@ -62,8 +62,12 @@ func (c *conn) offsetCommit(ctx context.Context, r *kmsg.OffsetCommitRequest) km
 }
 
 func (c *conn) offsetFetch(ctx context.Context, r *kmsg.OffsetFetchRequest) kmsg.Response {
-	res := kmsg.NewPtrOffsetFetchResponse()
+	res, seen := kmsg.NewPtrOffsetFetchResponse(), make(map[string]bool)
 	for _, g := range r.Groups {
+		if seen[g.Group] { // a short request must not cause a huge response
+			continue
+		}
+		seen[g.Group] = true
 		asked := askedList(g.Topics == nil)
 		for _, t := range g.Topics {
 			asked = appendPlaces(asked, t.Topic, t.Partitions)

@@ -435,6 +435,14 @@ components:
         home: {type: string}
         settings: {type: object, additionalProperties: {type: string}}
         settled: {type: boolean}
+        kafka:
+          type: object
+          description: Only while the members use Kafka's protocol.
+          properties:
+            state: {type: string}
+            protocol_type: {type: string}
+            protocol: {type: string}
+            rebalance_seconds: {type: number}
         records: {$ref: "#/components/schemas/RecordsInfo"}
         member_list: {type: array, nullable: true, items: {$ref: "#/components/schemas/MemberInfo"}}
     Lag:
