@@ -62,6 +62,7 @@ func (h *history) check() findings {
 	f.checkSendOrder(h.sends)
 	f.checkNeverFalls(watermarkRegression, h.watermarks, h.watermarks)
 	f.checkNeverFalls(groupRegression, h.commits, h.positions)
+	f.checkNeverFalls(groupRegression, h.kafkaCommits, h.kafkaPositions)
 	var starts, ends []reading
 	for _, s := range h.sends {
 		if s.Outcome == proxied.Acked {

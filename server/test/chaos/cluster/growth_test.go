@@ -88,7 +88,7 @@ func (n *nemesis) awaitBalance() (counts []int) {
 
 func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	const replaceAfter = 15 * time.Second
-	c := proxied.Start(t, proxied.Options{Env: []string{fmt.Sprint("TRUNKLINE_CLUSTER_REPLACE_AFTER=", replaceAfter)}})
+	c := proxied.Start(t, proxied.Options{Kafka: true, Env: []string{fmt.Sprint("TRUNKLINE_CLUSTER_REPLACE_AFTER=", replaceAfter)}})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
 	// The planner counts the replicas of __groups, and CLUSTER INFO does not. With eleven partitions, both are even.
 	c.CreateTopic("idle", "partitions=4")

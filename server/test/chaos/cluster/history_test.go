@@ -14,15 +14,16 @@ import (
 type history struct {
 	sequence atomic.Int64 // number of the last send
 
-	mu         sync.Mutex
-	sends      []send
-	polls      []poll                   // in the order of each consumer
-	watermarks []reading                // answers to OFFSETS
-	commits    []reading                // acknowledged commits of the group
-	positions  []reading                // answers to COMMITTED
-	final      map[int][]proxied.Record // the partitions after the last fault
-	reached    map[cursor]int64         // highest offset that a consumer has passed
-	lastAcked  map[int]time.Time        // begin of the newest acknowledged send, by partition
+	mu                           sync.Mutex
+	sends                        []send
+	polls                        []poll                   // in the order of each consumer
+	watermarks                   []reading                // answers to OFFSETS
+	commits                      []reading                // acknowledged commits of the group
+	positions                    []reading                // answers to COMMITTED
+	kafkaCommits, kafkaPositions []reading                // the same for the group of Kafka's protocol
+	final                        map[int][]proxied.Record // the partitions after the last fault
+	reached                      map[cursor]int64         // highest offset that a consumer has passed
+	lastAcked                    map[int]time.Time        // begin of the newest acknowledged send, by partition
 }
 
 // period is the time from before a request until after its answer.
@@ -163,14 +164,14 @@ func (h *history) summary() string {
 			code, _, _ := strings.Cut(rest, " ")
 			codes[code]++
 		}
-		if s.producer == goProducer && s.Outcome == proxied.Acked {
+		if (s.producer == goProducer || strings.HasPrefix(s.producer, "franz")) && s.Outcome == proxied.Acked {
 			idempotent++
 		}
 	}
 	for _, p := range h.polls {
 		read += len(p.records)
 	}
-	return fmt.Sprintf("%d records acknowledged (%d idempotent), %d refused, %d unknown, %d read; %d commits, %d positions, %d high watermarks; errors: %v",
+	return fmt.Sprintf("%d records acknowledged (%d idempotent), %d refused, %d unknown, %d read; %d + %d commits, %d + %d positions, %d high watermarks; errors: %v",
 		outcomes[proxied.Acked], idempotent, outcomes[proxied.Refused], outcomes[proxied.Unknown], read,
-		len(h.commits), len(h.positions), len(h.watermarks), codes)
+		len(h.commits), len(h.kafkaCommits), len(h.positions), len(h.kafkaPositions), len(h.watermarks), codes)
 }

@@ -17,7 +17,7 @@ import (
 
 const goProducer = "go"
 
-// workload consists of the clients of a run. Together they publish about 300 records a second.
+// workload consists of the clients of a run. Together they publish about 400 records a second.
 type workload struct {
 	t       *testing.T
 	history *history
@@ -50,13 +50,15 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 	}
 	producers.Go(func() { w.produce(producing, client) })
 	producers.Go(func() { w.table.write(producing, t, client) })
-	w.jobs = startQueue(t, c, func(reader bool, run func(context.Context)) {
+	start := func(reader bool, run func(context.Context)) {
 		if reader {
 			readers.Go(func() { run(reading) })
 		} else {
 			producers.Go(func() { run(producing) })
 		}
-	})
+	}
+	w.jobs = startQueue(t, c, start)
+	w.startKafka(c, start)
 	w.buckets = startBuckets(t, c, func(run func(context.Context)) { producers.Go(func() { run(producing) }) })
 	proxied.Await(t, "the consumer starts", func() error {
 		consumer, err := client.NewConsumer(reading, []string{topic + "@earliest"})
@@ -270,7 +272,7 @@ func (w *workload) finish(c *proxied.Cluster) {
 	failOn(t, w.buckets.check(t))
 	failOn(t, w.table.check(t, c))
 	w.stop()
-	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 {
+	if len(h.commits) == 0 || len(h.positions) == 0 || len(h.watermarks) == 0 || len(h.kafkaCommits) == 0 {
 		t.Error("a part of the workload has recorded nothing")
 	}
 }

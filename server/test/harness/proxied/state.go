@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -159,6 +160,8 @@ func (b *Broker) Dir(topic string, partition int) string {
 // be compressed.
 func (b *Broker) Copy(topic string, partition int) (batches []byte, records []Record) {
 	names, _ := filepath.Glob(filepath.Join(b.Dir(topic, partition), "*.log"))
+	var it codec.Reader
+	defer it.Close()
 	for _, name := range names {
 		rest, _ := os.ReadFile(name) // a running broker may have deleted it
 		for {
@@ -167,7 +170,7 @@ func (b *Broker) Copy(topic string, partition int) (batches []byte, records []Re
 				break
 			}
 			var r record.Record
-			it := record.NewIterator(rest[:size])
+			it.Reset(rest[:size], record.BatchBytesMax)
 			for offset, ok := it.Next(&r); ok; offset, ok = it.Next(&r) {
 				records = append(records, Record{int64(offset), string(r.Value)})
 			}

@@ -1,0 +1,145 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+const kafkaGroup = "kafka-readers"
+
+// kafkaLoad has clients of Kafka's protocol on the topic of the workload.
+type kafkaLoad struct {
+	*workload
+	seeds kgo.Opt
+	// uncertain has the positions of commits that have failed or were slow. A copy of one may arrive after a later commit,
+	// and Kafka's protocol lets it take effect.
+	uncertain sync.Map
+}
+
+// startKafka starts two idempotent producers, a consumer, a group of two, and a watcher of its positions.
+func (w *workload) startKafka(c *proxied.Cluster, start func(reader bool, run func(context.Context))) {
+	var seeds []string
+	for _, b := range c.Brokers {
+		seeds = append(seeds, b.Kafka)
+	}
+	k := &kafkaLoad{workload: w, seeds: kgo.SeedBrokers(seeds...)}
+	start(false, func(ctx context.Context) { k.produce(ctx, "franz-1", kgo.NoCompression()) })
+	start(false, func(ctx context.Context) { k.produce(ctx, "franz-2", kgo.Lz4Compression()) })
+	start(true, func(ctx context.Context) { k.consume(ctx, poll{consumer: "franz-consumer"}) })
+	for range 2 {
+		start(true, func(ctx context.Context) {
+			k.consume(ctx, poll{consumer: "franz-group", inGroup: true}, kgo.ConsumerGroup(kafkaGroup), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+				kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(10*time.Second), kgo.HeartbeatInterval(time.Second))
+		})
+	}
+	start(true, k.watchPositions)
+}
+
+func (k *kafkaLoad) connect(options ...kgo.Opt) *kgo.Client {
+	c, err := kgo.NewClient(append(options, k.seeds, kgo.MetadataMinAge(250*time.Millisecond), kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }))...)
+	if err != nil {
+		panic(err) // the options are constant
+	}
+	return c
+}
+
+func (k *kafkaLoad) produce(ctx context.Context, name string, compression kgo.CompressionCodec) {
+	c := k.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.ProducerBatchCompression(compression),
+		kgo.ProduceRequestTimeout(3*time.Second), kgo.StopProducerOnDataLossDetected(), kgo.UnknownTopicRetries(-1))
+	defer c.Close()
+	for pause(ctx, 50*time.Millisecond) {
+		for range 1 + rand.IntN(3) {
+			s := k.history.beginSend(name, rand.IntN(partitions))
+			r := &kgo.Record{Topic: topic, Partition: int32(s.partition), Value: []byte(s.value)}
+			c.Produce(context.Background(), r, func(r *kgo.Record, err error) {
+				answer := proxied.Answer{Outcome: proxied.Acked, Offset: r.Offset, Line: fmt.Sprint("@", r.Offset)}
+				if err != nil {
+					answer = proxied.Answer{Outcome: proxied.Unknown, Line: err.Error()}
+					k.t.Errorf("%s %s gave up %q: %v", clock(time.Now()), name, s.value, err)
+				}
+				k.history.endSend(s, answer)
+			})
+		}
+	}
+	closing, cancel := context.WithTimeout(k.t.Context(), harness.Patience)
+	defer cancel()
+	if err := c.Flush(closing); err != nil {
+		k.t.Errorf("flush %s: %v", name, err)
+	}
+}
+
+func (k *kafkaLoad) consume(ctx context.Context, as poll, options ...kgo.Opt) {
+	c := k.connect(append(options, kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()), kgo.FetchMaxWait(500*time.Millisecond))...)
+	defer c.CloseAllowingRebalance()
+	for as.partition = range partitions {
+		k.history.addPoll(as)
+	}
+	for pause(ctx, 100*time.Millisecond) {
+		fetches := c.PollFetches(ctx)
+		fetches.EachError(func(_ string, partition int32, err error) {
+			if _, lost := errors.AsType[*kgo.ErrDataLoss](err); lost || errors.Is(err, kerr.OffsetOutOfRange) || errors.Is(err, kerr.CorruptMessage) {
+				k.t.Errorf("%s %s in partition %d: %v", clock(time.Now()), as.consumer, partition, err)
+			}
+		})
+		var last []*kgo.Record
+		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+			as.partition, as.records = int(p.Partition), nil
+			for _, r := range p.Records {
+				as.records = append(as.records, proxied.Record{Offset: r.Offset, Value: string(r.Value)})
+			}
+			if n := len(p.Records); n > 0 {
+				k.history.addPoll(as)
+				last = append(last, p.Records[n-1])
+			}
+		})
+		if as.inGroup {
+			k.commit(ctx, c, last)
+			c.AllowRebalance()
+		}
+	}
+}
+
+func (k *kafkaLoad) commit(ctx context.Context, c *kgo.Client, last []*kgo.Record) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	begin := time.Now()
+	err := c.CommitRecords(ctx, last...)
+	for _, r := range last {
+		if err != nil || time.Since(begin) > 200*time.Millisecond {
+			k.uncertain.Store(address{int(r.Partition), r.Offset + 1}, true)
+		}
+		if err == nil {
+			k.history.addReading(&k.history.kafkaCommits, begin, reading{by: "a commit of franz-go", partition: int(r.Partition), offset: r.Offset + 1})
+		}
+	}
+}
+
+func (k *kafkaLoad) watchPositions(ctx context.Context) {
+	c := k.connect()
+	defer c.Close()
+	for pause(ctx, 300*time.Millisecond) {
+		begin, r := time.Now(), &kmsg.OffsetFetchRequest{Group: kafkaGroup, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0, 1, 2}}}}
+		res, err := r.RequestWith(ctx, c)
+		if err != nil || kafkaconn.Code(res) != 0 {
+			continue
+		}
+		for _, p := range res.Topics[0].Partitions {
+			if _, late := k.uncertain.Load(address{int(p.Partition), p.Offset}); !late {
+				k.history.addReading(&k.history.kafkaPositions, begin, reading{by: "OffsetFetch", partition: int(p.Partition), offset: max(p.Offset, 0)})
+			}
+		}
+	}
+}
