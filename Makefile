@@ -44,7 +44,7 @@ TEST_PACKAGES = $(strip \
 
 # Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
 # and the build tag short leaves out files that import large libraries.
-LONG := backup bench bridge chaos client cluster console dist etcd fault kafka natsdiff npm replication stores zookeeper
+LONG := backup bench bridge chaos client cluster console dist etcd fault kafka kafkaclients kafkadiff natsdiff npm replication stores zookeeper
 
 # The packages that take longest start first, so that both cores are busy until the end.
 SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
@@ -56,7 +56,7 @@ JOBS := raced/others plain/replication plain/cluster raced/integration raced/cha
 	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/etcd plain/stores plain/cli plain/chaos/step \
 	plain/integration
 # The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
-PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients chaos bench fault natsdiff chaos/groups console readme permissions httpapi) server/internal/lint \
+PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console readme permissions httpapi) server/internal/lint \
 	plugins/storage/crashtest plugins/metadata/metadatatest plugins/sdk/plugintest
 
 # Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
