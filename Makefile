@@ -53,11 +53,16 @@ SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
 # detector, which makes tests several times slower. The plain ones check another test's checker, measure, copy large
 # records, or mostly start and kill processes.
 JOBS := raced/others plain/replication plain/cluster raced/integration raced/chaos/cluster plain/chaos/cluster raced/cluster \
-	plain/others plain/dist plain/plugins plain/transcript raced/bridge plain/zookeeper plain/etcd plain/stores plain/cli plain/chaos/step \
-	plain/integration
+	plain/others plain/rest plain/dist raced/bridge plain/zookeeper plain/etcd plain/stores plain/chaos/step plain/integration
 # The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
-PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console readme permissions httpapi) server/internal/lint \
-	plugins/storage/crashtest plugins/metadata/metadatatest plugins/sdk/plugintest
+PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console permissions httpapi) \
+	plugins/storage/crashtest plugins/metadata/metadatatest
+# Of these packages, plain/rest runs only the tests that make test has left out, and has listed in LEFT_OUT. They start
+# few goroutines, or only test programs.
+PLAIN_REST := $(addprefix server/test/,transcript plugins cli readme) server/internal/lint plugins/sdk/plugintest \
+	$(addprefix plugins/storage/,filelog storagetest archive) plugins/partitioner/partitionertest \
+	$(addprefix protocol/,kafkalog line record record/codec) $(addprefix internal/,classic group placement replica)
+LEFT_OUT := $(CURDIR)/bin/test/left-out
 
 # Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
 RACED_OF_cluster := TestBrokerJoins TestSingleReplicaMoves TestFailoverKeeps TestNextCoordinatorKeepsPos TestDeathOfA \
@@ -126,11 +131,13 @@ run: build ## build and start a server
 programs = $(GO) build $(2) -ldflags '-X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
 go-test  = TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' $(GO) test $(2) -vet=off -count=1 -p $(TESTJOBS) $(3) $(TESTFLAGS)
 TEST_GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
-test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
+lint test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
 
-test: export CGO_ENABLED := 0
+lint test: export CGO_ENABLED := 0
+test: export TRUNKLINE_TEST_LEFT_OUT := $(LEFT_OUT)
 test: build ## the quick tests, with real servers and plugins; needs only Go, make and git
 	$(call programs,bin/test)
+	@: >'$(LEFT_OUT)'
 	$(call go-test,bin/test,,-short -tags short -parallel 4 -timeout 10m $(SHORT_FIRST) $$($(GO) list ./... | grep -v $(LONG:%=-e /server/test/%)))
 	@echo 'Left out, see make test-all: the race detector, clusters, ZooKeeper, etcd, Kafka, bridges, clients in other languages, packaging, runs with faults and with each store, tests that need root, nc or curl.'
 
@@ -141,9 +148,8 @@ test-cluster: ## the tests of clusters and replication; needs Java, ZooKeeper, e
 	$(call go-test,bin/test,,-timeout 20m $(addprefix ./server/test/,cluster replication zookeeper etcd) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
 
 # Three jobs run at a time. With five, brokers on two cores miss their own time limits.
-test-all: export TRUNKLINE_TEST_REQUIRE := 1
-test-all: test-tools python-tools ## every test, partly with the race detector; as root on Debian it installs what it needs
-	$(MAKE) -s -j3 -k --output-sync --no-print-directory SHARED=1 $(JOBS)
+test-all: test test-tools python-tools ## every test, partly with the race detector; as root on Debian it installs what it needs
+	TRUNKLINE_TEST_REQUIRE=1 $(MAKE) -s -j3 -k --output-sync --no-print-directory SHARED=1 $(JOBS)
 
 test-programs:
 	CGO_ENABLED=0 $(call programs,bin/test)
@@ -165,10 +171,12 @@ raced/%: test-programs
 plain/%: test-programs
 	$(call plain,$(call share,-skip,$(RACED_OF_$*)) $(call share,-run,$(PLAIN_OF_$*)) ./server/test/$*)
 raced/others: test-programs
-	$(call raced,$$($(GO) list ./... | grep -vx $(addprefix -e $(MODULE)/,$(PLAIN_OTHERS) $(patsubst raced/%,server/test/%,$(JOBS:plain/%=raced/%)))))
-plain/others: TESTJOBS := 2
+	$(call raced,$$($(GO) list ./... | grep -vx $(addprefix -e $(MODULE)/,$(PLAIN_OTHERS) $(PLAIN_REST) $(patsubst raced/%,server/test/%,$(JOBS:plain/%=raced/%)))))
+plain/others plain/rest: TESTJOBS := 2
 plain/others: test-programs
 	$(call plain,$(PLAIN_OTHERS:%=./%))
+plain/rest: test-programs
+	left=$$(sort -u '$(LEFT_OUT)' | paste -sd'|') && [ -n "$$left" ] && $(call plain,-run "^($$left)\$$" $(PLAIN_REST:%=./%))
 
 # apt-install installs the Debian packages $(1), if there are any.
 define apt-install

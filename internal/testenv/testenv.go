@@ -5,8 +5,11 @@
 package testenv
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"testing"
 )
 
@@ -14,6 +17,7 @@ import (
 func Long(t testing.TB, reason string) {
 	t.Helper()
 	if testing.Short() {
+		LeaveOut(t)
 		t.Skipf("left to make test-all: %s", reason)
 	}
 }
@@ -36,7 +40,24 @@ func Missing(t testing.TB, format string, args ...any) {
 	if Required() {
 		t.Fatalf(format, args...)
 	}
+	LeaveOut(t)
 	t.Skipf(format, args...)
+}
+
+// LeaveOut notes that a test, or a part of it, does not run. make test-all runs the noted tests after make test.
+func LeaveOut(t testing.TB) {
+	t.Helper()
+	if path := os.Getenv("TRUNKLINE_TEST_LEFT_OUT"); path != "" {
+		name, _, _ := strings.Cut(t.Name(), "/")
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+		if err == nil {
+			_, err = fmt.Fprintln(f, name)
+			err = errors.Join(err, f.Close())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // Program returns the path of a program. It calls Missing if the program is not installed.
