@@ -44,7 +44,7 @@ TEST_PACKAGES = $(strip \
 
 # Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
 # and the build tag short leaves out files that import large libraries.
-LONG := backup bench bridge chaos client cluster console dist etcd fault kafka kafkaclients kafkadiff natsdiff npm replication stores zookeeper
+LONG := backup bench bridge chaos client cluster console dist etcd fault kafka kafkaclients kafkadiff kafkawire natsdiff npm replication stores zookeeper
 
 # The packages that take longest start first, so that both cores are busy until the end.
 SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
