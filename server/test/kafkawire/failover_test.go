@@ -18,7 +18,7 @@ func TestClientsFollowLeaders(t *testing.T) {
 	t.Parallel()
 	c := proxied.Start(t, proxied.Options{Kafka: true})
 	c.CreateTopic("a", "partitions=1 replicas=3 min.insync=2")
-	client, n := newClient(t, c.Brokers[0].Kafka, kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a")), int64(0)
+	client, n := newClient(t, c.Brokers[0].Kafka, kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a"), kgo.AlwaysRetryEOF()), int64(0)
 	roundTrip := func(when string) {
 		t.Helper()
 		must(t, client.ProduceSync(patient(t), kgo.StringRecord(when)).FirstErr())

@@ -49,6 +49,7 @@ func (w *workload) startKafka(c *proxied.Cluster, start func(reader bool, run fu
 
 func (k *kafkaLoad) connect(options ...kgo.Opt) *kgo.Client {
 	c, err := kgo.NewClient(append(options, k.seeds, kgo.MetadataMinAge(250*time.Millisecond), kgo.RequestTimeoutOverhead(3*time.Second), kgo.DialTimeout(2*time.Second),
+		kgo.AlwaysRetryEOF(), // the proxy of a dead broker accepts connections, and closes them
 		kgo.RetryBackoffFn(func(int) time.Duration { return 200 * time.Millisecond }))...)
 	if err != nil {
 		panic(err) // the options are constant
