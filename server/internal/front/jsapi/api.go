@@ -89,12 +89,15 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 	s.reply(r, nil, text)
 }
 
+// gatheredBytesMax limits an answer that waits for others. Larger ones could together exceed the connection's limit.
+const gatheredBytesMax = 8 << 10
+
 // reply sends a message to the reply subject of a request.
 func (s *API) reply(r *Request, header, payload []byte) {
 	scratch := caches.Get().(*live.Cache)
 	defer caches.Put(scratch)
 	m := r.Answer
-	if m == nil {
+	if m == nil || len(header)+len(payload) > gatheredBytesMax {
 		m = new(live.Message)
 	}
 	m.Subject, m.Header, m.Payload = r.Reply, header, payload
