@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -56,6 +57,9 @@ func Assigned(assignment []byte) (all []group.Partition) {
 	r.take(2)
 	for topics := r.number(4); topics > 0 && r != nil; topics-- {
 		topic := r.text()
+		if len(topic) > address.TopicBytesMax { // callers hash it for each partition
+			break
+		}
 		for range r.number(4) {
 			id := r.number(4)
 			if r == nil {

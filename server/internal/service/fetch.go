@@ -156,6 +156,7 @@ func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) 
 	l, err := c.lead(ctx, p.topic, at)
 	if err == nil {
 		p.log, p.truncations, p.off = l.Log, l.Log.Truncations(), record.Offset(it.Position.N)
+		p.HighWatermark, p.LogStart = l.Log.HighWatermark(), l.Log.Log().LogStart() // gather may end before this part
 		if l.Log.AwaitReadable(ctx, -1) != nil {
 			err = errNotLeader(at)
 		} else if p.off > l.Log.HighWatermark() || p.off < l.Log.Log().LogStart() {

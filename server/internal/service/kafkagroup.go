@@ -152,14 +152,15 @@ func (c *Client) CommitOffsets(ctx context.Context, name string, by classic.Iden
 	if err != nil {
 		return classic.OK, err
 	}
-	commit := coordinator.KafkaCommit{Identity: by, Generation: generation}
-	for i := range all {
+	commit, seen := coordinator.KafkaCommit{Identity: by, Generation: generation}, make(map[group.Partition]bool, len(all))
+	for i := range slices.Backward(all) { // the last of a partition counts; the journal would repeat its metadata for each
 		o := &all[i]
 		var t *broker.Topic
 		if t, o.Err = c.consumable(o.Partition); o.Err == nil {
 			o.Err = checkOffset(ctx, t, o)
 		}
-		if o.Err == nil {
+		if o.Err == nil && !seen[o.Partition] {
+			seen[o.Partition] = true
 			o.Metadata = strings.ToValidUTF8(o.Metadata, string(unicode.ReplacementChar)) // as JSON stores it
 			commit.Positions = append(commit.Positions, group.StoredPosition{Position: o.Position, TopicID: t.Meta.ID, Note: c.plausible(t, o.Position, o.Note)})
 		}

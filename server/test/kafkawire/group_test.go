@@ -250,6 +250,10 @@ func TestPositionsFollowKafkasRules(t *testing.T) {
 	future.Topics[0].Partitions[0].LeaderEpoch = 1000
 	commit(future, nil)
 	expectPosition(t, s.Kafka, "g", "99 -1 beyond the end")
+	repeated := commitRequest("g", 7, strings.Repeat("x", 4096))
+	repeated.Topics[0].Partitions = append(make([]kmsg.OffsetCommitRequestTopicPartition, 10_000), repeated.Topics[0].Partitions...)
+	commit(repeated, nil)
+	expectPosition(t, s.Kafka, "g", "7 0 "+strings.Repeat("x", 4096))
 	mixed := commitRequest("g", 3, "back")
 	mixed.Topics[0].Partitions = append(mixed.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: 1})
 	commit(mixed, kerr.UnknownTopicOrPartition)

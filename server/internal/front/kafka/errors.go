@@ -80,6 +80,14 @@ func code(err *errcode.Error) int16 {
 	return cmp.Or(known, kerr.UnknownServerError).Code
 }
 
+// readCode is code for a request that only reads a partition. Consumers give up after REQUEST_TIMED_OUT there.
+func readCode(err *errcode.Error) int16 {
+	if c := code(err); c != kerr.RequestTimedOut.Code {
+		return c
+	}
+	return kerr.NotLeaderForPartition.Code
+}
+
 // message returns the text of an error for a response, or nil for nil.
 func message(err *errcode.Error) *string {
 	if err == nil {

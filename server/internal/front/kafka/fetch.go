@@ -153,7 +153,7 @@ func (e *encoder) partition(id partition.ID, p *service.Part) (size int64) {
 	if p.Err != nil {
 		end, start = -1, -1
 	}
-	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), code(p.Err))
+	e.bytes = kbin.AppendInt16(kbin.AppendInt32(e.bytes, int32(id)), readCode(p.Err))
 	e.bytes = kbin.AppendInt64(kbin.AppendInt64(e.bytes, end), end) // without transactions, all records are stable
 	if e.version >= 5 {
 		e.bytes = kbin.AppendInt64(e.bytes, start)

@@ -40,7 +40,10 @@ func (c *conn) listOffsets(ctx context.Context, r *kmsg.ListOffsetsRequest) kmsg
 				out.ErrorCode = kerr.UnsupportedVersion.Code
 			default:
 				at.Epoch = record.Epoch(p.CurrentLeaderEpoch)
-				lookups.Go(func() error { out.ErrorCode = code(c.findOffset(ctx, at, p.Timestamp, out)); return nil })
+				lookups.Go(func() error {
+					c.guard(func() { out.ErrorCode = readCode(c.findOffset(ctx, at, p.Timestamp, out)) })
+					return nil
+				})
 			}
 		}
 	}
@@ -85,7 +88,7 @@ func (c *conn) offsetForLeaderEpoch(ctx context.Context, r *kmsg.OffsetForLeader
 				epoch, end, err = led.EndOf(ctx, record.Epoch(p.LeaderEpoch))
 			}
 			topic.Partitions = append(topic.Partitions, kmsg.OffsetForLeaderEpochResponseTopicPartition{
-				ErrorCode: code(err), Partition: p.Partition, LeaderEpoch: int32(epoch), EndOffset: int64(end),
+				ErrorCode: readCode(err), Partition: p.Partition, LeaderEpoch: int32(epoch), EndOffset: int64(end),
 			})
 		}
 		res.Topics = append(res.Topics, topic)

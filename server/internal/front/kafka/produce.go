@@ -35,8 +35,9 @@ type outcome struct {
 	conn   *conn
 	of     *produced
 	to     service.Led
-	run    *run  // nil: the batch has no sequence number
-	number int64 // in run
+	run    *run            // nil: the batch has no sequence number
+	number int64           // in run
+	next   sequence.Number // after the batch
 
 	known  atomic.Bool // the next two are set
 	result commitlog.Outcome
@@ -55,6 +56,7 @@ func (o *outcome) Lend(bytes int) commitlog.Owner {
 func (o *outcome) Resolved(result commitlog.Outcome) {
 	o.result, o.code = result, cmp.Or(o.code, code(result.Err))
 	if result.Err == nil && o.run != nil {
+		o.run.next.Store(int32(o.next))
 		o.run.written.Store(o.number)
 	}
 	if o.known.Store(true); o.of.open.Add(-1) == 0 {
@@ -91,6 +93,9 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 	return p
 }
 
+// lentFrameMax limits the frames that partitions may keep. A stalled one keeps a whole frame for each of its batches.
+const lentFrameMax = 16 << 20
+
 // produceBatch returns an error, or passes the outcome to o.
 func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome, in *frame) (err *errcode.Error) {
 	r, b := o.of.request, record.Batch(part.Records)
@@ -102,6 +107,9 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	if len(b) >= record.HeaderBytes && sequence.IsNumbered(b) { // also a refused batch counts for those after it
 		batches.AnySequence = c.follow(runKey{topic, part.Partition, b.ProducerID()}, b, o)
 	}
+	if err := overdue(ctx); err != nil { // the client would get no outcome, and repeat the batch
+		return err
+	}
 	if o.to, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch}); err != nil {
 		return err
 	}
@@ -110,7 +118,7 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	}
 	c.seen.records.Add(int64(batches.Records))
 	c.seen.content.Add(int64(len(b)))
-	if len(b) >= commitlog.KeepBytesLeast {
+	if len(b) >= commitlog.KeepBytesLeast && cap(in.bytes) <= lentFrameMax {
 		in.users.Add(1)
 		batches.Owner = in
 	}

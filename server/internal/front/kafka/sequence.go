@@ -22,6 +22,7 @@ type run struct {
 	first   sequence.Number // of the oldest batch that may not be written
 	sent    int64           // number of the newest batch
 	written atomic.Int64    // number of the newest batch that is written
+	next    atomic.Int32    // the sequence number after that batch
 }
 
 // runsMax limits the runs of a connection to about 2 MiB.
@@ -32,21 +33,21 @@ const runsMax = 1 << 13
 // written, it would change the order.
 func (c *conn) follow(key runKey, b record.Batch, o *outcome) (isFirst bool) {
 	r, first := c.runs[key], sequence.Number(b.BaseSequence())
-	if r == nil {
+	if r == nil || r.epoch != b.ProducerEpoch() {
 		if len(c.runs) >= runsMax {
 			maps.DeleteFunc(c.runs, func(_ runKey, r *run) bool { return r.written.Load() == r.sent })
 		}
 		if c.runs == nil || len(c.runs) >= runsMax {
 			c.runs = make(map[runKey]*run)
 		}
-		if r = new(run); len(key.topic) <= address.TopicBytesMax {
+		if r = (&run{epoch: b.ProducerEpoch()}); len(key.topic) <= address.TopicBytesMax {
 			c.runs[key] = r
 		}
 	}
-	if isFirst = r.written.Load() == r.sent || r.epoch != b.ProducerEpoch() || !r.first.IsBefore(first); isFirst {
-		r.epoch, r.first = b.ProducerEpoch(), first
+	if isFirst = r.written.Load() == r.sent || r.next.Load() == int32(first) || !r.first.IsBefore(first); isFirst {
+		r.first = first
 	}
 	r.sent++
-	o.run, o.number = r, r.sent
+	o.run, o.number, o.next = r, r.sent, first.Add(b.Count())
 	return isFirst
 }

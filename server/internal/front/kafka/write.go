@@ -86,6 +86,9 @@ func (c *conn) flush() {
 	if cap(out) > 2*bufferKeep {
 		c.out.buf = nil
 	}
+	if c.ctx.Err() != nil { // the socket may still be open, and an answer incomplete
+		return
+	}
 	n, err := c.out.to.Send(out)
 	if c.seen.bytesOut.Add(int64(n)); err != nil {
 		c.abort()

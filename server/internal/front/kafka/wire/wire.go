@@ -15,6 +15,10 @@ import (
 // ElementsMax limits the elements of all arrays and the tagged fields of one request.
 const ElementsMax = 100_000
 
+// nameBytes is the length of a name from which each element of the array after it counts once more. The name is hashed or
+// copied for each, as that of a topic for its partitions.
+const nameBytes = 512
+
 // stringBytesMax is the protocol's limit, which the encoding of flexible versions could exceed.
 const stringBytesMax = math.MaxInt16
 
@@ -75,19 +79,22 @@ type walker struct {
 }
 
 func (w *walker) fields(all []field) {
+	weight := 1
 	for i := range all {
 		switch f := &all[i]; {
 		case w.version < f.min || w.version > f.max:
 		case f.kind == 0:
 			w.Span(f.bytes)
-		case f.kind == 's' || f.kind == 'b':
-			if n := w.length(f.kind); f.kind == 's' && n > stringBytesMax {
+		case f.kind == 'b':
+			w.Span(w.length(f.kind))
+		case f.kind == 's':
+			if n := len(w.Span(w.length(f.kind))); n > stringBytesMax {
 				w.Span(-1)
 			} else {
-				w.Span(n)
+				weight = 1 + n/nameBytes
 			}
 		default:
-			for n := w.length(f.kind); n > 0 && w.count(); n-- {
+			for n := w.length(f.kind); n > 0 && w.count(weight); n-- {
 				if w.fields(f.elements); f.kind == '[' {
 					w.tags()
 				}
@@ -111,7 +118,7 @@ func (w *walker) tags() {
 	if !w.flexible {
 		return
 	}
-	for n := w.Uvarint(); n > 0 && w.count(); n-- {
+	for n := w.Uvarint(); n > 0 && w.count(1); n-- {
 		tag, size := w.Uvarint(), w.Uvarint()
 		if w.Span(int(size)); tag == replicaState && w.isFetch {
 			w.Span(-1)
@@ -123,8 +130,8 @@ func (w *walker) tags() {
 const replicaState = 1
 
 // count counts an element, and reports whether the walk may continue.
-func (w *walker) count() bool {
-	w.elements++
+func (w *walker) count(weight int) bool {
+	w.elements += weight
 	return w.Ok() && w.elements <= ElementsMax
 }
 
