@@ -129,7 +129,11 @@ func (t *Topic) Set(key, value string) *errcode.Error {
 	}
 	keys = append(keys, elsewhere...)
 	sort.Strings(keys)
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("setting %q is unknown", clip(key)), "there are "+strings.Join(keys, ", "))
+	fix := "there are " + strings.Join(keys, ", ")
+	if k, err := findKafkaKey(key); err == nil && k.setting != "" {
+		fix = "that is Kafka's name; use " + k.setting
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("setting %q is unknown", clip(key)), fix)
 }
 
 // Show is every setting as JSON shows it: sizes as numbers of bytes, times with units. Subjects are left out if there are none.

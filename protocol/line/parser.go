@@ -56,6 +56,9 @@ var bodies = sync.Pool{New: func() any { return new([]byte) }}
 // ErrPlain is the cause of the refusal of a client without TLS.
 var ErrPlain = errors.New("the client does not use TLS")
 
+// ErrKafka is the cause of the refusal of input that begins with two zero bytes, like the first request of Kafka's clients.
+var ErrKafka = errors.New("the client uses Kafka's protocol")
+
 // A TLS client starts with these two bytes, and no verb does. It gets an error at once, because its greeting may
 // contain no line end, and then both sides would wait for each other.
 const tlsHandshake, tlsMajor = 0x16, 0x03
@@ -218,6 +221,10 @@ func (p *Parser) Next(c *Command) (bool, error) {
 		}
 		if pending[0] == tlsHandshake && pending[1] == tlsMajor {
 			return false, errcode.New(errcode.NotSupported, "this looks like TLS, which this server does not speak", "connect without it")
+		}
+		if pending[0] == 0 && len(pending) > 1 && pending[1] == 0 {
+			return false, errcode.Wrap(errcode.NotSupported, ErrKafka, "this looks like Kafka's protocol, which has its own port",
+				"give the client the address of kafka.listen, which --kafka sets")
 		}
 		lf := bytes.IndexByte(pending[p.seen:], '\n')
 		if lf < 0 {

@@ -55,6 +55,10 @@ func describe(c *trunkline.Cluster) string {
 	if racks {
 		head += "\tRACK"
 	}
+	kafka := hasKafka(c)
+	if kafka {
+		head += "\tKAFKA"
+	}
 	fmt.Fprintln(t, head)
 	for _, m := range c.Brokers {
 		fmt.Fprintf(t, "%d\t%s\t%s\t%d\t%s", m.ID, cmp.Or(addressOf(m), "unknown"), m.State, m.Partitions, cmp.Or(m.Version, "unknown"))
@@ -63,6 +67,9 @@ func describe(c *trunkline.Cluster) string {
 		}
 		if racks {
 			fmt.Fprintf(t, "\t%s", cmp.Or(m.Rack, "-"))
+		}
+		if kafka {
+			fmt.Fprintf(t, "\t%s", cmp.Or(m.Kafka, "-"))
 		}
 		fmt.Fprintln(t)
 	}
@@ -84,7 +91,7 @@ func describe(c *trunkline.Cluster) string {
 	if c.MetadataError != "" {
 		fmt.Fprintf(&b, "topics cannot be created or changed now: %s\n", c.MetadataError)
 	}
-	for _, f := range examineProblems(c) {
+	for _, f := range append(examineProblems(c), examineKafka(c)...) {
 		fmt.Fprintln(&b, f.What)
 	}
 	for _, d := range c.Damaged[:min(len(c.Damaged), partitionsShown)] {

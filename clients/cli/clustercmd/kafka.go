@@ -10,7 +10,7 @@ import (
 
 // examineKafka finds brokers that Kafka's clients cannot reach, while they reach others.
 func examineKafka(c *trunkline.Cluster) (all []Finding) {
-	if !slices.ContainsFunc(c.Brokers, func(b trunkline.ClusterBroker) bool { return b.Kafka != "" }) {
+	if !hasKafka(c) {
 		return nil
 	}
 	owners := make(map[string]int32)
@@ -29,4 +29,8 @@ func examineKafka(c *trunkline.Cluster) (all []Finding) {
 		owners[b.Kafka] = b.ID
 	}
 	return all
+}
+
+func hasKafka(c *trunkline.Cluster) bool {
+	return slices.ContainsFunc(c.Brokers, func(b trunkline.ClusterBroker) bool { return b.Kafka != "" })
 }

@@ -18,6 +18,9 @@ func TestExamineKafkaFindsBrokersThatClientsCannotReach(t *testing.T) {
 		if got := examineKafka(c); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("%q: got %v, want %q", second, got, want)
 		}
+		if got := describe(c); !strings.Contains(got, "a:9092\n") || !strings.Contains(got, want) {
+			t.Errorf("%q: cluster info shows\n%s", second, got)
+		}
 	}
 }
 

@@ -69,8 +69,8 @@ func (d *Report) comparePlugins(ctx context.Context, c *trunkline.Client) {
 }
 
 // cluster looks for brokers that are missing, configured wrongly, or report problems.
-func (d *Report) cluster(ctx context.Context, c *trunkline.Client) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+func (d *Report) cluster(whole context.Context, c *trunkline.Client) {
+	ctx, cancel := context.WithTimeout(whole, Patience)
 	defer cancel()
 	info, err := c.ClusterInfo(ctx)
 	if d.isForbidden("cluster", err) || errors.Is(err, trunkline.ErrNotSupported) { // an older server
@@ -107,10 +107,8 @@ func (d *Report) cluster(ctx context.Context, c *trunkline.Client) {
 	for _, n := range info.Notes {
 		d.Note("security", n.Fix, "%s", n.What)
 	}
-	if i := slices.IndexFunc(info.Brokers, func(b trunkline.ClusterBroker) bool { return b.Kafka != "" }); i >= 0 && len(found) == 0 {
-		d.OK("kafka", "its clients are sent to %s", info.Brokers[i].Kafka)
-	}
 	d.comparePlugins(ctx, c)
+	d.kafka(whole, info.Brokers)
 	if info.Level > 0 && len(found) == 0 {
 		if len(info.Brokers) == 1 {
 			d.OK("cluster", "1 broker runs")

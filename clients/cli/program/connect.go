@@ -61,7 +61,7 @@ func silentAdvice(err error) string {
 	if _, unreached := errors.AsType[*net.OpError](err); unreached || !errors.Is(err, context.DeadlineExceeded) {
 		return ""
 	}
-	return "; a server with tls.handshake_first needs --tls-first"
+	return "; a server with tls.handshake_first needs --tls-first, and the port for Kafka's clients does not serve this program"
 }
 
 // dial tries for connectPatience: the server may be starting, or busy with logins.

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
@@ -114,6 +116,17 @@ func (c *conn) warn(why error) {
 	if c.srv.counts.refused.Add(1); c.srv.warnings.Allow() {
 		c.srv.opt.Logger.Warn("connection of a Kafka client closed; about one per second is logged",
 			"client", c.client.Address(), "client_id", request.Clip(c.clientID()), "err", fmt.Sprintf("%.400s", why))
+	}
+}
+
+// explain logs why a topic or batch was refused, if a retry cannot help. Many clients show only the code of a response.
+func (c *conn) explain(topic string, code int16, text *string) {
+	switch code {
+	case kerr.InvalidRecord.Code, kerr.MessageTooLarge.Code, kerr.InvalidTopicException.Code, kerr.PolicyViolation.Code:
+		if c.srv.refusals.Allow() {
+			c.srv.opt.Logger.Warn("request of a Kafka client refused; about one per second is logged",
+				"client", c.client.Address(), "client_id", request.Clip(c.clientID()), "topic", request.Clip(topic), "err", fmt.Sprintf("%.400s", *text))
+		}
 	}
 }
 

@@ -76,7 +76,11 @@ func (c *conn) coordinatorOf(ctx context.Context, kind int8, key string) kmsg.Fi
 	}
 	id, err := c.client.FindCoordinator(ctx, group.FromKafka(key))
 	if err != nil {
-		return refuse(c.groupCode(classic.OK, err, kerr.CoordinatorNotAvailable), err.Text())
+		text := err.Text()
+		if err.Code == errcode.NotAllowed {
+			text += "; a consumer needs consume instead, which includes describe"
+		}
+		return refuse(c.groupCode(classic.OK, err, kerr.CoordinatorNotAvailable), text)
 	}
 	for _, b := range c.brokers() {
 		if b.ID == id {

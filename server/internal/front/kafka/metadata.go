@@ -68,6 +68,7 @@ func (c *conn) describeTopic(ctx context.Context, r *kmsg.MetadataRequest, name 
 		if err.Code.Retriable() && err.Code != errcode.LimitExceeded { // of its creation
 			t.ErrorCode = kerr.LeaderNotAvailable.Code
 		}
+		c.explain(name, t.ErrorCode, message(err))
 		return t
 	}
 	if t.TopicID = topicID(l.ID); r.IncludeTopicAuthorizedOperations {

@@ -174,6 +174,7 @@ func (c *conn) awaitProduced(p *produced) kmsg.Response {
 				c.abort() // the client has no other way to notice
 				return nil
 			}
+			c.explain(t.Topic, part.ErrorCode, part.ErrorMessage)
 		}
 	}
 	if p.request.Acks == 0 {

@@ -48,6 +48,7 @@ type Server struct {
 	gate     *gate.Gate
 	tuned    atomic.Pointer[Tuning]
 	warnings *rate.Limiter // of closed connections
+	refusals *rate.Limiter // of refused topics and batches
 	counts   counts
 
 	closing context.Context // ends with the call of Shutdown
@@ -59,7 +60,7 @@ type Server struct {
 
 // NewServer returns a server that is not listening yet. Call Tune before Serve.
 func NewServer(o Options) *Server {
-	s := &Server{opt: o, gate: o.Service.Gate(), warnings: rate.NewLimiter(1, 10)}
+	s := &Server{opt: o, gate: o.Service.Gate(), warnings: rate.NewLimiter(1, 10), refusals: rate.NewLimiter(1, 10)}
 	s.closing, s.close = context.WithCancel(context.Background())
 	s.cutOff, s.cut = context.WithCancel(context.Background())
 	return s

@@ -160,6 +160,11 @@ func (c *conn) serve(refusal *errcode.Error) {
 
 // sendReason sends the reason for which the connection ends, if the client needs it.
 func (c *conn) sendReason(reason error) {
+	if errors.Is(reason, line.ErrKafka) { // such a client cannot read the error
+		c.srv.kafkaClients.Do(func() {
+			c.log.Warn("refused a Kafka client on the text port; it needs the address of kafka.listen; at most one per second is logged")
+		})
+	}
 	var e *errcode.Error
 	switch {
 	case errors.Is(reason, line.ErrHTTP) && errors.As(reason, &e):

@@ -92,7 +92,7 @@ type Server struct {
 	gate  *gate.Gate
 	tuned atomic.Pointer[Tuning] // current values; opt.Tuning has only the initial ones
 
-	failedHandshakes rate.Sometimes // limits their log lines
+	failedHandshakes, kafkaClients rate.Sometimes // limit their log lines
 
 	mu      sync.Mutex
 	conns   map[*conn]struct{}
@@ -102,7 +102,8 @@ type Server struct {
 
 // NewServer returns a server that is not listening yet.
 func NewServer(o Options) *Server {
-	s := &Server{opt: o, gate: o.Service.Gate(), conns: make(map[*conn]struct{}), failedHandshakes: rate.Sometimes{Interval: time.Second}}
+	s := &Server{opt: o, gate: o.Service.Gate(), conns: make(map[*conn]struct{}),
+		failedHandshakes: rate.Sometimes{Interval: time.Second}, kafkaClients: rate.Sometimes{Interval: time.Second}}
 	s.Tune(o.Tuning)
 	return s
 }
