@@ -56,7 +56,7 @@ var bodies = sync.Pool{New: func() any { return new([]byte) }}
 // ErrPlain is the cause of the refusal of a client without TLS.
 var ErrPlain = errors.New("the client does not use TLS")
 
-// ErrKafka is the cause of the refusal of input that begins with two zero bytes, like the first request of Kafka's clients.
+// ErrKafka is the cause of the refusal of input that begins like the first request of Kafka's clients.
 var ErrKafka = errors.New("the client uses Kafka's protocol")
 
 // A TLS client starts with these two bytes, and no verb does. It gets an error at once, because its greeting may
@@ -211,6 +211,12 @@ func (p *Parser) HandOver(taken, next *Parser) {
 	p.w, p.seen, p.need, p.filled = taken.r, 0, 0, false
 }
 
+// isKafka reports whether input begins with a small size and the key of ApiVersions or Metadata, within one line.
+func isKafka(input []byte) bool {
+	const apiVersions, metadata = 18, 3
+	return len(input) >= 6 && input[1] == 0 && input[2] != '\n' && input[3] != '\n' && input[4] == 0 && (input[5] == apiVersions || input[5] == metadata)
+}
+
 // Next parses the next complete command. It returns false if none is complete yet. An error is an *errcode.Error after
 // which the connection must be closed: the rest of the input cannot be parsed, and Next must not be called again.
 func (p *Parser) Next(c *Command) (bool, error) {
@@ -222,7 +228,7 @@ func (p *Parser) Next(c *Command) (bool, error) {
 		if pending[0] == tlsHandshake && pending[1] == tlsMajor {
 			return false, errcode.New(errcode.NotSupported, "this looks like TLS, which this server does not speak", "connect without it")
 		}
-		if pending[0] == 0 && len(pending) > 1 && pending[1] == 0 {
+		if pending[0] == 0 && isKafka(pending) {
 			return false, errcode.Wrap(errcode.NotSupported, ErrKafka, "this looks like Kafka's protocol, which has its own port",
 				"give the client the address of kafka.listen, which --kafka sets")
 		}

@@ -96,7 +96,7 @@ func TestParserTakesCommandsApart(t *testing.T) {
 		{"line that never ends", long, "closed LINE_TOO_LONG"},
 		{"tls", "\x16\x03\x01\x00\xa5\nPING\n", "closed NOT_SUPPORTED"},
 		{"tls behind a command", "PING\n\x16\x03", "PING\nclosed NOT_SUPPORTED"},
-		{"kafka", "\x00\x00\x00\x0a\x00\x12", "closed NOT_SUPPORTED"},
+		{"kafka", "\x00\x00\x00\x0e\x00\x12", "closed NOT_SUPPORTED"},
 		{"http", "POST / HTTP/1.1\r\nHost: a\r\n\r\nPING\r\n", "closed NOT_SUPPORTED"},
 		{"http behind a command", "PING\nDELETE /a HTTP/1.0\nPING\n", "PING\nclosed NOT_SUPPORTED"},
 		{"http by verbs of ours", "GET / HTTP/1.1\nPING\n", "closed NOT_SUPPORTED"},
