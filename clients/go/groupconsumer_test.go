@@ -561,7 +561,7 @@ func TestNewGroupConsumerRefusesInvalidArguments(t *testing.T) {
 	for name, try := range map[string]func() (*GroupConsumer, error){
 		"no topic":   func() (*GroupConsumer, error) { return c.NewGroupConsumer(longContext(t), "g", nil) },
 		"blank":      func() (*GroupConsumer, error) { return c.NewGroupConsumer(longContext(t), "g", []string{"a b"}) },
-		"group name": func() (*GroupConsumer, error) { return c.NewGroupConsumer(longContext(t), "g.h", []string{"t"}) },
+		"group name": func() (*GroupConsumer, error) { return c.NewGroupConsumer(longContext(t), "g h", []string{"t"}) },
 		"until latest": func() (*GroupConsumer, error) {
 			return c.NewGroupConsumer(longContext(t), "g", []string{"t"}, WithConsumerOptions(UntilLatest()))
 		},
