@@ -142,6 +142,8 @@ func checkBatch(b record.Batch, keyed bool) error {
 		return checkUnpacked(b, keyed, int(codec.BatchLimit(len(b))), math.MaxInt)
 	case b.Codec() != 0:
 		return nil // only consumers decompress the records
+	case !keyed && b.IsUsual():
+		return nil
 	}
 	var r record.Record
 	it := record.NewIterator(b)

@@ -1,0 +1,37 @@
+package record
+
+import (
+	"bytes"
+	"testing"
+)
+
+// Each byte of the records takes each value. A batch that is still usual must pass the Iterator.
+func TestUsualBatchesAreValid(t *testing.T) {
+	var builder Builder
+	builder.Reset(nil)
+	for i, value := range [][]byte{nil, {}, []byte("v"), make([]byte, 70)} {
+		builder.Append(&Record{Timestamp: 1000 + 100*int64(i%3), Key: value, Value: value})
+	}
+	valid := builder.Finish(0, 0)
+	if !valid.IsUsual() {
+		t.Fatal("the batch is not usual")
+	}
+	for at := lastDeltaAt; at < len(valid); at++ {
+		for value := range 256 {
+			b := Batch(bytes.Clone(valid))
+			if b[at] = byte(value); b.checkCount() != nil || !b.IsUsual() {
+				continue
+			}
+			var r Record
+			it := NewIterator(b)
+			for want := range Offset(b.Count()) {
+				if off, ok := it.Next(&r); !ok || off != want || r.Timestamp > b.MaxTimestamp() {
+					t.Fatalf("byte %d is %d: offset %d, %v, %v", at, value, off, r, it.Err())
+				}
+			}
+			if it.Next(&r); it.Err() != nil {
+				t.Fatalf("byte %d is %d: %v", at, value, it.Err())
+			}
+		}
+	}
+}
