@@ -26,9 +26,10 @@ type Fetch struct {
 	Parts []Part // the results of Run, one for each item
 	nowMS int64
 
-	client *Client
-	led    bool   // see FetchLed
-	access uint64 // the changes of the rules that Parts reflect
+	client    *Client
+	led       bool   // see FetchLed
+	copiedMax int64  // the same
+	access    uint64 // the changes of the rules that Parts reflect
 }
 
 // Part is the result for one partition. It has batches, a fault, or neither.
@@ -58,10 +59,10 @@ func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
 }
 
 // FetchLed is Fetch for a client that reads offsets at their leaders, as Lead describes. Each part gets its high
-// watermark, and no batch without a record for the client.
-func (c *Client) FetchLed(r request.Fetch) *Fetch {
+// watermark, and no batch without a record for the client. copiedMax limits the bytes that are read into memory.
+func (c *Client) FetchLed(r request.Fetch, copiedMax int64) *Fetch {
 	f := c.Fetch(r, 0)
-	f.led = true
+	f.led, f.copiedMax = true, copiedMax
 	return f
 }
 
@@ -206,6 +207,7 @@ const (
 // A fetch holds one file descriptor for each partition with batches. If there are not enough descriptors, gather keeps
 // the partitions that it has read.
 func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
+	room := f.copiedMax
 	for i := range f.Parts {
 		p := &f.Parts[i]
 		if p.Fault == "" && isClosed(p.topic.Gone()) {
@@ -217,6 +219,9 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
 			}
 			p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().LogStart()
+			if _, hasFiles := p.log.Log().(commitlog.Copy); !hasFiles || room <= 0 {
+				limit = min(limit, room)
+			}
 		}
 		if p.Fault == "" && (size == 0 || limit > 0) {
 			n, err := p.read(ctx, limit, size == 0, f.led)
@@ -230,7 +235,9 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			case f.led && n > 0 && (p.InMemory || !p.log.IsInLastSegment(p.off)): // it may not have all that exists
 				after = gatherAnswer
 			}
-			size += n
+			if size += n; p.InMemory {
+				room -= n
+			}
 		}
 		if p.Fault != "" {
 			after = gatherAnswer

@@ -22,6 +22,8 @@ import (
 const (
 	// fetchWaitMax ends longer polls, whose clients then ask again.
 	fetchWaitMax = time.Minute
+	// fetchBytesMax is the default limit of Kafka's brokers for an answer.
+	fetchBytesMax = 55 << 20
 	// copyBytesMax is the size up to which batches are copied into the answer. That costs less than a call of sendfile.
 	copyBytesMax = 8 << 10
 	// quotaSlices is how many slices of a user's quota one answer may take. A longer one could exceed the client's timeout.
@@ -35,7 +37,7 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 		return
 	}
 	ask := request.Fetch{
-		Max: int64(min(int(r.MaxBytes), c.tuned.Pending, quotaSlices*c.Slice(c.tuned.Pending))), Wait: min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
+		Max: int64(min(int(r.MaxBytes), fetchBytesMax, quotaSlices*c.Slice(fetchBytesMax))), Wait: min(time.Duration(max(r.MaxWaitMillis, 0))*time.Millisecond, fetchWaitMax),
 	}
 	ask.Min = min(int64(r.MinBytes), ask.Max)
 	seen := make(map[service.At]bool, k.Elements)
@@ -52,7 +54,7 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 	if len(ask.Items) == 0 {
 		ask.Wait = 0
 	}
-	f := c.client.FetchLed(ask)
+	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
 	f.Run(c.gone, nil)
 	defer f.Release()
 	c.sendFetched(k, f)
