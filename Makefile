@@ -54,15 +54,17 @@ SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
 # records, or mostly start and kill processes.
 JOBS := raced/others plain/replication plain/cluster raced/integration raced/chaos/cluster plain/chaos/cluster raced/cluster \
 	plain/others plain/rest plain/dist raced/bridge plain/zookeeper plain/etcd plain/stores plain/chaos/step plain/integration
-# The job plain/others runs two of these light packages at a time. raced/others has all remaining packages.
-PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console permissions httpapi) \
-	plugins/storage/crashtest plugins/metadata/metadatatest
-# Of these packages, plain/rest runs only the tests that make test has left out, and has listed in LEFT_OUT. They start
-# few goroutines, or only test programs.
-PLAIN_REST := $(addprefix server/test/,transcript plugins cli readme) server/internal/lint plugins/sdk/plugintest \
-	$(addprefix plugins/storage/,filelog storagetest archive) plugins/partitioner/partitionertest \
-	$(addprefix protocol/,kafkalog line record record/codec) $(addprefix internal/,classic group placement replica)
+# The job plain/others runs two of these light packages at a time.
+PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console npm permissions httpapi) \
+	plugins/storage/crashtest plugins/metadata/metadatatest protocol/partition
+# raced/others has these packages with many goroutines. Each word is a pattern for grep.
+RACED_OTHERS := /clients/go$$ /plugins/host /plugins/storage/logdir /plugins/storage/stream /server/internal/broker$$ /server/internal/cluster \
+	/server/internal/coordinator$$ /server/internal/front/text /server/internal/log/commitlog /server/internal/log/subjectindex \
+	/server/internal/peer /server/internal/replication /server/internal/service$$ /server/test/client$$ /server/test/compaction /server/test/kafkawire
+# In all other packages, plain/rest runs the tests that make test has left out. It has listed them in this file.
 LEFT_OUT := $(CURDIR)/bin/test/left-out
+UNTESTED := $(filter-out $(notdir $(JOBS) $(PLAIN_OTHERS) $(subst $$,,$(RACED_OTHERS))),$(LONG))
+$(if $(UNTESTED),$(error no job of test-all has these packages of LONG: $(UNTESTED)))
 
 # Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
 RACED_OF_cluster := TestBrokerJoins TestSingleReplicaMoves TestFailoverKeeps TestNextCoordinatorKeepsPos TestDeathOfA \
@@ -171,12 +173,13 @@ raced/%: test-programs
 plain/%: test-programs
 	$(call plain,$(call share,-skip,$(RACED_OF_$*)) $(call share,-run,$(PLAIN_OF_$*)) ./server/test/$*)
 raced/others: test-programs
-	$(call raced,$$($(GO) list ./... | grep -vx $(addprefix -e $(MODULE)/,$(PLAIN_OTHERS) $(PLAIN_REST) $(patsubst raced/%,server/test/%,$(JOBS:plain/%=raced/%)))))
+	$(call raced,$$($(GO) list ./... | grep $(RACED_OTHERS:%=-e '%')))
 plain/others plain/rest: TESTJOBS := 2
 plain/others: test-programs
 	$(call plain,$(PLAIN_OTHERS:%=./%))
 plain/rest: test-programs
-	left=$$(sort -u '$(LEFT_OUT)' | paste -sd'|') && [ -n "$$left" ] && $(call plain,-run "^($$left)\$$" $(PLAIN_REST:%=./%))
+	left=$$(grep -v $(RACED_OTHERS:%=-e '%') $(patsubst %,-e '/%$$',$(PLAIN_OTHERS) $(patsubst raced/%,server/test/%,$(JOBS:plain/%=raced/%))) '$(LEFT_OUT)') && \
+		$(call plain,-run "^($$(echo "$$left" | cut -d' ' -f1 | sort -u | paste -sd'|'))\$$" $$(echo "$$left" | cut -d' ' -f2- | sort -u))
 
 # apt-install installs the Debian packages $(1), if there are any.
 define apt-install

@@ -44,6 +44,9 @@ func Missing(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
+// packageDir is where the tests of a package start.
+var packageDir, _ = os.Getwd()
+
 // LeaveOut notes that a test, or a part of it, does not run. make test-all runs the noted tests after make test.
 func LeaveOut(t testing.TB) {
 	t.Helper()
@@ -51,7 +54,7 @@ func LeaveOut(t testing.TB) {
 		name, _, _ := strings.Cut(t.Name(), "/")
 		f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 		if err == nil {
-			_, err = fmt.Fprintln(f, name)
+			_, err = fmt.Fprintln(f, name, packageDir)
 			err = errors.Join(err, f.Close())
 		}
 		if err != nil {
