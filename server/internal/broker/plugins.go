@@ -45,7 +45,7 @@ func (b *Broker) PluginsOf(ctx context.Context, id int32) (all []answer.Plugin, 
 	if b.isThis(id) {
 		return b.Plugins(), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, applyTime)
+	ctx, cancel := context.WithTimeout(ctx, applyTime+metadataTimeout) // for its first list, a broker hashes all programs
 	defer cancel()
 	err := b.askAbout(ctx, id, Command{Name: commandPlugins}, &all)
 	return all, err
