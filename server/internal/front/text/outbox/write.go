@@ -23,8 +23,6 @@ func (b *Outbox) Write(nc net.Conn) error {
 		b.abandonLocked()
 		b.freeLocked()
 	}()
-	to := b.sender(nc)
-	to.Progress = b.setSending
 	var out []byte
 	var acks []Ack
 	var receipts []receipt
@@ -59,7 +57,7 @@ func (b *Outbox) Write(nc net.Conn) error {
 		b.live.sending, b.live.queued = b.live.queued, 0
 		b.pending.sending = len(out)
 		b.mu.Unlock()
-		sent, err := to.Send(out)
+		sent, err := b.send(nc, out)
 		b.mu.Lock()
 		b.live.sending, b.pending.sending = 0, 0
 		b.sent.bytes += int64(sent)
@@ -101,6 +99,17 @@ func (b *Outbox) SendNow(nc net.Conn) bool {
 
 func (b *Outbox) sender(nc net.Conn) socket.Sender {
 	return socket.Sender{Conn: nc, Deadline: b.opt.WriteDeadline, Pacer: b.opt.Pacer}
+}
+
+// send keeps the sender off the stack of an idle writer.
+//
+//go:noinline
+func (b *Outbox) send(nc net.Conn, p []byte) (int, error) {
+	to := b.sender(nc)
+	if len(p) > bufferKeep {
+		to.Progress = b.setSending
+	}
+	return to.Send(p)
 }
 
 // gatherAcksLocked lets the goroutines of other partitions run that are about to report an outcome, so that their
