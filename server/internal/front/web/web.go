@@ -45,8 +45,22 @@ func New(ready func() error) *Server {
 	return s
 }
 
-// RenewTimeout starts the time for writing an answer again. A failure shows in that write.
-func RenewTimeout(w http.ResponseWriter) {
+// TimeWrites returns a writer whose time limit begins with each write. On a busy machine, the check of a password or the
+// collection of the metrics can use up a limit that begins with the request.
+func TimeWrites(w http.ResponseWriter) http.ResponseWriter {
+	renewTimeout(w)
+	return timedWriter{w}
+}
+
+type timedWriter struct{ http.ResponseWriter }
+
+func (w timedWriter) Write(p []byte) (int, error) {
+	renewTimeout(w.ResponseWriter)
+	return w.ResponseWriter.Write(p)
+}
+
+// renewTimeout starts the time for writing an answer again. A failure shows in that write.
+func renewTimeout(w http.ResponseWriter) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout))
 }
 

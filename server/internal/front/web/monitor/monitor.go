@@ -48,7 +48,7 @@ func (s Source) Pages() map[string]http.HandlerFunc {
 func (s Source) guard(page func(http.ResponseWriter, *http.Request, *service.Client)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		client, err := web.LogIn(s.Service, r)
-		web.RenewTimeout(w) // on a busy machine, the check of a password can use it up
+		w = web.TimeWrites(w)
 		if err == nil {
 			err = client.Authorize(service.Describe, service.Cluster())
 		}
