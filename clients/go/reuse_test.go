@@ -112,7 +112,7 @@ func TestReusedRecordsCostNoMemory(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		r := consumer(t, c, []string{"t@earliest"}, append(opts, UntilLatest(), WithFetchBytes(1<<20), WithPrefetchBytes(2<<20))...)
 		n := 0
-		for _, err := range r.Records(ctx) {
+		for _, err := range r.Records(longContext(t)) { // with the race detector, all passes together can exceed one limit
 			if err != nil {
 				t.Fatal(err)
 			}
