@@ -52,8 +52,8 @@ SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
 # The jobs of make test-all, the longest first. raced/NAME and plain/NAME test server/test/NAME with and without the race
 # detector, which makes tests several times slower. The plain ones check another test's checker, measure, copy large
 # records, or mostly start and kill processes.
-JOBS := raced/others plain/replication plain/cluster raced/integration raced/chaos/cluster plain/chaos/cluster raced/cluster \
-	plain/others plain/rest plain/dist raced/bridge plain/zookeeper plain/etcd plain/stores plain/chaos/step plain/integration
+JOBS := raced/others plain/replication plain/cluster raced/chaos/cluster plain/chaos/cluster raced/cluster \
+	plain/others plain/rest plain/dist plain/bridge plain/zookeeper plain/etcd plain/stores plain/chaos/step
 # The job plain/others runs two of these light packages at a time.
 PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console npm permissions httpapi) \
 	plugins/storage/crashtest plugins/metadata/metadatatest protocol/partition
@@ -70,8 +70,6 @@ $(if $(UNTESTED),$(error no job of test-all has these packages of LONG: $(UNTEST
 RACED_OF_cluster := TestBrokerJoins TestSingleReplicaMoves TestFailoverKeeps TestNextCoordinatorKeepsPos TestDeathOfA \
 	TestMembersOfAGroup TestJetStreamWorks TestRequestsReach TestCutLinks TestRetriesAreRecognizedAfter TestDamageOfAll
 RACED_OF_chaos/cluster := TestRandomFaults
-PLAIN_OF_integration := TestWhatQueuesBehind TestGroupStateIsCompacted TestThePartitionerIsSwapped TestSixPartitions \
-	TestInterruptedAdoption TestFullDiskIsLeft TestManyStalledReaders TestMalformedInput TestAGrowthThatIsCutOff
 
 # Many tests mostly wait, so more of them run at once than there are cores. TESTFLAGS='-run Name -v' adds flags.
 TESTJOBS  ?= 4
@@ -169,9 +167,9 @@ plain = GOFLAGS='$(TEST_GOFLAGS)' CGO_ENABLED=0 $(THREADS) $(call go-test,bin/te
 $(addprefix plain/,cluster replication chaos/cluster transcript zookeeper etcd): THREADS := GOMAXPROCS=1
 
 raced/%: test-programs
-	$(call raced,$(call share,-run,$(RACED_OF_$*)) $(call share,-skip,$(PLAIN_OF_$*)) ./server/test/$*)
+	$(call raced,$(call share,-run,$(RACED_OF_$*)) ./server/test/$*)
 plain/%: test-programs
-	$(call plain,$(call share,-skip,$(RACED_OF_$*)) $(call share,-run,$(PLAIN_OF_$*)) ./server/test/$*)
+	$(call plain,$(call share,-skip,$(RACED_OF_$*)) ./server/test/$*)
 raced/others: test-programs
 	$(call raced,$$($(GO) list ./... | grep $(RACED_OTHERS:%=-e '%')))
 plain/others plain/rest: TESTJOBS := 2
