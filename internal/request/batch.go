@@ -29,16 +29,10 @@ func CheckBatchesFor(b []byte, topic string, set *setting.Topic) (int32, *errcod
 	return checkBatches(b, set.MessageBytes, topic)
 }
 
-// kafkaOverhead is what Kafka's default limit for a batch has in addition to ours.
-const kafkaOverhead = 12
-
 // CheckOpened is CheckBatchesFor for one batch, whose records it also checks if they are compressed.
 func CheckOpened(ctx context.Context, b record.Batch, topic string, set *setting.Topic) (int32, *errcode.Error) {
-	limit := set.MessageBytes
-	if limit == setting.Defaults().MessageBytes {
-		limit += kafkaOverhead
-	}
-	if b.Codec() == record.CodecNone {
+	limit := set.KafkaBatchBytes()
+	if b.Codec() == record.CodecNone || len(b) > limit || b.Check() != nil { // checkBatches reports the last two
 		if !set.IsCompacted() {
 			topic = ""
 		}
@@ -46,9 +40,6 @@ func CheckOpened(ctx context.Context, b record.Batch, topic string, set *setting
 	}
 	var err error
 	for _, lane := range lanes {
-		if len(b) > limit || b.Check() != nil { // checkBatches reports it
-			break
-		}
 		select {
 		case lane.turns <- struct{}{}:
 		case <-ctx.Done():

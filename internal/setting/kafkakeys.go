@@ -39,7 +39,7 @@ type kafkaKey struct {
 
 const (
 	noLimit = "9223372036854775807"
-	// batchOverhead is what Kafka's default of max.message.bytes adds to 1 MiB.
+	// batchOverhead is the number of bytes by which Kafka's default of max.message.bytes exceeds 1 MiB.
 	batchOverhead = 12
 	// timeMax stands for all longer times, which could overflow.
 	timeMax = 100 * 365 * 24 * time.Hour
@@ -133,12 +133,15 @@ func timestampType(t *Topic) string {
 	return "CreateTime"
 }
 
-func batchBytes(t *Topic) string {
+// KafkaBatchBytes returns the size limit for a batch from one of Kafka's clients.
+func (t *Topic) KafkaBatchBytes() int {
 	if t.MessageBytes == Defaults().MessageBytes {
-		return fmt.Sprint(t.MessageBytes + batchOverhead)
+		return t.MessageBytes + batchOverhead
 	}
-	return fmt.Sprint(t.MessageBytes)
+	return t.MessageBytes
 }
+
+func batchBytes(t *Topic) string { return fmt.Sprint(t.KafkaBatchBytes()) }
 
 func setBatchBytes(t *Topic, value string) {
 	n, usual := int(number(value)), Defaults().MessageBytes
