@@ -24,17 +24,17 @@ func ofCluster(err *errcode.Error) *errcode.Error {
 	return errcode.Wrap(err.Code, errOfCluster, err.What, err.Hint)
 }
 
-// configured is what has configurations.
-type configured struct {
+// configResource names a topic or a broker in a request about configurations.
+type configResource struct {
 	kind kmsg.ConfigResourceType
 	name string
 }
 
 func (c *conn) describeConfigs(_ context.Context, r *kmsg.DescribeConfigsRequest) kmsg.Response {
 	res := kmsg.NewPtrDescribeConfigsResponse()
-	seen := make(map[configured]bool) // so that a small request cannot have a huge response
+	seen := make(map[configResource]bool) // so that a small request cannot have a huge response
 	for _, asked := range r.Resources {
-		of := configured{asked.ResourceType, asked.ResourceName}
+		of := configResource{asked.ResourceType, asked.ResourceName}
 		if seen[of] {
 			continue
 		}
@@ -51,7 +51,7 @@ func (c *conn) describeConfigs(_ context.Context, r *kmsg.DescribeConfigsRequest
 	return res
 }
 
-func (c *conn) configsOf(of configured) ([]setting.KafkaConfig, *errcode.Error) {
+func (c *conn) configsOf(of configResource) ([]setting.KafkaConfig, *errcode.Error) {
 	if of.kind == kmsg.ConfigResourceTypeTopic {
 		return c.client.TopicConfigs(of.name)
 	}
@@ -98,8 +98,8 @@ func describeConfig(r *kmsg.DescribeConfigsRequest, k setting.KafkaConfig, kind 
 
 func (c *conn) alterConfigs(ctx context.Context, r *kmsg.AlterConfigsRequest) kmsg.Response {
 	res := kmsg.NewPtrAlterConfigsResponse()
-	for of, err := range once(ctx, r.Resources, func(r *kmsg.AlterConfigsRequestResource) configured {
-		return configured{r.ResourceType, r.ResourceName}
+	for of, err := range once(ctx, r.Resources, func(r *kmsg.AlterConfigsRequestResource) configResource {
+		return configResource{r.ResourceType, r.ResourceName}
 	}) {
 		all := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: of.ResourceType, ResourceName: of.ResourceName}
 		for _, k := range of.Configs {
@@ -117,8 +117,8 @@ func (c *conn) alterConfigs(ctx context.Context, r *kmsg.AlterConfigsRequest) km
 
 func (c *conn) incrementalAlterConfigs(ctx context.Context, r *kmsg.IncrementalAlterConfigsRequest) kmsg.Response {
 	res := kmsg.NewPtrIncrementalAlterConfigsResponse()
-	for of, err := range once(ctx, r.Resources, func(r *kmsg.IncrementalAlterConfigsRequestResource) configured {
-		return configured{r.ResourceType, r.ResourceName}
+	for of, err := range once(ctx, r.Resources, func(r *kmsg.IncrementalAlterConfigsRequestResource) configResource {
+		return configResource{r.ResourceType, r.ResourceName}
 	}) {
 		if err == nil {
 			err = c.alter(ctx, of, service.ConfigChange{DryRun: r.ValidateOnly})

@@ -33,7 +33,6 @@ type conn struct {
 
 	ctx      context.Context // ends when nothing can be answered any more
 	abort    context.CancelFunc
-	gone     <-chan struct{} // closed when no more requests are read; those that wait are answered then
 	stopRead context.CancelFunc
 
 	in      input // of the reader
@@ -64,7 +63,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.ctx, c.abort = context.WithCancel(s.cutOff)
 	c.in.ctx, c.stopRead = context.WithCancel(c.ctx)
-	c.gone, c.seen.start = c.in.ctx.Done(), time.Now()
+	c.seen.start = time.Now()
 	c.memory.share.Of, c.memory.freed = s.opt.Budget, make(chan struct{}, 1)
 	c.out.to = socket.Sender{Conn: c.nc, Deadline: c.tuned.WriteDeadline, Pacer: c}
 	return c

@@ -55,7 +55,7 @@ func (c *conn) fetch(k *call, r *kmsg.FetchRequest) {
 		ask.Wait = 0
 	}
 	f := c.client.FetchLed(ask, int64(c.tuned.Pending))
-	f.Run(c.gone, nil)
+	f.Run(c.in.ctx.Done(), nil)
 	defer f.Release()
 	c.sendFetched(k, f)
 }

@@ -69,7 +69,7 @@ func (c *conn) coordinatorOf(ctx context.Context, kind int8, key string) kmsg.Fi
 		return kmsg.FindCoordinatorResponseCoordinator{Key: key, NodeID: -1, Port: -1, ErrorCode: code, ErrorMessage: &text}
 	}
 	if kind == ofTransaction {
-		return refuse(kerr.TransactionalIDAuthorizationFailed.Code, "Trunkline does not offer transactions; remove transactional.id, idempotence works without it")
+		return refuse(kerr.TransactionalIDAuthorizationFailed.Code, noTransactions)
 	}
 	if kind != ofGroup {
 		return refuse(kerr.InvalidRequest.Code, "Trunkline does not offer share groups; use a consumer group")

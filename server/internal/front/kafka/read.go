@@ -32,7 +32,7 @@ const (
 
 // input is the state of a connection's reader.
 type input struct {
-	ctx      context.Context
+	ctx      context.Context // ends when no more requests are read; those that wait are answered then
 	from     *bufio.Reader
 	inside   bool      // a part of a request has arrived
 	deadline time.Time // of the socket
@@ -91,7 +91,7 @@ func (c *conn) awaitRequest() (int, error) {
 	for c.memory.add(0) > c.tuned.Pending && c.in.ctx.Err() == nil {
 		select {
 		case <-c.memory.freed:
-		case <-c.gone:
+		case <-c.in.ctx.Done():
 		}
 	}
 	c.in.inside = true
