@@ -44,7 +44,7 @@ func keys() []key {
 			socket(func(c *Config) *string { return &c.Listen }, false)},
 		{"http", "127.0.0.1:8766", "http", "Address for the console, the HTTP API, metrics and health checks. \"-\" turns HTTP off; port 0 picks a free port.",
 			socket(func(c *Config) *string { return &c.HTTP }, true)},
-		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised(func(c *Config) *string { return &c.Advertise })},
+		{"advertise", "", "advertise", "Address that clients are given for reconnecting, and other brokers for connecting. Empty: the address they used, and for brokers one of the machine.", advertised()},
 		{"broker_id", auto, "broker-id", "Number of this broker. auto: a data directory keeps its number. A new one gets 1, or the next free number of its cluster.",
 			brokerID()},
 		{"rack", "", "rack", "Rack or zone of this broker. The copies of a partition are spread over racks. Empty: the broker is a rack of its own.", rack()},
@@ -208,9 +208,9 @@ func listenable(s string) error {
 	return nil
 }
 
-func advertised(at func(*Config) *string) kind {
+func advertised() kind {
 	return parsed("HOST:PORT or empty", func(c *Config, s string) error {
-		*at(c) = s
+		c.Advertise = s
 		if s == "" {
 			return nil
 		}
