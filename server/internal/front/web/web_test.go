@@ -2,9 +2,11 @@ package web
 
 import (
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 )
 
 func TestRequestsFromWebPages(t *testing.T) {
@@ -37,5 +39,24 @@ func TestRequestsFromWebPages(t *testing.T) {
 				t.Errorf("the answer has the policy %q", policy)
 			}
 		})
+	}
+}
+
+func TestAnswerAfterTheRequestsTimeIsOver(t *testing.T) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		timed := TimeWrites(w)
+		if err := http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)); err != nil {
+			t.Error(err)
+		}
+		answer(timed, nil)
+	}))
+	defer s.Close()
+	got, err := s.Client().Get(s.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = got.Body.Close() }()
+	if body, err := io.ReadAll(got.Body); string(body) != "ok\n" {
+		t.Errorf("got %q, %v, want ok", body, err)
 	}
 }
