@@ -74,7 +74,7 @@ type Identity struct {
 	Instance string `json:"instance,omitempty"` // of a static member
 }
 
-// Member is what is stored of a member. Its slices are never changed in place.
+// Member is the stored state of a group member. Do not modify its slices: copies share them.
 type Member struct {
 	Identity
 	User        string     `json:"user,omitempty"`
@@ -138,7 +138,7 @@ type Store struct {
 	Record Record
 }
 
-// Effects is what the caller must do.
+// Effects lists the answers to send and the states to store.
 type Effects struct {
 	Answers []Answer
 	Stores  []Store

@@ -55,7 +55,7 @@ type position struct {
 	note    Note
 }
 
-// Note is what one of Kafka's clients has committed with an offset. Any other move of the position removes it.
+// Note holds the extra fields of an offset commit from Kafka's clients. Any other move of the position clears it.
 type Note struct {
 	Metadata    string        `json:"metadata,omitempty"`
 	ClientEpoch *record.Epoch `json:"client_epoch,omitempty"` // leader epoch of the last record that the client has read

@@ -28,7 +28,7 @@ type Fetch struct {
 
 	client    *Client
 	led       bool   // see FetchLed
-	copiedMax int64  // the same
+	copiedMax int64  // see FetchLed
 	access    uint64 // the changes of the rules that Parts reflect
 }
 
