@@ -118,6 +118,16 @@ func (c *conn) task(f func()) {
 	c.tasks.Go(func() { c.guard(f) })
 }
 
+// aside runs f in another goroutine and waits for it. The reader's stack stays small, which matters for idle connections.
+func (c *conn) aside(f func()) {
+	done := make(chan struct{})
+	c.task(func() {
+		defer close(done)
+		f()
+	})
+	<-done
+}
+
 // serve calls read directly. With a few frames more, the runtime no longer shrinks the stack of an idle reader.
 func (c *conn) serve(refusal *errcode.Error) {
 	c.task(func() {
@@ -127,7 +137,8 @@ func (c *conn) serve(refusal *errcode.Error) {
 			_ = c.nc.SetReadDeadline(time.Now()) // wake the reader
 		}
 	})
-	reason := c.open()
+	var reason error
+	c.aside(func() { reason = c.open() })
 	switch {
 	case reason != nil || c.peer != nil:
 	case refusal != nil:

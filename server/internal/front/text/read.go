@@ -161,7 +161,7 @@ func (c *conn) handle(cmd *line.Command) {
 	case line.Auth:
 		c.handleAuth(cmd)
 	case line.Connect:
-		c.handleConnect(cmd)
+		c.aside(func() { c.handleConnect(cmd) })
 	case line.Sub:
 		c.handleSub(cmd)
 	case line.Unsub:
