@@ -61,7 +61,7 @@ func built(t *testing.T, checkout, pattern string) string {
 
 func output(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*harness.Patience) // install-test alone runs dpkg six times
 	defer cancel()
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	if err != nil {
