@@ -89,7 +89,7 @@ func (p producing) prepare(tb testing.TB, s logServers, length time.Duration) tu
 			to.flush()
 			return r
 		}
-		run(0) // connects
+		run(length / 10) // connects, and gives each partition its first segment
 		timed(func() reading { return run(length) })
 		to.close()
 		s.remove(tb, topic)
