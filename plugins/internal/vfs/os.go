@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writePiece bounds one pwrite. Pieces of 64 KiB write at a steady speed where single calls of 1 MiB swing widely,
+// writePiece bounds one pwrite. Pieces of 256 KiB write at a steady speed where single calls of 1 MiB swing widely,
 // because the kernel then builds very large folios from cold memory.
-const writePiece = 64 << 10
+const writePiece = 256 << 10
 
 // Permissions of new files and directories, before the umask. Other users must not read the log.
 const (

@@ -26,7 +26,7 @@ const (
 	elementBytes = 512
 	// readBytes is the buffer of a connection. Larger requests are read into their frames.
 	readBytes = 4 << 10
-	// trustedBytes is how much memory a request gets before its bytes have arrived, unless the last one was larger.
+	// trustedBytes is how much memory a request gets before its bytes have arrived, unless an earlier one was larger.
 	trustedBytes = 64 << 10
 )
 
@@ -36,7 +36,7 @@ type input struct {
 	from     *bufio.Reader
 	inside   bool      // a part of a request has arrived
 	deadline time.Time // of the socket
-	last     int       // bytes of the last request
+	largest  int       // bytes of the largest request
 	running  *call     // the newest request, unless it is a Produce
 }
 
@@ -136,7 +136,7 @@ func (c *conn) awaitRunning() {
 
 // readCall reads and decodes a request. After an error the connection ends, so its memory is not returned.
 func (c *conn) readCall(size int) (k *call, err error) {
-	k = &call{frame: newFrame(min(size, max(trustedBytes, c.in.last))), raw: c.login.raw}
+	k = &call{frame: newFrame(min(size, max(trustedBytes, c.in.largest))), raw: c.login.raw}
 	for {
 		f := k.frame
 		had, room := len(f.bytes), min(size, cap(f.bytes))
@@ -152,7 +152,7 @@ func (c *conn) readCall(size int) (k *call, err error) {
 		k.frame.bytes = append(k.frame.bytes, f.bytes...)
 		f.Free()
 	}
-	c.in.last = size
+	c.in.largest = max(c.in.largest, size)
 	if c.seen.active.Store(time.Now().UnixMilli()); k.raw {
 		return k, nil
 	}

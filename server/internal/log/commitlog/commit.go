@@ -25,7 +25,11 @@ const keepBytesMax = 2 * groupBytesMax
 // commitAll is the writer: it writes group after group until the partition is closed and all have their outcome.
 func (p *Partition) commitAll() {
 	for {
-		switch g := p.nextGroup(); g {
+		g := p.nextGroup()
+		if g == nil || len(g.waiters) == 0 {
+			p.endBulkTurn()
+		}
+		switch g {
 		case nil:
 			if p.inFlight.wait() {
 				return
@@ -40,6 +44,7 @@ func (p *Partition) commitAll() {
 			p.dispatch(nil)
 		default:
 			p.dispatch(g)
+			p.endBulkTurn()
 		}
 	}
 }
@@ -70,7 +75,7 @@ func (p *Partition) rollAged() {
 func (p *Partition) nextGroup() *writeGroup {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for {
+	for waited := false; ; {
 		switch {
 		case p.longer && p.closed == nil:
 			p.longer = false
@@ -86,6 +91,10 @@ func (p *Partition) nextGroup() *writeGroup {
 			p.full = append(p.full[:0], p.full[1:]...)
 			p.wakePublishersLocked()
 			return g
+		case p.pending != nil && !waited && p.needsBulkTurnLocked():
+			p.awaitBulkTurnLocked()
+			waited = true
+			continue
 		case p.pending != nil:
 			g := p.pending
 			p.pending = nil
@@ -94,6 +103,7 @@ func (p *Partition) nextGroup() *writeGroup {
 		case p.closed != nil:
 			return nil
 		}
+		p.endBulkTurn() // the group was refused meanwhile
 		p.work.Wait()
 	}
 }

@@ -62,6 +62,7 @@ func (p *Partition) dispatch(g *writeGroup) {
 			g.resolveLocked(Outcome{Err: err})
 			p.completeLocked()
 		case !ready:
+			p.endBulkTurn()
 			f.changed.Wait()
 		case r.role == roleLeading:
 			g.state = groupWriting
@@ -71,6 +72,7 @@ func (p *Partition) dispatch(g *writeGroup) {
 		default:
 			g.state, g.epoch = groupForwarded, r.epoch
 			f.mu.Unlock()
+			p.endBulkTurn()
 			p.forward(g, r)
 			f.mu.Lock()
 		}

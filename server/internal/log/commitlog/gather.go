@@ -73,6 +73,7 @@ type writeGroup struct {
 	owner   Owner   // owner of the memory of buf, if it is not from the pool
 	loan    Owner   // accounts for a group beyond queueGroupsMax; nil for others
 	waiters []waiter
+	bulk    bool // see Batches
 
 	conditions []conditional // in the order of their records
 	duplicates []duplicate   // of records in this group
@@ -225,6 +226,8 @@ type Batches struct {
 	LeaderOnly bool
 	// AnySequence lets a producer that the partition does not know begin with any sequence number. It needs Fenced.
 	AnySequence bool
+	// Bulk means that the sender's next batches grow while it waits. See bulkTurns.
+	Bulk bool
 }
 
 // Owner is the owner of lent memory. Free returns the memory.
@@ -274,6 +277,7 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 		return false, false
 	}
 	p.addWaiterLocked(g, waiter{completion, b.Records, b.Link, fenceOf(completion), len(b.Bytes), b.AnySequence})
+	g.bulk = g.bulk || b.Bulk
 	if b.Owner != nil && len(g.buf) == 0 && len(b.Bytes) >= KeepBytesLeast {
 		g.keep(*b)
 		return true, true
@@ -395,7 +399,7 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 	if n := len(p.spare); n > 0 {
 		g, p.spare = p.spare[n-1], p.spare[:n-1]
 	}
-	g.groupKind, g.waiters = kind, g.waiters[:0]
+	g.groupKind, g.waiters, g.bulk = kind, g.waiters[:0], false
 	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
 	g.readers.Store(0)
 	g.pooled = buffers.Get().(*[]byte)

@@ -45,6 +45,7 @@ type Options struct {
 type Settings struct {
 	MessageBytes int  // bound on key + value + headers of one record
 	AppendTime   bool // records get the time at which their batch is committed
+	SyncsGroups  bool // each group is synced before it is acknowledged
 	KeyRequired  bool // single records without a key are refused
 	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
 	DuplicateWindow time.Duration
@@ -79,7 +80,8 @@ type Partition struct {
 
 	mu sync.Mutex
 	queue
-	writer sync.WaitGroup
+	writer      sync.WaitGroup
+	hasBulkTurn bool // owned by the writer
 
 	inFlight    inFlight
 	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower

@@ -1,0 +1,41 @@
+package commitlog
+
+import (
+	"runtime"
+	"time"
+)
+
+// A sync takes as much processor time as writing about 100 KiB, so large groups are cheaper than small ones. Partitions
+// therefore take turns with groups that can still grow. While a turn is free, no group waits.
+
+// bulkTurns has a token for each partition that writes a bulk group. The processors limit it, so all disks share it.
+var bulkTurns = make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))
+
+// bulkWaitMax limits the latency that the turns add, also with a slow disk or many partitions.
+const bulkWaitMax = 50 * time.Millisecond
+
+// needsBulkTurnLocked reports whether the pending group should wait for a turn. A store without files gets none,
+// because its plugin could delay the other partitions.
+func (p *Partition) needsBulkTurnLocked() bool {
+	_, isStreamed := p.Log().(streamed)
+	return p.pending.bulk && p.pending.size() < KeepBytesLeast && p.set.Load().SyncsGroups && !isStreamed && p.closed == nil
+}
+
+// awaitBulkTurnLocked waits for a turn, at most for bulkWaitMax. It releases the lock meanwhile, so that the group grows.
+func (p *Partition) awaitBulkTurnLocked() {
+	p.mu.Unlock()
+	defer p.mu.Lock()
+	select {
+	case bulkTurns <- struct{}{}:
+		p.hasBulkTurn = true
+	case <-time.After(bulkWaitMax):
+	}
+}
+
+// endBulkTurn returns the writer's turn, if it has one. The writer calls it before it waits for anything but its log.
+func (p *Partition) endBulkTurn() {
+	if p.hasBulkTurn {
+		p.hasBulkTurn = false
+		<-bulkTurns
+	}
+}
