@@ -127,10 +127,10 @@ run: build ## build and start a server
 
 # programs builds the programs for all tests into the directory $(1), with the build flags $(2). go-test uses them and runs go
 # test with the arguments $(3). GOFLAGS reaches the builds that tests start, so that all share one cache. -count=1: Go's test
-# cache does not track those programs. make lint runs go vet.
-programs = $(GO) build $(2) -ldflags '-X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
+# cache does not track those programs. make lint runs go vet. Without symbol tables (-s), programs are linked and hashed faster.
+programs = $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
 go-test  = TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' $(GO) test $(2) -vet=off -count=1 -p $(TESTJOBS) $(3) $(TESTFLAGS)
-TEST_GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+TEST_GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -ldflags=-s
 lint test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
 
 lint test: export CGO_ENABLED := 0

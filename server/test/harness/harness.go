@@ -41,7 +41,7 @@ func Main(m *testing.M, tags ...string) int {
 		return 1
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	args := []string{"build", "-o", dir + "/", "-tags", strings.Join(tags, ","), "-ldflags", "-X main.version=dev"}
+	args := []string{"build", "-o", dir + "/", "-tags", strings.Join(tags, ","), "-ldflags", "-s -X main.version=dev"}
 	if raceDetector {
 		args = append(args, "-race")
 	}

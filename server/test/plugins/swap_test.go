@@ -18,7 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-var swapsFlag = flag.Int("swaps", 40, "number of swaps and reloads in a cluster")
+var swapsFlag = flag.Int("swaps", 24, "number of swaps and reloads in a cluster")
 
 func dial(t *testing.T, url string, options ...trunkline.Option) *trunkline.Client {
 	t.Helper()

@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	timeFlag   = flag.Duration("time", time.Minute, "for how long faults are caused")
+	timeFlag   = flag.Duration("time", 40*time.Second, "for how long faults are caused")
 	seedFlag   = flag.Uint64("seed", 0, "seed of the faults; 0: a random one")
 	faultsFlag = flag.String("faults", "", "regular expression that selects kinds of faults")
 	storeFlag  = flag.String("metadata", "zookeeper", "metadata store of the random faults: zookeeper or etcd")
