@@ -24,7 +24,7 @@ func (b *Broker) Plugins() (all []answer.Plugin) {
 	for _, p := range b.plugins.Plugins() {
 		d := answer.Plugin{
 			Kind: p.Kind, Name: p.Name, Version: p.Version, Protocol: p.Protocol, State: p.State, PID: p.PID, Restarts: p.Restarts, Reloads: p.Reloads,
-			RSS: p.RSS, LastError: p.LastError, SHA256: p.SHA256, Shipped: p.Shipped, Path: p.Path, Interpreter: p.Interpreter,
+			RSS: p.RSS, LastError: p.LastError, SHA256: b.plugins.Hash(p), Shipped: p.Shipped, Path: p.Path, Interpreter: p.Interpreter,
 		}
 		if !p.Since.IsZero() {
 			d.Since = timestamp.Milli(p.Since.UnixMilli()).String()
@@ -39,6 +39,9 @@ func (b *Broker) Plugins() (all []answer.Plugin) {
 	}
 	return all
 }
+
+// PluginStates is Plugins without the hashes, which take long at first.
+func (b *Broker) PluginStates() []pluginpool.Plugin { return b.plugins.Plugins() }
 
 // PluginsOf is Plugins for any broker, or for this one if id is request.AnyBroker.
 func (b *Broker) PluginsOf(ctx context.Context, id int32) (all []answer.Plugin, _ error) {

@@ -22,6 +22,14 @@ func (c *Client) Plugins(ctx context.Context, r request.ListPlugins) (answer.Plu
 	return answer.Plugins{Plugins: all}, nil
 }
 
+// PluginStates returns the plugins of this broker without reading their programs.
+func (c *Client) PluginStates() ([]pluginpool.Plugin, *errcode.Error) {
+	if err := c.Authorize(Describe, Cluster()); err != nil {
+		return nil, err
+	}
+	return c.broker.PluginStates(), nil
+}
+
 // Plugin returns one plugin.
 func (c *Client) Plugin(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
 	list, err := c.Plugins(ctx, request.ListPlugins{Broker: r.Broker})

@@ -275,9 +275,9 @@ func TestHangingBridgeIsReportedAsDown(t *testing.T) {
 	h := start(t, "import:\n  - {subject: in, to: t}")
 	c := h.dial()
 	harness.Eventually(t, "the bridge runs", func() bool { return h.isRunning(c) })
-	h.signalBridge(syscall.SIGSTOP)
 	defer h.signalBridge(syscall.SIGCONT)
 	harness.Eventually(t, "the metric is 0", func() bool {
+		h.signalBridge(syscall.SIGSTOP) // each time, because a hanging process is replaced within seconds
 		_, text := get(t, "http://"+h.trunkline.HTTP+"/metrics")
 		return strings.Contains(text, `trunkline_bridge_up{bridge="house",direction="import",from="in",to="t"} 0`)
 	})

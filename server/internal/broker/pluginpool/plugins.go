@@ -44,7 +44,7 @@ func IsShipped(kind, name string) bool { return slices.Contains(Shipped(kind), n
 // Plugin is the state of a plugin for operators. A plugin that was never needed is stopped.
 type Plugin struct {
 	host.Status
-	Shipped bool   // the plugin is part of the server's binary, whose hash is SHA256
+	Shipped bool   // the plugin is part of the server's binary
 	Config  []byte // of a third party's process, or that which its start would get
 }
 
@@ -73,12 +73,19 @@ func (p *Pool) state(kind, name string) Plugin {
 		one.Status = sup.Status()
 	}
 	configured, ok := p.thirdParty.inUse(kind, name)
-	if one.Config = configured.Config; !ok {
-		one.Shipped, one.SHA256 = true, p.thirdParty.ownHash()
-	} else if one.SHA256 == "" {
-		one.SHA256, _ = p.thirdParty.inspect(pluginID{kind, name})
-	}
+	one.Config, one.Shipped = configured.Config, !ok
 	return one
+}
+
+// Hash returns the hash of a plugin's program. The first call for a program reads all of it.
+func (p *Pool) Hash(of Plugin) string {
+	if of.Shipped {
+		return p.thirdParty.ownHash()
+	}
+	if of.SHA256 == "" {
+		of.SHA256, _ = p.thirdParty.inspect(pluginID{of.Kind, of.Name})
+	}
+	return of.SHA256
 }
 
 // Usable returns the stores and partitioners as KIND/NAME. It leaves out those whose first start has failed, or would

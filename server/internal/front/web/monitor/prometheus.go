@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -198,8 +197,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	samples(out).activity(c.client.OwnActivity(), brokers)
-	plugins, _ := c.client.Plugins(context.Background(), request.ListPlugins{Broker: request.AnyBroker})
-	for _, p := range plugins.Plugins {
+	plugins, _ := c.client.PluginStates()
+	for _, p := range plugins {
 		if p.State == host.StateStopped && p.LastError == "" {
 			continue // it was never needed
 		}
