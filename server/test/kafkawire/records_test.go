@@ -3,6 +3,7 @@ package kafkawire
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -187,7 +189,7 @@ func TestProduceWithoutAnOutcomeTimesOut(t *testing.T) {
 	c, r := kafkaconn.Dial(t, s.Kafka), kafkaconn.Produce("a", 0, kafkaconn.Batch("x"))
 	expectCode(t, "before", c.Ask(r), nil)
 	store := s.Plugin("storage", "archive")
-	must(t, syscall.Kill(store, syscall.SIGSTOP))
+	must(t, testenv.Signal(store, syscall.SIGSTOP))
 	defer func() { _ = syscall.Kill(store, syscall.SIGCONT) }()
 	r.TimeoutMillis = 1
 	expectCode(t, "with a stopped store", c.Ask(r), kerr.RequestTimedOut)
@@ -316,5 +318,30 @@ func TestMetadataCreatesTopicsOnlyIfBothSidesAllowIt(t *testing.T) {
 	m = ask(t, strict.Kafka, kafkaconn.Metadata("a", true)).(*kmsg.MetadataResponse)
 	if expectCode(t, "not allowed", m, kerr.UnknownTopicOrPartition); m.Brokers[0].Host != "kafka.example" || m.Brokers[0].Port != 19092 {
 		t.Errorf("advertised: %+v", m.Brokers)
+	}
+}
+
+func TestFetchAnswersStayWithinTheServersLimits(t *testing.T) {
+	t.Parallel()
+	s := start(t, "TRUNKLINE_LIMITS_PENDING=4MiB")
+	c := kafkaconn.Dial(t, s.Kafka)
+	batch := kafkaconn.Batch(strings.Repeat("x", 500_000))
+	for storage, limit := range map[string]int{"filelog": 55 << 20, "archive": 4 << 20} {
+		const partitions = 8
+		do(t, s, fmt.Sprintf("TOPIC CREATE %s storage=%[1]s partitions=%d", storage, partitions))
+		for i := range int32(limit/len(batch) + partitions) {
+			expectCode(t, "produce", c.Ask(kafkaconn.Produce(storage, i%partitions, batch)), nil)
+		}
+		r, got := kafkaconn.Fetch(storage, 0, 0), 0
+		r.MaxBytes, r.Topics[0].Partitions = math.MaxInt32, nil
+		for p := range int32(partitions) {
+			r.Topics[0].Partitions = append(r.Topics[0].Partitions, kmsg.FetchRequestTopicPartition{Partition: p, CurrentLeaderEpoch: -1, PartitionMaxBytes: math.MaxInt32})
+		}
+		for _, p := range c.Ask(r).(*kmsg.FetchResponse).Topics[0].Partitions {
+			got += len(p.RecordBatches)
+		}
+		if got > limit || got < limit-len(batch) {
+			t.Errorf("%s: the answer has %d bytes, and the limit is %d", storage, got, limit)
+		}
 	}
 }

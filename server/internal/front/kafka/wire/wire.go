@@ -55,10 +55,11 @@ func Decode(frame []byte) (r Request, _ error) {
 	}
 	r.ClientID, r.Body = w.Span(max(0, int(w.Int16()))), r.Key.Request()
 	r.Body.SetVersion(r.Version)
-	w.version, w.flexible, w.isFetch = r.Version, r.Body.IsFlexible(), r.Key == kmsg.Fetch
+	w.version, w.flexible = r.Version, r.Body.IsFlexible()
 	w.tags()
 	body := w.Src
 	w.fields(parsed[r.Key])
+	w.endsFetch = r.Key == kmsg.Fetch
 	w.tags()
 	if r.Elements = w.elements; r.Elements > ElementsMax {
 		return r, ErrTooMany
@@ -72,10 +73,10 @@ func Decode(frame []byte) (r Request, _ error) {
 // walker skips the fields of a request, and counts its elements.
 type walker struct {
 	kbin.Reader
-	version  int16
-	flexible bool
-	isFetch  bool
-	elements int
+	version   int16
+	flexible  bool
+	endsFetch bool
+	elements  int
 }
 
 func (w *walker) fields(all []field) {
@@ -120,7 +121,7 @@ func (w *walker) tags() {
 	}
 	for n := w.Uvarint(); n > 0 && w.count(1); n-- {
 		tag, size := w.Uvarint(), w.Uvarint()
-		if w.Span(int(size)); tag == replicaState && w.isFetch {
+		if w.Span(int(size)); tag == replicaState && w.endsFetch {
 			w.Span(-1)
 		}
 	}
