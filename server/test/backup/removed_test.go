@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -57,6 +59,36 @@ func TestRemovedMessagesOfEarlierRunsStayRemoved(t *testing.T) {
 	}
 	to.run("trunkline topic rm S && trunkline restore --run 1 "+dir, 0)
 	to.expectMessages("0:a=1 1:b=1 2:c=1 3:d=1")
+}
+
+func TestRollupsFromBeforeTheyWereAllowedRemoveNothing(t *testing.T) {
+	t.Parallel()
+	source, other := harness.Start(t), harness.Start(t)
+	from, to, dir := connect(t, source.Client), connect(t, other.Client), t.TempDir()
+	l := dialNATS(source)
+	api(t, l, "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"]}`)
+	write := func(s *site, value, subject, rollup string) {
+		p, err := s.NewProducer()
+		must(t, err)
+		_, err = p.ProduceAll(patient(t), "S", &trunkline.Message{Value: []byte(value), Headers: []trunkline.Header{
+			{Name: "Nats-Subject", Value: []byte(subject)}, {Name: "Nats-Rollup", Value: []byte(rollup)},
+		}})
+		must(t, errors.Join(err, p.Close(patient(t))))
+	}
+	write(from, "a1", "s.a", "all")
+	write(from, "a2", "s.a", "all")
+	api(t, l, "STREAM.UPDATE.S", `{"name":"S","subjects":["s.>"],"allow_rollup_hdrs":true}`)
+	write(from, "b1", "s.b", "sub")
+	write(from, "b2", "s.b", "sub")
+	from.expectMessages("0:a1 1:a2 3:b2")
+	from.summary("trunkline backup " + dir)
+	to.run("trunkline restore "+dir, 0)
+	to.expectMessages("0:a1 1:a2 3:b2")
+	other.Kill()
+	other.Restart()
+	to = connect(t, other.Client)
+	write(to, "b3", "s.b", "sub")
+	to.expectMessages("0:a1 1:a2 4:b3")
 }
 
 func TestMessageThatIsReplacedDuringARunLeavesNoSubjectOut(t *testing.T) {

@@ -95,6 +95,9 @@ func (p *Partition) loadView(l Log, exact bool) (*view.View, *removal.Feed, erro
 		} else if files, ok := l.(Copy); ok && start < end {
 			note.Arrivals = []view.Arrival{{Time: time.Now().Add(-files.AgeOf(start).First).UnixMilli()}}
 		}
+		if len(p.removals.stored.Note()) == 0 && !p.set.Load().HasStoredRemovals { // the records are older than all rules
+			note.RollupsFrom, note.TTLsFrom = end, end
+		}
 	}
 	next := p.rulesFor(&note.Rules)
 	bySubject := note.Rules.BySubject() || next.BySubject() || p.removals.bySubject.Load()

@@ -42,6 +42,7 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 		return &Rules{InMemory: r.InMemory, Sealed: !set.Restoring}
 	}
 	if set.Restoring {
+		r.Rollups = false // a backup lacks what its rollups have removed, and may have some from before they were allowed
 		return r
 	}
 	r.PerSubject, r.DiscardNew, r.DiscardNewPer = max(c.PerSubject, 0), c.Discard == "new", c.DiscardNewPer
