@@ -120,12 +120,11 @@ func (c *conn) task(f func()) {
 
 // aside runs f in another goroutine and waits for it. The reader's stack stays small, which matters for idle connections.
 func (c *conn) aside(f func()) {
-	done := make(chan struct{})
-	c.task(func() {
-		defer close(done)
-		f()
-	})
-	<-done
+	returned := make(chan bool, 1)
+	c.tasks.Go(func() { returned <- c.guard(f) })
+	if !<-returned {
+		panic("a step of the reader has failed") // it must not go on as if the step had succeeded
+	}
 }
 
 // serve calls read directly. With a few frames more, the runtime no longer shrinks the stack of an idle reader.

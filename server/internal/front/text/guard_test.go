@@ -132,6 +132,9 @@ func TestPanicUnlocksTheOutbox(t *testing.T) {
 	}) {
 		t.Fatal("it did not panic")
 	}
+	if c.guard(func() { c.aside(func() { panic("login") }) }) {
+		t.Fatal("the reader goes on")
+	}
 	if c.guard(func() { c.box.Send(func([]byte) []byte { panic("encoder") }) }) {
 		t.Fatal("it did not panic")
 	}
