@@ -15,20 +15,37 @@ var bulkTurns = make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1))
 const bulkWaitMax = 50 * time.Millisecond
 
 // needsBulkTurnLocked reports whether the pending group should wait for a turn. A store without files gets none,
-// because its plugin could delay the other partitions.
+// because each of its writes waits for its plugin.
 func (p *Partition) needsBulkTurnLocked() bool {
 	_, isStreamed := p.Log().(streamed)
-	return p.pending.bulk && p.pending.size() < KeepBytesLeast && p.set.Load().SyncsGroups && !isStreamed && p.closed == nil
+	return p.pending.bulk && !p.pending.waited && p.pending.size() < KeepBytesLeast && p.set.Load().SyncsGroups && !isStreamed && p.closed == nil
 }
 
-// awaitBulkTurnLocked waits for a turn, at most for bulkWaitMax. It releases the lock meanwhile, so that the group grows.
+// awaitBulkTurnLocked waits for a turn, at most for bulkWaitMax, and only while the pending group can grow. It releases
+// the lock meanwhile.
 func (p *Partition) awaitBulkTurnLocked() {
+	if p.pending.waited = true; p.hasBulkTurn { // from the wait of a group that was refused
+		return
+	}
+	select {
+	case <-p.grown: // of an earlier group
+	default:
+	}
 	p.mu.Unlock()
 	defer p.mu.Lock()
 	select {
 	case bulkTurns <- struct{}{}:
 		p.hasBulkTurn = true
+	case <-p.grown:
 	case <-time.After(bulkWaitMax):
+	}
+}
+
+// endBulkWaitLocked tells the writer that the pending group gets no more records.
+func (p *Partition) endBulkWaitLocked() {
+	select {
+	case p.grown <- struct{}{}:
+	default:
 	}
 }
 

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -18,12 +19,14 @@ func TestBulkGroupsTakeTurnsAndWaitForALimitedTime(t *testing.T) {
 		bulk, synced bool
 		held, waited time.Duration
 		groups       []int // records of each
+		second       int   // bytes of the second batch, if they differ
 	}{
-		"bulk":         {64 << 10, true, true, short, short, []int{2}},
-		"hanging disk": {64 << 10, true, true, never, bulkWaitMax, []int{2}},
-		"other sender": {64 << 10, false, true, never, 0, []int{1, 1}},
-		"no sync":      {64 << 10, true, false, never, 0, []int{1, 1}},
-		"large":        {KeepBytesLeast, true, true, never, 0, []int{1, 1}},
+		"bulk":         {64 << 10, true, true, short, short, []int{2}, 0},
+		"hanging disk": {64 << 10, true, true, never, bulkWaitMax, []int{2}, 0},
+		"other sender": {64 << 10, false, true, never, 0, []int{1, 1}, 0},
+		"no sync":      {64 << 10, true, false, never, 0, []int{1, 1}, 0},
+		"cannot grow":  {64 << 10, true, true, never, 0, []int{1, 1}, groupBytesMax},
+		"large":        {KeepBytesLeast, true, true, never, 0, []int{1, 1}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			defer func(was chan struct{}) { bulkTurns = was }(bulkTurns)
@@ -44,9 +47,8 @@ func TestBulkGroupsTakeTurnsAndWaitForALimitedTime(t *testing.T) {
 				begin := time.Now()
 				time.AfterFunc(c.held, func() { close(slow.gate) })
 				produce(first, Batches{Bytes: batchOf(64 << 10), Records: 1, Bulk: true}, nobody{})
-				for range 2 {
-					produce(second, Batches{Bytes: batchOf(c.bytes), Records: 1, Bulk: c.bulk}, outcomes)
-				}
+				produce(second, Batches{Bytes: batchOf(c.bytes), Records: 1, Bulk: c.bulk}, outcomes)
+				produce(second, Batches{Bytes: batchOf(cmp.Or(c.second, c.bytes)), Records: 1, Bulk: c.bulk}, outcomes)
 				if a, b := <-outcomes, <-outcomes; a.Err != nil || b.Err != nil || time.Since(begin) != c.waited || !slices.Equal(groups, c.groups) {
 					t.Errorf("%v and %v after %s, in the groups %v", a.Err, b.Err, time.Since(begin), groups)
 				}

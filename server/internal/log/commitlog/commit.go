@@ -75,7 +75,7 @@ func (p *Partition) rollAged() {
 func (p *Partition) nextGroup() *writeGroup {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for waited := false; ; {
+	for {
 		switch {
 		case p.longer && p.closed == nil:
 			p.longer = false
@@ -91,9 +91,8 @@ func (p *Partition) nextGroup() *writeGroup {
 			p.full = append(p.full[:0], p.full[1:]...)
 			p.wakePublishersLocked()
 			return g
-		case p.pending != nil && !waited && p.needsBulkTurnLocked():
+		case p.pending != nil && p.needsBulkTurnLocked():
 			p.awaitBulkTurnLocked()
-			waited = true
 			continue
 		case p.pending != nil:
 			g := p.pending

@@ -74,6 +74,7 @@ type writeGroup struct {
 	loan    Owner   // accounts for a group beyond queueGroupsMax; nil for others
 	waiters []waiter
 	bulk    bool // see Batches
+	waited  bool // for a bulk turn
 
 	conditions []conditional // in the order of their records
 	duplicates []duplicate   // of records in this group
@@ -392,14 +393,14 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 		if !p.hasQueueRoomLocked() {
 			return nil
 		}
-		p.full = append(p.full, g)
-		p.pending = nil
+		p.full, p.pending = append(p.full, g), nil
+		p.endBulkWaitLocked()
 	}
 	g := &writeGroup{}
 	if n := len(p.spare); n > 0 {
 		g, p.spare = p.spare[n-1], p.spare[:n-1]
 	}
-	g.groupKind, g.waiters, g.bulk = kind, g.waiters[:0], false
+	g.groupKind, g.waiters, g.bulk, g.waited = kind, g.waiters[:0], false, false
 	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
 	g.readers.Store(0)
 	g.pooled = buffers.Get().(*[]byte)

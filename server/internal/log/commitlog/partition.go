@@ -104,6 +104,7 @@ type queue struct {
 	returned bool           // a forwarded group is to be sent again
 	closed   *errcode.Error // why publishes are refused, or nil
 	room     chan struct{}  // closed and replaced whenever the writer takes a group
+	grown    chan struct{}  // one element: see endBulkWaitLocked
 	work     *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
@@ -118,7 +119,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p := &Partition{Name: name, opt: o}
 	r.changed = make(chan struct{})
 	p.route.Store(&r)
-	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
+	p.queue = queue{room: make(chan struct{}), grown: make(chan struct{}, 1), work: sync.NewCond(&p.mu)}
 	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
 	p.hw.Store(int64(r.opened))
 	p.ids = p.newTracker()
@@ -245,6 +246,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		p.full, p.pending = nil, nil
 	}
 	p.wakePublishersLocked()
+	p.endBulkWaitLocked()
 	p.work.Broadcast()
 	p.mu.Unlock()
 	p.inFlight.mu.Lock()
