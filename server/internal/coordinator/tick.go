@@ -141,7 +141,7 @@ func (g *Group) expireLocked(now time.Time) {
 		g.scheduleLocked(max(left, 0))
 		return
 	}
-	c.log.Info("consumer group has had no members for too long", "group", name, "inactive_threshold", g.set.Inactive.String())
+	c.log.Info("consumer group has had no members for too long", "group", name, "idle", now.Sub(g.idleFrom).Round(time.Second).String())
 	used := func() bool {
 		left, expires := g.lifeLeftLocked(time.Now())
 		return !expires || g.meta.Transient && left > 0
