@@ -35,6 +35,17 @@ type Topic struct {
 	Logs     []Log             `json:"logs"` // by partition
 }
 
+// TTLsFrom returns the values of Log.TTLsFrom that are not 0.
+func (t *Topic) TTLsFrom() map[partition.ID]record.Offset {
+	all := make(map[partition.ID]record.Offset)
+	for id, l := range t.Logs {
+		if l.TTLsFrom > 0 {
+			all[partition.ID(id)] = l.TTLsFrom
+		}
+	}
+	return all
+}
+
 // PlacedKey is a key with its partition.
 type PlacedKey struct {
 	Key       []byte       `json:"key"`
@@ -51,6 +62,8 @@ type Log struct {
 	Cleaned bool `json:"cleaned,omitempty"`
 	// Removed has the messages of a stream that readers do not get. Only BACKUP LOG sets it.
 	Removed Ranges `json:"removed,omitempty"`
+	// TTLsFrom: the records below it were written before the stream allowed a Nats-TTL. Only BACKUP LOG sets it.
+	TTLsFrom record.Offset `json:"ttls_from,omitempty"`
 }
 
 // CleanedLog is the result of BACKUP LOG. Except for Log, it describes the replica that BACKUP READ uses.

@@ -56,7 +56,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 	return commitlog.Settings{
 		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), SyncsGroups: s.Sync == setting.SyncBatch,
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
-		Limits: view.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact,
+		Limits: view.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
 	}
 }
 

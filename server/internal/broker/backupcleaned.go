@@ -48,22 +48,24 @@ func (b *Broker) BackupLog(ctx context.Context, topicID string, id partition.ID)
 	if set := p.Removed(); set != nil { // before the end, which then includes the records that have caused the removals
 		removed = backup.Missing(set, p.Log().LogStart(), p.HighWatermark())
 	}
-	if a, _ := t.Assignment(int(id)); t.Set.UsesCompaction && p.IsRemote() {
+	asks := t.Set.UsesCompaction || t.Set.Stream.Config.TTLs
+	if a, _ := t.Assignment(int(id)); asks && p.IsRemote() {
 		err = b.opt.Cluster.Ask(ctx, a.Leader, Command{Name: commandProgress, Topic: t.Meta.Name, Partition: id}, &l)
-	} else if t.Set.UsesCompaction {
+	} else if asks {
 		l, err = b.leaderProgress(t.Meta.Name, id)
 	}
+	ttlsFrom := l.TTLsFrom
 	if err == nil {
 		l.Log, err = t.backupLog(ctx, id)
 	}
 	if err != nil {
 		return l, errcode.From(err, errcode.StorageUnavailable)
 	}
-	l.Removed, l.Bytes = removed, p.Log().Stats().Bytes
+	l.Removed, l.TTLsFrom, l.Bytes = removed, ttlsFrom, p.Log().Stats().Bytes
 	return l, nil
 }
 
-// leaderProgress returns how far the cleaner has come in a log that this broker leads.
+// leaderProgress returns what only the leader knows about a log.
 func (b *Broker) leaderProgress(topic string, id partition.ID) (l backup.CleanedLog, _ error) {
 	t := b.Lookup([]byte(topic))
 	if t == nil {
@@ -73,15 +75,7 @@ func (b *Broker) leaderProgress(topic string, id partition.ID) (l backup.Cleaned
 	if fault != nil {
 		return l, fault
 	}
-	progress, err := p.Progress()
-	leadership := p.Leadership()
-	if !leadership.Leads {
-		return l, errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" has changed", "try again")
-	}
-	if progress.Reach == 0 {
-		progress.First = p.HighWatermark()
-	}
-	return backup.CleanedLog{LeaderEpoch: leadership.Since, Compacted: progress.Cleaned, Reach: progress.Reach, Purged: progress.Purged, Unsure: progress.First}, err
+	return p.DescribeForBackup(t.Set.UsesCompaction)
 }
 
 // backupReadBytes is the size after which BackupRead adds no further batch.

@@ -157,7 +157,7 @@ const (
 	commandCleaning = "cleaning"
 	// commandCompact also requests a pass over them.
 	commandCompact = "compact"
-	// commandProgress asks the leader of a partition how far its log is cleaned.
+	// commandProgress asks the leader of a partition for leaderProgress.
 	commandProgress = "progress"
 )
 

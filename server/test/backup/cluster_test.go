@@ -22,6 +22,7 @@ func TestCluster(t *testing.T) {
 	t.Parallel()
 	c := proxied.Start(t, proxied.Options{})
 	c.WaitConnected()
+	t.Run("a TTL from before it was allowed removes nothing", func(t *testing.T) { keepMessageWithEarlyTTL(t, c) })
 	t.Run("increments follow an unclean election", func(t *testing.T) { backUpAcrossUncleanElection(t, c) })
 	t.Run("one server is restored into three brokers", func(t *testing.T) { restoreIntoCluster(t, c) })
 	t.Run("a backup under load survives a broker", func(t *testing.T) { backUpUnderLoad(t, c) })

@@ -8,6 +8,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
 )
 
 // bucket creates the stream S, which keeps the newest message of each subject. put takes pairs such as "a=1".
@@ -68,12 +69,7 @@ func TestRollupsFromBeforeTheyWereAllowedRemoveNothing(t *testing.T) {
 	l := dialNATS(source)
 	api(t, l, "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"]}`)
 	write := func(s *site, value, subject, rollup string) {
-		p, err := s.NewProducer()
-		must(t, err)
-		_, err = p.ProduceAll(patient(t), "S", &trunkline.Message{Value: []byte(value), Headers: []trunkline.Header{
-			{Name: "Nats-Subject", Value: []byte(subject)}, {Name: "Nats-Rollup", Value: []byte(rollup)},
-		}})
-		must(t, errors.Join(err, p.Close(patient(t))))
+		s.write(value, "Nats-Subject:"+subject, "Nats-Rollup:"+rollup)
 	}
 	write(from, "a1", "s.a", "all")
 	write(from, "a2", "s.a", "all")
@@ -89,6 +85,43 @@ func TestRollupsFromBeforeTheyWereAllowedRemoveNothing(t *testing.T) {
 	to = connect(t, other.Client)
 	write(to, "b3", "s.b", "sub")
 	to.expectMessages("0:a1 1:a2 4:b3")
+}
+
+// write adds a message with headers to the stream S. Whole batches get past the checks of a publish.
+func (s *site) write(value string, headers ...string) {
+	m := &trunkline.Message{Value: []byte(value)}
+	for _, h := range headers {
+		name, text, _ := strings.Cut(h, ":")
+		m.Headers = append(m.Headers, trunkline.Header{Name: name, Value: []byte(text)})
+	}
+	p, err := s.NewProducer()
+	must(s.t, err)
+	_, err = p.ProduceAll(patient(s.t), "S", m)
+	must(s.t, errors.Join(err, p.Close(patient(s.t))))
+}
+
+// The stream goes from a single server into the cluster, and from each of its brokers into another server.
+func keepMessageWithEarlyTTL(t *testing.T, c *proxied.Cluster) {
+	copyTo := func(from *site, address string) *site {
+		from.write("b", "Nats-TTL:1s")
+		to, dir := connect(t, address), t.TempDir()
+		from.summary("trunkline backup " + dir)
+		to.run("trunkline restore --topic S "+dir, 0)
+		harness.Eventually(t, "b expires", func() bool { return len(to.read("S")[0]) < 2 })
+		to.expectMessages("0:a")
+		return to
+	}
+	single := harness.Start(t)
+	from, l := connect(t, single.Client), dialNATS(single)
+	api(t, l, "STREAM.CREATE.S", `{"name":"S","subjects":["s.>"]}`)
+	from.write("a", "Nats-TTL:1s")
+	api(t, l, "STREAM.UPDATE.S", `{"name":"S","subjects":["s.>"],"allow_msg_ttl":true}`)
+	cluster := copyTo(from, c.URL())
+	for _, b := range c.Brokers {
+		from.run("trunkline topic rm S", 0)
+		copyTo(connect(t, b.Address), single.Client)
+	}
+	cluster.run("trunkline topic rm S", 0)
 }
 
 func TestMessageThatIsReplacedDuringARunLeavesNoSubjectOut(t *testing.T) {

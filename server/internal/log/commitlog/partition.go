@@ -22,6 +22,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -56,6 +57,8 @@ type Settings struct {
 	Limits *view.Rules
 	// HasStoredRemovals is set if every replica with records must have the file of its removals.
 	HasStoredRemovals bool
+	// TTLsFrom has for the partitions of a restored stream the offset below which a Nats-TTL has no effect.
+	TTLsFrom map[partition.ID]record.Offset
 }
 
 // groupBytes returns the largest size of a group.

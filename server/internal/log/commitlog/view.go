@@ -98,6 +98,7 @@ func (p *Partition) loadView(l Log, exact bool) (*view.View, *removal.Feed, erro
 		if len(p.removals.stored.Note()) == 0 && !p.set.Load().HasStoredRemovals { // the records are older than all rules
 			note.RollupsFrom, note.TTLsFrom = end, end
 		}
+		note.TTLsFrom = max(note.TTLsFrom, p.set.Load().TTLsFrom[p.Name.ID])
 	}
 	next := p.rulesFor(&note.Rules)
 	bySubject := note.Rules.BySubject() || next.BySubject() || p.removals.bySubject.Load()
