@@ -157,7 +157,7 @@ const (
 	commandCleaning = "cleaning"
 	// commandCompact also requests a pass over them.
 	commandCompact = "compact"
-	// commandProgress asks the leader of a partition for leaderProgress.
+	// commandProgress asks the leader of a partition what a backup needs to know about its log.
 	commandProgress = "progress"
 )
 

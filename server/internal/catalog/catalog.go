@@ -60,7 +60,7 @@ type Topic struct {
 	Stream     json.RawMessage   `json:"stream,omitempty"`   // configuration that JetStream's API has got; nil: the API did not create the topic
 	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
 	Origin string `json:"origin,omitempty"`
-	// TTLsFrom has for the partitions of a restored stream the offset below which a Nats-TTL has no effect, unless it is 0.
+	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only a restore sets it.
 	TTLsFrom map[partition.ID]record.Offset `json:"ttls_from,omitempty"`
 	// Grow is, while partitions are being added, the plan that counts once they are made. Until then those from
 	// Partitions on may have directories, and are not served.

@@ -57,7 +57,7 @@ type Settings struct {
 	Limits *view.Rules
 	// HasStoredRemovals is set if every replica with records must have the file of its removals.
 	HasStoredRemovals bool
-	// TTLsFrom has for the partitions of a restored stream the offset below which a Nats-TTL has no effect.
+	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
 	TTLsFrom map[partition.ID]record.Offset
 }
 
