@@ -239,7 +239,7 @@ func (c *conn) metadata(names []string) answer.Metadata {
 		if t := c.server.topics[name]; t != nil {
 			m.Topics = append(m.Topics, t.describe(false))
 		} else {
-			m.Topics = append(m.Topics, answer.MissingTopic{Name: request.Clip(name), Error: errcode.UnknownTopic})
+			m.Topics = append(m.Topics, answer.MissingTopic{Name: name, Error: errcode.UnknownTopic})
 		}
 	}
 	return m

@@ -71,7 +71,7 @@ func (c *Client) Metadata(host string, port int, names []string) answer.Metadata
 		if t, err := c.topic(Describe, name); err == nil {
 			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
 		} else {
-			m.Topics = append(m.Topics, answer.MissingTopic{Name: request.Clip(name), Error: err.Code})
+			m.Topics = append(m.Topics, answer.MissingTopic{Name: name, Error: err.Code})
 		}
 	}
 	return m

@@ -86,3 +86,11 @@ func object(t *testing.T, out string, into any) {
 		t.Fatalf("%.200q: %v", out, err)
 	}
 }
+
+// Clients find the answer for a topic by its name.
+func TestMetadataRepeatsTheWholeNameOfAMissingTopic(t *testing.T) {
+	t.Parallel()
+	l, name := harness.Start(t).Dial(), strings.Repeat("n", 249)
+	request(t, l, "METADATA "+name, "DATA …")
+	expect(t, l, `…"topics":[{"name":"`+name+`","error":"UNKNOWN_TOPIC"}]}`)
+}
