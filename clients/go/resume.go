@@ -39,10 +39,17 @@ func (r *resumer) accept(topic string, id PartitionID, o Offset, sid []byte) boo
 	return r.tracker.Accept(topic, id, o, sid)
 }
 
-// start prepares the first SUB on a link.
-func (r *resumer) start(l *link.Link) {
-	r.link, r.worked = l, r.tracker.Single()
-	r.tracker.Start(time.Now())
+// attach queues the first requests of a link. The link must not have started, because its reader uses the tracker too.
+func (r *resumer) attach(l *link.Link) {
+	first := r.link == nil
+	r.link = l
+	if first {
+		r.worked = r.tracker.Single()
+		r.tracker.Start(time.Now())
+		return
+	}
+	r.tracker.Lost()
+	r.tracker.Resume()
 }
 
 // Request sends a request. If it cannot be sent, the link has ended.
@@ -164,11 +171,5 @@ func (r *resumer) reconnect(ctx context.Context, failures int) error {
 		s.report(&GapError{Topic: r.tracker.Subject(), Partition: -1, From: -1, To: -1,
 			Err: errors.New("messages of live subjects may have been missed while there was no connection")})
 	}
-	r.tracker.Lost()
-	if err := s.open(conn, parser, where); err != nil {
-		return err
-	}
-	r.link = s.link
-	r.tracker.Resume() // the link's reader uses r as soon as an answer arrives, so all fields are set before
-	return nil
+	return s.open(conn, parser, where)
 }

@@ -448,6 +448,43 @@ func TestAPartitionThatCameMeanwhileIsReadFromItsStart(t *testing.T) {
 	}
 }
 
+// With so many topics, the first answers could arrive while the client makes the last requests. The race detector checks that.
+func TestWildcardSubscriptionReportsManyTopicsDeletedMeanwhile(t *testing.T) {
+	s, c := fake(t, nil)
+	ctx := longContext(t)
+	const topics = 1000
+	name := func(i int) string { return fmt.Sprintf("t.%0200d", i) } // a METADATA has few such names, and is answered soon
+	for i := range topics {
+		fill(t, c, name(i), 1, span{0, 1})
+	}
+	sub := subscribe(t, c, "t.*@earliest")
+	records, deleted := 0, 0
+	read := func(done func() bool) {
+		for _, err := range sub.Messages(ctx) {
+			if fault.HasCode(err, errcode.TopicDeleted) {
+				deleted++
+			} else if err == nil {
+				records++
+			}
+			if done() || ctx.Err() != nil {
+				break
+			}
+		}
+	}
+	read(func() bool { return records == topics })
+	away(t, s, func(other *Client) {
+		for i := range topics {
+			if err := other.DeleteTopic(ctx, name(i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+	read(func() bool { return deleted == topics })
+	if records != topics || deleted != topics {
+		t.Errorf("%d records and %d deletions", records, deleted)
+	}
+}
+
 // TestWildcardSubscriptionReadsTopicThatComesBack deletes the topic while there is no connection, so that the server does
 // not report it.
 func TestWildcardSubscriptionReadsTopicThatComesBack(t *testing.T) {

@@ -100,7 +100,11 @@ func (s *stream) open(conn net.Conn, parser *line.FrameParser, address string) e
 		conn.Close()
 		return ErrClosed
 	}
-	s.link = link.New(conn, parser, &streamLink{stream: s, address: address}, &s.client.opt.Options)
+	s.link = link.Prepare(conn, parser, &streamLink{stream: s, address: address}, &s.client.opt.Options)
+	if s.resumer != nil {
+		s.resumer.attach(s.link)
+	}
+	s.link.Start()
 	return nil
 }
 

@@ -49,9 +49,6 @@ func (c *Client) subscribe(ctx context.Context, address string) (*Subscription, 
 		return nil, err
 	}
 	answered := make(chan error, 1)
-	if s.resumer != nil {
-		s.resumer.start(s.link)
-	}
 	err = s.link.Send("SUB "+address+" "+resume.MainSID, link.Request{Done: func(a link.Answer) {
 		if s.resumer != nil && s.resumer.tracker.StartPartly(a.Err) {
 			a.Err = nil

@@ -111,14 +111,25 @@ type Link struct {
 
 // New starts to use a connection on which the server was greeted.
 func New(conn net.Conn, parser *line.FrameParser, h Handler, opt *Options) *Link {
+	l := Prepare(conn, parser, h, opt)
+	l.Start()
+	return l
+}
+
+// Prepare returns a link that only queues requests. It calls neither their callbacks nor the handler before Start.
+func Prepare(conn net.Conn, parser *line.FrameParser, h Handler, opt *Options) *Link {
 	l := &Link{conn: conn, parser: parser, handler: h, opt: opt}
 	l.wake = make(chan struct{}, 1)
 	l.dying = make(chan struct{})
 	l.writerGone = make(chan struct{})
 	l.out.room = make(chan struct{})
+	return l
+}
+
+// Start starts the reader and the writer of a prepared link.
+func (l *Link) Start() {
 	l.wg.Go(l.read)
 	l.wg.Go(l.write)
-	return l
 }
 
 // Close ends the link and waits for its goroutines. It may be called twice, but not from a callback.
