@@ -26,6 +26,13 @@ func startEarly(t *testing.T) *trouble {
 	return c
 }
 
+// killInSession kills a broker and leaves its session open. Without the cut, its metadata plugin could close the session
+// in the moment that it outlives the broker.
+func (c *trouble) killInSession(b *proxied.Broker) {
+	c.Cut(b.ID, proxied.ZooKeeper)
+	b.Kill()
+}
+
 // checkRegistered fails the test if the session of a broker has ended.
 func (c *trouble) checkRegistered(b *proxied.Broker) {
 	c.t.Helper()
@@ -41,7 +48,7 @@ func TestDeadLeaderAndControllerIsReplacedWithinItsSession(t *testing.T) {
 	if controller := c.WaitConnected(); controller != c.leader {
 		t.Fatalf("broker %d is the controller, and %d leads", controller.ID, c.leader.ID)
 	}
-	c.leader.Kill()
+	c.killInSession(c.leader)
 	c.awaitFailover()
 	c.checkRegistered(c.leader)
 	c.verify()
@@ -49,7 +56,7 @@ func TestDeadLeaderAndControllerIsReplacedWithinItsSession(t *testing.T) {
 
 func TestDeadFollowerIsDroppedWithinItsSession(t *testing.T) {
 	c := startEarly(t)
-	c.follower.Kill()
+	c.killInSession(c.follower)
 	c.publish(c.third)
 	c.checkRegistered(c.follower)
 	// The ISR keeps min.insync entries, and the metadata store confirms reads in place of the followers.
