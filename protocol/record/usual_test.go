@@ -35,3 +35,32 @@ func TestUsualBatchesAreValid(t *testing.T) {
 		}
 	}
 }
+
+func TestUsualBatchesHaveVarintsOfThreeBytesAtMost(t *testing.T) {
+	for size, want := range map[int]bool{1: true, 64: true, 1 << 13: true, 1<<20 - 20: true, 1 << 20: false} {
+		var builder Builder
+		builder.Reset(nil)
+		for range 1<<20/(size+100) + 1 {
+			builder.Append(&Record{Value: make([]byte, size)})
+		}
+		if got := builder.Finish(0, 0).IsUsual(); got != want {
+			t.Errorf("values of %d bytes: %v", size, got)
+		}
+	}
+}
+
+func BenchmarkIsUsual(b *testing.B) {
+	const records = 1000
+	var builder Builder
+	builder.Reset(nil)
+	for i := range int64(records) {
+		builder.Append(&Record{Timestamp: i / 100, Value: make([]byte, 100)})
+	}
+	batch := builder.Finish(0, 0)
+	for b.Loop() {
+		if !batch.IsUsual() {
+			b.Fatal("the batch is not usual")
+		}
+	}
+	b.ReportMetric(float64(b.Elapsed())/float64(b.N)/records, "ns/record")
+}
