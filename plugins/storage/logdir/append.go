@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -55,12 +56,12 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 	}
 	err = l.write(&w, g)
 	l.mu.Lock()
-	l.preallocated.length = w.length
-	var due span
+	l.preallocated.Length = w.length
+	var due ahead.Span
 	if err == nil {
 		due = l.confirmLocked(g, &w)
 	}
-	if due.bytes > 0 {
+	if due.Bytes > 0 {
 		l.mu.Unlock()
 		writeback(w.file, due) // may wait for the disk, without blocking anything else
 		l.mu.Lock()
@@ -82,8 +83,8 @@ type appendSlot struct {
 	sync   bool          // sync the group before it is confirmed
 	entry  journal.Entry // without a Dir, the segment is synced and not the journal
 
-	blocks span // disk blocks to reserve before the write; may be empty
-	fill   span // where to write filler after the group; may be empty
+	blocks ahead.Span // disk blocks to reserve before the write; may be empty
+	fill   ahead.Span // where to write filler after the group; may be empty
 }
 
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
@@ -136,16 +137,16 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 		if active.size == 0 || active.size+size <= l.set.SegmentBytes && int64(g.Next-active.base) <= most {
 			l.use.count++
 			l.dir.files.touch(active)
-			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.length), sync: l.set.Sync.Mode == SyncBatch}
+			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.Length), sync: l.set.Sync.Mode == SyncBatch}
 			// Files in memory, and partitions that are written only once, get no reserved blocks.
 			if w.pos > 0 && !pinned {
-				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
+				w.blocks = l.preallocated.Extend(w.pos+size, l.set.SegmentBytes)
 			}
 			if w.sync {
 				w.entry = l.entryLocked(g)
 			}
-			if w.sync && w.entry.Dir == "" && l.dir.info.inPlace.Load() && (size <= fillBusyMax || !l.dir.isSyncing()) {
-				w.fill = l.preallocated.fill(size, w.pos+size, l.set.SegmentBytes)
+			if w.sync && w.entry.Dir == "" && l.dir.info.inPlace.Load() && (size <= ahead.FillBusyMax || !l.dir.isSyncing()) {
+				w.fill = l.preallocated.Fill(size, w.pos+size, l.set.SegmentBytes)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates
 			return w, nil
@@ -180,7 +181,7 @@ func (l *Log) write(w *appendSlot, g Group) error {
 	if err != nil {
 		return l.fenceUnknown("measure", err)
 	}
-	if w.blocks.bytes > 0 {
+	if w.blocks.Bytes > 0 {
 		w.preallocate()
 	}
 	failpoint.Hit("core.append.begun")
@@ -191,7 +192,7 @@ func (l *Log) write(w *appendSlot, g Group) error {
 		return l.undoWrite(w, err)
 	}
 	w.length = max(w.length, w.pos+int64(len(b)))
-	if w.fill.bytes > 0 {
+	if w.fill.Bytes > 0 {
 		w.writeFiller()
 	}
 	failpoint.Hit("core.append.written")
@@ -229,7 +230,7 @@ func (w *appendSlot) writeGroup(b []byte, early bool) error {
 		if _, err := w.file.WriteAt(b[:pieceBytes], pos); err != nil {
 			return err
 		}
-		writeback(w.file, span{pos, pieceBytes})
+		writeback(w.file, ahead.Span{From: pos, Bytes: pieceBytes})
 		b, pos = b[pieceBytes:], pos+pieceBytes
 	}
 	_, err := w.file.WriteAt(b, pos)
@@ -264,7 +265,7 @@ func isFull(err error) bool {
 }
 
 // confirmLocked moves the end of the log past g. It returns the range that the kernel should start to write to disk.
-func (l *Log) confirmLocked(g Group, w *appendSlot) span {
+func (l *Log) confirmLocked(g Group, w *appendSlot) ahead.Span {
 	active := l.activeLocked()
 	active.written = time.Now()
 	active.note(active.written, g.Age, active.size == 0)
@@ -275,11 +276,11 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) span {
 	l.confirmed = g.Next
 	if w.entry.Dir != "" {
 		l.unsynced.journal.durable = g.Next
-		return span{}
+		return ahead.Span{}
 	}
 	if w.sync {
 		l.synced = mark{g.Next, active.size}
-		return span{}
+		return ahead.Span{}
 	}
 	if l.unsynced.since.IsZero() {
 		l.unsynced.since = active.written

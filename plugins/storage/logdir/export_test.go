@@ -1,9 +1,13 @@
 package logdir
 
-import "time"
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
+)
 
 // AheadIdle is how long a partition that is not written keeps what it holds ahead.
-const AheadIdle = aheadIdle
+const AheadIdle = ahead.Idle
 
 // GiveIdleBack is what Run does every second.
 func (d *Dir) GiveIdleBack(now time.Time) { d.releaseIdleBlocks(now) }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -140,7 +141,7 @@ type Log struct {
 	outage       outage // set only while the log is offline or rejected
 	use          activeUse
 	notes        notes
-	preallocated preallocation
+	preallocated ahead.Space
 }
 
 // unsynced describes the records that are not synced yet.
@@ -254,7 +255,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	l.dir.files.pin(l.activeLocked(), file, l)
 	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
 	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position, journal: journaling{dir: name}}
-	l.notes, l.preallocated = notes{}, preallocation{}
+	l.notes, l.preallocated = notes{}, ahead.Space{}
 	l.state, l.outage = stateAttached, outage{}
 	l.mu.Unlock()
 	for _, s := range old {
@@ -325,7 +326,7 @@ func (l *Log) acceptLease(lease storage.Lease) (vfs.File, error) {
 		_ = file.Close()
 		return nil, err
 	}
-	if info.Blocks > info.Size+aheadLeft && !l.dir.pinned() {
+	if info.Blocks > info.Size+ahead.Left && !l.dir.pinned() {
 		_ = file.Truncate(info.Size) // free the blocks that a killed core had reserved
 	}
 	return file, nil

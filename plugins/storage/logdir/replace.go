@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/rewrite"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
@@ -100,7 +101,7 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 type eagerFile struct{ vfs.File }
 
 func (f eagerFile) WriteAt(b []byte, at int64) (int, error) {
-	defer writeback(f.File, span{at, int64(len(b))})
+	defer writeback(f.File, ahead.Span{From: at, Bytes: int64(len(b))})
 	return f.File.WriteAt(b, at)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -155,26 +156,23 @@ func (l *Log) syncIfDue(now time.Time, start func(sync func())) {
 	})
 }
 
-// span is a piece of a file.
-type span struct{ from, bytes int64 }
-
 // unwrittenLocked returns the range that the kernel should start to write, once it is large enough.
-func (l *Log) unwrittenLocked(active *segment) span {
+func (l *Log) unwrittenLocked(active *segment) ahead.Span {
 	if l.unsynced.written > active.size {
 		l.unsynced.written = 0 // of an older segment
 	}
 	from := max(l.synced.position, l.unsynced.written)
 	if active.size-from < writebackBytes {
-		return span{}
+		return ahead.Span{}
 	}
 	l.unsynced.written = active.size
-	return span{from, active.size - from}
+	return ahead.Span{From: from, Bytes: active.size - from}
 }
 
 // writeback asks the kernel to start writing to disk. Errors are ignored, because the next sync reports them.
-func writeback(f vfs.File, s span) {
+func writeback(f vfs.File, s ahead.Span) {
 	if f.Fd() >= 0 {
-		_ = unix.SyncFileRange(f.Fd(), s.from, s.bytes, unix.SYNC_FILE_RANGE_WRITE)
+		_ = unix.SyncFileRange(f.Fd(), s.From, s.Bytes, unix.SYNC_FILE_RANGE_WRITE)
 	}
 }
 

@@ -74,8 +74,9 @@ var layers = map[string][]string{
 	"plugins/metadata/zookeeper/zookeepertest": {},
 	"plugins/metadata/etcd/etcdtest":           {},
 
+	"plugins/internal/ahead":   {},
 	"plugins/internal/rewrite": {"plugins/storage", "protocol"},
-	"plugins/storage/logdir":   {"plugins/storage", "plugins/internal/rewrite", "plugins/internal/suspect", "plugins/internal/vfs", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
+	"plugins/storage/logdir":   {"plugins/storage", "plugins/internal/ahead", "plugins/internal/rewrite", "plugins/internal/suspect", "plugins/internal/vfs", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
 	// It answers lend's errors: who reads and writes a log need not know which kind it is.
 	"plugins/storage/stream":       {"plugins/storage", "plugins/storage/logdir", "protocol"},
 	"plugins/host":                 {"plugins/internal/handshake"},
