@@ -36,6 +36,9 @@ func (p *Partition) awaitBulkTurnLocked() {
 	select {
 	case bulkTurns <- struct{}{}:
 		p.hasBulkTurn = true
+		// A goroutine inherits the time slice of the one that wakes it. If all writers shared one, the runtime would preempt
+		// it every 10 ms and then poll the threads very often. That costs a twelfth of the server's processor time.
+		runtime.Gosched()
 	case <-p.grown:
 	case <-time.After(bulkWaitMax):
 	}
