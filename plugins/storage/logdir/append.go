@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 // Group is the input of one append: whole batches in order, whose offsets continue the log.
 type Group struct {
 	Bytes        []byte
+	More         [][]byte      // further whole batches, which are elsewhere in memory
 	Base, Next   record.Offset // offsets [Base, Next)
 	MaxTimestamp int64
 	Age          Age // of the segment from which the batches were copied; zero for new records
@@ -26,18 +28,43 @@ type Group struct {
 	Written func()
 }
 
+// Parts yields Bytes, and then the elements of More.
+func (g Group) Parts(yield func([]byte) bool) {
+	for i, ok := 0, yield(g.Bytes); ok && i < len(g.More); i++ {
+		ok = yield(g.More[i])
+	}
+}
+
+// Size returns the bytes of all parts.
+func (g Group) Size() (n int) {
+	for part := range g.Parts {
+		n += len(part)
+	}
+	return n
+}
+
+// Joined returns all parts as one, which is a copy if there are several.
+func (g Group) Joined() []byte {
+	if len(g.More) == 0 {
+		return g.Bytes
+	}
+	return slices.Concat(slices.Collect(g.Parts)...)
+}
+
 // epoch returns the leader epoch of the batches, or an error if they have different ones.
 func (g Group) epoch() (record.Epoch, error) {
-	epoch := record.Batch(g.Bytes).Epoch()
-	for rest := g.Bytes; len(rest) > 0; {
-		size, err := record.SizeOf(rest)
-		if err != nil || size > len(rest) {
-			return 0, fmt.Errorf("group has no whole batch at byte %d", len(g.Bytes)-len(rest))
+	epoch, at := record.Batch(g.Bytes).Epoch(), 0
+	for rest := range g.Parts {
+		for len(rest) > 0 {
+			size, err := record.SizeOf(rest)
+			if err != nil || size > len(rest) {
+				return 0, fmt.Errorf("group has no whole batch at byte %d", at)
+			}
+			if other := record.Batch(rest).Epoch(); other != epoch {
+				return 0, fmt.Errorf("group has batches of leader epochs %d and %d", epoch, other)
+			}
+			rest, at = rest[size:], at+size
 		}
-		if other := record.Batch(rest).Epoch(); other != epoch {
-			return 0, fmt.Errorf("group has batches of leader epochs %d and %d", epoch, other)
-		}
-		rest = rest[size:]
 	}
 	return epoch, nil
 }
@@ -89,7 +116,7 @@ type appendSlot struct {
 
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
 func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
-	size, pinned := int64(len(g.Bytes)), l.dir.pinned()
+	size, pinned := int64(g.Size()), l.dir.pinned()
 	epoch, err := g.epoch()
 	if err != nil {
 		return appendSlot{}, err
@@ -170,7 +197,6 @@ func (l *Log) releaseLocked() {
 // write writes g at the slot's position and syncs it if required. Only this core writes the file. If it is longer than
 // w.length before the write, the directory is fenced. If it is shorter, nothing is written.
 func (l *Log) write(w *appendSlot, g Group) error {
-	b := g.Bytes
 	size, err := w.file.Size()
 	if err == nil && size < w.length {
 		return fmt.Errorf("%w: the active segment was shortened from %d to %d bytes", ErrLostRecords, w.length, size)
@@ -185,13 +211,13 @@ func (l *Log) write(w *appendSlot, g Group) error {
 		w.preallocate()
 	}
 	failpoint.Hit("core.append.begun")
-	if err := w.writeGroup(b, w.sync && !l.dir.isSyncing()); err != nil {
+	if err := w.writeGroup(g, w.sync && !l.dir.isSyncing()); err != nil {
 		if !isFull(err) {
 			return l.fenceUnknown("write", err)
 		}
 		return l.undoWrite(w, err)
 	}
-	w.length = max(w.length, w.pos+int64(len(b)))
+	w.length = max(w.length, w.pos+int64(g.Size()))
 	if w.fill.Bytes > 0 {
 		w.writeFiller()
 	}
@@ -219,22 +245,27 @@ func (l *Log) write(w *appendSlot, g Group) error {
 // pieceBytes is the size of the pieces in which a large group is written.
 const pieceBytes = 256 << 10
 
-// writeGroup writes b at the slot's position. If early is true, it asks the kernel to start writing to disk after each
+// writeGroup writes g at the slot's position. If early is true, it asks the kernel to start writing to disk after each
 // piece of a large group. The sync reports errors of these early disk writes.
 //
 // On an idle disk, this shortens the sync of 1 MiB from 1.1 ms to 0.9 ms. On a busy one, the additional requests cost a
 // tenth of the throughput.
-func (w *appendSlot) writeGroup(b []byte, early bool) error {
+func (w *appendSlot) writeGroup(g Group, early bool) error {
 	pos := w.pos
-	for early && len(b) >= 2*pieceBytes {
-		if _, err := w.file.WriteAt(b[:pieceBytes], pos); err != nil {
+	for b := range g.Parts {
+		for early && len(b) >= 2*pieceBytes {
+			if _, err := w.file.WriteAt(b[:pieceBytes], pos); err != nil {
+				return err
+			}
+			writeback(w.file, ahead.Span{From: pos, Bytes: pieceBytes})
+			b, pos = b[pieceBytes:], pos+pieceBytes
+		}
+		if _, err := w.file.WriteAt(b, pos); err != nil {
 			return err
 		}
-		writeback(w.file, ahead.Span{From: pos, Bytes: pieceBytes})
-		b, pos = b[pieceBytes:], pos+pieceBytes
+		pos += int64(len(b))
 	}
-	_, err := w.file.WriteAt(b, pos)
-	return err
+	return nil
 }
 
 // undoWrite removes the written part of a group after ENOSPC and syncs the file, so that the group is certainly not in
@@ -269,10 +300,12 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) ahead.Span {
 	active := l.activeLocked()
 	active.written = time.Now()
 	active.note(active.written, g.Age, active.size == 0)
-	l.use.appended += int64(len(g.Bytes))
-	l.noteBatchesLocked(active, g.Bytes, w.pos)
-	active.next = g.Next
-	active.size = w.pos + int64(len(g.Bytes))
+	l.use.appended += int64(g.Size())
+	active.next, active.size = g.Next, w.pos
+	for part := range g.Parts {
+		l.noteBatchesLocked(active, part, active.size)
+		active.size += int64(len(part))
+	}
 	l.confirmed = g.Next
 	if w.entry.Dir != "" {
 		l.unsynced.journal.durable = g.Next

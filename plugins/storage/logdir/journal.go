@@ -125,11 +125,11 @@ func (j *sharedJournal) nameOf(l *Log, base record.Offset, in inode) string {
 // entryLocked returns the entry for a group that must be durable, without a Dir if the log syncs the group itself.
 func (l *Log) entryLocked(g Group) journal.Entry {
 	own, active := &l.unsynced.journal, l.activeLocked()
-	if own.dir == "" || len(g.Bytes) > l.dir.journal.opt.GroupMax || active.size == 0 || own.anchor == (journal.Anchor{}) ||
+	if own.dir == "" || g.Size() > l.dir.journal.opt.GroupMax || active.size == 0 || own.anchor == (journal.Anchor{}) ||
 		l.durableLocked() != g.Base || !l.dir.journal.isWorthwhile() {
 		return journal.Entry{}
 	}
-	return journal.Entry{Dir: own.dir, Segment: active.base, Position: active.size, Anchor: own.anchor, Batches: g.Bytes}
+	return journal.Entry{Dir: own.dir, Segment: active.base, Position: active.size, Anchor: own.anchor, Batches: g.Joined()}
 }
 
 // isWorthwhile reports whether logs compete for the disk. A lone log is as fast with its own sync.

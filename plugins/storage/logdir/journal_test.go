@@ -53,14 +53,16 @@ func (b *bench) journalEntries() []journal.Entry {
 	return entries
 }
 
-// crashedCopy returns a data directory whose last three records are only in the journal, its segment, and all values.
+// crashedCopy returns a data directory whose last three groups are only in the journal, its segment, and all values.
 func crashedCopy(t *testing.T) (data, segment string, values []string) {
 	b := journalBench(t, t.TempDir(), logdir.JournalOptions{Eager: true, Bytes: 1 << 16}, nil)
 	b.restartStore()
 	l := b.open(true, 1<<20)
 	more := func() bool {
-		values = append(values, fmt.Sprint("value ", len(values)))
-		mustAdd(t, l, values[len(values)-1])
+		values = append(values, fmt.Sprint("value ", len(values)), "second part")
+		if err := addParts(l, values[len(values)-2:]...); err != nil {
+			t.Fatal(err)
+		}
 		return len(b.journalEntries()) > 0
 	}
 	eventually(t, "the journal is used", more)

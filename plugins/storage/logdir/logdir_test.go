@@ -127,6 +127,17 @@ func group(l *logdir.Log, values ...string) logdir.Group {
 	return logdir.Group{Bytes: batch, Base: batch.BaseOffset(), Next: batch.NextOffset(), MaxTimestamp: batch.MaxTimestamp()}
 }
 
+// addParts appends one group that has a part for each value.
+func addParts(l *logdir.Log, values ...string) error {
+	g := group(l, values[0])
+	for _, v := range values[1:] {
+		more := group(l, v).Bytes
+		record.Batch(more).SetBase(g.Next)
+		g.More, g.Next = append(g.More, more), g.Next+1
+	}
+	return l.Append(context.Background(), g)
+}
+
 func add(l *logdir.Log, values ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -259,6 +270,21 @@ func TestFullDiskIsADefiniteFailure(t *testing.T) {
 			eventually(t, "records are taken again", func() bool { return add(l, "b") == nil })
 			want(t, read(t, l, 0), "a", "b")
 		})
+	}
+}
+
+func TestGroupInPartsIsWrittenWholeOrNotAtAll(t *testing.T) {
+	b := newBench(t)
+	l := b.open(true, 1<<20)
+	b.fs.Inject(faultfs.Fault{Match: faultfs.On(faultfs.Write, "*.log"), Skip: 1, Err: syscall.ENOSPC, Short: 30})
+	if err := addParts(l, "lost", "too", "and this"); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("got %v", err)
+	}
+	values := []string{"a", strings.Repeat("b", 600<<10), "c", "d"}
+	eventually(t, "records are taken again", func() bool { return addParts(l, values...) == nil })
+	mustAdd(t, l, "e")
+	for off := range values {
+		want(t, read(t, l, record.Offset(off)), append(values[off:], "e")...)
 	}
 }
 

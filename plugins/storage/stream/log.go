@@ -197,6 +197,7 @@ func (l *Log) refuseAppends(cause error) {
 // store could confirm the outcome until ctx ended, or the store's answer was invalid. An invalid answer takes the log
 // offline.
 func (l *Log) Append(ctx context.Context, g logdir.Group) error {
+	g.Bytes, g.More = g.Joined(), nil
 	sum, err := storeframe.Sum(g.Bytes)
 	if err != nil {
 		return fmt.Errorf("append to %s: %w", l.part, err)

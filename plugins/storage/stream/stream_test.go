@@ -108,6 +108,17 @@ func TestAnOutcomeThatNobodyCanTellIsUnknownAndSettledLater(t *testing.T) {
 	}
 }
 
+func TestAppendSendsAllPartsOfAGroup(t *testing.T) {
+	l := newMachine(t, newKeeper()).open(0)
+	g, more := group(l, "one"), group(l, "two").Bytes
+	record.Batch(more).SetBase(g.Next)
+	g.More, g.Next = [][]byte{more}, g.Next+1
+	if err := l.Append(t.Context(), g); err != nil {
+		t.Fatal(err)
+	}
+	wantContents(t, l, "one", "two")
+}
+
 func TestAFullStoreIsADefiniteFailure(t *testing.T) {
 	k := newKeeper()
 	m := newMachine(t, k)

@@ -93,8 +93,9 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 	return p
 }
 
-// lentFrameMax limits the frames that partitions may keep. A stalled one keeps a whole frame for each of its batches.
-const lentFrameMax = 16 << 20
+// lentFrameTimes limits a frame that a partition may keep, as a multiple of the batch. A stalled partition keeps the
+// whole frame.
+const lentFrameTimes = 32
 
 // isBulk reports whether a batch counts as commitlog.Batches.Bulk. A client makes its batches larger while it waits, unless
 // it limits their size or the bytes in flight. Such a client would only get slower, and never sends a request of 1 MiB.
@@ -122,7 +123,7 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	}
 	c.seen.records.Add(int64(batches.Records))
 	c.seen.content.Add(int64(len(b)))
-	if len(b) >= commitlog.KeepBytesLeast && cap(in.bytes) <= lentFrameMax {
+	if cap(in.bytes) <= lentFrameTimes*len(b) {
 		in.users.Add(1)
 		batches.Owner = in
 	}

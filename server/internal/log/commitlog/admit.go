@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"syscall"
 	"time"
@@ -55,19 +56,21 @@ func (g *writeGroup) oldestTime() int64 {
 	if !g.whole {
 		return g.batch.BaseTimestamp()
 	}
-	oldest := record.Batch(g.buf).BaseTimestamp()
-	for rest := record.Batch(g.buf); len(rest) > 0; rest = rest[rest.Size():] {
-		oldest = min(oldest, rest.BaseTimestamp())
+	oldest := int64(math.MaxInt64)
+	for b := range g.batches {
+		oldest = min(oldest, b.BaseTimestamp())
 	}
 	return oldest
 }
 
-// eachRecord calls visit for the records of batches until it returns false.
-func (v *leaderView) eachRecord(batches record.Batch, visit func(record.Offset, *record.Record) bool) (err error) {
-	for more := true; more && err == nil && len(batches) > 0; batches = batches[batches.Size():] {
-		more, err = v.scanner.each(batches[:batches.Size()], visit)
+// eachRecord calls visit for the records of g until it returns false.
+func (v *leaderView) eachRecord(g *writeGroup, visit func(record.Offset, *record.Record) bool) error {
+	for b := range g.batches {
+		if more, err := v.scanner.each(b, visit); !more || err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // admitBatches returns why a stream refuses the whole batches of g, or nil. It takes all of them or none.
@@ -77,7 +80,7 @@ func (p *Partition) admitBatches(v *leaderView, g *writeGroup) error {
 	}
 	var refusal *errcode.Error
 	v.trial.Begin(v.View)
-	_ = v.eachRecord(g.buf, func(_ record.Offset, r *record.Record) bool { // the batches were checked
+	_ = v.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
 		refusal = v.trial.Check(r)
 		v.trial.Add(v.End(), r)
 		return refusal == nil
@@ -152,7 +155,7 @@ func (a *admission) accept(off record.Offset) {
 func (p *Partition) applyWritten(v *leaderView, g *writeGroup) {
 	now := time.Now().UnixMilli()
 	v.mu.Lock()
-	err := v.eachRecord(g.buf, func(off record.Offset, r *record.Record) bool {
+	err := v.eachRecord(g, func(off record.Offset, r *record.Record) bool {
 		v.Add(off, r, now)
 		return true
 	})

@@ -120,7 +120,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.ids.Drop()
 		p.last.next = -1
 	}
-	if g.whole && !continues(g.buf, base) {
+	if g.whole && !g.continues(base) {
 		p.resolve(g, Outcome{Err: errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, where the restored batches do not begin", p.Address(), base),
 			"nothing was written; try again")})
 		return
@@ -169,13 +169,12 @@ func (p *Partition) write(g *writeGroup, l Log) {
 
 // continues reports whether the batches with record.KeepOffsets would get the offsets that they have. So a repeated
 // request of a restore is not written twice, whichever broker has forwarded it.
-func continues(batches []byte, next record.Offset) bool {
-	for len(batches) > 0 {
-		b := record.Batch(batches)
+func (g *writeGroup) continues(next record.Offset) bool {
+	for b := range g.batches {
 		if b.Epoch() == record.KeepOffsets && b.BaseOffset() != next {
 			return false
 		}
-		next, batches = next+record.Offset(b.LastDelta())+1, batches[b.Size():]
+		next += record.Offset(b.LastDelta()) + 1
 	}
 	return true
 }
@@ -212,7 +211,7 @@ func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error 
 	begin := time.Now()
 	err := r.append(ctx, out, dedup.Written)
 	if p.opt.Observe != nil {
-		p.opt.Observe(int(out.Next-out.Base), len(out.Bytes), time.Since(begin), err)
+		p.opt.Observe(int(out.Next-out.Base), out.Size(), time.Since(begin), err)
 	}
 	if err != nil {
 		if r.appendFailed(err); r.driver != nil {
@@ -221,7 +220,7 @@ func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error 
 		return err
 	}
 	p.written.records.Add(int64(out.Next - out.Base))
-	p.written.bytes.Add(int64(len(out.Bytes)))
+	p.written.bytes.Add(int64(out.Size()))
 	return nil
 }
 
@@ -232,8 +231,8 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 		g.completeEach()
 		return
 	}
-	if b := record.Batch(g.buf); g.whole && o.Err == nil && len(b) > 0 && b.AppendTime() {
-		o.AppendTime = b.MaxTimestamp()
+	if g.whole && o.Err == nil {
+		o.AppendTime = g.appendTime()
 	}
 	g.complete(o)
 	for _, d := range g.duplicates {
@@ -242,24 +241,33 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 	}
 }
 
+// appendTime returns the time that setOffsets has given the batches of g, or 0.
+func (g *writeGroup) appendTime() int64 {
+	for b := range g.batches {
+		if b.AppendTime() {
+			return b.MaxTimestamp()
+		}
+		break
+	}
+	return 0
+}
+
 // setOffsets completes the batches of g. It sets the offsets from base on, the leader epoch and, if appendTime is true,
 // the current time.
 func (g *writeGroup) setOffsets(base record.Offset, epoch record.Epoch, appendTime bool) logdir.Group {
 	if !g.whole {
 		g.buf = g.batch.Finish(base, epoch)
 	}
-	out := logdir.Group{Bytes: g.buf, Base: base, Next: base, MaxTimestamp: -1}
+	out := g.forLog()
+	out.Base, out.Next, out.MaxTimestamp = base, base, -1
 	now := time.Now().UnixMilli()
-	for rest := g.buf; len(rest) > 0; {
-		b := record.Batch(rest)
-		b = b[:b.Size()]
+	for b := range g.batches {
 		b.SetBase(out.Next)
 		b.SetEpoch(epoch)
 		if appendTime {
 			b.SetAppendTime(now)
 		}
 		out.Next, out.MaxTimestamp = b.NextOffset(), max(out.MaxTimestamp, b.MaxTimestamp())
-		rest = rest[len(b):]
 	}
 	return out
 }

@@ -46,7 +46,7 @@ func (l *memoryLog) Append(_ context.Context, g logdir.Group) error {
 	err := l.fail
 	l.fail = nil
 	if err == nil || !l.lost {
-		for rest := record.Batch(slices.Clone(g.Bytes)); len(rest) > 0; rest = rest[rest.Size():] {
+		for rest := record.Batch(slices.Clone(g.Joined())); len(rest) > 0; rest = rest[rest.Size():] {
 			l.batches = append(l.batches, rest[:rest.Size()])
 		}
 	}

@@ -160,29 +160,6 @@ func (p *Partition) removeRefused(g *writeGroup, r *route, begin bool) (refused 
 	return refused
 }
 
-// removeRequests removes the requests from g for which remove returns true; the caller completes them. remove gets the
-// batches of each. Of a group of single records, it must select all requests or none.
-func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool) {
-	kept, from, to := 0, 0, 0
-	for i := range g.waiters {
-		w := &g.waiters[i]
-		batches := g.buf[from : from+w.bytes]
-		from += w.bytes
-		if remove(w, batches) {
-			continue
-		}
-		if kept < i {
-			copy(g.buf[to:], batches)
-			g.waiters[kept] = *w
-		}
-		kept, to = kept+1, to+len(batches)
-	}
-	clear(g.waiters[kept:])
-	if g.waiters = g.waiters[:kept]; g.whole {
-		g.buf = g.buf[:to]
-	}
-}
-
 // refuseFenced refuses the queued requests whose fence does not hold any more. They must not wait behind groups for the
 // next leader, because that broker may wait for their outcome.
 func (p *Partition) refuseFenced() {

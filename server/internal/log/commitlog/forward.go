@@ -137,7 +137,7 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 	if !g.whole {
 		g.buf = g.batch.Finish(0, 0)
 	}
-	f := Forwarded{Batches: g.buf, Records: g.records(), Replicated: r.isReplicated(), Epoch: r.epoch, LeaderOnly: g.leaderOnly}
+	f := Forwarded{Batches: g.forLog().Joined(), Records: g.records(), Replicated: r.isReplicated(), Epoch: r.epoch, LeaderOnly: g.leaderOnly}
 	if g.numbered && len(g.waiters) > 1 {
 		f.Chains = g.chains()
 	}

@@ -67,11 +67,8 @@ type Outcome struct {
 // checksums, and the order of answers does not depend on it.
 type writeGroup struct {
 	groupKind
+	groupMemory
 	batch   record.Builder // the batch of single records, which is built in buf
-	buf     []byte
-	pooled  *[]byte // element of the pool that buf came from
-	owner   Owner   // owner of the memory of buf, if it is not from the pool
-	loan    Owner   // accounts for a group beyond queueGroupsMax; nil for others
 	waiters []waiter
 	bulk    bool // see Batches
 	waited  bool // for a bulk turn
@@ -87,7 +84,7 @@ type writeGroup struct {
 // size is the number of bytes gathered so far.
 func (g *writeGroup) size() int {
 	if g.whole {
-		return len(g.buf)
+		return len(g.buf) + g.kept
 	}
 	return g.batch.Size()
 }
@@ -112,7 +109,8 @@ type waiter struct {
 	n           int32
 	link        Link
 	fence       fence
-	bytes       int // size of its batches; 0 for single records
+	bytes       int    // size of its batches; 0 for single records
+	kept        []byte // its batches, unless they are copied to the buffer of the group
 	anySequence bool
 }
 
@@ -231,13 +229,6 @@ type Batches struct {
 	Bulk bool
 }
 
-// Owner is the owner of lent memory. Free returns the memory.
-type Owner interface{ Free() }
-
-// KeepBytesLeast is the size from which Produce writes batches without copying them, if it may keep their memory.
-// Smaller ones are copied into a group with others.
-const KeepBytesLeast = groupBytesMax / 2
-
 // Produce adds b. It waits, fails and calls completion as Publish does. In every case it finally calls b's owner. If b
 // is not written, it breaks b's link.
 func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completion) *errcode.Error {
@@ -277,36 +268,15 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 	if g == nil {
 		return false, false
 	}
-	p.addWaiterLocked(g, waiter{completion, b.Records, b.Link, fenceOf(completion), len(b.Bytes), b.AnySequence})
+	w := waiter{completion: completion, n: b.Records, link: b.Link, fence: fenceOf(completion), bytes: len(b.Bytes), anySequence: b.AnySequence}
+	if kept = b.Owner != nil && (b.Bulk || len(b.Bytes) >= KeepBytesLeast); kept {
+		w.kept, g.kept, g.owners = b.Bytes, g.kept+len(b.Bytes), append(g.owners, b.Owner)
+	} else {
+		g.buf = append(g.buffer(), b.Bytes...)
+	}
 	g.bulk = g.bulk || b.Bulk
-	if b.Owner != nil && len(g.buf) == 0 && len(b.Bytes) >= KeepBytesLeast {
-		g.keep(*b)
-		return true, true
-	}
-	g.buf = append(g.buf, b.Bytes...)
-	return true, false
-}
-
-// keep makes b the only content of g.
-func (g *writeGroup) keep(b Batches) {
-	buffers.Put(g.pooled)
-	g.pooled, g.owner = nil, b.Owner
-	g.buf = b.Bytes[:len(b.Bytes):len(b.Bytes)]
-}
-
-// free returns the memory of g to its owner or to the pool.
-func (g *writeGroup) free() {
-	switch {
-	case g.owner != nil:
-		g.owner.Free()
-	case cap(g.buf) <= keepBytesMax:
-		*g.pooled = g.buf[:0]
-		buffers.Put(g.pooled)
-	}
-	if g.loan != nil {
-		g.loan.Free()
-	}
-	g.buf, g.pooled, g.owner, g.loan = nil, nil, nil, nil
+	p.addWaiterLocked(g, w)
+	return true, kept
 }
 
 // offer calls addLocked until there was room, the publish timeout has passed or stop is closed.
@@ -387,7 +357,7 @@ type groupKind struct {
 // nil if the queue is full.
 func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 	if g := p.pending; g != nil {
-		if g.groupKind == kind && g.owner == nil && g.size()+bytes <= p.set.Load().groupBytes() {
+		if g.groupKind == kind && g.size()+bytes <= p.set.Load().groupBytes() {
 			return g
 		}
 		if !p.hasQueueRoomLocked() {
@@ -403,10 +373,8 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 	g.groupKind, g.waiters, g.bulk, g.waited = kind, g.waiters[:0], false, false
 	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
 	g.readers.Store(0)
-	g.pooled = buffers.Get().(*[]byte)
-	g.buf = (*g.pooled)[:0]
 	if !kind.whole {
-		g.batch.Reset(g.buf)
+		g.batch.Reset(g.buffer())
 	}
 	p.pending = g
 	return g

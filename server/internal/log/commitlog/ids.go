@@ -47,7 +47,10 @@ func (p *Partition) track(l Log, g logdir.Group, from dedup.Origin, err error) {
 			base, _ := segmented.SegmentOf(g.Base)
 			rolled = base == g.Base
 		}
-		p.ids.Appended(scanner{l}, g.Bytes, from, rolled)
+		for part := range g.Parts {
+			p.ids.Appended(scanner{l}, part, from, rolled)
+			rolled = false
+		}
 	case errors.Is(err, logdir.ErrUnknown):
 		p.ids.Drop()
 	}

@@ -57,7 +57,7 @@ func TestOwnersAreToldOnce(t *testing.T) {
 	}
 	var closing sync.WaitGroup
 	closing.Go(func() { p.Close(errcode.New(errcode.TopicDeleted, "gone", "")) })
-	for p.Produce(nil, Batches{Bytes: record.Emptied(0, 1, 0), Records: 1}, nobody{}).Code != errcode.TopicDeleted { // until it is being closed
+	for p.Produce(nil, Batches{Bytes: batchOf(KeepBytesLeast), Records: 1}, nobody{}).Code != errcode.TopicDeleted { // until it is being closed
 	}
 	close(l.gate)
 	closing.Wait()

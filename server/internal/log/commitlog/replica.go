@@ -231,7 +231,7 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 		if g.state != groupWriting && g.state != groupWritten || g.base != from || g.next <= from || g.next > next {
 			continue
 		}
-		if size += len(g.buf); size > groupBytesMax && len(held) > 0 {
+		if size += len(g.buf) + g.kept; size > groupBytesMax && len(held) > 0 {
 			break
 		}
 		g.readers.Add(1)
@@ -243,7 +243,9 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	}
 	parts := append(make([][]byte, 0, 1+len(held)), head)
 	for _, g := range held {
-		parts = append(parts, g.buf)
+		for part := range g.parts {
+			parts = append(parts, part)
+		}
 	}
 	send(parts)
 	for _, g := range held {

@@ -66,5 +66,5 @@ func (p *Partition) borrow(from Lender) bool {
 
 // memory returns the bytes that a queued group uses. Its buffer from the pool may be much larger than its records.
 func (g *writeGroup) memory() int {
-	return groupOverhead + len(g.waiters)*waiterOverhead + max(g.size(), cap(g.buf))
+	return groupOverhead + len(g.waiters)*waiterOverhead + max(g.size(), cap(g.buf)+g.kept)
 }

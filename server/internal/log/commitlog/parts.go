@@ -1,0 +1,127 @@
+package commitlog
+
+import (
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// A group copies small requests into its buffer, and writes large ones from the memory of their senders. So its bytes
+// can be in several parts, each of which has whole batches.
+
+// Owner is the owner of lent memory. Free returns the memory.
+type Owner interface{ Free() }
+
+// KeepBytesLeast is the size from which Produce writes batches without copying them, if it may keep their memory.
+// Smaller ones are copied unless they are Bulk.
+const KeepBytesLeast = groupBytesMax / 2
+
+// groupMemory has the bytes of a group.
+type groupMemory struct {
+	buf    []byte  // the batch of single records, or the copied requests
+	pooled *[]byte // element of the pool that buf came from; nil until the first copy
+	owners []Owner // of the requests that are not copied, including removed ones
+	kept   int     // bytes of those requests
+	loan   Owner   // accounts for a group beyond queueGroupsMax; nil for others
+}
+
+// buffer returns buf, which it takes from the pool at the first call.
+func (m *groupMemory) buffer() []byte {
+	if m.pooled == nil {
+		m.pooled = buffers.Get().(*[]byte)
+		m.buf = (*m.pooled)[:0]
+	}
+	return m.buf
+}
+
+// free returns the memory of g to its owners and to the pool.
+func (g *writeGroup) free() {
+	for _, o := range g.owners {
+		o.Free()
+	}
+	if g.pooled != nil && cap(g.buf) <= keepBytesMax {
+		*g.pooled = g.buf[:0]
+		buffers.Put(g.pooled)
+	}
+	if g.loan != nil {
+		g.loan.Free()
+	}
+	clear(g.owners)
+	clear(g.waiters)
+	g.groupMemory = groupMemory{owners: g.owners[:0]}
+}
+
+// parts yields the bytes of g in their order. Copied requests that follow each other are one part.
+func (g *writeGroup) parts(yield func([]byte) bool) {
+	if len(g.owners) == 0 {
+		yield(g.buf)
+		return
+	}
+	from, to := 0, 0
+	for i := range g.waiters {
+		w := &g.waiters[i]
+		if w.kept == nil {
+			to += w.bytes
+			continue
+		}
+		if from < to && !yield(g.buf[from:to]) || !yield(w.kept) {
+			return
+		}
+		from = to
+	}
+	if from < to {
+		yield(g.buf[from:to])
+	}
+}
+
+// batches yields the batches of g.
+func (g *writeGroup) batches(yield func(record.Batch) bool) {
+	for part := range g.parts {
+		for rest := record.Batch(part); len(rest) > 0; rest = rest[rest.Size():] {
+			if !yield(rest[:rest.Size()]) {
+				return
+			}
+		}
+	}
+}
+
+// forLog returns a group for the log that has only the bytes of g.
+func (g *writeGroup) forLog() (out logdir.Group) {
+	for part := range g.parts {
+		if out.Bytes == nil {
+			out.Bytes = part
+		} else {
+			out.More = append(out.More, part)
+		}
+	}
+	return out
+}
+
+// removeRequests removes the requests from g for which remove returns true; the caller completes them. remove gets the
+// batches of each. Of a group of single records, it must select all requests or none.
+func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool) {
+	left, from, to := 0, 0, 0
+	for i := range g.waiters {
+		w := &g.waiters[i]
+		batches := w.kept
+		if batches == nil {
+			batches, from = g.buf[from:from+w.bytes], from+w.bytes
+		}
+		if remove(w, batches) {
+			g.kept -= len(w.kept)
+			continue
+		}
+		if w.kept == nil {
+			if to += len(batches); to < from {
+				copy(g.buf[to-len(batches):], batches)
+			}
+		}
+		if left < i {
+			g.waiters[left] = *w
+		}
+		left++
+	}
+	clear(g.waiters[left:])
+	if g.waiters = g.waiters[:left]; g.whole {
+		g.buf = g.buf[:to]
+	}
+}

@@ -1,0 +1,69 @@
+package commitlog
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// reused is memory that its owner overwrites when it gets it back.
+type reused struct {
+	lender
+	bytes []byte
+}
+
+func (r *reused) Free() {
+	clear(r.bytes)
+	r.lender.Free()
+}
+
+// Each of four requests of a group is copied or kept, and written or removed.
+func TestGroupWritesCopiedAndKeptRequestsInTheirOrder(t *testing.T) {
+	const requests = 4
+	for choice := range 1 << (2 * requests) {
+		l := &memoryLog{gate: make(chan struct{}), begun: make(chan struct{}, 2)}
+		p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: time.Minute})
+		outcomes, memory, want := make(Outcomes, 1+requests), make([]reused, 1+requests), []string{}
+		for i := range memory {
+			isKept, isRemoved := choice<<2>>(2*i)&1 != 0, choice<<2>>(2*i)&2 != 0
+			value := strings.Repeat(fmt.Sprint(i), 1+i*i%5)
+			var b record.Builder
+			b.Reset(nil)
+			b.Append(&record.Record{Value: []byte(value)})
+			memory[i].bytes = b.Finish(0, -1)
+			link := new(Chain).Next()
+			if err := p.Produce(nil, Batches{Bytes: memory[i].bytes, Records: 1, Owner: &memory[i], Link: link, Bulk: isKept}, outcomes); err != nil {
+				t.Fatal(err)
+			}
+			if freed := memory[i].told.Load() > 0; freed == isKept {
+				t.Fatalf("choice %b: request %d is freed: %v", choice, i, freed)
+			}
+			if isRemoved {
+				link.Break()
+			} else {
+				want = append(want, value)
+			}
+			if i == 0 {
+				<-l.begun // the others gather meanwhile
+			}
+		}
+		close(l.gate)
+		for range memory {
+			<-outcomes
+		}
+		p.Close(errcode.New(errcode.ShuttingDown, "", ""))
+		if got := l.texts(); got != strings.Join(want, " ") || int(l.End()) != len(want) {
+			t.Errorf("choice %b: the log has %q up to %d, want %q", choice, got, l.End(), want)
+		}
+		for i := range memory {
+			if n := memory[i].told.Load(); n != 1 {
+				t.Errorf("choice %b: request %d is freed %d times", choice, i, n)
+			}
+		}
+	}
+}

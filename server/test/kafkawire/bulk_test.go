@@ -1,0 +1,57 @@
+package kafkawire
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trunkline-mq/trunkline/internal/testenv"
+	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+)
+
+// The partitions write large batches from the memory of their requests, which is used again afterwards.
+func TestBulkRequestsAreStoredIntact(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	for topic, settings := range map[string]string{"plain": "", "memory": " storage=memory retention.bytes=16MiB", "stamped": " timestamps=append"} {
+		do(t, s, "TOPIC CREATE "+topic+" partitions=6"+settings)
+		checkBulk(t, s.Kafka, topic, func() {})
+	}
+}
+
+func TestBulkRequestsSurviveAFailover(t *testing.T) {
+	testenv.Long(t, "needs ZooKeeper")
+	t.Parallel()
+	c := proxied.Start(t, proxied.Options{Kafka: true})
+	c.CreateTopic("a", "partitions=6 replicas=3 min.insync=2")
+	c.WaitInSync("a")
+	checkBulk(t, c.Brokers[0].Kafka, "a", c.Brokers[1].Kill)
+}
+
+// checkBulk produces 36 MB to six partitions, and compares what it reads. It calls disturb when half is acknowledged.
+func checkBulk(t *testing.T, address, topic string, disturb func()) {
+	t.Helper()
+	const partitions, each = 6, 600
+	value := func(partition int32, offset int64) []byte {
+		return bytes.Repeat(fmt.Appendf(nil, "%d:%07d ", partition, offset), 1000)
+	}
+	client := newClient(t, address, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(400<<10),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.AlwaysRetryEOF())
+	ctx, outcomes := patient(t), make(chan error, partitions*each)
+	for i := range partitions * each {
+		r := &kgo.Record{Topic: topic, Partition: int32(i % partitions), Value: value(int32(i%partitions), int64(i/partitions))}
+		client.Produce(ctx, r, func(_ *kgo.Record, err error) { outcomes <- err })
+	}
+	for i := range partitions * each {
+		if must(t, <-outcomes); i == partitions*each/2 {
+			disturb()
+		}
+	}
+	for _, r := range poll(t, newClient(t, address, kgo.ConsumeTopics(topic)), partitions*each) {
+		if !bytes.Equal(r.Value, value(r.Partition, r.Offset)) {
+			t.Fatalf("%s/%d@%d is %.30q", topic, r.Partition, r.Offset, r.Value)
+		}
+	}
+}
