@@ -251,19 +251,21 @@ const pieceBytes = 256 << 10
 // On an idle disk, this shortens the sync of 1 MiB from 1.1 ms to 0.9 ms. On a busy one, the additional requests cost a
 // tenth of the throughput.
 func (w *appendSlot) writeGroup(g Group, early bool) error {
-	pos := w.pos
-	for b := range g.Parts {
-		for early && len(b) >= 2*pieceBytes {
-			if _, err := w.file.WriteAt(b[:pieceBytes], pos); err != nil {
+	from, pos, end := w.pos, w.pos, w.pos+int64(g.Size())
+	for rest := range g.Parts {
+		for len(rest) > 0 {
+			piece := rest
+			if early && len(rest) >= 2*pieceBytes {
+				piece = rest[:pieceBytes]
+			}
+			if _, err := w.file.WriteAt(piece, pos); err != nil {
 				return err
 			}
-			writeback(w.file, ahead.Span{From: pos, Bytes: pieceBytes})
-			b, pos = b[pieceBytes:], pos+pieceBytes
+			if rest, pos = rest[len(piece):], pos+int64(len(piece)); early && min(pos-from, end-pos) >= pieceBytes {
+				writeback(w.file, ahead.Span{From: from, Bytes: pos - from})
+				from = pos
+			}
 		}
-		if _, err := w.file.WriteAt(b, pos); err != nil {
-			return err
-		}
-		pos += int64(len(b))
 	}
 	return nil
 }

@@ -93,10 +93,6 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 	return p
 }
 
-// lentFrameTimes limits a frame that a partition may keep, as a multiple of the batch. A stalled partition keeps the
-// whole frame.
-const lentFrameTimes = 32
-
 // isBulk reports whether a batch counts as commitlog.Batches.Bulk. A client makes its batches larger while it waits, unless
 // it limits their size or the bytes in flight. Such a client would only get slower, and never sends a request of 1 MiB.
 func (c *conn) isBulk(b record.Batch) bool { return len(b) >= 32<<10 && c.in.largest >= 1<<20 }
@@ -123,10 +119,8 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	}
 	c.seen.records.Add(int64(batches.Records))
 	c.seen.content.Add(int64(len(b)))
-	if cap(in.bytes) <= lentFrameTimes*len(b) {
-		in.users.Add(1)
-		batches.Owner = in
-	}
+	in.users.Add(1)
+	batches.Owner, batches.Held = in, cap(in.bytes)
 	return o.to.Log.Produce(ctx.Done(), batches, o)
 }
 

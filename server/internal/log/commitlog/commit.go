@@ -321,7 +321,7 @@ func (p *Partition) Down() *errcode.Error {
 	return errcode.Wrap(errcode.StorageUnavailable, down, fmt.Sprintf("partition %s is offline: %v", p.Address(), down), "see the server's log")
 }
 
-// reuse keeps g for a later group, and returns its buffer to the pool. The completion and each reader of the buffer
+// reuse keeps g for a later group, and frees its memory. The completion and each reader of its parts
 // call it once, and only the last call has an effect.
 func (p *Partition) reuse(g *writeGroup) {
 	if g.readers.Add(-1) >= 0 {

@@ -78,7 +78,7 @@ type writeGroup struct {
 	each       []Outcome     // of each request, if the leader has checked conditions or sequence numbers
 
 	flight
-	readers atomic.Int32 // of buf, which send it to followers
+	readers atomic.Int32 // which send the parts to followers; waiters must not move meanwhile
 }
 
 // size is the number of bytes gathered so far.
@@ -220,6 +220,7 @@ type Batches struct {
 	Records int32
 	// Owner is called when Bytes is no longer needed. If it is nil, Bytes belongs to the caller and is copied.
 	Owner Owner
+	Held  int  // bytes of the owner, if it has more than Bytes
 	Link  Link // after a failed request of the same chain, the batches are not written
 	// LeaderOnly stands for acks=1: the outcome does not wait for other replicas.
 	LeaderOnly bool
@@ -269,8 +270,9 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 		return false, false
 	}
 	w := waiter{completion: completion, n: b.Records, link: b.Link, fence: fenceOf(completion), bytes: len(b.Bytes), anySequence: b.AnySequence}
-	if kept = b.Owner != nil && (b.Bulk || len(b.Bytes) >= KeepBytesLeast); kept {
-		w.kept, g.kept, g.owners = b.Bytes, g.kept+len(b.Bytes), append(g.owners, b.Owner)
+	if kept = p.keepsLocked(g, b); kept {
+		w.kept, g.kept = b.Bytes, g.kept+len(b.Bytes)
+		g.owners, g.held = append(g.owners, b.Owner), g.held+b.Held
 	} else {
 		g.buf = append(g.buffer(), b.Bytes...)
 	}

@@ -15,12 +15,22 @@ type Owner interface{ Free() }
 // Smaller ones are copied unless they are Bulk.
 const KeepBytesLeast = groupBytesMax / 2
 
+// heldBytesMax limits the memory of the owners that a group keeps, which can be much more than its batches.
+const heldBytesMax = 16 << 20
+
+// keepsLocked reports whether g takes b without a copy. While full groups wait, it copies Bulk batches: the partition
+// may be stalled, and a Lender counts only the bytes of the batches.
+func (p *Partition) keepsLocked(g *writeGroup, b *Batches) bool {
+	return b.Owner != nil && g.held+b.Held <= heldBytesMax && (len(b.Bytes) >= KeepBytesLeast || b.Bulk && len(p.full) == 0)
+}
+
 // groupMemory has the bytes of a group.
 type groupMemory struct {
 	buf    []byte  // the batch of single records, or the copied requests
 	pooled *[]byte // element of the pool that buf came from; nil until the first copy
 	owners []Owner // of the requests that are not copied, including removed ones
-	kept   int     // bytes of those requests
+	held   int     // bytes of these owners
+	kept   int     // bytes of the requests that are neither copied nor removed
 	loan   Owner   // accounts for a group beyond queueGroupsMax; nil for others
 }
 

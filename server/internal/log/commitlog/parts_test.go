@@ -67,3 +67,23 @@ func TestGroupWritesCopiedAndKeptRequestsInTheirOrder(t *testing.T) {
 		}
 	}
 }
+
+func TestStalledPartitionKeepsFewRequests(t *testing.T) {
+	l := &gatedLog{gate: make(chan struct{}), begun: make(chan struct{}, 1)}
+	p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: time.Minute})
+	const held = 1 << 20
+	owners, kept := make([]lender, 80), 0
+	for i := range owners {
+		if err := p.Produce(nil, Batches{Bytes: batchOf(32 << 10), Records: 1, Owner: &owners[i], Held: held, Bulk: true}, nobody{}); err != nil {
+			t.Fatal(err)
+		}
+		if kept += 1 - int(owners[i].told.Load()); i == 0 {
+			<-l.begun
+		}
+	}
+	if want := 1 + heldBytesMax/held; kept != want { // the group that is written, and the next one
+		t.Errorf("%d requests are kept, want %d", kept, want)
+	}
+	close(l.gate)
+	p.Close(errcode.New(errcode.ShuttingDown, "", ""))
+}
