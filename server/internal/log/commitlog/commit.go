@@ -231,25 +231,14 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 		g.completeEach()
 		return
 	}
-	if g.whole && o.Err == nil {
-		o.AppendTime = g.appendTime()
+	if b := g.firstBatch(); o.Err == nil && b != nil && b.AppendTime() {
+		o.AppendTime = b.MaxTimestamp()
 	}
 	g.complete(o)
 	for _, d := range g.duplicates {
 		d.Durability, d.Err = o.Durability, cmp.Or(o.Err, d.Err)
 		d.completion.Resolved(d.Outcome)
 	}
-}
-
-// appendTime returns the time that setOffsets has given the batches of g, or 0.
-func (g *writeGroup) appendTime() int64 {
-	for b := range g.batches {
-		if b.AppendTime() {
-			return b.MaxTimestamp()
-		}
-		break
-	}
-	return 0
 }
 
 // setOffsets completes the batches of g. It sets the offsets from base on, the leader epoch and, if appendTime is true,

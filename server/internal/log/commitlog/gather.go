@@ -78,7 +78,7 @@ type writeGroup struct {
 	each       []Outcome     // of each request, if the leader has checked conditions or sequence numbers
 
 	flight
-	readers atomic.Int32 // which send the parts to followers; waiters must not move meanwhile
+	readers atomic.Int32 // goroutines that send the parts to followers, and read waiters for that
 }
 
 // size is the number of bytes gathered so far.
@@ -110,7 +110,7 @@ type waiter struct {
 	link        Link
 	fence       fence
 	bytes       int    // size of its batches; 0 for single records
-	kept        []byte // its batches, unless they are copied to the buffer of the group
+	kept        []byte // its batches in the owner's memory; nil if they were copied
 	anySequence bool
 }
 
@@ -220,7 +220,7 @@ type Batches struct {
 	Records int32
 	// Owner is called when Bytes is no longer needed. If it is nil, Bytes belongs to the caller and is copied.
 	Owner Owner
-	Held  int  // bytes of the owner, if it has more than Bytes
+	Held  int  // size of the owner's whole buffer; may be 0 if that is only Bytes
 	Link  Link // after a failed request of the same chain, the batches are not written
 	// LeaderOnly stands for acks=1: the outcome does not wait for other replicas.
 	LeaderOnly bool

@@ -29,7 +29,7 @@ type groupMemory struct {
 	buf    []byte  // the batch of single records, or the copied requests
 	pooled *[]byte // element of the pool that buf came from; nil until the first copy
 	owners []Owner // of the requests that are not copied, including removed ones
-	held   int     // bytes of these owners
+	held   int     // memory that these owners hold; see Batches.Held
 	kept   int     // bytes of the requests that are neither copied nor removed
 	loan   Owner   // accounts for a group beyond queueGroupsMax; nil for others
 }
@@ -94,7 +94,17 @@ func (g *writeGroup) batches(yield func(record.Batch) bool) {
 	}
 }
 
-// forLog returns a group for the log that has only the bytes of g.
+// firstBatch returns the first of the whole batches of g, or nil.
+func (g *writeGroup) firstBatch() record.Batch {
+	if g.whole {
+		for b := range g.batches {
+			return b
+		}
+	}
+	return nil
+}
+
+// forLog returns the parts of g as a logdir.Group, without offsets.
 func (g *writeGroup) forLog() (out logdir.Group) {
 	for part := range g.parts {
 		if out.Bytes == nil {
