@@ -33,8 +33,8 @@ func (b Batch) IsUsual() bool {
 	return at == uint(len(b))
 }
 
-// short returns the varint at a position, and the position after it. It returns 3, which no field may have, for a varint
-// of more than three bytes and in the last two bytes of b.
+// short returns the varint at a position, and the position after it. If the varint has more than three bytes, or
+// begins in the last two bytes of b, short returns 3. No field may have that value.
 func short(b []byte, at uint) (zigzag, next uint) {
 	if at < uint(len(b))-2 {
 		if zigzag = uint(b[at]); zigzag < 1<<7 {

@@ -15,11 +15,11 @@ const (
 	stepPart = 2 // a step is half of the segment's size
 	stepMin  = 64 << 10
 	stepMax  = 8 << 20
-	// Idle is how long an idle partition keeps reserved blocks.
-	Idle = 10 * time.Second
-	// Left is the disk space that a file may use beyond its length. If a file uses more, the core that opens it
+	// IdleTime is how long an idle partition keeps reserved blocks.
+	IdleTime = 10 * time.Second
+	// SlackBytes is the disk space that a file may use beyond its length. If a file uses more, the core that opens it
 	// frees the reserved blocks. The limit is not 0, because file systems also count some blocks of their own.
-	Left = 64 << 10
+	SlackBytes = 64 << 10
 )
 
 // Filler is meaningless bytes beyond the end of a log. The core writes filler after small groups that it syncs. Later

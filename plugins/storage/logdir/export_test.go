@@ -7,7 +7,7 @@ import (
 )
 
 // AheadIdle is how long a partition that is not written keeps what it holds ahead.
-const AheadIdle = ahead.Idle
+const AheadIdle = ahead.IdleTime
 
 // GiveIdleBack is what Run does every second.
 func (d *Dir) GiveIdleBack(now time.Time) { d.releaseIdleBlocks(now) }

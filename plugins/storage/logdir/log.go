@@ -326,7 +326,7 @@ func (l *Log) acceptLease(lease storage.Lease) (vfs.File, error) {
 		_ = file.Close()
 		return nil, err
 	}
-	if info.Blocks > info.Size+ahead.Left && !l.dir.pinned() {
+	if info.Blocks > info.Size+ahead.SlackBytes && !l.dir.pinned() {
 		_ = file.Truncate(info.Size) // free the blocks that a killed core had reserved
 	}
 	return file, nil

@@ -101,7 +101,7 @@ func (l *Log) removeFiller() {
 func (d *Dir) releaseIdleBlocks(now time.Time) {
 	for _, l := range d.all() {
 		l.mu.Lock()
-		idle := l.hasPreallocatedLocked() && now.Sub(l.activeLocked().written) >= ahead.Idle
+		idle := l.hasPreallocatedLocked() && now.Sub(l.activeLocked().written) >= ahead.IdleTime
 		l.mu.Unlock()
 		if idle {
 			l.releaseBlocksIfIdle()
