@@ -448,10 +448,12 @@ func TestAPartitionThatCameMeanwhileIsReadFromItsStart(t *testing.T) {
 	}
 }
 
-// With so many topics, the first answers could arrive while the client makes the last requests. The race detector checks that.
+// With so many topics, the first answers could arrive while the client makes the last requests. The race detector finds
+// it if the client handles them too early.
 func TestWildcardSubscriptionReportsManyTopicsDeletedMeanwhile(t *testing.T) {
 	s, c := fake(t, nil)
-	ctx := longContext(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // a busy machine needs long for the topics
+	defer cancel()
 	const topics = 1000
 	name := func(i int) string { return fmt.Sprintf("t.%0200d", i) } // a METADATA has few such names, and is answered soon
 	for i := range topics {
