@@ -16,7 +16,7 @@ func TestBulkRequestsAreStoredIntact(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	for topic, settings := range map[string]string{"plain": "", "memory": " storage=memory retention.bytes=16MiB", "stamped": " timestamps=append"} {
-		do(t, s, "TOPIC CREATE "+topic+" partitions=6"+settings)
+		do(t, s, "TOPIC CREATE "+topic+" partitions=16"+settings)
 		checkBulk(t, s.Kafka, topic, func() {})
 	}
 }
@@ -25,19 +25,20 @@ func TestBulkRequestsSurviveAFailover(t *testing.T) {
 	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
 	c := proxied.Start(t, proxied.Options{Kafka: true})
-	c.CreateTopic("a", "partitions=6 replicas=3 min.insync=2")
+	c.CreateTopic("a", "partitions=16 replicas=3 min.insync=2")
 	c.WaitInSync("a")
 	checkBulk(t, c.Brokers[0].Kafka, "a", c.Brokers[1].Kill)
 }
 
-// checkBulk produces 36 MB to six partitions, and compares what it reads. It calls disturb when half is acknowledged.
+// checkBulk produces 32 MB to 16 partitions, and compares what it reads. It calls disturb when half is acknowledged.
+// Its requests exceed 1 MiB, and several of their batches fit into one group.
 func checkBulk(t *testing.T, address, topic string, disturb func()) {
 	t.Helper()
-	const partitions, each = 6, 600
+	const partitions, each = 16, 200
 	value := func(partition int32, offset int64) []byte {
 		return bytes.Repeat(fmt.Appendf(nil, "%d:%07d ", partition, offset), 1000)
 	}
-	client := newClient(t, address, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(400<<10),
+	client := newClient(t, address, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(100<<10),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.AlwaysRetryEOF())
 	ctx, outcomes := patient(t), make(chan error, partitions*each)
 	for i := range partitions * each {
