@@ -30,15 +30,15 @@ func TestBulkRequestsSurviveAFailover(t *testing.T) {
 	checkBulk(t, c.Brokers[0].Kafka, "a", c.Brokers[1].Kill)
 }
 
-// checkBulk produces 32 MB to 16 partitions, and compares what it reads. It calls disturb when half is acknowledged.
-// Its requests exceed 1 MiB, and several of their batches fit into one group.
+// checkBulk produces 48 MB to 16 partitions, and compares what it reads. It calls disturb when half is acknowledged.
+// Its requests exceed 1 MiB also at a broker with 4 partitions, and three of their batches fit into one group.
 func checkBulk(t *testing.T, address, topic string, disturb func()) {
 	t.Helper()
-	const partitions, each = 16, 200
+	const partitions, each = 16, 300
 	value := func(partition int32, offset int64) []byte {
 		return bytes.Repeat(fmt.Appendf(nil, "%d:%07d ", partition, offset), 1000)
 	}
-	client := newClient(t, address, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(100<<10),
+	client := newClient(t, address, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(300<<10),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.AlwaysRetryEOF())
 	ctx, outcomes := patient(t), make(chan error, partitions*each)
 	for i := range partitions * each {
