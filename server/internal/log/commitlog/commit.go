@@ -316,7 +316,7 @@ func (p *Partition) reuse(g *writeGroup) {
 	if g.readers.Add(-1) >= 0 {
 		return
 	}
-	g.free()
+	p.free(g)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.spare) < spareGroupsMax {

@@ -180,7 +180,7 @@ func (p *Partition) refuseFenced() {
 	p.wakePublishersLocked()
 	p.mu.Unlock()
 	for _, g := range empty {
-		g.free()
+		p.free(g)
 	}
 	refused.complete()
 }

@@ -18,7 +18,7 @@ const (
 	// once. So a crash can damage at most this much at the end of the log.
 	groupBytesMax = 1 << 20
 	// queueGroupsMax is the number of full groups that may wait while another one is written. It keeps the disk busy
-	// and limits a partition to a few MiB. Further groups need a Lender.
+	// and limits the waiting records to a few MiB. Further groups need a Lender.
 	queueGroupsMax = 2
 	// spareGroupsMax is the number of groups that are kept for reuse.
 	spareGroupsMax = 2
@@ -270,9 +270,8 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 		return false, false
 	}
 	w := waiter{completion: completion, n: b.Records, link: b.Link, fence: fenceOf(completion), bytes: len(b.Bytes), anySequence: b.AnySequence}
-	if kept = p.keepsLocked(g, b); kept {
-		w.kept, g.kept = b.Bytes, g.kept+len(b.Bytes)
-		g.owners, g.held = append(g.owners, b.Owner), g.held+b.Held
+	if kept = p.keepLocked(g, b); kept {
+		w.kept = b.Bytes
 	} else {
 		g.buf = append(g.buffer(), b.Bytes...)
 	}

@@ -80,6 +80,7 @@ type Partition struct {
 	set atomic.Pointer[Settings]
 
 	written struct{ records, bytes atomic.Int64 }
+	held    atomic.Int64 // sum of groupMemory.held; grows only with mu held
 
 	mu sync.Mutex
 	queue
@@ -265,7 +266,7 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	}
 	for _, g := range dropped {
 		g.complete(Outcome{Err: reason})
-		g.free()
+		p.free(g)
 	}
 	p.writer.Wait()
 	p.stopKeeper()

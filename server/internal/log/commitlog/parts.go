@@ -15,13 +15,18 @@ type Owner interface{ Free() }
 // Smaller ones are copied unless they are Bulk.
 const KeepBytesLeast = groupBytesMax / 2
 
-// heldBytesMax limits the memory of the owners that a group keeps, which can be much more than its batches.
-const heldBytesMax = 16 << 20
+// heldBytesMax limits the memory of the owners that all groups of a partition keep. It can be much more than their
+// batches, and no publisher counts it after a timeout or a disconnect.
+const heldBytesMax = 32 << 20
 
-// keepsLocked reports whether g takes b without a copy. While full groups wait, it copies Bulk batches: the partition
-// may be stalled, and a Lender counts only the bytes of the batches.
-func (p *Partition) keepsLocked(g *writeGroup, b *Batches) bool {
-	return b.Owner != nil && g.held+b.Held <= heldBytesMax && (len(b.Bytes) >= KeepBytesLeast || b.Bulk && len(p.full) == 0)
+// keepLocked lets g take b without a copy, if that is worth it and the partition has room for its owner.
+func (p *Partition) keepLocked(g *writeGroup, b *Batches) bool {
+	if b.Owner == nil || !b.Bulk && len(b.Bytes) < KeepBytesLeast || p.held.Load()+int64(b.Held) > heldBytesMax {
+		return false
+	}
+	p.held.Add(int64(b.Held))
+	g.owners, g.held, g.kept = append(g.owners, b.Owner), g.held+b.Held, g.kept+len(b.Bytes)
+	return true
 }
 
 // groupMemory has the bytes of a group.
@@ -44,7 +49,8 @@ func (m *groupMemory) buffer() []byte {
 }
 
 // free returns the memory of g to its owners and to the pool.
-func (g *writeGroup) free() {
+func (p *Partition) free(g *writeGroup) {
+	p.held.Add(-int64(g.held))
 	for _, o := range g.owners {
 		o.Free()
 	}

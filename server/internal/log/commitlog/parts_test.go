@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -68,22 +69,42 @@ func TestGroupWritesCopiedAndKeptRequestsInTheirOrder(t *testing.T) {
 	}
 }
 
-func TestStalledPartitionKeepsFewRequests(t *testing.T) {
-	l := &gatedLog{gate: make(chan struct{}), begun: make(chan struct{}, 1)}
-	p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: time.Minute})
-	const held = 1 << 20
-	owners, kept := make([]lender, 80), 0
-	for i := range owners {
-		if err := p.Produce(nil, Batches{Bytes: batchOf(32 << 10), Records: 1, Owner: &owners[i], Held: held, Bulk: true}, nobody{}); err != nil {
+// keptRequests produces n batches from large requests, and returns how many of these the partition keeps.
+func keptRequests(t *testing.T, p *Partition, n int, b Batches, c Completion) (kept int) {
+	t.Helper()
+	for range n {
+		owner := new(lender)
+		b.Records, b.Owner, b.Held = 1, owner, heldBytesMax/4
+		if err := p.Produce(nil, b, c); err != nil {
 			t.Fatal(err)
 		}
-		if kept += 1 - int(owners[i].told.Load()); i == 0 {
-			<-l.begun
+		synctest.Wait()
+		kept += 1 - int(owner.told.Load())
+	}
+	return kept
+}
+
+func TestStalledPartitionKeepsFewRequests(t *testing.T) {
+	for _, b := range []Batches{{Bytes: batchOf(32 << 10), Bulk: true}, {Bytes: batchOf(groupBytesMax * 2 / 3)}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := openStall(t, 20)
+			if kept := keptRequests(t, s.Partition, 20, b, s); kept != 4 {
+				t.Errorf("%d requests with batches of %d bytes are kept, want 4", kept, len(b.Bytes))
+			}
+			s.expectWritten(t, 24)
+		})
+	}
+}
+
+func TestPartitionKeepsFewRequestsUntilFollowersConfirm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _, confirm := leadOneFollower(t, &memoryLog{})
+		for round := range record.Offset(2) {
+			if kept := keptRequests(t, p.part, inFlightMax, Batches{Bytes: batchOf(32 << 10), Bulk: true}, nobody{}); kept != 4 {
+				t.Errorf("round %d: %d requests are kept, want 4", round, kept)
+			}
+			confirm((round + 1) * inFlightMax)
+			synctest.Wait()
 		}
-	}
-	if want := 1 + heldBytesMax/held; kept != want { // the group that is written, and the next one
-		t.Errorf("%d requests are kept, want %d", kept, want)
-	}
-	close(l.gate)
-	p.Close(errcode.New(errcode.ShuttingDown, "", ""))
+	})
 }
