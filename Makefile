@@ -99,7 +99,7 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
@@ -131,9 +131,9 @@ run: build ## build and start a server
 programs = $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
 go-test  = TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' $(GO) test $(2) -vet=off -count=1 -p $(TESTJOBS) $(3) $(TESTFLAGS)
 TEST_GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -ldflags=-s
-lint test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
+lint-go test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
 
-lint test: export CGO_ENABLED := 0
+lint-go test: export CGO_ENABLED := 0
 test: export TRUNKLINE_TEST_LEFT_OUT := $(LEFT_OUT)
 test: build ## the quick tests, with real servers and plugins; needs only Go, make and git
 	$(call programs,bin/test)
@@ -233,7 +233,9 @@ chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
 	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/natsdiff -brokers 3
 
-lint: lint-python lint-javascript ## check formatting, go vet, staticcheck, the house rules, Python and JavaScript
+lint: lint-python lint-javascript lint-go ## check the code in all three languages
+
+lint-go: ## check formatting, go vet, staticcheck and the house rules
 	@unformatted="$$(gofmt -l clients internal plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
 	$(GO) vet ./...
