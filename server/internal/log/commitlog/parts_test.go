@@ -69,7 +69,7 @@ func TestGroupWritesCopiedAndKeptRequestsInTheirOrder(t *testing.T) {
 	}
 }
 
-// keptRequests produces n batches from large requests, and returns how many of these the partition keeps.
+// keptRequests produces n batches from requests of a quarter of heldBytesMax, and returns how many of these are kept.
 func keptRequests(t *testing.T, p *Partition, n int, b Batches, c Completion) (kept int) {
 	t.Helper()
 	for range n {
@@ -86,12 +86,14 @@ func keptRequests(t *testing.T, p *Partition, n int, b Batches, c Completion) (k
 
 func TestStalledPartitionKeepsFewRequests(t *testing.T) {
 	for _, b := range []Batches{{Bytes: batchOf(32 << 10), Bulk: true}, {Bytes: batchOf(groupBytesMax * 2 / 3)}} {
-		synctest.Test(t, func(t *testing.T) {
-			s := openStall(t, 20)
-			if kept := keptRequests(t, s.Partition, 20, b, s); kept != 4 {
-				t.Errorf("%d requests with batches of %d bytes are kept, want 4", kept, len(b.Bytes))
-			}
-			s.expectWritten(t, 24)
+		t.Run(fmt.Sprint(len(b.Bytes), " bytes"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := openStall(t, 20)
+				if kept := keptRequests(t, s.Partition, 20, b, s); kept != 4 {
+					t.Errorf("%d requests are kept, want 4", kept)
+				}
+				s.expectWritten(t, 24)
+			})
 		})
 	}
 }
