@@ -43,7 +43,7 @@ func TestGoInstallGivesProgramsThatKnowTheirVersion(t *testing.T) {
 	install := exec.CommandContext(t.Context(), "go", "install", "-modcacherw", "-trimpath", "-ldflags=-s", module+"/clients/trunkline@latest", module+"/server/trunkline-server@latest")
 	install.Dir = dir
 	install.Env = append(os.Environ(), "GOPROXY=file://"+proxy+",file://"+filepath.Join(cached, "cache", "download"), "GOSUMDB=off", "GOWORK=off",
-		"GOFLAGS="+regexp.MustCompile(`-gcflags=\S+`).FindString(os.Getenv("GOFLAGS")), // or all is compiled again
+		"GOFLAGS="+regexp.MustCompile(`-gcflags=\S+`).FindString(os.Getenv("GOFLAGS")), // to share the build cache
 		"GOMODCACHE="+filepath.Join(dir, "modules"), "GOBIN="+bin, "CGO_ENABLED=0")
 	if out, err := install.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

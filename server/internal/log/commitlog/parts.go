@@ -15,11 +15,11 @@ type Owner interface{ Free() }
 // Smaller ones are copied unless they are Bulk.
 const KeepBytesLeast = groupBytesMax / 2
 
-// heldBytesMax limits the memory of the owners that all groups of a partition keep. It can be much more than their
-// batches, and no publisher counts it after a timeout or a disconnect.
+// heldBytesMax limits the sum of Batches.Held in a partition. A small batch can keep a large request in memory, and its
+// connection stops counting that request after a timeout or a disconnect.
 const heldBytesMax = 32 << 20
 
-// keepLocked lets g take b without a copy, if that is worth it and the partition has room for its owner.
+// keepLocked adds b to g without a copy. It returns false if the caller must copy b.
 func (p *Partition) keepLocked(g *writeGroup, b *Batches) bool {
 	if b.Owner == nil || !b.Bulk && len(b.Bytes) < KeepBytesLeast || p.held.Load()+int64(b.Held) > heldBytesMax {
 		return false
