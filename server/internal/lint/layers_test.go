@@ -143,14 +143,14 @@ var layers = map[string][]string{
 	"clients/cli/failover":         {"clients/go"},
 	"clients/cli/topiccopy":        {"protocol", "clients/go", "clients/cli/failover"},
 
-	"server":                        {"server/internal/program"},
-	"server/trunkline-server":       {"server/internal/program"},
-	"server/test/harness":           {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
-	"server/test/harness/kafkad":    {"server/test/harness"},
-	"server/test/harness/proxied":   {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
-	"server/test/harness/kafkaconn": {"server/test/harness", "protocol"},
-	"server/test/harness/manual":    {},
-	"server/test/harness/natsd":     {"server/test/harness"},
+	"server":                          {"server/internal/program"},
+	"server/trunkline-server":         {"server/internal/program"},
+	"server/test/harness":             {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/kafkad":      {"server/test/harness"},
+	"server/test/harness/testcluster": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
+	"server/test/harness/kafkaconn":   {"server/test/harness", "protocol"},
+	"server/test/harness/manual":      {},
+	"server/test/harness/natsd":       {"server/test/harness"},
 }
 
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,

@@ -15,12 +15,12 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestCluster(t *testing.T) {
 	t.Parallel()
-	c := proxied.Start(t, proxied.Options{})
+	c := testcluster.Start(t, testcluster.Options{})
 	c.WaitConnected()
 	t.Run("a TTL from before it was allowed removes nothing", func(t *testing.T) { keepMessageWithEarlyTTL(t, c) })
 	t.Run("increments follow an unclean election", func(t *testing.T) { backUpAcrossUncleanElection(t, c) })
@@ -30,7 +30,7 @@ func TestCluster(t *testing.T) {
 }
 
 // killMeanwhile kills a broker while the CLI runs, as soon as begun is true. The CLI knows only that broker's address.
-func killMeanwhile(t *testing.T, b *proxied.Broker, begun func() bool, args ...string) {
+func killMeanwhile(t *testing.T, b *testcluster.Broker, begun func() bool, args ...string) {
 	cmd, out := start(t, append(args, "-s", b.Address)...)
 	harness.Eventually(t, "the command has begun", begun)
 	_ = cmd.Process.Signal(syscall.SIGSTOP) // on a fast machine it may have ended
@@ -43,7 +43,7 @@ func killMeanwhile(t *testing.T, b *proxied.Broker, begun func() bool, args ...s
 	b.Start()
 }
 
-func restoreIntoCluster(t *testing.T, c *proxied.Cluster) {
+func restoreIntoCluster(t *testing.T, c *testcluster.Cluster) {
 	from, to, dir := connect(t, harness.Start(t).Client), connect(t, c.URL()), t.TempDir()
 	from.run("trunkline topic create a --partitions 6", 0)
 	from.fill("a", 12000, 2<<10)
@@ -65,7 +65,7 @@ func restoreIntoCluster(t *testing.T, c *proxied.Cluster) {
 	to.run("trunkline restore "+dir+" --topic strict --set min.insync=3 && trunkline topic info strict --json", 0, `"min.insync":3`)
 }
 
-func backUpUnderLoad(t *testing.T, c *proxied.Cluster) {
+func backUpUnderLoad(t *testing.T, c *testcluster.Cluster) {
 	c.CreateTopic("load", "partitions=4 replicas=3 min.insync=2")
 	from, to, dir := connect(t, c.URL()), connect(t, harness.Start(t).Client), t.TempDir()
 	from.fill("load", 12000, 2<<10)
@@ -116,7 +116,7 @@ func backUpUnderLoad(t *testing.T, c *proxied.Cluster) {
 }
 
 // loseOnlyReplica expects the metric for the alert, and interrupts a backup that waits for the partition.
-func loseOnlyReplica(t *testing.T, c *proxied.Cluster) {
+func loseOnlyReplica(t *testing.T, c *testcluster.Cluster) {
 	c.WaitConnected()
 	c.CreateTopic("solo", "partitions=1 replicas=1")
 	connect(t, c.URL()).fill("solo", 1, 1)
@@ -135,7 +135,7 @@ func loseOnlyReplica(t *testing.T, c *proxied.Cluster) {
 }
 
 // hasWritten reports whether a broker has records of a topic.
-func hasWritten(b *proxied.Broker, topic string) bool {
+func hasWritten(b *testcluster.Broker, topic string) bool {
 	segments, _ := filepath.Glob(b.Dir(topic, 0) + "/*.log")
 	return slices.ContainsFunc(segments, func(path string) bool {
 		info, err := os.Stat(path)

@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // backUpAcrossUncleanElection continues one backup while the new log is shorter than the lost one, and another when
 // other records have the lost offsets.
-func backUpAcrossUncleanElection(t *testing.T, c *proxied.Cluster) {
+func backUpAcrossUncleanElection(t *testing.T, c *testcluster.Cluster) {
 	from, short, long := connect(t, c.URL()), t.TempDir(), t.TempDir()
 	c.CreateTopic("u", "partitions=1 replicas=2 min.insync=1")
 	p := c.WaitInSync("u")[0]
@@ -18,7 +18,7 @@ func backUpAcrossUncleanElection(t *testing.T, c *proxied.Cluster) {
 	from.run("trunkline pub u kept && trunkline group create reader && trunkline backup "+long, 0)
 	c.WaitReplicated()
 	follower.Stop()
-	leader.WaitFor("u", "the leader is alone", func(p proxied.Partition) bool { return len(p.ISR) == 1 })
+	leader.WaitFor("u", "the leader is alone", func(p testcluster.Partition) bool { return len(p.ISR) == 1 })
 	from.run("trunkline pub u lost && trunkline pub u gone && trunkline group seek reader u@latest && trunkline backup "+long+" && trunkline backup "+short, 0)
 	lost := connect(t, leader.Address).read("u")
 	leader.Stop()

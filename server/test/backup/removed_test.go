@@ -8,7 +8,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // bucket creates the stream S, which keeps the newest message of each subject. put takes pairs such as "a=1".
@@ -101,7 +101,7 @@ func (s *site) write(value string, headers ...string) {
 }
 
 // The stream goes from a single server into the cluster, and from each of its brokers into another server.
-func keepMessageWithEarlyTTL(t *testing.T, c *proxied.Cluster) {
+func keepMessageWithEarlyTTL(t *testing.T, c *testcluster.Cluster) {
 	copyTo := func(from *site, address string) *site {
 		from.write("b", "Nats-TTL:1s")
 		to, dir := connect(t, address), t.TempDir()

@@ -15,7 +15,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // awaitMoved waits until a broker reports no pending move.
@@ -69,7 +69,7 @@ func TestSingleReplicaMovesUnderLoadAndReturns(t *testing.T) {
 		sent++
 	}
 	publish()
-	old := proxied.Backup(t, filepath.Join(brokers[0].Data, "logs", "t-0"))
+	old := testcluster.Backup(t, filepath.Join(brokers[0].Data, "logs", "t-0"))
 	for _, to := range []int{2, 1, 3, 2} {
 		ask(t, brokers[2], fmt.Sprint("CLUSTER MOVE t/0 to=", to), "DATA")
 		harness.Eventually(t, "the move has ended", func() bool { publish(); return strings.Contains(query(brokers[2], "CLUSTER MOVES"), `"count":0,`) })
@@ -198,7 +198,7 @@ func TestCommandWaitsThroughARestartAndDoctorNamesARestoredOnlyCopy(t *testing.T
 	ask(t, c.brokers[0], "TOPIC CREATE t replicas=1 segment.bytes=64KiB", "+OK")
 	fillTo(t, c.brokers[0], "t", 600_000)
 	target.Term()
-	older := proxied.Backup(t, target.Data)
+	older := testcluster.Backup(t, target.Data)
 	target.Restart()
 	connected(t, c.brokers...)
 	var command sync.WaitGroup
@@ -211,7 +211,7 @@ func TestCommandWaitsThroughARestartAndDoctorNamesARestoredOnlyCopy(t *testing.T
 	command.Wait()
 
 	target.Term()
-	proxied.Restore(t, target.Data, older)
+	testcluster.Restore(t, target.Data, older)
 	target.Restart()
 	connected(t, c.brokers...)
 	awaitAnswer(t, c.brokers[0], "METADATA t", `"leader":-1,`)

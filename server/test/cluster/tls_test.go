@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // migration is a cluster whose brokers are restarted with other settings while a client publishes.
@@ -39,7 +39,7 @@ func (m *migration) dial(b *harness.Server) *harness.Line {
 // await repeats a request until its answer has a text n times.
 func (m *migration) await(l *harness.Line, request, text string, n int) {
 	m.Helper()
-	proxied.Await(m, request, func() error {
+	testcluster.Await(m, request, func() error {
 		answer := l.Ask(request)
 		if strings.HasPrefix(answer, "DATA") {
 			answer = l.Read()
@@ -115,7 +115,7 @@ func TestRunningClusterChangesToTLSAndAnotherSecret(t *testing.T) {
 
 	t.Logf("%d of %d publishes were acknowledged", len(m.acked), m.sent)
 	l := m.dial(first)
-	proxied.Await(t, "all acknowledged records are read", func() error {
+	testcluster.Await(t, "all acknowledged records are read", func() error {
 		for partition := range 3 {
 			l.Send(fmt.Sprintf("GET t/%d@0 %d\n", partition, m.sent))
 			for head := strings.Fields(l.Read()); head[0] == "MSG"; head = strings.Fields(l.Read()) {

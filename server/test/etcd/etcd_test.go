@@ -20,7 +20,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -29,15 +29,15 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 const wide = "partitions=130 replicas=3 min.insync=2"
 
 // calm has times that a busy machine keeps.
-func calm(onEtcd bool) proxied.Options {
-	return proxied.Options{Etcd: onEtcd, Session: 10 * time.Second, LagMax: 4 * time.Second, PublishTimeout: 10 * time.Second}
+func calm(onEtcd bool) testcluster.Options {
+	return testcluster.Options{Etcd: onEtcd, Session: 10 * time.Second, LagMax: 4 * time.Second, PublishTimeout: 10 * time.Second}
 }
 
 // must repeats a request until it succeeds.
-func must(t *testing.T, b *proxied.Broker, request string) {
+func must(t *testing.T, b *testcluster.Broker, request string) {
 	t.Helper()
-	proxied.Await(t, request, func() error {
-		if a := b.Ask(request); a.Outcome != proxied.Acked {
+	testcluster.Await(t, request, func() error {
+		if a := b.Ask(request); a.Outcome != testcluster.Acked {
 			return errors.New(a.Line)
 		}
 		return nil
@@ -55,20 +55,20 @@ func lacks(out string, texts []string) error {
 func awaitOutput(t *testing.T, address, command string, texts ...string) {
 	t.Helper()
 	console := harness.NewConsole(t, address)
-	proxied.Await(t, command, func() error {
+	testcluster.Await(t, command, func() error {
 		out, _ := console.Run(t, command)
 		return lacks(out, texts)
 	})
 }
 
-func wantRefusal(t *testing.T, b *proxied.Broker, texts ...string) {
+func wantRefusal(t *testing.T, b *testcluster.Broker, texts ...string) {
 	t.Helper()
 	if err := lacks(fmt.Sprint(b.TryStart()), texts); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func wantRecords(t *testing.T, b *proxied.Broker, topic string, partition int, want ...string) {
+func wantRecords(t *testing.T, b *testcluster.Broker, topic string, partition int, want ...string) {
 	t.Helper()
 	var got []string
 	for _, r := range b.ReadAll(topic, partition) {
@@ -80,15 +80,15 @@ func wantRecords(t *testing.T, b *proxied.Broker, topic string, partition int, w
 }
 
 // failOver kills the last broker, and waits until the others lead all partitions of a topic.
-func failOver(c *proxied.Cluster, topic string) {
+func failOver(c *testcluster.Cluster, topic string) {
 	c.Brokers[2].Kill()
-	c.Brokers[0].WaitFor(topic, "the others lead", func(p proxied.Partition) bool { return p.Leader == 1 || p.Leader == 2 })
+	c.Brokers[0].WaitFor(topic, "the others lead", func(p testcluster.Partition) bool { return p.Leader == 1 || p.Leader == 2 })
 }
 
 func TestStoppedClusterMovesToEtcdAndBack(t *testing.T) {
 	t.Parallel()
 	onEtcd := []string{"--zookeeper=", "--etcd", etcdtest.Start(t).Address}
-	c := proxied.Start(t, calm(false))
+	c := testcluster.Start(t, calm(false))
 	first := c.Brokers[0]
 	stop := func() {
 		for _, b := range c.Brokers {
@@ -193,7 +193,7 @@ func TestLoneServerFoundsAClusterOnEtcd(t *testing.T) {
 
 func TestClusterOutlivesTroubleOfEtcd(t *testing.T) {
 	t.Parallel()
-	c := proxied.Start(t, calm(true))
+	c := testcluster.Start(t, calm(true))
 	first, server := c.Brokers[0], c.Etcds[0]
 	c.CreateTopic("t", wide)
 	first.Server.KillPlugin("metadata", "etcd", syscall.SIGKILL)
@@ -213,7 +213,7 @@ func TestClusterOutlivesTroubleOfEtcd(t *testing.T) {
 
 	c.ReplaceZooKeeper(data...)
 	c.WaitConnected()
-	c.Cut(first.ID, proxied.ZooKeeper) // it misses changes, and etcd forgets them
+	c.Cut(first.ID, testcluster.ZooKeeper) // it misses changes, and etcd forgets them
 	must(t, c.Brokers[1], "TOPIC ALTER t retention.time=365d")
 	compactAll(t, server)
 	c.DropCut()
@@ -232,8 +232,8 @@ func compactAll(t *testing.T, server *etcdtest.Server) {
 	s := neighbour(t, server, time.Second)
 	defer s.Close()
 	var now metadata.Snapshot
-	proxied.Await(t, "etcd answers", func() (err error) { now, err = s.List(t.Context(), "/"); return err })
-	proxied.Await(t, "etcd has compacted", func() error {
+	testcluster.Await(t, "etcd answers", func() (err error) { now, err = s.List(t.Context(), "/"); return err })
+	testcluster.Await(t, "etcd has compacted", func() error {
 		w, err := s.Watch(t.Context(), "/", now.Revision)
 		if err == nil {
 			_ = w.Close()

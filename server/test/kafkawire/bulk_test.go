@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // The partitions write large batches from the memory of their requests, which is used again afterwards.
@@ -24,7 +24,7 @@ func TestBulkRequestsAreStoredIntact(t *testing.T) {
 func TestBulkRequestsSurviveAFailover(t *testing.T) {
 	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
-	c := proxied.Start(t, proxied.Options{Kafka: true})
+	c := testcluster.Start(t, testcluster.Options{Kafka: true})
 	c.CreateTopic("a", "partitions=16 replicas=3 min.insync=2")
 	c.WaitInSync("a")
 	checkBulk(t, c.Brokers[0].Kafka, "a", c.Brokers[1].Kill)

@@ -10,13 +10,13 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestClientsFollowLeaders(t *testing.T) {
 	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
-	c := proxied.Start(t, proxied.Options{Kafka: true})
+	c := testcluster.Start(t, testcluster.Options{Kafka: true})
 	c.CreateTopic("a", "partitions=1 replicas=3 min.insync=2")
 	client, n := newClient(t, c.Brokers[0].Kafka, kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a"), kgo.AlwaysRetryEOF()), int64(0)
 	roundTrip := func(when string) {
@@ -37,12 +37,12 @@ func TestClientsFollowLeaders(t *testing.T) {
 	roundTrip("after a kill")
 	leader.Start()
 	c.WaitInSync("a")
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 	c.StartAll()
 	roundTrip("after a restart of all")
 
 	leader = c.Broker(c.WaitInSync("a")[0].Leader)
-	proxied.Kill(c.Others(leader)...)
+	testcluster.Kill(c.Others(leader)...)
 	lone := kafkaconn.Dial(t, leader.Kafka)
 	harness.Eventually(t, "a lone replica refuses records", func() bool {
 		r := kafkaconn.Produce("a", 0, kafkaconn.Batch("x"))

@@ -9,19 +9,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestGroupOutlivesItsCoordinatorWithoutRebalance(t *testing.T) {
 	t.Parallel()
-	cluster := proxied.Start(t, proxied.Options{Kafka: true})
+	cluster := testcluster.Start(t, testcluster.Options{Kafka: true})
 	cluster.CreateTopic("orders", "partitions=1 replicas=3")
-	var dead *proxied.Broker
+	var dead *testcluster.Broker
 	fillTopic(t, cluster.Broker(1).Kafka, "orders", 1, 3)
 	const group = "shop.billing"
 	// at sends a request to the coordinator that a broker names, until it succeeds.
-	at := func(asked *proxied.Broker, r kmsg.Request) (runs *proxied.Broker, res kmsg.Response) {
-		proxied.Await(t, kmsg.NameForKey(r.Key()), func() error {
+	at := func(asked *testcluster.Broker, r kmsg.Request) (runs *testcluster.Broker, res kmsg.Response) {
+		testcluster.Await(t, kmsg.NameForKey(r.Key()), func() error {
 			found := ask(t, asked.Kafka, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: group}).(*kmsg.FindCoordinatorResponse)
 			if found.ErrorCode != 0 || cluster.Broker(int(found.NodeID)) == dead {
 				return fmt.Errorf("found %+v", found)

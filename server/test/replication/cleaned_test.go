@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const compacted = "partitions=1 cleanup=compact compact.tombstones=1s segment.bytes=64KiB"
@@ -23,7 +23,7 @@ type keyed struct {
 }
 
 func startKeyed(t *testing.T) *keyed {
-	c := &keyed{trouble{Cluster: proxied.Start(t, proxied.Options{}), t: t}, map[string]string{}}
+	c := &keyed{trouble{Cluster: testcluster.Start(t, testcluster.Options{}), t: t}, map[string]string{}}
 	c.CreateTopic("t", compacted+" replicas=3 min.insync=2")
 	c.leader = c.Broker(c.WaitInSync("t")[0].Leader)
 	c.follower, c.third = c.Others(c.leader)[0], c.Others(c.leader)[1]
@@ -44,14 +44,14 @@ func (c *keyed) put(topic, value string, keys ...string) {
 			c.want[key] = value
 		}
 	}
-	c.must(c.leader, proxied.Produce(topic+"/0 acks=all", b.Finish(0, 0)))
+	c.must(c.leader, testcluster.Produce(topic+"/0 acks=all", b.Finish(0, 0)))
 }
 
 // awaitCopies waits until the files of some brokers have the wanted state, and meet a condition.
-func (c *keyed) awaitCopies(what string, ok func(proxied.Replayed) bool, brokers ...*proxied.Broker) {
+func (c *keyed) awaitCopies(what string, ok func(testcluster.Replayed) bool, brokers ...*testcluster.Broker) {
 	c.t.Helper()
 	for _, b := range brokers {
-		proxied.Await(c.t, fmt.Sprintf("broker %d: %s", b.ID, what), func() error {
+		testcluster.Await(c.t, fmt.Sprintf("broker %d: %s", b.ID, what), func() error {
 			got := b.Replay("t", 0)
 			if !ok(got) {
 				return fmt.Errorf("%d records, %d tombstones", got.Records, got.Tombstones)
@@ -61,8 +61,8 @@ func (c *keyed) awaitCopies(what string, ok func(proxied.Replayed) bool, brokers
 	}
 }
 
-func isClean(r proxied.Replayed) bool  { return r.Records == len(r.State)+r.Tombstones }
-func isPurged(r proxied.Replayed) bool { return r.Records == len(r.State) }
+func isClean(r testcluster.Replayed) bool  { return r.Records == len(r.State)+r.Tombstones }
+func isPurged(r testcluster.Replayed) bool { return r.Records == len(r.State) }
 
 func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 	t.Parallel()
@@ -71,7 +71,7 @@ func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 	c.put("t", "old", "changed")
 	c.awaitCopies("it has the first values", isClean, c.follower)
 	c.follower.Stop()
-	old := proxied.Backup(t, c.follower.Server.Data)
+	old := testcluster.Backup(t, c.follower.Server.Data)
 	c.put("t", "between", "changed") // the follower will end inside the batch that stands for this and the previous one
 	c.put("t", "", "deleted")
 	c.put("t", "new", "changed")
@@ -81,13 +81,13 @@ func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 	c.must(c.leader, "TOPIC CREATE timer replicas=1 "+compacted)
 	c.put("timer", "", "deleted")
 	c.put("timer", "last", "kept")
-	proxied.Await(t, "the younger tombstone is removed", func() error {
+	testcluster.Await(t, "the younger tombstone is removed", func() error {
 		if a, b := c.leader.Replay("timer", 0), c.third.Replay("timer", 0); a.Records+b.Records != 1 {
 			return fmt.Errorf("%+v, %+v", a, b)
 		}
 		return nil
 	})
-	c.awaitCopies("it keeps the tombstone", func(r proxied.Replayed) bool { return r.Tombstones == 1 }, c.leader, c.third)
+	c.awaitCopies("it keeps the tombstone", func(r testcluster.Replayed) bool { return r.Tombstones == 1 }, c.leader, c.third)
 	c.follower.Start()
 	c.awaitCopies("the tombstone is removed", isPurged, c.Brokers...)
 	if log := c.follower.Server.Stderr(); strings.Contains(log, "fetched again") {
@@ -96,7 +96,7 @@ func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 
 	t.Log("a directory from before the deletion returns")
 	c.follower.Kill()
-	proxied.Restore(t, c.follower.Server.Data, old)
+	testcluster.Restore(t, c.follower.Server.Data, old)
 	c.follower.Start()
 	c.awaitCopies("it is fetched again", isPurged, c.follower)
 	check(t, hasAll(c.follower.Server.Stderr(), "has removed tombstones"))
@@ -104,9 +104,9 @@ func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 
 	t.Log("new replicas copy a log whose tombstones are gone")
 	c.must(c.leader, "TOPIC ALTER timer replicas=3")
-	c.leader.WaitFor("timer", "three replicas are in sync", func(p proxied.Partition) bool { return len(p.ISR) == 3 })
+	c.leader.WaitFor("timer", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })
 	for _, b := range c.Brokers {
-		proxied.Await(t, "the copy is complete", func() error { return b.Replay("timer", 0).Compare(map[string]string{"kept": "last"}) })
+		testcluster.Await(t, "the copy is complete", func() error { return b.Replay("timer", 0).Compare(map[string]string{"kept": "last"}) })
 	}
 }
 
@@ -117,11 +117,11 @@ func TestCleanedLogsAreRepairedFromEachOther(t *testing.T) {
 		c.put("t", strings.Repeat(fmt.Sprint(i%10), 5<<10), "changed", fmt.Sprint("key", i))
 	}
 	c.awaitCopies("it is cleaned", isClean, c.Brokers...)
-	segment := func(b *proxied.Broker, i int) string {
+	segment := func(b *testcluster.Broker, i int) string {
 		all, _ := filepath.Glob(filepath.Join(b.Dir("t", 0), "*.log"))
 		return all[i]
 	}
-	flip := func(b *proxied.Broker, at int64) {
+	flip := func(b *testcluster.Broker, at int64) {
 		f, err := os.OpenFile(segment(b, 0), os.O_WRONLY, 0)
 		check(t, err)
 		_, err = f.WriteAt([]byte("damage"), at)
@@ -156,7 +156,7 @@ func TestUncleanElectionBringsBackTheValuesThatLostRecordsHaveReplaced(t *testin
 	c.awaitShrink()
 	c.put("t", "lost", "changed")
 	c.awaitCopies("it is cleaned", isClean, c.leader, c.third)
-	proxied.Kill(c.leader, c.third)
+	testcluster.Kill(c.leader, c.third)
 	c.follower.Start()
 	c.awaitOutput(c.follower, "trunkline cluster elect t/0 --unclean", "0")
 	c.StartAll()

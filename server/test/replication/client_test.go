@@ -7,7 +7,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // PINGs and the periodic METADATA are too rare to help the client here.
@@ -17,7 +17,7 @@ func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
 		"isolated": func(c *trouble) { c.Isolate(c.leader) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := startTrouble(t, proxied.Options{})
+			c := startTrouble(t, testcluster.Options{})
 			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience/2)
 			defer cancel()
 			client, err := trunkline.Dial(ctx, c.leader.Address, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
@@ -51,7 +51,7 @@ func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
 			roundTrip("a", func() {})
 			fail(c)
 			roundTrip("b", func() {
-				c.follower.WaitFor("t", "another broker leads", func(p proxied.Partition) bool { return p.Leader > 0 && p.Leader != c.leader.ID })
+				c.follower.WaitFor("t", "another broker leads", func(p testcluster.Partition) bool { return p.Leader > 0 && p.Leader != c.leader.ID })
 			})
 			roundTrip("c", func() {})
 		})

@@ -16,12 +16,12 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // thinned returns a batch for the offsets [base, next) with only its first record, as compaction leaves it.
 func thinned(base, next record.Offset, epoch record.Epoch) []byte {
-	b := proxied.Batch(fmt.Sprint("record-", base))
+	b := testcluster.Batch(fmt.Sprint("record-", base))
 	b.SetBase(base)
 	b.SetEpoch(epoch)
 	binary.BigEndian.PutUint32(b[23:], uint32(next-base-1))
@@ -29,7 +29,7 @@ func thinned(base, next record.Offset, epoch record.Epoch) []byte {
 	return b
 }
 
-func segmentOf(b *proxied.Broker, base record.Offset) string {
+func segmentOf(b *testcluster.Broker, base record.Offset) string {
 	return filepath.Join(b.Dir("t", 0), kafkalog.SegmentName(base))
 }
 
@@ -41,7 +41,7 @@ func check(t *testing.T, err error) {
 }
 
 // damageAndAwaitRepair damages each batch of the first segment and removes the second one.
-func damageAndAwaitRepair(t *testing.T, b *proxied.Broker) {
+func damageAndAwaitRepair(t *testing.T, b *testcluster.Broker) {
 	read := func(base record.Offset) []byte {
 		content, _ := os.ReadFile(segmentOf(b, base)) // it is missing for a while
 		return content
@@ -56,7 +56,7 @@ func damageAndAwaitRepair(t *testing.T, b *proxied.Broker) {
 
 func TestLogWithGapsIsCopiedAndRepaired(t *testing.T) {
 	const far = 5 << 30
-	c := &trouble{Cluster: proxied.Start(t, proxied.Options{}), t: t}
+	c := &trouble{Cluster: testcluster.Start(t, testcluster.Options{}), t: t}
 	first := c.Brokers[0]
 	dir := filepath.Join(first.Server.Data, "adopt", "t-0")
 	check(t, os.MkdirAll(dir, 0o700))
@@ -70,9 +70,9 @@ func TestLogWithGapsIsCopiedAndRepaired(t *testing.T) {
 		check(t, os.WriteFile(filepath.Join(dir, kafkalog.SegmentName(base)), batches, 0o600))
 	}
 	c.must(first, "TOPIC CREATE t adopt=true")
-	first.WaitFor("t", "three replicas are in sync", func(p proxied.Partition) bool { return len(p.ISR) == 3 })
+	first.WaitFor("t", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })
 	c.must(first, "SEND t new")
-	wantAll := func(b *proxied.Broker) {
+	wantAll := func(b *testcluster.Broker) {
 		t.Helper()
 		var got []int64
 		for _, r := range b.ReadAll("t", 0) {
@@ -88,13 +88,13 @@ func TestLogWithGapsIsCopiedAndRepaired(t *testing.T) {
 
 	t.Log("the copies are valid logs without a note about gaps")
 	first.Stop()
-	proxied.Kill(c.Brokers[1:]...)
+	testcluster.Kill(c.Brokers[1:]...)
 	c.awaitOutput(first, "trunkline log verify "+c.Brokers[1].Dir("t", 0), "0")
 	for _, b := range c.Brokers[1:] {
 		b.Start()
 	}
 	for _, b := range c.Brokers[1:] {
-		b.WaitFor("t", "a copy leads", func(p proxied.Partition) bool { return p.Leader > 1 })
+		b.WaitFor("t", "a copy leads", func(p testcluster.Partition) bool { return p.Leader > 1 })
 		wantAll(b)
 		if stderr := b.Server.Stderr(); strings.Contains(stderr, "quarantine") {
 			t.Error(stderr)
@@ -105,7 +105,7 @@ func TestLogWithGapsIsCopiedAndRepaired(t *testing.T) {
 // fillSingle creates the topic t with one replica on the first broker, and publishes some bytes.
 func (c *trouble) fillSingle(settings string, bytes int) {
 	c.leader, c.padding = c.Brokers[0], strings.Repeat("x", 8<<10)
-	c.answers = map[string]proxied.Answer{}
+	c.answers = map[string]testcluster.Answer{}
 	c.must(c.leader, "TOPIC CREATE t replicas=1 "+settings)
 	for range bytes / len(c.padding) {
 		c.publish(c.leader)
@@ -113,7 +113,7 @@ func (c *trouble) fillSingle(settings string, bytes int) {
 }
 
 func TestCopiedRecordsKeepTheirAgeAtTheNextLeader(t *testing.T) {
-	c := &trouble{Cluster: proxied.Start(t, proxied.Options{}), t: t}
+	c := &trouble{Cluster: testcluster.Start(t, testcluster.Options{}), t: t}
 	c.fillSingle("segment.bytes=64KiB", 200<<10)
 	c.leader.Stop()
 	// The records become two days older, because the retention clock never goes back to the time of day.
@@ -127,7 +127,7 @@ func TestCopiedRecordsKeepTheirAgeAtTheNextLeader(t *testing.T) {
 	check(t, os.WriteFile(path, fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli))), 0o600))
 	c.leader.Start()
 	c.must(c.leader, "TOPIC ALTER t replicas=3")
-	c.leader.WaitFor("t", "three replicas are in sync", func(p proxied.Partition) bool { return len(p.ISR) == 3 })
+	c.leader.WaitFor("t", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })
 	c.leader.Stop()
 	for _, b := range c.Brokers[1:] {
 		b.Stop()
@@ -142,7 +142,7 @@ func TestThrottledCopyEndsWhileTopicIsWrittenFaster(t *testing.T) {
 	const rate, backlog = 128 << 10, 512 << 10
 	for name, limited := range map[string]int{"sender": 0, "receiver": 1} {
 		t.Run(name, func(t *testing.T) {
-			c := &trouble{Cluster: proxied.Start(t, proxied.Options{Env: []string{"TRUNKLINE_CLUSTER_MOVE_RATE=0", "TRUNKLINE_CLUSTER_BALANCE=off"}}), t: t}
+			c := &trouble{Cluster: testcluster.Start(t, testcluster.Options{Env: []string{"TRUNKLINE_CLUSTER_MOVE_RATE=0", "TRUNKLINE_CLUSTER_BALANCE=off"}}), t: t}
 			c.Brokers[limited].Stop()
 			c.Brokers[limited].Server.Setenv(fmt.Sprintf("TRUNKLINE_CLUSTER_MOVE_RATE=%dB", rate))
 			c.Brokers[limited].Start()
@@ -155,7 +155,7 @@ func TestThrottledCopyEndsWhileTopicIsWrittenFaster(t *testing.T) {
 				info, err := os.Stat(segmentOf(c.Brokers[1], 0))
 				return err == nil && info.Size() > 0
 			})
-			c.leader.WaitFor("t", "the copy is in sync", func(p proxied.Partition) bool {
+			c.leader.WaitFor("t", "the copy is in sync", func(p testcluster.Partition) bool {
 				c.publish(c.leader)
 				return len(p.ISR) == 2
 			})

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // fillSegments publishes until the log has several closed segments.
@@ -25,7 +25,7 @@ func (c *trouble) fillSegments() {
 	}
 }
 
-func segments(t *testing.T, b *proxied.Broker, topic string, partition int) []string {
+func segments(t *testing.T, b *testcluster.Broker, topic string, partition int) []string {
 	t.Helper()
 	names, _ := filepath.Glob(filepath.Join(b.Dir(topic, partition), "*.log"))
 	if len(names) == 0 {
@@ -35,26 +35,26 @@ func segments(t *testing.T, b *proxied.Broker, topic string, partition int) []st
 }
 
 func TestFilesLostOnARunningBrokerAreFetchedAgain(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.fillSegments()
 	for _, tc := range []struct {
 		name   string
 		leader bool
-		harm   func(b *proxied.Broker, files []string) error
+		harm   func(b *testcluster.Broker, files []string) error
 	}{
-		{"directory of a follower", false, func(b *proxied.Broker, _ []string) error { return os.RemoveAll(b.Dir("t", 0)) }},
-		{"directory of the leader is moved", true, func(b *proxied.Broker, _ []string) error {
+		{"directory of a follower", false, func(b *testcluster.Broker, _ []string) error { return os.RemoveAll(b.Dir("t", 0)) }},
+		{"directory of the leader is moved", true, func(b *testcluster.Broker, _ []string) error {
 			return os.Rename(b.Dir("t", 0), filepath.Join(b.Server.Data, "away"))
 		}},
-		{"active segment is shortened", true, func(_ *proxied.Broker, files []string) error { return os.Truncate(files[len(files)-1], 100) }},
-		{"active segment is shortened again", true, func(b *proxied.Broker, files []string) error {
+		{"active segment is shortened", true, func(_ *testcluster.Broker, files []string) error { return os.Truncate(files[len(files)-1], 100) }},
+		{"active segment is shortened again", true, func(b *testcluster.Broker, files []string) error {
 			err := os.Truncate(files[len(files)-1], 100)
 			c.send(b, "all") // an append notices it first
 			return err
 		}},
-		{"closed segment is shortened", false, func(_ *proxied.Broker, files []string) error { return os.Truncate(files[1], 100) }},
-		{"first segment", true, func(_ *proxied.Broker, files []string) error { return os.Remove(files[0]) }},
-		{"first segment, and the plugin restarts", true, func(b *proxied.Broker, files []string) error {
+		{"closed segment is shortened", false, func(_ *testcluster.Broker, files []string) error { return os.Truncate(files[1], 100) }},
+		{"first segment", true, func(_ *testcluster.Broker, files []string) error { return os.Remove(files[0]) }},
+		{"first segment, and the plugin restarts", true, func(b *testcluster.Broker, files []string) error {
 			err := os.Remove(files[0])
 			b.Server.KillPlugin("storage", "filelog", syscall.SIGKILL)
 			return err
@@ -68,7 +68,7 @@ func TestFilesLostOnARunningBrokerAreFetchedAgain(t *testing.T) {
 		if err := tc.harm(victim, segments(t, victim, "t", 0)); err != nil {
 			t.Fatal(err)
 		}
-		proxied.Await(t, "the copies are equal without a publish", func() error { return c.CompareCopies("t", 0) })
+		testcluster.Await(t, "the copies are equal without a publish", func() error { return c.CompareCopies("t", 0) })
 		c.verify()
 	}
 }
@@ -76,7 +76,7 @@ func TestFilesLostOnARunningBrokerAreFetchedAgain(t *testing.T) {
 func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
 	s := harness.Start(t)
 	c := &trouble{t: t}
-	b := &proxied.Broker{Address: s.Client, Server: s}
+	b := &testcluster.Broker{Address: s.Client, Server: s}
 	c.must(b, "TOPIC CREATE closed segment.bytes=64KiB")
 	for range 8 {
 		c.must(b, "SEND closed "+strings.Repeat("x", 3000))
@@ -88,7 +88,7 @@ func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
 	}
 	c.awaitOutput(b, "trunkline doctor", "10", "t/0 is offline", "logs/other-0 in the data directory has records, but no topic")
 	c.awaitPage(b, "/readyz", 200, "ok\nwarning: logs/other-0")
-	c.await("-ERR", func() proxied.Answer { return b.Ask("SEND t refused") })
+	c.await("-ERR", func() testcluster.Answer { return b.Ask("SEND t refused") })
 	if err := os.Rename(away, b.Dir("t", 0)); err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
 
 func TestOnlyReplicaReportsWhatItLostWhileItWasStopped(t *testing.T) {
 	s := harness.Start(t)
-	c, b := &trouble{t: t}, &proxied.Broker{Address: s.Client, Server: s}
+	c, b := &trouble{t: t}, &testcluster.Broker{Address: s.Client, Server: s}
 	c.must(b, "SEND all x")
 	c.must(b, "TOPIC CREATE first segment.bytes=64KiB")
 	for len(segments(t, b, "first", 0)) < 2 {
@@ -155,7 +155,7 @@ func limitFiles(t *testing.T, pid int, bytes uint64) {
 }
 
 func TestEveryBrokerShowsAPartitionThatRefusesPublishes(t *testing.T) {
-	c := startTrouble(t, proxied.Options{Env: []string{"TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=90s"}}) // no handover meanwhile
+	c := startTrouble(t, testcluster.Options{Env: []string{"TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=90s"}}) // no handover meanwhile
 	c.padding = strings.Repeat("x", 100_000)
 	c.publish(c.leader)
 	for _, b := range c.Others(c.leader) {
@@ -174,11 +174,11 @@ func TestEveryBrokerShowsAPartitionThatRefusesPublishes(t *testing.T) {
 }
 
 func TestTopicIsCreatedWithoutABrokerThatCannotWrite(t *testing.T) {
-	c := startTrouble(t, proxied.Options{Env: []string{"TRUNKLINE_CLUSTER_BALANCE=off"}})
+	c := startTrouble(t, testcluster.Options{Env: []string{"TRUNKLINE_CLUSTER_BALANCE=off"}})
 	limitFiles(t, c.third.Server.Plugin("storage", "filelog"), 0)
 	for i, b := range c.Brokers {
 		for _, request := range []string{"CREATE three%d", "ALTER three%d partitions=3 accept_reorder=true", "CREATE single%d partitions=3 replicas=1"} {
-			if a := b.Ask("TOPIC " + fmt.Sprintf(request, i)); a.Outcome != proxied.Acked {
+			if a := b.Ask("TOPIC " + fmt.Sprintf(request, i)); a.Outcome != testcluster.Acked {
 				t.Fatalf("%s at broker %d: %q", request, b.ID, a.Line)
 			}
 		}
@@ -190,7 +190,7 @@ func TestTopicIsCreatedWithoutABrokerThatCannotWrite(t *testing.T) {
 }
 
 func TestFrozenDiskIsReported(t *testing.T) {
-	c := startTrouble(t, proxied.Options{DiskBytes: 256 << 20})
+	c := startTrouble(t, testcluster.Options{DiskBytes: 256 << 20})
 	thaw := c.third.Disk.Freeze()
 	c.awaitPage(c.third, "/readyz", 503, "the disk is frozen")
 	c.awaitOutput(c.leader, "trunkline doctor", "10", fmt.Sprintf("broker %d: ", c.third.ID), "the disk is frozen")
@@ -201,9 +201,9 @@ func TestFrozenDiskIsReported(t *testing.T) {
 }
 
 func TestIDsOfTrimmedRecordsLastOnEveryReplica(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.must(c.leader, "TOPIC ALTER t duplicate.window=10m")
-	publish := func(b *proxied.Broker) proxied.Answer {
+	publish := func(b *testcluster.Broker) testcluster.Answer {
 		const header = "NATS/1.0\r\nNats-Msg-Id: job\r\n\r\n"
 		return c.must(b, fmt.Sprintf("HPUB t %d %d\r\n%sx", len(header), len(header)+1, header))
 	}
@@ -221,7 +221,7 @@ func TestIDsOfTrimmedRecordsLastOnEveryReplica(t *testing.T) {
 		leader.Stop()
 		leader.Start()
 	}
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 	c.StartAll()
 	if again := publish(c.third); again.Offset != first.Offset {
 		t.Errorf("after a crash the retry gets %q", again.Line)
@@ -231,7 +231,7 @@ func TestIDsOfTrimmedRecordsLastOnEveryReplica(t *testing.T) {
 func TestFailedChangeOfATopicIsRetried(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	c, b := &trouble{t: t}, &proxied.Broker{Address: s.Client, Server: s}
+	c, b := &trouble{t: t}, &testcluster.Broker{Address: s.Client, Server: s}
 	c.must(b, "SEND t x")
 	trash := filepath.Join(s.Data, "trash")
 	if err := errors.Join(os.Rename(trash, trash+"-away"), os.WriteFile(trash, nil, 0o600)); err != nil {
@@ -244,7 +244,7 @@ func TestFailedChangeOfATopicIsRetried(t *testing.T) {
 	if err := errors.Join(os.Remove(trash), os.Rename(trash+"-away", trash)); err != nil {
 		t.Fatal(err)
 	}
-	proxied.Await(t, "the log is deleted", func() error {
+	testcluster.Await(t, "the log is deleted", func() error {
 		if _, err := os.Stat(b.Dir("t", 0)); err == nil {
 			return fs.ErrExist
 		}

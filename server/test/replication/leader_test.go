@@ -8,23 +8,23 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestLeaderWithAFullDiskHandsOver(t *testing.T) {
-	c := startTrouble(t, proxied.Options{DiskBytes: 128 << 20})
+	c := startTrouble(t, testcluster.Options{DiskBytes: 128 << 20})
 	c.padding = strings.Repeat(".", 200<<10)
 	free := c.leader.Disk.Fill(0)
-	c.await("-ERR STORAGE_FULL", func() proxied.Answer { return c.send(c.leader, "all") })
+	c.await("-ERR STORAGE_FULL", func() testcluster.Answer { return c.send(c.leader, "all") })
 	c.awaitFailover()
 	free()
 	c.verify()
 }
 
 func TestLeaderWithAFailedDiskResigns(t *testing.T) {
-	c := startTrouble(t, proxied.Options{DiskBytes: 128 << 20})
+	c := startTrouble(t, testcluster.Options{DiskBytes: 128 << 20})
 	c.leader.Disk.AbortJournal()
-	c.await("-ERR STORAGE", func() proxied.Answer { return c.send(c.leader, "all") })
+	c.await("-ERR STORAGE", func() testcluster.Answer { return c.send(c.leader, "all") })
 	c.awaitFailover()
 	c.publish(c.leader) // it still forwards
 	c.leader.Kill()
@@ -33,9 +33,9 @@ func TestLeaderWithAFailedDiskResigns(t *testing.T) {
 }
 
 func TestLeaderCutFromItsFollowersHandsOver(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.CutFromPeers(c.leader)
-	if a := c.send(c.leader, "all"); a.Outcome == proxied.Acked {
+	if a := c.send(c.leader, "all"); a.Outcome == testcluster.Acked {
 		t.Errorf("the leader alone answered %q", a.Line)
 	}
 	c.awaitFailover()
@@ -44,13 +44,13 @@ func TestLeaderCutFromItsFollowersHandsOver(t *testing.T) {
 
 // The leader writes eight groups without its followers. Each request is large enough for a group of its own.
 func TestTimedOutChainKeepsItsWrittenRecords(t *testing.T) {
-	c := startTrouble(t, proxied.Options{Session: 20 * time.Second, LagMax: time.Minute})
+	c := startTrouble(t, testcluster.Options{Session: 20 * time.Second, LagMax: time.Minute})
 	before := len(c.leader.ReadAll("t", 0))
 	c.follower.Pause()
 	conn, written := c.dial(c.leader), 0
 	const requests = 11
 	for i := range requests {
-		conn.Send(proxied.Produce("t/0 chain=1 timeout=3s", proxied.Batch(fmt.Sprint(i, strings.Repeat(".", 600<<10)))))
+		conn.Send(testcluster.Produce("t/0 chain=1 timeout=3s", testcluster.Batch(fmt.Sprint(i, strings.Repeat(".", 600<<10)))))
 	}
 	for i := range requests {
 		switch a := conn.ReadAnswer(); {
@@ -64,18 +64,18 @@ func TestTimedOutChainKeepsItsWrittenRecords(t *testing.T) {
 		t.Errorf("%d records are written, and %d of them are visible", written, n-before)
 	}
 	c.follower.Resume()
-	if a := c.leader.Ask(proxied.Produce("t/0 timeout=30s", proxied.Batch("last"))); a.Offset != int64(before+written) {
+	if a := c.leader.Ask(testcluster.Produce("t/0 timeout=30s", testcluster.Batch("last"))); a.Offset != int64(before+written) {
 		t.Errorf("%q follows %d records and %d that have timed out", a.Line, before, written)
 	}
 }
 
 func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
-	c := startTrouble(t, proxied.Options{Session: 10 * time.Second, PublishTimeout: 30 * time.Second})
+	c := startTrouble(t, testcluster.Options{Session: 10 * time.Second, PublishTimeout: 30 * time.Second})
 	withID := func(value string) string {
 		head := "NATS/1.0\r\nNats-Msg-Id: " + value + "\r\n\r\n"
 		return fmt.Sprintf("HPUB t %d %d\r\n%s%s", len(head), len(head)+len(value), head, value)
 	}
-	chained := func(value string) string { return proxied.Produce("t/0 chain=1", proxied.Batch(value)) }
+	chained := func(value string) string { return testcluster.Produce("t/0 chain=1", testcluster.Batch(value)) }
 	for round := range 3 {
 		leader := c.Broker(c.WaitInSync("t")[0].Leader)
 		var stopped atomic.Bool
@@ -92,7 +92,7 @@ func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
 						continue
 					}
 					a := conn.ReadAnswer()
-					if begun(); a.Outcome != proxied.Acked || a.Offset <= last {
+					if begun(); a.Outcome != testcluster.Acked || a.Offset <= last {
 						t.Errorf("publisher %d: %q after offset %d", i, a.Line, last)
 						return
 					}
@@ -109,7 +109,7 @@ func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
 }
 
 func TestUncleanElectionRefusesALeaderThatIsOnlySilent(t *testing.T) {
-	c := startTrouble(t, proxied.Options{Session: 20 * time.Second})
+	c := startTrouble(t, testcluster.Options{Session: 20 * time.Second})
 	c.Cut(c.leader.ID, c.follower.ID)
 	c.publish(c.leader)
 	c.awaitShrink()
@@ -121,11 +121,11 @@ func TestUncleanElectionRefusesALeaderThatIsOnlySilent(t *testing.T) {
 }
 
 func TestIdlePartitionsReturnToTheirPreferredLeader(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.CreateTopic("idle", "partitions=30 replicas=3")
 	c.leader.Kill()
 	c.awaitFailover()
 	c.leader.Start()
 	c.WaitInSync("idle")
-	c.follower.WaitFor("idle", "the preferred replicas lead", func(p proxied.Partition) bool { return p.Leader == p.Replicas[0] })
+	c.follower.WaitFor("idle", "the preferred replicas lead", func(p testcluster.Partition) bool { return p.Leader == p.Replicas[0] })
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
-	c := proxied.Start(t, proxied.Options{})
+	c := testcluster.Start(t, testcluster.Options{})
 	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 	js, _ := jetstream.New(nc) // only options fail
 	retry := func(what string, try func(context.Context) error) {
 		t.Helper()
-		proxied.Await(t, what, func() error {
+		testcluster.Await(t, what, func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			return try(ctx)
@@ -56,7 +56,7 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 		})
 	}
 	// killLeader checks what the others read afterwards.
-	killLeader := func(want string) (dead *proxied.Broker) {
+	killLeader := func(want string) (dead *testcluster.Broker) {
 		t.Helper()
 		dead = c.Broker(c.WaitInSync("S")[0].Leader)
 		dead.Kill()
@@ -85,7 +85,7 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 	}
 	forgetful.Start()
 	c.WaitInSync("S")
-	for _, b := range []*proxied.Broker{away, forgetful} { // each leads once
+	for _, b := range []*testcluster.Broker{away, forgetful} { // each leads once
 		for tries := 0; c.WaitInSync("S")[0].Leader != b.ID && tries < 2; tries++ {
 			killLeader("[k1 a2 b3 c1]").Start()
 		}
@@ -96,7 +96,7 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 	if files, _ := filepath.Glob(filepath.Join(forgetful.Server.Data, "removed", "*", "*")); len(files) != 1 {
 		t.Errorf("the replica without its list has %v", files)
 	}
-	proxied.Kill(slices.Clone(c.Others(leader))...)
+	testcluster.Kill(slices.Clone(c.Others(leader))...)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if err := stream.DeleteMsg(ctx, 1); err == nil {
@@ -106,20 +106,20 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 
 // A purge is what makes room on a full disk.
 func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
-	c := proxied.Start(t, proxied.Options{})
+	c := testcluster.Start(t, testcluster.Options{})
 	nc, err := nats.Connect(c.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
 	js, _ := jetstream.New(nc) // only options fail
-	proxied.Await(t, "the stream is created", func() error {
+	testcluster.Await(t, "the stream is created", func() error {
 		_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", MaxMsgs: 99, Replicas: 3})
 		return err
 	})
 	leader := c.Broker(c.WaitInSync("S")[0].Leader)
 	ask := func(request string) {
-		proxied.Await(t, request, func() error {
+		testcluster.Await(t, request, func() error {
 			if a := leader.Ask(request); !strings.HasPrefix(a.Line, "+OK") {
 				return errors.New(a.Line)
 			}
@@ -128,7 +128,7 @@ func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 	}
 	ask("TOPIC ALTER S segment.bytes=64KiB")
 	for range 5 {
-		proxied.Await(t, "a message is published", func() error {
+		testcluster.Await(t, "a message is published", func() error {
 			_, err := js.Publish(t.Context(), "S", make([]byte, 40<<10))
 			return err
 		})
@@ -139,14 +139,14 @@ func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 		t.Fatal("the files of the follower are not as expected")
 	}
 	go func() { _, _ = nc.Request("$JS.API.STREAM.MSG.DELETE.S", []byte(`{"seq":5}`), time.Minute) }() // it waits for the follower
-	proxied.Await(t, "the follower fails", func() error {
+	testcluster.Await(t, "the follower fails", func() error {
 		if !strings.Contains(follower.Server.Stderr(), "save the list of removed records") {
 			return errors.New("its log has no such error")
 		}
 		return nil
 	})
 	ask("TOPIC TRIM S/0@latest")
-	proxied.Await(t, "the follower deletes its first segment", func() error {
+	testcluster.Await(t, "the follower deletes its first segment", func() error {
 		if _, err := os.Stat(first); err == nil {
 			return errors.New("it exists")
 		}

@@ -11,19 +11,19 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-func (c *trouble) must(b *proxied.Broker, request string) proxied.Answer {
+func (c *trouble) must(b *testcluster.Broker, request string) testcluster.Answer {
 	c.t.Helper()
-	return c.await("+OK", func() proxied.Answer { return b.Ask(request) })
+	return c.await("+OK", func() testcluster.Answer { return b.Ask(request) })
 }
 
 // awaitOutput repeats a command of the client until its exit code and output are as expected.
-func (c *trouble) awaitOutput(b *proxied.Broker, command, code string, texts ...string) {
+func (c *trouble) awaitOutput(b *testcluster.Broker, command, code string, texts ...string) {
 	c.t.Helper()
 	console := harness.NewConsole(c.t, b.Address)
-	proxied.Await(c.t, command, func() error {
+	testcluster.Await(c.t, command, func() error {
 		out, got := console.Run(c.t, command)
 		if err := hasAll(out, texts...); got != code || err != nil {
 			return fmt.Errorf("exit code %s, want %s: %v\n%s", got, code, err, out)
@@ -33,9 +33,9 @@ func (c *trouble) awaitOutput(b *proxied.Broker, command, code string, texts ...
 }
 
 // awaitPage waits until an HTTP page has a status and some texts.
-func (c *trouble) awaitPage(b *proxied.Broker, path string, status int, texts ...string) {
+func (c *trouble) awaitPage(b *testcluster.Broker, path string, status int, texts ...string) {
 	c.t.Helper()
-	proxied.Await(c.t, path, func() error {
+	testcluster.Await(c.t, path, func() error {
 		got, err := http.Get("http://" + b.Server.HTTP + path)
 		if err != nil {
 			return err
@@ -59,7 +59,7 @@ func hasAll(text string, parts ...string) error {
 }
 
 // wantRefusal checks that a broker does not start, and that the last line of its log has some texts.
-func (c *trouble) wantRefusal(b *proxied.Broker, texts ...string) {
+func (c *trouble) wantRefusal(b *testcluster.Broker, texts ...string) {
 	c.t.Helper()
 	err := b.TryStart()
 	if err == nil {
@@ -72,7 +72,7 @@ func (c *trouble) wantRefusal(b *proxied.Broker, texts ...string) {
 }
 
 // singleOn creates a topic with one replica and a partition on each broker, and returns the number of b's.
-func (c *trouble) singleOn(b *proxied.Broker, settings string) (partition int) {
+func (c *trouble) singleOn(b *testcluster.Broker, settings string) (partition int) {
 	c.t.Helper()
 	c.CreateTopic("single", "partitions=6 replicas=1 "+settings)
 	for i, p := range c.WaitInSync("single") {
@@ -85,8 +85,8 @@ func (c *trouble) singleOn(b *proxied.Broker, settings string) (partition int) {
 }
 
 func TestLostMetadataCountAsAwayUntilTheyAreBack(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
-	older := proxied.Backup(t, c.ZooKeepers[0].Data())
+	c := startTrouble(t, testcluster.Options{})
+	older := testcluster.Backup(t, c.ZooKeepers[0].Data())
 	c.CreateTopic("later", "")
 	c.must(c.leader, "SEND later x")
 	var right []string
@@ -115,7 +115,7 @@ func TestLostMetadataCountAsAwayUntilTheyAreBack(t *testing.T) {
 }
 
 func TestMetadataAreRecoveredFromTheBrokers(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	own := c.singleOn(c.leader, "retention.time=365d")
 	c.must(c.third, fmt.Sprintf("SEND single/%d kept", own))
 	c.awaitOutput(c.third, "trunkline sub single --group g -c 1", "0", "kept")
@@ -123,8 +123,8 @@ func TestMetadataAreRecoveredFromTheBrokers(t *testing.T) {
 	c.third.Kill() // its log and its copy of the metadata are the oldest
 	c.publish(c.leader)
 	c.must(c.leader, "TOPIC CREATE last")
-	epoch := c.leader.WaitFor("t", "it is known", func(proxied.Partition) bool { return true })[0].Epoch
-	proxied.Kill(c.Brokers...)
+	epoch := c.leader.WaitFor("t", "it is known", func(testcluster.Partition) bool { return true })[0].Epoch
+	testcluster.Kill(c.Brokers...)
 	c.ReplaceZooKeeper()
 	c.wantRefusal(c.leader, "is empty", "correct the address or the chroot", "--recover-metadata")
 
@@ -148,17 +148,17 @@ func TestMetadataAreRecoveredFromTheBrokers(t *testing.T) {
 	// The flag is forgotten in the configuration.
 	c.third.Stop()
 	c.third.Start()
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 	c.ReplaceZooKeeper()
 	c.wantRefusal(c.third, "a second recovery needs a start without that flag")
 }
 
 func TestRecoveryWithoutABrokerPausesRetention(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	lost := c.singleOn(c.third, "")
 	c.CreateTopic("short", "retention.time=10s")
 	c.must(c.leader, "SEND short x")
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 	c.ReplaceZooKeeper()
 	c.SetFlags("--recover-metadata", "--lost-brokers", fmt.Sprint(c.third.ID))
 	var starts sync.WaitGroup
@@ -195,10 +195,10 @@ func (c *trouble) alterWithoutThird() {
 }
 
 func TestBrokerThatWasDownLearnsOfAnOlderStore(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.third.Stop()
 	c.publish(c.leader)
-	older := proxied.Backup(t, c.ZooKeepers[0].Data())
+	older := testcluster.Backup(t, c.ZooKeepers[0].Data())
 	c.alterWithoutThird()
 	c.ReplaceZooKeeper(older)
 	for _, b := range c.Others(c.third) {
@@ -208,7 +208,7 @@ func TestBrokerThatWasDownLearnsOfAnOlderStore(t *testing.T) {
 	if err := c.third.TryStart(); err == nil { // it was faster than the objections
 		c.awaitPage(c.third, "/metrics", 200, `trunkline_problems{kind="metadata_lost"} 1`)
 	}
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 	c.wantRefusal(c.third, "has older metadata")
 	c.SetFlags("--recover-metadata")
 	c.StartAll()
@@ -217,12 +217,12 @@ func TestBrokerThatWasDownLearnsOfAnOlderStore(t *testing.T) {
 }
 
 func TestRecoveryFromDivergedCopiesTakesThatOfMostBrokers(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.third.Stop()
 	c.publish(c.leader)
-	older := proxied.Backup(t, c.ZooKeepers[0].Data())
+	older := testcluster.Backup(t, c.ZooKeepers[0].Data())
 	c.alterWithoutThird()
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 	c.ReplaceZooKeeper(older)
 	for range 4 { // each start and stop advances its mark
 		c.third.Start()
@@ -243,7 +243,7 @@ func TestRecoveryFromDivergedCopiesTakesThatOfMostBrokers(t *testing.T) {
 }
 
 func TestRecoveryWithoutMostBrokersElectsNoOne(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	c.third.Kill()
 	c.publish(c.leader)
 	c.ReplaceZooKeeper()
@@ -251,10 +251,12 @@ func TestRecoveryWithoutMostBrokersElectsNoOne(t *testing.T) {
 	var start sync.WaitGroup
 	start.Go(func() { _ = c.third.TryStart() })
 	harness.Eventually(t, "the recovery waits", func() bool { return strings.Contains(c.third.Server.Stderr(), "is named as lost, but runs") })
-	proxied.Kill(c.Others(c.third)...)
+	testcluster.Kill(c.Others(c.third)...)
 	start.Wait()
 	c.awaitOutput(c.third, "trunkline cluster elect --unclean t/0 --dry-run", "0", "would be lost")
-	c.await("-ERR STORAGE_UNAVAILABLE", func() proxied.Answer { return c.third.Ask(proxied.Produce("t/0 acks=1", proxied.Batch("x"))) })
+	c.await("-ERR STORAGE_UNAVAILABLE", func() testcluster.Answer {
+		return c.third.Ask(testcluster.Produce("t/0 acks=1", testcluster.Batch("x")))
+	})
 	c.wantRefusal(c.leader, "if that was a mistake, recover again")
 
 	c.third.Wipe()
@@ -268,15 +270,15 @@ func TestRecoveryWithoutMostBrokersElectsNoOne(t *testing.T) {
 }
 
 func TestCopyOfADirectoryIsRefusedOrFetchedAgain(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	b := c.leader
 	own := c.singleOn(b, "")
 	send := fmt.Sprintf("SEND single/%d x", own)
 	c.must(b, send)
 	b.Pause()
-	older := proxied.Backup(t, b.Server.Data) // a snapshot, which no later start distinguishes
+	older := testcluster.Backup(t, b.Server.Data) // a snapshot, which no later start distinguishes
 	b.Resume()
-	clone := harness.Prepare(t, proxied.Backup(t, older), "--zookeeper", c.ZooKeepers[0].Address)
+	clone := harness.Prepare(t, testcluster.Backup(t, older), "--zookeeper", c.ZooKeepers[0].Address)
 	if err := clone.Launch(); err == nil {
 		clone.Kill()
 		t.Fatal("the copy has started beside its original")
@@ -286,15 +288,15 @@ func TestCopyOfADirectoryIsRefusedOrFetchedAgain(t *testing.T) {
 	c.must(b, send)
 	c.publish(b)
 	b.Stop()
-	proxied.Kill(c.Brokers...)
+	testcluster.Kill(c.Brokers...)
 
-	proxied.Restore(t, b.Server.Data, older)
+	testcluster.Restore(t, b.Server.Data, older)
 	b.Start()
 	c.verify()
-	c.await("-ERR STORAGE_UNAVAILABLE", func() proxied.Answer { return c.third.Ask(send) })
+	c.await("-ERR STORAGE_UNAVAILABLE", func() testcluster.Answer { return c.third.Ask(send) })
 	c.awaitOutput(c.third, "trunkline doctor", "10", "older or replaced data directory")
 	c.awaitOutput(c.third, fmt.Sprintf("trunkline cluster elect --unclean single/%d --dry-run", own), "0", "from offset 1 on would be lost")
-	c.await("-ERR STORAGE_UNAVAILABLE", func() proxied.Answer { return b.Ask(send) })
+	c.await("-ERR STORAGE_UNAVAILABLE", func() testcluster.Answer { return b.Ask(send) })
 	c.awaitOutput(c.third, fmt.Sprintf("trunkline cluster elect --unclean single/%d", own), "0", "from offset 1 on are lost")
 	if a := c.must(c.third, send); a.Offset != 1 {
 		t.Errorf("after the election: %q", a.Line)
@@ -302,10 +304,10 @@ func TestCopyOfADirectoryIsRefusedOrFetchedAgain(t *testing.T) {
 }
 
 func TestBrokerEndsWhenACopyHasTakenItsPlace(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	original := harness.Start(t, "--zookeeper", c.ZooKeepers[0].Address)
 	thaw := original.Freeze()
-	clone := harness.StartOn(t, proxied.Backup(t, original.Data), "--zookeeper", c.ZooKeepers[0].Address)
+	clone := harness.StartOn(t, testcluster.Backup(t, original.Data), "--zookeeper", c.ZooKeepers[0].Address)
 	thaw()
 	if code := original.Wait(); code != 1 || !strings.Contains(original.Stderr(), "has taken the place of this one") {
 		t.Errorf("the original has ended with %d:\n%s", code, original.Stderr())
@@ -316,7 +318,7 @@ func TestBrokerEndsWhenACopyHasTakenItsPlace(t *testing.T) {
 }
 
 func TestAddressOfARunningBrokerIsRefused(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	env := "TRUNKLINE_ZOOKEEPER_SESSION=1s"
 	same := harness.Prepare(t, t.TempDir(), "--zookeeper", c.ZooKeepers[0].Address, "--advertise", c.leader.Address, "--broker-id", "4")
 	same.Setenv(env)
@@ -331,7 +333,7 @@ func TestAddressOfARunningBrokerIsRefused(t *testing.T) {
 	same.Flags = []string{"--broker-id", "5", "--advertise", harness.FreeAddress(t)}
 	same.Restart()
 	t.Cleanup(same.Kill)
-	c.awaitPage(&proxied.Broker{Server: same}, "/readyz", 503, "no other broker reaches broker 5")
+	c.awaitPage(&testcluster.Broker{Server: same}, "/readyz", 503, "no other broker reaches broker 5")
 	if got := same.Dial().Ask("TOPIC CREATE here"); !strings.Contains(got, "no other broker reaches") {
 		t.Errorf("a topic is created there: %q", got)
 	}

@@ -7,18 +7,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // A partition stalls because its followers are frozen. It gets more records than it writes ahead and queues.
 func TestStalledPartitionDelaysNoOther(t *testing.T) {
 	const records, recordBytes = 256, 64 << 10
-	c := startTrouble(t, proxied.Options{
+	c := startTrouble(t, testcluster.Options{
 		Session: 20 * time.Second, LagMax: time.Minute, PublishTimeout: 10 * time.Minute, Env: []string{"TRUNKLINE_LIMITS_PENDING=64MiB"},
 	})
 	c.CreateTopic("fine", "partitions=6 replicas=1")
-	fine := fmt.Sprint("fine/", slices.IndexFunc(c.WaitInSync("fine"), func(p proxied.Partition) bool { return p.Leader == c.leader.ID }))
-	c.await("+OK", func() proxied.Answer { return c.leader.Ask("SEND " + fine + " first") })
+	fine := fmt.Sprint("fine/", slices.IndexFunc(c.WaitInSync("fine"), func(p testcluster.Partition) bool { return p.Leader == c.leader.ID }))
+	c.await("+OK", func() testcluster.Answer { return c.leader.Ask("SEND " + fine + " first") })
 	conn := c.dial(c.leader)
 	expect := func(prefix, inPayload string) {
 		t.Helper()

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestStarvedBrokerKeepsItsPluginsAndItsSession(t *testing.T) {
-	c := startTrouble(t, proxied.Options{})
+	c := startTrouble(t, testcluster.Options{})
 	s := c.leader.Server
 	plugins := s.Plugins()
 	for range 20 { // enough work for the whole time

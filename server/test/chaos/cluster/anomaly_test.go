@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // parseHistory reads operations on one partition, separated by commas. "a0" is the value a at offset 0. An operation
@@ -22,10 +22,10 @@ func parseHistory(text string) *history {
 		if concurrent {
 			during.begin = time.Unix(0, 0)
 		}
-		var records []proxied.Record
+		var records []testcluster.Record
 		for _, word := range words[1:] {
 			offset, _ := strconv.ParseInt(word[1:], 10, 64)
-			records = append(records, proxied.Record{Offset: offset, Value: word[:1]})
+			records = append(records, testcluster.Record{Offset: offset, Value: word[:1]})
 		}
 		switch verb {
 		case "poll", "group":
@@ -36,9 +36,9 @@ func parseHistory(text string) *history {
 			list := map[string]*[]reading{"watermark": &h.watermarks, "commit": &h.commits, "position": &h.positions}[verb]
 			*list = append(*list, reading{period: during, offset: records[0].Offset})
 		default:
-			outcome := map[string]proxied.Outcome{"ack": proxied.Acked, "other": proxied.Acked, "refuse": proxied.Refused}[verb]
+			outcome := map[string]testcluster.Outcome{"ack": testcluster.Acked, "other": testcluster.Acked, "refuse": testcluster.Refused}[verb]
 			h.sends = append(h.sends, send{
-				period: during, Answer: proxied.Answer{Outcome: outcome, Offset: records[0].Offset},
+				period: during, Answer: testcluster.Answer{Outcome: outcome, Offset: records[0].Offset},
 				producer: verb, sequence: int64(i), value: records[0].Value,
 			})
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const (
@@ -63,7 +63,7 @@ type buckets struct {
 }
 
 // startBuckets starts two clients at each broker that race for a few keys, and one that publishes and deletes messages.
-func startBuckets(t *testing.T, c *proxied.Cluster, start func(run func(context.Context))) *buckets {
+func startBuckets(t *testing.T, c *testcluster.Cluster, start func(run func(context.Context))) *buckets {
 	b := &buckets{begin: time.Now(), accesses: map[string][]porcupine.Operation{}, present: map[uint64]bool{}}
 	var js jetstream.JetStream
 	for _, broker := range c.Brokers {
@@ -73,7 +73,7 @@ func startBuckets(t *testing.T, c *proxied.Cluster, start func(run func(context.
 		}
 		t.Cleanup(nc.Close)
 		js, _ = jetstream.New(nc) // only options fail
-		proxied.Await(t, "the bucket is created", func() (err error) {
+		testcluster.Await(t, "the bucket is created", func() (err error) {
 			if b.kv, err = js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "b", Replicas: 3}); err == nil {
 				b.deleted, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "deleted", Replicas: 3, MaxAge: 100 * time.Hour})
 			}
@@ -165,7 +165,7 @@ func linearizable(history []porcupine.Operation) bool {
 func (b *buckets) check(t *testing.T) findings {
 	found, accesses := findings{}, 0
 	for _, key := range slices.Sorted(maps.Keys(b.accesses)) {
-		proxied.Await(t, "a key is read", func() error {
+		testcluster.Await(t, "a key is read", func() error {
 			_, err := b.get(t.Context(), b.kv, key)
 			return err
 		})
@@ -174,7 +174,7 @@ func (b *buckets) check(t *testing.T) findings {
 		}
 	}
 	for sequence, want := range b.present {
-		proxied.Await(t, "a message is read", func() error {
+		testcluster.Await(t, "a message is read", func() error {
 			_, err := b.deleted.GetMsg(t.Context(), sequence)
 			if err != nil && !errors.Is(err, jetstream.ErrMsgNotFound) {
 				return err

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // anomaly is a kind of violation. Most names are those of Jepsen's Kafka test.
@@ -65,7 +65,7 @@ func (h *history) check() findings {
 	f.checkNeverFalls(groupRegression, h.kafkaCommits, h.kafkaPositions)
 	var starts, ends []reading
 	for _, s := range h.sends {
-		if s.Outcome == proxied.Acked {
+		if s.Outcome == testcluster.Acked {
 			starts = append(starts, reading{s.period, s.value, s.partition, s.Offset})
 			ends = append(ends, reading{s.period, s.value, s.partition, s.Offset + 1})
 		}
@@ -82,7 +82,7 @@ func (h *history) check() findings {
 func (f findings) checkValues(h *history) {
 	isFinal := map[placement]bool{} // has a key for everything that was observed
 	readEnd := map[int]int64{}
-	observe := func(partition int, records []proxied.Record, final bool) {
+	observe := func(partition int, records []testcluster.Record, final bool) {
 		for _, r := range records {
 			isFinal[placement{address{partition, r.Offset}, r.Value}] = final
 			readEnd[partition] = max(readEnd[partition], r.Offset+1)
@@ -97,7 +97,7 @@ func (f findings) checkValues(h *history) {
 	sent := map[string]*send{}
 	for i, s := range h.sends {
 		sent[s.value] = &h.sends[i]
-		if at := (placement{address{s.partition, s.Offset}, s.value}); s.Outcome == proxied.Acked && !isFinal[at] {
+		if at := (placement{address{s.partition, s.Offset}, s.value}); s.Outcome == testcluster.Acked && !isFinal[at] {
 			isFinal[at] = false
 		}
 	}
@@ -112,13 +112,13 @@ func (f findings) checkValues(h *history) {
 		values[at.address], addresses[at.value] = at.value, at.address
 		_, complete := h.final[at.partition]
 		switch s := sent[at.value]; {
-		case s != nil && s.Outcome == proxied.Refused:
+		case s != nil && s.Outcome == testcluster.Refused:
 			f.add(abortedRead, "%s has %s", at.address, s)
 		case !complete:
 		case s == nil || s.partition != at.partition:
 			f.add(phantom, "%s has %q", at.address, at.value)
 		case final:
-		case s.Outcome != proxied.Acked:
+		case s.Outcome != testcluster.Acked:
 			f.add(lostRead, "%s had %s", at.address, s)
 		case at.offset < readEnd[at.partition]:
 			f.add(lostWrite, "%s", s)
@@ -153,7 +153,7 @@ func (f findings) checkPolls(polls []poll) {
 func (f findings) checkSendOrder(sends []send) {
 	last := map[cursor]send{}
 	for _, s := range slices.SortedFunc(slices.Values(sends), func(a, b send) int { return cmp.Compare(a.sequence, b.sequence) }) {
-		if s.Outcome != proxied.Acked {
+		if s.Outcome != testcluster.Acked {
 			continue
 		}
 		at := cursor{s.producer, s.partition}

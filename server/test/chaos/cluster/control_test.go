@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // defect is a weak setting or a seeded bug with which acknowledged records can be lost.
@@ -20,17 +20,17 @@ type defect struct {
 type control struct {
 	name    string
 	defect  defect
-	options proxied.Options
+	options testcluster.Options
 	// script returns the broker whose log counts in the end, or nil if the cluster has taken another course.
-	script func(*scene) *proxied.Broker
+	script func(*scene) *testcluster.Broker
 }
 
 func controls() []control {
-	keepsISR := proxied.Options{LagMax: 20 * time.Second, PublishTimeout: 2 * time.Second}
-	shrinksISR := proxied.Options{Session: 6 * time.Second, LagMax: time.Second, PublishTimeout: 2 * time.Second}
+	keepsISR := testcluster.Options{LagMax: 20 * time.Second, PublishTimeout: 2 * time.Second}
+	shrinksISR := testcluster.Options{Session: 6 * time.Second, LagMax: time.Second, PublishTimeout: 2 * time.Second}
 	return []control{
 		{"acks=1", defect{acks: "1"}, keepsISR, (*scene).killLeaderThatIsAhead},
-		{"sync=never", defect{settings: "sync=never"}, proxied.Options{DiskBytes: diskBytes}, (*scene).losePower},
+		{"sync=never", defect{settings: "sync=never"}, testcluster.Options{DiskBytes: diskBytes}, (*scene).losePower},
 		{"no minimum of replicas", defect{rules: "min-insync,keep-minimum"}, shrinksISR, (*scene).wipeLoneLeader},
 		{"wiped replica stays in sync", defect{rules: "withdrawn"}, keepsISR, (*scene).startWipedLeaderFirst},
 		{"no divergence check", defect{rules: "check-epoch"}, keepsISR, (*scene).electFormerLeader},
@@ -75,17 +75,17 @@ func TestControlsLoseNothingWithoutTheirDefects(t *testing.T) {
 
 // scene is a cluster with one partition, in which a script runs.
 type scene struct {
-	*proxied.Cluster
+	*testcluster.Cluster
 	t       *testing.T
 	history *history
 	acks    string
 	// The roles at the start. The successor follows the leader in the list of replicas.
-	leader, successor, third *proxied.Broker
+	leader, successor, third *testcluster.Broker
 }
 
 func (c control) run(t *testing.T) findings {
 	c.options.Env = []string{"SEEDED_BUGS=" + c.defect.rules}
-	s := &scene{Cluster: proxied.Start(t, c.options), t: t, history: newHistory(), acks: cmp.Or(c.defect.acks, "all")}
+	s := &scene{Cluster: testcluster.Start(t, c.options), t: t, history: newHistory(), acks: cmp.Or(c.defect.acks, "all")}
 	s.CreateTopic(topic, "partitions=1 replicas=3 min.insync=2 "+c.defect.settings)
 	s.publish(s.Brokers[0])
 	p := s.WaitInSync(topic)[0]
@@ -102,8 +102,8 @@ func (c control) run(t *testing.T) findings {
 }
 
 // publish retries until a record is acknowledged by all in-sync replicas.
-func (s *scene) publish(b *proxied.Broker) {
-	proxied.Await(s.t, "a record is acknowledged", func() error { return s.history.sendOne(b, 0, "all") })
+func (s *scene) publish(b *testcluster.Broker) {
+	testcluster.Await(s.t, "a record is acknowledged", func() error { return s.history.sendOne(b, 0, "all") })
 }
 
 // tryPublish publishes at the first leader, which acknowledges only because of the defect.
@@ -114,11 +114,11 @@ func (s *scene) tryPublish() {
 }
 
 // elect kills the other brokers and returns b when it leads. It returns nil if b is not in sync.
-func (s *scene) elect(b *proxied.Broker) *proxied.Broker {
-	proxied.Kill(s.Others(b)...)
+func (s *scene) elect(b *testcluster.Broker) *testcluster.Broker {
+	testcluster.Kill(s.Others(b)...)
 	s.DropCut()
 	s.Heal()
-	decided := func(p proxied.Partition) bool {
+	decided := func(p testcluster.Partition) bool {
 		return p.Leader == b.ID || p.Leader < 0 && !slices.Contains(p.ISR, b.ID)
 	}
 	if b.WaitFor(topic, "the election has ended", decided)[0].Leader != b.ID {
@@ -128,13 +128,13 @@ func (s *scene) elect(b *proxied.Broker) *proxied.Broker {
 }
 
 // currentLeader starts all brokers and returns the leader.
-func (s *scene) currentLeader() *proxied.Broker {
+func (s *scene) currentLeader() *testcluster.Broker {
 	s.StartAll()
 	s.publish(s.leader)
 	return s.Broker(s.WaitInSync(topic)[0].Leader)
 }
 
-func (s *scene) killLeaderThatIsAhead() *proxied.Broker {
+func (s *scene) killLeaderThatIsAhead() *testcluster.Broker {
 	s.CutFromPeers(s.leader)
 	s.tryPublish()
 	s.leader.Kill()
@@ -144,21 +144,21 @@ func (s *scene) killLeaderThatIsAhead() *proxied.Broker {
 	return s.currentLeader()
 }
 
-func (s *scene) losePower() *proxied.Broker {
+func (s *scene) losePower() *testcluster.Broker {
 	s.publish(s.leader)
-	proxied.PowerLoss(s.Brokers...)
+	testcluster.PowerLoss(s.Brokers...)
 	return s.currentLeader()
 }
 
-func (s *scene) wipeLoneLeader() *proxied.Broker {
+func (s *scene) wipeLoneLeader() *testcluster.Broker {
 	s.CutFromPeers(s.leader)
 	s.tryPublish()
 	s.leader.Wipe()
 	return s.successor // both followers have the same records
 }
 
-func (s *scene) startWipedLeaderFirst() *proxied.Broker {
-	proxied.Kill(s.Brokers...)
+func (s *scene) startWipedLeaderFirst() *testcluster.Broker {
+	testcluster.Kill(s.Brokers...)
 	s.leader.Wipe()
 	s.ZooKeepers[0].WaitNoEphemerals() // otherwise a dead broker that is still registered may be elected
 	s.leader.Start()
@@ -170,7 +170,7 @@ func (s *scene) startWipedLeaderFirst() *proxied.Broker {
 	return s.currentLeader()
 }
 
-func (s *scene) electFormerLeader() *proxied.Broker {
+func (s *scene) electFormerLeader() *testcluster.Broker {
 	s.CutFromPeers(s.leader)
 	_ = s.history.sendOne(s.leader, 0, "all") // times out, and stays in the leader's log
 	s.leader.Kill()
@@ -181,25 +181,25 @@ func (s *scene) electFormerLeader() *proxied.Broker {
 	return s.elect(s.leader)
 }
 
-func (s *scene) electLeavingFollower() *proxied.Broker {
-	s.Cut(s.leader.ID, s.successor.ID, proxied.ZooKeeper)
+func (s *scene) electLeavingFollower() *testcluster.Broker {
+	s.Cut(s.leader.ID, s.successor.ID, testcluster.ZooKeeper)
 	s.tryPublish()
 	return s.elect(s.successor)
 }
 
-func (s *scene) electJoiningFollower() *proxied.Broker {
+func (s *scene) electJoiningFollower() *testcluster.Broker {
 	s.Cut(s.leader.ID, s.successor.ID)
 	s.publish(s.leader) // removes the successor from the ISR
 	hasJoined := func() bool {
 		all, err := s.third.Partitions(topic)
 		return err == nil && slices.Contains(all[0].ISR, s.successor.ID)
 	}
-	s.third.WaitFor(topic, "the successor has left", func(p proxied.Partition) bool { return !slices.Contains(p.ISR, s.successor.ID) })
+	s.third.WaitFor(topic, "the successor has left", func(p testcluster.Partition) bool { return !slices.Contains(p.ISR, s.successor.ID) })
 	// ZooKeeper refuses the request if the leader's mark has advanced just before. Then the leader needs that answer.
 	for !hasJoined() {
-		s.CutAnswersAfter(s.leader.ID, proxied.ZooKeeper, `"isr"`)
+		s.CutAnswersAfter(s.leader.ID, testcluster.ZooKeeper, `"isr"`)
 		s.Heal()
-		harness.Eventually(s.t, "the leader changes an ISR", func() bool { return s.IsCut(proxied.ZooKeeper, s.leader.ID) || hasJoined() })
+		harness.Eventually(s.t, "the leader changes an ISR", func() bool { return s.IsCut(testcluster.ZooKeeper, s.leader.ID) || hasJoined() })
 		for end := time.Now().Add(s.Options.Session / 8); !hasJoined() && time.Now().Before(end); {
 			<-time.After(10 * time.Millisecond)
 		}

@@ -8,18 +8,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // command repeats a request about moves until a broker accepts it.
 func (n *nemesis) command(format string, args ...any) {
 	request := "CLUSTER " + fmt.Sprintf(format, args...)
-	proxied.Await(n.t, request, func() error { return n.Brokers[0].Query(request, new(any)) })
+	testcluster.Await(n.t, request, func() error { return n.Brokers[0].Query(request, new(any)) })
 }
 
 // awaitMoved waits until no move is pending or due.
 func (n *nemesis) awaitMoved() {
-	proxied.Await(n.t, "the moves have ended", func() error {
+	testcluster.Await(n.t, "the moves have ended", func() error {
 		var moves struct{ Moves, Stuck []any }
 		err := n.Brokers[0].Query("CLUSTER MOVES", &moves)
 		if err == nil && len(moves.Moves)+len(moves.Stuck) > 0 {
@@ -41,7 +41,7 @@ func (n *nemesis) moveThereAndBack() {
 		case 0:
 			n.Isolate(victim)
 		case 1:
-			proxied.PowerLoss(victim)
+			testcluster.PowerLoss(victim)
 		default:
 			victim.Kill()
 		}
@@ -57,7 +57,7 @@ func (n *nemesis) moveThereAndBack() {
 
 // awaitBalance waits until the replicas of the brokers that are not dead differ by at most one, without a command.
 func (n *nemesis) awaitBalance() (counts []int) {
-	proxied.Await(n.t, "the brokers are balanced", func() error {
+	testcluster.Await(n.t, "the brokers are balanced", func() error {
 		var plan struct{ Moves []any }
 		err := n.Brokers[0].Query("CLUSTER REBALANCE dry_run=true", &plan)
 		if err == nil && len(plan.Moves) > 0 {
@@ -88,7 +88,7 @@ func (n *nemesis) awaitBalance() (counts []int) {
 
 func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	const replaceAfter = 15 * time.Second
-	c := proxied.Start(t, proxied.Options{Kafka: true, Env: []string{fmt.Sprint("TRUNKLINE_CLUSTER_REPLACE_AFTER=", replaceAfter)}})
+	c := testcluster.Start(t, testcluster.Options{Kafka: true, Env: []string{fmt.Sprint("TRUNKLINE_CLUSTER_REPLACE_AFTER=", replaceAfter)}})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
 	// The planner counts the replicas of __groups, and CLUSTER INFO does not. With eleven partitions, both are even.
 	c.CreateTopic("idle", "partitions=4")
@@ -96,7 +96,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	w := startWorkload(t, c, h)
 	n := &nemesis{Cluster: c, t: t, history: h}
 	away := map[string][]period{} // the times in which the publishes of a producer may fail; "" stands for all
-	during := func(b *proxied.Broker, all bool, what string, do func()) {
+	during := func(b *testcluster.Broker, all bool, what string, do func()) {
 		t.Logf("%s %s", clock(time.Now()), what)
 		n.awaitProgress()
 		begin, producer := time.Now(), fmt.Sprint("raw-", b.ID)
@@ -105,7 +105,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 		}
 		away[producer] = append(away[producer], period{begin, time.Now()})
 	}
-	retire := func(b *proxied.Broker) {
+	retire := func(b *testcluster.Broker) {
 		c.Retire(b)
 		away[fmt.Sprint("raw-", b.ID)] = []period{{time.Now().Add(-5 * time.Second), time.Now().Add(time.Hour)}}
 	}
@@ -130,7 +130,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	n.awaitMoved()
 	before := c.WaitInSync("idle")
 	for _, b := range c.Brokers {
-		proxied.Await(t, "the broker may stop", func() error {
+		testcluster.Await(t, "the broker may stop", func() error {
 			var check struct{ Reason string }
 			if err := b.Query(fmt.Sprint("CLUSTER RESTART-CHECK ", b.ID), &check); err != nil || check.Reason == "" {
 				return err
@@ -141,7 +141,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	}
 	t.Log("in the end, they have", n.awaitBalance())
 
-	if after := c.WaitInSync("idle"); !slices.EqualFunc(before, after, func(a, b proxied.Partition) bool { return slices.Equal(a.Replicas, b.Replicas) }) {
+	if after := c.WaitInSync("idle"); !slices.EqualFunc(before, after, func(a, b testcluster.Partition) bool { return slices.Equal(a.Replicas, b.Replicas) }) {
 		t.Errorf("the restarts have moved replicas: %+v, and then %+v", before, after)
 	}
 
@@ -151,7 +151,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	found := h.check()
 	for _, s := range h.sends {
 		overlaps := func(p period) bool { return s.begin.Before(p.end) && s.end.After(p.begin) }
-		if s.Outcome != proxied.Acked && !slices.ContainsFunc(slices.Concat(away[""], away[s.producer]), overlaps) {
+		if s.Outcome != testcluster.Acked && !slices.ContainsFunc(slices.Concat(away[""], away[s.producer]), overlaps) {
 			found.add("failed-publish", "%s", s)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // history holds what clients have observed. Its methods are safe for concurrent use.
@@ -16,14 +16,14 @@ type history struct {
 
 	mu                           sync.Mutex
 	sends                        []send
-	polls                        []poll                   // in the order of each consumer
-	watermarks                   []reading                // answers to OFFSETS
-	commits                      []reading                // acknowledged commits of the group
-	positions                    []reading                // answers to COMMITTED
-	kafkaCommits, kafkaPositions []reading                // the same for the group of Kafka's protocol
-	final                        map[int][]proxied.Record // the partitions after the last fault
-	reached                      map[cursor]int64         // highest offset that a consumer has passed
-	lastAcked                    map[int]time.Time        // begin of the newest acknowledged send, by partition
+	polls                        []poll                       // in the order of each consumer
+	watermarks                   []reading                    // answers to OFFSETS
+	commits                      []reading                    // acknowledged commits of the group
+	positions                    []reading                    // answers to COMMITTED
+	kafkaCommits, kafkaPositions []reading                    // the same for the group of Kafka's protocol
+	final                        map[int][]testcluster.Record // the partitions after the last fault
+	reached                      map[cursor]int64             // highest offset that a consumer has passed
+	lastAcked                    map[int]time.Time            // begin of the newest acknowledged send, by partition
 }
 
 // period is the time from before a request until after its answer.
@@ -32,7 +32,7 @@ type period struct{ begin, end time.Time }
 // send is one publish. Its value is unique, and only an idempotent producer retries it.
 type send struct {
 	period
-	proxied.Answer
+	testcluster.Answer
 	producer  string
 	sequence  int64 // ascends in the order of the producer's requests
 	partition int
@@ -50,7 +50,7 @@ type poll struct {
 	consumer  string
 	partition int
 	inGroup   bool // the consumer is a whole group, which may repeat records after a rebalance
-	records   []proxied.Record
+	records   []testcluster.Record
 }
 
 type cursor struct {
@@ -67,7 +67,7 @@ type reading struct {
 }
 
 func newHistory() *history {
-	return &history{final: map[int][]proxied.Record{}, reached: map[cursor]int64{}, lastAcked: map[int]time.Time{}}
+	return &history{final: map[int][]testcluster.Record{}, reached: map[cursor]int64{}, lastAcked: map[int]time.Time{}}
 }
 
 func (h *history) beginSend(producer string, partition int) send {
@@ -75,21 +75,21 @@ func (h *history) beginSend(producer string, partition int) send {
 	return send{period: period{begin: time.Now()}, producer: producer, sequence: n, partition: partition, value: fmt.Sprint(producer, ".", n)}
 }
 
-func (h *history) endSend(s send, a proxied.Answer) {
+func (h *history) endSend(s send, a testcluster.Answer) {
 	s.end, s.Answer = time.Now(), a
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.sends = append(h.sends, s)
-	if a.Outcome == proxied.Acked && s.begin.After(h.lastAcked[s.partition]) {
+	if a.Outcome == testcluster.Acked && s.begin.After(h.lastAcked[s.partition]) {
 		h.lastAcked[s.partition] = s.begin
 	}
 }
 
 // sendOne publishes a new value. It returns an error unless the value is acknowledged.
-func (h *history) sendOne(b *proxied.Broker, partition int, acks string) error {
+func (h *history) sendOne(b *testcluster.Broker, partition int, acks string) error {
 	s := h.beginSend("script", partition)
-	a := b.Ask(proxied.Produce(fmt.Sprintf("%s/%d acks=%s", topic, partition, acks), proxied.Batch(s.value)))
-	if h.endSend(s, a); a.Outcome != proxied.Acked {
+	a := b.Ask(testcluster.Produce(fmt.Sprintf("%s/%d acks=%s", topic, partition, acks), testcluster.Batch(s.value)))
+	if h.endSend(s, a); a.Outcome != testcluster.Acked {
 		return fmt.Errorf("broker %d answered %q", b.ID, a.Line)
 	}
 	return nil
@@ -114,7 +114,7 @@ func (h *history) addReading(list *[]reading, begin time.Time, r reading) {
 	*list = append(*list, r)
 }
 
-func (h *history) setFinal(partition int, records []proxied.Record) {
+func (h *history) setFinal(partition int, records []testcluster.Record) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.final[partition] = records
@@ -157,14 +157,14 @@ func (h *history) drainedLocked() error {
 func (h *history) summary() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	outcomes, codes, idempotent, read := map[proxied.Outcome]int{}, map[string]int{}, 0, 0
+	outcomes, codes, idempotent, read := map[testcluster.Outcome]int{}, map[string]int{}, 0, 0
 	for _, s := range h.sends {
 		outcomes[s.Outcome]++
 		if rest, ok := strings.CutPrefix(s.Line, "-ERR "); ok {
 			code, _, _ := strings.Cut(rest, " ")
 			codes[code]++
 		}
-		if (s.producer == goProducer || strings.HasPrefix(s.producer, "franz")) && s.Outcome == proxied.Acked {
+		if (s.producer == goProducer || strings.HasPrefix(s.producer, "franz")) && s.Outcome == testcluster.Acked {
 			idempotent++
 		}
 	}
@@ -172,6 +172,6 @@ func (h *history) summary() string {
 		read += len(p.records)
 	}
 	return fmt.Sprintf("%d records acknowledged (%d idempotent), %d refused, %d unknown, %d read; %d + %d commits, %d + %d positions, %d high watermarks; errors: %v",
-		outcomes[proxied.Acked], idempotent, outcomes[proxied.Refused], outcomes[proxied.Unknown], read,
+		outcomes[testcluster.Acked], idempotent, outcomes[testcluster.Refused], outcomes[testcluster.Unknown], read,
 		len(h.commits), len(h.kafkaCommits), len(h.positions), len(h.kafkaPositions), len(h.watermarks), codes)
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const kafkaGroup = "kafka-readers"
@@ -29,7 +29,7 @@ type kafkaLoad struct {
 }
 
 // startKafka starts two idempotent producers, a consumer, a group of two, and a watcher of its positions.
-func (w *workload) startKafka(c *proxied.Cluster, start func(reader bool, run func(context.Context))) {
+func (w *workload) startKafka(c *testcluster.Cluster, start func(reader bool, run func(context.Context))) {
 	var seeds []string
 	for _, b := range c.Brokers {
 		seeds = append(seeds, b.Kafka)
@@ -66,9 +66,9 @@ func (k *kafkaLoad) produce(ctx context.Context, name string, compression kgo.Co
 			s := k.history.beginSend(name, rand.IntN(partitions))
 			r := &kgo.Record{Topic: topic, Partition: int32(s.partition), Value: []byte(s.value)}
 			c.Produce(context.Background(), r, func(r *kgo.Record, err error) {
-				answer := proxied.Answer{Outcome: proxied.Acked, Offset: r.Offset, Line: fmt.Sprint("@", r.Offset)}
+				answer := testcluster.Answer{Outcome: testcluster.Acked, Offset: r.Offset, Line: fmt.Sprint("@", r.Offset)}
 				if err != nil {
-					answer = proxied.Answer{Outcome: proxied.Unknown, Line: err.Error()}
+					answer = testcluster.Answer{Outcome: testcluster.Unknown, Line: err.Error()}
 					k.t.Errorf("%s %s gave up %q: %v", clock(time.Now()), name, s.value, err)
 				}
 				k.history.endSend(s, answer)
@@ -99,7 +99,7 @@ func (k *kafkaLoad) consume(ctx context.Context, as poll, options ...kgo.Opt) {
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
 			as.partition, as.records = int(p.Partition), nil
 			for _, r := range p.Records {
-				as.records = append(as.records, proxied.Record{Offset: r.Offset, Value: string(r.Value)})
+				as.records = append(as.records, testcluster.Record{Offset: r.Offset, Value: string(r.Value)})
 			}
 			if n := len(p.Records); n > 0 {
 				k.history.addPoll(as)

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 var (
@@ -57,7 +57,7 @@ func TestRandomFaultsCauseNoAnomaly(t *testing.T) {
 	if len(kinds) == 0 {
 		t.Fatalf("-faults %q selects no fault", *faultsFlag)
 	}
-	c := proxied.Start(t, proxied.Options{Kafka: true, Etcd: onEtcd, Ensemble: true, DiskBytes: diskBytes})
+	c := testcluster.Start(t, testcluster.Options{Kafka: true, Etcd: onEtcd, Ensemble: true, DiskBytes: diskBytes})
 	c.CreateTopic(topic, fmt.Sprintf("partitions=%d replicas=3 min.insync=2 segment.bytes=64KiB", partitions))
 	h := newHistory()
 	w := startWorkload(t, c, h)

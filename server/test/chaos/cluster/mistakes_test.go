@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // harmFiles harms a random segment of a running broker: of the load, the table, the work queue, or the groups.
@@ -29,12 +29,12 @@ func (n *nemesis) harmFiles(harm func(file string) error) {
 	}
 	n.hold(1.2, 2) // until the broker has looked at its files
 	n.WaitReplicated()
-	proxied.Await(n.t, "the segments are back", func() error { return n.hasClosedSegments(n.either, partition) })
+	testcluster.Await(n.t, "the segments are back", func() error { return n.hasClosedSegments(n.either, partition) })
 }
 
 // hasClosedSegments returns an error unless b has as many bytes of a partition as the others had in closed segments.
-func (n *nemesis) hasClosedSegments(b *proxied.Broker, partition int) error {
-	closed := func(b *proxied.Broker, leaveOut int) (bytes int64) {
+func (n *nemesis) hasClosedSegments(b *testcluster.Broker, partition int) error {
+	closed := func(b *testcluster.Broker, leaveOut int) (bytes int64) {
 		files, _ := filepath.Glob(filepath.Join(b.Dir(topic, partition), "*.log"))
 		for _, file := range files[:max(0, len(files)-leaveOut)] {
 			if info, err := os.Stat(file); err == nil {
@@ -54,7 +54,7 @@ func (n *nemesis) restoreDirectory() {
 	b := n.either
 	n.WaitReplicated()
 	b.Pause()
-	older := proxied.Backup(n.t, b.Server.Data)
+	older := testcluster.Backup(n.t, b.Server.Data)
 	b.Resume()
 	n.awaitProgress()
 	n.WaitReplicated()
@@ -62,9 +62,9 @@ func (n *nemesis) restoreDirectory() {
 	if n.random.IntN(3) > 0 {
 		b.Kill()
 	} else {
-		proxied.Kill(n.Brokers...)
+		testcluster.Kill(n.Brokers...)
 	}
-	proxied.Restore(n.t, b.Server.Data, older)
+	testcluster.Restore(n.t, b.Server.Data, older)
 	n.startOneFirst()
 	n.StartAll()
 	n.WaitReplicated()
@@ -81,7 +81,7 @@ func (n *nemesis) lendEmptyZooKeeper() {
 func (n *nemesis) recoverMetadata() {
 	n.ReplaceZooKeeper()
 	n.hold(0, 2)
-	proxied.Kill(n.Brokers...)
+	testcluster.Kill(n.Brokers...)
 	n.SetFlags("--recover-metadata")
 	n.StartAll()
 	n.SetFlags()

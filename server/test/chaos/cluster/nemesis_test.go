@@ -10,19 +10,19 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd/etcdtest"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // nemesis causes faults. The seed decides their order, their lengths and the roles of their victims.
 type nemesis struct {
-	*proxied.Cluster
+	*testcluster.Cluster
 	t       *testing.T
 	history *history
 	random  *rand.Rand
 	counts  map[string]int // completed faults by name
 
 	// The possible victims of the current fault. The roles are those in one partition.
-	leader, follower, controller, either *proxied.Broker
+	leader, follower, controller, either *testcluster.Broker
 }
 
 // fault is a kind of fault. After cause, the nemesis heals the network and starts the brokers that are down.
@@ -36,7 +36,7 @@ func faults() []fault {
 		{"kill leader", func(n *nemesis) { n.leader.Kill(); n.hold(0, 1.7) }},
 		{"kill follower", func(n *nemesis) { n.follower.Kill(); n.hold(0, 1.7) }},
 		{"kill controller", func(n *nemesis) { n.controller.Kill(); n.hold(0, 1.7) }},
-		{"kill all", func(n *nemesis) { proxied.Kill(n.Brokers...); n.startOneFirst() }},
+		{"kill all", func(n *nemesis) { testcluster.Kill(n.Brokers...); n.startOneFirst() }},
 		{"kill two in a row", func(n *nemesis) { n.leader.Kill(); n.hold(0.9, 1.5); n.follower.Kill(); n.startOneFirst() }},
 		{"pause shorter than the session", func(n *nemesis) { n.either.Pause(); n.hold(0.1, 0.6); n.either.Resume() }},
 		{"pause longer than the session", func(n *nemesis) { n.either.Pause(); n.hold(1.3, 2.2); n.either.Resume() }},
@@ -49,12 +49,12 @@ func faults() []fault {
 		{"false alarm about a follower", func(n *nemesis) { n.alarm(n.follower); n.hold(0.1, 2.2) }},
 		{"false alarm about all", func(n *nemesis) { n.alarm(n.Brokers...); n.hold(0.1, 1.2) }},
 		{"false alarm that the leader does not learn of", (*nemesis).replaceUnnoticed},
-		{"cut a broker from the store", func(n *nemesis) { n.Cut(n.either.ID, proxied.ZooKeeper); n.hold(0.7, 2.2) }},
+		{"cut a broker from the store", func(n *nemesis) { n.Cut(n.either.ID, testcluster.ZooKeeper); n.hold(0.7, 2.2) }},
 		{"cut a follower and the store's answers", (*nemesis).loseAnswers},
 		{"kill the store's leader", func(n *nemesis) { n.killStores(n.StoreLeader()) }},
 		{"kill all of the store", func(n *nemesis) { n.killStores(n.Stores...) }},
-		{"power loss of one", func(n *nemesis) { proxied.PowerLoss(n.either); n.hold(0, 1.5) }},
-		{"power loss of all", func(n *nemesis) { proxied.PowerLoss(n.Brokers...); n.startOneFirst() }},
+		{"power loss of one", func(n *nemesis) { testcluster.PowerLoss(n.either); n.hold(0, 1.5) }},
+		{"power loss of all", func(n *nemesis) { testcluster.PowerLoss(n.Brokers...); n.startOneFirst() }},
 		{"replace a disk", func(n *nemesis) { n.WaitReplicated(); n.either.Wipe(); n.hold(0, 1.5) }},
 		{"kill storage plugin", func(n *nemesis) { n.either.Server.KillPlugin("storage", "filelog", syscall.SIGKILL) }},
 		{"kill metadata plugin", func(n *nemesis) { n.either.Server.KillPlugin("metadata", n.Plugin(), syscall.SIGKILL) }},
@@ -124,15 +124,15 @@ func (n *nemesis) cause(f fault) {
 
 func (n *nemesis) chooseVictims() {
 	n.controller = n.WaitConnected()
-	all := n.controller.WaitFor(topic, "every partition has a leader", func(p proxied.Partition) bool { return p.Leader > 0 })
+	all := n.controller.WaitFor(topic, "every partition has a leader", func(p testcluster.Partition) bool { return p.Leader > 0 })
 	n.leader = n.Broker(all[n.random.IntN(partitions)].Leader)
 	n.follower = n.Others(n.leader)[n.random.IntN(2)]
-	n.either = []*proxied.Broker{n.leader, n.leader, n.follower}[n.random.IntN(3)]
+	n.either = []*testcluster.Broker{n.leader, n.leader, n.follower}[n.random.IntN(3)]
 }
 
 func (n *nemesis) awaitProgress() {
 	now := time.Now()
-	proxied.Await(n.t, "every partition acknowledges records", func() error { return n.history.ackedSince(now) })
+	testcluster.Await(n.t, "every partition acknowledges records", func() error { return n.history.ackedSince(now) })
 }
 
 // hold waits for a random time between two multiples of the session timeout.
@@ -159,7 +159,7 @@ func (n *nemesis) pauseServerOnly() {
 }
 
 // alarm makes running brokers look dead to all others.
-func (n *nemesis) alarm(victims ...*proxied.Broker) {
+func (n *nemesis) alarm(victims ...*testcluster.Broker) {
 	for _, b := range victims {
 		n.Refuse(b.ID, 1, 2, 3)
 	}
@@ -167,7 +167,7 @@ func (n *nemesis) alarm(victims ...*proxied.Broker) {
 
 // replaceUnnoticed replaces a leader that has a valid lease and connected clients.
 func (n *nemesis) replaceUnnoticed() {
-	n.Cut(n.leader.ID, proxied.ZooKeeper)
+	n.Cut(n.leader.ID, testcluster.ZooKeeper)
 	n.alarm(n.leader)
 	n.hold(0.2, 1.2)
 }
@@ -176,11 +176,11 @@ func (n *nemesis) replaceUnnoticed() {
 func (n *nemesis) loseAnswers() {
 	n.Cut(n.leader.ID, n.follower.ID)
 	<-time.After(n.Options.LagMax * 3 / 4)
-	n.CutOneWay(proxied.ZooKeeper, n.leader.ID)
+	n.CutOneWay(testcluster.ZooKeeper, n.leader.ID)
 	n.hold(0.4, 1.5)
 }
 
-func (n *nemesis) killStores(servers ...proxied.Store) {
+func (n *nemesis) killStores(servers ...testcluster.Store) {
 	for _, s := range servers {
 		s.Kill()
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // queue is a JetStream work queue, whose records are trimmed when they are acknowledged.
@@ -33,7 +33,7 @@ type jobs struct {
 }
 
 // startQueue starts a publisher that repeats each job with its id until it is acknowledged, and two workers.
-func startQueue(t *testing.T, c *proxied.Cluster, start func(reader bool, run func(context.Context))) *jobs {
+func startQueue(t *testing.T, c *testcluster.Cluster, start func(reader bool, run func(context.Context))) *jobs {
 	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func startQueue(t *testing.T, c *proxied.Cluster, start func(reader bool, run fu
 	js, _ := jetstream.New(nc) // only options fail
 	j := &jobs{sequence: map[string]uint64{}, done: map[string]bool{}, found: findings{}}
 	var workers jetstream.Consumer
-	proxied.Await(t, "the work queue is created", func() (err error) {
+	testcluster.Await(t, "the work queue is created", func() (err error) {
 		j.stream, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: queue, Retention: jetstream.WorkQueuePolicy, Replicas: 3, Duplicates: time.Hour})
 		if err == nil {
 			workers, err = j.stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "workers", AckWait: 3 * time.Second})
@@ -112,7 +112,7 @@ func (j *jobs) drained(ctx context.Context) error {
 
 // check waits until the queue is drained, and returns its anomalies.
 func (j *jobs) check(t *testing.T) findings {
-	err := proxied.Retry(func() error { return j.drained(t.Context()) })
+	err := testcluster.Retry(func() error { return j.drained(t.Context()) })
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if err != nil || len(j.done) == 0 {

@@ -10,7 +10,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // table is a compacted topic. Its tombstones may go after a second, so most faults last longer.
@@ -59,13 +59,13 @@ func (s *state) write(ctx context.Context, t *testing.T, client *trunkline.Clien
 }
 
 // check waits until every replica has one record for each key that is not deleted. The last record may be a tombstone.
-func (s *state) check(t *testing.T, c *proxied.Cluster) findings {
+func (s *state) check(t *testing.T, c *testcluster.Cluster) findings {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	found := findings{}
 	for _, id := range c.WaitInSync(table)[0].Replicas {
-		var got proxied.Replayed
-		err := proxied.Retry(func() error {
+		var got testcluster.Replayed
+		err := testcluster.Retry(func() error {
 			if got = c.Broker(id).Replay(table, 0); got.Records > len(got.State)+1 {
 				return fmt.Errorf("it has %d records, %d of them tombstones, for %d keys", got.Records, got.Tombstones, len(got.State))
 			}

@@ -12,7 +12,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
-	"github.com/trunkline-mq/trunkline/server/test/harness/proxied"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const goProducer = "go"
@@ -28,7 +28,7 @@ type workload struct {
 	stopProducers, stop func()
 }
 
-func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
+func startWorkload(t *testing.T, c *testcluster.Cluster, h *history) *workload {
 	var producers, readers sync.WaitGroup
 	reading, endReading := context.WithCancel(context.Background())
 	producing, endProducing := context.WithCancel(reading)
@@ -60,7 +60,7 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 	w.jobs = startQueue(t, c, start)
 	w.startKafka(c, start)
 	w.buckets = startBuckets(t, c, func(run func(context.Context)) { producers.Go(func() { run(producing) }) })
-	proxied.Await(t, "the consumer starts", func() error {
+	testcluster.Await(t, "the consumer starts", func() error {
 		consumer, err := client.NewConsumer(reading, []string{topic + "@earliest"})
 		if err == nil {
 			readers.Go(func() { w.consume(reading, consumer) })
@@ -68,7 +68,7 @@ func startWorkload(t *testing.T, c *proxied.Cluster, h *history) *workload {
 		return err
 	})
 	for range 2 {
-		proxied.Await(t, "a member joins the group", func() error {
+		testcluster.Await(t, "a member joins the group", func() error {
 			member, err := client.NewGroupConsumer(reading, group, []string{topic}, trunkline.WithManualCommit(), trunkline.WithSession(4*time.Second))
 			if err == nil {
 				readers.Go(func() { w.consumeInGroup(reading, member) })
@@ -89,7 +89,7 @@ func pause(ctx context.Context, mean time.Duration) bool {
 }
 
 // repeat calls step with a connection to b until ctx ends. After false it uses a new connection.
-func repeat(ctx context.Context, b *proxied.Broker, mean time.Duration, step func(*proxied.Conn) bool) {
+func repeat(ctx context.Context, b *testcluster.Broker, mean time.Duration, step func(*testcluster.Conn) bool) {
 	for pause(ctx, mean) {
 		if conn, err := b.Dial(); err == nil {
 			for step(conn) && pause(ctx, mean) {
@@ -100,15 +100,15 @@ func repeat(ctx context.Context, b *proxied.Broker, mean time.Duration, step fun
 }
 
 // produceRaw sends up to three requests at once, with SEND and PRODUCE. It never retries a value.
-func (w *workload) produceRaw(ctx context.Context, b *proxied.Broker, partition int) {
+func (w *workload) produceRaw(ctx context.Context, b *testcluster.Broker, partition int) {
 	name, address := fmt.Sprint("raw-", b.ID), fmt.Sprintf("%s/%d", topic, partition)
-	repeat(ctx, b, 75*time.Millisecond, func(conn *proxied.Conn) (connected bool) {
+	repeat(ctx, b, 75*time.Millisecond, func(conn *testcluster.Conn) (connected bool) {
 		sends := make([]send, 1+rand.IntN(3))
 		for i := range sends {
 			if sends[i] = w.history.beginSend(name, partition); rand.IntN(2) == 0 {
 				conn.Send("SEND " + address + " " + sends[i].value)
 			} else {
-				conn.Send(proxied.Produce(address+" acks=all", proxied.Batch(sends[i].value)))
+				conn.Send(testcluster.Produce(address+" acks=all", testcluster.Batch(sends[i].value)))
 			}
 		}
 		for _, s := range sends {
@@ -121,9 +121,9 @@ func (w *workload) produceRaw(ctx context.Context, b *proxied.Broker, partition 
 }
 
 // consumeRaw reads a partition and its high watermark at one broker.
-func (w *workload) consumeRaw(ctx context.Context, b *proxied.Broker, partition int) {
+func (w *workload) consumeRaw(ctx context.Context, b *testcluster.Broker, partition int) {
 	h, name, next := w.history, fmt.Sprint("reader-", b.ID), int64(0)
-	repeat(ctx, b, 200*time.Millisecond, func(conn *proxied.Conn) bool {
+	repeat(ctx, b, 200*time.Millisecond, func(conn *testcluster.Conn) bool {
 		records, err := conn.Get(topic, partition, next)
 		h.addPoll(poll{consumer: name, partition: partition, records: records})
 		if n := len(records); n > 0 {
@@ -153,9 +153,9 @@ func (w *workload) consumeRaw(ctx context.Context, b *proxied.Broker, partition 
 }
 
 // watchPositions reads the group's positions at one broker. A missing group or position counts as offset 0.
-func (w *workload) watchPositions(ctx context.Context, b *proxied.Broker) {
+func (w *workload) watchPositions(ctx context.Context, b *testcluster.Broker) {
 	h, name := w.history, fmt.Sprint("watcher-", b.ID)
-	repeat(ctx, b, 300*time.Millisecond, func(conn *proxied.Conn) bool {
+	repeat(ctx, b, 300*time.Millisecond, func(conn *testcluster.Conn) bool {
 		var answer struct {
 			Partitions []struct{ Partition, Offset int64 }
 		}
@@ -184,11 +184,11 @@ func (w *workload) produce(ctx context.Context, client *trunkline.Client) {
 	for pause(ctx, 12*time.Millisecond) {
 		s := w.history.beginSend(goProducer, rand.IntN(partitions))
 		done := func(ack trunkline.Ack, err error) {
-			answer := proxied.Answer{Outcome: proxied.Acked, Offset: int64(ack.Offset), Line: fmt.Sprint("@", ack.Offset)}
+			answer := testcluster.Answer{Outcome: testcluster.Acked, Offset: int64(ack.Offset), Line: fmt.Sprint("@", ack.Offset)}
 			if errors.Is(err, trunkline.ErrOutcomeUnknown) {
-				answer = proxied.Answer{Outcome: proxied.Unknown, Line: err.Error()}
+				answer = testcluster.Answer{Outcome: testcluster.Unknown, Line: err.Error()}
 			} else if err != nil {
-				answer = proxied.Answer{Outcome: proxied.Refused, Line: err.Error()}
+				answer = testcluster.Answer{Outcome: testcluster.Refused, Line: err.Error()}
 			}
 			if w.history.endSend(s, answer); err != nil && ctx.Err() == nil {
 				w.t.Errorf("%s the Producer gave up %q: %v", clock(time.Now()), s.value, err)
@@ -226,7 +226,7 @@ func (w *workload) pollAll(ctx context.Context, c poller, as poll, processed fun
 		}
 		as.partition, as.records = int(records[0].Partition), nil
 		for _, r := range records {
-			as.records = append(as.records, proxied.Record{Offset: int64(r.Offset), Value: string(r.Value)})
+			as.records = append(as.records, testcluster.Record{Offset: int64(r.Offset), Value: string(r.Value)})
 		}
 		w.history.addPoll(as)
 		processed(&records[len(records)-1])
@@ -251,14 +251,14 @@ func (w *workload) consumeInGroup(ctx context.Context, c *trunkline.GroupConsume
 }
 
 // finish ends the workload, and records what the cluster has in the end.
-func (w *workload) finish(c *proxied.Cluster) {
+func (w *workload) finish(c *testcluster.Cluster) {
 	t, h := w.t, w.history
 	w.stopProducers()
 	all := c.WaitInSync(topic)
 	for p := range partitions {
 		// All records with an unknown outcome are committed or gone once a later one is acknowledged.
-		proxied.Await(t, "a last record is acknowledged", func() error { return h.sendOne(c.Brokers[0], p, "all") })
-		if err := proxied.Retry(func() error { return c.CompareCopies(topic, p) }); err != nil {
+		testcluster.Await(t, "a last record is acknowledged", func() error { return h.sendOne(c.Brokers[0], p, "all") })
+		if err := testcluster.Retry(func() error { return c.CompareCopies(topic, p) }); err != nil {
 			t.Errorf("the copies have diverged: %v", err)
 		}
 		for _, b := range c.Brokers {
@@ -267,7 +267,7 @@ func (w *workload) finish(c *proxied.Cluster) {
 		_, records := c.Broker(all[p].Leader).Copy(topic, p)
 		h.setFinal(p, records)
 	}
-	_ = proxied.Retry(h.drained) // the checker reports the consumers that are stuck
+	_ = testcluster.Retry(h.drained) // the checker reports the consumers that are stuck
 	failOn(t, w.jobs.check(t))
 	failOn(t, w.buckets.check(t))
 	failOn(t, w.table.check(t, c))

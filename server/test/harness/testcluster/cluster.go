@@ -1,8 +1,8 @@
-// Package proxied runs three brokers and a real ZooKeeper or etcd on the loopback interface, with a proxy in every
+// Package testcluster runs three brokers and a real ZooKeeper or etcd on the loopback interface, with a proxy in every
 // link. Tests cut links, and kill, pause and wipe brokers. It needs no root, except for Options.DiskBytes.
 //
 // Network, Conn, Broker.Dial and Broker.Query may be used by any goroutine. All else is for the test's own goroutine.
-package proxied
+package testcluster
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package proxied
+package testcluster
 
 import (
 	"bufio"
