@@ -93,6 +93,7 @@ var layers = map[string][]string{
 	"internal/buildinfo":      {},
 	"internal/classic":        {"protocol"},
 	"internal/group":          {"protocol"},
+	"internal/iolock":         {},
 	"internal/sequence":       {"protocol"},
 	"internal/msgid":          {"protocol"},
 	"internal/placement":      {},
