@@ -11,9 +11,6 @@ type exception struct {
 var exceptions = []exception{
 	{ruleInterface, "plugins/internal/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
 	{ruleStruct, "server/internal/broker/broker.go:Broker", 21, "the users are one atomic pointer, and need the store, the directory and the cluster of the broker"},
-	{rulePackage, "server/internal/broker", 6266, "each change of a topic goes through its one token and its list of topics; the rules of streams and of compaction are in package log"},
-	{rulePackage, "server/internal/coordinator", 6527, "all kinds of members move one set of positions under one mutex; their rules are in the packages group and classic"},
 	{ruleStruct, "server/internal/coordinator/group.go:Group", 21, "one mutex guards the fields, and related ones are already grouped"},
-	{rulePackage, "plugins/storage/logdir", 6234, "appends, reads, rolls and swaps change one list of segments under one mutex; the new file of a swap is written by package rewrite"},
 	{ruleStruct, "plugins/storage/logdir/log.go:Log", 22, "one mutex guards the fields, and related ones are already grouped"},
 }

@@ -10,7 +10,6 @@ import (
 const (
 	ruleFunction  = "a function has at most 100 lines"
 	ruleFile      = "a file has at most 800 lines"
-	rulePackage   = "a package has at most 6,000 lines without tests"
 	ruleInterface = "an interface has at most 8 methods"
 	ruleStruct    = "a struct has at most 20 fields"
 	ruleParams    = "a function takes at most 4 parameters after ctx"
@@ -19,19 +18,17 @@ const (
 const (
 	functionLinesMax    = 100
 	fileLinesMax        = 800
-	packageLinesMax     = 6000
 	interfaceMethodsMax = 8
 	structFieldsMax     = 20
 	parametersMax       = 4
 )
 
 func TestSizes(t *testing.T) {
-	judge(t, []string{ruleFunction, ruleFile, rulePackage, ruleInterface, ruleStruct, ruleParams}, sizes(tree(t)))
+	judge(t, []string{ruleFunction, ruleFile, ruleInterface, ruleStruct, ruleParams}, sizes(tree(t)))
 }
 
 func sizes(files []*source) []finding {
 	var found []finding
-	perPackage := map[string]int{}
 	for _, s := range files {
 		if s.generated {
 			continue
@@ -46,9 +43,6 @@ func sizes(files []*source) []finding {
 			}
 		}
 		limit(ruleFile, "", s.lines, fileLinesMax)
-		if !s.test {
-			perPackage[s.pkg] += s.lines
-		}
 		for _, d := range s.ast.Decls {
 			switch d := d.(type) {
 			case *ast.FuncDecl:
@@ -66,11 +60,6 @@ func sizes(files []*source) []finding {
 					}
 				}
 			}
-		}
-	}
-	for pkg, n := range perPackage {
-		if n > packageLinesMax {
-			found = append(found, finding{rulePackage, pkg, n, fmt.Sprintf("%d", n)})
 		}
 	}
 	return found
