@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 )

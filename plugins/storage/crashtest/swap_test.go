@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )

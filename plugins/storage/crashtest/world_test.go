@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/crashfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // fakeClock is a clock whose hands a test moves.

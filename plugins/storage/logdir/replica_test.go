@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/crashfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"

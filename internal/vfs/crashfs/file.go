@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // write is one change of a file's bytes or length that is not synced.

@@ -20,7 +20,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // ErrGone is what every call answers after the machine has stopped.

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // Op names a call of vfs.FS or vfs.File.

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/faultfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/faultfs"
 )
 
 func newFile(t *testing.T) (*faultfs.FS, vfs.File, string) {

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 )
 
 const seeds = 200
