@@ -60,7 +60,7 @@ PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff cha
 # raced/others has these packages with many goroutines. Each word is a pattern for grep.
 RACED_OTHERS := /clients/go$$ /plugins/host /plugins/storage/logdir /plugins/storage/stream /server/internal/broker$$ /server/internal/cluster \
 	/server/internal/coordinator$$ /server/internal/front/text /server/internal/log/commitlog /server/internal/log/subjectindex \
-	/server/internal/peer /server/internal/replication /server/internal/service$$ /server/test/client$$ /server/test/compaction /server/test/kafkawire
+	/server/internal/peer /server/internal/replication /server/internal/service$$ /server/test/system/client$$ /server/test/compaction /server/test/kafkawire
 # In all other packages, plain/rest runs the tests that make test has left out. It has listed them in this file.
 LEFT_OUT := $(CURDIR)/bin/test/left-out
 UNTESTED := $(filter-out $(notdir $(JOBS) $(PLAIN_OTHERS) $(subst $$,,$(RACED_OTHERS))),$(LONG))
@@ -198,40 +198,40 @@ python-tools: ## install the pinned Python linters and libraries below bin; need
 # Faults for long: power losses, full disks and kills on real file systems, kills at every named step of the lease, crashes
 # of a simulated disk, kills under the Go client, and a ZooKeeper ensemble that is away. As root.
 chaos: test-tools chaos-groups chaos-bridge chaos-brokers ## long fault runs: power losses, full disks, kills; as root
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h ./server/test/chaos -rounds $(ROUNDS) -time $(KILLTIME)
-	$(GO) test -count=1 -v -timeout 2h ./server/test/chaos/step -rounds $(STEPS)
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h ./server/test/release/chaos -rounds $(ROUNDS) -time $(KILLTIME)
+	$(GO) test -count=1 -v -timeout 2h ./server/test/release/chaos/step -rounds $(STEPS)
 	$(GO) test -count=1 -v -timeout 2h ./plugins/storage/crashtest -seeds $(SEEDS)
-	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/client -kills $(KILLS) -records $(RECORDS)
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h -run EnsembleAway ./server/test/zookeeper -outage $(OUTAGE)
+	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/system/client -kills $(KILLS) -records $(RECORDS)
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h -run EnsembleAway ./server/test/system/zookeeper -outage $(OUTAGE)
 
 # Members of a consumer group, and its server, that are stopped and killed under load.
 chaos-groups: ## kill members of a group and their server under load
-	$(GO) test -count=1 -v -timeout 2h ./server/test/chaos/groups -records $(GROUPRECORDS) -rate 1500 -kills 5
+	$(GO) test -count=1 -v -timeout 2h ./server/test/release/chaos/groups -records $(GROUPRECORDS) -rate 1500 -kills 5
 
 # A bridge, its server and its NATS server that are killed while messages are copied in both directions.
 chaos-bridge: ## kill a bridge and the servers at both of its ends
-	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/bridge -messages $(MESSAGES) -kills $(BRIDGEKILLS)
+	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/system/bridge -messages $(MESSAGES) -kills $(BRIDGEKILLS)
 
 # Random faults in a cluster with three replicas, and the controls that show that the checker finds loss. As root.
 # METADATA=etcd runs the random faults alone, on three members of etcd.
 chaos-cluster: test-tools ## random faults in a replicated cluster for CHAOSTIME; as root
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/release/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
 		-metadata $(METADATA) $(if $(filter etcd,$(METADATA)),-run RandomFaults,-sound)
 
 # Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
 chaos-growth: test-tools ## grow, shrink and heal a cluster under load
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 30m -run Grows ./server/test/chaos/cluster
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 30m -run Grows ./server/test/release/chaos/cluster
 
 # An included partitioner, one in Go and one in Python, on three brokers of which one is killed again and again.
 chaos-plugins: test-tools ## swap and reload partitioners SWAPS times in a cluster under load
-	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 1h -run SwapsAndReloads ./server/test/plugins -swaps $(SWAPS)
+	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 1h -run SwapsAndReloads ./server/test/system/plugins -swaps $(SWAPS)
 
 # Brokers of a cluster that are killed one after the other under load. Then all recorded sessions at each of three brokers,
 # and the tests with NATS libraries at the last of three.
 chaos-brokers: ## kill the brokers of a cluster in turn under load
-	$(GO) test -count=1 -v -timeout 2h -run Killed ./server/test/cluster -kills $(BROKERKILLS) -interval 10s
+	$(GO) test -count=1 -v -timeout 2h -run Killed ./server/test/system/cluster -kills $(BROKERKILLS) -interval 10s
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
-	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/natsdiff -brokers 3
+	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/system/natsdiff -brokers 3
 
 lint: lint-python lint-javascript lint-go ## check the code in all three languages
 

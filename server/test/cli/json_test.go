@@ -98,7 +98,7 @@ func jsonCases() []jsonCase {
 }
 
 // noJSON are the commands that print something else, and those that need a cluster. These have tests in
-// server/test/cluster.
+// server/test/system/cluster.
 func noJSON() []string {
 	return []string{"cluster cancel", "cluster drain", "cluster elect", "cluster move", "cluster rebalance", "cluster rm", "cluster undrain", "cluster up", "completion"}
 }

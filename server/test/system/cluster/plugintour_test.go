@@ -16,7 +16,7 @@ import (
 func TestManualSwapsInAPythonPartitioner(t *testing.T) {
 	t.Parallel()
 	harness.RequirePython(t, harness.Python)
-	page, err := os.ReadFile("../../../docs/plugins.md")
+	page, err := os.ReadFile("../../../../docs/plugins.md")
 	if err != nil {
 		t.Fatal(err)
 	}

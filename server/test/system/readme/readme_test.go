@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-const root = "../../.."
+const root = "../../../.."
 
 // quickExit is for programs built with the race detector, which otherwise wait a second before they end.
 const quickExit = "GORACE=atexit_sleep_ms=0"

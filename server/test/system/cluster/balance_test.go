@@ -125,7 +125,7 @@ func TestRestartCheckWaitsForTheOtherCopies(t *testing.T) {
 
 func TestManualAddsAFourthBroker(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/moves.md")
+	page, err := os.ReadFile("../../../../docs/moves.md")
 	block := regexp.MustCompile("(?s)```console\n(.*?)```").FindSubmatch(page)
 	if block == nil {
 		t.Fatal("the page has no example", err)

@@ -1,5 +1,5 @@
 // Package cluster causes random faults in a cluster with three replicas, records what clients observe, and checks that
-// history for anomalies. server/test/chaos/README.md lists the faults, the anomalies and the positive controls.
+// history for anomalies. server/test/release/chaos/README.md lists the faults, the anomalies and the positive controls.
 package cluster
 
 import (

@@ -39,7 +39,7 @@ func run(m *testing.M) int {
 	for i, name := range []string{"one", "another"} {
 		checkouts[i] = filepath.Join(dir, name)
 		build := exec.Command("sh", "-ec", `mkdir "$0"
-			tar -C ../../.. --exclude=./.git --exclude=./bin --exclude=./trunkline-data -cf - . | tar -C "$0" -xf -
+			tar -C ../../../.. --exclude=./.git --exclude=./bin --exclude=./trunkline-data -cf - . | tar -C "$0" -xf -
 			make -C "$0" dist DIST="$0/bin/dist" VERSION="$1"`, checkouts[i], version)
 		if out, err := build.CombinedOutput(); err != nil {
 			_, _ = os.Stderr.Write(append(out, err.Error()+"\n"...))

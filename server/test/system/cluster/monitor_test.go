@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	alertsFile    = "../../../conf/prometheus-alerts.yaml"
-	dashboardFile = "../../../conf/grafana-dashboard.json"
+	alertsFile    = "../../../../conf/prometheus-alerts.yaml"
+	dashboardFile = "../../../../conf/grafana-dashboard.json"
 )
 
 // scrape returns the metrics of brokers.

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-const confDir = "../../../conf/cluster"
+const confDir = "../../../../conf/cluster"
 
 // shell matches a block of commands on a page. It may be part of a list.
 var shell = regexp.MustCompile("(?ms)^ *```console\n(.*?)^ *```$")
@@ -22,7 +22,7 @@ var shell = regexp.MustCompile("(?ms)^ *```console\n(.*?)^ *```$")
 func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 	t.Parallel()
 	zk := zookeepertest.Start(t)
-	page, err := os.ReadFile("../../../docs/cluster.md")
+	page, err := os.ReadFile("../../../../docs/cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,5 @@
 # Cases for promtool test rules.
-rule_files: [../../../../conf/prometheus-alerts.yaml]
+rule_files: [../../../../../conf/prometheus-alerts.yaml]
 tests:
   - name: a group gives up a record, and then moves to another broker
     interval: 1m

@@ -7,7 +7,7 @@ import (
 )
 
 func TestUnitWaitsForAndFindsTheAddresses(t *testing.T) {
-	unit, err := os.ReadFile("../../../packaging/trunkline.service")
+	unit, err := os.ReadFile("../../../../packaging/trunkline.service")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-const root = "../../.."
+const root = "../../../.."
 
 // built is where the tests' plugins are.
 const builtEnv = "TRUNKLINE_TEST_PLUGINS"

@@ -51,7 +51,7 @@ func (k kill) dies() string {
 func (k kill) group() string { return strings.Split(k.step, ".")[1] }
 
 // sources are where the steps are.
-var sources = []string{"../../../../plugins/storage/logdir/*.go", "../../../../plugins/storage/filelog/*.go"}
+var sources = []string{"../../../../../plugins/storage/logdir/*.go", "../../../../../plugins/storage/filelog/*.go"}
 
 var hit = regexp.MustCompile(`failpoint\.Hit\((.*)\)`)
 

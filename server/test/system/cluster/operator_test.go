@@ -175,7 +175,7 @@ func TestJetStreamReplicasAreThoseOfTheTopic(t *testing.T) {
 // Package readme runs the other sections of the page.
 func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../README.md")
+	page, err := os.ReadFile("../../../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
