@@ -60,7 +60,7 @@ PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff cha
 # raced/others has these packages with many goroutines. Each word is a pattern for grep.
 RACED_OTHERS := /clients/go$$ /plugins/host /plugins/storage/logdir /plugins/storage/stream /server/internal/broker$$ /server/internal/cluster \
 	/server/internal/coordinator$$ /server/internal/front/text /server/internal/log/commitlog /server/internal/log/subjectindex \
-	/server/internal/peer /server/internal/replication /server/internal/service$$ /server/test/system/client$$ /server/test/compaction /server/test/kafkawire
+	/server/internal/peer /server/internal/replication /server/internal/service$$ /server/test/system/client$$ /server/test/system/compaction /server/test/kafkawire
 # In all other packages, plain/rest runs the tests that make test has left out. It has listed them in this file.
 LEFT_OUT := $(CURDIR)/bin/test/left-out
 UNTESTED := $(filter-out $(notdir $(JOBS) $(PLAIN_OTHERS) $(subst $$,,$(RACED_OTHERS))),$(LONG))
@@ -231,7 +231,7 @@ chaos-plugins: test-tools ## swap and reload partitioners SWAPS times in a clust
 chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -v -timeout 2h -run Killed ./server/test/system/cluster -kills $(BROKERKILLS) -interval 10s
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
-	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/integration ./server/test/system/natsdiff -brokers 3
+	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/system/integration ./server/test/system/natsdiff -brokers 3
 
 lint: lint-python lint-javascript lint-go ## check the code in all three languages
 

@@ -25,7 +25,7 @@ func valuesOf(all []*kgo.Record) (text string) {
 func TestAdoptedLogsHaveNoAbortedRecords(t *testing.T) {
 	t.Parallel()
 	s := start(t)
-	must(t, os.CopyFS(filepath.Join(s.Data, "adopt"), os.DirFS("../integration/testdata/kafka")))
+	must(t, os.CopyFS(filepath.Join(s.Data, "adopt"), os.DirFS("../system/integration/testdata/kafka")))
 	do(t, s, "TOPIC CREATE tx adopt=true")
 	do(t, s, "SEND tx new")
 	got := valuesOf(poll(t, newClient(t, s.Kafka, kgo.ConsumeTopics("tx"), kgo.FetchIsolationLevel(kgo.ReadCommitted())), 3))

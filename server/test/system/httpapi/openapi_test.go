@@ -15,7 +15,7 @@ import (
 
 // description is the OpenAPI file. Its objects are closed, so that a field that it lacks fails a test.
 var description = sync.OnceValues(func() (*openapi3.T, error) {
-	doc, err := openapi3.NewLoader().LoadFromFile("../../internal/front/web/api/openapi.yaml")
+	doc, err := openapi3.NewLoader().LoadFromFile("../../../internal/front/web/api/openapi.yaml")
 	if err != nil {
 		return nil, err
 	}
