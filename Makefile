@@ -16,64 +16,53 @@ VENV := bin/tools/python
 
 VENV_PACKAGES = $(if $(shell python3 -c 'import ensurepip; print(1)' 2>/dev/null),,python3 python3-venv)
 
-# The Debian packages that Kafka and a cluster need.
-JAVA_PACKAGES = $(strip \
-	$(if $(shell command -v java 2>/dev/null),,openjdk-17-jre-headless) \
-	$(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java) \
-	$(if $(shell command -v mvn 2>/dev/null),,maven))
+# unless-installed returns the Debian packages $(2) if the program $(1) is missing.
+unless-installed = $(if $(shell command -v $(1) 2>/dev/null),,$(2))
 
-# Programs that make test-all needs, and the Debian packages that have them.
-TEST_PACKAGES = $(strip \
-	$(if $(shell command -v gcc 2>/dev/null),,gcc libc6-dev) \
+ZOOKEEPER_PACKAGES = $(call unless-installed,java,openjdk-17-jre-headless) $(if $(wildcard /usr/share/java/zookeeper.jar),,libzookeeper-java)
+JAVA_PACKAGES      = $(strip $(ZOOKEEPER_PACKAGES) $(call unless-installed,mvn,maven))
+
+# The missing Debian packages of the second tier.
+SYSTEM_PACKAGES = $(strip \
+	$(call unless-installed,gcc,gcc libc6-dev) \
 	$(if $(shell nc -h 2>&1 | grep OpenBSD),,netcat-openbsd) \
-	$(if $(shell command -v curl 2>/dev/null),,curl) \
-	$(if $(shell command -v kcat 2>/dev/null),,kcat) \
-	$(if $(shell command -v openssl 2>/dev/null),,openssl) \
-	$(if $(shell command -v protoc 2>/dev/null),,protobuf-compiler) \
-	$(if $(shell command -v mkfs.ext4 2>/dev/null),,e2fsprogs) \
-	$(if $(shell command -v mkfs.xfs 2>/dev/null),,xfsprogs) \
-	$(JAVA_PACKAGES) \
-	$(if $(shell command -v etcd 2>/dev/null),,etcd-server) \
-	$(if $(shell command -v promtool 2>/dev/null),,prometheus) \
-	$(if $(shell command -v node 2>/dev/null),,nodejs) \
+	$(call unless-installed,curl,curl) \
+	$(call unless-installed,kcat,kcat) \
+	$(call unless-installed,openssl,openssl) \
+	$(call unless-installed,protoc,protobuf-compiler) \
+	$(call unless-installed,mkfs.ext4,e2fsprogs) \
+	$(call unless-installed,mkfs.xfs,xfsprogs) \
+	$(ZOOKEEPER_PACKAGES) \
+	$(call unless-installed,etcd,etcd-server) \
 	$(VENV_PACKAGES) \
 	$(if $(wildcard /usr/lib/python3/dist-packages/grpc),,python3-grpcio) \
-	$(if $(wildcard /usr/lib/python3/dist-packages/google/protobuf),,python3-protobuf) \
-	$(if $(shell command -v chromium 2>/dev/null),,chromium fonts-dejavu-core) \
-	$(if $(shell command -v npm 2>/dev/null),,npm))
+	$(if $(wildcard /usr/lib/python3/dist-packages/google/protobuf),,python3-protobuf))
 
-# Packages below server/test that make test does not even compile. Elsewhere, testenv.Long leaves single tests out,
-# and the build tag short leaves out files that import large libraries.
-LONG := backup bench bridge chaos client cluster console dist etcd fault kafka kafkaclients kafkadiff kafkawire natsdiff npm replication stores zookeeper
+# Those that the third tier adds.
+RELEASE_PACKAGES = $(strip \
+	$(call unless-installed,mvn,maven) \
+	$(call unless-installed,promtool,prometheus) \
+	$(call unless-installed,npm,npm) \
+	$(call unless-installed,chromium,chromium fonts-dejavu-core))
 
-# The packages that take longest start first, so that both cores are busy until the end.
-SHORT_FIRST := $(addprefix ./server/test/,integration plugins cli transcript)
+# The folder of a test decides its tier. The first tier has all folders that these three lists do not name.
+SYSTEM   := server/test/system server/test/bench plugins/storage/crashtest $(addprefix plugins/metadata/,zookeeper etcd metadatatest)
+COMBINED := server/test/combined
+RELEASE  := server/test/release
+# The second tier repeats these folders with the race detector.
+RACED    := $(addprefix server/internal/,broker cluster coordinator front/text log peer replication service) \
+	$(addprefix server/test/,cluster kafkawire) clients/go plugins/host plugins/storage/logdir plugins/storage/stream
 
-# The jobs of make test-all, the longest first. raced/NAME and plain/NAME test server/test/NAME with and without the race
-# detector, which makes tests several times slower. The plain ones check another test's checker, measure, copy large
-# records, or mostly start and kill processes.
-JOBS := raced/others plain/replication plain/cluster raced/chaos/cluster plain/chaos/cluster raced/cluster \
-	plain/others plain/rest plain/dist plain/bridge plain/zookeeper plain/etcd plain/stores plain/chaos/step
-# The job plain/others runs two of these light packages at a time.
-PLAIN_OTHERS := $(addprefix server/test/,backup kafka kafkaclients kafkadiff chaos bench fault natsdiff chaos/groups console npm permissions httpapi) \
-	plugins/storage/crashtest plugins/metadata/metadatatest protocol/partition
-# raced/others has these packages with many goroutines. Each word is a pattern for grep.
-RACED_OTHERS := /clients/go$$ /plugins/host /plugins/storage/logdir /plugins/storage/stream /server/internal/broker$$ /server/internal/cluster \
-	/server/internal/coordinator$$ /server/internal/front/text /server/internal/log/commitlog /server/internal/log/subjectindex \
-	/server/internal/peer /server/internal/replication /server/internal/service$$ /server/test/system/client$$ /server/test/system/compaction /server/test/kafkawire
-# In all other packages, plain/rest runs the tests that make test has left out. It has listed them in this file.
-LEFT_OUT := $(CURDIR)/bin/test/left-out
-UNTESTED := $(filter-out $(notdir $(JOBS) $(PLAIN_OTHERS) $(subst $$,,$(RACED_OTHERS))),$(LONG))
-$(if $(UNTESTED),$(error no job of test-all has these packages of LONG: $(UNTESTED)))
-
-# Two jobs share each of these packages. The cluster's mechanisms run once with the race detector, and long loads without.
-RACED_OF_cluster := TestBrokerJoins TestSingleReplicaMoves TestFailoverKeeps TestNextCoordinatorKeepsPos TestDeathOfA \
-	TestMembersOfAGroup TestJetStreamWorks TestRequestsReach TestCutLinks TestRetriesAreRecognizedAfter TestDamageOfAll
-RACED_OF_chaos/cluster := TestRandomFaults
+# packages lists the packages with tests in the folders $(1), except those in the folders $(2).
+packages = $$($(GO) list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1:%=./%/...)$(if $(2), | grep -Ev '^$(MODULE)/($(subst $() ,|,$(2)))(/|$$)'))
 
 # Many tests mostly wait, so more of them run at once than there are cores. TESTFLAGS='-run Name -v' adds flags.
 TESTJOBS  ?= 4
 TESTFLAGS ?=
+# A program through which each test program and staticcheck are started.
+TESTEXEC  ?=
+# The compiler, the linker and the linters are faster if they collect garbage less often. Tests run without this setting.
+TOOL_GC   := GOGC=400
 
 FUZZTIME  ?= 10m
 BENCH     ?= .
@@ -99,13 +88,13 @@ PROTOS    := $(sort $(shell find protocol/pluginpb -name '*.proto'))
 # Where make dist puts its files.
 DIST      ?= $(CURDIR)/bin/dist
 
-.PHONY: build help dist dist-test run test test-cluster test-all test-programs test-tools chaos chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
+.PHONY: build help dist dist-test run test test-cluster test-system test-combined test-race test-release test-all test-programs race-programs system-tools test-tools chaos chaos-combined chaos-groups chaos-bridge chaos-brokers chaos-cluster chaos-growth chaos-plugins lint lint-go lint-python lint-javascript python-tools bench bench-peers fuzz proto proto-tools clean
 .DELETE_ON_ERROR:
 
 # CGO_ENABLED=0 makes static programs, as make dist does.
 build: ## build bin/trunkline-server and bin/trunkline
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/trunkline-server ./server
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/trunkline ./clients/cli
+	CGO_ENABLED=0 $(TOOL_GC) $(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/trunkline-server ./server
+	CGO_ENABLED=0 $(TOOL_GC) $(GO) build -trimpath -ldflags '-X main.version=$(VERSION)' -o bin/trunkline ./clients/cli
 
 help: ## list these targets
 	@sed -n 's/^\([a-z-]*\):.* ## /\1 /p' Makefile | while read -r target text; do printf '%-15s %s\n' "$$target" "$$text"; done
@@ -126,58 +115,49 @@ run: build ## build and start a server
 	exec bin/trunkline-server $(ARGS)
 
 # programs builds the programs for all tests into the directory $(1), with the build flags $(2). go-test uses them and runs go
-# test with the arguments $(3). GOFLAGS reaches the builds that tests start, so that all share one cache. -count=1: Go's test
+# test with the arguments $(2). GOFLAGS reaches the builds that tests start, so that all share one cache. -count=1: Go's test
 # cache does not track those programs. make lint runs go vet. Without symbol tables (-s), programs are linked and hashed faster.
-programs = $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
-go-test  = TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' $(GO) test $(2) -vet=off -count=1 -p $(TESTJOBS) $(3) $(TESTFLAGS)
-TEST_GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -ldflags=-s
-lint-go test test-cluster test-programs: export GOFLAGS := $(TEST_GOFLAGS)
-
-lint-go test: export CGO_ENABLED := 0
-test: export TRUNKLINE_TEST_LEFT_OUT := $(LEFT_OUT)
-test: build ## the quick tests, with real servers and plugins; needs only Go, make and git
-	$(call programs,bin/test)
-	@: >'$(LEFT_OUT)'
-	$(call go-test,bin/test,,-short -tags short -parallel 4 -timeout 10m $(SHORT_FIRST) $$($(GO) list ./... | grep -v $(LONG:%=-e /server/test/%)))
-	@echo 'Left out, see make test-all: the race detector, clusters, ZooKeeper, etcd, Kafka, bridges, clients in other languages, packaging, runs with faults and with each store, tests that need root, nc or curl.'
-
-test-cluster: export CGO_ENABLED := 0
-test-cluster: export TRUNKLINE_TEST_REQUIRE := 1
-test-cluster: ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
-	$(call programs,bin/test)
-	$(call go-test,bin/test,,-timeout 20m $(addprefix ./server/test/,cluster replication zookeeper etcd) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
-
-# Three jobs run at a time. With five, brokers on two cores miss their own time limits.
-test-all: test test-tools python-tools ## every test, partly with the race detector; as root on Debian it installs what it needs
-	TRUNKLINE_TEST_REQUIRE=1 $(MAKE) -s -j3 -k --output-sync --no-print-directory SHARED=1 $(JOBS)
+programs = $(TOOL_GC) $(GO) build $(2) -ldflags '-s -X main.version=dev' -o $(1)/ ./server/trunkline-server ./clients/trunkline
+go-test  = TRUNKLINE_TEST_REQUIRE=1 TRUNKLINE_TEST_BIN='$(CURDIR)/$(1)' $(TOOL_GC) $(GO) test -exec 'env -u GOGC $(TEST_ENV) $(TESTEXEC)' \
+	-vet=off -count=1 -p $(TESTJOBS) -timeout 30m $(2) $(TESTFLAGS)
+PLAIN_TARGETS := lint-go test test-system test-combined test-release test-cluster test-programs
+TEST_GOFLAGS  := $(shell $(GO) env GOFLAGS) -trimpath -ldflags=-s
+$(PLAIN_TARGETS) test-race race-programs: export GOFLAGS := $(TEST_GOFLAGS)
+$(PLAIN_TARGETS): export CGO_ENABLED := 0
 
 test-programs:
-	CGO_ENABLED=0 $(call programs,bin/test)
+	$(call programs,bin/test)
+
+race-programs:
 	$(call programs,bin/test-race,-race)
 
-raced/%: TESTJOBS := 1
-plain/%: TESTJOBS := 1
+test: test-programs ## the first tier: unit tests, clusters inside the tests, a few real servers; needs only Go, make and git
+	$(call go-test,bin/test,-parallel 4 $(call packages,.,$(SYSTEM) $(COMBINED) $(RELEASE)))
 
-# share returns the flag $(1) with the tests $(2), in test-all and if there are any.
-share = $(and $(SHARED),$(2),$(1) '$(subst $() ,|,$(2))')
+# Dozens of processes share the cores, and their idle threads would take a quarter of the time. With more packages at a time,
+# brokers on two cores miss their own time limits.
+test-system test-cluster: TEST_ENV := GOMAXPROCS=1
+test-system test-cluster test-release test-race: TESTJOBS := 3
+test-system: system-tools test-programs ## of the second tier: real processes, disks, ZooKeeper and etcd, and the manual
+	$(call go-test,bin/test,-parallel 3 $(call packages,$(SYSTEM)))
+
+test-combined: ## of the second tier: a minute of random scenarios that combine all features
+	$(call go-test,bin/test,./$(COMBINED) -time 1m)
+
 # A process with the race detector waits a second before it ends, unless GORACE says otherwise.
-raced = GOFLAGS='$(TEST_GOFLAGS)' GORACE=atexit_sleep_ms=0 $(call go-test,bin/test-race,-race,-parallel 2 -timeout 30m $(1))
-plain = GOFLAGS='$(TEST_GOFLAGS)' CGO_ENABLED=0 $(THREADS) $(call go-test,bin/test,,-parallel 3 -timeout 30m $(1))
-# Dozens of processes share the cores, and their idle threads would take a quarter of the time.
-$(addprefix plain/,cluster replication chaos/cluster transcript zookeeper etcd): THREADS := GOMAXPROCS=1
+test-race: TEST_ENV := GORACE=atexit_sleep_ms=0
+test-race: race-programs ## of the second tier: the folders in RACED with the race detector; needs gcc
+	$(call go-test,bin/test-race,-race -parallel 2 $(call packages,$(RACED)))
 
-raced/%: test-programs
-	$(call raced,$(call share,-run,$(RACED_OF_$*)) ./server/test/$*)
-plain/%: test-programs
-	$(call plain,$(call share,-skip,$(RACED_OF_$*)) ./server/test/$*)
-raced/others: test-programs
-	$(call raced,$$($(GO) list ./... | grep $(RACED_OTHERS:%=-e '%')))
-plain/others plain/rest: TESTJOBS := 2
-plain/others: test-programs
-	$(call plain,$(PLAIN_OTHERS:%=./%))
-plain/rest: test-programs
-	left=$$(grep -v $(RACED_OTHERS:%=-e '%') $(patsubst %,-e '/%$$',$(PLAIN_OTHERS) $(patsubst raced/%,server/test/%,$(JOBS:plain/%=raced/%))) '$(LEFT_OUT)') && \
-		$(call plain,-run "^($$(echo "$$left" | cut -d' ' -f1 | sort -u | paste -sd'|'))\$$" $$(echo "$$left" | cut -d' ' -f2- | sort -u))
+test-release: test-tools test-programs ## the third tier: real Kafka, Chromium, packaging, seeded bugs, random faults
+	$(call go-test,bin/test,-parallel 3 $(call packages,$(RELEASE)))
+
+test-all: ## all three tiers; as root on Debian it installs what it needs
+	$(MAKE) -j1 -k --no-print-directory test test-system test-combined test-race test-release
+
+test-cluster: test-programs ## the tests of clusters and replication; needs Java, ZooKeeper, etcd and python3-grpcio
+	$(call go-test,bin/test,-parallel 3 $(addprefix ./server/test/system/,cluster replication zookeeper etcd) ./server/test/cluster \
+		$(addprefix ./server/internal/,coordinator replication service) ./plugins/metadata/zookeeper ./plugins/metadata/etcd)
 
 # apt-install installs the Debian packages $(1), if there are any.
 define apt-install
@@ -186,8 +166,11 @@ define apt-install
 $(if $(1),apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(1))
 endef
 
-test-tools: ## install the Debian packages that test-all needs; as root
-	$(call apt-install,$(TEST_PACKAGES))
+system-tools: python-tools ## install what the second tier needs; as root
+	$(call apt-install,$(SYSTEM_PACKAGES))
+
+test-tools: system-tools ## install what all tiers need; as root
+	$(call apt-install,$(RELEASE_PACKAGES))
 
 python-tools: ## install the pinned Python linters and libraries below bin; needs python3 with venv
 	$(call apt-install,$(VENV_PACKAGES))
@@ -197,12 +180,15 @@ python-tools: ## install the pinned Python linters and libraries below bin; need
 
 # Faults for long: power losses, full disks and kills on real file systems, kills at every named step of the lease, crashes
 # of a simulated disk, kills under the Go client, and a ZooKeeper ensemble that is away. As root.
-chaos: test-tools chaos-groups chaos-bridge chaos-brokers ## long fault runs: power losses, full disks, kills; as root
+chaos: system-tools chaos-groups chaos-bridge chaos-brokers ## long fault runs: power losses, full disks, kills; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h ./server/test/release/chaos -rounds $(ROUNDS) -time $(KILLTIME)
 	$(GO) test -count=1 -v -timeout 2h ./server/test/release/chaos/step -rounds $(STEPS)
 	$(GO) test -count=1 -v -timeout 2h ./plugins/storage/crashtest -seeds $(SEEDS)
 	$(GO) test -count=1 -v -timeout 2h -run Kills ./server/test/system/client -kills $(KILLS) -records $(RECORDS)
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 2h -run EnsembleAway ./server/test/system/zookeeper -outage $(OUTAGE)
+
+chaos-combined: ## random scenarios that combine all features, for CHAOSTIME; CHAOSSEED repeats one
+	$(GO) test -count=1 -v -timeout 0 ./$(COMBINED) -time $(CHAOSTIME) -seed $(CHAOSSEED)
 
 # Members of a consumer group, and its server, that are stopped and killed under load.
 chaos-groups: ## kill members of a group and their server under load
@@ -214,16 +200,16 @@ chaos-bridge: ## kill a bridge and the servers at both of its ends
 
 # Random faults in a cluster with three replicas, and the controls that show that the checker finds loss. As root.
 # METADATA=etcd runs the random faults alone, on three members of etcd.
-chaos-cluster: test-tools ## random faults in a replicated cluster for CHAOSTIME; as root
+chaos-cluster: system-tools ## random faults in a replicated cluster for CHAOSTIME; as root
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 0 ./server/test/release/chaos/cluster -time $(CHAOSTIME) -seed $(CHAOSSEED) \
 		-metadata $(METADATA) $(if $(filter etcd,$(METADATA)),-run RandomFaults,-sound)
 
 # Three brokers become five, one is drained and removed, one dies and is replaced, and all restart in turn.
-chaos-growth: test-tools ## grow, shrink and heal a cluster under load
+chaos-growth: system-tools ## grow, shrink and heal a cluster under load
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 30m -run Grows ./server/test/release/chaos/cluster
 
 # An included partitioner, one in Go and one in Python, on three brokers of which one is killed again and again.
-chaos-plugins: test-tools ## swap and reload partitioners SWAPS times in a cluster under load
+chaos-plugins: system-tools ## swap and reload partitioners SWAPS times in a cluster under load
 	TRUNKLINE_TEST_REQUIRE=1 $(GO) test -count=1 -v -timeout 1h -run SwapsAndReloads ./server/test/system/plugins -swaps $(SWAPS)
 
 # Brokers of a cluster that are killed one after the other under load. Then all recorded sessions at each of three brokers,
@@ -238,9 +224,9 @@ lint: lint-python lint-javascript lint-go ## check the code in all three languag
 lint-go: ## check formatting, go vet, staticcheck and the house rules
 	@unformatted="$$(gofmt -l clients internal plugins protocol server)"; \
 		[ -z "$$unformatted" ] || { echo 'make lint: run gofmt -w on:' $$unformatted >&2; exit 1; }
-	$(GO) vet ./...
-	$(GO) run $(STATICCHECK) ./...
-	$(GO) test -short -count=1 ./server/internal/lint
+	$(TOOL_GC) $(GO) vet ./...
+	$(TOOL_GC) GOMEMLIMIT=3GiB $(GO) run -exec 'env $(TESTEXEC)' $(STATICCHECK) ./...
+	$(GO) test -vet=off -count=1 ./server/internal/lint
 
 # The example of docs/python.md is checked as a file. Tests need no types.
 PYTHON_FILES = $(shell find clients internal packaging plugins protocol server -name '*.py' -not -path '*/node_modules/*') bin/tools/worker.py

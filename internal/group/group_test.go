@@ -411,10 +411,7 @@ func (w *world) random() {
 }
 
 func TestRandomWalks(t *testing.T) {
-	walks := 300
-	if testing.Short() {
-		walks = 50
-	}
+	const walks = 300
 	for seed := range uint64(walks) {
 		w := &world{
 			t: t, rng: rand.New(rand.NewPCG(seed, 1)), g: New(), now: epoch, reads: map[Partition]string{}, pending: map[string]Generation{},

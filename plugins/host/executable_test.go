@@ -9,10 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // script writes an executable that becomes the test's child. It is a script because what it is to run is this binary, which
@@ -124,18 +120,6 @@ func TestAnExecutableIsLookedAt(t *testing.T) {
 		t.Error(err)
 	}
 	if err := exe.Matches(nil); !errors.Is(err, ErrNoChecksum) || !strings.Contains(err.Error(), "sha256: "+exe.SHA256) {
-		t.Error(err)
-	}
-}
-
-func TestOpenExecutableNamesANoexecMount(t *testing.T) {
-	testenv.Root(t)
-	dir := t.TempDir()
-	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOEXEC, "size=1m,mode=0755"); err != nil {
-		testenv.Missing(t, "mount: %v", err)
-	}
-	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
-	if _, err := OpenExecutable(place(t, filepath.Join(dir, "plugin"), "#!/bin/sh\n")); !errors.Is(err, ErrNoExecutable) || !strings.Contains(err.Error(), "mounted noexec") {
 		t.Error(err)
 	}
 }

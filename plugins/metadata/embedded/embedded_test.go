@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -16,9 +15,7 @@ import (
 
 	"go.etcd.io/bbolt"
 	"go.uber.org/goleak"
-	"golang.org/x/sys/unix"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 )
 
@@ -224,52 +221,6 @@ func TestCommitThatWaitsForItsTurnCanBeGivenUp(t *testing.T) {
 	put(t, s, "/other", "v")
 	if _, err := s.Get(t.Context(), "/k"); !errors.Is(err, metadata.ErrNotFound) {
 		t.Fatalf("it was written: %v", err)
-	}
-}
-
-func TestFullDiskBreaksTheStoreAndLosesNothing(t *testing.T) {
-	testenv.Root(t)
-	dir := t.TempDir()
-	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=256k"); err != nil {
-		testenv.Missing(t, "mount: %v", err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
-			t.Error(err)
-		}
-	})
-	path := filepath.Join(dir, "embedded.db")
-	s := open(t, path)
-	acked := 0
-	var failure error
-	for failure == nil && acked < 1000 {
-		_, failure = s.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{
-			{Key: fmt.Sprintf("/k/%04d", acked), Value: make([]byte, 16<<10)},
-		}})
-		if failure == nil {
-			acked++
-		}
-	}
-	if !errors.Is(failure, ErrBroken) || !errors.Is(failure, metadata.ErrUnknown) || !errors.Is(failure, unix.ENOSPC) || acked == 0 {
-		t.Fatalf("after %d commits: %v", acked, failure)
-	}
-	select {
-	case <-s.Failed():
-	default:
-		t.Error("Failed is open")
-	}
-	if _, err := s.Commit(t.Context(), metadata.Txn{Puts: []metadata.Put{{Key: "/small"}}}); !errors.Is(err, ErrBroken) {
-		t.Errorf("the next commit: %v", err)
-	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT, "size=4m"); err != nil {
-		t.Fatal(err)
-	}
-	snap, err := open(t, path).List(t.Context(), "/k/")
-	if err != nil || len(snap.Entries) < acked || len(snap.Entries) > acked+1 {
-		t.Fatalf("%d acknowledged, %d there, %v", acked, len(snap.Entries), err)
 	}
 }
 

@@ -25,7 +25,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -51,7 +50,6 @@ func TestEveryCallMayBeTheLast(t *testing.T) { crashEverywhere(t, script) }
 func TestEveryCallWithAJournalMayBeTheLast(t *testing.T) { crashEverywhere(t, journalScript) }
 
 func crashEverywhere(t *testing.T, script func() []step) {
-	testenv.Long(t, "simulates thousands of crashes")
 	var points []point
 	var core, plugin int
 	synctest.Test(t, func(t *testing.T) {
@@ -82,7 +80,6 @@ func crashEverywhere(t *testing.T, script func() []step) {
 
 // TestALostSyncIsNoticed lets the disk lie, one kind of sync at a time: each has to be one that something depends on.
 func TestALostSyncIsNoticed(t *testing.T) {
-	testenv.Long(t, "simulates thousands of crashes")
 	in := func(dir string) func(string) bool {
 		return func(name string) bool { return filepath.Dir(name) == filepath.Join(data, dir) }
 	}

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -117,7 +116,6 @@ func crashSwap(t *testing.T, p point, seed uint64, outcomes [2][]string) (wrong 
 }
 
 func TestCrashInASwapLeavesTheOldSegmentsOrTheNewOne(t *testing.T) {
-	testenv.Long(t, "simulates hundreds of crashes")
 	points, outcomes := swapPoints(t, crashfs.Options{Torn: true, Unordered: true})
 	for i, p := range points {
 		for _, seed := range seedsOf(i) {

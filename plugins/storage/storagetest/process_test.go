@@ -171,7 +171,6 @@ func (c *child) close(t testing.TB) {
 }
 
 func TestConformanceInAProcessOfItsOwn(t *testing.T) {
-	testenv.Long(t, "starts a process for each case")
 	for _, kind := range kinds() {
 		open := func(dir string) (storage.Plugin, func()) {
 			child := startChildOf(t, kind, dir)

@@ -150,6 +150,7 @@ var layers = map[string][]string{
 	"server/test/harness/kafkad":      {"server/test/harness"},
 	"server/test/harness/testcluster": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
 	"server/test/harness/kafkaconn":   {"server/test/harness", "protocol"},
+	"server/test/harness/cputime":     {},
 	"server/test/harness/manual":      {},
 	"server/test/harness/natsd":       {"server/test/harness"},
 }

@@ -123,7 +123,6 @@ func (c *Console) Play(t testing.TB, steps []Step, here *strings.Replacer) {
 	_, noCurl := exec.LookPath("curl")
 	for _, step := range steps {
 		if noCurl != nil && !testenv.Required() && curlCommand.MatchString(step.Command) {
-			testenv.LeaveOut(t)
 			t.Logf("line %d is omitted: curl is not installed", step.Line)
 			continue
 		}

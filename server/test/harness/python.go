@@ -7,17 +7,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // Python is the interpreter for which Debian's packages install their modules.
 const Python = "/usr/bin/python3"
 
-// RequirePython leaves a test to make test-all, and calls Missing unless an interpreter has grpcio and protobuf.
+// RequirePython calls Missing unless an interpreter has grpcio and protobuf.
 func RequirePython(t testing.TB, interpreter string) {
 	t.Helper()
-	testenv.Long(t, "needs Python")
 	if out, err := exec.Command(interpreter, "-c", "import grpc, google.protobuf").CombinedOutput(); err != nil {
 		Missing(t, "%s with grpcio and protobuf is not installed; make test-tools python-tools installs it: %v\n%s", interpreter, err, out)
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -22,7 +21,6 @@ func TestBulkRequestsAreStoredIntact(t *testing.T) {
 }
 
 func TestBulkRequestsSurviveAFailover(t *testing.T) {
-	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Kafka: true})
 	c.CreateTopic("a", "partitions=16 replicas=3 min.insync=2")

@@ -7,14 +7,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestClientsFollowLeaders(t *testing.T) {
-	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
 	c := testcluster.Start(t, testcluster.Options{Kafka: true})
 	c.CreateTopic("a", "partitions=1 replicas=3 min.insync=2")

@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
@@ -32,7 +31,6 @@ func TestSingleServer(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
-	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
 	zk := zookeepertest.Start(t)
 	run(t, start(t, "--zookeeper", zk.Address), start(t, "--zookeeper", zk.Address))

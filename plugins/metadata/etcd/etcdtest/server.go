@@ -55,7 +55,6 @@ func StartCluster(t testing.TB) []*Server {
 
 func start(t testing.TB, n int, flags []string) (all []*Server) {
 	t.Helper()
-	testenv.Long(t, "needs etcd")
 	testenv.Program(t, "etcd")
 	var members []string
 	for range n {

@@ -33,7 +33,6 @@ const (
 // Require ends the test where ZooKeeper cannot be run.
 func Require(t testing.TB) {
 	t.Helper()
-	testenv.Long(t, "needs ZooKeeper")
 	testenv.Program(t, "java")
 	if _, err := os.Stat(filepath.Join(jars, "zookeeper.jar")); err != nil {
 		testenv.Missing(t, "libzookeeper-java is not installed; make test-tools installs it: %v", err)

@@ -53,7 +53,6 @@ var serverOptions = []string{"-server", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX
 // Find finds Java and Kafka's jars, and gets these where they are not in the cache.
 func Find(t testing.TB) *Java {
 	t.Helper()
-	testenv.Long(t, "needs Kafka")
 	program := testenv.Program(t, "java")
 	jars, err := fetchJars(t)
 	if err != nil {

@@ -69,7 +69,6 @@ func StartCluster(t testing.TB, n int) []*Server {
 
 func launch(t testing.TB, config string) *Server {
 	t.Helper()
-	testenv.Long(t, "needs nats-server")
 	address := testenv.ReserveAddress(t)
 	s := &Server{URL: "nats://" + address, dir: t.TempDir(), config: config, t: t}
 	_, s.port, _ = net.SplitHostPort(address) // cannot fail
@@ -95,7 +94,7 @@ func (s *Server) Restart() {
 
 func (s *Server) spawn() {
 	s.t.Helper()
-	s.cmd = exec.Command("/proc/self/exe", "-test.run=^$") // with the build tag short, it must not run the tests again
+	s.cmd = exec.Command("/proc/self/exe", "-test.run=^$")
 	s.cmd.Env = append(os.Environ(), dirEnv+"="+s.dir, portEnv+"="+s.port, userEnv+"="+s.User, configEnv+"="+s.config)
 	s.cmd.Stderr = os.Stderr
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -1,7 +1,3 @@
-//go:build !short
-
-// make test omits this file, because nats-server takes long to compile.
-
 package natsd
 
 import (

@@ -1,7 +1,7 @@
 // Package client tests the Go client against the shipped server and its plugins: kills in the middle of everything, and what
 // only a real server does. What a fake server can be made to do is tested beside the client.
 //
-// make test-all kills a few times, make chaos often: -kills and -records say how much.
+// make test-system kills a few times, make chaos often: -kills and -records say how much.
 package client
 
 import (

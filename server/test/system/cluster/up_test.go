@@ -244,7 +244,6 @@ func TestClusterUpContinuesWithItsData(t *testing.T) {
 
 func TestClusterUpOnEtcdContinuesInItsDirectory(t *testing.T) {
 	t.Parallel()
-	testenv.Long(t, "needs etcd")
 	testenv.Program(t, "etcd")
 	data := filepath.Join(t.TempDir(), "cluster")
 	for _, run := range []struct{ flag, command string }{

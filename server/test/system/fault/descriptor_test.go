@@ -6,7 +6,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -18,7 +17,6 @@ const (
 // TestManyPartitionsLiveOnFewDescriptors has more partitions than descriptors: all of them take records and are read,
 // while a plugin and then the server are killed.
 func TestManyPartitionsLiveOnFewDescriptors(t *testing.T) {
-	testenv.Long(t, "creates and recovers many partitions")
 	t.Setenv("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT", "1m") // all partitions wait for a descriptor at once
 	s := harness.StartLimited(t, fewDescriptors)
 	c := s.Dial()

@@ -8,13 +8,11 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
-	testenv.Long(t, "needs ZooKeeper")
 	t.Parallel()
 	zk := zookeepertest.Start(t)
 	var all []user

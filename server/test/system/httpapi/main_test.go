@@ -17,9 +17,6 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// validate compares an answer with the OpenAPI file. make test does not compile the library for that.
-var validate = func(*testing.T, *http.Response, []byte) {}
-
 // user sends requests to one server.
 type user struct {
 	*testing.T

@@ -1,5 +1,3 @@
-//go:build !short
-
 package httpapi
 
 import (
@@ -29,9 +27,8 @@ var description = sync.OnceValues(func() (*openapi3.T, error) {
 
 var pathParameter = regexp.MustCompile(`\{\w+\}`)
 
-func init() { validate = validateAnswer }
-
-func validateAnswer(t *testing.T, answer *http.Response, body []byte) {
+// validate compares an answer with the OpenAPI file.
+func validate(t *testing.T, answer *http.Response, body []byte) {
 	t.Helper()
 	doc, err := description()
 	if err != nil {

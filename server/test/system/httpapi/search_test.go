@@ -7,12 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 func TestSearchContinuesAfterItsLimitOfBytes(t *testing.T) {
-	testenv.Long(t, "writes 260 MiB")
 	t.Parallel()
 	const filler, pageMax = 520, 512 // records of 512 KiB
 	u := user{T: t, server: harness.Start(t)}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -54,7 +53,6 @@ func TestServerWithUsers(t *testing.T) {
 		}
 	})
 	t.Run("a stalled reader is disconnected", func(t *testing.T) {
-		testenv.Long(t, "waits for a write deadline")
 		u := newUser(t, "stalled connections=1")
 		for range 16 { // JSON makes each of these bytes six, so they fill the buffers of the sockets
 			root.expect("POST /topics/orders/records "+strings.Repeat("\x01", 500_000), "200 …")

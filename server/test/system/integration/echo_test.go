@@ -8,7 +8,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -138,7 +137,6 @@ func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 // TestWhatQueuesBehindABlockedRequestIsBounded: a connection whose oldest publish waits for a plugin that does not answer
 // sends fetch upon fetch. The server stops reading it, and answers everything when the plugin is back.
 func TestWhatQueuesBehindABlockedRequestIsBounded(t *testing.T) {
-	testenv.Long(t, "answers 20,000 large fetches")
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	l := s.Dial()

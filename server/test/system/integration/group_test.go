@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -187,7 +186,6 @@ func TestInactiveGroupIsDeleted(t *testing.T) {
 
 // The state of groups is compacted after 16 MiB, and complete afterwards.
 func TestGroupStateIsCompacted(t *testing.T) {
-	testenv.Long(t, "makes 130,000 commits")
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()

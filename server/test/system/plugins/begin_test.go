@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -30,7 +29,6 @@ func client(t *testing.T, dir string, args ...string) (out string, code int) {
 // TestANewPluginPassesItsSuite begins a plugin of each kind and does what its README says: it is built against this
 // checkout, runs the conformance suite, and is installed.
 func TestANewPluginPassesItsSuite(t *testing.T) {
-	testenv.Long(t, "builds three modules")
 	checkout, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)

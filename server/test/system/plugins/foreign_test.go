@@ -193,9 +193,6 @@ func TestLiesAreFound(t *testing.T) {
 			t.Parallel()
 			shelf := newShelf(t)
 			shelf.put("partitioner", "liar", built("liar"), fmt.Sprintf("{lie: %s}", lie))
-			if lie == "late" || lie == "hang" { // each publish waits for its timeout
-				testenv.Long(t, "waits for timeouts")
-			}
 			s := shelf.serve()
 			l := s.Dial()
 			ask(t, l, "TOPIC CREATE other", "+OK other")

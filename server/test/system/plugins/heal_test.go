@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -126,7 +125,6 @@ func back(t *testing.T, s *harness.Server, topic string, p int, first string) {
 func complaints(s *harness.Server) int { return strings.Count(s.Stderr(), "partition is offline") }
 
 func TestAPartitionThatWasRefusedIsOpenedAgain(t *testing.T) {
-	testenv.Long(t, "waits for several retries")
 	t.Parallel()
 	k := newSick(t)
 	if code := k.s.Term(); code != 0 {
@@ -429,7 +427,6 @@ func TestAServerEndsWhilePartitionsAreTried(t *testing.T) {
 
 // TestALogThatHasNoAnswerInReadoptionComesBack: it takes no records meanwhile, keeps its lease, and needs nobody's help.
 func TestALogThatHasNoAnswerInReadoptionComesBack(t *testing.T) {
-	testenv.Long(t, "waits for long timeouts")
 	t.Parallel()
 	k := newSick(t)
 	l := k.s.Dial()

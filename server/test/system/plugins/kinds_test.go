@@ -94,7 +94,6 @@ func metadataServes(t *testing.T, name, version, file string) {
 }
 
 func TestAStartOutlastsAFailureOfEachCallForMetadata(t *testing.T) {
-	testenv.Long(t, "waits after each failure")
 	t.Parallel()
 	shelf := newShelf(t)
 	shelf.put("metadata", "fickle", built("fickle"), "")

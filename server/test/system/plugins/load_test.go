@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -134,7 +133,6 @@ func (l *load) at(share float64) time.Duration {
 }
 
 func TestThePartitionerIsSwappedTwoHundredTimes(t *testing.T) {
-	testenv.Long(t, "starts 200 processes")
 	shelf := newShelf(t)
 	shelf.put("partitioner", "prefix", built("prefix"), "")
 	s := shelf.serve()

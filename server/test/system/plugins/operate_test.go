@@ -225,7 +225,6 @@ func TestAStoppedPluginIsReplaced(t *testing.T) {
 }
 
 func TestShippedPluginsPassTheirSuites(t *testing.T) {
-	testenv.Long(t, "repeats the suites that the plugins pass in their own packages")
 	for _, kind := range []string{"partitioner", "metadata", "storage"} {
 		for _, name := range pluginpool.Shipped(kind) {
 			if name == "zookeeper" || name == "etcd" {

@@ -108,7 +108,7 @@ var downloadLine = regexp.MustCompile(`(?m)^\$ (go mod tidy|\S*pip install)`)
 // usesKafka reports whether a block needs the port for Kafka's clients.
 func usesKafka(b block) bool { return b.kind == "console" && strings.Contains(b.text, "kcat -b ") }
 
-// lacksKcat reports whether a block is left out because make test needs neither kcat nor nc. Later blocks must not depend
+// lacksKcat reports whether a block is left out because kcat or nc is not installed. Later blocks must not depend
 // on such a block.
 func lacksKcat(b block) bool {
 	_, noKcat := exec.LookPath("kcat")
@@ -125,9 +125,6 @@ func TestCommands(t *testing.T) {
 		}
 		t.Run(page, func(t *testing.T) {
 			t.Parallel()
-			if downloadLine.MatchString(text) {
-				testenv.Long(t, "the page downloads packages")
-			}
 			if strings.Contains(text, "$ python3 ") {
 				if err := exec.CommandContext(t.Context(), "python3", "-c", "import ensurepip").Run(); err != nil {
 					harness.Missing(t, "python3 with venv is not installed: %v", err)

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
 // records is how many a topic is given.
 func records() int {
-	if harness.Race() || testing.Short() {
+	if harness.Race() {
 		return 20_000
 	}
 	return 100_000

@@ -1,4 +1,5 @@
-package lint
+// Package source checks the sources with other tools: the generators of protoc, and the type checker for other systems.
+package source
 
 import (
 	"bytes"
@@ -17,9 +18,10 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
+const root = "../../../.."
+
 // TestGeneratedCodeIsFresh makes all generated code anew, as make proto does, and compares.
 func TestGeneratedCodeIsFresh(t *testing.T) {
-	testenv.Long(t, "installs the generators of protoc")
 	testenv.Program(t, "protoc")
 	testenv.Program(t, "make")
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

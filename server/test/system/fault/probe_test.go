@@ -1,4 +1,4 @@
-package vfs_test
+package fault
 
 import (
 	"errors"
@@ -28,7 +28,7 @@ func TestProbeTellsAFullDiskFromADeadOne(t *testing.T) {
 			if err := errors.Join(f.Sync(), vfs.OS().Probe(f)); err != nil {
 				t.Fatalf("with room: %v", err)
 			}
-			fill(t, at)
+			allocateAll(t, at)
 			if err := vfs.OS().Probe(f); err != nil {
 				t.Errorf("on a full disk: %v", err)
 			}
@@ -40,8 +40,8 @@ func TestProbeTellsAFullDiskFromADeadOne(t *testing.T) {
 	}
 }
 
-// fill takes every block that can be had.
-func fill(t *testing.T, at string) {
+// allocateAll takes every block that can be had.
+func allocateAll(t *testing.T, at string) {
 	t.Helper()
 	f := create(t, filepath.Join(at, "ballast"))
 	end := int64(0)
@@ -97,4 +97,14 @@ func mount(t *testing.T, kind string) string {
 		}
 	})
 	return at
+}
+
+func create(t *testing.T, path string) vfs.File {
+	t.Helper()
+	f, err := vfs.OS().Open(path, vfs.Create)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	return f
 }

@@ -1,4 +1,4 @@
-package cli
+package source
 
 import (
 	"bytes"
@@ -14,8 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/trunkline-mq/trunkline/internal/testenv"
 )
 
 // listed is a package as go list describes it.
@@ -28,7 +26,6 @@ type listed struct {
 // TestProgramsCompileForEverySystem type-checks both programs with everything below them, as the compiler would for another
 // system, where the server only says that it needs Linux. That takes seconds, where a build takes minutes unless it is cached.
 func TestProgramsCompileForEverySystem(t *testing.T) {
-	testenv.Long(t, "type-checks all dependencies four times")
 	t.Parallel()
 	for _, target := range []string{"darwin/amd64", "darwin/arm64", "windows/amd64", "windows/arm64"} {
 		t.Run(target, func(t *testing.T) {

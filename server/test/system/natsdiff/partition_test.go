@@ -1,8 +1,4 @@
-//go:build !short
-
-// These tests compare with other people's libraries, which take too long to compile for make test.
-
-package partition
+package natsdiff
 
 import (
 	"fmt"
@@ -14,13 +10,24 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
+
+func evaluator(t testing.TB, kind string, partitions int32) *partition.Evaluator {
+	t.Helper()
+	e, err := partition.NewEvaluator(partition.Plan{Kind: kind, Partitions: partitions})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
 
 func TestForKeyIsKafkasDefault(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	theirs := kgo.StickyKeyPartitioner(nil).ForTopic("t")
-	for _, n := range []int{1, 2, 3, 6, 7, 12, 100, CountMax} {
-		e, err := NewEvaluator(Plan{Kind: KindMurmur2, Partitions: int32(n)})
+	for _, n := range []int{1, 2, 3, 6, 7, 12, 100, partition.CountMax} {
+		e, err := partition.NewEvaluator(partition.Plan{Kind: partition.KindMurmur2, Partitions: int32(n)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,8 +46,8 @@ func TestForKeyIsKafkasDefault(t *testing.T) {
 func TestCRC32IsLibrdkafkas(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	theirs := kafka.CRC32Balancer{Consistent: true}
-	for _, n := range []int{1, 2, 3, 7, 12, 100, CountMax} {
-		e := evaluator(t, KindCRC32, int32(n))
+	for _, n := range []int{1, 2, 3, 7, 12, 100, partition.CountMax} {
+		e := evaluator(t, partition.KindCRC32, int32(n))
 		all := make([]int, n)
 		for i := range all {
 			all[i] = i
@@ -59,7 +66,7 @@ func TestCRC32IsLibrdkafkas(t *testing.T) {
 
 func TestFNV1aIsNATSs(t *testing.T) {
 	for _, n := range []int32{1, 2, 3, 10, 64, 1000} {
-		e := evaluator(t, KindFNV1a, n)
+		e := evaluator(t, partition.KindFNV1a, n)
 		theirs, err := server.NewSubjectTransform("k.*", fmt.Sprintf("p.{{partition(%d,1)}}", n))
 		if err != nil {
 			t.Fatal(err)
