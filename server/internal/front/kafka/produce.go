@@ -93,10 +93,6 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 	return p
 }
 
-// isBulk reports whether a batch counts as commitlog.Batches.Bulk. A client makes its batches larger while it waits, unless
-// it limits their size or the bytes in flight. Such a client would only get slower, and never sends a request of 1 MiB.
-func (c *conn) isBulk(b record.Batch) bool { return len(b) >= 32<<10 && c.in.largest >= 1<<20 }
-
 // produceBatch returns an error, or passes the outcome to o.
 func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome, in *frame) (err *errcode.Error) {
 	r, b := o.of.request, record.Batch(part.Records)
@@ -104,7 +100,7 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 		o.code = refusal.Code
 		return errcode.New(errcode.NotSupported, what, "")
 	}
-	batches := commitlog.Batches{Bytes: b, LeaderOnly: r.Acks != -1, Bulk: c.isBulk(b)}
+	batches := commitlog.Batches{Bytes: b, LeaderOnly: r.Acks != -1}
 	if len(b) >= record.HeaderBytes && sequence.IsNumbered(b) { // also a refused batch counts for those after it
 		batches.AnySequence = c.follow(runKey{topic, part.Partition, b.ProducerID()}, b, o)
 	}

@@ -22,7 +22,6 @@ func (p *Partition) beginWrite(g *writeGroup) (*leaderView, *errcode.Error) {
 		return nil, nil
 	}
 	p.turn.Unlock()
-	p.endBulkTurn() // the view may have to be built first
 	ctx := &Deadline{Parent: p.removals.ctx, Limit: p.opt.PublishTimeout * 9 / 10}
 	defer ctx.Cancel()
 	v, err := p.lockView(ctx, needed)

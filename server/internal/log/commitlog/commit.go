@@ -26,9 +26,6 @@ const keepBytesMax = 2 * groupBytesMax
 func (p *Partition) commitAll() {
 	for {
 		g := p.nextGroup()
-		if g == nil || len(g.waiters) == 0 {
-			p.endBulkTurn()
-		}
 		switch g {
 		case nil:
 			if p.inFlight.wait() {
@@ -44,7 +41,6 @@ func (p *Partition) commitAll() {
 			p.dispatch(nil)
 		default:
 			p.dispatch(g)
-			p.endBulkTurn()
 		}
 	}
 }
@@ -91,9 +87,6 @@ func (p *Partition) nextGroup() *writeGroup {
 			p.full = append(p.full[:0], p.full[1:]...)
 			p.wakePublishersLocked()
 			return g
-		case p.pending != nil && p.needsBulkTurnLocked():
-			p.awaitBulkTurnLocked()
-			continue
 		case p.pending != nil:
 			g := p.pending
 			p.pending = nil
@@ -102,7 +95,6 @@ func (p *Partition) nextGroup() *writeGroup {
 		case p.closed != nil:
 			return nil
 		}
-		p.endBulkTurn() // the group was refused meanwhile
 		p.work.Wait()
 	}
 }

@@ -62,7 +62,6 @@ func (p *Partition) dispatch(g *writeGroup) {
 			g.resolveLocked(Outcome{Err: err})
 			p.completeLocked()
 		case !ready:
-			p.endBulkTurn()
 			f.changed.Wait()
 		case r.role == roleLeading:
 			g.state = groupWriting
@@ -72,7 +71,6 @@ func (p *Partition) dispatch(g *writeGroup) {
 		default:
 			g.state, g.epoch = groupForwarded, r.epoch
 			f.mu.Unlock()
-			p.endBulkTurn()
 			p.forward(g, r)
 			f.mu.Lock()
 		}

@@ -70,8 +70,6 @@ type writeGroup struct {
 	groupMemory
 	batch   record.Builder // the batch of single records, which is built in buf
 	waiters []waiter
-	bulk    bool // see Batches
-	waited  bool // for a bulk turn
 
 	conditions []conditional // in the order of their records
 	duplicates []duplicate   // of records in this group
@@ -226,8 +224,6 @@ type Batches struct {
 	LeaderOnly bool
 	// AnySequence lets a producer that the partition does not know begin with any sequence number. It needs Fenced.
 	AnySequence bool
-	// Bulk means that the sender's next batches grow while it waits. See bulkTurns.
-	Bulk bool
 }
 
 // Produce adds b. It waits, fails and calls completion as Publish does. In every case it finally calls b's owner. If b
@@ -275,7 +271,6 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 	} else {
 		g.buf = append(g.buffer(), b.Bytes...)
 	}
-	g.bulk = g.bulk || b.Bulk
 	p.addWaiterLocked(g, w)
 	return true, kept
 }
@@ -365,13 +360,13 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 			return nil
 		}
 		p.full, p.pending = append(p.full, g), nil
-		p.endBulkWaitLocked()
 	}
 	g := &writeGroup{}
 	if n := len(p.spare); n > 0 {
 		g, p.spare = p.spare[n-1], p.spare[:n-1]
 	}
-	g.groupKind, g.waiters, g.bulk, g.waited = kind, g.waiters[:0], false, false
+	g.groupKind = kind
+	g.waiters = g.waiters[:0]
 	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
 	g.readers.Store(0)
 	if !kind.whole {

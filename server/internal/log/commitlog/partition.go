@@ -46,7 +46,6 @@ type Options struct {
 type Settings struct {
 	MessageBytes int  // bound on key + value + headers of one record
 	AppendTime   bool // records get the time at which their batch is committed
-	SyncsGroups  bool // each group is synced before it is acknowledged
 	KeyRequired  bool // single records without a key are refused
 	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
 	DuplicateWindow time.Duration
@@ -84,8 +83,7 @@ type Partition struct {
 
 	mu sync.Mutex
 	queue
-	writer      sync.WaitGroup
-	hasBulkTurn bool // owned by the writer
+	writer sync.WaitGroup
 
 	inFlight    inFlight
 	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
@@ -108,7 +106,6 @@ type queue struct {
 	returned bool           // a forwarded group is to be sent again
 	closed   *errcode.Error // why publishes are refused, or nil
 	room     chan struct{}  // closed and replaced whenever the writer takes a group
-	grown    chan struct{}  // one element: see endBulkWaitLocked
 	work     *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
@@ -123,7 +120,7 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p := &Partition{Name: name, opt: o}
 	r.changed = make(chan struct{})
 	p.route.Store(&r)
-	p.queue = queue{room: make(chan struct{}), grown: make(chan struct{}, 1), work: sync.NewCond(&p.mu)}
+	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
 	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
 	p.hw.Store(int64(r.opened))
 	p.ids = p.newTracker()
@@ -250,7 +247,6 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		p.full, p.pending = nil, nil
 	}
 	p.wakePublishersLocked()
-	p.endBulkWaitLocked()
 	p.work.Broadcast()
 	p.mu.Unlock()
 	p.inFlight.mu.Lock()

@@ -12,16 +12,16 @@ import (
 type Owner interface{ Free() }
 
 // KeepBytesLeast is the size from which Produce writes batches without copying them, if it may keep their memory.
-// Smaller ones are copied unless they are Bulk.
+// Smaller ones are copied.
 const KeepBytesLeast = groupBytesMax / 2
 
-// heldBytesMax limits the sum of Batches.Held in a partition. A small batch can keep a large request in memory, and its
+// heldBytesMax limits the sum of Batches.Held in a partition. A batch can keep a much larger request in memory, and its
 // connection stops counting that request after a timeout or a disconnect.
 const heldBytesMax = 32 << 20
 
 // keepLocked adds b to g without a copy. It returns false if the caller must copy b.
 func (p *Partition) keepLocked(g *writeGroup, b *Batches) bool {
-	if b.Owner == nil || !b.Bulk && len(b.Bytes) < KeepBytesLeast || p.held.Load()+int64(b.Held) > heldBytesMax {
+	if b.Owner == nil || len(b.Bytes) < KeepBytesLeast || p.held.Load()+int64(b.Held) > heldBytesMax {
 		return false
 	}
 	p.held.Add(int64(b.Held))

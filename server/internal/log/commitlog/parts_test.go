@@ -23,22 +23,27 @@ func (r *reused) Free() {
 	r.lender.Free()
 }
 
-// Each of four requests of a group is copied or kept, and written or removed.
+// Each of four requests of a group is written or removed. The group has room for one request that is kept.
 func TestGroupWritesCopiedAndKeptRequestsInTheirOrder(t *testing.T) {
 	const requests = 4
-	for choice := range 1 << (2 * requests) {
+	for choice := range (requests + 1) << requests {
 		l := &memoryLog{gate: make(chan struct{}), begun: make(chan struct{}, 2)}
 		p := Open(storage.Partition{Topic: "t"}, l, Options{PublishTimeout: time.Minute})
 		outcomes, memory, want := make(Outcomes, 1+requests), make([]reused, 1+requests), []string{}
 		for i := range memory {
-			isKept, isRemoved := choice<<2>>(2*i)&1 != 0, choice<<2>>(2*i)&2 != 0
+			isKept := i == 1+choice>>requests
+			isRemoved := choice<<1>>i&1 != 0
 			value := strings.Repeat(fmt.Sprint(i), 1+i*i%5)
 			var b record.Builder
 			b.Reset(nil)
-			b.Append(&record.Record{Value: []byte(value)})
+			r := record.Record{Value: []byte(value)}
+			if isKept {
+				r.Key = make([]byte, KeepBytesLeast)
+			}
+			b.Append(&r)
 			memory[i].bytes = b.Finish(0, -1)
 			link := new(Chain).Next()
-			if err := p.Produce(nil, Batches{Bytes: memory[i].bytes, Records: 1, Owner: &memory[i], Link: link, Bulk: isKept}, outcomes); err != nil {
+			if err := p.Produce(nil, Batches{Bytes: memory[i].bytes, Records: 1, Owner: &memory[i], Link: link}, outcomes); err != nil {
 				t.Fatal(err)
 			}
 			if freed := memory[i].told.Load() > 0; freed == isKept {
@@ -85,24 +90,21 @@ func keptRequests(t *testing.T, p *Partition, n int, b Batches, c Completion) (k
 }
 
 func TestStalledPartitionKeepsFewRequests(t *testing.T) {
-	for _, b := range []Batches{{Bytes: batchOf(32 << 10), Bulk: true}, {Bytes: batchOf(groupBytesMax * 2 / 3)}} {
-		t.Run(fmt.Sprint(len(b.Bytes), " bytes"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := openStall(t, 20)
-				if kept := keptRequests(t, s.Partition, 20, b, s); kept != 4 {
-					t.Errorf("%d requests are kept, want 4", kept)
-				}
-				s.expectWritten(t, 24)
-			})
-		})
-	}
+	b := Batches{Bytes: batchOf(groupBytesMax * 2 / 3)}
+	synctest.Test(t, func(t *testing.T) {
+		s := openStall(t, 20)
+		if kept := keptRequests(t, s.Partition, 20, b, s); kept != 4 {
+			t.Errorf("%d requests are kept, want 4", kept)
+		}
+		s.expectWritten(t, 24)
+	})
 }
 
 func TestPartitionKeepsFewRequestsUntilFollowersConfirm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, confirm := leadOneFollower(t, &memoryLog{})
 		for round := range record.Offset(2) {
-			if kept := keptRequests(t, p.part, inFlightMax, Batches{Bytes: batchOf(32 << 10), Bulk: true}, nobody{}); kept != 4 {
+			if kept := keptRequests(t, p.part, inFlightMax, Batches{Bytes: batchOf(KeepBytesLeast)}, nobody{}); kept != 4 {
 				t.Errorf("round %d: %d requests are kept, want 4", round, kept)
 			}
 			confirm((round + 1) * inFlightMax)
