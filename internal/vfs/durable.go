@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"path/filepath"
+	"slices"
+	"syscall"
 )
 
 // TmpSuffix marks an incomplete file. One that a crash has left is overwritten.
@@ -29,10 +32,8 @@ func tmpOf(path string) string {
 // one. One goroutine at a time may write a path.
 func WriteDurably(f FS, path string, content []byte) error {
 	tmp := tmpOf(path)
-	if err := f.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := WriteNew(f, tmp, content); err != nil {
+	err := WriteFile(f, tmp, content, Synced)
+	if err != nil {
 		return err
 	}
 	if err := f.Replace(tmp, path); err != nil {
@@ -43,15 +44,59 @@ func WriteDurably(f FS, path string, content []byte) error {
 
 // WriteNew makes a new file with that content, and its bytes durable. Its name is so after a sync of the directory.
 // An empty file is synced too: without a journal, as on ext2, its name can be on disk before its inode.
-func WriteNew(f FS, path string, content []byte) error {
-	file, err := f.Open(path, Create)
+func WriteNew(f FS, path string, content []byte) error { return writeNew(f, path, content, Synced) }
+
+// Mode says how a whole file is written.
+type Mode int
+
+const (
+	// Unsynced content survives the process, but not the machine.
+	Unsynced Mode = iota
+	// Synced content is durable. Its name is so after a sync of the directory.
+	Synced
+	// Private is Synced for a file that only its owner may read.
+	Private
+)
+
+// WriteFile removes the file at path, if there is one, and writes a new one. ext4 would flush a file that is overwritten.
+func WriteFile(f FS, path string, content []byte, mode Mode) error {
+	err := f.Remove(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return writeNew(f, path, content, mode)
+}
+
+// NewSuffix marks the incomplete file of ReplaceFile.
+const NewSuffix = ".new"
+
+// ReplaceFile writes a file that readers see as a whole or not at all. It syncs no directory. After an error it removes
+// the incomplete file, because the disk may be full.
+func ReplaceFile(f FS, path string, content []byte, mode Mode) error {
+	incomplete := path + NewSuffix
+	err := WriteFile(f, incomplete, content, mode)
+	if err == nil {
+		err = f.Replace(incomplete, path)
+	}
+	if err != nil {
+		_ = f.Remove(incomplete) // if it stays, the next call replaces it
+	}
+	return err
+}
+
+func writeNew(f FS, path string, content []byte, mode Mode) error {
+	flag := Create
+	if mode == Private {
+		flag = CreatePrivate
+	}
+	file, err := f.Open(path, flag)
 	if err != nil {
 		return err
 	}
 	if len(content) > 0 {
 		_, err = file.WriteAt(content, 0)
 	}
-	if err == nil {
+	if err == nil && mode != Unsynced {
 		err = file.Sync()
 	}
 	return errors.Join(err, file.Close())
@@ -60,19 +105,15 @@ func WriteNew(f FS, path string, content []byte) error {
 // WriteVolatile makes or replaces a file as a whole, without a sync: it survives the process, but not the machine.
 func WriteVolatile(f FS, path string, content []byte) error {
 	tmp := tmpOf(path)
-	if err := f.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	file, err := f.Open(tmp, Create)
+	err := WriteFile(f, tmp, content, Unsynced)
 	if err != nil {
-		return err
-	}
-	_, err = file.WriteAt(content, 0)
-	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
 	return f.Replace(tmp, path)
 }
+
+// ReadFile reads a file of any size.
+func ReadFile(f FS, path string) ([]byte, error) { return ReadWhole(f, path, math.MaxInt) }
 
 // ReadWhole reads a file of at most so many bytes.
 func ReadWhole(f FS, path string, most int64) ([]byte, error) {
@@ -109,4 +150,48 @@ func MakeDirs(f FS, path string) error {
 		return err
 	}
 	return f.SyncDir(parent)
+}
+
+// MakeDirsVolatile makes path with every parent that is missing, without a sync. Its errors are those of os.MkdirAll.
+func MakeDirsVolatile(f FS, path string) error {
+	info, err := f.Stat(path)
+	parent := filepath.Dir(path)
+	switch {
+	case err == nil && !info.Dir:
+		return &fs.PathError{Op: "mkdir", Path: path, Err: syscall.ENOTDIR}
+	case err == nil || parent == path:
+		return err
+	}
+	err = MakeDirsVolatile(f, parent)
+	if err == nil {
+		err = f.Mkdir(path)
+	}
+	if errors.Is(err, fs.ErrExist) {
+		if info, _ := f.Stat(path); info.Dir { // a concurrent call has made it
+			return nil
+		}
+	}
+	return err
+}
+
+// SyncDirs syncs a directory, and then so many of its parents, which makes its own name durable.
+func SyncDirs(f FS, path string, parents int) error {
+	for range 1 + parents {
+		err := f.SyncDir(path)
+		if err != nil {
+			return err
+		}
+		path = filepath.Dir(path)
+	}
+	return nil
+}
+
+// MayExist returns false only if the name is certainly free. A symbolic link that leads nowhere exists.
+func MayExist(f FS, path string) bool {
+	_, err := f.Stat(path)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return true
+	}
+	entries, _ := f.ReadDir(filepath.Dir(path)) // the directory may be missing too
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == filepath.Base(path) })
 }

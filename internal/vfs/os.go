@@ -17,8 +17,9 @@ const writePiece = 256 << 10
 
 // Permissions of new files and directories, before the umask. Other users must not read the log.
 const (
-	fileMode = 0o640
-	dirMode  = 0o750
+	fileMode    = 0o640
+	privateMode = 0o600
+	dirMode     = 0o750
 )
 
 // OS returns the machine's file system. It works on raw descriptors, so that no call goes through the runtime's
@@ -185,7 +186,7 @@ const statBlock = 512
 func infoOf(st *unix.Stat_t) Info {
 	return Info{
 		Size: st.Size, Blocks: st.Blocks * statBlock, Dev: st.Dev, Ino: st.Ino, Links: uint64(st.Nlink),
-		Regular: st.Mode&unix.S_IFMT == unix.S_IFREG, Booted: isSinceBoot(st.Mtim),
+		Regular: st.Mode&unix.S_IFMT == unix.S_IFREG, Dir: st.Mode&unix.S_IFMT == unix.S_IFDIR, Booted: isSinceBoot(st.Mtim),
 	}
 }
 
@@ -207,18 +208,21 @@ func (osFS) Open(path string, flag Flag) (File, error) {
 		mode |= unix.O_RDONLY
 	case Write:
 		mode |= unix.O_RDWR
-	case Create:
+	case Create, CreatePrivate:
 		mode |= unix.O_RDWR | unix.O_CREAT | unix.O_EXCL
 	default:
 		return nil, pathError("open", path, unix.EINVAL)
 	}
-	return openRaw(path, mode)
+	if flag == CreatePrivate {
+		return openRaw(path, mode, privateMode)
+	}
+	return openRaw(path, mode, fileMode)
 }
 
-func openRaw(path string, mode int) (File, error) {
+func openRaw(path string, mode int, permissions uint32) (File, error) {
 	var fd int
 	err := retry(func() (err error) {
-		fd, err = unix.Open(path, mode, fileMode)
+		fd, err = unix.Open(path, mode, permissions)
 		return err
 	})
 	if err != nil {
@@ -236,7 +240,7 @@ func (osFS) Reopen(f File) (File, error) {
 	if err != nil {
 		return nil, pathError("reopen", fmt.Sprintf("descriptor %d", fd), err)
 	}
-	return openRaw(fmt.Sprintf("/proc/self/fd/%d", fd), flags&unix.O_ACCMODE|unix.O_CLOEXEC)
+	return openRaw(fmt.Sprintf("/proc/self/fd/%d", fd), flags&unix.O_ACCMODE|unix.O_CLOEXEC, 0)
 }
 
 func (osFS) Mkdir(path string) error { return os.Mkdir(path, dirMode) }
@@ -289,7 +293,7 @@ func (osFS) Stat(path string) (Info, error) {
 }
 
 func (osFS) SyncDir(path string) error {
-	f, err := openRaw(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC)
+	f, err := openRaw(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}

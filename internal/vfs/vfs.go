@@ -1,4 +1,4 @@
-// Package vfs is the file system as the storage side of Trunkline sees it: a dozen calls, so that every write, sync,
+// Package vfs is the file system as the core and its stores see it: a dozen calls, so that every write, sync,
 // cut and rename of plugin and core can be counted, failed or lost in a test. OS is the real one.
 package vfs
 
@@ -39,6 +39,7 @@ type Info struct {
 	Blocks   int64 // bytes that it takes on the disk: less than Size where it has holes, more where blocks lie beyond its end
 	Dev, Ino uint64
 	Regular  bool
+	Dir      bool
 	Links    uint64
 	// Booted: the content was last changed while the machine has been up, so no power loss tore what was written to it.
 	Booted bool
@@ -54,7 +55,12 @@ const (
 	Write
 	// Create makes a new file for reading and writing; fs.ErrExist if there is one.
 	Create
+	// CreatePrivate is Create for a file that only its owner may read.
+	CreatePrivate
 )
+
+// Creates reports whether Open makes a new file.
+func (f Flag) Creates() bool { return f == Create || f == CreatePrivate }
 
 // FS is a file system. Paths are absolute.
 type FS interface {

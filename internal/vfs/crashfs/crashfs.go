@@ -258,7 +258,7 @@ func (f *FS) apply(edits ...edit) {
 // Open opens a file. Making one is a change of its name, which a sync of the file does not make durable.
 func (f *FS) Open(name string, flag vfs.Flag) (vfs.File, error) {
 	var n *node
-	if flag == vfs.Create {
+	if flag.Creates() {
 		err := f.change(Call{Op: "create", Path: name}, func() error {
 			at, err := f.free(name)
 			if err != nil {

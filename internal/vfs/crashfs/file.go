@@ -220,7 +220,7 @@ func resize(b []byte, size int64) []byte {
 
 func (n *node) info() vfs.Info {
 	size := int64(len(n.data))
-	return vfs.Info{Size: size, Blocks: max(size, n.ahead), Dev: 1, Ino: n.ino, Regular: !n.isDir(), Links: n.links}
+	return vfs.Info{Size: size, Blocks: max(size, n.ahead), Dev: 1, Ino: n.ino, Regular: !n.isDir(), Dir: n.isDir(), Links: n.links}
 }
 
 // Stat tells what a name stands for.

@@ -203,7 +203,7 @@ func (f *FS) do(c Call, call func() error) error {
 // Open opens through the wrapped file system.
 func (f *FS) Open(path string, flag vfs.Flag) (vfs.File, error) {
 	op := Open
-	if flag == vfs.Create {
+	if flag.Creates() {
 		op = Create
 	}
 	return f.file(Call{Op: op, Path: path}, func() (vfs.File, error) { return f.inner.Open(path, flag) })

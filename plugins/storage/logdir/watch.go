@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -11,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -45,8 +45,8 @@ func (d *Dir) Frozen() error {
 func (d *Dir) probe(time.Time) {
 	d.canary.mu.RLock()
 	defer d.canary.mu.RUnlock()
-	if d.canary.file != nil && d.canary.file.Fd() >= 0 {
-		_ = vfs.OS().Probe(d.canary.file)
+	if d.canary.file != nil {
+		_ = d.fs.Probe(d.canary.file)
 	}
 	d.syncs.probes.Add(1)
 }
@@ -97,6 +97,9 @@ func (l *Log) wasWritten(since time.Time) bool {
 
 // pathOf returns the name of an open file, or "" if it has none.
 func pathOf(f interface{ Fd() int }) string {
+	if simulated, ok := f.(interface{ Path() string }); ok {
+		return simulated.Path()
+	}
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(f.Fd()))
 	if !filepath.IsAbs(path) || strings.HasSuffix(path, " (deleted)") {
 		return ""
@@ -143,9 +146,8 @@ func (l *Log) expectedFiles() (all []expectedFile) {
 // Looking at the names needs no call of the plugin. Only a suspicion does, because the store may have renamed the file.
 func (l *Log) CheckFiles(ctx context.Context) {
 	for _, e := range l.expectedFiles() {
-		var info syscall.Stat_t
-		err := syscall.Stat(e.path, &info)
-		suspect := errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ENOTDIR) || err == nil && !e.isAt(info.Size, inode{info.Dev, info.Ino})
+		info, err := l.dir.fs.Stat(e.path)
+		suspect := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || err == nil && !e.isAt(info.Size, inode{info.Dev, info.Ino})
 		l.mu.Lock()
 		known := e.missing
 		e.missing = known && suspect

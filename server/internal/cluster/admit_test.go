@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -40,7 +41,7 @@ func TestTopicsStayWithTheirBrokerWhenTwoFoundACluster(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = s.Close() })
 	node := func(topics []string, entries ...metadata.Entry) *Node {
-		d, err := datadir.Open(t.Context(), t.TempDir(), datadir.AnyBroker, func(string) {})
+		d, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), datadir.AnyBroker, func(string) {})
 		if err != nil {
 			t.Fatal(err)
 		}

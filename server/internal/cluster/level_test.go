@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -17,7 +18,7 @@ import (
 // admit lets a new data directory join the cluster in a store.
 func admit(t *testing.T, s metadata.Store) error {
 	t.Helper()
-	d, err := datadir.Open(t.Context(), t.TempDir(), datadir.AnyBroker, func(string) {})
+	d, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), datadir.AnyBroker, func(string) {})
 	if err != nil {
 		t.Fatal(err)
 	}

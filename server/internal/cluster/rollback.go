@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
@@ -25,7 +25,7 @@ func (n *Node) permitRecovery() error {
 		_, err := n.opt.Data.RemoveFile(recoveredName)
 		return err
 	}
-	if _, err := os.Lstat(filepath.Join(n.opt.Data.Path, recoveredName)); errors.Is(err, fs.ErrNotExist) {
+	if !vfs.MayExist(n.opt.Data.FS, filepath.Join(n.opt.Data.Path, recoveredName)) {
 		n.recovery = n.copies.NewRecovery(n.opt.LostBrokers, func(ctx context.Context, broker int32, address string) bool {
 			return n.greet(ctx, broker, address) == nil
 		})

@@ -11,6 +11,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +23,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // Formats of the directory. Joining a cluster changes it to FormatCluster, so that earlier versions, which know no
@@ -52,13 +55,14 @@ const LockWait = 10 * time.Second
 
 // Dir is a locked data directory.
 type Dir struct {
+	FS        vfs.FS // for all files below Path
 	Path      string // absolute
 	ClusterID string
 	BrokerID  int
 	// ID is random and distinguishes the directory from others with the same broker id. It is empty until Join.
 	ID        string
 	anyNumber bool // see TakesAnyNumber
-	lock      *os.File
+	lock      vfs.File
 
 	hasUsers   atomic.Bool
 	marking    sync.Mutex // held while the identity is written
@@ -72,27 +76,28 @@ func (d *Dir) TakesAnyNumber() bool { return d.anyNumber }
 // Open creates the directory if needed, locks it, and reads or writes its identity. brokerID may be AnyBroker. It waits
 // up to LockWait for another server and calls waiting once, at the start of the wait, with the process that has the
 // lock. Errors say what to do.
-func Open(ctx context.Context, path string, brokerID int, waiting func(holder string)) (*Dir, error) {
+func Open(ctx context.Context, fsys vfs.FS, path string, brokerID int, waiting func(holder string)) (*Dir, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", path, err)
 	}
-	if err := os.MkdirAll(abs, 0o750); err != nil {
+	err = vfs.MakeDirsVolatile(fsys, abs)
+	if err != nil {
 		return nil, explain(abs, err)
 	}
 	lockPath := filepath.Join(abs, lockName)
-	_, statErr := os.Lstat(lockPath)
-	lock, err := acquire(ctx, lockPath, waiting)
+	hadLock := vfs.MayExist(fsys, lockPath)
+	lock, err := acquire(ctx, fsys, lockPath, waiting)
 	if err != nil {
 		return nil, err
 	}
-	d := &Dir{Path: abs, BrokerID: brokerID, anyNumber: brokerID == AnyBroker, lock: lock}
+	d := &Dir{FS: fsys, Path: abs, BrokerID: brokerID, anyNumber: brokerID == AnyBroker, lock: lock}
 	if err = d.identify(); err == nil {
-		err = writePID(lock)
+		err = writePID(lock, lockPath)
 	}
 	if err != nil {
-		if errors.Is(err, errForeign) && errors.Is(statErr, os.ErrNotExist) {
-			_ = os.Remove(lockPath) // leave no file in another program's directory
+		if errors.Is(err, errForeign) && !hadLock {
+			_ = d.FS.Remove(lockPath) // leave no file in another program's directory
 		}
 		_ = lock.Close()
 		return nil, err
@@ -105,9 +110,9 @@ var errForeign = errors.New("not a data directory")
 
 func explain(path string, err error) error {
 	switch {
-	case errors.Is(err, syscall.EROFS), errors.Is(err, os.ErrPermission):
+	case errors.Is(err, syscall.EROFS), errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("data directory %s cannot be written (%w): choose another with --data, or mount it writable", path, err)
-	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, os.ErrExist):
+	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
 		if file, kind := inTheWay(path); file == path {
 			return fmt.Errorf("data: %s is %s; name a directory with --data", path, kind)
 		} else if file != "" {
@@ -118,6 +123,7 @@ func explain(path string, err error) error {
 }
 
 // inTheWay returns the file that prevents path from being a directory: path itself or one of its parents.
+// It looks at the real file system, the only one with symbolic links and devices.
 func inTheWay(path string) (file, kind string) {
 	for ; ; path = filepath.Dir(path) {
 		info, err := os.Stat(path)
@@ -139,18 +145,21 @@ func inTheWay(path string) (file, kind string) {
 
 // acquire locks the file at path without writing to it, because it may belong to another program. It checks the inode
 // after locking, because the file may have been replaced.
-func acquire(ctx context.Context, path string, waiting func(holder string)) (*os.File, error) {
+func acquire(ctx context.Context, fsys vfs.FS, path string, waiting func(holder string)) (vfs.File, error) {
 	ctx, cancel := context.WithTimeout(ctx, LockWait)
 	defer cancel()
 	reported := false
 	for {
-		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640)
+		f, err := openLock(fsys, path)
 		if err != nil {
 			return nil, explain(filepath.Dir(path), err)
 		}
-		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if f.Fd() < 0 { // a simulated disk has no other processes
+			return f, nil
+		}
+		err = unix.Flock(f.Fd(), unix.LOCK_EX|unix.LOCK_NB)
 		switch {
-		case err == nil && samePlace(f, path):
+		case err == nil && samePlace(fsys, f, path):
 			return f, nil
 		case err == nil:
 			_ = f.Close()
@@ -174,40 +183,49 @@ func acquire(ctx context.Context, path string, waiting func(holder string)) (*os
 	}
 }
 
+// openLock opens the file at path, and creates it if needed.
+func openLock(fsys vfs.FS, path string) (vfs.File, error) {
+	f, err := fsys.Open(path, vfs.Create)
+	if errors.Is(err, fs.ErrExist) {
+		return fsys.Open(path, vfs.Write)
+	}
+	return f, err
+}
+
 // Holder returns the server that uses the data directory at path, or "" if there is none.
 func Holder(path string) string {
-	f, err := os.OpenFile(filepath.Join(path, lockName), os.O_RDWR, 0)
+	f, err := vfs.OS().Open(filepath.Join(path, lockName), vfs.Write)
 	if err != nil {
 		return ""
 	}
 	defer func() { _ = f.Close() }() // releases the lock
-	if errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+	if errors.Is(unix.Flock(f.Fd(), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		return readPID(f)
 	}
 	return ""
 }
 
-func samePlace(f *os.File, path string) bool {
+func samePlace(fsys vfs.FS, f vfs.File, path string) bool {
 	a, err1 := f.Stat()
-	b, err2 := os.Stat(path)
-	return err1 == nil && err2 == nil && os.SameFile(a, b)
+	b, err2 := fsys.Stat(path)
+	return err1 == nil && err2 == nil && a.Dev == b.Dev && a.Ino == b.Ino
 }
 
 // writePID names the holder of the lock for people. On a full disk it goes without: a server has to start there, so
 // that something can be deleted.
-func writePID(f *os.File) error {
+func writePID(f vfs.File, path string) error {
 	text := []byte(strconv.Itoa(os.Getpid()) + "\n")
 	_, err := f.WriteAt(text, 0)
 	if err == nil {
 		err = f.Truncate(int64(len(text)))
 	}
 	if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("write %s: %w", f.Name(), err)
+		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
 }
 
-func readPID(f *os.File) string {
+func readPID(f vfs.File) string {
 	b := make([]byte, 32)
 	n, _ := f.ReadAt(b, 0) // io.EOF: the file is shorter than b
 	if pid := strings.TrimSpace(string(b[:n])); pid != "" {
@@ -219,8 +237,8 @@ func readPID(f *os.File) string {
 // identify reads meta.properties, or writes it for a new directory.
 func (d *Dir) identify() error {
 	path := filepath.Join(d.Path, propertiesName)
-	b, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
+	b, err := vfs.ReadFile(d.FS, path)
+	if errors.Is(err, fs.ErrNotExist) {
 		if err := d.refuseForeign(); err != nil {
 			return err
 		}
@@ -278,9 +296,9 @@ var ownNames = []string{"archive", "cleaner", "dedup", "index", "logs", "memory"
 func (d *Dir) refuseForeign() error {
 	var used []string
 	for _, name := range ownNames {
-		entries, err := os.ReadDir(filepath.Join(d.Path, name))
+		entries, err := d.FS.ReadDir(filepath.Join(d.Path, name))
 		switch {
-		case errors.Is(err, os.ErrNotExist):
+		case errors.Is(err, fs.ErrNotExist):
 			continue
 		case err != nil && !errors.Is(err, syscall.ENOTDIR):
 			return explain(d.Path, err)
@@ -301,7 +319,7 @@ func (d *Dir) refuseForeign() error {
 }
 
 // holdsPID reports whether a lock file is empty or has the format of writePID. A crash may have left zeros.
-func holdsPID(f *os.File) bool {
+func holdsPID(f vfs.File) bool {
 	b := make([]byte, 32)
 	n, _ := f.ReadAt(b, 0) // io.EOF: the file is shorter than b
 	return n < len(b) && len(bytes.Trim(b[:n], "0123456789\n\x00")) == 0
@@ -392,21 +410,19 @@ func (d *Dir) Join(clusterID string, brokerID int) error {
 }
 
 // WriteFile replaces a small file in the directory durably.
-func (d *Dir) WriteFile(name, text string) error { return d.write(filepath.Join(d.Path, name), text) }
+func (d *Dir) WriteFile(name, text string) error { return d.write(name, text, vfs.Synced) }
 
 // WritePrivate is WriteFile for a file that only the owner may read.
-func (d *Dir) WritePrivate(name, text string) error {
-	return d.writeAs(filepath.Join(d.Path, name), text, 0o600)
-}
+func (d *Dir) WritePrivate(name, text string) error { return d.write(name, text, vfs.Private) }
 
 // RemoveFile removes a file in the directory durably, and reports whether it existed.
 func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
-	err := os.Remove(filepath.Join(d.Path, name))
-	if errors.Is(err, os.ErrNotExist) {
+	err := d.FS.Remove(filepath.Join(d.Path, name))
+	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	if err == nil {
-		err = syncDirs(d.Path)
+		err = vfs.SyncDirs(d.FS, d.Path, 1)
 	}
 	if err != nil {
 		return true, explain(d.Path, err)
@@ -415,40 +431,14 @@ func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
 }
 
 // write replaces a file, so that it is there as a whole or not at all.
-func (d *Dir) write(path, text string) error { return d.writeAs(path, text, 0o640) }
-
-func (d *Dir) writeAs(path, text string, mode os.FileMode) error {
-	f, err := os.OpenFile(path+".new", os.O_RDWR|os.O_CREATE|os.O_TRUNC, mode)
-	if err != nil {
-		return explain(d.Path, err)
-	}
-	_, err = f.WriteString(text)
+func (d *Dir) write(name, text string, mode vfs.Mode) error {
+	path := filepath.Join(d.Path, name)
+	err := vfs.ReplaceFile(d.FS, path, []byte(text), mode)
 	if err == nil {
-		err = f.Sync()
-	}
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	if err == nil {
-		err = syncDirs(filepath.Dir(path))
+		err = vfs.SyncDirs(d.FS, filepath.Dir(path), 1)
 	}
 	if err != nil {
 		return explain(d.Path, err)
-	}
-	return nil
-}
-
-// syncDirs makes the directory and its own name durable.
-func syncDirs(path string) error {
-	for _, p := range []string{path, filepath.Dir(path)} {
-		dir, err := os.Open(p)
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-			return err
-		}
 	}
 	return nil
 }
@@ -456,11 +446,11 @@ func syncDirs(path string) error {
 // Inherit returns a copy of the lock's descriptor for a child process: the directory stays locked while the child
 // lives.
 func (d *Dir) Inherit() (*os.File, error) {
-	fd, err := unix.FcntlInt(d.lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	fd, err := unix.FcntlInt(uintptr(d.lock.Fd()), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("copy the lock's descriptor: %w", err)
 	}
-	return os.NewFile(uintptr(fd), d.lock.Name()), nil
+	return os.NewFile(uintptr(fd), filepath.Join(d.Path, lockName)), nil
 }
 
 // Close gives the lock back. It is free when the last child that inherited it is dead.

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 func TestOpenTakesOnlyDirectoriesThatHoldNothingOfOthers(t *testing.T) {
@@ -44,7 +46,7 @@ func TestOpenTakesOnlyDirectoriesThatHoldNothingOfOthers(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			d, err := Open(context.Background(), dir, 1, func(string) {})
+			d, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {})
 			if err == nil {
 				err = d.Close()
 			}
@@ -70,7 +72,7 @@ func TestOpenExplainsWhatIsWrongWithTheIdentity(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "meta.properties"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Open(context.Background(), dir, 1, func(string) {}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
@@ -83,7 +85,7 @@ func TestOpenLeavesLockFileOfAnotherProgram(t *testing.T) {
 	if err := os.WriteFile(path, []byte(theirs), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(context.Background(), dir, 1, func(string) {}); err == nil || !strings.Contains(err.Error(), "LOCK belongs to another program") {
+	if _, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {}); err == nil || !strings.Contains(err.Error(), "LOCK belongs to another program") {
 		t.Errorf("error is %v, it should name LOCK", err)
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != theirs {
@@ -96,7 +98,7 @@ func TestOpenLeavesNothingInARefusedDirectory(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir, "tmp", "thesis"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(context.Background(), dir, 1, func(string) {}); err == nil {
+	if _, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {}); err == nil {
 		t.Fatal("a directory with files of others is taken")
 	}
 	if _, err := os.Lstat(filepath.Join(dir, "LOCK")); !os.IsNotExist(err) {
@@ -121,7 +123,7 @@ func TestJournalRaisesTheFormatOnlyWhileItIsInUse(t *testing.T) {
 		{func(d *Dir) error { return d.Raise(FormatRemovals) }, "format=6", true, false},
 	} {
 		for _, change := range []func(d *Dir) error{step.change, func(*Dir) error { return nil }} {
-			d, err := Open(context.Background(), dir, 1, func(string) {})
+			d, err := Open(context.Background(), vfs.OS(), dir, 1, func(string) {})
 			if err != nil {
 				t.Fatal(err)
 			}

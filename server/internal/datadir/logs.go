@@ -3,9 +3,10 @@ package datadir
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
+	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
@@ -20,7 +21,7 @@ type Log struct {
 // Logs returns the logs that the included stores have on disk.
 func (d *Dir) Logs() (all []Log, _ error) {
 	for _, store := range []string{"logs", "archive"} {
-		entries, err := os.ReadDir(filepath.Join(d.Path, store))
+		entries, err := d.FS.ReadDir(filepath.Join(d.Path, store))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
@@ -35,9 +36,10 @@ func (d *Dir) Logs() (all []Log, _ error) {
 
 // IsEmpty reports whether a log certainly has no records: its only segment is the first, and has no bytes.
 func (d *Dir) IsEmpty(l Log) bool {
-	segments, _ := fs.Glob(os.DirFS(filepath.Join(d.Path, l.Path)), "*.log") // the pattern is valid
-	info, err := os.Stat(filepath.Join(d.Path, l.Path, kafkalog.SegmentName(0)))
-	return len(segments) == 1 && err == nil && info.Size() == 0
+	segments, _ := d.FS.ReadDir(filepath.Join(d.Path, l.Path)) // after an error, the log does not count as empty
+	segments = slices.DeleteFunc(segments, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != ".log" })
+	info, err := d.FS.Stat(filepath.Join(d.Path, l.Path, kafkalog.SegmentName(0)))
+	return len(segments) == 1 && err == nil && info.Size == 0
 }
 
 // Quarantined returns the paths of the logs that were set aside, below the data directory.
@@ -47,7 +49,7 @@ func (d *Dir) Quarantined() []string { return d.directoriesIn("quarantine") }
 func (d *Dir) Adoptable() []string { return d.directoriesIn("adopt") }
 
 func (d *Dir) directoriesIn(parent string) (paths []string) {
-	entries, _ := os.ReadDir(filepath.Join(d.Path, parent)) // the store reports why it cannot use the directory
+	entries, _ := d.FS.ReadDir(filepath.Join(d.Path, parent)) // the store reports why it cannot use the directory
 	for _, e := range entries {
 		if e.IsDir() && e.Name() != "lost+found" {
 			paths = append(paths, filepath.Join(parent, e.Name()))
@@ -60,7 +62,4 @@ func (d *Dir) directoriesIn(parent string) (paths []string) {
 func (d *Dir) MetadataPath() string { return filepath.Join(d.Path, "meta", "embedded.db") }
 
 // HasMetadata reports whether that file may exist.
-func (d *Dir) HasMetadata() bool {
-	_, err := os.Lstat(d.MetadataPath())
-	return !errors.Is(err, fs.ErrNotExist)
-}
+func (d *Dir) HasMetadata() bool { return vfs.MayExist(d.FS, d.MetadataPath()) }

@@ -2,7 +2,8 @@ package datadir
 
 import (
 	"math"
-	"syscall"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
 // spareMax is the most space that Room leaves to the topics that a broker has already.
@@ -20,9 +21,13 @@ func (d *Dir) Room() int64 {
 
 // Disk returns the free bytes and the size of the directory's disk, or zeros if they are unknown.
 func (d *Dir) Disk() (free, size int64) {
-	var s syscall.Statfs_t
-	if syscall.Statfs(d.Path, &s) != nil {
+	room, ok := d.FS.(vfs.Room)
+	if !ok {
 		return 0, 0
 	}
-	return int64(s.Bavail) * int64(s.Bsize), int64(s.Blocks) * int64(s.Bsize)
+	volume, err := room.Volume(d.Path)
+	if err != nil {
+		return 0, 0
+	}
+	return volume.Free, volume.Size
 }

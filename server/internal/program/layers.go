@@ -57,7 +57,7 @@ type fronts struct {
 // newLayers connects the parts and starts their background work. It completes the options with the parts.
 func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front fronts) *layers {
 	b, log := o.Broker, o.Logger
-	l := &layers{subjects: subjectindex.NewSet(filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(),
+	l := &layers{subjects: subjectindex.NewSet(data.FS, filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(),
 		registry: new(registry.Registry), balancer: o.Balancer}
 	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})

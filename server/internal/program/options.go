@@ -28,7 +28,7 @@ func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broke
 			SyncParallel: cfg.Storage.SyncParallel, OpenFiles: openFiles(cfg), Reserve: cfg.Storage.Reserve, Memory: cfg.Storage.Memory,
 			JournalMax: cfg.Storage.Journal,
 		},
-		Cleaner: cleaner.New(log, cleanerLimits(cfg)), Progress: cleaner.Dir{Path: filepath.Join(data.Path, "cleaner"), Logger: log},
+		Cleaner: cleaner.New(log, cleanerLimits(cfg)), Progress: cleaner.Dir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner"), Logger: log},
 		Creation: creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, Logger: log,
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -91,8 +92,8 @@ func (p *program) serve() (err error) {
 	settings.Plugins.MayJournal = func() bool { return node == nil || !node.Joined() || !node.AllowsReleased() }
 	settings.Plugins.Waiting = func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) }
 	settings.ObserveWrite, settings.Plugins.ObserveSync = writes.Observe, writes.ObserveSync
-	settings.Removals = removal.Dir(filepath.Join(data.Path, "removed"))
-	settings.Snapshots = dedup.Dir(filepath.Join(data.Path, "dedup"))
+	settings.Removals = removal.Dir{FS: data.FS, Path: filepath.Join(data.Path, "removed")}
+	settings.Snapshots = dedup.Dir{FS: data.FS, Path: filepath.Join(data.Path, "dedup")}
 	b, err := broker.New(settings)
 	if err != nil {
 		return err
@@ -198,7 +199,7 @@ func (p *program) ignoreInterrupt(err error) error {
 func (p *program) openData(ctx context.Context, signals <-chan os.Signal, s *servers, httpAddr string) (data *datadir.Dir, _ error) {
 	waited := false
 	err := untilSignal(ctx, signals, func(ctx context.Context) (err error) {
-		data, err = datadir.Open(ctx, p.cfg.Data, int(p.cfg.BrokerID), func(holder string) {
+		data, err = datadir.Open(ctx, vfs.OS(), p.cfg.Data, int(p.cfg.BrokerID), func(holder string) {
 			waited = true
 			s.health.isNot(fmt.Sprintf("waiting for the data directory %s: another server has it (%s)", p.cfg.Data, holder))
 			p.log.Warn("another server uses the data directory; this one will take over when it ends", "data", p.cfg.Data, "holder", holder,

@@ -7,12 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 )
 
 func TestProbeHasNoNamesOnceThereAreUsers(t *testing.T) {
-	data := &datadir.Dir{Path: t.TempDir()}
+	data := &datadir.Dir{FS: vfs.OS(), Path: t.TempDir()}
 	var h health
 	h.data.Store(data)
 	for _, hasUsers := range []bool{false, true} {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -57,11 +58,11 @@ func loadCheckpoint(data *datadir.Dir, log *slog.Logger) (c *checkpoint, err err
 	if c.wasClean, err = data.RemoveFile(cleanName); err != nil {
 		return nil, err
 	}
-	text, err := os.ReadFile(filepath.Join(data.Path, checkpointName))
+	text, err := vfs.ReadFile(data.FS, filepath.Join(data.Path, checkpointName))
 	if err == nil {
 		c.saved, err = kafkalog.ParseOffsets(text)
 	}
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("saved high watermarks cannot be read; the replicas will establish them again", "file", checkpointName, "err", err)
 	}
 	c.loaded.Store(new(c.saved))

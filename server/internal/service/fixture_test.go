@@ -15,6 +15,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -62,7 +63,7 @@ func start(t *testing.T) *world {
 
 // startAlone is start for a test that runs beside no other.
 func startAlone(t *testing.T) *world {
-	data, err := datadir.Open(t.Context(), t.TempDir(), 1, nil)
+	data, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +71,7 @@ func startAlone(t *testing.T) *world {
 		Plugins: pluginpool.Options{
 			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: dedup.Dir(t.TempDir()), PublishTimeout: patience, Logger: quiet,
+		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
 	})
 	if err == nil {
 		err = b.Start(t.Context())
@@ -78,7 +79,7 @@ func startAlone(t *testing.T) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, router, subjects := &world{T: t}, live.NewRouter(), subjectindex.NewSet(t.TempDir(), quiet)
+	w, router, subjects := &world{T: t}, live.NewRouter(), subjectindex.NewSet(vfs.OS(), t.TempDir(), quiet)
 	groups := roster.New(coordinator.Options{Broker: b, Subjects: subjects, WriteTimeout: patience, Logger: quiet})
 	w.svc = service.New(service.Options{
 		Broker: b, Groups: groups, Subjects: subjects, Router: router, BrokerID: 1, LiveSubjects: []string{"live.>"}, PayloadMax: 1 << 20, Logger: quiet,

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -141,7 +142,7 @@ type inside struct {
 func startInside(t testing.TB) *inside {
 	t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
-	data, err := datadir.Open(t.Context(), t.TempDir(), 1, func(string) {})
+	data, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), 1, func(string) {})
 	if err != nil {
 		t.Fatal(err)
 	}

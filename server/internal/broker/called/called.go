@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -144,9 +144,9 @@ func (s *Set) Retain(topics []catalog.Topic) {
 	for _, meta := range topics {
 		ids[meta.ID] = meta.Plan.Kind == partition.KindCalled
 	}
-	names, _ := os.ReadDir(s.files.path("")) // there is none before the first sample
+	names, _ := s.files.data.FS.ReadDir(s.files.path("")) // there is none before the first sample
 	for _, e := range names {
-		if id := strings.TrimSuffix(e.Name(), ".new"); !ids[id] && len(id) == 32 && strings.Trim(id, "0123456789abcdef") == "" {
+		if id := strings.TrimSuffix(e.Name(), vfs.NewSuffix); !ids[id] && len(id) == 32 && strings.Trim(id, "0123456789abcdef") == "" {
 			s.files.removeLater(e.Name())
 		}
 	}

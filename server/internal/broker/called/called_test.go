@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
@@ -81,7 +82,7 @@ func newCluster(t *testing.T, reference string, processes ...*pluginpool.Process
 	}
 	c := &cluster{t: t, store: store}
 	for _, p := range processes {
-		b := &broker{cluster: c, data: &datadir.Dir{Path: t.TempDir()}, stop: func() {}}
+		b := &broker{cluster: c, data: &datadir.Dir{FS: vfs.OS(), Path: t.TempDir()}, stop: func() {}}
 		c.brokers = append(c.brokers, b)
 		b.restart(p)
 		t.Cleanup(func() { b.stop() })

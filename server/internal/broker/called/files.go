@@ -5,12 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -42,8 +43,8 @@ func (f *files) path(id string) string { return filepath.Join(f.data.Path, sampl
 
 // load returns the stored sample of a lineage, which may be empty.
 func (f *files) load(l Lineage) ([]Entry, error) {
-	text, err := os.ReadFile(f.path(l.ID))
-	if errors.Is(err, os.ErrNotExist) {
+	text, err := vfs.ReadFile(f.data.FS, f.path(l.ID))
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	var stored sampleFile
@@ -109,7 +110,7 @@ func (f *files) flush() (failure error) {
 	defer close(saved)
 	for id, t := range pending {
 		if t == nil {
-			_ = os.Remove(f.path(id)) // if this fails, Retain deletes the file later
+			_ = f.data.FS.Remove(f.path(id)) // if this fails, Retain deletes the file later
 		} else if err := f.save(t); err != nil {
 			failure = err
 			f.saveLater(t, false)
@@ -120,7 +121,7 @@ func (f *files) flush() (failure error) {
 
 func (f *files) save(t *Topic) error {
 	text, err := json.Marshal(sampleFile{sampleFormat, t.Lineage, t.entries()})
-	if err = errors.Join(err, os.MkdirAll(f.path(""), 0o750)); err != nil {
+	if err = errors.Join(err, vfs.MakeDirsVolatile(f.data.FS, f.path(""))); err != nil {
 		return err
 	}
 	return f.data.WritePrivate(filepath.Join(samplesDir, t.ID), string(text))

@@ -64,6 +64,7 @@ func (p *Pool) newEngine(store string, d storage.Description) Engine {
 	}
 	o := logdir.Options{Instance: p.instance, SyncParallel: p.opt.SyncParallel, Budget: p.files, ObserveSync: p.opt.ObserveSync, Logger: p.log}
 	if data := p.opt.Data; store == catalog.DefaultStore { // the files of other stores are their own business
+		o.FS = data.FS
 		o.Journal = logdir.JournalOptions{
 			Dir: filepath.Join(data.Path, "logs"), Mark: data.MarkJournal, Marked: data.HasJournal(),
 			GroupMax: int(p.opt.JournalMax), Permitted: p.opt.MayJournal,

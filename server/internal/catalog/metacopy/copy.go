@@ -18,9 +18,9 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -106,7 +106,7 @@ func (c *Copy) differsFrom(other *Copy) bool {
 // load returns the copy in a directory, or nil if there is none.
 func load(data *datadir.Dir) (*Copy, error) {
 	path := filepath.Join(data.Path, FileName)
-	packed, err := os.ReadFile(path)
+	packed, err := vfs.ReadFile(data.FS, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -23,7 +24,7 @@ func TestCopyWithAChangeIsAheadOfAStoreWithoutIt(t *testing.T) {
 	store, err := embedded.Open(embedded.Options{Path: filepath.Join(t.TempDir(), "meta"), Logger: quiet})
 	must(err)
 	defer store.Close()
-	k, err := Open(Options{Data: &datadir.Dir{Path: t.TempDir(), ClusterID: "c", ID: "d"}, Logger: quiet})
+	k, err := Open(Options{Data: &datadir.Dir{FS: vfs.OS(), Path: t.TempDir(), ClusterID: "c", ID: "d"}, Logger: quiet})
 	must(err)
 	must(k.Begin(ctx, store, catalog.Cluster{ID: "c"}))
 	backup, err := store.List(ctx, "/")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 // start returns the roster of a single broker, and its topic jobs.
 func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 	quiet := slog.New(slog.DiscardHandler)
-	data, err := datadir.Open(t.Context(), t.TempDir(), 1, nil)
+	data, err := datadir.Open(t.Context(), vfs.OS(), t.TempDir(), 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +40,7 @@ func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 		Plugins: pluginpool.Options{
 			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
-		Creation: broker.Creation{Partitions: 1}, Snapshots: dedup.Dir(t.TempDir()), PublishTimeout: time.Minute, Logger: quiet,
+		Creation: broker.Creation{Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
 	})
 	if err == nil {
 		err = b.Start(t.Context())

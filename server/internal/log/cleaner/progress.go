@@ -7,10 +7,10 @@ import (
 	"hash/crc32"
 	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"reflect"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
@@ -18,6 +18,7 @@ import (
 
 // Dir is a commitlog.ProgressStore with a file <topic id>/<partition>.json for each log. The zero Dir stores nothing.
 type Dir struct {
+	FS     vfs.FS
 	Path   string
 	Logger *slog.Logger
 }
@@ -40,7 +41,7 @@ func (d Dir) Load(p storage.Partition) (progress commitlog.Progress, _ error) {
 	if d.Path == "" {
 		return progress, nil
 	}
-	text, err := os.ReadFile(d.file(p))
+	text, err := vfs.ReadFile(d.FS, d.file(p))
 	if errors.Is(err, fs.ErrNotExist) {
 		return progress, nil
 	} else if err != nil {
@@ -60,23 +61,25 @@ func (d Dir) Save(p storage.Partition, progress commitlog.Progress) error {
 	case d.Path == "":
 		return nil
 	case reflect.ValueOf(progress).IsZero():
-		if err := os.Remove(d.file(p)); errors.Is(err, fs.ErrNotExist) {
+		if err := d.FS.Remove(d.file(p)); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		return dedup.SyncPath(filepath.Dir(d.file(p)))
+		return d.FS.SyncDir(filepath.Dir(d.file(p)))
 	}
 	inner, err := json.Marshal(progress)
 	if err != nil {
 		return err
 	}
 	text, _ := json.Marshal(progressFile{progressVersion, crc32.ChecksumIEEE(inner), inner}) // inner is valid
-	return dedup.ReplaceFile(d.file(p), text)
+	return dedup.ReplaceFile(d.FS, d.file(p), text)
 }
 
 // Remove deletes the files of a topic whose partitions are closed.
-func (d Dir) Remove(topicID string) error { return dedup.Dir(d.Path).Remove(topicID) }
+func (d Dir) Remove(topicID string) error { return dedup.Dir{FS: d.FS, Path: d.Path}.Remove(topicID) }
 
 // Retain deletes the files of all topics except the given ones.
-func (d Dir) Retain(topicIDs map[string]bool) error { return dedup.Dir(d.Path).Retain(topicIDs) }
+func (d Dir) Retain(topicIDs map[string]bool) error {
+	return dedup.Dir{FS: d.FS, Path: d.Path}.Retain(topicIDs)
+}

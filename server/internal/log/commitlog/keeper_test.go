@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -27,7 +28,7 @@ type limited struct {
 }
 
 func openLimited(t *testing.T, rules view.Rules) *limited {
-	s := &limited{publisher: &publisher{t: t}, dir: removal.Dir(t.TempDir())}
+	s := &limited{publisher: &publisher{t: t}, dir: removal.Dir{FS: vfs.OS(), Path: t.TempDir()}}
 	t.Cleanup(s.close)
 	s.open(rules)
 	return s

@@ -124,7 +124,9 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
 	p.hw.Store(int64(r.opened))
 	p.ids = p.newTracker()
-	p.removals.stored.Path, p.removals.due = o.Removals.Path(name), make(chan struct{}, 1)
+	p.removals.stored.FS = o.Removals.FS
+	p.removals.stored.Path = o.Removals.File(name)
+	p.removals.due = make(chan struct{}, 1)
 	p.removals.ctx, p.removals.cancel = context.WithCancel(context.Background())
 	p.Alter(o.Set)
 	return p

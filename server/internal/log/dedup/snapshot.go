@@ -8,44 +8,50 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"os"
 	"path/filepath"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Dir is the directory with the snapshots of a broker. With the empty Dir, nothing is saved.
+// Dir is the directory with the snapshots of a broker. With the zero Dir, nothing is saved.
 //
 // A partition has the files <topic id>/<partition>.0 and .1, which are written in turn. So one remains after a crash
 // during a write, and usually after a truncation of the log.
-type Dir string
+type Dir struct {
+	FS   vfs.FS
+	Path string
+}
 
 const slots = 2
 
 func (d Dir) file(p storage.Partition, slot int) string {
-	return filepath.Join(string(d), p.TopicID, fmt.Sprintf("%d.%d", p.ID, slot))
+	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.%d", p.ID, slot))
 }
 
 // Remove deletes the snapshots of a topic whose partitions are closed.
 func (d Dir) Remove(topicID string) error {
-	if d == "" || topicID == "" {
+	if d.Path == "" || topicID == "" {
 		return nil
 	}
-	return os.RemoveAll(filepath.Join(string(d), topicID))
+	return d.FS.RemoveAll(filepath.Join(d.Path, topicID))
 }
 
 // RemovePartition deletes the files of a partition whose log is closed.
 func (d Dir) RemovePartition(p storage.Partition) error {
-	if d == "" {
+	if d.Path == "" {
 		return nil
 	}
-	return errors.Join(os.RemoveAll(d.file(p, 0)), os.RemoveAll(d.file(p, 1)), os.RemoveAll(d.trimmedFile(p)))
+	return errors.Join(d.FS.RemoveAll(d.file(p, 0)), d.FS.RemoveAll(d.file(p, 1)), d.FS.RemoveAll(d.trimmedFile(p)))
 }
 
 // Retain deletes the snapshots of all topics except the given ones. It keeps names that are no topic ids.
 func (d Dir) Retain(topicIDs map[string]bool) error {
-	entries, err := os.ReadDir(string(d))
+	if d.Path == "" {
+		return nil
+	}
+	entries, err := d.FS.ReadDir(d.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -105,18 +111,17 @@ func decode(b []byte) (*State, error) {
 
 // save writes a snapshot. After a failure, the next rebuild reads more of the log.
 func (t *Tracker) save(s *State) {
-	if t.opt.Dir == "" || s.unsaved == 0 {
+	if t.opt.Dir.Path == "" || s.unsaved == 0 {
 		return
 	}
 	b, file := s.encode(), t.opt.Dir.file(t.opt.Name, s.slot)
 	s.unsaved, s.saved = 0, int64(len(b))
-	_ = os.Remove(file) // ext4 would flush a file that is overwritten
-	err := os.MkdirAll(filepath.Dir(file), 0o755)
+	err := vfs.MakeDirsVolatile(t.opt.Dir.FS, filepath.Dir(file))
 	if err == nil {
-		err = os.WriteFile(file, b, 0o644)
+		err = vfs.WriteFile(t.opt.Dir.FS, file, b, vfs.Unsynced)
 	}
 	if err != nil {
-		_ = os.Remove(file) // the disk may be full
+		_ = t.opt.Dir.FS.Remove(file) // the disk may be full
 		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
 		return
 	}
@@ -125,9 +130,9 @@ func (t *Tracker) save(s *State) {
 
 // restore returns the newest snapshot that matches the log, or nil. It deletes those that do not match.
 func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
-	for slot := 0; slot < slots && t.opt.Dir != ""; slot++ {
+	for slot := 0; slot < slots && t.opt.Dir.Path != ""; slot++ {
 		file := t.opt.Dir.file(t.opt.Name, slot)
-		b, err := os.ReadFile(file)
+		b, err := vfs.ReadFile(t.opt.Dir.FS, file)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -143,7 +148,7 @@ func (t *Tracker) restore(ctx context.Context, l Log) (newest *State, _ error) {
 		}
 		switch {
 		case !matches:
-			_ = os.Remove(file) // if it stays, it is checked again
+			_ = t.opt.Dir.FS.Remove(file) // if it stays, it is checked again
 		case newest == nil || s.end > newest.end:
 			newest, s.slot = s, (slot+1)%slots
 		}

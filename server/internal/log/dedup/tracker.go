@@ -215,7 +215,7 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 	switch {
 	case s == nil: // a follower needs the state to take over quickly, and every replica needs it for snapshots
 		t.untracked += int64(len(batches))
-		if due := t.opt.Dir != "" && (rolled || t.untracked >= unsavedBytesMax); due || from != Written {
+		if due := t.opt.Dir.Path != "" && (rolled || t.untracked >= unsavedBytesMax); due || from != Written {
 			t.startRebuild(l, due)
 			t.untracked = 0
 		}

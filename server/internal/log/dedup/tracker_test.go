@@ -13,6 +13,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -33,7 +34,7 @@ type replica struct {
 
 func newReplica(t *testing.T) *replica {
 	r := &replica{t: t, Tracker: New(Options{
-		Name: storage.Partition{TopicID: fmt.Sprintf("%032d", 1)}, Dir: Dir(t.TempDir()), Window: func() time.Duration { return time.Minute },
+		Name: storage.Partition{TopicID: fmt.Sprintf("%032d", 1)}, Dir: Dir{FS: vfs.OS(), Path: t.TempDir()}, Window: func() time.Duration { return time.Minute },
 		Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
 	})}
 	t.Cleanup(r.Stop)
@@ -139,7 +140,7 @@ func TestRebuildBeginsAtNewestMatchingSnapshot(t *testing.T) {
 		{"topic created again", func(r *replica) { r.opt.Name.TopicID = "b" }, 304},
 		{"other topics removed", func(r *replica) { _ = r.opt.Dir.Retain(map[string]bool{r.opt.Name.TopicID: true}) }, 4},
 		{"removed", func(r *replica) { _ = r.opt.Dir.Retain(nil) }, 304},
-		{"directory cannot be written", func(r *replica) { r.opt.Dir = Dir(r.opt.Dir.file(r.opt.Name, 0)); r.grow(400) }, 400},
+		{"directory cannot be written", func(r *replica) { r.opt.Dir.Path = r.opt.Dir.file(r.opt.Name, 0); r.grow(400) }, 400},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			r := newReplica(t)

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -53,7 +53,7 @@ func (e entry) timeAtMost(now time.Time) time.Time {
 }
 
 func (d Dir) trimmedFile(p storage.Partition) string {
-	return filepath.Join(string(d), p.TopicID, fmt.Sprintf("%d.trimmed-1", p.ID))
+	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.trimmed-1", p.ID))
 }
 
 func (t *Tracker) trimmedFile() string { return t.opt.Dir.trimmedFile(t.opt.Name) }
@@ -73,7 +73,7 @@ func (t *Tracker) unlockTrimmed() { <-t.trimming }
 // must also work on a full disk.
 func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) {
 	window := t.opt.Window()
-	if t.opt.Dir == "" || window == 0 || t.noIDs.Load() || to <= l.Stats().LogStart {
+	if t.opt.Dir.Path == "" || window == 0 || t.noIDs.Load() || to <= l.Stats().LogStart {
 		return
 	}
 	if end, ok := ctx.Deadline(); ok { // the trim needs the other half
@@ -102,10 +102,10 @@ func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) {
 
 // readTrimmed returns the saved ids of the records in [from, end) that are within the window, in order.
 func (t *Tracker) readTrimmed(from, end record.Offset) (all []entry) {
-	if t.opt.Dir == "" {
+	if t.opt.Dir.Path == "" {
 		return nil
 	}
-	b, err := os.ReadFile(t.trimmedFile())
+	b, err := vfs.ReadFile(t.opt.Dir.FS, t.trimmedFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.opt.Logger.Warn("ids of trimmed records cannot be read; their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
 	}
@@ -124,13 +124,14 @@ func (t *Tracker) appendTrimmed(ids []byte) error {
 		return nil
 	}
 	file := t.trimmedFile()
-	if f, err := os.OpenFile(file, os.O_RDWR, 0); err == nil {
+	f, err := t.opt.Dir.FS.Open(file, vfs.Write)
+	if err == nil {
 		defer func() { _ = f.Close() }() // Sync reports the errors
 		var first [entryBytes]byte
 		_, readErr := f.ReadAt(first[:], 0)
-		info, err := f.Stat()
+		size, err := f.Size()
 		if age := time.Since(time.UnixMilli(entryAt(first[:]).ms)); err == nil && readErr == nil && age.Abs() < 2*t.opt.Window() {
-			if _, err := f.WriteAt(ids, info.Size()/entryBytes*entryBytes); err != nil { // it replaces a torn entry
+			if _, err := f.WriteAt(ids, size/entryBytes*entryBytes); err != nil { // it replaces a torn entry
 				return err
 			}
 			return f.Sync()
@@ -141,25 +142,20 @@ func (t *Tracker) appendTrimmed(ids []byte) error {
 		e.ms = e.timeAtMost(time.Now()).UnixMilli()
 		kept = e.append(kept)
 	}
-	return ReplaceFile(file, append(kept, ids...))
+	return ReplaceFile(t.opt.Dir.FS, file, append(kept, ids...))
 }
 
 // ReplaceFile writes a file of a partition durably, as a whole or not at all.
-func ReplaceFile(file string, content []byte) error {
+func ReplaceFile(fsys vfs.FS, file string, content []byte) error {
 	dir := filepath.Dir(file)
-	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(file+".new", content, 0o644), SyncPath(file+".new")); err != nil {
-		return errors.Join(err, os.Remove(file+".new"))
+	err := vfs.MakeDirsVolatile(fsys, dir)
+	if err == nil {
+		err = vfs.ReplaceFile(fsys, file, content, vfs.Synced)
 	}
-	return errors.Join(os.Rename(file+".new", file), SyncPath(dir), SyncPath(filepath.Dir(dir)), SyncPath(filepath.Dir(filepath.Dir(dir))))
-}
-
-// SyncPath syncs a file or a directory.
-func SyncPath(path string) error {
-	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return vfs.SyncDirs(fsys, dir, 2) // up to the data directory
 }
 
 // exportMax is the largest number of ids in the result of Export: 8 MiB.
@@ -188,7 +184,7 @@ func (t *Tracker) Import(ctx context.Context, ids []byte) (next record.Offset, _
 		return 0, err
 	}
 	defer t.unlockTrimmed()
-	if t.opt.Dir != "" {
+	if t.opt.Dir.Path != "" {
 		if err := t.appendTrimmed(ids); err != nil { // the replica must go on, because its restart frees space
 			t.opt.Logger.Warn("ids of trimmed records were not saved; if this replica leads, their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
 		}

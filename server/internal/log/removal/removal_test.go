@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -41,7 +42,7 @@ func TestCopiesAndStoresEqualTheModel(t *testing.T) {
 		random := rand.New(rand.NewPCG(uint64(seed), 1))
 		removed, leader := make([]bool, 200_000), new(Feed).Fork(0)
 		var mirror Feed
-		store := &Store{Path: filepath.Join(t.TempDir(), "topic", "0")}
+		store := &Store{FS: vfs.OS(), Path: filepath.Join(t.TempDir(), "topic", "0")}
 		leader.Add([]Range{{0, base}}, nil)
 		for round := range 40 {
 			var ranges []Range
@@ -62,7 +63,7 @@ func TestCopiesAndStoresEqualTheModel(t *testing.T) {
 				t.Fatal(err)
 			}
 			if round%7 == 6 {
-				store = &Store{Path: store.Path}
+				store = &Store{FS: vfs.OS(), Path: store.Path}
 				if exists, err := store.Load(); !exists || err != nil || store.Note()[0] != byte(round) || store.Position() != leader.Position() {
 					t.Fatal(exists, err, store.Note())
 				}
@@ -98,7 +99,7 @@ func TestFeedRefusesGapsAndSendsAllToOldCopies(t *testing.T) {
 }
 
 func TestLoadDropsATornEndAndRefusesDamage(t *testing.T) {
-	leader, store := new(Feed).Fork(0), &Store{Path: filepath.Join(t.TempDir(), "topic", "0")}
+	leader, store := new(Feed).Fork(0), &Store{FS: vfs.OS(), Path: filepath.Join(t.TempDir(), "topic", "0")}
 	var ends []int
 	for off := range record.Offset(3) {
 		leader.Add([]Range{{2 * off, 2*off + 1}}, nil)
@@ -112,7 +113,7 @@ func TestLoadDropsATornEndAndRefusesDamage(t *testing.T) {
 		if err := os.WriteFile(store.Path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s := &Store{Path: store.Path}
+		s := &Store{FS: vfs.OS(), Path: store.Path}
 		_, err := s.Load()
 		return s, err
 	}
@@ -132,7 +133,7 @@ func TestLoadDropsATornEndAndRefusesDamage(t *testing.T) {
 			t.Fatalf("%d bytes: %v, %d live", size, err, s.Live(0, 6))
 		}
 		err = s.Save(store.Export(s.Position()))
-		s = &Store{Path: store.Path}
+		s = &Store{FS: vfs.OS(), Path: store.Path}
 		if _, again := s.Load(); err != nil || again != nil || s.Live(0, 6) != 3 {
 			t.Fatalf("after %d bytes: %v, %v, %d live", size, err, again, s.Live(0, 6))
 		}

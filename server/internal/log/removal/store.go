@@ -7,32 +7,35 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
 
-// Dir is the directory with the stores of a broker. With the empty Dir, nothing is saved.
-type Dir string
+// Dir is the directory with the stores of a broker. With the zero Dir, nothing is saved.
+type Dir struct {
+	FS   vfs.FS
+	Path string
+}
 
-// Path returns the file of a partition. Its suffix is the version of the format.
-func (d Dir) Path(p storage.Partition) string {
-	if d == "" {
+// File returns the file of a partition. Its suffix is the version of the format.
+func (d Dir) File(p storage.Partition) string {
+	if d.Path == "" {
 		return ""
 	}
-	return filepath.Join(string(d), p.TopicID, fmt.Sprintf("%d.removed-1", p.ID))
+	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.removed-1", p.ID))
 }
 
 // Remove deletes the files of a deleted topic.
 func (d Dir) Remove(topicID string) error {
-	if d == "" || topicID == "" {
+	if d.Path == "" || topicID == "" {
 		return nil
 	}
-	return os.RemoveAll(filepath.Join(string(d), topicID))
+	return d.FS.RemoveAll(filepath.Join(d.Path, topicID))
 }
 
 // The file is a sequence of frames. Integers are big-endian, and checksums are CRC-32C:
@@ -104,8 +107,9 @@ func parseChange(b []byte) (note []byte, u update, err error) {
 }
 
 // Store has the durable removals of one replica, and a note that belongs to their position. It is safe for concurrent use.
-// The zero value with a Path is ready for Load.
+// The zero value with an FS and a Path is ready for Load.
 type Store struct {
+	FS   vfs.FS
 	Path string
 	Feed // changed only by the methods of Store
 
@@ -125,7 +129,7 @@ func (s *Store) Load() (exists bool, _ error) {
 	if s.exists || s.Path == "" {
 		return s.exists, nil
 	}
-	b, err := os.ReadFile(s.Path)
+	b, err := vfs.ReadFile(s.FS, s.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	} else if err != nil {
@@ -204,14 +208,14 @@ func (s *Store) replace(first, second []byte) error {
 	if s.first, s.size = len(first), sizeFrameBytes+len(first)+len(second); s.Path == "" {
 		return nil
 	}
-	return dedup.ReplaceFile(s.Path, slices.Concat(sizeFrame(s.size), first, second))
+	return dedup.ReplaceFile(s.FS, s.Path, slices.Concat(sizeFrame(s.size), first, second))
 }
 
 func (s *Store) append(b []byte) error {
 	if s.size += len(b); s.Path == "" {
 		return nil
 	}
-	f, err := os.OpenFile(s.Path, os.O_WRONLY, 0)
+	f, err := s.FS.Open(s.Path, vfs.Write)
 	if err != nil {
 		return err
 	}
@@ -227,7 +231,7 @@ func (s *Store) Delete() error {
 	s.turn.Lock()
 	defer s.turn.Unlock()
 	if s.Path != "" {
-		if err := os.Remove(s.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := s.FS.Remove(s.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -152,7 +153,7 @@ func BenchmarkSubjects(b *testing.B) {
 	l = openStored(b, data, false)
 
 	read := func(b *testing.B, x *Index, n int) { readSubject(b, x, benchSubject(n), counts[n]) }
-	set := NewSet(dir, quiet)
+	set := NewSet(vfs.OS(), dir, quiet)
 	b.Run("build", func(b *testing.B) {
 		before, cpu := heap(), cpuTime(b)
 		for b.Loop() {
@@ -160,7 +161,7 @@ func BenchmarkSubjects(b *testing.B) {
 			if err := os.RemoveAll(dir); err != nil {
 				b.Fatal(err)
 			}
-			set = NewSet(dir, quiet)
+			set = NewSet(vfs.OS(), dir, quiet)
 			if _, err := set.Of(l.part).catchUp(b.Context()); err != nil {
 				b.Fatal(err)
 			}
@@ -173,14 +174,14 @@ func BenchmarkSubjects(b *testing.B) {
 	})
 	b.Run("read after a restart", func(b *testing.B) {
 		for n := 0; b.Loop(); n++ {
-			set = NewSet(dir, quiet)
+			set = NewSet(vfs.OS(), dir, quiet)
 			read(b, set.Of(l.part), n%benchSubjects)
 			set.Close()
 		}
 	})
 	b.Run("read after a crash", func(b *testing.B) {
 		for n := 0; b.Loop(); n++ {
-			set = NewSet(dir, quiet)
+			set = NewSet(vfs.OS(), dir, quiet)
 			set.Of(l.part).remove(benchRecords / rangeRecords * rangeRecords)
 			read(b, set.Of(l.part), n%benchSubjects)
 		}

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"os"
+	"io/fs"
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -139,20 +140,19 @@ func sharedBytes(a, b string) int {
 	return n
 }
 
-// replaceFile writes a file that is there as a whole or not at all. It is not synced: a torn file fails its checksums.
-func replaceFile(path string, content []byte) error {
-	err := os.WriteFile(path+".new", content, 0o640)
-	if err == nil {
-		err = os.Rename(path+".new", path)
-	}
-	if err != nil {
-		_ = os.Remove(path + ".new")
-	}
-	return err
+// indexFile is the place of an index file.
+type indexFile struct {
+	fs   vfs.FS
+	path string
+}
+
+// replace writes the file as a whole or not at all. It is not synced: a torn file fails its checksums.
+func (i indexFile) replace(content []byte) error {
+	return vfs.ReplaceFile(i.fs, i.path, content, vfs.Unsynced)
 }
 
 // readHeader returns the header of an index file, and its directory.
-func readHeader(f *os.File) (h header, directory []byte, err error) {
+func readHeader(f vfs.File) (h header, directory []byte, err error) {
 	b := make([]byte, headerBytes)
 	if _, err := f.ReadAt(b, 0); err != nil {
 		return h, nil, fmt.Errorf("%w: %w", errUnusable, err)
@@ -177,18 +177,18 @@ func readHeader(f *os.File) (h header, directory []byte, err error) {
 	return h, directory, nil
 }
 
-// openFile opens an index file. A missing file is errUnusable, unlike other errors.
-func openFile(path string) (*os.File, error) {
-	f, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
+// open opens the file. A missing file is errUnusable, unlike other errors.
+func (i indexFile) open() (vfs.File, error) {
+	f, err := i.fs.Open(i.path, vfs.Read)
+	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: %w", errUnusable, err)
 	}
 	return f, err
 }
 
-// headerOf returns the header of the index file at path.
-func headerOf(path string) (header, error) {
-	f, err := openFile(path)
+// header returns the header of the file.
+func (i indexFile) header() (header, error) {
+	f, err := i.open()
 	if err != nil {
 		return header{}, err
 	}
@@ -197,10 +197,10 @@ func headerOf(path string) (header, error) {
 	return h, err
 }
 
-// findInFile calls visit for each subject in the index file at path that f selects. If the file does not cover exactly
+// find calls visit for each subject in the file that f selects. If the file does not cover exactly
 // the range s, or a necessary block is damaged, it returns errUnusable without a call of visit.
-func findInFile(path string, s span, f filter, visit visitor) error {
-	file, err := openFile(path)
+func (i indexFile) find(s span, f filter, visit visitor) error {
+	file, err := i.open()
 	if err != nil {
 		return err
 	}
@@ -218,14 +218,14 @@ func findInFile(path string, s span, f filter, visit visitor) error {
 	}
 	for _, b := range blocks {
 		if !visitBlock(b, f, visit) {
-			return fmt.Errorf("index file %s has invalid numbers", path)
+			return fmt.Errorf("index file %s has invalid numbers", i.path)
 		}
 	}
 	return nil
 }
 
 // readBlocks reads and checks the blocks that may have subjects which f selects.
-func readBlocks(file *os.File, directory []byte, f filter) (blocks [][]byte, err error) {
+func readBlocks(file vfs.File, directory []byte, f filter) (blocks [][]byte, err error) {
 	at := int64(headerBytes + len(directory))
 	d := decoder{rest: directory}
 	first := string(d.bytes())

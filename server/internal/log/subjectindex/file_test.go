@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -21,7 +22,7 @@ func writeFile(t *testing.T, subjects []string) (path string, s span) {
 		tl.add([]byte(subject), s.base+record.Offset(i))
 	}
 	path = filepath.Join(t.TempDir(), "file")
-	if err := replaceFile(path, tl.encode(batchID{epoch: 3, crc: 0xfedcba98})); err != nil {
+	if err := (indexFile{vfs.OS(), path}).replace(tl.encode(batchID{epoch: 3, crc: 0xfedcba98})); err != nil {
 		t.Fatal(err)
 	}
 	return path, s
@@ -35,7 +36,7 @@ func TestFilesOfManyBlocksAreSearchedCompletely(t *testing.T) {
 		subjects[i] = fmt.Sprintf("%c.%d.%c", 'a'+random.IntN(4), random.IntN(5000), 'a'+random.IntN(26))
 	}
 	path, s := writeFile(t, subjects)
-	if h, err := headerOf(path); err != nil || h != (header{span: s, last: batchID{epoch: 3, crc: 0xfedcba98}}) {
+	if h, err := (indexFile{vfs.OS(), path}).header(); err != nil || h != (header{span: s, last: batchID{epoch: 3, crc: 0xfedcba98}}) {
 		t.Fatalf("header %+v, %v", h, err)
 	}
 	filters := [][]string{{">"}, {"a.>"}, {"b.*.z"}, {"*.7.*"}, {"d.>", "a.1.a"}, {"0"}, {"z.>"}, {"b.49.*", "b.49.>"}}
@@ -51,7 +52,7 @@ func TestFilesOfManyBlocksAreSearchedCompletely(t *testing.T) {
 			}
 		}
 		previous := ""
-		err := findInFile(path, s, newFilter(patterns), func(subject []byte, records []uint32) {
+		err := indexFile{vfs.OS(), path}.find(s, newFilter(patterns), func(subject []byte, records []uint32) {
 			if string(subject) <= previous {
 				t.Errorf("%q after %q", subject, previous)
 			}

@@ -5,14 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -39,6 +40,7 @@ var errMoved = errors.New("log was truncated; search again")
 // Index finds the records of one partition by subject. Its methods are safe for concurrent use.
 type Index struct {
 	part    *commitlog.Partition
+	fs      vfs.FS
 	dir     string        // of its files
 	records record.Offset // offsets in a range
 	logger  *slog.Logger
@@ -147,6 +149,8 @@ func (x *Index) path(base record.Offset) string {
 	return filepath.Join(x.dir, fmt.Sprintf("%020d", base))
 }
 
+func (x *Index) file(base record.Offset) indexFile { return indexFile{x.fs, x.path(base)} }
+
 // newest returns the tail, or nil if the index is not open. complete reports whether the index has all records below
 // the high watermark.
 func (x *Index) newest() (t *tail, complete bool) {
@@ -171,7 +175,7 @@ const cleanedFile = "cleaned"
 // followCleaner removes all files unless they were written after the last compaction.
 func (x *Index) followCleaner(cleaned int64) error {
 	path := filepath.Join(x.dir, cleanedFile)
-	text, _ := os.ReadFile(path)
+	text, _ := vfs.ReadFile(x.fs, path)
 	if stored, _ := strconv.ParseInt(string(text), 10, 64); stored == cleaned {
 		return nil
 	}
@@ -180,8 +184,8 @@ func (x *Index) followCleaner(cleaned int64) error {
 		return err
 	}
 	x.removeWrong(bases...)
-	if os.MkdirAll(x.dir, 0o750) == nil {
-		_ = replaceFile(path, strconv.AppendInt(nil, cleaned, 10)) // a failure only repeats the work
+	if vfs.MakeDirsVolatile(x.fs, x.dir) == nil {
+		_ = indexFile{x.fs, path}.replace(strconv.AppendInt(nil, cleaned, 10)) // a failure only repeats the work
 	}
 	return nil
 }
@@ -296,7 +300,7 @@ func (x *Index) refresh(ctx context.Context) (*tail, error) {
 	return t, nil
 }
 
-func (x *Index) remove(base record.Offset) { _ = os.Remove(x.path(base)) }
+func (x *Index) remove(base record.Offset) { _ = x.fs.Remove(x.path(base)) }
 
 // removeWrong removes files that are about records which the log does not have any more. After a power loss, they must not
 // be there again beside newer files.
@@ -307,10 +311,7 @@ func (x *Index) removeWrong(bases ...record.Offset) {
 	if len(bases) == 0 {
 		return
 	}
-	if dir, err := os.Open(x.dir); err == nil {
-		_ = dir.Sync()
-		_ = dir.Close()
-	}
+	_ = x.fs.SyncDir(x.dir)
 }
 
 // read adds records to t until it is full or has all records below the high watermark. After a truncation or a trim it
@@ -381,10 +382,10 @@ func (x *Index) save(ctx context.Context, t *tail) error {
 	if x.part.Truncations() != x.truncations.Load() {
 		return nil // last may be another batch; refresh removes what was lost
 	}
-	if err := os.MkdirAll(x.dir, 0o750); err != nil {
+	if err := vfs.MakeDirsVolatile(x.fs, x.dir); err != nil {
 		return fmt.Errorf("subject index of %s: %w", x.part.Name, err)
 	}
-	if err := replaceFile(x.path(t.base), t.encode(last)); err != nil {
+	if err := x.file(t.base).replace(t.encode(last)); err != nil {
 		return fmt.Errorf("subject index of %s: %w", x.part.Name, err)
 	}
 	t.payload, t.unchanged = 0, true
@@ -425,7 +426,7 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 	var last *header
 	var wrong []record.Offset
 	for _, base := range slices.Backward(bases) {
-		h, err := headerOf(x.path(base))
+		h, err := x.file(base).header()
 		if err != nil && !errors.Is(err, errUnusable) {
 			return nil, err
 		}
@@ -456,8 +457,8 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 
 // files returns the bases of all index files, in ascending order.
 func (x *Index) files() ([]record.Offset, error) {
-	entries, err := os.ReadDir(x.dir)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	entries, err := x.fs.ReadDir(x.dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("subject index of %s: %w", x.part.Name, err)
 	}
 	var bases []record.Offset
@@ -467,7 +468,7 @@ func (x *Index) files() ([]record.Offset, error) {
 		}
 		base, err := strconv.ParseInt(e.Name(), 10, 64)
 		if err != nil || base < 0 || base%int64(x.records) != 0 {
-			_ = os.Remove(filepath.Join(x.dir, e.Name()))
+			_ = x.fs.Remove(filepath.Join(x.dir, e.Name()))
 			continue
 		}
 		bases = append(bases, record.Offset(base))
@@ -479,7 +480,7 @@ func (x *Index) files() ([]record.Offset, error) {
 func (x *Index) load(h *header) *tail {
 	var subjects [][]byte
 	numbers := make([]int32, h.end-h.base) // 0: there is no record
-	err := findInFile(x.path(h.base), h.span, nil, func(subject []byte, records []uint32) {
+	err := x.file(h.base).find(h.span, nil, func(subject []byte, records []uint32) {
 		subjects = append(subjects, bytes.Clone(subject))
 		for _, r := range records {
 			numbers[r] = int32(len(subjects))
@@ -503,7 +504,7 @@ func (x *Index) load(h *header) *tail {
 // find calls visit for each subject in a complete range that f selects. It may return errMoved.
 func (x *Index) find(ctx context.Context, s span, f filter, visit visitor) error {
 	for {
-		err := findInFile(x.path(s.base), s, f, visit)
+		err := x.file(s.base).find(s, f, visit)
 		if !errors.Is(err, errUnusable) {
 			return err
 		}
@@ -525,7 +526,7 @@ func (x *Index) rebuild(ctx context.Context, s span, reason error) error {
 	if t := x.tail.Load(); t == nil || s.base >= t.base || x.truncations.Load() != x.part.Truncations() {
 		return errMoved
 	}
-	if findInFile(x.path(s.base), s, nil, func([]byte, []uint32) {}) == nil { // another caller was faster
+	if x.file(s.base).find(s, nil, func([]byte, []uint32) {}) == nil { // another caller was faster
 		return nil
 	}
 	x.logger.Warn("subject index is built again", "partition", x.part.Name.Address(), "offset", int64(s.base), "err", reason)

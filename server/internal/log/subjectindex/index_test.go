@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -32,7 +33,7 @@ type world struct {
 var patterns = []string{"sensors", "a.0", "a.1", "a.*", "b.>", "*.0", "a.0.x", "*.*.x", ">", "none", "none.*"}
 
 func (w *world) open() {
-	w.set = NewSet(w.dir, quiet)
+	w.set = NewSet(vfs.OS(), w.dir, quiet)
 	w.set.records = 64
 	w.readers = make(map[string]*Reader)
 }

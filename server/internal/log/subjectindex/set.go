@@ -16,13 +16,13 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -38,6 +38,7 @@ const (
 
 // Set holds the indexes of all partitions that were asked for.
 type Set struct {
+	fs      vfs.FS
 	dir     string
 	log     *slog.Logger
 	records record.Offset // offsets in a range
@@ -49,8 +50,8 @@ type Set struct {
 }
 
 // NewSet returns a set that has its files in dir, a directory of its own.
-func NewSet(dir string, log *slog.Logger) *Set {
-	return &Set{dir: dir, log: log, records: rangeRecords, stop: func() {}, indexes: make(map[storage.Partition]*Index)}
+func NewSet(fsys vfs.FS, dir string, log *slog.Logger) *Set {
+	return &Set{fs: fsys, dir: dir, log: log, records: rangeRecords, stop: func() {}, indexes: make(map[storage.Partition]*Index)}
 }
 
 // Of returns the index of a partition. It is the same one in each call.
@@ -60,7 +61,7 @@ func (s *Set) Of(p *commitlog.Partition) *Index {
 	x := s.indexes[p.Name]
 	if x == nil || x.part != p {
 		x = &Index{
-			part: p, dir: filepath.Join(s.dir, p.Name.TopicID, strconv.Itoa(int(p.Name.ID))), records: s.records, logger: s.log, turn: make(chan struct{}, 1),
+			part: p, fs: s.fs, dir: filepath.Join(s.dir, p.Name.TopicID, strconv.Itoa(int(p.Name.ID))), records: s.records, logger: s.log, turn: make(chan struct{}, 1),
 		}
 		s.indexes[p.Name] = x
 	}
@@ -101,10 +102,10 @@ func (s *Set) Follow(list func() []Topic) {
 
 // removeOthers removes the files of topics that do not exist any more, or do not record subjects.
 func (s *Set) removeOthers(topics []Topic) {
-	entries, _ := os.ReadDir(s.dir) // an error will be reported when an index writes its files
+	entries, _ := s.fs.ReadDir(s.dir) // an error will be reported when an index writes its files
 	for _, e := range entries {
 		if !slices.ContainsFunc(topics, func(t Topic) bool { return t.ID == e.Name() }) {
-			_ = os.RemoveAll(filepath.Join(s.dir, e.Name()))
+			_ = s.fs.RemoveAll(filepath.Join(s.dir, e.Name()))
 		}
 	}
 }
@@ -151,8 +152,8 @@ func (s *Set) drop(ctx context.Context, x *Index) {
 		delete(s.indexes, x.part.Name)
 	}
 	s.mu.Unlock()
-	_ = os.RemoveAll(x.dir)
-	_ = os.Remove(filepath.Dir(x.dir)) // fails while other partitions have files
+	_ = s.fs.RemoveAll(x.dir)
+	_ = s.fs.Remove(filepath.Dir(x.dir)) // fails while other partitions have files
 }
 
 // closeTimeout limits how long Close writes files. Records that are in none are read from the log again.

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -17,7 +18,7 @@ import (
 )
 
 func newTestSet(dir string) *Set {
-	s := NewSet(dir, quiet)
+	s := NewSet(vfs.OS(), dir, quiet)
 	s.records = 4
 	return s
 }
@@ -78,7 +79,7 @@ func TestFollowIndexesNewRecordsAndRemovesOldFiles(t *testing.T) {
 func TestFollowWaitsForBusyPublishers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := openPartition(t, &memoryLog{})
-		s := NewSet(t.TempDir(), quiet)
+		s := NewSet(vfs.OS(), t.TempDir(), quiet)
 		s.Follow(func() []Topic { return []Topic{{ID: "one", Partitions: []*commitlog.Partition{p}}} })
 		synctest.Wait()
 		publish(t, p, make([]string, busyRecords)...)
