@@ -59,7 +59,7 @@ func (n *node) freeze(copies map[*node]*node) *node {
 	if n == nil || copies[n] != nil {
 		return copies[n]
 	}
-	c := &node{ino: n.ino, links: n.links, data: n.data, synced: n.synced, writes: slices.Clip(n.writes), ahead: n.ahead}
+	c := &node{ino: n.ino, links: n.links, data: n.data.clone(), synced: n.synced.clone(), writes: slices.Clip(n.writes), ahead: n.ahead}
 	copies[n] = c
 	if n.isDir() {
 		c.names, c.syncedNames = freezeNames(n.names, copies), freezeNames(n.syncedNames, copies)
@@ -142,7 +142,7 @@ func (b *boot) twin(n *node) *node {
 	b.twins[n] = t
 	if !n.isDir() {
 		t.data = b.content(n)
-		t.synced = t.data
+		t.synced = t.data.clone()
 		return t
 	}
 	names := b.namesOf(n)
@@ -150,35 +150,40 @@ func (b *boot) twin(n *node) *node {
 	for _, name := range sortedNames(names) {
 		child := b.twin(names[name])
 		child.links++
+		child.parent, child.name = t, name
 		t.names[name], t.syncedNames[name] = child, child
 	}
 	return t
 }
 
 // content is what a file holds. Lengths reach the disk in their order, sectors in any.
-func (b *boot) content(n *node) []byte {
-	out, size := slices.Clone(n.synced), int64(len(n.synced))
+func (b *boot) content(n *node) content {
+	out, size := n.synced.clone(), n.synced.size
 	lengths, sectors := b.luck(len(n.writes))
 	for i, w := range n.writes {
 		if w.cut {
 			if i < lengths {
-				out, size = resize(out, w.off), w.off
+				size = w.off
+				out.resize(size)
 			}
 			continue
 		}
 		end := w.off + int64(len(w.bytes))
-		out = resize(out, max(int64(len(out)), end))
+		merged := make([]byte, len(w.bytes))
+		out.read(merged, w.off)
 		for at := w.off; at < end; {
 			next := min(end, at-at%sectorBytes+sectorBytes)
 			part := w.bytes[at-w.off : next-w.off]
-			copy(out[at:], part[:sectors(len(part))])
+			copy(merged[at-w.off:], part[:sectors(len(part))])
 			at = next
 		}
+		out.write(merged, w.off)
 		if i < lengths {
 			size = max(size, end)
 		}
 	}
-	return resize(out, size)
+	out.resize(size)
+	return out
 }
 
 // luck decides for one file how many of its unsynced changes of length survive, and how much of each sector does.

@@ -8,6 +8,8 @@
 // of a name that one of its own depends on, and a rename is there as a whole or not at all. Data keeps no order.
 // It starts no goroutine, and the same calls and the same seed give the same result. It does not fail calls while the
 // machine runs, and it has room for everything: package faultfs is for that.
+//
+// Disk makes it the disk of a simulated machine, which has a size and outlasts its processes.
 package crashfs
 
 import (
@@ -69,6 +71,7 @@ type FS struct {
 	stop    int // so many calls are done and no more; negative: no limit
 	gone    bool
 	watch   func(Call, *FS)
+	space   *space // nil unless it belongs to a Disk
 }
 
 var (
@@ -78,12 +81,18 @@ var (
 
 // node is an inode, with what processes see and what is on disk.
 type node struct {
-	ino   uint64
-	links uint64 // names that processes see
+	ino     uint64
+	links   uint64 // names that processes see
+	parent  *node  // the directory with its newest name
+	name    string
+	handles int   // open files
+	taken   int64 // bytes of a Disk that it takes
+	booted  bool  // see vfs.Info; only a Disk sets it
 
 	names, syncedNames map[string]*node // of a directory; nil in a file
 
-	data, synced []byte
+	data, synced content
+	syncedWrites int     // how many have left writes
 	writes       []write // since the last sync, in order
 	ahead        int64   // blocks were asked for up to here, beyond the length; a crash gives none of them back
 }
@@ -110,7 +119,7 @@ func New(o Options) *FS {
 
 func (f *FS) newNode(dir bool) *node {
 	f.lastIno++
-	n := &node{ino: f.lastIno}
+	n := &node{ino: f.lastIno, booted: f.space != nil}
 	if dir {
 		n.names, n.syncedNames = map[string]*node{}, map[string]*node{}
 	}
@@ -165,7 +174,8 @@ func (f *FS) change(c Call, call func() error) error {
 	defer f.mu.Unlock()
 	err := ErrGone
 	if !f.gone {
-		if err = call(); err == nil {
+		err = call()
+		if err == nil && f.space == nil {
 			f.calls = append(f.calls, c)
 			f.gone = f.stop >= 0 && len(f.calls) >= f.stop
 			if f.watch != nil {
@@ -238,12 +248,16 @@ func (f *FS) free(name string) (edit, error) {
 	return at, err
 }
 
+// pendingMax limits the unsynced changes of names on a Disk. Older ones become durable, as by a kernel's writeback.
+const pendingMax = 1024
+
 // apply changes names for processes, and remembers that the disk does not know.
 func (f *FS) apply(edits ...edit) {
 	c := change(edits)
 	for _, e := range c {
 		if old := e.dir.names[e.name]; old != nil {
 			old.links--
+			f.count(old)
 		}
 		if e.node == nil {
 			delete(e.dir.names, e.name)
@@ -251,8 +265,16 @@ func (f *FS) apply(edits ...edit) {
 		}
 		e.dir.names[e.name] = e.node
 		e.node.links++
+		e.node.parent, e.node.name = e.dir, e.name
+		f.count(e.node)
 	}
 	f.pending = append(f.pending, &c)
+	if f.space != nil && len(f.pending) > pendingMax {
+		for _, e := range *f.pending[0] {
+			e.set(e.dir.syncedNames)
+		}
+		f.pending = f.pending[1:]
+	}
 }
 
 // Open opens a file. Making one is a change of its name, which a sync of the file does not make durable.
@@ -295,6 +317,9 @@ func (f *FS) Mkdir(name string) error {
 		at, err := f.free(name)
 		if err != nil {
 			return err
+		}
+		if f.freeBytes() == 0 {
+			return syscall.ENOSPC
 		}
 		f.apply(edit{at.dir, at.name, f.newNode(true)})
 		return nil
@@ -439,11 +464,14 @@ func (e edit) set(names map[string]*node) {
 	names[e.name] = e.node
 }
 
-// Volume tells of a disk that is never full.
+// Volume implements vfs.Room. Only a Disk is ever full.
 func (f *FS) Volume(name string) (v vfs.Volume, err error) {
 	err = f.look("statfs", name, func() error {
 		_, err := f.find(name)
-		v = vfs.Volume{Size: 1 << 40, Free: 1 << 40}
+		v = vfs.Volume{Size: unlimitedBytes, Free: f.freeBytes()}
+		if f.space != nil {
+			v.Size = f.space.size
+		}
 		return err
 	})
 	return v, err

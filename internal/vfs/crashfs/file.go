@@ -33,6 +33,9 @@ func (f *FS) handle(n *node, name string, writable bool, err error) (vfs.File, e
 	if err != nil {
 		return nil, err
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n.handles++
 	return &handle{fs: f, node: n, name: name, writable: writable}, nil
 }
 
@@ -64,9 +67,7 @@ func (h *handle) ReadAt(p []byte, off int64) (n int, err error) {
 		if off < 0 {
 			return syscall.EINVAL
 		}
-		if off < int64(len(h.node.data)) {
-			n = copy(p, h.node.data[off:])
-		}
+		n = h.node.data.read(p, off)
 		end = n < len(p)
 		return nil
 	})
@@ -76,21 +77,26 @@ func (h *handle) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-func (h *handle) WriteAt(p []byte, off int64) (int, error) {
-	err := h.fs.change(Call{Op: "write", Path: h.name, Off: off, Len: len(p)}, func() error {
+// WriteAt writes the part that has room.
+func (h *handle) WriteAt(p []byte, off int64) (n int, err error) {
+	err = h.fs.change(Call{Op: "write", Path: h.name, Off: off, Len: len(p)}, func() error {
 		if err := h.mayWrite(); err != nil {
 			return err
 		}
 		if off < 0 {
 			return syscall.EINVAL
 		}
-		h.node.write(write{off: off, bytes: slices.Clone(p)})
+		room := max(0, h.node.taken+h.fs.freeBytes()-off)
+		n = int(min(int64(len(p)), room))
+		if n > 0 {
+			h.write(write{off: off, bytes: slices.Clone(p[:n])})
+		}
+		if n < len(p) {
+			return syscall.ENOSPC
+		}
 		return nil
 	})
-	if err != nil {
-		return 0, err
-	}
-	return len(p), nil
+	return n, err
 }
 
 // Sync makes bytes and length durable, and no name.
@@ -100,11 +106,7 @@ func (h *handle) Sync() error {
 		if err := h.open(); err != nil || h.fs.lies(c) {
 			return err
 		}
-		n := h.node
-		for _, w := range n.writes {
-			n.synced = w.apply(n.synced)
-		}
-		n.writes = nil
+		h.node.sync(len(h.node.writes))
 		return nil
 	})
 }
@@ -117,8 +119,8 @@ func (h *handle) Truncate(size int64) error {
 		if size < 0 {
 			return syscall.EINVAL
 		}
-		h.node.write(write{off: size, cut: true})
 		h.node.ahead = 0
+		h.write(write{off: size, cut: true})
 		return nil
 	})
 }
@@ -132,7 +134,11 @@ func (h *handle) Preallocate(off, size int64) error {
 		if off < 0 || size <= 0 {
 			return syscall.EINVAL
 		}
+		if err := h.fs.checkRoom(h.node, off+size); err != nil {
+			return err
+		}
 		h.node.ahead = max(h.node.ahead, off+size)
+		h.fs.count(h.node)
 		return nil
 	})
 }
@@ -161,7 +167,11 @@ func (h *handle) Close() error {
 	h.fs.mu.Lock()
 	defer h.fs.mu.Unlock()
 	err := h.open()
-	h.closed = true
+	if err == nil {
+		h.closed = true
+		h.node.handles--
+		h.fs.count(h.node)
+	}
 	return pathError("close", h.name, err)
 }
 
@@ -189,38 +199,39 @@ func (f *FS) Allocate(file vfs.File, size int64) error {
 		if err := h.mayWrite(); err != nil {
 			return err
 		}
-		if size > int64(len(h.node.data)) {
-			h.node.write(write{off: size, cut: true})
+		if err := f.checkRoom(h.node, size); err != nil {
+			return err
+		}
+		if size > h.node.data.size {
+			h.write(write{off: size, cut: true})
 		}
 		return nil
 	})
 }
 
-func (n *node) write(w write) {
-	n.data = w.apply(n.data)
+func (h *handle) write(w write) {
+	n := h.node
+	n.data.apply(w)
 	n.writes = append(n.writes, w)
+	n.booted = h.fs.space != nil
+	h.fs.count(n)
 }
 
-// apply returns what b becomes. It leaves b as it is, because frozen copies share it.
-func (w write) apply(b []byte) []byte {
-	if w.cut {
-		return resize(b, w.off)
+// sync makes so many of the oldest unsynced writes durable.
+func (n *node) sync(writes int) {
+	if writes <= 0 {
+		return
 	}
-	b = resize(b, max(int64(len(b)), w.off+int64(len(w.bytes))))
-	copy(b[w.off:], w.bytes)
-	return b
-}
-
-// resize is a copy of b that is cut, or filled up with zeros.
-func resize(b []byte, size int64) []byte {
-	c := make([]byte, size)
-	copy(c, b)
-	return c
+	for _, w := range n.writes[:writes] {
+		n.synced.apply(w)
+	}
+	n.writes = slices.Clone(n.writes[writes:]) // frozen copies share the old list
+	n.syncedWrites += writes
 }
 
 func (n *node) info() vfs.Info {
-	size := int64(len(n.data))
-	return vfs.Info{Size: size, Blocks: max(size, n.ahead), Dev: 1, Ino: n.ino, Regular: !n.isDir(), Dir: n.isDir(), Links: n.links}
+	size := n.data.size
+	return vfs.Info{Size: size, Blocks: max(size, n.ahead), Dev: 1, Ino: n.ino, Regular: !n.isDir(), Dir: n.isDir(), Links: n.links, Booted: n.booted}
 }
 
 // Stat tells what a name stands for.
@@ -247,7 +258,7 @@ func (f *FS) ReadDir(name string) (entries []fs.DirEntry, err error) {
 		}
 		for _, name := range sortedNames(dir.names) {
 			n := dir.names[name]
-			entries = append(entries, fs.FileInfoToDirEntry(entry{name, int64(len(n.data)), n.isDir()}))
+			entries = append(entries, fs.FileInfoToDirEntry(entry{name, n.data.size, n.isDir()}))
 		}
 		return nil
 	})
