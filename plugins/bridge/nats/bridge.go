@@ -18,6 +18,7 @@ package nats
 import (
 	"context"
 	"log/slog"
+	"net"
 	"sync"
 	"time"
 
@@ -30,11 +31,19 @@ type Options struct {
 	Logger *slog.Logger
 	// Standalone says that no server runs this bridge. Then it takes turns with others also without a cluster.
 	Standalone bool
+	// Dialer opens the connections to both sides; nil: that of package net.
+	Dialer Dialer
+}
+
+// Dialer opens connections. *net.Dialer is one.
+type Dialer interface {
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // Bridge is a running bridge.
 type Bridge struct {
 	config bridge.Config
+	dialer Dialer
 	log    *slog.Logger
 	flows  []*flow
 	cancel context.CancelFunc
@@ -46,12 +55,15 @@ var _ bridge.Bridge = (*Bridge)(nil)
 // Start starts a bridge. It returns at once, and connects in the background. The caller must close the bridge.
 func Start(o Options) (*Bridge, error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	b := &Bridge{config: o.Config, log: o.Logger, cancel: cancel}
+	b := &Bridge{config: o.Config, dialer: o.Dialer, log: o.Logger, cancel: cancel}
+	if b.dialer == nil {
+		b.dialer = new(net.Dialer)
+	}
 	var sessions []func(context.Context) error
 	for i := range b.config.Import {
 		in := &b.config.Import[i]
 		f := newFlow(bridge.DirectionImport, in.From(), in.To, b.log)
-		l := newLock(&b.config, o.Standalone, bridge.Redacted(b.config.NATS), b.config.Domain, in.From(), in.Consumer)
+		l := newLock(b, o.Standalone, bridge.Redacted(b.config.NATS), b.config.Domain, in.From(), in.Consumer)
 		convert, err := newRecorder(in)
 		if err != nil {
 			cancel()
@@ -71,7 +83,7 @@ func Start(o Options) (*Bridge, error) {
 			cancel()
 			return nil, err
 		}
-		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(&b.config, o.Standalone, b.config.GroupName(out)), outcomes: map[string]error{}}
+		e := &export{flow: f, bridge: b, out: out, subject: subject, lock: newLock(b, o.Standalone, b.config.GroupName(out)), outcomes: map[string]error{}}
 		e.idTag = idTag(out, b.config.Export[:i])
 		b.flows, sessions = append(b.flows, f), append(sessions, e.session)
 	}

@@ -40,13 +40,16 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 }
 
 // dialNATS connects to the NATS servers of a bridge. Attempts to connect end with ctx.
-func dialNATS(ctx context.Context, c *bridge.Config, purpose string, more ...natsgo.Option) (*natsgo.Conn, error) {
+func (b *Bridge) dialNATS(ctx context.Context, purpose string, more ...natsgo.Option) (*natsgo.Conn, error) {
+	c := &b.config
 	options, err := natsOptions(c, purpose)
 	if err != nil {
 		return nil, err
 	}
 	d := &dialer{dial: func(network, address string) (net.Conn, error) {
-		return (&net.Dialer{Timeout: callTimeout}).DialContext(ctx, network, address)
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		return b.dialer.DialContext(ctx, network, address)
 	}}
 	nc, err := natsgo.Connect(c.NATS, append(append(options, natsgo.SetCustomDialer(d)), more...)...)
 	if cause := d.failure.Load(); errors.Is(err, natsgo.ErrNoServers) && cause != nil {
@@ -91,8 +94,8 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 }
 
 // connectNATS opens a connection that is not replaced when it ends. Then it calls fail.
-func connectNATS(ctx context.Context, c *bridge.Config, purpose string, fail func(error)) (*natsgo.Conn, error) {
-	return dialNATS(ctx, c, purpose, natsgo.NoReconnect(),
+func (b *Bridge) connectNATS(ctx context.Context, purpose string, fail func(error)) (*natsgo.Conn, error) {
+	return b.dialNATS(ctx, purpose, natsgo.NoReconnect(),
 		natsgo.ClosedHandler(func(nc *natsgo.Conn) { fail(lostNATS(nc.LastError())) }),
 		natsgo.ErrorHandler(func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
 			if !errors.Is(err, natsgo.ErrBadHeaderMsg) { // such a message arrives without its headers
@@ -131,14 +134,15 @@ func lostNATS(cause error) error {
 // links opens the connections of a Trunkline client, and can cut all of them. After a cut, the server receives no
 // further record from the client.
 type links struct {
+	dialer Dialer
+
 	mu   sync.Mutex
 	open []net.Conn
 	over bool
 }
 
 func (l *links) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	var d net.Dialer
-	conn, err := d.DialContext(ctx, network, address)
+	conn, err := l.dialer.DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
@@ -163,10 +167,11 @@ func (l *links) cut() {
 }
 
 // dialTrunkline connects to the bridge's Trunkline server.
-func dialTrunkline(ctx context.Context, c *bridge.Config, options ...trunkline.Option) (*trunkline.Client, error) {
+func (b *Bridge) dialTrunkline(ctx context.Context, options ...trunkline.Option) (*trunkline.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	client, err := trunkline.Dial(ctx, c.Server, append(options, trunkline.WithName("bridge "+c.Name), trunkline.WithPingInterval(pingInterval))...)
+	usual := []trunkline.Option{trunkline.WithDialer(b.dialer.DialContext), trunkline.WithName("bridge " + b.config.Name), trunkline.WithPingInterval(pingInterval)}
+	client, err := trunkline.Dial(ctx, b.config.Server, append(usual, options...)...)
 	if err != nil {
 		return nil, fmt.Errorf("connect to Trunkline server: %w", err)
 	}

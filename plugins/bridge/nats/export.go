@@ -86,7 +86,7 @@ func (e *export) session(parent context.Context) error {
 	s := &exportSession{export: e, fail: fail, ring: newRing[published](exportInFlightMax), ids: map[string]string{}, positions: map[partition]trunkline.Offset{}}
 	s.message.Header = natsgo.Header{}
 	var err error
-	if s.nc, err = connectNATS(ctx, &e.bridge.config, "export "+e.out.Topic, fail); err != nil {
+	if s.nc, err = e.bridge.connectNATS(ctx, "export "+e.out.Topic, fail); err != nil {
 		return err
 	}
 	defer s.nc.Close()
@@ -94,7 +94,7 @@ func (e *export) session(parent context.Context) error {
 		return err
 	}
 	defer e.lock.release()
-	if s.client, err = dialTrunkline(ctx, &e.bridge.config); err != nil {
+	if s.client, err = e.bridge.dialTrunkline(ctx); err != nil {
 		return err
 	}
 	defer func() { _ = s.client.Close() }() // the outcome of each dead letter was reported

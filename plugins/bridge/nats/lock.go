@@ -14,7 +14,6 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
 const (
@@ -38,7 +37,7 @@ var errStandby = errors.New("another process runs this import or export")
 //
 // Only one goroutine at a time may call acquire, await and release.
 type lock struct {
-	config *bridge.Config
+	bridge *Bridge
 	group  string
 	always bool   // also on a server without a cluster, where no other broker can have the bridge
 	former string // id of the last membership, which the server may not have ended yet
@@ -51,9 +50,9 @@ type lock struct {
 }
 
 // newLock returns the lock of a flow. Flows with the same identity exclude each other.
-func newLock(c *bridge.Config, always bool, identity ...string) *lock {
+func newLock(b *Bridge, always bool, identity ...string) *lock {
 	sum := sha256.Sum256([]byte(strings.Join(identity, "\n")))
-	return &lock{config: c, always: always, group: fmt.Sprintf("bridge-%s-lock-%x", c.Name, sum[:4]), begin: time.Now()}
+	return &lock{bridge: b, always: always, group: fmt.Sprintf("bridge-%s-lock-%x", b.config.Name, sum[:4]), begin: time.Now()}
 }
 
 // await acquires the lock, and keeps f on standby while another process holds it.
@@ -64,7 +63,7 @@ func (l *lock) await(ctx context.Context, f *flow, lost func(error)) error {
 // acquire retries until it holds the lock. It calls taken whenever another process holds the lock, and gives up if that
 // returns an error. After a success, lost is called if the lock is lost, and the caller must call release.
 func (l *lock) acquire(ctx context.Context, taken func() error, lost func(error)) error {
-	client, err := dialTrunkline(ctx, l.config, trunkline.WithoutRetry()) // the membership must not be renewed unnoticed
+	client, err := l.bridge.dialTrunkline(ctx, trunkline.WithoutRetry()) // the membership must not be renewed unnoticed
 	if err != nil {
 		return err
 	}

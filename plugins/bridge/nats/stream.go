@@ -80,9 +80,9 @@ type reading struct {
 func (s *streamImport) session(parent context.Context) error {
 	ctx, fail := context.WithCancelCause(parent)
 	defer fail(nil)
-	run := &streamSession{streamImport: s, fail: fail, ring: newRing[delivered](importInFlightMax)}
+	run := &streamSession{streamImport: s, fail: fail, links: links{dialer: s.bridge.dialer}, ring: newRing[delivered](importInFlightMax)}
 	var err error
-	if run.nc, err = connectNATS(ctx, &s.bridge.config, "import "+s.in.Stream, fail); err != nil {
+	if run.nc, err = s.bridge.connectNATS(ctx, "import "+s.in.Stream, fail); err != nil {
 		return err
 	}
 	defer run.nc.Close()
@@ -90,7 +90,7 @@ func (s *streamImport) session(parent context.Context) error {
 		return err
 	}
 	defer s.lock.release()
-	if run.client, err = dialTrunkline(ctx, &s.bridge.config, trunkline.WithDialer(run.links.dial), trunkline.WithoutRetry()); err != nil {
+	if run.client, err = s.bridge.dialTrunkline(ctx, trunkline.WithDialer(run.links.dial), trunkline.WithoutRetry()); err != nil {
 		return err
 	}
 	defer func() { _ = run.client.Close() }() // the outcome of each record was reported

@@ -50,7 +50,7 @@ type subjectSession struct {
 func (in *subjectImport) session(parent context.Context) error {
 	ctx, fail := context.WithCancelCause(parent)
 	defer fail(nil)
-	client, err := dialTrunkline(ctx, &in.bridge.config)
+	client, err := in.bridge.dialTrunkline(ctx)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (in *subjectImport) session(parent context.Context) error {
 
 // connect opens a connection that is replaced when it ends. It calls fail if the subscription has ended for good.
 func (s *subjectSession) connect(ctx context.Context, fail func(error)) (*natsgo.Conn, error) {
-	return dialNATS(ctx, &s.bridge.config, "import "+s.in.Subject, natsgo.MaxReconnects(-1), natsgo.ReconnectWait(pauses.Min),
+	return s.bridge.dialNATS(ctx, "import "+s.in.Subject, natsgo.MaxReconnects(-1), natsgo.ReconnectWait(pauses.Min),
 		natsgo.IgnoreAuthErrorAbort(),
 		natsgo.DisconnectErrHandler(func(_ *natsgo.Conn, err error) {
 			if !s.subscribed.Load() { // without a connection, the session must not take the lock

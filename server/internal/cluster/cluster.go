@@ -51,6 +51,7 @@ type Options struct {
 	Software  string         // version of the server
 	Addresses Addresses
 	Listener  net.Addr // at which this process accepts clients
+	Dialer    transport.Dialer
 	Timing    replication.Timing
 	Rack      string
 	Store     Store
@@ -213,13 +214,13 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 	}
 	n.fetches = peer.New(peer.Options{
 		Self:  func() peer.Identity { return n.identity(true) },
-		Trust: n.trust(), Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
+		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
 		Gone:   func(*peer.Peer) { n.replicas.Disconnected() },
 		Vacant: func(l *peer.Link) { n.replicas.Suspect(l.Broker()) },
 	})
 	n.mesh = peer.New(peer.Options{
 		Self:  func() peer.Identity { return n.identity(false) },
-		Trust: n.trust(), Logger: n.log, Serve: n.serve, Event: n.event,
+		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log, Serve: n.serve, Event: n.event,
 		Up: func(l *peer.Link) {
 			n.logs.Connected(l.Broker())
 			n.clients.BrokerConnected(l.Broker())

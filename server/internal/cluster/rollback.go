@@ -135,7 +135,7 @@ var errOtherServer = errors.New("another server has the address")
 func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
-	nc, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	nc, err := n.opt.Dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}

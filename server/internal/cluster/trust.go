@@ -61,7 +61,7 @@ func (n *Node) DialRelay(ctx context.Context, id int32, address string) (net.Con
 	other, runs := n.live[id]
 	n.mu.Unlock()
 	if runs && other.Level < broker.SecurityLevel && n.AllowsReleased() && !n.opt.TLS.IsRequired() {
-		return new(net.Dialer).DialContext(ctx, "tcp", address)
+		return n.opt.Dialer.DialContext(ctx, "tcp", address)
 	}
 	return n.mesh.DialRelay(ctx, id, address)
 }

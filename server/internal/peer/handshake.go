@@ -140,13 +140,15 @@ type target struct {
 }
 
 // dial connects to a broker. Both sides prove that they belong to the cluster.
-func dial(ctx context.Context, to target, own Identity, t Trust) (*handshake, error) {
-	nc, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", to.address)
+func (o Options) dial(ctx context.Context, to target) (*handshake, error) {
+	limit, cancel := context.WithTimeout(ctx, dialTime)
+	defer cancel()
+	nc, err := o.Dialer.DialContext(limit, "tcp", to.address)
 	if err != nil {
 		return nil, markVacant(err)
 	}
 	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
-	h := newHandshake(nc, own, t)
+	h := newHandshake(nc, o.Self(), o.Trust)
 	if err := h.greet(to); err != nil {
 		_ = nc.Close()
 		return nil, err

@@ -67,7 +67,7 @@ func (l *Link) run() {
 	defer tried()
 	failures, broken := 0, false
 	for reported := ""; l.ctx.Err() == nil; {
-		h, err := dial(l.ctx, target{broker: l.broker, address: l.address}, l.opt.Self(), l.opt.Trust)
+		h, err := l.opt.dial(l.ctx, target{broker: l.broker, address: l.address})
 		if err == nil {
 			l.log.Info("connected to broker", "tls", h.binding != nil)
 			err = l.serve(newWire(h.nc, h.in), tried)

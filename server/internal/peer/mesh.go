@@ -10,12 +10,15 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
 // Options configure a Mesh. The callbacks must not block.
 type Options struct {
 	Self   func() Identity
 	Trust  Trust
+	Dialer transport.Dialer // nil: that of package net
 	Logger *slog.Logger
 	// Serve carries out a request of another broker, or handles its message without an id. The calls for one connection
 	// are made one after the other.
@@ -47,6 +50,9 @@ type Mesh struct {
 
 // New returns a mesh without connections.
 func New(o Options) *Mesh {
+	if o.Dialer == nil {
+		o.Dialer = new(net.Dialer)
+	}
 	for _, f := range []*func(*Link){&o.Up, &o.Down, &o.Vacant} {
 		if *f == nil {
 			*f = func(*Link) {}

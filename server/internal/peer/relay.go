@@ -16,7 +16,7 @@ func IsForRelay(args []byte) bool {
 
 // DialRelay returns a relay to a broker, after the handshake.
 func (m *Mesh) DialRelay(ctx context.Context, broker int32, address string) (net.Conn, error) {
-	h, err := dial(ctx, target{broker, address, true}, m.opt.Self(), m.opt.Trust)
+	h, err := m.opt.dial(ctx, target{broker, address, true})
 	if err != nil {
 		return nil, reasonOf(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -81,7 +82,7 @@ func (p *program) serve() (err error) {
 	settings := brokerOptions(cfg, data, log)
 	addresses := clusterAddresses(cfg, listener, s.web)
 	addresses.Kafka, _ = kafkaAddress(cfg, s.kafkaPort)
-	node, err := newNode(cfg, data, cluster.Options{Addresses: addresses, Listener: listener.Addr(), TLS: certs.tls, Fail: s.fail, Logger: log})
+	node, err := newNode(cfg, data, cluster.Options{Addresses: addresses, Listener: listener.Addr(), Dialer: new(net.Dialer), TLS: certs.tls, Fail: s.fail, Logger: log})
 	if err != nil {
 		return err
 	}
