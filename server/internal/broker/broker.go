@@ -194,6 +194,3 @@ func (b *Broker) Ready() error {
 	view, _ := b.View()
 	return cmp.Or(b.plugins.Healthy(), view.Unreachable)
 }
-
-// RunDir returns the private directory for the sockets of child processes.
-func (b *Broker) RunDir() string { return b.plugins.RunDir() }

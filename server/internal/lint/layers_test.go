@@ -176,7 +176,7 @@ func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
 	for _, folder := range serverFolders[at:] {
 		row = append(row, server+folder)
 	}
-	if pkg == server+"program" { // the console shows the findings of the command
+	if pkg == server+"program/server" { // the console shows the findings of the command
 		row = append(row, "clients/cli/doctor")
 	}
 	return append(row, "plugins", "protocol"), true
@@ -191,7 +191,10 @@ func bypassesService(pkg, imported string) bool {
 		below(pkg, "server/internal/service") && (imported == "protocol/line" || imported == "protocol/natslib")
 }
 
-// implementations are reached through their contract by everyone but who composes.
+// composers are the packages that put the implementations of plugins together.
+var composers = []string{"server/internal/program", "server/internal/program/server", "plugins/sdk", "server/test/harness/sim"}
+
+// implementations are reached through their contract by all packages but the composers.
 var implementations = []string{"plugins/storage/filelog", "plugins/storage/memory", "plugins/storage/archive", "plugins/partitioner/jump",
 	"plugins/partitioner/stated", "plugins/metadata/embedded",
 	"plugins/metadata/zookeeper", "plugins/metadata/etcd", "plugins/bridge/nats"}
@@ -271,7 +274,7 @@ func imports(files []*source, layers map[string][]string) []finding {
 				report(ruleService, s.path, "it imports %s", ours)
 			case isOurs && ok && ours != s.pkg && !below(ours, "internal") && !slices.ContainsFunc(row, func(r string) bool { return below(ours, r) }):
 				report(ruleLayer, s.path, "it imports %s", ours)
-			case isOurs && s.pkg != "server/internal/program" && s.pkg != "plugins/sdk" && !s.test && slices.Contains(implementations, ours):
+			case isOurs && !slices.Contains(composers, s.pkg) && !s.test && slices.Contains(implementations, ours):
 				report(ruleLayer, s.path, "it imports the implementation %s", ours)
 			}
 			if !s.test && !mayKnow(s.pkg, name) {

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package program is the server's program: it composes the parts and is the only place that knows the shipped plugins.
+// Package program is the server's program: its command line, its signals, and the main functions of the shipped plugins.
 package program
 
 import (
@@ -21,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/hangup"
+	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 	"github.com/trunkline-mq/trunkline/server/internal/program/termlog"
 )
 
@@ -66,7 +67,7 @@ func run(args, env []string, stderr io.Writer) int {
 	if err != nil {
 		return refuse(err, stderr)
 	}
-	secrets, err := readSecrets(cfg.Cluster)
+	secrets, err := server.ReadSecrets(cfg.Cluster)
 	switch {
 	case err == nil || !cfg.Test: // a start reports it when it needs the secret
 	case isForAnotherMachine(cfg.Cluster.SecretFile):
@@ -84,9 +85,9 @@ func run(args, env []string, stderr io.Writer) int {
 		cfg.Warnings = append(cfg.Warnings, "connections without TLS are still accepted; remove tls.allow_plain when all clients and brokers use TLS")
 	}
 	if cfg.Test {
-		warnings, err := checkCertificates(cfg)
+		warnings, err := server.CheckCertificates(cfg)
 		if err == nil {
-			_, err = adminPassword(cfg.Auth)
+			_, err = server.AdminPassword(cfg.Auth)
 		}
 		if missing, ok := errors.AsType[*fs.PathError](err); ok && isForAnotherMachine(missing.Path) {
 			_, _ = fmt.Fprintf(stderr, "the certificates and passwords are not checked, because this machine has no %s\n", serviceDir)
@@ -110,7 +111,7 @@ func run(args, env []string, stderr io.Writer) int {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	out := termlog.NewLines(stderr)
 	defer out.Close(logPatience)
-	p := program{cfg: cfg, source: source, level: new(slog.LevelVar), stderr: out, hups: hangup.Signals}
+	p := program{cfg: cfg, source: source, level: new(slog.LevelVar), stderr: out, hups: hangup.Signals, stops: make(chan os.Signal, 2)}
 	p.level.Set(cfg.Log.Level)
 	p.log = newLogger(cfg.Log.Format, p.level, isTerminal(stderr), out)
 	out.Report(func(dropped int) {

@@ -3,6 +3,7 @@
 package program
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
@@ -24,6 +23,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/memory"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
@@ -47,27 +47,27 @@ type zookeeperConfig struct {
 	KeyFile  string `json:"key_file,omitempty"`
 }
 
-// foreign returns a function with which the broker reads the list of third-party plugins from the configuration file.
-func thirdParty(cfg config.Config) func() (pluginpool.ThirdParty, error) {
-	return func() (pluginpool.ThirdParty, error) {
-		now, err := cfg.Reread()
-		if err != nil {
-			return pluginpool.ThirdParty{}, err
+// metadataOptions say which metadata plugin is started, and how.
+func metadataOptions(cfg config.Config) pluginpool.Metadata {
+	m := pluginpool.Metadata{Name: cfg.Metadata}
+	var plugin pluginConfig
+	switch z, e := cfg.Zookeeper, cfg.Etcd; {
+	case len(z.Servers) > 0:
+		m.Advice = "start ZooKeeper there, or name other servers with --zookeeper"
+		plugin.Zookeeper = zookeeperConfig{
+			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest, CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile,
 		}
-		f := pluginpool.ThirdParty{Named: map[string]map[string]pluginpool.ThirdPartyPlugin{}}
-		if now.Dir != "" {
-			if f.Dir, err = filepath.Abs(now.Dir); err != nil {
-				return f, fmt.Errorf("plugins.dir %s: %w", now.Dir, err)
-			}
+	case len(e.Servers) > 0:
+		m.Advice = "start etcd there, or name other servers with --etcd"
+		plugin.Etcd = etcd.Options{
+			Servers: e.Servers, Prefix: e.Prefix, Session: cfg.Cluster.Session, CompactAfter: e.CompactAfter, OperationsMax: e.OperationsMax,
+			User: e.User, Password: e.Password, CAFile: e.CAFile, CertFile: e.CertFile, KeyFile: e.KeyFile,
 		}
-		for kind, named := range now.Named {
-			f.Named[kind] = map[string]pluginpool.ThirdPartyPlugin{}
-			for name, p := range named {
-				f.Named[kind][name] = pluginpool.ThirdPartyPlugin{SHA256: p.SHA256, Config: p.Config}
-			}
-		}
-		return f, nil
+	default:
+		return m
 	}
+	m.Config, _ = json.Marshal(plugin) // texts and numbers: this cannot fail
+	return m
 }
 
 // runPlugin is the whole of a shipped plugin's process. It uses no shortcut that a third party's could not.

@@ -21,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
@@ -67,9 +68,13 @@ func startAlone(t *testing.T) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
+	plugins, err := launch.NewProcesses(data, "/proc/self/exe", quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
 	b, err := broker.New(broker.Options{
 		Plugins: pluginpool.Options{
-			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
+			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
 		Creation: broker.Creation{Auto: true, Max: 100, Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: patience, Logger: quiet,
 	})
@@ -96,7 +101,7 @@ func startAlone(t *testing.T) *world {
 		tasks.Wait()
 		groups.Close()
 		subjects.Close()
-		if err := errors.Join(b.Close(), data.Close()); err != nil {
+		if err := errors.Join(b.Close(), plugins.Close(), data.Close()); err != nil {
 			t.Error(err)
 		}
 	})

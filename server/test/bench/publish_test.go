@@ -12,19 +12,19 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
-	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/service"
-
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
@@ -146,8 +146,12 @@ func startInside(t testing.TB) *inside {
 	if err != nil {
 		t.Fatal(err)
 	}
+	plugins, err := launch.NewProcesses(data, harness.Binary("trunkline-server"), quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
 	b, err := broker.New(broker.Options{
-		Plugins:  pluginpool.Options{Data: data, Command: []string{harness.Binary("trunkline-server"), "plugin"}, SyncParallel: 64, OpenFiles: 100},
+		Plugins:  pluginpool.Options{Data: data, Launcher: plugins, SyncParallel: 64, OpenFiles: 100},
 		Creation: broker.Creation{Auto: true, Max: 10, Partitions: 1}, PublishTimeout: 10 * time.Second, Logger: quiet,
 	})
 	if err == nil {
@@ -158,7 +162,7 @@ func startInside(t testing.TB) *inside {
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		t.Fatal(errors.Join(err, b.Close(), data.Close()))
+		t.Fatal(errors.Join(err, b.Close(), plugins.Close(), data.Close()))
 	}
 	svc, memory := service.New(service.Options{Broker: b, Router: live.NewRouter(), Logger: quiet}), budget.New()
 	svc.Tune(service.Tuning{AutoCreate: true})
@@ -179,7 +183,7 @@ func startInside(t testing.TB) *inside {
 		ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
 		defer cancel()
 		s.Shutdown(ctx)
-		return errors.Join(err, serving.Wait(), b.Close(), data.Close())
+		return errors.Join(err, serving.Wait(), b.Close(), plugins.Close(), data.Close())
 	}
 	t.Cleanup(func() {
 		if err := in.close(); err != nil {

@@ -6,13 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/metadatarpc"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -43,19 +42,12 @@ func (p *Pool) metadataName() string { return cmp.Or(p.opt.Metadata.Name, defaul
 // Metadata waits for the metadata store until ctx ends.
 func (p *Pool) Metadata(ctx context.Context) (metadata.Store, error) { return p.metadata.get(ctx) }
 
-func (p *Pool) newMetadataSupervisor() *host.Supervisor {
+func (p *Pool) newMetadataSupervisor() launch.Supervisor {
 	admitted := false // used only by the supervisor's goroutine
-	return p.newSupervisor(KindMetadata, p.metadataName(), host.Spec{
+	return p.newSupervisor(KindMetadata, p.metadataName(), launch.Spec{
 		Config: p.opt.Metadata.Config,
-		Files: func() ([]*os.File, error) {
-			lock, err := p.opt.Data.Inherit()
-			if err != nil {
-				return nil, err
-			}
-			return []*os.File{lock}, nil
-		},
-		OnUp: func(ctx context.Context, inst *host.Instance) error {
-			var store metadata.Store = metadatarpc.NewClient(inst.Conn())
+		OnUp: func(ctx context.Context, inst *launch.Instance) error {
+			store := inst.Metadata
 			var d metadata.Description
 			begin := func(ctx context.Context) (err error) {
 				if d, err = store.Describe(ctx); err != nil || !d.Shared || admitted {
@@ -82,7 +74,7 @@ func (p *Pool) newMetadataSupervisor() *host.Supervisor {
 			p.opt.MetadataUp()
 			return nil
 		},
-		OnDown: func(*host.Instance, error) { p.metadata.clear() },
+		OnDown: func(*launch.Instance, error) { p.metadata.clear() },
 	})
 }
 

@@ -11,11 +11,11 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/patience"
-	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner/partitionerrpc"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -50,8 +50,7 @@ type Process struct {
 // partitionerInstance is a running process of a partitioner.
 type partitionerInstance struct {
 	Process
-	client   *partitionerrpc.Client
-	inst     *host.Instance
+	inst     *launch.Instance
 	gone     chan struct{} // closed when it is not the current one any more
 	answers  atomic.Int64
 	timeouts atomic.Int32 // calls in a row that were not answered in time
@@ -77,7 +76,7 @@ func (p *Pool) newPartitionerLocked(name string) *Partitioner {
 	one.runner = runner{
 		log: p.log.With("kind", KindPartitioner, "name", name), newSupervisor: one.newSupervisor, reloads: make(chan chan<- error),
 		setFault:  one.setFault,
-		supervise: func(ctx context.Context, sup *host.Supervisor) error { return sup.Run(ctx) },
+		supervise: func(ctx context.Context, sup launch.Supervisor) error { return sup.Run(ctx) },
 	}
 	one.renew()
 	p.partitioners[name] = one
@@ -85,20 +84,20 @@ func (p *Pool) newPartitionerLocked(name string) *Partitioner {
 }
 
 // newSupervisor creates a supervisor, which has not started the plugin yet.
-func (p *Partitioner) newSupervisor() *host.Supervisor {
-	return p.pool.newSupervisor(KindPartitioner, p.name, host.Spec{
-		OnUp: func(ctx context.Context, inst *host.Instance) error {
-			up := &partitionerInstance{client: partitionerrpc.NewClient(inst.Conn()), inst: inst, gone: make(chan struct{})}
+func (p *Partitioner) newSupervisor() launch.Supervisor {
+	return p.pool.newSupervisor(KindPartitioner, p.name, launch.Spec{
+		OnUp: func(ctx context.Context, inst *launch.Instance) error {
+			up := &partitionerInstance{inst: inst, gone: make(chan struct{})}
 			up.Process = Process{Digests: catalog.Digests{File: "included"}, Assign: up.assign}
-			if exe := inst.Executable(); exe != nil {
+			if exe := inst.Executable; exe != nil {
 				up.Digests = catalog.Digests{File: exe.SHA256, Config: p.pool.Digest(exe.Config)}
 			}
-			_, err := up.client.Describe(ctx)
+			_, err := up.inst.Partitioner.Describe(ctx)
 			if old, replaces := p.current.now(); replaces && err == nil {
 				err = p.pool.opt.Vet(ctx, p.name, &old.Process, &up.Process)
 			}
 			if err != nil {
-				return errors.Join(err, up.client.Close())
+				return errors.Join(err, up.inst.Partitioner.Close())
 			}
 			p.instancesMu.Lock()
 			p.instances = append(p.instances, up)
@@ -123,7 +122,7 @@ func (p *Partitioner) setFault(fault error) {
 
 // down closes the client of an instance that has ended or was replaced. Its pending calls are repeated at the
 // successor.
-func (p *Partitioner) down(inst *host.Instance, _ error) {
+func (p *Partitioner) down(inst *launch.Instance, _ error) {
 	p.instancesMu.Lock()
 	i := slices.IndexFunc(p.instances, func(up *partitionerInstance) bool { return up.inst == inst })
 	gone := p.instances[i] // OnDown is called once for each instance that came up
@@ -136,7 +135,7 @@ func (p *Partitioner) down(inst *host.Instance, _ error) {
 		p.current.clear()
 	}
 	close(gone.gone)
-	_ = gone.client.Close() // never fails
+	_ = gone.inst.Partitioner.Close() // never fails
 }
 
 const (
@@ -224,7 +223,7 @@ func (up *partitionerInstance) assign(ctx context.Context, until time.Time, r pa
 		}
 		up.inst.Kill(errHangs)
 	}).Stop()
-	err := up.client.AssignWithin(ctx, max(time.Until(until), assignTimeLeast), r, to)
+	err := up.inst.Partitioner.AssignWithin(ctx, max(time.Until(until), assignTimeLeast), r, to)
 	if !errors.Is(err, partitionerrpc.ErrDeadline) {
 		up.answers.Add(1)
 		up.timeouts.Store(0)
@@ -263,7 +262,7 @@ func (p *Pool) Plan(ctx context.Context, topic, by string, partitions int32) (pl
 	}
 	err := one.call(ctx, time.Now().Add(planTime), func(up *partitionerInstance) (err error) {
 		from = &up.Process
-		plan, err = up.client.Plan(ctx, partitioner.PlanRequest{Topic: topic, Partitions: partitions})
+		plan, err = up.inst.Partitioner.Plan(ctx, partitioner.PlanRequest{Topic: topic, Partitions: partitions})
 		return err
 	})
 	if err == nil && plan.Partitions != partitions {

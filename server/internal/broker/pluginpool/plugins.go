@@ -16,13 +16,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 )
 
-// The kinds of plugins.
+// The kinds of plugins that a pool runs.
 const (
-	KindStorage     = "storage"
-	KindPartitioner = "partitioner"
-	KindMetadata    = "metadata"
+	KindStorage     = launch.KindStorage
+	KindPartitioner = launch.KindPartitioner
+	KindMetadata    = launch.KindMetadata
 )
 
 // Shipped returns the names of the plugins of a kind that are part of the server's binary.
@@ -155,7 +156,7 @@ func (p *Pool) runner(kind, name string) *runner {
 }
 
 // supervisor returns the newest supervisor of a plugin, or nil if the plugin was never needed.
-func (p *Pool) supervisor(kind, name string) *host.Supervisor {
+func (p *Pool) supervisor(kind, name string) launch.Supervisor {
 	if kind == KindMetadata {
 		return p.metadataSup
 	}
@@ -166,20 +167,14 @@ func (p *Pool) supervisor(kind, name string) *host.Supervisor {
 }
 
 // newSupervisor creates the supervisor of a shipped or third-party plugin.
-func (p *Pool) newSupervisor(kind, name string, s host.Spec) *host.Supervisor {
-	s.Kind, s.Name, s.RunDir = kind, name, p.runDir
-	if kind != KindPartitioner {
-		s.Data = p.opt.Data.Path
-	}
+func (p *Pool) newSupervisor(kind, name string, s launch.Spec) launch.Supervisor {
+	s.Kind, s.Name = kind, name
 	if _, ok := p.thirdParty.get(kind, name); ok {
 		p.thirdParty.complete(pluginID{kind, name}, &s)
-	} else {
-		s.Command = append(slices.Clone(p.opt.Command), kind, name)
-		if len(s.Config) == 0 {
-			s.Config, _ = json.Marshal(map[string]string{"data": p.opt.Data.Path}) // cannot fail: a map of strings
-		}
+	} else if len(s.Config) == 0 {
+		s.Config, _ = json.Marshal(map[string]string{"data": p.opt.Data.Path}) // cannot fail: a map of strings
 	}
-	return host.New(s, host.Options{Logger: p.log, BreakerCrashes: p.opt.Breaker.Crashes, BreakerWindow: p.opt.Breaker.Window})
+	return p.opt.Launcher.Supervise(s, host.Options{Logger: p.log, BreakerCrashes: p.opt.Breaker.Crashes, BreakerWindow: p.opt.Breaker.Window})
 }
 
 // hashOwn returns the hash of the running executable, or "" if it cannot be read.

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
@@ -24,7 +24,7 @@ import (
 // Options configure a Pool.
 type Options struct {
 	Data         *datadir.Dir
-	Command      []string // command that starts a shipped plugin; kind and name are appended
+	Launcher     launch.Launcher
 	Metadata     Metadata
 	ThirdParty   func() (ThirdParty, error) // called at the start and at each reload; nil: no third-party plugins
 	Breaker      Breaker
@@ -72,11 +72,10 @@ type Breaker struct {
 
 // Pool holds the plugins of a broker.
 type Pool struct {
-	opt    Options
-	log    *slog.Logger
-	runDir string // directory of the plugins' sockets
+	opt Options
+	log *slog.Logger
 
-	metadataSup *host.Supervisor // immutable after New
+	metadataSup launch.Supervisor // immutable after New
 	metadata    current[metadata.Store]
 	thirdParty  thirdParty
 
@@ -104,19 +103,11 @@ func New(o Options) (*Pool, error) {
 	if err := p.thirdParty.refresh(); err != nil {
 		return nil, err
 	}
-	runDir, err := host.MakeRunDir(o.Data.Path)
-	if err != nil {
-		return nil, fmt.Errorf("make a directory for plugin sockets: %w", err)
-	}
-	p.runDir = runDir
 	p.metadataSup = p.newMetadataSupervisor()
 	p.newStoreLocked(catalog.DefaultStore)
 	p.newPartitionerLocked(DefaultPartitioner)
 	return p, nil
 }
-
-// RunDir returns the private directory for the sockets of child processes.
-func (p *Pool) RunDir() string { return p.runDir }
 
 // Start starts the default plugins concurrently. When it returns nil, all of them run. Otherwise the error says which
 // one does not. Close must be called in both cases.
@@ -124,7 +115,7 @@ func (p *Pool) Start(ctx context.Context) error {
 	var starts errgroup.Group
 	var mu sync.Mutex
 	var started []func(context.Context) error
-	start := func(kind string, sup *host.Supervisor, run func(context.Context) error) {
+	start := func(kind string, sup launch.Supervisor, run func(context.Context) error) {
 		starts.Go(func() error {
 			if err := sup.Start(ctx); err != nil {
 				return fmt.Errorf("start the %s plugin: %w", kind, err)
@@ -158,5 +149,5 @@ func (p *Pool) Close() error {
 	for _, e := range p.engines() {
 		errs = append(errs, e.Close())
 	}
-	return errors.Join(append(errs, host.RemoveRunDir(p.runDir))...)
+	return errors.Join(errs...)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 )
 
 // runner starts a plugin when a topic needs it, and retries until the first start succeeds. Then its supervisor
@@ -18,9 +19,9 @@ import (
 type runner struct {
 	log *slog.Logger
 	// newSupervisor creates a supervisor that has not started the plugin yet.
-	newSupervisor func() *host.Supervisor
+	newSupervisor func() launch.Supervisor
 	// supervise runs the started plugin until ctx ends.
-	supervise func(ctx context.Context, sup *host.Supervisor) error
+	supervise func(ctx context.Context, sup launch.Supervisor) error
 	reloads   chan chan<- error // requests for a reload, which end the pause before a retry
 	// setFault makes waiting callers fail with the error of the last start; nil makes them wait again.
 	setFault func(fault error)
@@ -28,15 +29,15 @@ type runner struct {
 	failed atomic.Bool // no start has succeeded, and one has failed
 
 	mu    sync.Mutex
-	sup   *host.Supervisor // the newest supervisor
-	fault error            // why the first start of sup failed
+	sup   launch.Supervisor // the newest supervisor
+	fault error             // why the first start of sup failed
 }
 
 // startPauses are the pauses between attempts to start a plugin that has never started.
 var startPauses = backoff.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
 // renew replaces the supervisor by a new one, because a supervisor can be started only once.
-func (r *runner) renew() *host.Supervisor {
+func (r *runner) renew() launch.Supervisor {
 	sup := r.newSupervisor()
 	r.setFault(nil)
 	r.mu.Lock()
@@ -45,7 +46,7 @@ func (r *runner) renew() *host.Supervisor {
 	return sup
 }
 
-func (r *runner) supervisor() *host.Supervisor {
+func (r *runner) supervisor() launch.Supervisor {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.sup
@@ -97,7 +98,7 @@ func (r *runner) run(ctx context.Context) error {
 }
 
 // awaitFile waits until the file of an unsupported plugin was replaced, or until a reload is requested.
-func (r *runner) awaitFile(ctx context.Context, sup *host.Supervisor) (chan<- error, bool) {
+func (r *runner) awaitFile(ctx context.Context, sup launch.Supervisor) (chan<- error, bool) {
 	for {
 		answer, goOn := r.pause(ctx, startPauses.Max)
 		if answer != nil || !goOn || !sup.Unfit() {

@@ -6,17 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trunkline-mq/trunkline/plugins/host"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/plugins/storage/storagerpc"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -41,7 +39,7 @@ type store struct {
 	name   string
 	pool   *Pool
 	engine current[Engine] // set after the first successful start, and never removed
-	inst   current[*host.Instance]
+	inst   current[*launch.Instance]
 }
 
 // KnownStore returns an error if no store has that name.
@@ -150,50 +148,27 @@ func (s *store) config() []byte {
 	return text
 }
 
-// newSupervisor creates a supervisor, which has not started the plugin yet. The plugin inherits the socket for
-// descriptors and the directory's lock.
-func (s *store) newSupervisor() *host.Supervisor {
-	var sock *storagerpc.Socket // socket of the newest instance; used only by the supervisor's goroutine
-	closeSocket := func() {
-		if sock != nil {
-			_ = sock.Close()
-			sock = nil
-		}
-	}
-	return s.pool.newSupervisor(KindStorage, s.name, host.Spec{
+// newSupervisor creates a supervisor, which has not started the plugin yet.
+func (s *store) newSupervisor() launch.Supervisor {
+	return s.pool.newSupervisor(KindStorage, s.name, launch.Spec{
 		Config: s.config(),
-		Files: func() ([]*os.File, error) {
-			closeSocket()
-			core, child, err := storagerpc.SocketPair()
-			if err != nil {
-				return nil, fmt.Errorf("make the descriptor socket: %w", err)
-			}
-			lock, err := s.pool.opt.Data.Inherit()
-			if err != nil {
-				_, _ = core.Close(), child.Close()
-				return nil, err
-			}
-			sock = core
-			return []*os.File{child, lock}, nil
-		},
-		OnUp: func(ctx context.Context, inst *host.Instance) error {
+		OnUp: func(ctx context.Context, inst *launch.Instance) error {
 			ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
 			defer cancel()
-			return s.connect(ctx, inst, sock)
+			return s.connect(ctx, inst)
 		},
-		OnDown: func(*host.Instance, error) {
+		OnDown: func(*launch.Instance, error) {
 			s.inst.clear()
 			if e, ok := s.engine.now(); ok {
 				e.Detach()
 			}
-			closeSocket()
 		},
 	})
 }
 
 // connect connects the engine with a new instance.
-func (s *store) connect(ctx context.Context, inst *host.Instance, sock *storagerpc.Socket) error {
-	plugin := &logdir.Plugin{Store: storagerpc.NewProcessClient(inst.Conn(), sock, inst.PID), Kill: inst.Kill}
+func (s *store) connect(ctx context.Context, inst *launch.Instance) error {
+	plugin := &logdir.Plugin{Store: inst.Storage, Kill: inst.Kill}
 	e, known := s.engine.now()
 	if !known {
 		d, err := describe(ctx, plugin)
@@ -225,7 +200,7 @@ func describe(ctx context.Context, p *logdir.Plugin) (storage.Description, error
 }
 
 // superviseEngine supervises a started plugin and its engine until ctx ends.
-func (s *store) superviseEngine(ctx context.Context, sup *host.Supervisor) error {
+func (s *store) superviseEngine(ctx context.Context, sup launch.Supervisor) error {
 	e, _ := s.engine.now()
 	var tasks errgroup.Group
 	tasks.Go(func() error { return e.Run(ctx) })

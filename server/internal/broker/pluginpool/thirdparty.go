@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 )
 
 // ThirdParty lists the third-party plugins that may be started.
@@ -47,7 +48,7 @@ type pluginID struct{ kind, name string }
 
 // running is a process of a plugin, and the configuration with which it was started.
 type running struct {
-	inst   *host.Instance
+	inst   *launch.Instance
 	config ThirdPartyPlugin
 }
 
@@ -176,7 +177,7 @@ func (p *Pool) Outdated() (all []string) {
 	}
 	next, err := t.read()
 	for id, r := range running {
-		if hash, _ := t.inspect(id); hash != r.inst.Executable().SHA256 {
+		if hash, _ := t.inspect(id); hash != r.inst.Executable.SHA256 {
 			all = append(all, fmt.Sprintf("%s/%s runs another file than the one in its directory", id.kind, id.name))
 		} else if now, ok := next.Named[id.kind][id.name]; err == nil && (!ok || !bytes.Equal(now.Config, r.config.Config)) {
 			all = append(all, fmt.Sprintf("%s/%s runs with another configuration than the one in the broker's file", id.kind, id.name))
@@ -197,7 +198,7 @@ func (t *thirdParty) awaitsReload(kind, name string) bool {
 }
 
 // down records that inst has ended. Another instance may already have replaced it.
-func (t *thirdParty) down(id pluginID, inst *host.Instance) {
+func (t *thirdParty) down(id pluginID, inst *launch.Instance) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.running[id].inst == inst {
@@ -206,7 +207,7 @@ func (t *thirdParty) down(id pluginID, inst *host.Instance) {
 }
 
 // complete completes s for a third-party plugin, so that its running process is recorded.
-func (t *thirdParty) complete(id pluginID, s *host.Spec) {
+func (t *thirdParty) complete(id pluginID, s *launch.Spec) {
 	var opened ThirdPartyPlugin // configuration of the newest start; used only by the supervisor's goroutine
 	s.Config = nil              // the executable brings its own configuration
 	s.Executable = func() (exe *host.Executable, err error) {
@@ -214,14 +215,14 @@ func (t *thirdParty) complete(id pluginID, s *host.Spec) {
 		return exe, err
 	}
 	onUp, onDown := s.OnUp, s.OnDown
-	s.OnUp = func(ctx context.Context, inst *host.Instance) error {
+	s.OnUp = func(ctx context.Context, inst *launch.Instance) error {
 		err := onUp(ctx, inst)
 		if err == nil {
 			t.up(id, running{inst, opened})
 		}
 		return err
 	}
-	s.OnDown = func(inst *host.Instance, err error) {
+	s.OnDown = func(inst *launch.Instance, err error) {
 		t.down(id, inst)
 		onDown(inst, err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
@@ -36,9 +37,13 @@ func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	plugins, err := launch.NewProcesses(data, "/proc/self/exe", quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
 	b, err := broker.New(broker.Options{
 		Plugins: pluginpool.Options{
-			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
+			Data: data, Launcher: plugins, Metadata: pluginpool.Metadata{Name: "embedded"}, SyncParallel: 4, OpenFiles: 64,
 		},
 		Creation: broker.Creation{Partitions: 1}, Snapshots: dedup.Dir{FS: vfs.OS(), Path: t.TempDir()}, PublishTimeout: time.Minute, Logger: quiet,
 	})
@@ -51,7 +56,7 @@ func start(t *testing.T) (*roster.Roster, *broker.Topic) {
 	r := roster.New(coordinator.Options{Broker: b, WriteTimeout: time.Minute, Logger: quiet})
 	t.Cleanup(func() {
 		r.Close()
-		if err := errors.Join(b.Close(), data.Close()); err != nil {
+		if err := errors.Join(b.Close(), plugins.Close(), data.Close()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -1,6 +1,6 @@
 //go:build linux
 
-package program
+package server
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
-
-	"github.com/trunkline-mq/trunkline/server/internal/front/kafka"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -21,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
+	"github.com/trunkline-mq/trunkline/server/internal/front/kafka"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/live"

@@ -1,6 +1,6 @@
 //go:build linux
 
-package program
+package server
 
 import (
 	"fmt"
@@ -62,8 +62,8 @@ func storeFiles(cfg config.Config) tlsconf.Files {
 	return tlsconf.Files{}
 }
 
-// checkCertificates reads the files for --test.
-func checkCertificates(cfg config.Config) (warnings []string, _ error) {
+// CheckCertificates reads the files for --test.
+func CheckCertificates(cfg config.Config) (warnings []string, _ error) {
 	address := cfg.Advertise
 	if at, err := netip.ParseAddrPort(cfg.Listen); address == "" && err == nil && !at.Addr().IsUnspecified() {
 		address = cfg.Listen
@@ -76,22 +76,23 @@ func checkCertificates(cfg config.Config) (warnings []string, _ error) {
 	return append(ended, ending...), nil
 }
 
-// reloadCertificates reads the files again. A fault elsewhere in the configuration must not prevent a renewal, so this
+// ReloadCertificates reads the files again. A fault elsewhere in the configuration must not prevent a renewal, so this
 // does not depend on its reload.
-func (p *program) reloadCertificates(c *certificates) {
-	if err := c.loadStore(p.cfg); err != nil {
-		p.log.Error("new connections to the metadata store will fail", "err", err)
+func (s *Server) ReloadCertificates() {
+	c := s.certs
+	if err := c.loadStore(s.cfg); err != nil {
+		s.log.Error("new connections to the metadata store will fail", "err", err)
 	}
 	if c.tls == nil {
 		return
 	}
-	if err := c.tls.Reload(c.files(p.cfg)); err != nil {
-		p.log.Error("certificates not reloaded; the earlier ones stay in use", "err", err)
+	if err := c.tls.Reload(c.files(s.cfg)); err != nil {
+		s.log.Error("certificates not reloaded; the earlier ones stay in use", "err", err)
 		c.refused.Store(&err)
 		return
 	}
 	c.refused.Store(nil)
-	p.log.Info("certificates reloaded", "expires", c.tls.Validities()[0].To.Format(time.RFC3339))
+	s.log.Info("certificates reloaded", "expires", c.tls.Validities()[0].To.Format(time.RFC3339))
 }
 
 // validities describe all files in use.

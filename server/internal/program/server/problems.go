@@ -1,6 +1,6 @@
 //go:build linux
 
-package program
+package server
 
 import (
 	"context"
@@ -24,7 +24,9 @@ const (
 
 // reportProblems passes stalled bridges, given-up records, expiring certificates and the metadata plugin's warnings to
 // the broker until ctx ends. So a request for its health waits neither for another process nor for a group.
-func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *servers, store exposure) {
+func (s *Server) reportProblems(ctx context.Context) {
+	b := s.broker
+	store := exposureOf(s.opt.Config)
 	recent := rises{}
 	for tick := time.Tick(problemsPause); ; {
 		select {
@@ -37,7 +39,7 @@ func reportProblems(ctx context.Context, b *broker.Broker, links *bridges, s *se
 		for name, n := range s.groups.GivenUp() {
 			counts["group "+name] = n
 		}
-		for _, link := range links.status(ctx) {
+		for _, link := range s.bridges.status(ctx) {
 			for _, f := range link.Flows {
 				if counts["bridge "+link.Name] += f.GivenUp; f.State == bridge.StateWaiting {
 					stalled = append(stalled, fmt.Sprintf("bridge %s waits with its %s from %s: %s", link.Name, f.Direction, f.From, f.Error))

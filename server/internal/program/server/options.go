@@ -1,36 +1,53 @@
 //go:build linux
 
-package program
+package server
 
 import (
-	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net"
 	"path/filepath"
+	"strings"
 	"syscall"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata/etcd"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-func brokerOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) broker.Options {
-	return broker.Options{
+// brokerOptions configure the broker. node is nil if the metadata are the server's own.
+func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
+	cfg, data := s.cfg, s.data
+	o := broker.Options{
 		Plugins: pluginpool.Options{
-			Data: data, Command: []string{"/proc/self/exe", "plugin"}, Metadata: metadataOptions(cfg),
+			Data: data, Launcher: s.launcher, Metadata: s.opt.Metadata,
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},
 			SyncParallel: cfg.Storage.SyncParallel, OpenFiles: openFiles(cfg), Reserve: cfg.Storage.Reserve, Memory: cfg.Storage.Memory,
-			JournalMax: cfg.Storage.Journal,
+			JournalMax: cfg.Storage.Journal, ObserveSync: s.writes.ObserveSync,
+			// While a cluster has brokers of a release, an operator must be able to return to it after a crash.
+			MayJournal: func() bool { return node == nil || !node.Joined() || !node.AllowsReleased() },
+			Waiting:    func(why error) { s.health.isNot(fmt.Sprintf("starting: waiting for the metadata: %v", why)) },
 		},
-		Cleaner: cleaner.New(log, cleanerLimits(cfg)), Progress: cleaner.Dir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner"), Logger: log},
-		Creation: creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, Logger: log,
+		Cleaner:   cleaner.New(s.log, cleanerLimits(cfg)),
+		Progress:  cleaner.Dir{FS: data.FS, Path: filepath.Join(data.Path, "cleaner"), Logger: s.log},
+		Removals:  removal.Dir{FS: data.FS, Path: filepath.Join(data.Path, "removed")},
+		Snapshots: dedup.Dir{FS: data.FS, Path: filepath.Join(data.Path, "dedup")},
+		Creation:  creation(cfg), PublishTimeout: cfg.Limits.PublishTimeout, ObserveWrite: s.writes.Observe, Logger: s.log,
 	}
+	if node != nil {
+		o.Cluster = node
+		o.Plugins.Admit = node.Admit
+		o.Plugins.Guard = node.Guard
+	}
+	return o
 }
 
 // creation returns the broker's settings that a reload may change.
@@ -42,34 +59,20 @@ func cleanerLimits(cfg config.Config) cleaner.Limits {
 	return cleaner.Limits{Memory: cfg.Storage.CleanerMemory, Rate: cfg.Storage.CleanerRate}
 }
 
-// metadataOptions say which metadata plugin is started, and how.
-func metadataOptions(cfg config.Config) pluginpool.Metadata {
-	m := pluginpool.Metadata{Name: cfg.Metadata}
-	var plugin pluginConfig
-	switch z, e := cfg.Zookeeper, cfg.Etcd; {
-	case len(z.Servers) > 0:
-		m.Advice = "start ZooKeeper there, or name other servers with --zookeeper"
-		plugin.Zookeeper = zookeeperConfig{
-			Servers: z.Servers, Chroot: z.Chroot, Session: cfg.Cluster.Session, Digest: z.Digest, CAFile: z.CAFile, CertFile: z.CertFile, KeyFile: z.KeyFile,
-		}
-	case len(e.Servers) > 0:
-		m.Advice = "start etcd there, or name other servers with --etcd"
-		plugin.Etcd = etcd.Options{
-			Servers: e.Servers, Prefix: e.Prefix, Session: cfg.Cluster.Session, CompactAfter: e.CompactAfter, OperationsMax: e.OperationsMax,
-			User: e.User, Password: e.Password, CAFile: e.CAFile, CertFile: e.CertFile, KeyFile: e.KeyFile,
-		}
-	default:
-		return m
-	}
-	m.Config, _ = json.Marshal(plugin) // texts and numbers: this cannot fail
-	return m
-}
-
 // fileReserve is the number of file descriptors kept free for metadata, logs and the pipes of plugins.
 const fileReserve = 64
 
 // filesMin is how many files besides the reserve a server needs for a few clients and partitions.
 const filesMin = 32
+
+// CheckDescriptors returns an error if the process may open too few files for a server.
+func CheckDescriptors() error {
+	if n := descriptors(); n < filesMin {
+		return fmt.Errorf("the process may open %d files, and a server needs at least %d; raise the limit (ulimit -n, or LimitNOFILE of a systemd unit)",
+			n+fileReserve, filesMin+fileReserve)
+	}
+	return nil
+}
 
 // descriptors returns how many file descriptors the process may open, without the reserve.
 func descriptors() int {
@@ -109,14 +112,19 @@ func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *d
 	}
 }
 
-func connOptions(cfg config.Config, data *datadir.Dir, log *slog.Logger) text.Options {
+// newIdentity returns what INFO reports about this run of the server.
+func (s *Server) newIdentity() text.Identity {
+	return text.Identity{
+		ServerID: datadir.RandomID(), Name: fmt.Sprintf("trunkline-%d", s.data.BrokerID), Version: s.opt.Version,
+		Cluster: s.data.ClusterID, Broker: s.data.BrokerID, Advertise: s.cfg.Advertise, HTTP: strings.TrimPrefix(s.opt.Listeners.HTTPAddress(), "-"),
+	}
+}
+
+func (s *Server) textOptions(identity text.Identity, local net.Listener) text.Options {
+	limits := s.cfg.Limits
 	return text.Options{
-		Limits:  line.Limits{ControlLine: cfg.Limits.ControlLine, Payload: cfg.Limits.Payload},
-		Publish: cfg.Limits.PublishTimeout, PingInterval: cfg.Limits.PingInterval,
-		Identity: text.Identity{
-			ServerID: datadir.RandomID(), Name: fmt.Sprintf("trunkline-%d", data.BrokerID), Version: version,
-			Cluster: data.ClusterID, Broker: data.BrokerID, Advertise: cfg.Advertise,
-		},
-		Logger: log,
+		Limits:  line.Limits{ControlLine: limits.ControlLine, Payload: limits.Payload},
+		Publish: limits.PublishTimeout, PingInterval: limits.PingInterval,
+		Identity: identity, TLS: s.certs.tls, Local: local, Logger: s.log,
 	}
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package program
+package server
 
 import (
 	"context"
@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
-	"github.com/trunkline-mq/trunkline/plugins/bridge/bridgerpc"
 	"github.com/trunkline-mq/trunkline/plugins/host"
-	"github.com/trunkline-mq/trunkline/plugins/sdk"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
 )
 
 const (
@@ -29,13 +29,13 @@ const (
 // bridgePauses are the pauses between attempts to start a bridge that has not started.
 var bridgePauses = backoff.Backoff{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
-// bridges runs the configured bridges as child processes.
+// bridges runs the configured bridges.
 type bridges struct {
-	log    *slog.Logger
-	runDir string // directory of their sockets
-	server string // address of this server for them
+	log      *slog.Logger
+	launcher launch.Launcher
+	server   string // address of this server for them
 
-	mu      sync.Mutex
+	mu      iolock.Mutex     // held while bridges stop
 	running []*bridgeProcess // guarded by mu; in the order of the configuration
 }
 
@@ -47,7 +47,7 @@ type bridgeProcess struct {
 	task   sync.WaitGroup
 
 	mu         sync.Mutex
-	supervisor *host.Supervisor                             // guarded by mu; the newest one
+	supervisor launch.Supervisor                            // guarded by mu; the newest one
 	ask        func(context.Context) (bridge.Status, error) // guarded by mu; nil while the process is not ready
 	last       bridge.Status                                // guarded by mu; the newest answer of the process
 }
@@ -96,13 +96,13 @@ func stopAll(all []*bridgeProcess) {
 // run starts the process until that succeeds. Then its supervisor restarts it.
 func (p *bridgeProcess) run(ctx context.Context, b *bridges) {
 	for failures := 1; ; failures++ {
-		sup := host.New(host.Spec{
-			Kind: sdk.KindBridge, Name: p.name, Command: []string{"/proc/self/exe", "plugin", sdk.KindBridge, p.name}, Config: p.config, RunDir: b.runDir,
-			OnUp: func(_ context.Context, inst *host.Instance) error {
-				p.connected(func(ctx context.Context) (bridge.Status, error) { return bridgerpc.Status(ctx, inst.Conn()) })
+		sup := b.launcher.Supervise(launch.Spec{
+			Kind: launch.KindBridge, Name: p.name, Config: p.config,
+			OnUp: func(_ context.Context, inst *launch.Instance) error {
+				p.connected(inst.Bridge)
 				return nil
 			},
-			OnDown: func(*host.Instance, error) { p.connected(nil) },
+			OnDown: func(*launch.Instance, error) { p.connected(nil) },
 		}, host.Options{Logger: b.log, ShutdownTimeout: bridgeShutdownTimeout, BackoffMax: bridgeRestartMax})
 		p.mu.Lock()
 		p.supervisor = sup

@@ -1,25 +1,22 @@
 //go:build linux
 
-package program
+package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
 )
 
-// adminPassword returns the password of auth.admin.
-func adminPassword(a config.Auth) (string, error) {
+// AdminPassword returns the password of auth.admin.
+func AdminPassword(a config.Auth) (string, error) {
 	if a.AdminPasswordFile == "" {
 		return a.AdminPassword, nil
 	}
@@ -35,11 +32,11 @@ func adminPassword(a config.Auth) (string, error) {
 }
 
 // addFirstAdmin adds auth.admin if there are no users. After an error the server must not serve, because it would be open.
-func (s *servers) addFirstAdmin(ctx context.Context, a config.Auth, users *access.Set) error {
+func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access.Set) error {
 	if a.Admin == "" || !users.IsEmpty() && users != access.OnlyLocal {
 		return nil
 	}
-	password, err := adminPassword(a)
+	password, err := AdminPassword(a)
 	if err != nil {
 		return err
 	}
@@ -50,14 +47,14 @@ func (s *servers) addFirstAdmin(ctx context.Context, a config.Auth, users *acces
 }
 
 // accessWarnings returns what an operator should know about the logins at this server.
-func (s *servers) accessWarnings(users *access.Set) (all []metadata.Warning) {
-	at, _ := s.listener.Addr().(*net.TCPAddr)
+func (s *Server) accessWarnings(users *access.Set) (all []metadata.Warning) {
+	at, _ := s.opt.Listeners.Clients.Addr().(*net.TCPAddr)
 	switch anonymous := s.service.Gate().Anonymous(); {
 	case users.IsEmpty() && !at.IP.IsLoopback():
 		return []metadata.Warning{{What: fmt.Sprintf("there are no users, so everybody who reaches %s may read and delete everything", at),
 			Fix: "add an administrator with trunkline user add NAME --admin; see docs/security.md"}}
-	case users.IsEmpty() && s.openHTTP:
-		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, so everybody that reaches %s may read and delete everything", s.web.Addr()),
+	case users.IsEmpty() && s.http != nil && s.opt.Config.Auth.OpenHTTP:
+		return []metadata.Warning{{What: fmt.Sprintf("there are no users and auth.open_http is on, so everybody that reaches %s may read and delete everything", s.opt.Listeners.HTTPAddress()),
 			Fix: "add an administrator with trunkline user add NAME --admin, or remove the setting; see docs/http.md"}}
 	case users.IsEmpty():
 		return nil
@@ -86,54 +83,29 @@ func (s *servers) accessWarnings(users *access.Set) (all []metadata.Warning) {
 	return all
 }
 
-// localFile is in the data directory while the server runs, and has two lines: the paths of the local socket and of the
-// directory. The second shows that a copy of the directory has no server.
-const localFile = "local-socket"
-
 // localListener is the Unix socket for bridges, and for an operator without a password. Only the server's own account can
 // enter its directory.
 type localListener struct {
-	*net.UnixListener
+	net.Listener
 	clients net.Addr // of the listener for other clients
-	file    string
-}
-
-func listenLocally(runDir string, data *datadir.Dir, clients net.Listener, log *slog.Logger) (*localListener, error) {
-	at := &net.UnixAddr{Net: "unix", Name: filepath.Join(runDir, "local")}
-	_ = os.Remove(at.Name) // of a killed server
-	socket, err := net.ListenUnix(at.Net, at)
-	if err != nil {
-		return nil, fmt.Errorf("listen for bridges and local commands: %w", err)
-	}
-	l := &localListener{socket, reachable(clients), filepath.Join(data.Path, localFile)}
-	if err := os.WriteFile(l.file, []byte(at.Name+"\n"+data.Path+"\n"), 0o600); err != nil { // a server must start on a full disk
-		log.Warn("trunkline --data will not find the server", "err", err, "do", "use trunkline -s unix:"+at.Name)
-	}
-	return l, nil
 }
 
 // Accept implements net.Listener.
-func (l *localListener) Accept() (net.Conn, error) {
-	nc, err := l.AcceptUnix()
+func (l localListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return localConn{nc, l.clients}, nil
+	return localConn{transport.NewConn(nc), l.clients}, nil
 }
 
 // Close implements net.Listener. It may be called more than once.
-func (l *localListener) Close() error {
-	_ = os.Remove(l.file) // it may not exist
-	if err := l.UnixListener.Close(); !errors.Is(err, net.ErrClosed) {
-		return err
-	}
-	return nil
-}
+func (l localListener) Close() error { return closeListener(l.Listener) }
 
 // localConn has addresses that INFO and the audit log can show.
 type localConn struct {
-	*net.UnixConn
-	server net.Addr
+	*transport.Conn // keeps the access to the socket, for sendfile
+	server          net.Addr
 }
 
 // LocalAddr implements net.Conn.

@@ -1,6 +1,6 @@
 //go:build linux
 
-package program
+package server
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 
@@ -37,11 +36,13 @@ func newNode(cfg config.Config, data *datadir.Dir, o cluster.Options) (*cluster.
 	if o.Addresses.Clients == "" {
 		return nil, fmt.Errorf("listen is %s, but no address of this machine was found at which other brokers reach it; set advertise to HOST:PORT", cfg.Listen)
 	}
-	secrets, err := readSecrets(cfg.Cluster)
+	secrets, err := ReadSecrets(cfg.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	o.Data, o.Local, o.Secrets, o.Software = data, local(data, o.Logger), secrets, version
+	o.Data = data
+	o.Local = local(data, o.Logger)
+	o.Secrets = secrets
 	o.Rack = cfg.Cluster.Rack
 	o.Timing = replication.Timing{LagMax: cfg.Cluster.ReplicaLagMax, Session: cfg.Cluster.Session, Publish: cfg.Limits.PublishTimeout}
 	o.Recover, o.LostBrokers, o.Store = cfg.Recovery.Wanted, cfg.Recovery.LostBrokers, storeNames(cfg)
@@ -96,7 +97,7 @@ func local(data *datadir.Dir, log *slog.Logger) cluster.Local {
 			return all.Entries, errors.Join(err, s.Close())
 		},
 		SetAside: func() error {
-			if err := os.Rename(path, path+".copied"); !errors.Is(err, fs.ErrNotExist) {
+			if err := data.FS.Replace(path, path+".copied"); !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
 			return nil

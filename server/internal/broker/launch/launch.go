@@ -1,0 +1,74 @@
+// Package launch is the boundary between a server and the way in which its plugins run. The program runs them as child
+// processes, with Processes. Tests of whole clusters run them inside their own process.
+package launch
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/plugins/host"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/plugins/partitioner"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+// The kinds of plugins.
+const (
+	KindStorage     = "storage"
+	KindPartitioner = "partitioner"
+	KindMetadata    = "metadata"
+	KindBridge      = "bridge"
+)
+
+// Launcher runs the plugins of one data directory.
+type Launcher interface {
+	// Supervise returns a supervisor that has not started its plugin yet.
+	Supervise(spec Spec, o host.Options) Supervisor
+	// Listen opens the Unix socket at which bridges reach their server. Only the server's own account can connect.
+	Listen() (net.Listener, error)
+	// Close is called when all supervisors have ended and the socket is closed.
+	Close() error
+}
+
+// Supervisor keeps one plugin running. host.Supervisor documents the methods.
+type Supervisor interface {
+	Start(ctx context.Context) error
+	Run(ctx context.Context) error
+	Reload(ctx context.Context) error
+	Status() host.Status
+	Unfit() bool
+	Blame(err error)
+}
+
+// Spec describes a plugin. host.Spec documents the fields.
+type Spec struct {
+	Kind, Name string
+	Config     []byte
+	Executable func() (*host.Executable, error) // nil: the plugin is part of the server's program
+	Overlap    bool
+	OnUp       func(ctx context.Context, inst *Instance) error
+	OnDown     func(inst *Instance, err error)
+	OnFault    func(err error) // may be nil
+}
+
+// Instance is one run of a plugin. Of the contracts, it has only that of its kind.
+type Instance struct {
+	Storage     storage.Plugin
+	Metadata    metadata.Store
+	Partitioner Partitioner
+	Bridge      func(ctx context.Context) (bridge.Status, error)
+
+	Executable *host.Executable // of a third party's plugin
+	PID        func() int
+	Kill       func(reason error) // does not wait; the supervisor starts a successor
+}
+
+// Partitioner is the client of a partitioner plugin. partitionerrpc.Client documents the methods.
+type Partitioner interface {
+	partitioner.Partitioner
+	AssignWithin(ctx context.Context, limit time.Duration, r partitioner.AssignRequest, to []partition.ID) error
+	Close() error
+}

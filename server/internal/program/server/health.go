@@ -1,0 +1,53 @@
+//go:build linux
+
+package server
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+)
+
+// health holds the result of /readyz.
+type health struct {
+	ready atomic.Pointer[func() error]
+	data  atomic.Pointer[datadir.Dir] // nil: it is not open yet
+}
+
+// is has another ask why the server does not serve.
+func (h *health) is(ready func() error) { h.ready.Store(&ready) }
+
+// isNot says why the server does not serve.
+func (h *health) isNot(why string) { h.is(func() error { return errors.New(why) }) }
+
+// now leaves the reasons out once there are users, because they have names and addresses, and a probe needs no login.
+func (h *health) now() error {
+	err := (*h.ready.Load())()
+	if data := h.data.Load(); err == nil || data == nil || !data.HasUsers() {
+		return err
+	}
+	if _, serves := errors.AsType[web.Warnings](err); serves {
+		return web.Warnings{"there are problems, which trunkline doctor shows"}
+	}
+	return web.ErrNotReady
+}
+
+// readiness returns the result of /readyz for a broker that has started.
+func readiness(b *broker.Broker) error {
+	if err := b.Ready(); err != nil {
+		return err
+	}
+	var warnings web.Warnings
+	for _, p := range b.Health().Problems {
+		if p.Kind != broker.ProblemAccess { // a stranger must not learn that
+			warnings = append(warnings, p.What)
+		}
+	}
+	if len(warnings) == 0 {
+		return nil
+	}
+	return warnings
+}

@@ -1,0 +1,200 @@
+//go:build linux
+
+// Package server connects the layers of the core to one broker. It takes from its caller all that leads outside: ports,
+// dialer, file system and plugins. Signals and flags belong to package program, so one process can run several servers.
+package server
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/launch"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/monitor"
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
+	"github.com/trunkline-mq/trunkline/server/internal/transport"
+)
+
+// Options configure a Server.
+type Options struct {
+	Config    config.Config
+	Listeners Listeners // the server closes them
+	Dialer    transport.Dialer
+	FS        vfs.FS // has the data directory
+	// Launcher is called once, when the data directory is locked. The server closes the result.
+	Launcher func(data *datadir.Dir) (launch.Launcher, error)
+	Metadata pluginpool.Metadata
+	Version  string
+	Logger   *slog.Logger
+}
+
+// Listeners are the ports of a server. Their addresses are of the type *net.TCPAddr.
+type Listeners struct {
+	Clients net.Listener // also for other brokers
+	HTTP    net.Listener // nil: there is no HTTP
+	Kafka   net.Listener // nil: Kafka's protocol is not offered
+}
+
+// Close closes the listeners that are open.
+func (l Listeners) Close() error {
+	return errors.Join(closeListener(l.HTTP), closeListener(l.Clients), closeListener(l.Kafka))
+}
+
+// HTTPAddress returns the address of the HTTP port, or "-" if there is none.
+func (l Listeners) HTTPAddress() string {
+	if l.HTTP == nil {
+		return "-"
+	}
+	return l.HTTP.Addr().String()
+}
+
+// Server is one broker with all its front ends. Only one goroutine at a time may call its methods.
+type Server struct {
+	opt   Options       // immutable, so its Config is that of the start
+	cfg   config.Config // the newest configuration
+	log   *slog.Logger
+	ended chan error // has the first reason for which the server must end
+
+	// These are immutable after Start.
+	certs    *certificates
+	http     *web.Server // nil: there is no HTTP
+	gate     *web.Gate   // of the console and the API
+	data     *datadir.Dir
+	launcher launch.Launcher
+	writes   *monitor.Writes
+	node     *cluster.Node // nil: there is no cluster
+	broker   *broker.Broker
+	bridges  *bridges
+	*layers
+
+	health    health
+	accepting sync.WaitGroup // the loops of the ports for clients
+	closers   []func() error // of the parts that were started, in that order
+}
+
+// New returns a server that is not started.
+func New(o Options) *Server {
+	return &Server{opt: o, cfg: o.Config, log: o.Logger, ended: make(chan error, 1), writes: monitor.NewWrites()}
+}
+
+// Start returns when the server accepts clients. It may wait for the data directory, the metadata store and other
+// brokers, until ctx ends. After an error everything is closed. Otherwise the caller must call Close.
+func (s *Server) Start(ctx context.Context) error {
+	if err := s.start(ctx); err != nil {
+		return errors.Join(err, s.closeParts())
+	}
+	return nil
+}
+
+// DataPath returns the absolute path of the data directory. The server must have started.
+func (s *Server) DataPath() string { return s.data.Path }
+
+// Ended delivers one value when the server cannot go on, and the caller must close it. The value is the fault, or nil
+// if the end is in order, as for a broker that was removed from its cluster.
+func (s *Server) Ended() <-chan error { return s.ended }
+
+// end asks the caller to close the server. Only the first reason counts.
+func (s *Server) end(why error) {
+	select {
+	case s.ended <- why:
+	default:
+	}
+}
+
+// Reload applies a configuration in which only keys have changed that need no restart.
+func (s *Server) Reload(cfg config.Config) {
+	s.cfg = cfg
+	s.broker.Tune(creation(cfg))
+	s.broker.Cleaner().Tune(cleanerLimits(cfg))
+	s.tune(cfg, s.log)
+	s.logPluginChanges()
+	s.bridges.apply(cfg.Bridges)
+}
+
+// Retire hands the partitions over, closes the client port, and asks the clients to go to other servers in their own
+// time. It returns when they have left or ctx has ended. The caller then calls Close.
+func (s *Server) Retire(ctx context.Context) error {
+	s.health.isNot("going down: clients are told to go elsewhere")
+	s.handOver(ctx)
+	err := closeListener(s.opt.Listeners.Clients)
+	times := s.cfg.Limits.LameDuck
+	s.log.Info("draining: clients are asked to reconnect to other servers", "grace", times.Grace.String(), "spread", times.Spread.String())
+	s.clients.Retire(ctx, times.Grace, times.Spread)
+	return err
+}
+
+// Close hands the partitions over, sends the pending answers, and stops all parts. The end of ctx ends the waits for
+// other brokers and for clients.
+func (s *Server) Close(ctx context.Context) error {
+	s.health.isNot("going down")
+	s.handOver(ctx)
+	s.bridges.close() // they are clients
+	err := s.drain(ctx)
+	s.endHTTP()
+	return errors.Join(err, s.closeParts())
+}
+
+// handOver makes other brokers the leaders, while clients are still served.
+func (s *Server) handOver(ctx context.Context) {
+	if s.node != nil {
+		s.groups.SaveDeliveries()
+		s.node.Replicas().Leave(ctx)
+	}
+}
+
+// drainTime is how long clients may take to read their answers when the server closes.
+const drainTime = 5 * time.Second
+
+// drain closes the ports for clients, and ends each connection after its pending answers.
+func (s *Server) drain(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, drainTime)
+	defer cancel()
+	var tasks sync.WaitGroup
+	tasks.Go(s.broker.EndChanges) // clients may wait for them
+	err := errors.Join(closeListener(s.opt.Listeners.Clients), closeListener(s.opt.Listeners.Kafka))
+	s.kafka.Shutdown(ctx)
+	tasks.Go(func() { s.gate.Shutdown(ctx) })
+	s.clients.Shutdown(ctx)
+	tasks.Wait()
+	s.accepting.Wait()
+	return err
+}
+
+// closeLater notes how a part that was started is closed.
+func (s *Server) closeLater(closer func() error) { s.closers = append(s.closers, closer) }
+
+// stopLater is closeLater for a part that cannot fail.
+func (s *Server) stopLater(stop func()) {
+	s.closeLater(func() error {
+		stop()
+		return nil
+	})
+}
+
+// closeParts closes the parts that were started, the last one first.
+func (s *Server) closeParts() (err error) {
+	for _, closer := range slices.Backward(s.closers) {
+		err = errors.Join(err, closer())
+	}
+	return err
+}
+
+func closeListener(l net.Listener) error {
+	if l == nil {
+		return nil
+	}
+	if err := l.Close(); !errors.Is(err, net.ErrClosed) {
+		return err
+	}
+	return nil
+}

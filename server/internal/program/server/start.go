@@ -1,0 +1,158 @@
+//go:build linux
+
+package server
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/cluster"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/front/text"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+)
+
+// start starts the parts, from the lowest to the front ends.
+func (s *Server) start(ctx context.Context) (err error) {
+	ports := s.opt.Listeners
+	s.closeLater(ports.Close)
+	s.certs, err = loadCertificates(s.cfg, clusterAddresses(s.cfg, ports.Clients, nil).Peers)
+	if err != nil {
+		return err
+	}
+	s.health.isNot("starting")
+	s.serveHTTP()
+	if err := s.openData(ctx); err != nil {
+		return err
+	}
+	s.health.isNot("starting: plugins are started and topics opened")
+	begin := time.Now()
+	if err := s.startBroker(ctx); err != nil {
+		return err
+	}
+	identity := s.newIdentity()
+	if err := s.startLayers(identity); err != nil {
+		return err
+	}
+	if err := s.addFirstAdmin(ctx, s.cfg.Auth, s.broker.Users()); err != nil {
+		s.streams.Close()
+		return err
+	}
+	for _, w := range s.accessWarnings(s.broker.Users()) {
+		s.log.Warn(w.What, "do", w.Fix)
+	}
+	s.addMonitoring(identity, begin)
+	s.serveClients()
+	s.bridges.apply(s.cfg.Bridges)
+	s.watchProblems()
+	s.addConsoleAndAPI()
+	s.health.is(func() error { return readiness(s.broker) })
+	return nil
+}
+
+// openData opens the data directory. It may have to wait for another server.
+func (s *Server) openData(ctx context.Context) (err error) {
+	waited := false
+	s.data, err = datadir.Open(ctx, s.opt.FS, s.cfg.Data, int(s.cfg.BrokerID), func(holder string) {
+		waited = true
+		s.health.isNot(fmt.Sprintf("waiting for the data directory %s: another server has it (%s)", s.cfg.Data, holder))
+		s.log.Warn("another server uses the data directory; this one will take over when it ends", "data", s.cfg.Data, "holder", holder,
+			"http", s.opt.Listeners.HTTPAddress(), "gives_up_after", datadir.LockWait.String(), "do", "stop one of them, or name another directory with --data")
+	})
+	if err != nil {
+		return err
+	}
+	if waited {
+		s.log.Warn("the other server has ended; this one uses the data directory now", "data", s.data.Path)
+	}
+	s.closeLater(s.data.Close)
+	s.health.data.Store(s.data)
+	return nil
+}
+
+// startBroker starts the plugins, joins the cluster if there is one, and reads the topics.
+func (s *Server) startBroker(ctx context.Context) error {
+	ports := s.opt.Listeners
+	addresses := clusterAddresses(s.cfg, ports.Clients, ports.HTTP)
+	addresses.Kafka, _ = kafkaAddress(s.cfg, ports.Kafka)
+	node, err := newNode(s.cfg, s.data, cluster.Options{
+		Addresses: addresses, Listener: ports.Clients.Addr(), Dialer: s.opt.Dialer, TLS: s.certs.tls, Software: s.opt.Version, Fail: s.end, Logger: s.log,
+	})
+	if err != nil {
+		return err
+	}
+	s.launcher, err = s.opt.Launcher(s.data)
+	if err != nil {
+		return err
+	}
+	s.closeLater(s.launcher.Close)
+	s.broker, err = broker.New(s.brokerOptions(node))
+	if err != nil {
+		return err
+	}
+	if err := s.broker.Start(ctx); err != nil {
+		return err
+	}
+	s.closeLater(s.broker.Close)
+	if node != nil && node.Joined() {
+		s.node = node
+	}
+	return nil
+}
+
+// startLayers adds the layers above the broker, which have no clients yet.
+func (s *Server) startLayers(identity text.Identity) error {
+	ports := s.opt.Listeners
+	socket, err := s.launcher.Listen()
+	if err != nil {
+		return err
+	}
+	local := localListener{socket, reachable(ports.Clients)}
+	s.closeLater(local.Close)
+	s.bridges = &bridges{log: s.log, launcher: s.launcher, server: "unix:" + local.Addr().String()}
+	front := fronts{s.textOptions(identity, local), ports.Kafka}
+	services := serviceOptions(s.cfg, s.broker, s.bridges, s.data)
+	if s.node != nil {
+		front.Peers = s.node
+		services.Balancer = s.node.Balancer(s.broker)
+	}
+	s.layers = newLayers(s.cfg, s.data, services, front)
+	s.stopLater(s.layers.close)
+	s.gate = web.NewGate(web.GateOptions{
+		Service: s.service, Commands: s.clients, Listener: ports.Clients.Addr(), Open: s.cfg.Auth.OpenHTTP,
+		Records: &records.Log{PayloadMax: s.cfg.Limits.Payload, PublishTimeout: s.cfg.Limits.PublishTimeout},
+	})
+	return nil
+}
+
+// serveClients accepts clients and other brokers, and then announces this one to its cluster.
+func (s *Server) serveClients() {
+	if s.node != nil {
+		s.node.Start(s.broker, clusterClients{s.clients, s.jetStream}, s.router)
+		s.stopLater(s.node.Close)
+	}
+	s.stopLater(s.streams.Close) // while the other brokers can be reached
+	ports := s.opt.Listeners
+	if ports.Kafka != nil {
+		s.accepting.Go(func() { s.end(s.kafka.Serve(ports.Kafka)) })
+		s.log.Info("the port for Kafka's clients is ready", "address", ports.Kafka.Addr().String())
+	}
+	s.accepting.Go(func() { s.end(s.clients.Serve(ports.Clients)) })
+	if s.node != nil {
+		s.node.Register()
+	}
+}
+
+func (s *Server) watchProblems() {
+	ctx, stop := context.WithCancel(context.Background())
+	var task sync.WaitGroup
+	task.Go(func() { s.reportProblems(ctx) })
+	s.stopLater(func() {
+		stop()
+		task.Wait()
+	})
+}
