@@ -144,15 +144,18 @@ var layers = map[string][]string{
 	"clients/cli/failover":         {"clients/go"},
 	"clients/cli/topiccopy":        {"protocol", "clients/go", "clients/cli/failover"},
 
-	"server":                          {"server/internal/program"},
-	"server/trunkline-server":         {"server/internal/program"},
-	"server/test/harness":             {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
-	"server/test/harness/kafkad":      {"server/test/harness"},
-	"server/test/harness/testcluster": {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
-	"server/test/harness/kafkaconn":   {"server/test/harness", "protocol"},
-	"server/test/harness/cputime":     {},
-	"server/test/harness/manual":      {},
-	"server/test/harness/natsd":       {"server/test/harness"},
+	"server":                           {"server/internal/program"},
+	"server/trunkline-server":          {"server/internal/program"},
+	"server/test/harness":              {"clients", "plugins/metadata/zookeeper/zookeepertest", "protocol"},
+	"server/test/harness/kafkad":       {"server/test/harness"},
+	"server/test/harness/testcluster":  {"server/test/harness", "plugins/metadata/zookeeper/zookeepertest", "plugins/metadata/etcd/etcdtest", "protocol"},
+	"server/test/harness/kafkaconn":    {"server/test/harness", "protocol"},
+	"server/test/harness/cputime":      {},
+	"server/test/harness/sim":          {"server/test/harness", "server/internal", "plugins", "protocol"},
+	"server/test/harness/sim/memnet":   {},
+	"server/test/harness/sim/memstore": {"plugins/metadata"},
+	"server/test/harness/manual":       {},
+	"server/test/harness/natsd":        {"server/test/harness"},
 }
 
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
@@ -222,7 +225,7 @@ var knows = map[string][]string{
 	"google.golang.org/protobuf":          {"*rpc", "plugins/host", "plugins/sdk", "protocol/pluginpb/*"},
 	module + "protocol/pluginpb":          {"*rpc"},
 	module + "internal/vfs/faultfs":       {"plugins/storage/storagetest"},
-	module + "internal/vfs/crashfs":       {},
+	module + "internal/vfs/crashfs":       {"server/test/harness/sim"},
 }
 
 // impure are the packages that reach the world outside, which protocol must not.

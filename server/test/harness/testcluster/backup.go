@@ -30,7 +30,7 @@ func Restore(t testing.TB, dir, backup string) {
 	}
 }
 
-// ReplaceZooKeeper restarts ZooKeeper or etcd with other data: a backup for each server, or none. It returns backups
+// ReplaceZooKeeper restarts a real ZooKeeper or etcd with other data: a backup for each server, or none. It returns backups
 // of the data that the servers had.
 func (c *Cluster) ReplaceZooKeeper(backups ...string) (before []string) {
 	c.t.Helper()
@@ -39,8 +39,9 @@ func (c *Cluster) ReplaceZooKeeper(backups ...string) (before []string) {
 	}
 	backups = append(backups, make([]string, len(c.Stores))...)
 	for i, s := range c.Stores {
-		before = append(before, Backup(c.t, s.Data()))
-		Restore(c.t, s.Data(), backups[i])
+		dir := s.(interface{ Data() string }).Data()
+		before = append(before, Backup(c.t, dir))
+		Restore(c.t, dir, backups[i])
 		s.Restart()
 	}
 	for _, s := range c.Stores {
@@ -52,6 +53,6 @@ func (c *Cluster) ReplaceZooKeeper(backups ...string) (before []string) {
 // SetFlags sets more flags for the next starts of all brokers.
 func (c *Cluster) SetFlags(flags ...string) {
 	for _, b := range c.Brokers {
-		b.Server.Flags = flags
+		b.SetFlags(flags...)
 	}
 }

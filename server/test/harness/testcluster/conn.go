@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -21,14 +22,21 @@ type Conn struct {
 	in *bufio.Reader
 }
 
-// Dial connects to the broker through its proxy.
+// Dial connects to the broker as a client.
 func (b *Broker) Dial() (*Conn, error) {
-	nc, err := net.DialTimeout("tcp", b.Address, harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	defer cancel()
+	nc, err := b.cluster.DialContext(ctx, "tcp", b.Address)
 	if err != nil {
 		return nil, err
 	}
 	c := &Conn{nc: nc, in: bufio.NewReader(nc)}
-	if _, err := c.ReadLine(); err != nil {
+	_, err = c.ReadLine()
+	if login := b.cluster.login.Load(); login != nil && err == nil {
+		c.Send(*login)
+		_, err = c.ReadLine() // after a refusal the next request fails
+	}
+	if err != nil {
 		c.Close()
 		return nil, err
 	}

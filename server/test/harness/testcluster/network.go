@@ -3,12 +3,14 @@ package testcluster
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"io"
 	"net"
 	"slices"
 	"sync"
 	"testing"
+	"time"
 )
 
 // Nodes of the network are the brokers, by their ids, and these two.
@@ -20,9 +22,10 @@ const (
 // direction is one direction of all connections between two nodes, whichever of them has dialled.
 type direction struct{ from, to int }
 
-// Network consists of the proxies of a cluster. It is safe for concurrent use.
+// Network carries all connections of a cluster. It is safe for concurrent use.
 type Network struct {
-	tasks sync.WaitGroup
+	tasks   sync.WaitGroup
+	latency time.Duration // immutable once there are connections
 
 	mu        sync.Mutex
 	changed   *sync.Cond // signalled when a cut or a link ends
@@ -46,6 +49,9 @@ func newNetwork(t testing.TB) *Network {
 	t.Cleanup(n.close)
 	return n
 }
+
+// SetLatency sets the time that data needs from one node to another. Call it before the first connection.
+func (n *Network) SetLatency(d time.Duration) { n.latency = d }
 
 // CutOneWay holds back all bytes from one node to another, and the ends of connections too.
 func (n *Network) CutOneWay(from, to int) {
@@ -144,10 +150,52 @@ func (n *Network) proxy(t testing.TB, dialer, target int, dial func() (net.Conn,
 				_ = near.Close()
 				continue
 			}
-			n.tasks.Go(func() { n.serve(&link{dialer: dialer, target: target, near: near, far: far}) })
+			n.Join(dialer, target, near, far)
 		}
 	})
 	return listener.Addr().String()
+}
+
+// Join carries the data between the far ends of a dialer's and a target's connection, and closes them at its end.
+func (n *Network) Join(dialer, target int, near, far net.Conn) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.closed {
+		_, _ = near.Close(), far.Close()
+		return
+	}
+	n.tasks.Go(func() { n.serve(&link{dialer: dialer, target: target, near: near, far: far}) })
+}
+
+// Pass returns nil when a message that needs no connection has passed from one node to another. It waits during a cut.
+func (n *Network) Pass(ctx context.Context, from, to int, message []byte) error {
+	n.delay()
+	way := direction{from, to}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.cuts[way] {
+		defer context.AfterFunc(ctx, n.wake)()
+	}
+	for n.cuts[way] && ctx.Err() == nil {
+		n.changed.Wait()
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	n.triggerLocked(way, message)
+	return nil
+}
+
+func (n *Network) wake() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.changed.Broadcast()
+}
+
+func (n *Network) delay() {
+	if n.latency > 0 {
+		<-time.After(n.latency)
+	}
 }
 
 func (n *Network) serve(l *link) {
@@ -165,7 +213,7 @@ func (n *Network) serve(l *link) {
 		n.forward(l, l.near, l.far)
 	})
 	var requests io.Reader = l.near
-	if l.target != ZooKeeper {
+	if l.dialer == Clients {
 		requests = n.identify(l)
 	}
 	n.forward(l, l.far, requests)
@@ -196,6 +244,7 @@ func (n *Network) forward(l *link, to net.Conn, from io.Reader) {
 	buf := make([]byte, 32<<10)
 	for {
 		size, err := from.Read(buf)
+		n.delay()
 		n.waitUntilOpen(l, to, buf[:size])
 		_, _ = to.Write(buf[:size]) // the other direction delivers the end of the receiver, unless it is cut
 		if err != nil {
@@ -208,15 +257,20 @@ func (n *Network) forward(l *link, to net.Conn, from io.Reader) {
 func (n *Network) waitUntilOpen(l *link, to net.Conn, data []byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	way, back := direction{l.dialer, l.target}, direction{l.target, l.dialer}
+	way := direction{l.dialer, l.target}
 	if to == l.near {
-		way, back = back, way
+		way = direction{l.target, l.dialer}
 	}
 	for n.cuts[way] && n.links[l] {
 		n.changed.Wait()
 	}
+	n.triggerLocked(way, data)
+}
+
+// triggerLocked carries out CutAnswersAfter for data that passes.
+func (n *Network) triggerLocked(way direction, data []byte) {
 	if marker := n.triggers[way]; marker != nil && bytes.Contains(data, marker) {
 		delete(n.triggers, way)
-		n.cuts[back] = true
+		n.cuts[direction{way.to, way.from}] = true
 	}
 }

@@ -3,13 +3,13 @@ package testcluster
 import (
 	"bytes"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
@@ -35,6 +35,9 @@ func Await(t testing.TB, what string, try func() error) {
 // WaitConnected waits until each broker is connected to the others and to ZooKeeper. It returns the controller.
 func (c *Cluster) WaitConnected() (controller *Broker) {
 	c.t.Helper()
+	if c.Options.Alone {
+		return c.Brokers[0]
+	}
 	type member struct{ State string }
 	for _, b := range c.Brokers {
 		Await(c.t, fmt.Sprintf("broker %d is connected", b.ID), func() error {
@@ -153,17 +156,21 @@ func (b *Broker) ReadAll(topic string, partition int) (all []Record) {
 
 // Dir returns the directory of the broker's replica of a partition.
 func (b *Broker) Dir(topic string, partition int) string {
-	return filepath.Join(b.Server.Data, "logs", fmt.Sprintf("%s-%d", topic, partition))
+	return filepath.Join(b.Data, "logs", fmt.Sprintf("%s-%d", topic, partition))
 }
 
 // Copy reads the broker's segment files of a partition. It returns the valid batches and their records, which must not
 // be compressed.
 func (b *Broker) Copy(topic string, partition int) (batches []byte, records []Record) {
-	names, _ := filepath.Glob(filepath.Join(b.Dir(topic, partition), "*.log"))
+	dir := b.Dir(topic, partition)
+	entries, _ := b.Files().ReadDir(dir) // the broker may have no replica
 	var it codec.Reader
 	defer it.Close()
-	for _, name := range names {
-		rest, _ := os.ReadFile(name) // a running broker may have deleted it
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) != ".log" {
+			continue
+		}
+		rest, _ := vfs.ReadWhole(b.Files(), filepath.Join(dir, e.Name()), 1<<31) // a running broker may have deleted it
 		for {
 			size, err := record.SizeOf(rest)
 			if err != nil || size > len(rest) || record.Batch(rest[:size]).Check() != nil {

@@ -1,0 +1,117 @@
+// Package sim runs the brokers of a testcluster.Cluster inside the test's process, under a fake clock. They are the
+// program's own servers, with the real stores, partitioners and bridges. Network, disks and metadata store are in
+// memory. README.md describes the differences from processes.
+package sim
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"net"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// Start starts a cluster and returns when all its brokers are connected. Call it inside Run.
+func Start(t testing.TB, o testcluster.Options) *testcluster.Cluster {
+	t.Helper()
+	if o.Etcd || o.Ensemble {
+		t.Fatal("use testcluster.Start for a test that needs etcd or an ensemble")
+	}
+	w := &world{t: t, metadata: memstore.NewBackend(), ports: make(map[string]port)}
+	return testcluster.StartOn(t, w, o)
+}
+
+// Listen opens a port of another program, such as a nats-server, at an address of the form IP:PORT. The program is
+// part of the node testcluster.Clients.
+func Listen(c *testcluster.Cluster, address string) net.Listener {
+	return c.Platform.(*world).clients.listen(address)
+}
+
+// Reload replaces the configuration file, and makes the running brokers apply it.
+func Reload(c *testcluster.Cluster, yaml string) {
+	c.SetConfig(yaml)
+	for _, m := range c.Platform.(*world).machines {
+		m.reload()
+	}
+}
+
+// world is the testcluster.Platform of one cluster.
+type world struct {
+	t        testing.TB
+	cluster  *testcluster.Cluster
+	metadata *memstore.Backend
+	clients  *sockets
+	machines []*machine
+	servers  sync.WaitGroup // all runs of servers, also the killed ones that still stop their goroutines
+
+	mu       sync.Mutex
+	ports    map[string]port // by address
+	lastPort uint16          // of the connections that were dialled
+}
+
+// latency is the time that a message needs from one node to another.
+const latency = 200 * time.Microsecond
+
+func (w *world) StartStores(c *testcluster.Cluster) []testcluster.Store {
+	w.cluster = c
+	c.SetLatency(latency)
+	w.clients = newSockets(w, testcluster.Clients)
+	w.t.Cleanup(func() {
+		w.clients.close()
+		w.servers.Wait()
+	})
+	return []testcluster.Store{w.metadata}
+}
+
+func (w *world) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return w.clients.DialContext(ctx, network, address)
+}
+
+const (
+	// diskBytes is the size of a disk, unless the options name another.
+	diskBytes = 4 << 30
+	syncTime  = 500 * time.Microsecond
+)
+
+func (w *world) NewMachine(b *testcluster.Broker) (testcluster.Machine, testcluster.Volume) {
+	o := w.cluster.Options
+	b.Address = addressOf(b.ID, 8765).String()
+	b.HTTP = addressOf(b.ID, 8766).String()
+	b.Data = "/simulated"
+	m := &machine{
+		world: w, broker: b,
+		disk: crashfs.NewDisk(crashfs.DiskOptions{Bytes: cmp.Or(o.DiskBytes, diskBytes), SyncTime: syncTime}),
+		args: []string{"--data", b.Data, "--listen", b.Address, "--http", b.HTTP, "--broker-id", strconv.Itoa(b.ID)},
+		env:  []string{"TRUNKLINE_STORAGE_RESERVE=1MiB"},
+	}
+	if o.Kafka {
+		b.Kafka = addressOf(b.ID, 9092).String()
+		m.args = append(m.args, "--kafka", b.Kafka)
+	}
+	if !o.Alone { // the launcher starts a client of w.metadata in the place of that plugin
+		m.args = append(m.args, "--zookeeper", addressOf(testcluster.ZooKeeper, 2181).String())
+	}
+	w.machines = append(w.machines, m)
+	return m, &volume{Disk: m.disk, files: m.disk.Mount()}
+}
+
+// volume is the test's view of a broker's disk.
+type volume struct {
+	*crashfs.Disk
+	files vfs.FS
+}
+
+func (v *volume) Files() vfs.FS { return v.files }
+
+// PowerLoss keeps none of the unsynced writes, all of them, only their lengths, or random sectors.
+func (v *volume) PowerLoss() { v.Disk.PowerLoss(rand.Uint64N(2 * crashfs.Random)) }
+
+func (v *volume) Remount() { v.files = v.Mount() }
