@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -40,10 +39,9 @@ var errMoved = errors.New("log was truncated; search again")
 // Index finds the records of one partition by subject. Its methods are safe for concurrent use.
 type Index struct {
 	part    *commitlog.Partition
-	fs      vfs.FS
+	set     *Set
 	dir     string        // of its files
 	records record.Offset // offsets in a range
-	logger  *slog.Logger
 
 	turn chan struct{} // holds one token; its owner reads the log and changes the tail and the files
 	// These belong to the owner of turn.
@@ -149,7 +147,7 @@ func (x *Index) path(base record.Offset) string {
 	return filepath.Join(x.dir, fmt.Sprintf("%020d", base))
 }
 
-func (x *Index) file(base record.Offset) indexFile { return indexFile{x.fs, x.path(base)} }
+func (x *Index) file(base record.Offset) indexFile { return indexFile{x.set.fs, x.path(base)} }
 
 // newest returns the tail, or nil if the index is not open. complete reports whether the index has all records below
 // the high watermark.
@@ -175,7 +173,7 @@ const cleanedFile = "cleaned"
 // followCleaner removes all files unless they were written after the last compaction.
 func (x *Index) followCleaner(cleaned int64) error {
 	path := filepath.Join(x.dir, cleanedFile)
-	text, _ := vfs.ReadFile(x.fs, path)
+	text, _ := vfs.ReadFile(x.set.fs, path)
 	if stored, _ := strconv.ParseInt(string(text), 10, 64); stored == cleaned {
 		return nil
 	}
@@ -184,8 +182,8 @@ func (x *Index) followCleaner(cleaned int64) error {
 		return err
 	}
 	x.removeWrong(bases...)
-	if vfs.MakeDirsVolatile(x.fs, x.dir) == nil {
-		_ = indexFile{x.fs, path}.replace(strconv.AppendInt(nil, cleaned, 10)) // a failure only repeats the work
+	if vfs.MakeDirsVolatile(x.set.fs, x.dir) == nil {
+		_ = indexFile{x.set.fs, path}.replace(strconv.AppendInt(nil, cleaned, 10)) // a failure only repeats the work
 	}
 	return nil
 }
@@ -300,7 +298,7 @@ func (x *Index) refresh(ctx context.Context) (*tail, error) {
 	return t, nil
 }
 
-func (x *Index) remove(base record.Offset) { _ = x.fs.Remove(x.path(base)) }
+func (x *Index) remove(base record.Offset) { _ = x.set.fs.Remove(x.path(base)) }
 
 // removeWrong removes files that are about records which the log does not have any more. After a power loss, they must not
 // be there again beside newer files.
@@ -311,7 +309,7 @@ func (x *Index) removeWrong(bases ...record.Offset) {
 	if len(bases) == 0 {
 		return
 	}
-	_ = x.fs.SyncDir(x.dir)
+	_ = x.set.fs.SyncDir(x.dir)
 }
 
 // read adds records to t until it is full or has all records below the high watermark. After a truncation or a trim it
@@ -382,7 +380,7 @@ func (x *Index) save(ctx context.Context, t *tail) error {
 	if x.part.Truncations() != x.truncations.Load() {
 		return nil // last may be another batch; refresh removes what was lost
 	}
-	if err := vfs.MakeDirsVolatile(x.fs, x.dir); err != nil {
+	if err := vfs.MakeDirsVolatile(x.set.fs, x.dir); err != nil {
 		return fmt.Errorf("subject index of %s: %w", x.part.Name, err)
 	}
 	if err := x.file(t.base).replace(t.encode(last)); err != nil {
@@ -457,7 +455,7 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 
 // files returns the bases of all index files, in ascending order.
 func (x *Index) files() ([]record.Offset, error) {
-	entries, err := x.fs.ReadDir(x.dir)
+	entries, err := x.set.fs.ReadDir(x.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("subject index of %s: %w", x.part.Name, err)
 	}
@@ -468,7 +466,7 @@ func (x *Index) files() ([]record.Offset, error) {
 		}
 		base, err := strconv.ParseInt(e.Name(), 10, 64)
 		if err != nil || base < 0 || base%int64(x.records) != 0 {
-			_ = x.fs.Remove(filepath.Join(x.dir, e.Name()))
+			_ = x.set.fs.Remove(filepath.Join(x.dir, e.Name()))
 			continue
 		}
 		bases = append(bases, record.Offset(base))
@@ -487,7 +485,7 @@ func (x *Index) load(h *header) *tail {
 		}
 	})
 	if err != nil {
-		x.logger.Warn("subject index is built again", "partition", x.part.Name.Address(), "err", err)
+		x.set.log.Warn("subject index is built again", "partition", x.part.Name.Address(), "err", err)
 		return x.newTail(h.base)
 	}
 	t := x.emptyTail(h.base)
@@ -529,7 +527,7 @@ func (x *Index) rebuild(ctx context.Context, s span, reason error) error {
 	if x.file(s.base).find(s, nil, func([]byte, []uint32) {}) == nil { // another caller was faster
 		return nil
 	}
-	x.logger.Warn("subject index is built again", "partition", x.part.Name.Address(), "offset", int64(s.base), "err", reason)
+	x.set.log.Warn("subject index is built again", "partition", x.part.Name.Address(), "offset", int64(s.base), "err", reason)
 	t := x.newTail(s.base)
 	if err := x.read(ctx, t); err != nil {
 		return err
