@@ -1,6 +1,8 @@
 package iolock
 
 import (
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,4 +49,50 @@ func TestFreeLockAllocatesNothing(t *testing.T) {
 	if allocations != 0 {
 		t.Errorf("%v allocations for each of %d uses", allocations, taken)
 	}
+}
+
+func TestRWMutexKeepsWritersApartFromAllOthers(t *testing.T) {
+	const goroutines, rounds = 8, 2000
+	var m RWMutex
+	var all sync.WaitGroup
+	changes := 0 // odd while a writer has the lock
+	for range goroutines {
+		all.Go(func() {
+			for range rounds {
+				m.Lock()
+				changes++
+				runtime.Gosched()
+				changes++
+				m.Unlock()
+				m.RLock()
+				before := changes
+				runtime.Gosched()
+				if before%2 != 0 || changes != before {
+					t.Error("a writer has the lock together with a reader")
+				}
+				m.RUnlock()
+			}
+		})
+	}
+	all.Wait()
+	if changes != 2*goroutines*rounds {
+		t.Errorf("%d changes, want %d", changes, 2*goroutines*rounds)
+	}
+}
+
+func TestOnceLetsTimePassWhileCallersWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var once Once
+		var all sync.WaitGroup
+		begin := time.Now()
+		for range 3 {
+			all.Go(func() {
+				once.Do(func() { <-time.After(time.Hour) })
+				if waited := time.Since(begin); waited != time.Hour {
+					t.Errorf("Do returned after %v", waited)
+				}
+			})
+		}
+		all.Wait()
+	})
 }
