@@ -47,8 +47,3 @@ var cancelled = func() context.Context {
 	cancel()
 	return ctx
 }()
-
-var processStart = time.Now()
-
-// monotonicNow is time.Now for measuring durations. It reads one clock and not two.
-func monotonicNow() time.Time { return processStart.Add(time.Since(processStart)) }

@@ -22,7 +22,11 @@ type Replica struct {
 	driver  Driver           // nil like copy
 	machine *replica.Replica // guarded by inFlight.mu
 	written func()           // for logdir.Group
+	created time.Time
 }
+
+// now is time.Now for measuring durations. It reads one clock and not two.
+func (r *Replica) now() time.Time { return r.created.Add(time.Since(r.created)) }
 
 // Driver does the work of a Replica that needs other brokers or the metadata store. Only Confirm and
 // AwaitRemovals may block.
@@ -53,7 +57,7 @@ func (p *Partition) soleReplica(l Log) *Replica {
 			panic(fmt.Sprintf("a leader without followers refuses %T: %v", e, err))
 		}
 	}
-	return &Replica{part: p, log: l, machine: m}
+	return &Replica{part: p, created: time.Now(), log: l, machine: m}
 }
 
 // Attachment describes an open and checked log.
@@ -85,7 +89,7 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 		state.Epochs = append(state.Epochs, replica.EpochStart{Epoch: s.Epoch, Start: s.Start})
 		state.Epoch = max(state.Epoch, s.Epoch)
 	}
-	r := &Replica{part: p, log: a.Log, copy: a.Log, driver: a.Driver, machine: replica.New(a.Self, a.Settings, state)}
+	r := &Replica{part: p, created: time.Now(), log: a.Log, copy: a.Log, driver: a.Driver, machine: replica.New(a.Self, a.Settings, state)}
 	r.written = r.reportWritten
 	a.Log.LimitRetention(func() record.Offset {
 		if p.IsRemote() {
@@ -130,7 +134,7 @@ func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ erro
 	if _, renews := event.(replica.Lease); !renews {
 		r.wakeLocked()
 	}
-	effects, err := r.machine.Step(monotonicNow(), event)
+	effects, err := r.machine.Step(r.now(), event)
 	var next replica.Event
 	for _, effect := range effects {
 		switch e := effect.(type) {
