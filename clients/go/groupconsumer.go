@@ -7,11 +7,11 @@ import (
 	"iter"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fetch"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/member"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 )
 
 // GroupOption changes how a GroupConsumer works.
@@ -96,7 +96,7 @@ type GroupConsumer struct {
 	consumer *Consumer // has no addresses: the group assigns its partitions
 	opt      groupOptions
 	member   *member.Member
-	once     sync.Once
+	once     iolock.Once
 	err      error // result of Close
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -66,7 +66,7 @@ type streamSession struct {
 
 // reading is the part of a streamSession that handles messages.
 type reading struct {
-	mu       sync.Mutex   // held while a message is handled
+	mu       iolock.Mutex // held while a message is handled
 	over     bool         // guarded by mu
 	next     uint64       // guarded by mu; expected consumer sequence
 	highest  uint64       // guarded by mu; sequence of the newest message

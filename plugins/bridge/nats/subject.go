@@ -12,6 +12,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -42,7 +43,7 @@ type subjectSession struct {
 	waiting    int           // messages in the subscription at the last look
 	overflown  int           // messages that the subscription had dropped at the last look
 
-	mu      sync.Mutex   // held while a message is handled
+	mu      iolock.Mutex // held while a message is handled
 	targets *targets     // guarded by mu
 	dead    *deadLetters // guarded by mu
 }

@@ -20,6 +20,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -73,7 +74,7 @@ type Store struct {
 	workers sync.WaitGroup
 
 	stopped  atomic.Bool
-	stopOnce sync.Once
+	stopOnce iolock.Once
 	failure  atomic.Pointer[error] // the first error of a worker
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 
@@ -19,8 +20,8 @@ type failedOpen struct {
 
 // pluginCalls coordinates the calls that open partitions at the plugin.
 type pluginCalls struct {
-	transits  chan struct{} // one token for each descriptor that the plugin is sending
-	opens     sync.RWMutex  // read-locked during each open, and write-locked to kill the plugin
+	transits  chan struct{}  // one token for each descriptor that the plugin is sending
+	opens     iolock.RWMutex // read-locked during each open, and write-locked to kill the plugin
 	kills     KillLimiter
 	attaching bool                             // guarded by Dir.mu: Attach is running
 	failed    map[storage.Partition]failedOpen // guarded by Dir.mu

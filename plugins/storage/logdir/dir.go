@@ -23,6 +23,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -96,7 +97,7 @@ type Dir struct {
 
 // canary is the file whose probe shows that the file system works.
 type canary struct {
-	mu   sync.RWMutex // read-locked during a probe, which takes 2 µs; locked to replace the file
+	mu   iolock.RWMutex // read-locked during a probe, which takes 2 µs; locked to replace the file
 	file vfs.File
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/internal/suspect"
@@ -64,7 +65,7 @@ type sharedJournal struct {
 	dir  *Dir
 	opt  JournalOptions // zero: there is no journal
 	due  chan struct{}  // one slot; the journal is full, or needed and missing
-	turn sync.Mutex     // a token, held while the file is created, emptied, replayed or removed
+	turn iolock.Mutex   // a token, held while the file is created, emptied, replayed or removed
 
 	suspects suspect.Logs
 

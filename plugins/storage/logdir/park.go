@@ -6,18 +6,19 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 
 // activeUse tracks the users of the active file. Guarded by Log.mu.
 type activeUse struct {
-	count      int        // number of appends and syncs in progress
-	idle       *sync.Cond // signalled when count falls, when appends resume, and when the log goes offline
-	paused     bool       // no append may begin, because the log is being parked, sealed or truncated
-	appended   int64      // bytes of all appends so far
-	syncing    sync.Mutex // a token, held during a sync; see Log.syncActive
-	rewriting  sync.Mutex // a token, held during Replace and Mend
-	pluginEnds int        // number of plugin processes in a row that ended while they opened this log
+	count      int          // number of appends and syncs in progress
+	idle       *sync.Cond   // signalled when count falls, when appends resume, and when the log goes offline
+	paused     bool         // no append may begin, because the log is being parked, sealed or truncated
+	appended   int64        // bytes of all appends so far
+	syncing    iolock.Mutex // a token, held during a sync; see Log.syncActive
+	rewriting  iolock.Mutex // a token, held during Replace and Mend
+	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
 }
 
 func (l *Log) parked() bool {

@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/retention"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -107,9 +108,9 @@ func (s *Store) Describe(context.Context) (storage.Description, error) {
 type part struct {
 	name storage.Partition
 
-	mu       sync.Mutex // held over a call; Locate and Note may wait for one
-	gone     bool       // deleted while a caller waited for mu
-	instance string     // of the core that has, or had, the lease
+	mu       iolock.Mutex // held over a call; Locate and Note may wait for one
+	gone     bool         // deleted while a caller waited for mu
+	instance string       // of the core that has, or had, the lease
 	held     bool
 	lease    storage.LeaseEpoch // the newest
 	floor    record.Offset      // as it is on disk

@@ -2,10 +2,10 @@ package broker
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -17,7 +17,7 @@ type changes struct {
 	token chan struct{}                           // holds one element while a change is running
 	end   atomic.Pointer[context.CancelCauseFunc] // cancels the newest change
 	over  chan struct{}                           // closed by close
-	once  sync.Once                               // for close
+	once  iolock.Once                             // for close
 
 	incomplete atomic.Bool // some changes are not applied yet; reconcileLoop retries
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -79,7 +80,7 @@ type Coordinator struct {
 	replaced  chan struct{}        // see Replaced
 	refreshed sync.Map             // names of the partitions for which refreshLog has succeeded
 
-	loading sync.Mutex    // held while the groups are loaded or restored
+	loading iolock.Mutex  // held while the groups are loaded or restored
 	loaded  chan struct{} // closed when all groups are known
 
 	mu     sync.Mutex

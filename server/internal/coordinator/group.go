@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -37,7 +38,7 @@ type Member interface {
 type Group struct {
 	coordinator *Coordinator
 
-	admin    sync.Mutex // held during changes of the metadata, without mu
+	admin    iolock.Mutex // held during changes of the metadata, without mu
 	mu       sync.Mutex
 	meta     catalog.Group // its name and id do not change
 	set      group.Settings

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -46,7 +47,7 @@ type journal struct {
 	limit       atomic.Int64  // the next snapshot begins when written exceeds this
 	busy        atomic.Bool   // a snapshot is being written
 
-	mu   sync.Mutex
+	mu   iolock.Mutex
 	part *commitlog.Partition // nil: not opened yet
 
 	wake    chan struct{} // one slot: entries are queued

@@ -17,13 +17,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
 
@@ -65,9 +65,9 @@ type Dir struct {
 	lock      vfs.File
 
 	hasUsers   atomic.Bool
-	marking    sync.Mutex // held while the identity is written
-	hasJournal bool       // guarded by marking
-	lasting    int        // 0, FormatRemovals or FormatKafka; guarded by marking
+	marking    iolock.Mutex // held while the identity is written
+	hasJournal bool         // guarded by marking
+	lasting    int          // 0, FormatRemovals or FormatKafka; guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.

@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
@@ -49,7 +49,7 @@ type checkpoint struct {
 	wasClean bool                       // the last process has stopped with all replicas synced
 	loaded   atomic.Pointer[watermarks] // of the last process; nil after the start
 
-	writing sync.Mutex // held while the file is written
+	writing iolock.Mutex // held while the file is written
 	saved   watermarks
 }
 

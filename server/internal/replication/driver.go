@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -27,7 +28,7 @@ type driver struct {
 	leading   leading   // used only by tick
 	heirTried time.Time // of the last handover for a move; guarded by Manager.changing
 
-	altering sync.Mutex // held while settings are applied
+	altering iolock.Mutex // held while settings are applied
 
 	mu        sync.Mutex
 	effects   []replica.Effect    // for run; the state machine waits for the result of each

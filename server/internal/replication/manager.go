@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -80,7 +81,7 @@ type Manager struct {
 	session atomic.Pointer[session]
 	live    atomic.Pointer[liveSet]
 
-	changing sync.Mutex // held while parts are added or removed
+	changing iolock.Mutex // held while parts are added or removed
 	mu       sync.Mutex
 	topics   map[string]*Topic // by id
 	parts    map[catalog.PartID]*part

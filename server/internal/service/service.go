@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -61,7 +62,7 @@ type Service struct {
 	tuned        atomic.Pointer[Tuning]
 	users        atomic.Pointer[access.Set]
 	changes      accessChanges
-	applying     sync.Mutex // held while changed users are applied
+	applying     iolock.Mutex // held while changed users are applied
 	gate         *gate.Gate
 	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
 	waitlist     waitlist.List // wakes subscriptions that wait for new records

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -32,7 +33,7 @@ type Roster struct {
 	tasks   taskset.Set
 	letters atomic.Pointer[LetterCheck] // nil: SetLetterCheck was not called
 
-	adding sync.Mutex
+	adding iolock.Mutex
 	homes  atomic.Pointer[[]*Home] // by partition; replaced with adding held
 
 	mu      sync.Mutex

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -25,7 +26,7 @@ type queueMember struct {
 	member  atomic.Pointer[service.Consumer]   // nil: no member yet
 	remote  atomic.Pointer[relay.Subscription] // the same where another broker runs the group
 	joins   sync.Once                          // starts joinLater
-	joining sync.Mutex                         // held during join
+	joining iolock.Mutex                       // held during join
 
 	accepted atomic.Int64 // records that the socket has accepted
 	earlier  atomic.Int64 // records that were queued in earlier memberships

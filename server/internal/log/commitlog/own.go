@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -65,7 +65,7 @@ var _ rewritable = lent{}
 
 // cleaning is the Progress of a partition's replica on this broker.
 type cleaning struct {
-	saving     sync.Mutex               // a token, held while the progress is loaded or changed
+	saving     iolock.Mutex             // a token, held while the progress is loaded or changed
 	progress   atomic.Pointer[Progress] // nil: not loaded yet
 	era        atomic.Uint64            // grows when the log may get other records at its offsets
 	purgeLimit atomic.Int64             // see Replica.PurgeLimit

@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -86,7 +87,7 @@ type Partition struct {
 	writer sync.WaitGroup
 
 	inFlight    inFlight
-	turn        sync.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
+	turn        iolock.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
 	truncations truncations
 	cleaning    cleaning
 	watch       watchers

@@ -9,8 +9,8 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
@@ -113,8 +113,8 @@ type Store struct {
 	Path string
 	Feed // changed only by the methods of Store
 
-	turn        sync.Mutex // a token, held while the file is used; it guards the fields below
-	exists      bool       // the file was read or written
+	turn        iolock.Mutex // a token, held while the file is used; it guards the fields below
+	exists      bool         // the file was read or written
 	note        []byte
 	first, size int // bytes of the first frame and of the file; 0: the file must be written again
 }

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -44,7 +45,7 @@ type Role struct {
 	lastCourier atomic.Uint64
 	tallies     tallies
 
-	mu       sync.Mutex
+	mu       iolock.Mutex
 	services map[*roster.Home]*Service // of the present terms
 }
 
@@ -128,10 +129,10 @@ type Service struct {
 	cancel context.CancelFunc
 	tasks  taskset.Set
 
-	joining    sync.Mutex // held while a courier joins its group
-	making     sync.Mutex // held while a consumer of a work queue is created
-	changing   sync.Mutex // held while a storedConsumer is replaced
-	altering   sync.Mutex // held while a storedStream is replaced
+	joining    iolock.Mutex // held while a courier joins its group
+	making     iolock.Mutex // held while a consumer of a work queue is created
+	changing   iolock.Mutex // held while a storedConsumer is replaced
+	altering   iolock.Mutex // held while a storedStream is replaced
 	advisories advisories
 	queues     queues
 	pushWake   chan struct{} // one element: there are new push consumers

@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -45,7 +46,7 @@ type Relay struct {
 	client Client
 	task   sync.WaitGroup
 
-	mu      sync.Mutex
+	mu      iolock.Mutex
 	answers []func(frame []byte, err error) // of the commands without an answer, in their order
 	ended   error
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -40,8 +41,8 @@ type Session struct {
 	Stop  <-chan struct{} // closed when the client's connection ends
 	Owner Owner
 
-	opening     sync.Mutex // held while a connection is opened
-	subscribing sync.Mutex // held until a subscription has its answer, so that its lines are not mixed with those of others
+	opening     iolock.Mutex // held while a connection is opened
+	subscribing iolock.Mutex // held until a subscription has its answer, so that its lines are not mixed with those of others
 
 	mu     sync.Mutex
 	relay  *Relay
