@@ -122,7 +122,7 @@ func TestIncludedPluginsRunAndAreReloaded(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Alone: true})
 		for _, request := range []string{
-			"TOPIC CREATE cache store=memory partitions=2 partitioner=jump", "SEND cache#a one", "SEND files one",
+			"TOPIC CREATE cache storage=memory partitions=2 partitioner=jump", "SEND cache#a one", "SEND files one",
 			"PLUGIN RELOAD storage/memory", "PLUGIN RELOAD storage/filelog", "PLUGIN RELOAD partitioner/jump", "PLUGIN RELOAD metadata/embedded",
 			"SEND cache#a two", "SEND files two", "TOPIC CREATE other",
 		} {
