@@ -20,6 +20,8 @@ func Run(t *testing.T, test func(t *testing.T)) {
 	t.Setenv("TRUNKLINE_TEST_BUBBLE", t.Name()) // panics in a parallel test
 	emptyPools()
 	defer emptyPools()
+	usual := debug.SetGCPercent(400) // by default, collections take a third of the time
+	defer debug.SetGCPercent(usual)
 
 	ctx, stop := context.WithCancel(context.Background())
 	var watchdog sync.WaitGroup
@@ -58,9 +60,7 @@ func watchClock(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		var stacks strings.Builder
-		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder returns no error
-		waiters := stalledBy(stacks.String())
+		waiters := stalledBy(allStacks())
 		if waiters != "" && waiters == before {
 			debug.SetTraceback("all")
 			panic("fake time stands still, because these goroutines wait for a lock of package sync whose holder waits too. " +
@@ -68,6 +68,12 @@ func watchClock(ctx context.Context) {
 		}
 		before = waiters
 	}
+}
+
+func allStacks() string {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder returns no error
+	return stacks.String()
 }
 
 // stalledBy returns the stacks of a bubble's goroutines that wait for a lock, if all its others wait for time or for

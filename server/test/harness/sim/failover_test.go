@@ -1,12 +1,16 @@
 package sim_test
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -122,7 +126,7 @@ func TestIncludedPluginsRunAndAreReloaded(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{Alone: true})
 		for _, request := range []string{
-			"TOPIC CREATE cache storage=memory partitions=2 partitioner=jump", "SEND cache#a one", "SEND files one",
+			"TOPIC CREATE cache storage=memory retention.bytes=1MiB partitions=2 partitioner=jump", "SEND cache#a one", "SEND files one",
 			"PLUGIN RELOAD storage/memory", "PLUGIN RELOAD storage/filelog", "PLUGIN RELOAD partitioner/jump", "PLUGIN RELOAD metadata/embedded",
 			"SEND cache#a two", "SEND files two", "TOPIC CREATE other",
 		} {
@@ -132,5 +136,44 @@ func TestIncludedPluginsRunAndAreReloaded(t *testing.T) {
 				t.Errorf("%s: %q", request, answer.Line)
 			}
 		}
+	})
+}
+
+// This is the control for all tests with PowerLoss.
+func TestUnsyncedRecordsSurviveAKillButNotEveryPowerLoss(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true})
+		c.CreateTopic("orders", "partitions=1 sync=never")
+		b := c.Brokers[0]
+		var p publisher
+		survives := func(fault func(...*testcluster.Broker)) bool {
+			testcluster.Await(t, "a record is stored", func() error { return p.publish(b) })
+			fault(b)
+			b.Start()
+			return len(b.ReadAll("orders", 0)) == len(p.acked)
+		}
+		if !survives(testcluster.Kill) {
+			t.Error("the end of the process has lost a record")
+		}
+		harness.Eventually(t, "a power loss takes a record", func() bool { return !survives(testcluster.PowerLoss) })
+	})
+}
+
+// The end of the bubble shows that the failed start has left no goroutine.
+func TestStartWithoutTheMetadataStoreFailsAndCanBeRepeated(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Brokers: 1})
+		b := c.Brokers[0]
+		b.Stop()
+		c.Stores[0].Kill()
+		if err := b.TryStart(); !errors.Is(err, metadata.ErrUnavailable) {
+			t.Errorf("the start returns %v", err)
+		}
+		if _, err := b.Dial(); !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("a client gets %v", err)
+		}
+		c.Stores[0].Restart()
+		b.Start()
+		c.WaitConnected()
 	})
 }
