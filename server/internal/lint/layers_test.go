@@ -154,6 +154,7 @@ var layers = map[string][]string{
 	"server/test/harness/sim":          {"server/test/harness", "server/internal", "plugins", "protocol"},
 	"server/test/harness/sim/memnet":   {},
 	"server/test/harness/sim/memstore": {"plugins/metadata"},
+	"server/test/harness/scenario":     {"server/test/harness", "protocol"},
 	"server/test/harness/manual":       {},
 	"server/test/harness/natsd":        {"server/test/harness"},
 }
@@ -211,7 +212,7 @@ var knows = map[string][]string{
 	"github.com/spf13/viper":              {"server/internal/program/config"},
 	"github.com/hashicorp/go-plugin":      {"plugins/host", "plugins/sdk", "plugins/internal/handshake"},
 	"github.com/go-zookeeper":             {"plugins/metadata/zookeeper", "plugins/metadata/zookeeper/zookeepertest"},
-	"github.com/nats-io/nats.go":          {"plugins/bridge/nats", "server/test/harness/natsd"},
+	"github.com/nats-io/nats.go":          {"plugins/bridge/nats", "server/test/harness/natsd", "server/test/harness/scenario"},
 	"github.com/nats-io/nats-server":      {"server/test/harness/natsd"},
 	"github.com/twmb/franz-go":            {"server/internal/front/kafka", "server/internal/front/kafka/wire", "server/test/harness/kafkaconn"},
 	"github.com/segmentio/kafka-go":       {},

@@ -338,22 +338,13 @@ type Line struct {
 // Dial connects and reads the greeting.
 func (s *Server) Dial() *Line {
 	s.t.Helper()
-	l := s.DialRaw()
-	if got := l.Read(); !strings.HasPrefix(got, "INFO {") {
-		s.t.Fatalf("greeting is %q", got)
-	}
-	return l
+	return Dial(s.t, s)
 }
 
 // DialRaw connects without reading INFO.
 func (s *Server) DialRaw() *Line {
 	s.t.Helper()
-	nc, err := (&net.Dialer{Timeout: Patience, Control: s.SocketOptions}).Dial("tcp", s.Client)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { _ = nc.Close() })
-	return &Line{t: s.t, nc: nc, r: bufio.NewReaderSize(nc, 1<<20)}
+	return dialRaw(s.t, s)
 }
 
 // StartTLS makes the handshake. Afterwards the line is encrypted.

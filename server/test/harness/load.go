@@ -44,13 +44,13 @@ type Found struct {
 // Compare reads the whole topic. It reports as errors: a record that differs from the one acknowledged for its address,
 // a refused record, a record stored twice, and one stored before an earlier record of its producer. The caller judges
 // missing records.
-func (h *History) Compare(t testing.TB, s *Server, partitions int) Found {
+func (h *History) Compare(t testing.TB, s Endpoint, partitions int) Found {
 	t.Helper()
 	f := Found{}
 	seen, there := map[string]string{}, map[string]bool{}
 	for p := range partitions {
 		last := map[string]int{}
-		s.ReadAll(fmt.Sprintf("%s/%d", h.Topic, p), func(addr, text string) {
+		ReadAll(t, s, fmt.Sprintf("%s/%d", h.Topic, p), func(addr, text string) {
 			f.Records++
 			text = strings.TrimRight(text, padding)
 			if at, twice := seen[text]; twice {
@@ -79,7 +79,7 @@ func (h *History) Compare(t testing.TB, s *Server, partitions int) Found {
 }
 
 // Check works like Compare and also reports missing records.
-func (h *History) Check(t testing.TB, s *Server, partitions int) {
+func (h *History) Check(t testing.TB, s Endpoint, partitions int) {
 	t.Helper()
 	f := h.Compare(t, s, partitions)
 	if len(f.Missing) > 0 {
@@ -130,14 +130,14 @@ type Load struct {
 }
 
 // StartLoad publishes to topic until End, or until the link is cut.
-func StartLoad(t testing.TB, s *Server, topic string, o LoadOptions) *Load {
+func StartLoad(t testing.TB, s Endpoint, topic string, o LoadOptions) *Load {
 	t.Helper()
 	if o.Ack == "" {
 		o.Ack = "disk"
 	}
 	l := &Load{t: t, opt: o, history: NewHistory(topic)}
 	for i := range producers {
-		nc, err := net.Dial("tcp", s.Client)
+		nc, err := s.Connect()
 		if err != nil {
 			l.End()
 			t.Fatal(err)
@@ -230,9 +230,9 @@ func (l *Load) End() *History {
 }
 
 // ReadAll calls f for every record of a partition, "topic/0", by GET.
-func (s *Server) ReadAll(partition string, f func(addr, body string)) {
-	s.t.Helper()
-	c := s.Dial()
+func ReadAll(t testing.TB, s Endpoint, partition string, f func(addr, body string)) {
+	t.Helper()
+	c := Dial(t, s)
 	defer func() { _ = c.nc.Close() }()
 	next := partition + "@earliest"
 	for {
@@ -245,7 +245,7 @@ func (s *Server) ReadAll(partition string, f func(addr, body string)) {
 				break
 			}
 			if len(fields) != 4 || fields[0] != "MSG" {
-				s.t.Fatalf("GET %s was answered %q", next, fields)
+				t.Fatalf("GET %s was answered %q", next, fields)
 			}
 			size, _ := strconv.Atoi(fields[3])
 			text := c.ReadN(size)

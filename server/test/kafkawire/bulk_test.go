@@ -6,8 +6,6 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // The partitions write large batches from the memory of their requests, which is used again afterwards.
@@ -22,7 +20,7 @@ func TestBulkRequestsAreStoredIntact(t *testing.T) {
 
 func TestBulkRequestsSurviveAFailover(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Kafka: true})
+	c := startCluster(t)
 	c.CreateTopic("a", "partitions=16 replicas=3 min.insync=2")
 	c.WaitInSync("a")
 	checkBulk(t, c.Brokers[0].Kafka, "a", c.Brokers[1].Kill)

@@ -14,7 +14,7 @@ import (
 
 func TestClientsFollowLeaders(t *testing.T) {
 	t.Parallel()
-	c := testcluster.Start(t, testcluster.Options{Kafka: true})
+	c := startCluster(t)
 	c.CreateTopic("a", "partitions=1 replicas=3 min.insync=2")
 	client, n := newClient(t, c.Brokers[0].Kafka, kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a"), kgo.AlwaysRetryEOF()), int64(0)
 	roundTrip := func(when string) {
@@ -41,7 +41,7 @@ func TestClientsFollowLeaders(t *testing.T) {
 
 	leader = c.Broker(c.WaitInSync("a")[0].Leader)
 	testcluster.Kill(c.Others(leader)...)
-	lone := kafkaconn.Dial(t, leader.Kafka)
+	lone := connect(t, leader.Kafka)
 	harness.Eventually(t, "a lone replica refuses records", func() bool {
 		r := kafkaconn.Produce("a", 0, kafkaconn.Batch("x"))
 		r.TimeoutMillis = 1000

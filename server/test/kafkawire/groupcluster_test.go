@@ -14,7 +14,7 @@ import (
 
 func TestGroupOutlivesItsCoordinatorWithoutRebalance(t *testing.T) {
 	t.Parallel()
-	cluster := testcluster.Start(t, testcluster.Options{Kafka: true})
+	cluster := startCluster(t)
 	cluster.CreateTopic("orders", "partitions=1 replicas=3")
 	var dead *testcluster.Broker
 	fillTopic(t, cluster.Broker(1).Kafka, "orders", 1, 3)

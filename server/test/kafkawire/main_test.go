@@ -1,10 +1,12 @@
-// Package kafkawire tests the port for Kafka's clients with real servers, franz-go and single requests.
+// Package kafkawire tests the port for Kafka's clients with franz-go and single requests. Its single servers are
+// processes, and its clusters run inside the test.
 package kafkawire
 
 import (
 	"context"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,6 +15,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -22,8 +26,33 @@ func start(t *testing.T, env ...string) *harness.Server {
 	return harness.StartIn(t, env, "--kafka", harness.FreeAddress(t))
 }
 
+// clusters has the *testcluster.Cluster of each *testing.T that has started one.
+var clusters sync.Map
+
+// startCluster starts three brokers inside the test. They run in real time, because franz-go holds mutexes while it waits.
+func startCluster(t *testing.T) *testcluster.Cluster {
+	c := sim.Start(t, testcluster.Options{Kafka: true})
+	clusters.Store(t, c)
+	t.Cleanup(func() { clusters.Delete(t) })
+	return c
+}
+
+func connect(t *testing.T, address string) *kafkaconn.Conn {
+	t.Helper()
+	c, ok := clusters.Load(t)
+	if !ok {
+		return kafkaconn.Dial(t, address)
+	}
+	nc, err := c.(*testcluster.Cluster).DialContext(patient(t), "tcp", address)
+	must(t, err)
+	return kafkaconn.New(t, nc)
+}
+
 func newClient(t *testing.T, address string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
+	if c, ok := clusters.Load(t); ok {
+		options = append(options, kgo.Dialer(c.(*testcluster.Cluster).DialContext))
+	}
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(address), kgo.MetadataMinAge(20 * time.Millisecond), kgo.FetchMaxWait(200 * time.Millisecond)}, options...)...)
 	must(t, err)
 	t.Cleanup(c.Close)
@@ -33,7 +62,7 @@ func newClient(t *testing.T, address string, options ...kgo.Opt) *kgo.Client {
 // ask sends one request in its version, on a new connection.
 func ask(t *testing.T, address string, r kmsg.Request) kmsg.Response {
 	t.Helper()
-	c := kafkaconn.Dial(t, address)
+	c := connect(t, address)
 	defer c.Close()
 	return c.Ask(r)
 }

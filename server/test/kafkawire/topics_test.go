@@ -16,7 +16,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
-	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const (
@@ -303,7 +302,7 @@ func TestSubscriptionToAnEmptyTokenFindsItsTopicAgain(t *testing.T) {
 }
 
 func TestConfigsAndPartitionsChangeAtAnyBroker(t *testing.T) {
-	cluster := testcluster.Start(t, testcluster.Options{Kafka: true})
+	cluster := startCluster(t)
 	brokers := cluster.Brokers
 	c := newClient(t, brokers[0].Kafka)
 	res, err := kafkaconn.CreateTopic("__t", 1, -1, "min.insync.replicas=3").RequestWith(patient(t), c)

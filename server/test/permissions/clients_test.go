@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"maps"
 	"os"
 	"os/exec"
 	"strings"
@@ -13,9 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
-func init() {
-	maps.Copy(scenarios, map[string]func(*world){"the Go client needs few rules": goClient, "the CLI needs few rules": commandLine})
-}
+func init() { scenarios["the Go client needs few rules"] = goClient }
 
 func (w *world) must(err error) {
 	if w.Helper(); err != nil {
@@ -31,7 +28,7 @@ func (w *world) patient() context.Context {
 }
 
 func (w *world) client(u user) *trunkline.Client {
-	c, err := trunkline.Dial(w.patient(), w.at.Client, trunkline.WithToken(u.token))
+	c, err := trunkline.Dial(w.patient(), w.at.Client, trunkline.WithToken(u.token), trunkline.WithDialer(w.at.DialContext))
 	w.must(err)
 	w.Cleanup(func() { _ = c.Close() })
 	return c

@@ -72,8 +72,8 @@ func kafkaRows() []kafkaRow {
 	}
 }
 
-func (w *world) dialKafka(b *harness.Server, u user) *kafkaconn.Conn {
-	c := kafkaconn.Dial(w.T, b.Kafka)
+func (w *world) dialKafka(b *broker, u user) *kafkaconn.Conn {
+	c := kafkaconn.New(w.T, w.connect(b.Kafka))
 	if code := c.LogIn(u.name, u.token); code != 0 {
 		w.Fatalf("%s cannot log in: %v", u.name, kerr.ErrorForCode(code))
 	}
@@ -102,7 +102,7 @@ func tryKafka(w *world) {
 	for _, row := range kafkaRows() {
 		key := kmsg.Key(row.request.Key())
 		covered[key] = true
-		stranger := kafkaconn.Dial(w.T, w.at.Kafka)
+		stranger := kafkaconn.New(w.T, w.connect(w.at.Kafka))
 		stranger.Send(row.request)
 		stranger.AwaitEnd()
 		for i, rule := range row.rules {
@@ -118,7 +118,7 @@ func tryKafka(w *world) {
 			w.Errorf("%s is refused with %q", key.Name(), row.rules)
 		}
 	}
-	for _, api := range kafkaconn.Dial(w.T, w.at.Kafka).Ask(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys {
+	for _, api := range kafkaconn.New(w.T, w.connect(w.at.Kafka)).Ask(kmsg.NewPtrApiVersionsRequest()).(*kmsg.ApiVersionsResponse).ApiKeys {
 		if !covered[kmsg.Key(api.ApiKey)] {
 			w.Errorf("%s has no row", kmsg.NameForKey(api.ApiKey))
 		}
@@ -156,7 +156,7 @@ func revokeKafkaMember(w *world) {
 		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "any"}},
 	}
 	harness.Eventually(w.T, "the member has joined", func() bool {
-		return slices.ContainsFunc(w.brokers, func(b *harness.Server) bool {
+		return slices.ContainsFunc(w.brokers, func(b *broker) bool {
 			c := w.dialKafka(b, u)
 			defer c.Close()
 			return kafkaconn.Code(c.Ask(join)) == 0

@@ -1,8 +1,9 @@
-// Package permissions tests the rules of users with real servers: a single one, and a cluster.
+// Package permissions tests the rules of users with a single server as a process, and with a cluster inside the test.
 package permissions
 
 import (
 	"bufio"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
@@ -16,8 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -27,42 +29,66 @@ var scenarios = map[string]func(*world){}
 
 func TestSingleServer(t *testing.T) {
 	t.Parallel()
-	run(t, start(t))
+	s := harness.Start(t, "--kafka", "127.0.0.1:0")
+	w := run(t, brokerOf(s))
+	t.Run("the CLI needs few rules", func(t *testing.T) { commandLine(w.in(t)) })
 }
 
+// TestCluster runs in real time, because a fake clock allows no subtests.
 func TestCluster(t *testing.T) {
 	t.Parallel()
-	zk := zookeepertest.Start(t)
-	run(t, start(t, "--zookeeper", zk.Address), start(t, "--zookeeper", zk.Address))
+	o := scenario.Options(2)
+	o.Kafka = true
+	c := sim.Start(t, o)
+	c.SetLatency(0)
+	var brokers []*broker
+	for _, b := range c.Brokers {
+		brokers = append(brokers, &broker{Client: b.Address, HTTP: b.HTTP, Kafka: b.Kafka, Log: b.Log, DialContext: b.DialContext})
+	}
+	run(t, brokers...)
 }
 
-func start(t *testing.T, args ...string) *harness.Server {
-	return harness.Start(t, append(args, "--kafka", "127.0.0.1:0")...)
+// broker is a server as its clients see it.
+type broker struct {
+	Client, HTTP, Kafka string // addresses
+	Log                 func() string
+	DialContext         func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-func run(t *testing.T, brokers ...*harness.Server) {
+// brokerOf describes a process until its next start.
+func brokerOf(s *harness.Server) *broker {
+	return &broker{Client: s.Client, HTTP: s.HTTP, Kafka: s.Kafka, Log: s.Stderr, DialContext: new(net.Dialer).DialContext}
+}
+
+// Dial makes a broker a dialer for nats.go.
+func (b *broker) Dial(network, address string) (net.Conn, error) {
+	return b.DialContext(context.Background(), network, address)
+}
+
+func run(t *testing.T, brokers ...*broker) *world {
 	t.Cleanup(func() {
 		for _, b := range brokers {
-			if log := b.Stderr(); t.Failed() {
+			if log := b.Log(); t.Failed() {
 				t.Log(regexp.MustCompile(`(?m)^.*audit.*\n`).ReplaceAllString(log, ""))
 			}
 		}
 	})
 	w := secure(t, brokers...)
 	t.Run("requests", func(t *testing.T) { tryRequests(w.in(t)) }) // alone, because it compares all topics
-	for name, scenario := range scenarios {
+	for name, play := range scenarios {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			scenario(w.in(t))
+			play(w.in(t))
 		})
 	}
+	return w
 }
 
 // world is brokers with the administrator root.
 type world struct {
 	*testing.T
-	brokers []*harness.Server
-	at      *harness.Server // where users connect; root uses the first broker
+	brokers []*broker
+	at      *broker // where users connect; root uses the first broker
 	root    user
 	shared  *shared
 }
@@ -76,7 +102,7 @@ type shared struct {
 type user struct{ name, token string }
 
 // secure adds the first user.
-func secure(t *testing.T, brokers ...*harness.Server) *world {
+func secure(t *testing.T, brokers ...*broker) *world {
 	w := &world{T: t, brokers: brokers, at: brokers[len(brokers)-1], shared: &shared{users: map[string]user{}}}
 	for _, b := range brokers {
 		w.eventually(b, user{}, "CLUSTER INFO", func(got string) bool { return strings.Count(got, `"state":"running"`) == len(brokers) })
@@ -144,7 +170,7 @@ func (w *world) awaitRules(name string, n int) {
 }
 
 // eventually repeats a command until its answer is as expected.
-func (w *world) eventually(b *harness.Server, u user, command string, ok func(string) bool) {
+func (w *world) eventually(b *broker, u user, command string, ok func(string) bool) {
 	w.Helper()
 	harness.Eventually(w.T, command, func() bool { return ok(w.askAt(b, u, command)) })
 }
@@ -179,7 +205,7 @@ func (w *world) ask(u user, commands ...string) string {
 	return w.askAt(w.at, u, commands...)
 }
 
-func (w *world) askAt(b *harness.Server, u user, commands ...string) (got string) {
+func (w *world) askAt(b *broker, u user, commands ...string) (got string) {
 	w.Helper()
 	c := w.dialAt(b, u)
 	defer c.close()
@@ -236,11 +262,16 @@ type conn struct {
 	in *bufio.Reader
 }
 
+func (w *world) connect(address string) net.Conn {
+	nc, err := w.at.DialContext(w.patient(), "tcp", address)
+	w.must(err)
+	return nc
+}
+
 func (w *world) dial(u user) *conn { return w.dialAt(w.at, u) }
 
-func (w *world) dialAt(b *harness.Server, u user) *conn {
-	nc, err := net.DialTimeout("tcp", b.Client, harness.Patience)
-	w.must(err)
+func (w *world) dialAt(b *broker, u user) *conn {
+	nc := w.connect(b.Client)
 	c := &conn{w, nc, bufio.NewReader(nc)}
 	w.Cleanup(c.close)
 	if u.token == "" {

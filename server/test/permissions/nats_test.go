@@ -12,7 +12,7 @@ import (
 func init() { scenarios["nats.go needs few rules"] = natsLibrary }
 
 func (w *world) nats(u user) (*nats.Conn, jetstream.JetStream) {
-	nc, err := nats.Connect(w.at.Client, nats.Token(u.token), nats.Timeout(harness.Patience), nats.IgnoreDiscoveredServers(),
+	nc, err := nats.Connect(w.at.Client, nats.SetCustomDialer(w.at), nats.Token(u.token), nats.Timeout(harness.Patience), nats.IgnoreDiscoveredServers(),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { w.Error(err) }))
 	w.must(err)
 	w.Cleanup(nc.Close)

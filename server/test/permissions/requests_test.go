@@ -433,7 +433,8 @@ func (r row) try(w *world, u user) string {
 	if u.token != "" {
 		q.Header.Set("Authorization", "Bearer "+u.token)
 	}
-	answer, err := (&http.Client{Timeout: harness.Patience}).Do(q)
+	transport := &http.Transport{DialContext: w.at.DialContext, DisableKeepAlives: true}
+	answer, err := (&http.Client{Transport: transport, Timeout: harness.Patience}).Do(q)
 	if err != nil {
 		w.Fatal(err)
 	}

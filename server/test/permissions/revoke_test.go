@@ -183,9 +183,10 @@ func revokeLetters(w *world) {
 func TestOwnersOutlastARestart(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	open := &world{T: t, brokers: []*harness.Server{s}, at: s}
+	b := brokerOf(s)
+	open := &world{T: t, brokers: []*broker{b}, at: b}
 	open.do(stream("S", ""), "SEND S.a "+treasure, consumer("S", "earlier", `,"deliver_subject":"_INBOX.earlier"`))
-	w := secure(t, s)
+	w := secure(t, b)
 	alice := w.add("alice", "consume topic:S", "consume group:>")
 	w.allowed(alice, "ack_floor", consumer("S", "hers", `,"deliver_subject":"_INBOX.hers"`))
 	const join = "JOIN g S member=m session=5m"
@@ -195,6 +196,7 @@ func TestOwnersOutlastARestart(t *testing.T) {
 	w.dial(alice).expect(join, "ASSIGN")
 	s.Term()
 	s.Restart()
+	*b = *brokerOf(s)
 
 	w.refused(w.root, "belongs to another user", join)
 	w.lacks(w.dial(alice).expect("SUB _INBOX.hers 1", "100 NOT_ALLOWED"), treasure)

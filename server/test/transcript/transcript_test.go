@@ -12,7 +12,6 @@
 package transcript
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -21,6 +20,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/manual"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -68,20 +69,33 @@ func ways() map[string]player {
 	}
 }
 
+// needsProcesses matches a session that shows the processes of plugins, or uses a store that package sim lacks.
+var needsProcesses = regexp.MustCompile(`(?mi)^\d?> (PLUGIN|.*storage=archive)`)
+
 func TestRecordedSessions(t *testing.T) {
 	for name, text := range sessions(t) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			for how, p := range ways() {
-				t.Run(how, func(t *testing.T) {
-					s := harness.Start(t)
-					p.dial = func() (net.Conn, error) { return net.DialTimeout("tcp", s.Client, harness.Patience) }
-					if err := p.play(text); err != nil {
-						t.Error(err)
-					}
+		for how, p := range ways() {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				if needsProcesses.MatchString(text) {
+					replay(t, p, text, harness.Start(t))
+					return
+				}
+				sim.Run(t, func(t *testing.T) {
+					replay(t, p, text, sim.Start(t, testcluster.Options{Alone: true}).Brokers[0])
 				})
-			}
-		})
+			})
+		}
+	}
+}
+
+func replay(t *testing.T, p player, text string, server harness.Endpoint) {
+	t.Helper()
+	p.dial = server.Connect
+	if _, simulated := server.(*testcluster.Broker); simulated {
+		text = strings.ReplaceAll(text, `"host":"127.0.0.1"`, `"host":"127.77.…"`)
+	}
+	if err := p.play(text); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -32,6 +32,11 @@ func Dial(t testing.TB, address string) *Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return New(t, nc)
+}
+
+// New uses an open connection, which ends with the test.
+func New(t testing.TB, nc net.Conn) *Conn {
 	t.Cleanup(func() { _ = nc.Close() })
 	return &Conn{Conn: nc, t: t}
 }

@@ -15,11 +15,12 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
-// Start starts a cluster and returns when all its brokers are connected. Call it inside Run.
+// Start starts a cluster and returns when all its brokers are connected. Outside Run, it runs in real time.
 func Start(t testing.TB, o testcluster.Options) *testcluster.Cluster {
 	t.Helper()
 	if o.Etcd || o.Ensemble {
@@ -115,3 +116,17 @@ func (v *volume) Files() vfs.FS { return v.files }
 func (v *volume) PowerLoss() { v.Disk.PowerLoss(rand.Uint64N(2 * crashfs.Random)) }
 
 func (v *volume) Remount() { v.files = v.Mount() }
+
+// Metadata connects the test to the cluster's metadata store.
+func Metadata(c *testcluster.Cluster) metadata.Store {
+	w := c.Platform.(*world)
+	client := w.metadata.Connect(memstore.Options{Link: directLink{}, Session: c.Options.Session})
+	w.t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// directLink has no faults and takes no time.
+type directLink struct{}
+
+func (directLink) Send(context.Context, []byte) error { return nil }
+func (directLink) Receive(context.Context) error      { return nil }

@@ -28,6 +28,7 @@ import (
 type Options struct {
 	Brokers        int           // at the start; 0: three
 	Alone          bool          // one server without a cluster; only for package sim
+	Direct         bool          // processes get no proxies, so their links cannot be cut, and the port of a dead one refuses connections
 	Etcd           bool          // etcd takes the place of ZooKeeper
 	Kafka          bool          // each broker has a port for Kafka's clients
 	Ensemble       bool          // three servers of the metadata store instead of one

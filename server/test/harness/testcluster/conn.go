@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -187,4 +188,27 @@ func (c *Conn) Get(topic string, partition int, from int64) (records []Record, _
 		}
 		records = append(records, Record{offsetOf(fields[1]), value})
 	}
+}
+
+// Connect opens a connection to the broker's port for clients.
+func (b *Broker) Connect() (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	defer cancel()
+	return b.DialContext(ctx, "tcp", b.Address)
+}
+
+// DialContext is that of the broker's cluster.
+func (b *Broker) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return b.cluster.DialContext(ctx, network, address)
+}
+
+// Line opens a connection without a login. Unlike those of a Conn, its failures end the test.
+func (b *Broker) Line() *harness.Line {
+	b.t.Helper()
+	return harness.Dial(b.t, b)
+}
+
+// HTTPClient returns a client that reaches the broker, and keeps no connections.
+func (b *Broker) HTTPClient() *http.Client {
+	return &http.Client{Timeout: harness.Patience, Transport: &http.Transport{DialContext: b.DialContext, DisableKeepAlives: true}}
 }

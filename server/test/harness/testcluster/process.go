@@ -65,6 +65,10 @@ func (p *processes) NewMachine(b *Broker) (Machine, Volume) {
 	b.Data = filepath.Join(root, "data")
 	var stores []string
 	for _, address := range p.stores {
+		if c.Options.Direct {
+			stores = append(stores, address)
+			continue
+		}
 		stores = append(stores, c.proxy(t, b.ID, ZooKeeper, func() (net.Conn, error) { return net.DialTimeout("tcp", address, time.Second) }))
 	}
 	listen := harness.FreeAddress(t)
@@ -80,8 +84,11 @@ func (p *processes) NewMachine(b *Broker) (Machine, Volume) {
 	return process{b}, realVolume{b.Disk}
 }
 
-// proxyTo returns the address of a new proxy for a port of a broker.
+// proxyTo returns the address of a new proxy for a port of a broker. With Options.Direct, it returns the port.
 func (p *processes) proxyTo(b *Broker, listen string) string {
+	if p.cluster.Options.Direct {
+		return listen
+	}
 	return p.cluster.proxy(b.t, Clients, b.ID, func() (net.Conn, error) {
 		if !b.running.Load() {
 			return nil, net.ErrClosed

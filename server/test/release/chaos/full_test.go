@@ -41,7 +41,7 @@ func fillUnder(t *testing.T, s *harness.Server, d *harness.Disk, h *harness.Hist
 	free := d.Fill(6 << 20)
 	l := harness.StartLoad(t, s, h.Topic, harness.LoadOptions{Name: h.Topic + ".", Bytes: 4000})
 	harness.Eventually(t, "the disk is full", func() bool { return l.Refusals() > 0 })
-	s.ReadAll(h.Topic+"/0", func(_, _ string) {}) // consumers go on
+	harness.ReadAll(t, s, h.Topic+"/0", func(_, _ string) {}) // consumers go on
 	c := s.Dial()
 	if got := c.Ask("PING"); got != "PONG" {
 		t.Errorf("ping on a full disk: %q", got)

@@ -12,15 +12,16 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // replicaCounts returns how many replicas each listed broker has.
-func replicaCounts(t *testing.T, s *harness.Server) (counts []int) {
+func replicaCounts(t *testing.T, s harness.Endpoint) (counts []int) {
 	t.Helper()
 	var info struct{ Brokers []struct{ Replicas int } }
-	if err := json.Unmarshal([]byte(query(s, "CLUSTER INFO")), &info); err != nil {
+	if err := json.Unmarshal([]byte(scenario.Query(s, "CLUSTER INFO")), &info); err != nil {
 		t.Fatal(err)
 	}
 	for _, b := range info.Brokers {
@@ -29,20 +30,20 @@ func replicaCounts(t *testing.T, s *harness.Server) (counts []int) {
 	return counts
 }
 
-func awaitCounts(t *testing.T, s *harness.Server, want ...int) {
+func awaitCounts(t *testing.T, s harness.Endpoint, want ...int) {
 	t.Helper()
 	harness.Eventually(t, fmt.Sprint("the brokers have the replicas ", want), func() bool { return slices.Equal(replicaCounts(t, s), want) })
-	awaitMoved(t, s)
+	scenario.AwaitMoved(t, s)
 }
 
 func TestBrokerJoinsIsDrainedAndRemoved(t *testing.T) {
 	t.Parallel()
-	zk, config := zookeepertest.Start(t), quickConfig(t)
-	brokers := startAt(t, zk, 3, "--config", config)
+	c := testcluster.Start(t, scenario.Options(3))
+	brokers := c.Brokers
 	run := shellAt(t, brokers[0])
 	run("trunkline topic create orders --partitions 4 && for p in 0 1 2 3; do trunkline pub orders/$p $p; done && trunkline sub orders --group billing --exit", true, "…")
 	run("trunkline cluster drain 3", false, "…without broker 3, too few brokers run for the replicas of orders/0, …nothing was changed…")
-	brokers = append(brokers, harness.Start(t, "--zookeeper", zk.Address, "--config", config))
+	brokers = append(brokers, c.Add())
 	harness.Eventually(t, "the new broker gets its share", func() bool { return slices.Min(replicaCounts(t, brokers[3])) >= 2 })
 	run("trunkline cluster rebalance", true, "…the brokers are balanced\n")
 	run("trunkline __complete cluster drain ''", true, "1\n2\n3\n4\n:…")
@@ -58,50 +59,49 @@ func TestBrokerJoinsIsDrainedAndRemoved(t *testing.T) {
 		t.Errorf("the removed broker ended with %d", code)
 	}
 	awaitCounts(t, brokers[1], 6, 6, 6)
-	if err := brokers[0].Launch(); err == nil || !strings.Contains(err.Error(), "broker 1 was removed from the cluster") {
+	if err := brokers[0].TryStart(); err == nil || !strings.Contains(err.Error(), "broker 1 was removed from the cluster") {
 		t.Errorf("the removed broker starts: %v", err)
 	}
 	shellAt(t, brokers[3])("trunkline pub orders/0 new && trunkline sub orders --group billing --exit && trunkline doctor >/dev/null", true, "orders/0@1 disk\nnew\n")
-	awaitAnswer(t, harness.Start(t, "--zookeeper", zk.Address, "--config", config), "CLUSTER INFO", `{"id":5,`)
+	scenario.AwaitAnswer(t, harness.Start(t, "--zookeeper", c.ZooKeepers[0].Address), "CLUSTER INFO", `{"id":5,`)
 }
 
 func TestDeadBrokerIsReplacedAndRemoved(t *testing.T) {
 	t.Parallel()
-	brokers := startQuick(t, 4, "cluster: {replace_after: 1s}")
+	brokers := testcluster.Start(t, scenario.Options(4, "cluster: {replace_after: 1s}")).Brokers
 	run := shellAt(t, brokers[0])
 	run("trunkline topic create orders --partitions 4 && for p in 0 1 2 3; do trunkline pub orders/$p $p; done", true, "…")
 	run("trunkline topic create only --replicas 1 && trunkline cluster move only/0 --to 4", true, "…only/0 is on the brokers 4\n")
 	brokers[3].Kill()
 	awaitCounts(t, brokers[0], 4, 4, 4, 1)
-	awaitInSync(t, brokers[0], "orders", 3)
-	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"balance":"on"`) // the move has paused it until now
+	scenario.AwaitInSync(t, brokers[0], "orders", 3)
+	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"balance":"on"`) // the move has paused it until now
 	run("trunkline cluster rm 4", false, "…broker 4 may have the last copy of only/0…nothing was changed…")
-	awaitAnswer(t, brokers[1], "CLUSTER INFO", "only/0 should move and cannot: no broker with all its records runs")
+	scenario.AwaitAnswer(t, brokers[1], "CLUSTER INFO", "only/0 should move and cannot: no broker with all its records runs")
 	run("trunkline topic rm only && trunkline cluster rm 4", true, "…broker 4 is removed; …")
 	awaitCounts(t, brokers[2], 4, 4, 4)
 	run("trunkline sub orders@earliest --exit | sort | xargs", true, "0 1 2 3\n")
 
 	brokers[2].Kill() // now no broker is left for its replicas
-	awaitAnswer(t, brokers[0], "CLUSTER REMOVE 3", `"dry_run":false`)
+	scenario.AwaitAnswer(t, brokers[0], "CLUSTER REMOVE 3", `"dry_run":false`)
 	awaitCounts(t, brokers[0], 4, 4)
 	run("trunkline pub orders/0 more && trunkline cluster info", true, "…UNDER-REPLICATED…")
 }
 
 func TestDrainKeepsRacksAndNamesWhatCannotMove(t *testing.T) {
 	t.Parallel()
-	zk := zookeepertest.Start(t)
-	var brokers []*harness.Server
-	for _, rack := range []string{"a", "a", "b"} {
-		brokers = append(brokers, harness.Start(t, "--zookeeper", zk.Address, "--rack", rack))
-	}
-	connected(t, brokers...)
+	c := testcluster.Start(t, scenario.Options(2, "rack: a"))
+	c.SetConfig("rack: b")
+	c.Add()
+	brokers := c.Brokers
+	scenario.AwaitConnected(t, brokers...)
 	run := shellAt(t, brokers[0])
 	run("trunkline topic create t --partitions 4 --replicas 2", true, "…")
 	awaitCounts(t, brokers[0], 2, 2, 4)
-	ask(t, brokers[0], "GROUP CREATE g", "+OK")
+	scenario.Ask(t, brokers[0], "GROUP CREATE g", "+OK")
 	run("trunkline cluster drain 3", false, "…without broker 3, the copies of t/0, t/1, t/2, t/3… would be in fewer racks…--fewer-racks…")
 	run("trunkline cluster drain 3 --fewer-racks && trunkline cluster info", true, "…RACK\n…broker 3 is being drained, or is drained; replicas left: 0\n…")
-	harness.Eventually(t, "the groups need only two replicas", func() bool { return !strings.Contains(query(brokers[0], "CLUSTER INFO"), "under_replicated") })
+	harness.Eventually(t, "the groups need only two replicas", func() bool { return !strings.Contains(scenario.Query(brokers[0], "CLUSTER INFO"), "under_replicated") })
 	run("trunkline topic create m --partitions 2 --set storage=memory --set retention.bytes=8MiB && trunkline cluster undrain 3", true, "…")
 	run("trunkline cluster drain 2", false, "…STUCK…its store, memory, cannot copy records…partitions that cannot move: 1; …")
 	run("trunkline cluster rm 2", false, "…broker 2 still has replicas of m/…")
@@ -109,15 +109,15 @@ func TestDrainKeepsRacksAndNamesWhatCannotMove(t *testing.T) {
 
 func TestRestartCheckWaitsForTheOtherCopies(t *testing.T) {
 	t.Parallel()
-	brokers := startQuick(t, 3)
+	brokers := testcluster.Start(t, scenario.Options(3)).Brokers
 	run := shellAt(t, brokers[0])
 	probe := "curl -s -w '%{http_code}' http://" + brokers[0].HTTP + "/restartz"
 	run("trunkline topic create t --partitions 2 && trunkline cluster restart-check 1 --wait && "+probe, true, "…broker 1 may stop now\nok\n200")
-	brokers[2].Term()
-	awaitAnswer(t, brokers[0], "CLUSTER RESTART-CHECK 1", `"safe":false`)
+	brokers[2].Stop()
+	scenario.AwaitAnswer(t, brokers[0], "CLUSTER RESTART-CHECK 1", `"safe":false`)
 	run("trunkline cluster restart-check 2", false, "PARTITION  REASON\nt/0 …needs 2 of its other copies in sync, and has 1\n…broker 2 must not stop now…")
 	run(probe, true, "t/0 would refuse publishes…\n503")
-	brokers[2].Restart()
+	brokers[2].Start()
 	run("trunkline cluster restart-check 2 --wait --json", true, `…{"broker":2,"safe":true,…`)
 	run("trunkline topic create one --replicas 1 --partitions 3 && trunkline cluster restart-check 2 --wait", false, "…no copy to spare…--allow-offline…")
 	run("trunkline cluster restart-check 2 --allow-offline", true, "broker 2 may stop now\n")
@@ -140,32 +140,17 @@ func TestManualAddsAFourthBroker(t *testing.T) {
 	console.Play(t, harness.Steps(t, string(block[1])), here)
 }
 
-func TestPartitionBelowMinInSyncIsRebuilt(t *testing.T) {
-	t.Parallel()
-	brokers := startQuick(t, 3, "cluster: {balance: off}")
-	ask(t, brokers[0], "TOPIC CREATE t replicas=2 min.insync=2", "+OK")
-	ask(t, brokers[0], "CLUSTER MOVE t/0 to=1,2", "DATA")
-	awaitHolders(t, brokers, "t", 1, 2)
-	ask(t, brokers[0], "SEND t x", "+OK t/0@0")
-	brokers[0].Kill() // usually before the follower has got the high watermark
-	ask(t, brokers[1], "CLUSTER REMOVE 1", "DATA")
-	awaitAnswer(t, brokers[2], "SEND t y", "+OK t/0@")
-	if got := read(t, brokers[2], "t/0@earliest", 1); !slices.Equal(got, []string{"x"}) {
-		t.Error(got)
-	}
-}
-
 func TestDrainNamesAnOfflinePartition(t *testing.T) {
 	t.Parallel()
-	brokers := startQuick(t, 2)
-	ask(t, brokers[0], "TOPIC CREATE t", "+OK")
-	ask(t, brokers[0], "SEND t x", "+OK")
-	brokers[0].Term()
+	brokers := testcluster.Start(t, scenario.Options(2)).Brokers
+	scenario.Ask(t, brokers[0], "TOPIC CREATE t", "+OK")
+	scenario.Ask(t, brokers[0], "SEND t x", "+OK")
+	brokers[0].Stop()
 	if err := os.RemoveAll(filepath.Join(brokers[0].Data, "logs", "t-0")); err != nil {
 		t.Fatal(err)
 	}
-	brokers[0].Restart()
-	connected(t, brokers...)
-	awaitAnswer(t, brokers[1], "CLUSTER DRAIN 1 dry_run=true", "DATA_MISSING")
+	brokers[0].Start()
+	scenario.AwaitConnected(t, brokers...)
+	scenario.AwaitAnswer(t, brokers[1], "CLUSTER DRAIN 1 dry_run=true", "DATA_MISSING")
 	shellAt(t, brokers[1])("trunkline cluster drain 1", false, "…partitions that cannot move: 1; t/0: …offline…")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 const confDir = "../../../../conf/cluster"
@@ -63,7 +64,7 @@ func TestShippedConfigurationRunsThreeBrokers(t *testing.T) {
 		brokers = append(brokers, harness.Start(t, "-c", file, "--listen", address))
 		urls = append(urls, address)
 	}
-	connected(t, brokers...)
+	scenario.AwaitConnected(t, brokers...)
 	console.Set("TRUNKLINE_URL", strings.Join(urls, ","))
 	harness.Eventually(t, "there is a controller", func() bool {
 		out, _ := console.Run(t, "trunkline cluster info")

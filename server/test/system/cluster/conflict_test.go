@@ -6,19 +6,21 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
 	t.Parallel()
-	brokers := startQuick(t, 3, "cluster: {balance: off, move_rate: 4KiB}")
+	brokers := testcluster.Start(t, scenario.Options(3, "cluster: {balance: off, move_rate: 4KiB}")).Brokers
 	run := shellAt(t, brokers[0])
 	run("trunkline topic create t --partitions 2 --replicas 1 && trunkline cluster move t/0 --to 1 && trunkline cluster move t/1 --to 1", true, "…")
-	fillTo(t, brokers[0], "t/0", 1_000_000)
-	fillTo(t, brokers[0], "t/1", 1_000_000)
+	scenario.FillTo(t, brokers[0], "t/0", 1_000_000)
+	scenario.FillTo(t, brokers[0], "t/1", 1_000_000)
 
 	var command sync.WaitGroup
 	command.Go(func() { shellAt(t, brokers[1])("trunkline cluster rebalance", false, "…moves were taken back…") })
-	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
+	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
 	run("trunkline cluster cancel", true, "…no move is pending\n")
 	command.Wait()
 
@@ -28,26 +30,26 @@ func TestCommandsThatConflictSayWhatRemains(t *testing.T) {
 	run("trunkline cluster cancel 1 && trunkline cluster moves --wait", true, "…no move is pending for 1\nno partition moves\n")
 
 	run("trunkline cluster move t/0 --to 2 --no-wait && trunkline cluster undrain 1 --no-wait", true, "…")
-	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
+	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"copying"`)
 	run("trunkline cluster restart-check 2", false, "…t/0 …no copy to spare…")
 	brokers[1].Kill()
-	awaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"stalled","reason":"broker 2 is down`)
+	scenario.AwaitAnswer(t, brokers[0], "CLUSTER MOVES", `"state":"stalled","reason":"broker 2 is down`)
 	run("trunkline cluster cancel t/0", true, "…no move is pending for t/0\n")
-	ask(t, brokers[0], "SEND t/0 x", "+OK t/0@100 ")
+	scenario.Ask(t, brokers[0], "SEND t/0 x", "+OK t/0@100 ")
 }
 
 func TestCommandsGiveAPartitionBackToItsFirstReplica(t *testing.T) {
 	t.Parallel()
-	brokers := startQuick(t, 3, "cluster: {balance: off}")
+	brokers := testcluster.Start(t, scenario.Options(3, "cluster: {balance: off}")).Brokers
 	run := shellAt(t, brokers[1])
 	run("trunkline topic create t && trunkline cluster move t/0 --to 1,2,3", true, "…")
 	for _, command := range []string{"move t/0 --to 1,2,3", "rebalance"} {
-		brokers[0].Term()
-		brokers[0].Restart()
-		connected(t, brokers...)
-		harness.Eventually(t, "the broker is in sync", func() bool { return slices.Contains(placements(t, brokers[1], "t")[0].ISR, 1) })
+		brokers[0].Stop()
+		brokers[0].Start()
+		scenario.AwaitConnected(t, brokers...)
+		harness.Eventually(t, "the broker is in sync", func() bool { return slices.Contains(scenario.Placements(t, brokers[1], "t")[0].ISR, 1) })
 		run("trunkline cluster restart-check 2 --wait && trunkline cluster "+command, true, "…")
-		if p := placements(t, brokers[1], "t")[0]; p.Leader != 1 {
+		if p := scenario.Placements(t, brokers[1], "t")[0]; p.Leader != 1 {
 			t.Errorf("after %s: %+v", command, p)
 		}
 	}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"bufio"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"net"
@@ -15,8 +14,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 var (
@@ -80,35 +80,16 @@ func (l *load) run() {
 	}
 }
 
-// leadersOf returns the brokers that lead the partitions of a topic.
-func leadersOf(t *testing.T, s *harness.Server, topic string) (leaders []int) {
-	t.Helper()
-	c := s.Dial()
-	c.Send("TOPIC INFO " + topic + "\n")
-	c.Read()
-	var info struct{ Partitions []struct{ Leader int } }
-	if err := json.Unmarshal([]byte(c.Read()), &info); err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range info.Partitions {
-		leaders = append(leaders, p.Leader)
-	}
-	return leaders
-}
-
 // TestKilledBrokersDisturbNoOthers kills one broker after the other, under producers, a NATS service and a JetStream
 // consumer.
 func TestKilledBrokersDisturbNoOthers(t *testing.T) {
-	zk := zookeepertest.Start(t)
-	brokers, addresses := make([]*harness.Server, 3), make([]string, 3)
-	for i := range brokers { // a broker keeps its port when it starts again
-		addresses[i] = harness.FreeAddress(t)
-		brokers[i] = harness.Start(t, "--zookeeper", zk.Address, "--listen", addresses[i])
-	}
-	connected(t, brokers...)
-	ask(t, brokers[0], fmt.Sprintf("TOPIC CREATE load partitions=%d replicas=1", loadPartitions), "+OK load")
+	o := scenario.Options(3)
+	o.Session = 6 * time.Second
+	c := testcluster.Start(t, o)
+	brokers, addresses := c.Brokers, strings.Split(c.URL(), ",")
+	scenario.Ask(t, brokers[0], fmt.Sprintf("TOPIC CREATE load partitions=%d replicas=1", loadPartitions), "+OK load")
 	var killed atomic.Int32
-	leaders := leadersOf(t, brokers[0], "load")
+	leaders := scenario.LeadersOf(t, brokers[0], "load")
 	loads := make([]*load, len(brokers))
 	for i, at := range addresses {
 		l := &load{t: t, at: at, name: fmt.Sprintf("p%d", i+1), leaders: leaders, killed: &killed, history: harness.NewHistory("load")}
@@ -123,7 +104,7 @@ func TestKilledBrokersDisturbNoOthers(t *testing.T) {
 		killed.Store(int32(victim + 1))
 		brokers[victim].Kill()
 		<-time.After(*interval)
-		brokers[victim].Restart()
+		brokers[victim].Start()
 		begin := time.Now()
 		for id, leader := range leaders { // through another broker
 			if leader == victim+1 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // cutter forwards connections to a broker. It cuts them after random numbers of bytes.
@@ -111,14 +112,14 @@ func TestCutLinksLoseAndRepeatNothing(t *testing.T) {
 	zk := zookeepertest.Start(t)
 	first := harness.Start(t, "--zookeeper", zk.Address)
 	second := harness.Start(t, "--zookeeper", zk.Address, "--listen", c.target, "--advertise", l.Addr().String())
-	connected(t, first, second)
-	ask(t, first, fmt.Sprintf("TOPIC CREATE load partitions=%d", loadPartitions), "+OK load")
+	scenario.AwaitConnected(t, first, second)
+	scenario.Ask(t, first, fmt.Sprintf("TOPIC CREATE load partitions=%d", loadPartitions), "+OK load")
 	var away atomic.Int32
 	away.Store(2)
 	loads := make([]*load, 3)
 	for i := range loads {
 		name := fmt.Sprintf("p%d", i+1)
-		loads[i] = &load{t: t, at: first.Client, name: name, leaders: leadersOf(t, first, "load"), killed: &away, history: harness.NewHistory("load")}
+		loads[i] = &load{t: t, at: first.Client, name: name, leaders: scenario.LeadersOf(t, first, "load"), killed: &away, history: harness.NewHistory("load")}
 		loads[i].task.Go(loads[i].run)
 	}
 	const cuts = 30

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const (
@@ -19,7 +21,7 @@ const (
 )
 
 // scrape returns the metrics of brokers.
-func scrape(t *testing.T, brokers ...*harness.Server) (all string) {
+func scrape(t *testing.T, brokers ...*testcluster.Broker) (all string) {
 	t.Helper()
 	for _, b := range brokers {
 		got, err := http.Get("http://" + b.HTTP + "/metrics")
@@ -34,7 +36,7 @@ func scrape(t *testing.T, brokers ...*harness.Server) (all string) {
 }
 
 // awaitSum waits until the sum of a series at the brokers passes a test.
-func awaitSum(t *testing.T, series string, ok func(sum float64) bool, brokers ...*harness.Server) {
+func awaitSum(t *testing.T, series string, ok func(sum float64) bool, brokers ...*testcluster.Broker) {
 	t.Helper()
 	harness.Eventually(t, series, func() bool {
 		sum, found := 0.0, false
@@ -49,44 +51,44 @@ func awaitSum(t *testing.T, series string, ok func(sum float64) bool, brokers ..
 }
 
 func TestMetricsAndClientsFollowTheDeathOfABroker(t *testing.T) {
-	b := startQuick(t, 3)
+	b := testcluster.Start(t, scenario.Options(3)).Brokers
 	is := func(want float64) func(float64) bool { return func(sum float64) bool { return sum == want } }
 	some := func(sum float64) bool { return sum > 0 }
-	ask(t, b[0], "TOPIC CREATE t partitions=3", "+OK")
-	awaitInSync(t, b[0], "t", 3)
-	ask(t, b[0], "SEND t/1 x", "+OK")
-	ask(t, b[0], "GROUP CREATE g", "+OK")
+	scenario.Ask(t, b[0], "TOPIC CREATE t partitions=3", "+OK")
+	scenario.AwaitInSync(t, b[0], "t", 3)
+	scenario.Ask(t, b[0], "SEND t/1 x", "+OK")
+	scenario.Ask(t, b[0], "GROUP CREATE g", "+OK")
 	awaitSum(t, `topic_written_records_total{topic="t"}`, is(1), b...)
 	awaitSum(t, `topic_records{topic="t"}`, is(1), b...)
 	t.Run("conf names only metrics that exist", func(t *testing.T) { checkNames(t, b) })
 
-	b[2].Dial().Ask(`CONNECT {"name":"worker"}`)
-	console := harness.NewConsole(t, b[0].Client)
+	b[2].Line().Ask(`CONNECT {"name":"worker"}`)
+	console := harness.NewConsole(t, b[0].Address)
 	harness.Eventually(t, "broker 1 lists a client of broker 3", func() bool {
 		out, _ := console.Run(t, "trunkline client ls worker")
 		return strings.Contains(out, "\n3       127.0.0.1:")
 	})
 
 	b[2].Kill()
-	awaitInSync(t, b[0], "t", 2)
+	scenario.AwaitInSync(t, b[0], "t", 2)
 	if out, _ := console.Run(t, "trunkline client ls 2>&1"); !strings.Contains(out, "the clients of broker 3 are missing") {
 		t.Errorf("got %s", out)
 	}
 	for range 2 {
-		harness.Eventually(t, "a publish", func() bool { return strings.HasPrefix(b[0].Dial().Ask("SEND t/0 x"), "+OK") })
+		harness.Eventually(t, "a publish", func() bool { return strings.HasPrefix(b[0].Line().Ask("SEND t/0 x"), "+OK") })
 	}
 	awaitSum(t, `replica_lag_records{follower="3"}`, func(sum float64) bool { return sum >= 2 }, b[:2]...)
 	awaitSum(t, `topic_replica_lag_records{topic="t"}`, some, b[:2]...)
 	awaitSum(t, "elections_total", some, b[:2]...)
 	awaitSum(t, "isr_shrinks_total", some, b[:2]...)
-	b[2].Restart()
-	awaitInSync(t, b[0], "t", 3)
+	b[2].Start()
+	scenario.AwaitInSync(t, b[0], "t", 3)
 	awaitSum(t, `replica_lag_records{follower="3"}`, is(0), b[:2]...)
 	awaitSum(t, "isr_expansions_total", some, b...)
 
-	ask(t, b[0], "TOPIC CREATE single replicas=1", "+OK")
+	scenario.Ask(t, b[0], "TOPIC CREATE single replicas=1", "+OK")
 	for _, to := range []string{"1", "2"} { // one of them is a move
-		ask(t, b[0], "CLUSTER MOVE single/0 to="+to, "DATA")
+		scenario.Ask(t, b[0], "CLUSTER MOVE single/0 to="+to, "DATA")
 		harness.Eventually(t, "the move ends", func() bool {
 			out, _ := console.Run(t, "trunkline topic info single --json")
 			return strings.Contains(out, `"replicas":[`+to+`]`)
@@ -95,7 +97,7 @@ func TestMetricsAndClientsFollowTheDeathOfABroker(t *testing.T) {
 	awaitSum(t, "moves_total", some, b...)
 }
 
-func checkNames(t *testing.T, brokers []*harness.Server) {
+func checkNames(t *testing.T, brokers []*testcluster.Broker) {
 	// These need a bridge and TLS, whose tests read them.
 	exist := []string{"trunkline_bridge_up", "trunkline_certificate_expiry_timestamp_seconds"}
 	metric := regexp.MustCompile(`\b(trunkline|process|go)_\w+`)

@@ -10,17 +10,17 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/nats-io/nats.go/jetstream"
-
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // readShared reads orders with a group that shares records.
 const readShared = "trunkline sub orders --group orders:workers --ack --exit"
 
 // shellAt returns a function that runs a command with a broker, and checks its output and whether it succeeds.
-func shellAt(t *testing.T, s *harness.Server) func(command string, ok bool, want string) {
-	console := harness.NewConsole(t, s.Client)
+func shellAt(t *testing.T, s *testcluster.Broker) func(command string, ok bool, want string) {
+	console := harness.NewConsole(t, s.Address)
 	return func(command string, ok bool, want string) {
 		t.Helper()
 		if out, code := console.Run(t, command); (code == "0") != ok || !harness.Matches(want, out) {
@@ -29,9 +29,9 @@ func shellAt(t *testing.T, s *harness.Server) func(command string, ok bool, want
 	}
 }
 
-func wantMetrics(t *testing.T, s *harness.Server, under, below, leaderless int) {
+func wantMetrics(t *testing.T, s *testcluster.Broker, under, below, leaderless int) {
 	t.Helper()
-	page := metrics(t, s)
+	page := scenario.Metrics(t, s)
 	for name, n := range map[string]int{"under_replicated": under, "below_min_insync": below, "leaderless": leaderless} {
 		if want := fmt.Sprintf("\ntrunkline_%s_partitions %d\n", name, n); !strings.Contains(page, want) {
 			t.Errorf("/metrics has no %q", want)
@@ -41,26 +41,26 @@ func wantMetrics(t *testing.T, s *harness.Server, under, below, leaderless int) 
 
 func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	t.Parallel()
-	c := startTrio(t)
-	first, behind := c.brokers[0], c.brokers[2]
+	c := testcluster.Start(t, scenario.Options(3))
+	first, behind := c.Brokers[0], c.Brokers[2]
 	run := shellAt(t, behind)
 	run("trunkline topic create orders --replicas 3 && trunkline pub orders kept", true, "…orders/0@0 disk\n")
-	commitBilling(t, first, "orders/0@0", "orders/0@1")
-	c.awaitHealth()
+	scenario.CommitBilling(t, first, "orders/0@0", "orders/0@1")
+	scenario.AwaitHealth(t, c)
 	run("trunkline cluster elect --unclean orders/0", false, "…BAD_ARGS…")
-	behind.Term()
-	awaitAnswer(t, first, "SEND orders lost", "+OK orders/0@1 ")
-	commitBilling(t, first, "orders/0@1", "orders/0@2")
-	ask(t, first, "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
-	ask(t, first, "GROUP SEEK orders:workers orders@latest", "DATA")
+	behind.Stop()
+	scenario.AwaitAnswer(t, first, "SEND orders lost", "+OK orders/0@1 ")
+	scenario.CommitBilling(t, first, "orders/0@1", "orders/0@2")
+	scenario.Ask(t, first, "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
+	scenario.Ask(t, first, "GROUP SEEK orders:workers orders@latest", "DATA")
 	first.Kill()
-	c.brokers[1].Kill()
-	behind.Restart()
+	c.Brokers[1].Kill()
+	behind.Start()
 	harness.Eventually(t, "no partition has a leader", func() bool {
-		return strings.Count(query(behind, "CLUSTER INFO"), `"leader":-1,"reason"`) == 4
+		return strings.Count(scenario.Query(behind, "CLUSTER INFO"), `"leader":-1,"reason"`) == 4
 	})
 	wantMetrics(t, behind, 4, 4, 4)
-	awaitAnswer(t, behind, "METADATA orders", `"leader":-1,`)
+	scenario.AwaitAnswer(t, behind, "METADATA orders", `"leader":-1,`)
 	run("trunkline topic info orders", true, "…LEADER  EPOCH  REPLICAS  IN SYNC…none…STORAGE_UNAVAILABLE…")
 	run("trunkline cluster info", true, "…\n__groups/0  none …\norders/0    none …\nBELOW MIN.INSYNC …including those below min.insync: 4\n")
 	run("trunkline doctor", false, "…__groups/0 has no leader…(and 3 more)…cluster elect --unclean __groups/0 --dry-run…")
@@ -72,45 +72,45 @@ func TestUncleanElectionByTheCommandLine(t *testing.T) {
 	run("trunkline sub orders@earliest --exit", true, "kept\n")
 	run("trunkline cluster elect --unclean __groups/0 --dry-run", true, "broker 3 would lead __groups/0…earlier positions\n")
 	run("trunkline topic alter orders --set min.insync=1", true, "…")
-	awaitAnswer(t, behind, "SEND orders new", "+OK orders/0@1 ") // the log is as long as before
-	first.Restart()                                              // with the positions behind the lost record
-	c.brokers[1].Restart()
-	c.awaitHealth()
+	scenario.AwaitAnswer(t, behind, "SEND orders new", "+OK orders/0@1 ") // the log is as long as before
+	first.Start()                                                         // with the positions behind the lost record
+	c.Brokers[1].Start()
+	scenario.AwaitHealth(t, c)
 	run("trunkline sub orders --group billing --exit && "+readShared, true, "new\nnew\n")
 }
 
 func TestGroupsContinueAfterAnUncleanElectionOfTheirLog(t *testing.T) {
 	t.Parallel()
-	c := startTrio(t)
-	first, behind := c.brokers[0], c.brokers[2]
-	ask(t, first, "TOPIC CREATE orders", "+OK")
+	c := testcluster.Start(t, scenario.Options(3))
+	first, behind := c.Brokers[0], c.Brokers[2]
+	scenario.Ask(t, first, "TOPIC CREATE orders", "+OK")
 	for range 2 {
-		ask(t, first, "SEND orders x", "+OK")
+		scenario.Ask(t, first, "SEND orders x", "+OK")
 	}
-	commitBilling(t, first, "orders/0@0", "orders/0@1")
-	home := groupAt(t, first, "billing").Home
-	c.awaitHealth()
-	behind.Term()
-	commitBilling(t, first, "orders/0@1", "orders/0@2")
+	scenario.CommitBilling(t, first, "orders/0@0", "orders/0@1")
+	home := scenario.GroupAt(t, first, "billing").Home
+	scenario.AwaitHealth(t, c)
+	behind.Stop()
+	scenario.CommitBilling(t, first, "orders/0@1", "orders/0@2")
 	first.Kill()
-	c.brokers[1].Kill()
-	behind.Restart()
-	awaitAnswer(t, behind, "CLUSTER INFO", `{"topic":"__groups","partition":`+path.Base(home)+`,"leader":-1,`)
+	c.Brokers[1].Kill()
+	behind.Start()
+	scenario.AwaitAnswer(t, behind, "CLUSTER INFO", `{"topic":"__groups","partition":`+path.Base(home)+`,"leader":-1,`)
 	shellAt(t, behind)("trunkline cluster elect --unclean "+home, true, "broker 3 leads "+home+"…")
-	first.Restart() // for min.insync
-	awaitAnswer(t, first, "COMMITTED billing", `"offset":1`)
+	first.Start() // for min.insync
+	scenario.AwaitAnswer(t, first, "COMMITTED billing", `"offset":1`)
 }
 
 func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
 	t.Parallel()
-	c := startTrio(t)
-	ask(t, c.brokers[0], "TOPIC CREATE orders partitions=3", "+OK")
-	ask(t, c.brokers[0], "GROUP CREATE billing", "+OK")
-	c.awaitHealth()
-	victim := coordinator(t, c.brokers, "billing")
-	at := c.except(victim)[0]
+	c := testcluster.Start(t, scenario.Options(3))
+	scenario.Ask(t, c.Brokers[0], "TOPIC CREATE orders partitions=3", "+OK")
+	scenario.Ask(t, c.Brokers[0], "GROUP CREATE billing", "+OK")
+	scenario.AwaitHealth(t, c)
+	victim := scenario.Coordinator(t, c.Brokers, "billing")
+	at := c.Others(victim)[0]
 	run := shellAt(t, at)
-	sendToEach(t, victim, "x")
+	scenario.SendToEach(t, victim, "x")
 	wantMetrics(t, at, 0, 0, 0)
 	run("trunkline cluster info", true, "…  REPLICAS\n1 … 3\n2 … 3\n3 … 3\n")
 	victim.Kill()
@@ -125,51 +125,18 @@ func TestCommandsReadThroughAFailoverAndShowIt(t *testing.T) {
 
 func TestTopicIsCopiedBetweenAClusterAndASingleBroker(t *testing.T) {
 	t.Parallel()
-	c, single := startTrio(t), harness.Start(t)
-	at := c.brokers[0]
+	c, single := testcluster.Start(t, scenario.Options(3)), harness.Start(t)
+	at := c.Brokers[0]
 	run := shellAt(t, at)
 	run("trunkline topic create orders --replicas 2 --set min.insync=2 && for v in a b c; do trunkline pub orders $v; done", true, "…")
 	run("trunkline topic copy orders same", true, "copied …records: 3,…")
 	run("trunkline topic copy orders out --to "+single.Client, true, "copied …records: 3,…")
-	run("trunkline topic copy out back -s "+single.Client+" --to "+at.Client, true, "copied …records: 3,…")
+	run("trunkline topic copy out back -s "+single.Client+" --to "+at.Address, true, "copied …records: 3,…")
 	run("trunkline topic info same --json", true, `…"min.insync":2,…"replicas":2,…`)
 	run("trunkline topic info back --json", true, `…"min.insync":2,…"replicas":3,…`)
 	run("trunkline topic create lone --replicas 1 && trunkline doctor | cat", true, "…lone has one replica…trunkline topic alter lone --replicas 3…")
 	run("trunkline topic alter lone --replicas 3", true, "…")
-	awaitAnswer(t, at, "TOPIC INFO lone", `"isr":[1,2,3]`)
-}
-
-func TestJetStreamReplicasAreThoseOfTheTopic(t *testing.T) {
-	t.Parallel()
-	js, err := newJetStream(dial(t, startTrio(t).brokers[0]))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, step := range []struct {
-		name        string
-		update      bool
-		asked, want int // want 0: it is refused
-	}{
-		{"A", false, 0, 3}, {"A", false, 1, 3}, {"A", false, 3, 3}, {"A", true, 1, 3}, {"A", true, 3, 3}, {"A", false, 0, 3},
-		{"A", false, 2, 0}, {"A", true, 2, 2}, {"A", true, 3, 3}, {"B", false, 2, 2}, {"B", false, 2, 2}, {"B", true, 3, 3}, {"C", false, 4, 0}, {"C", false, 2, 2},
-	} {
-		send, got := js.CreateStream, 0
-		if step.update {
-			send = js.UpdateStream
-		}
-		s, err := send(t.Context(), jetstream.StreamConfig{Name: step.name, Replicas: step.asked})
-		if err == nil {
-			got = s.CachedInfo().Config.Replicas
-		}
-		if got != step.want {
-			t.Errorf("step %d, %+v: got %d, %v", i, step, got, err)
-		}
-	}
-	for stream, ok := range map[string]bool{"A": true, "C": false} {
-		if _, err := js.CreateConsumer(t.Context(), stream, jetstream.ConsumerConfig{Durable: "c", Replicas: 3}); (err == nil) != ok {
-			t.Errorf("a consumer of %s with 3 replicas: %v", stream, err)
-		}
-	}
+	scenario.AwaitAnswer(t, at, "TOPIC INFO lone", `"isr":[1,2,3]`)
 }
 
 // Package readme runs the other sections of the page.
@@ -200,44 +167,44 @@ func TestReadmeKillsABrokerAndReadsEverything(t *testing.T) {
 
 func TestRunningGroupsFollowAnUncleanElection(t *testing.T) {
 	t.Parallel()
-	c := startTrio(t)
-	at := c.brokers[0]
-	ask(t, at, "GROUP CREATE billing", "+OK") // its broker runs the groups
-	ask(t, at, "TOPIC CREATE orders partitions=9 replicas=2", "+OK")
-	c.awaitHealth()
-	found := regexp.MustCompile(`"partition":(\d),[^{]*"isr":\[2,3\]`).FindStringSubmatch(query(at, "METADATA orders"))
+	c := testcluster.Start(t, scenario.Options(3))
+	at := c.Brokers[0]
+	scenario.Ask(t, at, "GROUP CREATE billing", "+OK") // its broker runs the groups
+	scenario.Ask(t, at, "TOPIC CREATE orders partitions=9 replicas=2", "+OK")
+	scenario.AwaitHealth(t, c)
+	found := regexp.MustCompile(`"partition":(\d),[^{]*"isr":\[2,3\]`).FindStringSubmatch(scenario.Query(at, "METADATA orders"))
 	if found == nil {
-		t.Fatal("each partition has a replica at the coordinator:", query(at, "METADATA orders"))
+		t.Fatal("each partition has a replica at the coordinator:", scenario.Query(at, "METADATA orders"))
 	}
 	part, run := "orders/"+found[1], shellAt(t, at)
-	ask(t, at, "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
+	scenario.Ask(t, at, "GROUP CREATE orders:workers share=records ack=explicit", "+OK")
 	const consume = " >/dev/null && trunkline sub orders --group billing --exit"
 	run("trunkline pub "+part+" kept"+consume, true, "kept\n")
 	run(readShared, true, "kept\n")
-	c.brokers[2].Term()
+	c.Brokers[2].Stop()
 	run("trunkline pub "+part+" lost"+consume, true, "lost\n")
 	run(readShared, true, "lost\n")
-	c.brokers[1].Kill()
-	c.brokers[2].Restart()
-	awaitAnswer(t, at, "CLUSTER ELECT "+part+" unclean=true", `"log_end":1,"lost_records":1,`)
-	c.brokers[1].Restart()
-	c.awaitHealth()
+	c.Brokers[1].Kill()
+	c.Brokers[2].Start()
+	scenario.AwaitAnswer(t, at, "CLUSTER ELECT "+part+" unclean=true", `"log_end":1,"lost_records":1,`)
+	c.Brokers[1].Start()
+	scenario.AwaitHealth(t, c)
 	run("trunkline pub "+part+" new"+consume, true, "new\n")
 	run(readShared, true, "new\n")
-	at.Term() // the next coordinator must not move them back again
-	shellAt(t, c.brokers[1])("trunkline pub "+part+" last"+consume+" && "+readShared, true, "last\nlast\n")
+	at.Stop() // the next coordinator must not move them back again
+	shellAt(t, c.Brokers[1])("trunkline pub "+part+" last"+consume+" && "+readShared, true, "last\nlast\n")
 }
 
 func TestCommandsWriteOnceAfterATimeout(t *testing.T) {
 	t.Parallel()
-	b, single := startTrio(t).brokers, harness.Start(t)
-	ask(t, single, "SEND source x", "+OK")
-	ask(t, b[0], "TOPIC CREATE copy", "+OK")
-	ask(t, b[0], "TOPIC CREATE lines partitions=3", "+OK")
-	ask(t, b[0], "TOPIC CREATE bench partitions=3", "+OK")
+	b, single := testcluster.Start(t, scenario.Options(3)).Brokers, harness.Start(t)
+	scenario.Ask(t, single, "SEND source x", "+OK")
+	scenario.Ask(t, b[0], "TOPIC CREATE copy", "+OK")
+	scenario.Ask(t, b[0], "TOPIC CREATE lines partitions=3", "+OK")
+	scenario.Ask(t, b[0], "TOPIC CREATE bench partitions=3", "+OK")
 	led := func(topic string) int {
-		awaitInSync(t, b[0], topic, 3)
-		return slices.IndexFunc(placements(t, b[0], topic), func(p placement) bool { return p.Leader == 1 })
+		scenario.AwaitInSync(t, b[0], topic, 3)
+		return slices.IndexFunc(scenario.Placements(t, b[0], topic), func(p testcluster.Partition) bool { return p.Leader == 1 })
 	}
 	if led("copy") != 0 {
 		t.Fatal("broker 1 does not lead the first topic")
@@ -249,39 +216,39 @@ func TestCommandsWriteOnceAfterATimeout(t *testing.T) {
 		(trunkline topic copy source copy -s %[5]s --to %[6]s >c 2>&1 || cat c) &
 		sleep 12; kill -CONT %[1]d %[2]d; wait
 		for topic in lines bench copy; do trunkline sub $topic@earliest --exit --json | grep -c offset; done`,
-		b[1].PID(), b[2].PID(), led("lines"), led("bench"), single.Client, b[0].Client), true, "3\n5\n1\n")
+		b[1].Server.PID(), b[2].Server.PID(), led("lines"), led("bench"), single.Client, b[0].Address), true, "3\n5\n1\n")
 }
 
 func TestGroupsContinueOnOneBrokerWithLowerMinInSync(t *testing.T) {
 	t.Parallel()
-	c := startTrio(t)
-	last, run := c.brokers[2], shellAt(t, c.brokers[2])
+	c := testcluster.Start(t, scenario.Options(3))
+	last, run := c.Brokers[2], shellAt(t, c.Brokers[2])
 	run("trunkline topic create orders && trunkline pub orders a && trunkline pub orders b", true, "…")
-	commitBilling(t, c.brokers[0], "orders/0@0", "orders/0@1")
-	c.awaitHealth()
+	scenario.CommitBilling(t, c.Brokers[0], "orders/0@0", "orders/0@1")
+	scenario.AwaitHealth(t, c)
 	for _, settings := range []string{"partitions=2", "min.insync=1 retention.time=1s", "min.insync=4"} {
-		ask(t, last, "TOPIC ALTER __groups "+settings, "-ERR BAD_SETTING")
+		scenario.Ask(t, last, "TOPIC ALTER __groups "+settings, "-ERR BAD_SETTING")
 	}
-	c.brokers[0].Kill()
-	c.brokers[1].Kill()
+	c.Brokers[0].Kill()
+	c.Brokers[1].Kill()
 	run("trunkline topic alter __groups --set min.insync=1", true, "__groups has min.insync=1\n")
 	run("trunkline topic alter __groups --set min.insync=1 --json", true, `…"settings":{"min.insync":1}…`)
-	ask(t, last, "TOPIC ALTER orders min.insync=1", "+OK")
-	awaitAnswer(t, last, "COMMITTED billing", `"offset":1`)
+	scenario.Ask(t, last, "TOPIC ALTER orders min.insync=1", "+OK")
+	scenario.AwaitAnswer(t, last, "COMMITTED billing", `"offset":1`)
 	run("trunkline sub orders --group billing --exit", true, "b\n")
 	run("trunkline doctor", false, "…__groups has min.insync=1…orders has min.insync=1…--set min.insync=2…")
-	last.Term()
-	last.Restart()
-	awaitAnswer(t, last, "COMMITTED billing", `"offset":2`)
+	last.Stop()
+	last.Start()
+	scenario.AwaitAnswer(t, last, "COMMITTED billing", `"offset":2`)
 }
 
 func TestCommandsExplainMissingReplicas(t *testing.T) {
 	t.Parallel()
-	b := startQuick(t, 2)
+	b := testcluster.Start(t, scenario.Options(2)).Brokers
 	run := shellAt(t, b[0])
 	run("trunkline topic create single && trunkline topic create orders --replicas 2 --set min.insync=2 && trunkline pub orders a", true, "…")
-	b[1].Term()
-	awaitAnswer(t, b[0], "SEND orders b", "fewer replicas in sync")
+	b[1].Stop()
+	scenario.AwaitAnswer(t, b[0], "SEND orders b", "fewer replicas in sync")
 	run("trunkline topic info orders", true, "…broker 2 is in sync, but down…")
 	run("trunkline topic alter single --replicas 2", true, "…more replicas are added in the background…")
 	run("echo c | trunkline pub orders --lines 2>err & until grep -s 'will retry' err; do sleep 0.1; done; kill -9 $!", true, "…fewer replicas in sync…")

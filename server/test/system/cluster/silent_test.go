@@ -9,14 +9,17 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestClientFindsNextLeaderWhileItsOwnBrokerIsSilent(t *testing.T) {
-	brokers, _, leader := startWithCopies(t)
-	silent := brokers[leader()]
+	cluster := testcluster.Start(t, scenario.Options(3))
+	cluster.CreateTopic("t", "replicas=3")
+	silent := cluster.Broker(cluster.WaitInSync("t")[0].Leader)
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 	defer cancel()
-	c, err := trunkline.Dial(ctx, silent.Client, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Second))
+	c, err := trunkline.Dial(ctx, silent.Address, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +46,7 @@ func TestClientFindsNextLeaderWhileItsOwnBrokerIsSilent(t *testing.T) {
 		t.Fatalf("%s was not read", value)
 	}
 	roundTrip("a")
-	if err := testenv.Signal(silent.PID(), syscall.SIGSTOP); err != nil {
+	if err := testenv.Signal(silent.Server.PID(), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	defer silent.Kill()

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
@@ -101,13 +102,13 @@ func TestRunningClusterChangesToTLSAndAnotherSecret(t *testing.T) {
 	for range 3 {
 		m.brokers = append(m.brokers, harness.Start(t, "--zookeeper", zk.Address, "--listen", harness.FreeAddress(t)))
 	}
-	connected(t, m.brokers...)
+	scenario.AwaitConnected(t, m.brokers...)
 	first := m.brokers[0]
-	ask(t, first, "TOPIC CREATE t partitions=3 replicas=3", "+OK")
+	scenario.Ask(t, first, "TOPIC CREATE t partitions=3 replicas=3", "+OK")
 	member := m.dial(first)
 	m.await(member, "JOIN g t", "+OK", 1)
 	_ = member.Conn().Close()
-	ask(t, first, `CONNECT {"relay":true}`, "-ERR NOT_ALLOWED")
+	scenario.Ask(t, first, `CONNECT {"relay":true}`, "-ERR NOT_ALLOWED")
 
 	m.roll(nil, append(ca.Env(ca.Server(t)), "TRUNKLINE_TLS_ALLOW_PLAIN=true", "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m",
 		"TRUNKLINE_CLUSTER_SECRET_FILE="+secret, "TRUNKLINE_CLUSTER_OLD_SECRET_FILE=metadata")...)

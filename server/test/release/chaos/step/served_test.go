@@ -258,7 +258,7 @@ func (v *served) checkSide(there, gone bool, body string) {
 	}
 	if known && body != "" {
 		found := 0
-		v.s.ReadAll(side+"/1", func(_, text string) {
+		harness.ReadAll(v.t, v.s, side+"/1", func(_, text string) {
 			if text == body {
 				found++
 			}
@@ -342,7 +342,7 @@ func (v *served) adopt() (check func()) {
 		})
 		found := map[string]string{}
 		for p := range 2 {
-			v.s.ReadAll(fmt.Sprintf("%s/%d", v.golden.topic, p), func(addr, body string) { found[addr] = body })
+			harness.ReadAll(v.t, v.s, fmt.Sprintf("%s/%d", v.golden.topic, p), func(addr, body string) { found[addr] = body })
 		}
 		if !maps.Equal(found, v.golden.holds) {
 			v.t.Errorf("after %q, answered %q (%v): %d records of %d: %v", v.kill, answer, ok, len(found), len(v.golden.holds), found)

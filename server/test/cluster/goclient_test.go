@@ -14,13 +14,16 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
 
 // requests counts the PRODUCE and FETCH requests of a client by partition and address.
 type requests struct {
-	t   *testing.T
-	mu  sync.Mutex
-	all map[request]int
+	t      *testing.T
+	dialer func(ctx context.Context, network, address string) (net.Conn, error)
+	mu     sync.Mutex
+	all    map[request]int
 }
 
 type request struct {
@@ -31,8 +34,7 @@ type request struct {
 
 // dial opens a connection whose output is counted.
 func (r *requests) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	var d net.Dialer
-	conn, err := d.DialContext(ctx, network, address)
+	conn, err := r.dialer(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
@@ -176,85 +178,86 @@ func (c *consumed) read(t *testing.T, r *trunkline.Consumer, total *atomic.Int64
 }
 
 func TestGoClientFollowsLeadersOfKilledBroker(t *testing.T) {
-	t.Parallel()
-	brokers := start(t, 3)
-	ask(t, brokers[0], "TOPIC CREATE orders partitions=12 replicas=1", "+OK orders")
-	count := &requests{t: t, all: make(map[request]int)}
-	var unknown atomic.Int64
-	c, err := trunkline.Dial(t.Context(), brokers[0].Client+","+brokers[2].Client, trunkline.WithDialer(count.dial),
-		trunkline.WithHooks(trunkline.Hooks{Retried: func(r trunkline.Retried) {
-			if r.Unknown {
-				unknown.Add(int64(r.Records))
-			}
-		}}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = c.Close() }()
-	r, err := c.NewConsumer(t.Context(), []string{"orders@earliest"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := c.NewProducer(trunkline.WithBatchBytes(4<<10), trunkline.WithBufferBytes(256<<10)) // many batches, and a short queue
-	if err != nil {
-		t.Fatal(err)
-	}
-	const records, quiet = 100_000, 20_000
-	var total atomic.Int64 // 0: more will follow
-	got := consumed{next: map[trunkline.PartitionID]trunkline.Offset{}, last: map[string]int{}, seen: map[string]bool{}}
-	var tasks sync.WaitGroup
-	defer tasks.Wait()
-	tasks.Go(func() { got.read(t, r, &total) })
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		scenario.Ask(t, brokers[0], "TOPIC CREATE orders partitions=12 replicas=1", "+OK orders")
+		count := &requests{t: t, dialer: brokers[0].DialContext, all: make(map[request]int)}
+		var unknown atomic.Int64
+		c, err := trunkline.Dial(t.Context(), brokers[0].Address+","+brokers[2].Address, trunkline.WithDialer(count.dial),
+			trunkline.WithHooks(trunkline.Hooks{Retried: func(r trunkline.Retried) {
+				if r.Unknown {
+					unknown.Add(int64(r.Records))
+				}
+			}}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = c.Close() }()
+		r, err := c.NewConsumer(t.Context(), []string{"orders@earliest"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := c.NewProducer(trunkline.WithBatchBytes(4<<10), trunkline.WithBufferBytes(256<<10)) // many batches, and a short queue
+		if err != nil {
+			t.Fatal(err)
+		}
+		const records, quiet = 100_000, 20_000
+		var total atomic.Int64 // 0: more will follow
+		got := consumed{next: map[trunkline.PartitionID]trunkline.Offset{}, last: map[string]int{}, seen: map[string]bool{}}
+		var tasks sync.WaitGroup
+		defer tasks.Wait()
+		tasks.Go(func() { got.read(t, r, &total) })
 
-	l := &keyedLoad{producer: p}
-	l.produce(t, quiet)
-	if err := p.Flush(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	direct, forwarded := split(t, c, "orders", count.reset())
-	t.Logf("before the faults: %d requests for partitions went to the leader, %d to others", direct, forwarded)
-	if direct == 0 || forwarded > 0 {
-		t.Errorf("%d requests were forwarded", forwarded)
-	}
-
-	var producing sync.WaitGroup
-	producing.Go(func() { l.produce(t, records-quiet) })
-	for i := range 2 {
-		harness.Eventually(t, "records are written", func() bool { return l.acked.Load() > int64(quiet*(i+1)+quiet/2) })
-		brokers[1].Kill()
-		brokers[1].Restart()
-	}
-	producing.Wait()
-	if err := p.Flush(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	direct, forwarded = split(t, c, "orders", count.reset())
-	t.Logf("during the faults: %d to the leader, %d to others", direct, forwarded)
-
-	connected(t, brokers...)
-	harness.Eventually(t, "the producer sends everything to the leaders again", func() bool {
-		count.reset()
-		l.produce(t, 100)
+		l := &keyedLoad{producer: p}
+		l.produce(t, quiet)
 		if err := p.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		all := count.reset()
-		maps.DeleteFunc(all, func(r request, _ int) bool { return r.verb != line.Produce })
-		direct, forwarded = split(t, c, "orders", all)
-		return direct > 0 && forwarded == 0
+		direct, forwarded := split(t, c, "orders", count.reset())
+		t.Logf("before the faults: %d requests for partitions went to the leader, %d to others", direct, forwarded)
+		if direct == 0 || forwarded > 0 {
+			t.Errorf("%d requests were forwarded", forwarded)
+		}
+
+		var producing sync.WaitGroup
+		producing.Go(func() { l.produce(t, records-quiet) })
+		for i := range 2 {
+			harness.Eventually(t, "records are written", func() bool { return l.acked.Load() > int64(quiet*(i+1)+quiet/2) })
+			brokers[1].Kill()
+			brokers[1].Start()
+		}
+		producing.Wait()
+		if err := p.Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		direct, forwarded = split(t, c, "orders", count.reset())
+		t.Logf("during the faults: %d to the leader, %d to others", direct, forwarded)
+
+		scenario.AwaitConnected(t, brokers...)
+		harness.Eventually(t, "the producer sends everything to the leaders again", func() bool {
+			count.reset()
+			l.produce(t, 100)
+			if err := p.Flush(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			all := count.reset()
+			maps.DeleteFunc(all, func(r request, _ int) bool { return r.verb != line.Produce })
+			direct, forwarded = split(t, c, "orders", all)
+			return direct > 0 && forwarded == 0
+		})
+		total.Store(int64(l.sent + quiet))
+		l.produce(t, quiet)
+		if err := p.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		tasks.Wait()
+		direct, forwarded = split(t, c, "orders", count.reset())
+		t.Logf("after the faults: %d to the leader, %d to others; %d records are there twice, %d had an unknown outcome", direct, forwarded, got.twice, unknown.Load())
+		if len(got.seen) != l.sent || got.twice > 0 {
+			t.Errorf("%d records, %d twice, %d had an unknown outcome", len(got.seen), got.twice, unknown.Load())
+		}
+		if ids := slices.Collect(maps.Keys(got.next)); len(ids) != 12 {
+			t.Errorf("records came from %d partitions", len(ids))
+		}
 	})
-	total.Store(int64(l.sent + quiet))
-	l.produce(t, quiet)
-	if err := p.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	tasks.Wait()
-	direct, forwarded = split(t, c, "orders", count.reset())
-	t.Logf("after the faults: %d to the leader, %d to others; %d records are there twice, %d had an unknown outcome", direct, forwarded, got.twice, unknown.Load())
-	if len(got.seen) != l.sent || got.twice > 0 {
-		t.Errorf("%d records, %d twice, %d had an unknown outcome", len(got.seen), got.twice, unknown.Load())
-	}
-	if ids := slices.Collect(maps.Keys(got.next)); len(ids) != 12 {
-		t.Errorf("records came from %d partitions", len(ids))
-	}
 }

@@ -1,0 +1,83 @@
+package simtest
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+)
+
+func TestNextCoordinatorKeepsTheOpenJobOfALimitedQueue(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))
+		scenario.Must(t, err)
+		made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, MaxMsgs: 2})
+		scenario.Must(t, err)
+		c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", FilterSubject: "w.a"})
+		scenario.Must(t, err)
+		_, err = js.Publish(t.Context(), "w.b", nil)
+		scenario.Must(t, err)
+		for range 5 {
+			scenario.Pass(t, js, c, "w.a")
+		}
+		old := scenario.Coordinator(t, brokers, "W:c")
+		old.Stop()
+		js, err = scenario.NewJetStream(scenario.DialNATS(t, brokers[(slices.Index(brokers, old)+1)%len(brokers)]))
+		scenario.Must(t, err)
+		harness.Eventually(t, "another broker runs the consumer", func() bool {
+			_, err := js.Consumer(t.Context(), "W", "c")
+			return err == nil
+		})
+		made, err = js.Stream(t.Context(), "W")
+		scenario.Must(t, err)
+		if state := made.CachedInfo().State; state.FirstSeq != 1 {
+			t.Errorf("the open job was deleted: %+v", state)
+		}
+	})
+}
+
+func TestNextCoordinatorKeepsPausesAndRemovedJobs(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		cluster := sim.Start(t, scenario.Options(3))
+		brokers := cluster.Brokers
+		js, err := scenario.NewJetStream(scenario.DialNATS(t, brokers[0]))
+		scenario.Must(t, err)
+		made, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "W", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy, Replicas: 3})
+		scenario.Must(t, err)
+		c, err := made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "c", FilterSubject: "w.a"})
+		scenario.Must(t, err)
+		_, err = js.Publish(t.Context(), "w.b", nil)
+		scenario.Must(t, err)
+		// A finished job is removed only while the coordinators of all partitions of __groups run.
+		scenario.AwaitHealth(t, cluster)
+		for _, b := range brokers {
+			scenario.AwaitAnswer(t, b, "GROUP LIST", `"W:c"`)
+		}
+		scenario.Pass(t, js, c, "w.a")
+		scenario.Must(t, made.DeleteConsumer(t.Context(), "c"))
+		_, err = made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "all", PauseUntil: new(time.Now().Add(time.Hour))})
+		scenario.Must(t, err)
+		old := scenario.Coordinator(t, brokers, "W:all")
+		old.Kill()
+		js, err = scenario.NewJetStream(scenario.DialNATS(t, brokers[(slices.Index(brokers, old)+1)%len(brokers)]))
+		scenario.Must(t, err)
+		harness.Eventually(t, "another broker runs the consumer", func() bool {
+			c, err = js.Consumer(t.Context(), "W", "all")
+			return err == nil && c.CachedInfo().NumPending > 0
+		})
+		if info := c.CachedInfo(); !info.Paused || info.NumPending != 1 {
+			t.Errorf("got %+v", info)
+		}
+		_, err = js.ResumeConsumer(t.Context(), "W", "all")
+		scenario.Must(t, err)
+		if m, err := c.Next(jetstream.FetchMaxWait(harness.Patience)); err != nil || m.Subject() != "w.b" {
+			t.Errorf("got %v, %v", m, err)
+		}
+	})
+}

@@ -1,0 +1,64 @@
+package simtest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+)
+
+func TestEveryBrokerServesEveryPartition(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		scenario.Ask(t, brokers[0], "TOPIC CREATE orders partitions=6", "+OK orders")
+		for i, b := range brokers { // at once, without a pause
+			for id := range 6 {
+				scenario.Ask(t, b, fmt.Sprintf("SEND orders/%d by-%d", id, i), fmt.Sprintf("+OK orders/%d@%d disk", id, i))
+			}
+		}
+		for _, b := range brokers {
+			for id := range 6 {
+				if got := scenario.Read(t, b, fmt.Sprintf("orders/%d", id), 10); !slices.Equal(got, []string{"by-0", "by-1", "by-2"}) {
+					t.Errorf("partition %d has %q", id, got)
+				}
+			}
+		}
+		scenario.Ask(t, brokers[1], "TOPIC ALTER orders partitions=9 accept_reorder=true", "+OK orders")
+		scenario.Ask(t, brokers[2], "SEND orders/8 new", "+OK orders/8@0 disk")
+		scenario.Ask(t, brokers[0], "TOPIC DELETE orders", "+OK orders")
+		for _, b := range brokers {
+			scenario.Ask(t, b, "GET orders", "-ERR UNKNOWN_TOPIC")
+		}
+		scenario.Ask(t, brokers[2], "SEND orders again", "+OK orders/0@0 disk")
+		if got := scenario.Read(t, brokers[1], "orders", 10); !slices.Equal(got, []string{"again"}) {
+			t.Errorf("the new topic has %q", got)
+		}
+	})
+}
+
+func TestSubscriptionFollowsPartitionsOfAllBrokers(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		brokers := sim.Start(t, scenario.Options(3)).Brokers
+		scenario.Ask(t, brokers[0], "TOPIC CREATE orders partitions=3", "+OK orders")
+		sub := brokers[1].Line()
+		if got := sub.Ask("SUB orders 1"); got != "+OK" {
+			t.Fatal(got)
+		}
+		seen := map[string]bool{}
+		for round := range 3 {
+			for id := range 3 {
+				scenario.Ask(t, brokers[(round+id)%3], fmt.Sprintf("SEND orders/%d r%d-p%d", id, round, id), "+OK")
+			}
+			for range 3 {
+				head, value := sub.Read(), sub.Read()
+				if !strings.HasPrefix(head, "MSG orders/") || seen[value] {
+					t.Errorf("got %q %q", head, value)
+				}
+				seen[value] = true
+			}
+		}
+	})
+}

@@ -1,0 +1,2 @@
+// Package cluster tests topics, moves, repairs and clients in clusters that package sim runs.
+package cluster
