@@ -12,6 +12,9 @@ import (
 
 var brokers = flag.Int("brokers", 1, "make each server of the tests the last of this many brokers in a cluster of its own")
 
+// Brokers returns the value of the flag -brokers.
+func Brokers() int { return *brokers }
+
 // ensembles are the addresses of ZooKeeper by the data directories of servers.
 var ensembles struct {
 	mu      sync.Mutex

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/internal/vfs/crashfs"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim/memstore"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -130,3 +131,10 @@ type directLink struct{}
 
 func (directLink) Send(context.Context, []byte) error { return nil }
 func (directLink) Receive(context.Context) error      { return nil }
+
+// StartServer starts a server without a cluster. As in harness.Start, the flag -brokers makes it the last of several.
+func StartServer(t testing.TB) *testcluster.Broker {
+	t.Helper()
+	c := Start(t, testcluster.Options{Alone: !harness.InCluster(), Brokers: harness.Brokers()})
+	return c.Brokers[len(c.Brokers)-1]
+}

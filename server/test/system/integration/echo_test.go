@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo: as with live subjects, also where the record that makes the topic is the
@@ -17,20 +19,20 @@ func TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	me, other := s.Dial(), s.Dial()
-	hears(t, other, "TOPIC CREATE there", "+OK there")
-	hears(t, other, "SEND there/0 old", "+OK there/0@0 disk")
-	hears(t, me, `CONNECT {"echo":false}`, "+OK")
-	hears(t, me, "SEND there/0 mine and before", "+OK there/0@1 disk")
+	scenario.RequestLines(t, other, "TOPIC CREATE there", "+OK there")
+	scenario.RequestLines(t, other, "SEND there/0 old", "+OK there/0@0 disk")
+	scenario.RequestLines(t, me, `CONNECT {"echo":false}`, "+OK")
+	scenario.RequestLines(t, me, "SEND there/0 mine and before", "+OK there/0@1 disk")
 	for i, subject := range []string{"there", "fresh", "shop.>"} {
-		hears(t, me, fmt.Sprintf("SUB %s %d", subject, i+1), "+OK")
+		scenario.RequestLines(t, me, fmt.Sprintf("SUB %s %d", subject, i+1), "+OK")
 	}
 	const n = 300
 	for i := range n { // in turn, so that each record of the one lies between two of the other
 		for _, topic := range []string{"there", "fresh", "shop.a"} {
 			me.Send(fmt.Sprintf("PUB %s/0 4\r\nmine\r\n", topic))
-			says(t, me, "+OK "+topic+"/0@…")
-			hears(t, other, fmt.Sprintf("SEND %s/0 %d", topic, i), "+OK "+topic+"/0@…")
-			says(t, me, "MSG "+topic+"/0@…", itoa(i))
+			scenario.ExpectLines(t, me, "+OK "+topic+"/0@…")
+			scenario.RequestLines(t, other, fmt.Sprintf("SEND %s/0 %d", topic, i), "+OK "+topic+"/0@…")
+			scenario.ExpectLines(t, me, "MSG "+topic+"/0@…", strconv.Itoa(i))
 		}
 	}
 	if got := produce(me, "there/0", batchOf("mine", "mine")); !strings.HasPrefix(got, "+OK there/0@") {
@@ -39,19 +41,19 @@ func TestWhoWantsNoEchoHearsOnlyOthersOnATopicToo(t *testing.T) {
 	if got := produce(me, "there/0 acks=0", batchOf("mine")); got != "+OK there/0@-1 none" {
 		t.Fatal(got)
 	}
-	hears(t, other, "TOPIC ALTER there partitions=2 accept_reorder=true", "+OK there")
-	hears(t, me, "SEND there/1 mine", "+OK there/1@0 disk")
-	hears(t, other, "SEND there/1 of the new partition", "+OK there/1@1 disk")
-	says(t, me, "MSG there/1@1 1 20", "of the new partition")
+	scenario.RequestLines(t, other, "TOPIC ALTER there partitions=2 accept_reorder=true", "+OK there")
+	scenario.RequestLines(t, me, "SEND there/1 mine", "+OK there/1@0 disk")
+	scenario.RequestLines(t, other, "SEND there/1 of the new partition", "+OK there/1@1 disk")
+	scenario.ExpectLines(t, me, "MSG there/1@1 1 20", "of the new partition")
 	// A name that comes back is another topic.
-	hears(t, other, "TOPIC DELETE there", "+OK there")
-	says(t, me, "-ERR ASYNC TOPIC_DELETED…")
-	hears(t, me, "SEND there mine makes it anew", "+OK there/0@0 disk")
-	hears(t, other, "SEND there/0 again", "+OK there/0@1 disk")
-	says(t, me, "MSG there/0@1 1 5", "again")
+	scenario.RequestLines(t, other, "TOPIC DELETE there", "+OK there")
+	scenario.ExpectLines(t, me, "-ERR ASYNC TOPIC_DELETED…")
+	scenario.RequestLines(t, me, "SEND there mine makes it anew", "+OK there/0@0 disk")
+	scenario.RequestLines(t, other, "SEND there/0 again", "+OK there/0@1 disk")
+	scenario.ExpectLines(t, me, "MSG there/0@1 1 5", "again")
 	// What was published before a SUB is read as everything else is.
-	hears(t, me, "SUB there/0@earliest 9", "+OK", "MSG there/0@0 9 18", "mine makes it anew", "MSG there/0@1 9 5", "again")
-	hears(t, me, "PING", "PONG")
+	scenario.RequestLines(t, me, "SUB there/0@earliest 9", "+OK", "MSG there/0@0 9 18", "mine makes it anew", "MSG there/0@1 9 5", "again")
+	scenario.RequestLines(t, me, "PING", "PONG")
 }
 
 func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
@@ -64,7 +66,7 @@ func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
 	}
 	for i := range 200 {
 		for _, nc := range []*nats.Conn{me, other} {
-			if err := nc.Publish("orders", []byte(itoa(i))); err != nil {
+			if err := nc.Publish("orders", []byte(strconv.Itoa(i))); err != nil {
 				t.Fatal(err)
 			}
 			if err := nc.FlushTimeout(harness.Patience); err != nil {
@@ -72,7 +74,7 @@ func TestTheLibrarysNoEchoHoldsOnATopic(t *testing.T) {
 			}
 		}
 		m, err := sub.NextMsg(harness.Patience)
-		if err != nil || string(m.Data) != itoa(i) {
+		if err != nil || string(m.Data) != strconv.Itoa(i) {
 			t.Fatalf("message %d: %v, %v", i, m, err)
 		}
 	}
@@ -86,18 +88,18 @@ func TestNewsFollowTheFirstPing(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	hears(t, l, "PING", "PONG") // no CONNECT yet
+	scenario.RequestLines(t, l, "PING", "PONG") // no CONNECT yet
 	l.Send("CONNECT {\"verbose\":false,\"protocol\":1}\nPING\nPING\n")
-	says(t, l, "PONG", "INFO {…")
-	says(t, l, "PONG")
+	scenario.ExpectLines(t, l, "PONG", "INFO {…")
+	scenario.ExpectLines(t, l, "PONG")
 	l.Send("CONNECT {\"verbose\":false,\"protocol\":1}\nPING\nPING\n") // once for a connection
-	says(t, l, "PONG", "PONG")
+	scenario.ExpectLines(t, l, "PONG", "PONG")
 	old := s.Dial()
 	old.Send("CONNECT {\"verbose\":false}\nPING\nPING\n")
-	says(t, old, "PONG", "PONG")
+	scenario.ExpectLines(t, old, "PONG", "PONG")
 	told := s.Dial()
 	told.Send("CONNECT {\"verbose\":false,\"protocol\":1}\nPING\n")
-	says(t, told, "PONG")
+	scenario.ExpectLines(t, told, "PONG")
 	if got := told.Read(); !strings.Contains(got, `"connect_info":true`) || !strings.Contains(got, `"max_payload":1048576`) {
 		t.Errorf("it is told %q", got)
 	}
@@ -106,7 +108,7 @@ func TestNewsFollowTheFirstPing(t *testing.T) {
 func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	hears(t, s.Dial(), "TOPIC CREATE t", "+OK t")
+	scenario.RequestLines(t, s.Dial(), "TOPIC CREATE t", "+OK t")
 	const hpub = " 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi"
 	for connect, want := range map[string]string{
 		`CONNECT {"headers":false}`:                              "-ERR BAD_HEADERS 'this connection does not speak headers…",
@@ -119,9 +121,9 @@ func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 		for l.Read() != "PONG" {
 		}
 		for _, subject := range []string{"t", "_INBOX.x"} {
-			hears(t, l, "HPUB "+subject+hpub, want)
+			scenario.RequestLines(t, l, "HPUB "+subject+hpub, want)
 		}
-		hears(t, l, "PING", "PONG")
+		scenario.RequestLines(t, l, "PING", "PONG")
 		l.Send("SUB re 1\nHPUB t re" + hpub + "\r\nPING\n")
 		seen := ""
 		for !strings.HasSuffix(seen, "PONG\n") {
@@ -131,7 +133,7 @@ func TestWhoReadsNoHeadersSendsNone(t *testing.T) {
 			t.Errorf("on the reply subject: %q", seen)
 		}
 	}
-	hears(t, s.Dial(), "GET t", "+OK t/0@0")
+	scenario.RequestLines(t, s.Dial(), "GET t", "+OK t/0@0")
 }
 
 // TestWhatQueuesBehindABlockedRequestIsBounded: a connection whose oldest publish waits for a plugin that does not answer
@@ -140,8 +142,8 @@ func TestWhatQueuesBehindABlockedRequestIsBounded(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	l := s.Dial()
-	hears(t, l, "TOPIC CREATE t segment.bytes=64KiB", "+OK t")
-	hears(t, l, "SEND t first", "+OK t/0@0 disk")
+	scenario.RequestLines(t, l, "TOPIC CREATE t segment.bytes=64KiB", "+OK t")
+	scenario.RequestLines(t, l, "SEND t first", "+OK t/0@0 disk")
 	resume := stopPlugins(t, s)
 	defer resume()
 	before := resident(t, s.PID())
@@ -179,7 +181,7 @@ func TestWhatQueuesBehindABlockedRequestIsBounded(t *testing.T) {
 	t.Logf("the server took %d MiB at most", most>>20)
 	resume()
 	for range 4 {
-		says(t, l, "+OK t/0@…")
+		scenario.ExpectLines(t, l, "+OK t/0@…")
 	}
 	for i := range fetches {
 		if got := l.Read(); !strings.HasPrefix(got, "BATCH t/0@0 ") {
@@ -191,7 +193,7 @@ func TestWhatQueuesBehindABlockedRequestIsBounded(t *testing.T) {
 			}
 			l.ReadN(n + 2)
 		}
-		says(t, l, "+OK")
+		scenario.ExpectLines(t, l, "+OK")
 	}
 	if err := <-sending; err != nil {
 		t.Error(err)

@@ -2,12 +2,14 @@ package integration
 
 import (
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // prints checks that the output of a command matches regular expressions.
@@ -24,34 +26,34 @@ func prints(t *testing.T, s *harness.Server, command string, want ...string) {
 func TestMembersShowAddressNameAndLastCommit(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	l := explicitGroup(t, s, "")
-	request(t, l, "SEND jobs 0", "+OK jobs/0@0 disk")
-	request(t, l, `CONNECT {"name":"till"}`, "+OK")
-	request(t, l, "JOIN billing jobs member=one session=1h", "+OK one 0")
-	expect(t, l, "ASSIGN billing 1 jobs/0@0")
+	l := scenario.CreateJobs(t, s, "")
+	scenario.Request(t, l, "SEND jobs 0", "+OK jobs/0@0 disk")
+	scenario.Request(t, l, `CONNECT {"name":"till"}`, "+OK")
+	scenario.Request(t, l, "JOIN billing jobs member=one session=1h", "+OK one 0")
+	scenario.Expect(t, l, "ASSIGN billing 1 jobs/0@0")
 	who := regexp.QuoteMeta(l.Conn().LocalAddr().String())
 	prints(t, s, "group info billing", who+` +till +none`)
-	request(t, l, "COMMIT billing 1 jobs/0@1", "+OK")
+	scenario.Request(t, l, "COMMIT billing 1 jobs/0@1", "+OK")
 	prints(t, s, "group info billing --json", `"address":"`+who+`","client_name":"till","last_commit":"20`)
 
 	nc := connectNATS(t, s, nats.Name("mailer"))
-	failing(t, nc, false)
-	groupHas(t, s, `"lag":0`)
+	scenario.StartWorker(t, nc, false)
+	scenario.AwaitJobsInfo(t, s, `"lag":0`)
 	prints(t, s, "group lag jobs:workers", `jobs/0 +s-`, regexp.QuoteMeta(nc.LocalAddr())+` +mailer +\S+ ago`)
 }
 
 func TestGivenUpAndSkippedRecordsAreReported(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	l := explicitGroup(t, s, "dead_letter=dead")
-	request(t, l, "GROUP CREATE jobs:late share=records", "+OK jobs:late")
-	request(t, l, "GROUP CREATE caf\xe9:workers", "+OK …")
+	l := scenario.CreateJobs(t, s, "dead_letter=dead")
+	scenario.Request(t, l, "GROUP CREATE jobs:late share=records", "+OK jobs:late")
+	scenario.Request(t, l, "GROUP CREATE caf\xe9:workers", "+OK …")
 	nc := connectNATS(t, s)
-	failing(t, nc, true)
-	publishNumbers(t, nc, "jobs", 0, 4)
-	groupHas(t, s, `"given_up":2`, `"lag":0`)
+	scenario.StartWorker(t, nc, true)
+	scenario.PublishNumbers(t, nc, "jobs", 0, 4)
+	scenario.AwaitJobsInfo(t, s, `"given_up":2`, `"lag":0`)
 	nc.Close()
-	request(t, l, "TOPIC TRIM jobs/0@3", "+OK …")
+	scenario.Request(t, l, "TOPIC TRIM jobs/0@3", "+OK …")
 	prints(t, s, "doctor", "warn.* jobs:workers has given up 2 records", "trunkline group redrive jobs:workers", "warn.* jobs:late has skipped 3 records")
 	if !harness.InCluster() {
 		text := page(t, s, "/metrics")
@@ -71,36 +73,36 @@ func TestLagOfAFilterCountsItsOwnRecords(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	request(t, l, "TOPIC CREATE jobs subjects=w.>", "+OK jobs")
-	request(t, l, "GROUP CREATE jobs:workers share=records ack=explicit filter=w.b", "+OK jobs:workers")
+	scenario.Request(t, l, "TOPIC CREATE jobs subjects=w.>", "+OK jobs")
+	scenario.Request(t, l, "GROUP CREATE jobs:workers share=records ack=explicit filter=w.b", "+OK jobs:workers")
 	old := "NATS/1.0\r\nTimestamp: 2001-01-01T00:00:00Z\r\n\r\n"
-	request(t, l, "HPUB w.a "+itoa(len(old))+" "+itoa(len(old))+"\r\n"+old, "+OK …")
+	scenario.Request(t, l, "HPUB w.a "+strconv.Itoa(len(old))+" "+strconv.Itoa(len(old))+"\r\n"+old, "+OK …")
 	for range 2 {
-		request(t, l, "SEND w.b x", "+OK …")
+		scenario.Request(t, l, "SEND w.b x", "+OK …")
 	}
-	groupHas(t, s, `"lag":2,`)
+	scenario.AwaitJobsInfo(t, s, `"lag":2,`)
 	prints(t, s, "group lag jobs:workers --json", `"lag":2,"lag_seconds":\d{1,3}[.,]`)
-	l = subscribeJobs(t, s)
+	l = scenario.SubscribeJobs(t, s)
 	head := ""
 	for !strings.Contains(head, "jobs:workers.1.3.") {
 		head = l.Read()
 	}
-	report(t, s, strings.Fields(head)[3], "+ACK")
+	scenario.Acknowledge(t, s, strings.Fields(head)[3], "+ACK")
 	s.Kill()
 	s.Restart()
-	groupHas(t, s, `"lag":1,`)
+	scenario.AwaitJobsInfo(t, s, `"lag":1,`)
 }
 
 func TestPositionsInOneTopicCanBeDeleted(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	request(t, l, "SEND a x", "+OK a/0@0 disk")
-	request(t, l, "SEND b x", "+OK b/0@0 disk")
-	request(t, l, "JOIN g a b", "+OK …")
-	expect(t, l, "ASSIGN g 1 a/0@0 b/0@0")
+	scenario.Request(t, l, "SEND a x", "+OK a/0@0 disk")
+	scenario.Request(t, l, "SEND b x", "+OK b/0@0 disk")
+	scenario.Request(t, l, "JOIN g a b", "+OK …")
+	scenario.Expect(t, l, "ASSIGN g 1 a/0@0 b/0@0")
 	prints(t, s, "group rm g --topic b", "GROUP_ACTIVE")
-	request(t, l, "LEAVE g", "+OK")
+	scenario.Request(t, l, "LEAVE g", "+OK")
 	prints(t, s, "group rm g --topic b --dry-run", "would be deleted; partitions: 1, lag: 1 record")
 	prints(t, s, "group rm g --topic b", "are deleted")
 	prints(t, s, "group rm g --topic b", "no position in topic b")
@@ -116,31 +118,14 @@ func TestDeletingTheGroupOfABridgeWarns(t *testing.T) {
 	prints(t, s, "group rm bridge-house-orders", "warning: a bridge may keep its position")
 }
 
-func TestFetchRefusesATopicWithAnotherID(t *testing.T) {
-	t.Parallel()
-	s := harness.Start(t)
-	l := s.Dial()
-	request(t, l, "SEND t x", "+OK t/0@0 disk")
-	l.Ask("TOPIC INFO t")
-	id := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(l.Read())[1]
-	body := `{"partitions":[{"topic":"t","topic_id":"` + id + `","partition":0,"offset":1}]}`
-	request(t, l, "FETCH "+itoa(len(body))+"\n"+body, "+OK")
-	request(t, l, "TOPIC DELETE t", "+OK t")
-	for range 2 {
-		request(t, l, "SEND t y", "+OK …")
-	}
-	request(t, l, "FETCH t/0@1", "PART t/0 -1 -1 TOPIC_DELETED")
-	expect(t, l, "+OK")
-}
-
 func TestTimeOfTheLastGivenUpRecordSurvivesARestart(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	explicitGroup(t, s, "")
+	scenario.CreateJobs(t, s, "")
 	nc := connectNATS(t, s)
-	failing(t, nc, true)
-	publishNumbers(t, nc, "jobs", 0, 4)
-	groupHas(t, s, `"given_up":2`, `"lag":0`)
+	scenario.StartWorker(t, nc, true)
+	scenario.PublishNumbers(t, nc, "jobs", 0, 4)
+	scenario.AwaitJobsInfo(t, s, `"given_up":2`, `"lag":0`)
 	nc.Close()
 	s.Term()
 	s.Restart()

@@ -4,10 +4,12 @@ package integration
 
 import (
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -75,18 +77,18 @@ func TestUnsubAfterMaxDeliversExactlyThat(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l, pub := s.Dial(), s.Dial()
-	request(t, l, "TOPIC CREATE t", "+OK t")
-	request(t, l, "SUB t@earliest 1", "+OK")
-	request(t, l, "UNSUB 1 3", "+OK")
+	scenario.Request(t, l, "TOPIC CREATE t", "+OK t")
+	scenario.Request(t, l, "SUB t@earliest 1", "+OK")
+	scenario.Request(t, l, "UNSUB 1 3", "+OK")
 	pub.Send(strings.Repeat("SEND t x\n", 5))
 	for i := range 5 {
-		expect(t, pub, "+OK t/0@"+itoa(i)+" disk")
+		scenario.Expect(t, pub, "+OK t/0@"+strconv.Itoa(i)+" disk")
 	}
 	for i := range 3 {
-		expect(t, l, "MSG t/0@"+itoa(i)+" 1 1")
-		expect(t, l, "x")
+		scenario.Expect(t, l, "MSG t/0@"+strconv.Itoa(i)+" 1 1")
+		scenario.Expect(t, l, "x")
 	}
-	request(t, l, "PING", "PONG")
+	scenario.Request(t, l, "PING", "PONG")
 }
 
 func TestPositionsMeanWhatTheySay(t *testing.T) {
@@ -95,7 +97,7 @@ func TestPositionsMeanWhatTheySay(t *testing.T) {
 	l := s.Dial()
 	for _, at := range []string{"2020-01-01T00:00:00Z", "2021-01-01T00:00:00Z", "2022-01-01T00:00:00Z"} {
 		block := "NATS/1.0\r\nTimestamp: " + at + "\r\n\r\n"
-		l.Send("HPUB t " + itoa(len(block)) + " " + itoa(len(block)+1) + "\r\n" + block + "x\r\n")
+		l.Send("HPUB t " + strconv.Itoa(len(block)) + " " + strconv.Itoa(len(block)+1) + "\r\n" + block + "x\r\n")
 		if got := l.Read(); !strings.HasPrefix(got, "+OK t/0@") {
 			t.Fatal(got)
 		}

@@ -8,14 +8,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func topicList(s *harness.Server) string {
 	l := s.Dial()
@@ -29,26 +23,26 @@ func TestInboxWithAnotherPrefixDoesNotBecomeATopic(t *testing.T) {
 	s := harness.Start(t)
 	service := connectNATS(t, s)
 	requests, err := service.SubscribeSync("service")
-	must(t, err)
-	must(t, service.Flush())
+	scenario.Must(t, err)
+	scenario.Must(t, service.Flush())
 	nc, err := nats.Connect("nats://"+s.Client, nats.CustomInboxPrefix("re"))
-	must(t, err)
+	scenario.Must(t, err)
 	defer nc.Close()
 	for _, late := range []bool{false, true} {
 		answers, err := nc.SubscribeSync(nc.NewInbox())
-		must(t, err)
-		must(t, nc.PublishRequest("service", answers.Subject, nil))
+		scenario.Must(t, err)
+		scenario.Must(t, nc.PublishRequest("service", answers.Subject, nil))
 		m, err := requests.NextMsg(harness.Patience)
-		must(t, err)
+		scenario.Must(t, err)
 		if late {
-			must(t, answers.Unsubscribe())
-			must(t, nc.Flush())
+			scenario.Must(t, answers.Unsubscribe())
+			scenario.Must(t, nc.Flush())
 		}
-		must(t, m.Respond([]byte("answer")))
-		must(t, service.Flush())
+		scenario.Must(t, m.Respond([]byte("answer")))
+		scenario.Must(t, service.Flush())
 		if !late {
 			_, err = answers.NextMsg(harness.Patience)
-			must(t, err)
+			scenario.Must(t, err)
 		}
 	}
 	if list := topicList(s); strings.Contains(list, `"re.`) {
@@ -61,13 +55,13 @@ func TestSubjectThatCannotBecomeATopicStaysLive(t *testing.T) {
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	sub, err := nc.SubscribeSync("x_a")
-	must(t, err)
+	scenario.Must(t, err)
 	for _, subject := range []string{"x.a", "x_a", "y", "x_a"} {
-		must(t, nc.Publish(subject, nil))
+		scenario.Must(t, nc.Publish(subject, nil))
 	}
 	for range 2 {
 		_, err = sub.NextMsg(harness.Patience)
-		must(t, err)
+		scenario.Must(t, err)
 	}
 	harness.Eventually(t, "one warning names --nats", func() bool { return strings.Count(s.Stderr(), "start with --nats") == 1 })
 }
@@ -77,9 +71,9 @@ func TestQueueSubscriptionToEverythingDoesNotReplaceJetStream(t *testing.T) {
 	s := harness.Start(t)
 	nc := connectNATS(t, s)
 	_, err := nc.QueueSubscribeSync(">", "monitors")
-	must(t, err)
-	must(t, nc.Flush())
-	stream(t, s, jetstream.StreamConfig{Name: "S"})
+	scenario.Must(t, err)
+	scenario.Must(t, nc.Flush())
+	scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S"})
 	if on, _ := nc.ConnectedServerJetStream(); !on {
 		t.Error("INFO lacks the key jetstream")
 	}

@@ -14,25 +14,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/testenv"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
-
-// says checks what a connection is sent next, line by line; a want that ends in … is a beginning.
-func says(t *testing.T, l *harness.Line, want ...string) {
-	t.Helper()
-	for _, w := range want {
-		got := l.Read()
-		if begin, open := strings.CutSuffix(w, "…"); got != w && !(open && strings.HasPrefix(got, begin)) {
-			t.Fatalf("got %q, want %q", got, w)
-		}
-	}
-}
-
-// hears sends a line and checks what comes for it.
-func hears(t *testing.T, l *harness.Line, text string, want ...string) {
-	t.Helper()
-	l.Send(text + "\n")
-	says(t, l, want...)
-}
 
 // TestWhichSubjectIsATopic states the one rule: a subject is a topic when one of that name exists, or when a publish
 // without reply-to may make it; all others are live.
@@ -52,7 +35,7 @@ func TestWhichSubjectIsATopic(t *testing.T) {
 			return no
 		}
 		setup := s.Dial()
-		hears(t, setup, "TOPIC CREATE there", "+OK there")
+		scenario.RequestLines(t, setup, "TOPIC CREATE there", "+OK there")
 		for _, test := range []struct{ subject, reply, want string }{
 			{"there", "", topic},
 			{"there", "re", topic},
@@ -79,10 +62,10 @@ func TestWhichSubjectIsATopic(t *testing.T) {
 				if i := strings.IndexAny(bare, "/#"); i >= 0 {
 					bare = bare[:i]
 				}
-				hears(t, ear, "SUB re 2", "+OK")
-				hears(t, ear, "SUB "+bare+" 1", "+OK")
+				scenario.RequestLines(t, ear, "SUB re 2", "+OK")
+				scenario.RequestLines(t, ear, "SUB "+bare+" 1", "+OK")
 				got := mouth.Ask(strings.TrimSpace("PUB "+test.subject+" "+test.reply) + " 2\r\nhi")
-				hears(t, mouth, "PING", "PONG") // +OK does not say that it is out
+				scenario.RequestLines(t, mouth, "PING", "PONG") // +OK does not say that it is out
 				ear.Send("PING\n")
 				heard := ear.Read()
 				switch test.want {
@@ -101,8 +84,8 @@ func TestWhichSubjectIsATopic(t *testing.T) {
 				}
 			})
 		}
-		hears(t, setup, "SEND never.x hi", "-ERR BAD_NAME…")
-		hears(t, setup, "TOPIC CREATE never.x", "-ERR BAD_NAME…")
+		scenario.RequestLines(t, setup, "SEND never.x hi", "-ERR BAD_NAME…")
+		scenario.RequestLines(t, setup, "TOPIC CREATE never.x", "-ERR BAD_NAME…")
 		s.Kill()
 	}
 }
@@ -111,9 +94,9 @@ func TestLiveSubjectsByHand(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	ear, mouth := s.Dial(), s.Dial()
-	hears(t, ear, "SUB _INBOX.> 1", "+OK")
-	hears(t, ear, "SUB _INBOX.*.b\tworkers 2", "+OK")
-	hears(t, mouth, "PUB _INBOX.a.b re.ply 2\r\nhi", "+OK")
+	scenario.RequestLines(t, ear, "SUB _INBOX.> 1", "+OK")
+	scenario.RequestLines(t, ear, "SUB _INBOX.*.b\tworkers 2", "+OK")
+	scenario.RequestLines(t, mouth, "PUB _INBOX.a.b re.ply 2\r\nhi", "+OK")
 	frames := []string{ear.Read() + " " + ear.Read(), ear.Read() + " " + ear.Read()}
 	for _, sid := range []string{"1", "2"} {
 		want := "MSG _INBOX.a.b " + sid + " re.ply 2 hi"
@@ -121,23 +104,23 @@ func TestLiveSubjectsByHand(t *testing.T) {
 			t.Errorf("got %q, want %q among them", frames, want)
 		}
 	}
-	hears(t, ear, "UNSUB 2", "+OK")
-	hears(t, mouth, "HPUB _INBOX.c 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi", "+OK")
-	says(t, ear, "HMSG _INBOX.c 1 18 20", "NATS/1.0", "A: 1", "", "hi")
-	hears(t, ear, `CONNECT {"headers":false}`, "+OK")
-	hears(t, ear, "SUB _INBOX.> 3", "+OK")
-	hears(t, mouth, "HPUB _INBOX.c 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi", "+OK")
-	says(t, ear, "HMSG _INBOX.c 1 18 20", "NATS/1.0", "A: 1", "", "hi", "MSG _INBOX.c 3 2", "hi") // the older SUB reads headers still
-	hears(t, ear, `CONNECT {}`, "+OK")                                                            // again: as in NATS, its subscriptions are gone
-	hears(t, mouth, "PUB _INBOX.c 2\r\nhi", "+OK")
-	hears(t, ear, "PING", "PONG")
+	scenario.RequestLines(t, ear, "UNSUB 2", "+OK")
+	scenario.RequestLines(t, mouth, "HPUB _INBOX.c 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi", "+OK")
+	scenario.ExpectLines(t, ear, "HMSG _INBOX.c 1 18 20", "NATS/1.0", "A: 1", "", "hi")
+	scenario.RequestLines(t, ear, `CONNECT {"headers":false}`, "+OK")
+	scenario.RequestLines(t, ear, "SUB _INBOX.> 3", "+OK")
+	scenario.RequestLines(t, mouth, "HPUB _INBOX.c 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\nhi", "+OK")
+	scenario.ExpectLines(t, ear, "HMSG _INBOX.c 1 18 20", "NATS/1.0", "A: 1", "", "hi", "MSG _INBOX.c 3 2", "hi") // the older SUB reads headers still
+	scenario.RequestLines(t, ear, `CONNECT {}`, "+OK")                                                            // again: as in NATS, its subscriptions are gone
+	scenario.RequestLines(t, mouth, "PUB _INBOX.c 2\r\nhi", "+OK")
+	scenario.RequestLines(t, ear, "PING", "PONG")
 }
 
 func TestLiveMessagesNeedNoPlugin(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	ear, mouth := s.Dial(), s.Dial()
-	hears(t, ear, "SUB $live.> 1", "+OK")
+	scenario.RequestLines(t, ear, "SUB $live.> 1", "+OK")
 	for kind, pid := range s.Plugins() {
 		if err := testenv.Signal(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(kind, err)
@@ -146,8 +129,8 @@ func TestLiveMessagesNeedNoPlugin(t *testing.T) {
 	}
 	for i := range 100 {
 		mouth.Send(fmt.Sprintf("PUB $live.%d 2\r\nhi\r\n", i))
-		says(t, mouth, "+OK")
-		says(t, ear, fmt.Sprintf("MSG $live.%d 1 2", i), "hi")
+		scenario.ExpectLines(t, mouth, "+OK")
+		scenario.ExpectLines(t, ear, fmt.Sprintf("MSG $live.%d 1 2", i), "hi")
 	}
 }
 
@@ -155,21 +138,21 @@ func TestWildcardsCoverTopicsAndLiveSubjects(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	mouth, ear := s.Dial(), s.Dial()
-	hears(t, mouth, "SEND shop.old before", "+OK shop.old/0@0 disk")
-	hears(t, ear, "SUB shop.> 1", "+OK")
-	hears(t, mouth, "SEND shop.old after", "+OK shop.old/0@1 disk")
-	says(t, ear, "MSG shop.old/0@1 1 5", "after") // from now on
-	hears(t, mouth, "PUB shop.ask re 2\r\nhi", "+OK")
-	says(t, ear, "MSG shop.ask 1 re 2", "hi")
-	hears(t, mouth, "SEND shop.new first", "+OK shop.new/0@0 disk")
-	says(t, ear, "MSG shop.new/0@0 1 5", "first") // from its first record
-	hears(t, mouth, "TOPIC DELETE shop.new", "+OK shop.new")
-	says(t, ear, "-ERR ASYNC TOPIC_DELETED 'SUB shop.>: topic shop.new…")
-	hears(t, mouth, "SEND shop.new again", "+OK shop.new/0@0 disk")
-	says(t, ear, "MSG shop.new/0@0 1 5", "again")
-	hears(t, ear, "UNSUB 1", "+OK")
-	hears(t, mouth, "SEND shop.new unheard", "+OK shop.new/0@1 disk")
-	hears(t, ear, "SUB shop.*@earliest 2", "+OK")
+	scenario.RequestLines(t, mouth, "SEND shop.old before", "+OK shop.old/0@0 disk")
+	scenario.RequestLines(t, ear, "SUB shop.> 1", "+OK")
+	scenario.RequestLines(t, mouth, "SEND shop.old after", "+OK shop.old/0@1 disk")
+	scenario.ExpectLines(t, ear, "MSG shop.old/0@1 1 5", "after") // from now on
+	scenario.RequestLines(t, mouth, "PUB shop.ask re 2\r\nhi", "+OK")
+	scenario.ExpectLines(t, ear, "MSG shop.ask 1 re 2", "hi")
+	scenario.RequestLines(t, mouth, "SEND shop.new first", "+OK shop.new/0@0 disk")
+	scenario.ExpectLines(t, ear, "MSG shop.new/0@0 1 5", "first") // from its first record
+	scenario.RequestLines(t, mouth, "TOPIC DELETE shop.new", "+OK shop.new")
+	scenario.ExpectLines(t, ear, "-ERR ASYNC TOPIC_DELETED 'SUB shop.>: topic shop.new…")
+	scenario.RequestLines(t, mouth, "SEND shop.new again", "+OK shop.new/0@0 disk")
+	scenario.ExpectLines(t, ear, "MSG shop.new/0@0 1 5", "again")
+	scenario.RequestLines(t, ear, "UNSUB 1", "+OK")
+	scenario.RequestLines(t, mouth, "SEND shop.new unheard", "+OK shop.new/0@1 disk")
+	scenario.RequestLines(t, ear, "SUB shop.*@earliest 2", "+OK")
 	got := map[string]int{}
 	for range 4 {
 		got[ear.Read()]++
@@ -186,18 +169,18 @@ func TestSubjectBecomesATopic(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_TOPICS_AUTO_CREATE=false"})
 	mouth, ear := s.Dial(), s.Dial()
-	hears(t, ear, "SUB late 1", "+OK")
-	hears(t, ear, "SUB late workers 2", "+OK")
-	hears(t, mouth, "PUB late 4\r\nlive", "+OK")
+	scenario.RequestLines(t, ear, "SUB late 1", "+OK")
+	scenario.RequestLines(t, ear, "SUB late workers 2", "+OK")
+	scenario.RequestLines(t, mouth, "PUB late 4\r\nlive", "+OK")
 	for range 2 {
-		says(t, ear, "MSG late …", "live")
+		scenario.ExpectLines(t, ear, "MSG late …", "live")
 	}
-	hears(t, mouth, "TOPIC CREATE late", "+OK late")
-	hears(t, mouth, "PUB late 6\r\nstored", "+OK late/0@0 disk")
+	scenario.RequestLines(t, mouth, "TOPIC CREATE late", "+OK late")
+	scenario.RequestLines(t, mouth, "PUB late 6\r\nstored", "+OK late/0@0 disk")
 	for range 2 { // the queue has become a group that reads the topic from its start
-		says(t, ear, "MSG late/0@0 …", "stored")
+		scenario.ExpectLines(t, ear, "MSG late/0@0 …", "stored")
 	}
-	hears(t, ear, "PING", "PONG")
+	scenario.RequestLines(t, ear, "PING", "PONG")
 }
 
 // ackOf publishes with a reply-to and returns what the reply subject hears.
@@ -215,9 +198,9 @@ func TestAcknowledgementsAreJetStreams(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	hears(t, l, "TOPIC CREATE orders.eu partitions=3 message.bytes=1KiB", "+OK orders.eu")
+	scenario.RequestLines(t, l, "TOPIC CREATE orders.eu partitions=3 message.bytes=1KiB", "+OK orders.eu")
 	l.Send("CONNECT {\"verbose\":false,\"echo\":false}\nSUB re.* 9\nPING\n")
-	says(t, l, "PONG")
+	scenario.ExpectLines(t, l, "PONG")
 	for _, test := range []struct{ publish, want string }{
 		{"PUB orders.eu/2 re.1 2\r\nhi\r\n", `{"stream":"orders_eu","seq":8796093022209,"partition":2,"offset":0,"durability":"disk"}`},
 		{"HPUB orders.eu/2 re.1 28 30\r\nNATS/1.0\r\nNats-Msg-Id: 7\r\n\r\nhi\r\n", `{"stream":"orders_eu","seq":8796093022210,"partition":2,"offset":1,"durability":"disk"}`},
@@ -234,42 +217,42 @@ func TestAcknowledgementsAreJetStreams(t *testing.T) {
 	}
 	// Refused records are not there, and a connection that is told on the reply subject is told nowhere else.
 	l.Send("GET orders.eu/0\n")
-	says(t, l, "+OK orders.eu/0@0")
+	scenario.ExpectLines(t, l, "+OK orders.eu/0@0")
 }
 
 func TestVerboseConnectionHearsAnswerAndAcknowledgement(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	hears(t, l, "TOPIC CREATE t", "+OK t")
-	hears(t, l, "SUB re 1", "+OK")
+	scenario.RequestLines(t, l, "TOPIC CREATE t", "+OK t")
+	scenario.RequestLines(t, l, "SUB re 1", "+OK")
 	l.Send("PUB t re 2\r\nhi\r\n")
 	got := l.Read() + "\n" + l.Read() + "\n" + l.Read()
 	const ack = `{"stream":"t","seq":1,"partition":0,"offset":0,"durability":"disk"}`
-	if !strings.Contains(got, "+OK t/0@0 disk") || !strings.Contains(got, "MSG re 1 "+itoa(len(ack))+"\n"+ack) {
+	if !strings.Contains(got, "+OK t/0@0 disk") || !strings.Contains(got, "MSG re 1 "+strconv.Itoa(len(ack))+"\n"+ack) {
 		t.Errorf("heard %s", got)
 	}
-	hears(t, l, "PUB t/9 re 2\r\nhi", "MSG re 1…", `{"error":{"code":404…`, "-ERR UNKNOWN_PARTITION…")
+	scenario.RequestLines(t, l, "PUB t/9 re 2\r\nhi", "MSG re 1…", `{"error":{"code":404…`, "-ERR UNKNOWN_PARTITION…")
 }
 
 func TestSubscriptionsAreBounded(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_SUBSCRIPTIONS=2"})
 	l := s.Dial()
-	hears(t, l, "SUB a 1", "+OK")
-	hears(t, l, "SUB a 2", "+OK")
-	hears(t, l, "SUB a 2", "+OK") // the same once more
-	hears(t, l, "SUB a 3", "-ERR LIMIT_EXCEEDED…")
-	hears(t, l, "UNSUB 1", "+OK")
-	hears(t, l, "SUB a 3", "+OK")
+	scenario.RequestLines(t, l, "SUB a 1", "+OK")
+	scenario.RequestLines(t, l, "SUB a 2", "+OK")
+	scenario.RequestLines(t, l, "SUB a 2", "+OK") // the same once more
+	scenario.RequestLines(t, l, "SUB a 3", "-ERR LIMIT_EXCEEDED…")
+	scenario.RequestLines(t, l, "UNSUB 1", "+OK")
+	scenario.RequestLines(t, l, "SUB a 3", "+OK")
 	many := harness.Start(t).Dial()
 	for i := range 10_000 {
 		many.Send(fmt.Sprintf("SUB $a.%d %d\n", i, i))
 	}
 	for range 10_000 {
-		says(t, many, "+OK")
+		scenario.ExpectLines(t, many, "+OK")
 	}
-	hears(t, many, "PUB $a.9999 2\r\nhi", "+OK", "MSG $a.9999 9999 2", "hi")
+	scenario.RequestLines(t, many, "PUB $a.9999 2\r\nhi", "+OK", "MSG $a.9999 9999 2", "hi")
 }
 
 // resident is a process's resident memory in bytes.
@@ -307,7 +290,7 @@ func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
 	} {
 		nc := stalled(t, s, connect, "$flood")
 		healthy, mouth := s.Dial(), s.Dial()
-		hears(t, healthy, "SUB $flood 1", "+OK")
+		scenario.RequestLines(t, healthy, "SUB $flood 1", "+OK")
 		mouth.Send("CONNECT {\"verbose\":false}\n")
 		body := strings.Repeat("x", 1000)
 		flood := []byte(strings.Repeat("PUB $flood 1000\r\n"+body+"\r\n", 100))
@@ -335,7 +318,7 @@ func TestStalledSubscriberIsCutOffAndToldWhy(t *testing.T) {
 			}
 		}
 		mouth.Send("PING\n")
-		says(t, mouth, "PONG")
+		scenario.ExpectLines(t, mouth, "PONG")
 		mouth.Send("PUB $end 0\r\n\r\n")
 		if got := <-heard; got != sent {
 			t.Errorf("who reads heard %d of %d", got, sent)
@@ -360,7 +343,7 @@ func TestLogBackedSubscriberWaitsInsteadOfBeingCutOff(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, []string{"TRUNKLINE_LIMITS_PENDING=1MiB", "TRUNKLINE_LIMITS_WRITE_DEADLINE=1h"})
 	mouth := s.Dial()
-	hears(t, mouth, "TOPIC CREATE t", "+OK t")
+	scenario.RequestLines(t, mouth, "TOPIC CREATE t", "+OK t")
 	nc := stalled(t, s, "", "t")
 	const n, size = 2000, 10_000
 	body := strings.Repeat("x", size)
@@ -369,7 +352,7 @@ func TestLogBackedSubscriberWaitsInsteadOfBeingCutOff(t *testing.T) {
 		mouth.Send("PUB t 10000\r\n" + body + "\r\n")
 	}
 	mouth.Send("PING\n")
-	says(t, mouth, "PONG")
+	scenario.ExpectLines(t, mouth, "PONG")
 	_ = nc.SetReadBuffer(1 << 20)
 	_ = nc.SetReadDeadline(time.Now().Add(harness.Patience))
 	got, buf := 0, make([]byte, 1<<20)
@@ -411,7 +394,7 @@ func TestManyStalledReadersTakeBoundedMemory(t *testing.T) {
 		}
 	}
 	mouth.Send("PING\n")
-	says(t, mouth, "PONG")
+	scenario.ExpectLines(t, mouth, "PONG")
 	most = max(most, resident(t, s.PID())-before)
 	// 64 KiB wait, twice that is being written, and a buffer may be twice as large as what is in it.
 	limit := readers * 64 << 10 * 6
@@ -435,9 +418,9 @@ func TestConnectionsAreBoundedAndToldSo(t *testing.T) {
 		`CONNECT {"lang":"go"}`:           "-ERR 'maximum connections exceeded'",
 		`CONNECT {"relay":true}`:          "-ERR LIMIT_EXCEEDED '…",
 	} {
-		hears(t, s.Dial(), connect, want)
+		scenario.RequestLines(t, s.Dial(), connect, want)
 	}
-	hears(t, last, "PING", "PONG")
+	scenario.RequestLines(t, last, "PING", "PONG")
 }
 
 func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
@@ -453,15 +436,15 @@ func TestSilentClientIsAskedAndGivenUp(t *testing.T) {
 			l.Send(connect + "\n")
 		}
 		for range 5 {
-			says(t, alive, "PING")
+			scenario.ExpectLines(t, alive, "PING")
 			alive.Send("PONG\n")
 		}
-		says(t, silent, "PING", "PING", want)
+		scenario.ExpectLines(t, silent, "PING", "PING", want)
 		if got, err := silent.TryRead(); err == nil {
 			t.Errorf("it goes on with %q", got)
 		}
 	}
-	hears(t, byHand, "PING", "PONG")
+	scenario.RequestLines(t, byHand, "PING", "PONG")
 }
 
 func TestLameDuckLetsItsClientsGo(t *testing.T) {
@@ -472,7 +455,7 @@ func TestLameDuckLetsItsClientsGo(t *testing.T) {
 		t.Errorf("greeting %q", got)
 	}
 	l.Send("CONNECT {\"verbose\":false}\nPING\n")
-	says(t, l, "PONG")
+	scenario.ExpectLines(t, l, "PONG")
 	other := s.Dial()
 	start := time.Now()
 	if err := syscall.Kill(s.PID(), syscall.SIGUSR2); err != nil {
@@ -481,7 +464,7 @@ func TestLameDuckLetsItsClientsGo(t *testing.T) {
 	if got := l.Read(); !strings.HasPrefix(got, "INFO {") || !strings.Contains(got, `"ldm":true`) || strings.Contains(got, "connect_urls") {
 		t.Errorf("news %q", got)
 	}
-	hears(t, other, "SEND t still served", "+OK t/0@0 disk")
+	scenario.RequestLines(t, other, "SEND t still served", "+OK t/0@0 disk")
 	harness.Eventually(t, "no new connection is served", func() bool {
 		nc, err := net.Dial("tcp", s.Client)
 		if err != nil {
@@ -490,7 +473,7 @@ func TestLameDuckLetsItsClientsGo(t *testing.T) {
 		_ = nc.Close()
 		return false
 	})
-	says(t, l, "-ERR ASYNC SHUTTING_DOWN…")
+	scenario.ExpectLines(t, l, "-ERR ASYNC SHUTTING_DOWN…")
 	if code := s.Wait(); code != 0 {
 		t.Errorf("exit code %d\n%s", code, s.Stderr())
 	}
@@ -508,7 +491,7 @@ func TestPongComesAfterTheUnsubBehindIt(t *testing.T) {
 		l := s.Dial()
 		topic := fmt.Sprintf("t%d", i)
 		l.Send("CONNECT {\"verbose\":false,\"lang\":\"python3\"}\nPUB " + topic + " 1\nx\nPING\n")
-		says(t, l, "PONG")
+		scenario.ExpectLines(t, l, "PONG")
 		l.Send("SUB " + topic + " 1\n" + strings.Repeat("PUB "+topic+" 1\nx\n", records))
 		l.Send("PING\nUNSUB 1\n")
 		got := 0
@@ -528,14 +511,14 @@ func TestSidIsFreeAfterTheLastRecord(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	request(t, l, "SEND t one", "+OK t/0@0 disk")
+	scenario.Request(t, l, "SEND t one", "+OK t/0@0 disk")
 	l.Send("SUB t latest\nUNSUB latest\n")
-	expect(t, l, "+OK")
-	expect(t, l, "+OK")
+	scenario.Expect(t, l, "+OK")
+	scenario.Expect(t, l, "+OK")
 	for range 500 {
 		l.Send("SUB t 1\nUNSUB 1 1\nSEND t two\n")
-		expect(t, l, "+OK")
-		expect(t, l, "+OK")
+		scenario.Expect(t, l, "+OK")
+		scenario.Expect(t, l, "+OK")
 		for missing := 3; missing > 0; missing-- { // the record and the answer to SEND come in any order
 			l.Read()
 		}

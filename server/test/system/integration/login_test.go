@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/testcert"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // alone keeps a server out of the cluster of the flag -brokers, and gives a slow machine time to log in.
@@ -29,7 +30,7 @@ func startWithRoot(t *testing.T, env ...string) *harness.Server {
 func logIn(t *testing.T, s *harness.Server, credentials string) *harness.Line {
 	t.Helper()
 	l := s.Dial()
-	hears(t, l, "AUTH "+credentials, "+OK …")
+	scenario.RequestLines(t, l, "AUTH "+credentials, "+OK …")
 	return l
 }
 
@@ -41,7 +42,7 @@ func asRoot(t *testing.T, s *harness.Server) *harness.Line {
 // putUser sends USER ADD or ALTER.
 func putUser(t *testing.T, l *harness.Line, request string) (u answer.User) {
 	t.Helper()
-	hears(t, l, "USER "+request, "DATA …")
+	scenario.RequestLines(t, l, "USER "+request, "DATA …")
 	if err := json.Unmarshal([]byte(l.Read()), &u); err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +52,7 @@ func putUser(t *testing.T, l *harness.Line, request string) (u answer.User) {
 // endsWith checks the last line of a connection.
 func endsWith(t *testing.T, l *harness.Line, last string) {
 	t.Helper()
-	says(t, l, last)
+	scenario.ExpectLines(t, l, last)
 	if more, err := l.TryRead(); err == nil {
 		t.Errorf("after %q follows %q", last, more)
 	}
@@ -79,9 +80,9 @@ func TestNothingButHelpIsAnsweredBeforeTheLogin(t *testing.T) {
 	endsWith(t, l, "-ERR 'Authorization Violation'")
 
 	l = s.Dial()
-	hears(t, l, "\nHELP QUIT", "DATA …", "QUIT", "  closes…", "  QUIT", "")
-	hears(t, l, "auth root root's hunter2", "+OK root")
-	hears(t, l, "SEND t x", "+OK t/0@0 disk")
+	scenario.RequestLines(t, l, "\nHELP QUIT", "DATA …", "QUIT", "  closes…", "  QUIT", "")
+	scenario.RequestLines(t, l, "auth root root's hunter2", "+OK root")
+	scenario.RequestLines(t, l, "SEND t x", "+OK t/0@0 disk")
 }
 
 func TestStrangersDoNotKeepTheirPlaces(t *testing.T) {
@@ -94,14 +95,14 @@ func TestStrangersDoNotKeepTheirPlaces(t *testing.T) {
 	if got, err := oldest.TryRead(); err == nil || os.IsTimeout(err) {
 		t.Errorf("the oldest stranger gets %q, %v", got, err)
 	}
-	hears(t, root, "PING", "PONG")
+	scenario.RequestLines(t, root, "PING", "PONG")
 
 	// A payload is not awaited, also where the connection is refused for another reason.
 	ca := testcert.NewCA(t)
 	s = startWithRoot(t, append(ca.Env(ca.Server(t)), "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m")...)
 	plain := s.Dial()
 	_, _ = plain.Conn().Write([]byte("SEND t " + strings.Repeat("x", 2<<20))) // the server may close first
-	says(t, plain, "-ERR NOT_SUPPORTED 'this server requires TLS…")
+	scenario.ExpectLines(t, plain, "-ERR NOT_SUPPORTED 'this server requires TLS…")
 }
 
 func TestCertificateLogsInAtHTTP(t *testing.T) {
@@ -109,7 +110,7 @@ func TestCertificateLogsInAtHTTP(t *testing.T) {
 	ca := testcert.NewCA(t)
 	s := startWithRoot(t, append(ca.Env(ca.Server(t)), "TRUNKLINE_TLS_HANDSHAKE_TIMEOUT=2m")...)
 	root := dialTLS(t, s, ca.Config())
-	hears(t, root, "AUTH root root's hunter2", "+OK root")
+	scenario.RequestLines(t, root, "AUTH root root's hunter2", "+OK root")
 	putUser(t, root, "ALTER root certificate=prometheus")
 	wantPart(t, getPage(t, ca.Config(ca.Client(t, "prometheus")), "https://"+s.HTTP+"/varz"), "200 {")
 	wantPart(t, getPage(t, ca.Config(ca.Client(t, "root")), "https://"+s.HTTP+"/varz"), "401 NOT_AUTH")
@@ -119,7 +120,7 @@ func TestLoginEndsWithItsCredential(t *testing.T) {
 	t.Parallel()
 	s := harness.StartIn(t, append(alone, "TRUNKLINE_LOG_LEVEL=warn")) // the audit log does not depend on it
 	before, first := s.Dial(), s.Dial()
-	hears(t, before, `CONNECT {"user":"ignored","pass":"ignored"}`, "+OK")
+	scenario.RequestLines(t, before, `CONNECT {"user":"ignored","pass":"ignored"}`, "+OK")
 	putUser(t, first, "ADD root admin=true password=root's%20hunter2")
 	endsWith(t, first, "-ERR NOT_AUTHENTICATED 'the server needs a login from now on…")
 	endsWith(t, before, "-ERR NOT_AUTHENTICATED 'the server needs a login from now on…")
@@ -128,29 +129,29 @@ func TestLoginEndsWithItsCredential(t *testing.T) {
 	token := putUser(t, root, "ADD shop password=hunter2 token=true").NewToken
 	putUser(t, root, "ADD bot token=true")
 	byPassword, byToken := logIn(t, s, "shop hunter2"), s.Dial()
-	hears(t, byToken, `CONNECT {"lang":"go","auth_token":"`+token+`"}`, "+OK")
-	hears(t, byPassword, "CONNECT {}", "+OK")
-	hears(t, byPassword, "AUTH shop hunter2", "+OK shop")
-	hears(t, byPassword, "AUTH root root's hunter2", "-ERR BAD_ARGS …")
-	hears(t, byPassword, `CONNECT {"user":"root","pass":"root's hunter2"}`, "-ERR BAD_ARGS …")
+	scenario.RequestLines(t, byToken, `CONNECT {"lang":"go","auth_token":"`+token+`"}`, "+OK")
+	scenario.RequestLines(t, byPassword, "CONNECT {}", "+OK")
+	scenario.RequestLines(t, byPassword, "AUTH shop hunter2", "+OK shop")
+	scenario.RequestLines(t, byPassword, "AUTH root root's hunter2", "-ERR BAD_ARGS …")
+	scenario.RequestLines(t, byPassword, `CONNECT {"user":"root","pass":"root's hunter2"}`, "-ERR BAD_ARGS …")
 	for _, request := range []string{"USER ALTER shop admin=true", "USER ALTER shop password=x connections=0", "USER ALTER bot password=x", "USER INFO root", "ACL LIST"} {
-		hears(t, byPassword, request, "-ERR NOT_ALLOWED …")
+		scenario.RequestLines(t, byPassword, request, "-ERR NOT_ALLOWED …")
 	}
-	hears(t, logIn(t, s, token), "USER ALTER shop password=thief", "-ERR NOT_ALLOWED …")
+	scenario.RequestLines(t, logIn(t, s, token), "USER ALTER shop password=thief", "-ERR NOT_ALLOWED …")
 	putUser(t, byPassword, "ALTER shop password=hunter22")
 	endsWith(t, byPassword, "-ERR NOT_AUTHENTICATED 'user shop was removed, or its credential was changed…")
-	hears(t, byToken, "PING", "PONG")
-	hears(t, root, "USER ADD shop", "-ERR USER_EXISTS …")
-	hears(t, root, "USER DELETE shp", "-ERR UNKNOWN_USER 'user shp does not exist; did you mean shop?'")
-	hears(t, root, "USER DELETE root", "-ERR BAD_ARGS 'root is the last administrator…")
-	hears(t, root, "ACL ADD root consume topic:t deny=true", "-ERR BAD_ARGS …")
-	hears(t, root, "ACL DELETE shop consume topic:t", "-ERR BAD_ARGS 'user shop has no rule to allow consume on topic:t…")
-	hears(t, root, "USER DELETE shop", "+OK shop")
+	scenario.RequestLines(t, byToken, "PING", "PONG")
+	scenario.RequestLines(t, root, "USER ADD shop", "-ERR USER_EXISTS …")
+	scenario.RequestLines(t, root, "USER DELETE shp", "-ERR UNKNOWN_USER 'user shp does not exist; did you mean shop?'")
+	scenario.RequestLines(t, root, "USER DELETE root", "-ERR BAD_ARGS 'root is the last administrator…")
+	scenario.RequestLines(t, root, "ACL ADD root consume topic:t deny=true", "-ERR BAD_ARGS …")
+	scenario.RequestLines(t, root, "ACL DELETE shop consume topic:t", "-ERR BAD_ARGS 'user shop has no rule to allow consume on topic:t…")
+	scenario.RequestLines(t, root, "USER DELETE shop", "+OK shop")
 	endsWith(t, byToken, "-ERR 'User Authentication Revoked'")
 
 	stranger := s.Dial()
-	hears(t, stranger, "AUTH hunter2 root", "-ERR NOT_AUTHENTICATED …")
-	hears(t, root, "GROUP DELETE \x1b\"x", "-ERR …")
+	scenario.RequestLines(t, stranger, "AUTH hunter2 root", "-ERR NOT_AUTHENTICATED …")
+	scenario.RequestLines(t, root, "GROUP DELETE \x1b\"x", "-ERR …")
 	_ = stranger.Conn().Close()
 	_ = root.Conn().Close()
 	s.Term()
@@ -170,10 +171,10 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 	s := startWithRoot(t)
 	root := asRoot(t, s)
 	putUser(t, root, "ADD heir admin=true password=x")
-	hears(t, root, "USER DELETE root", "+OK root")
+	scenario.RequestLines(t, root, "USER DELETE root", "+OK root")
 	s.Kill()
 	s.Restart()
-	hears(t, s.Dial(), "AUTH root root's hunter2", "-ERR NOT_AUTHENTICATED …") // the configuration still names it
+	scenario.RequestLines(t, s.Dial(), "AUTH root root's hunter2", "-ERR NOT_AUTHENTICATED …") // the configuration still names it
 	logIn(t, s, "heir x")
 	identity, _ := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
 	wantPart(t, string(identity), "format=3\n")
@@ -185,7 +186,7 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 	s.Setenv("TRUNKLINE_AUTH_ADMIN=", "TRUNKLINE_AUTH_ADMIN_PASSWORD=")
 	s.Restart()
 	wantPart(t, s.Stderr(), "the metadata have lost their users")
-	hears(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_AUTHENTICATED …")
+	scenario.RequestLines(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_AUTHENTICATED …")
 	console := harness.NewConsole(t, s.Client)
 	if out, code := console.Run(t, "echo y | trunkline user add again --admin --password-file - --data "+s.Data); code != "0" {
 		t.Fatal(out)
@@ -204,7 +205,7 @@ func TestFirstUserIsNotAddedFromElsewhere(t *testing.T) {
 	}
 	s := harness.StartIn(t, alone, "--listen", addresses[at].(*net.IPNet).IP.String()+":0")
 	wantPart(t, s.Stderr(), "there are no users, so everybody who reaches")
-	hears(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_ALLOWED 'the first user is added on a broker…")
+	scenario.RequestLines(t, s.Dial(), "USER ADD thief admin=true password=x", "-ERR NOT_ALLOWED 'the first user is added on a broker…")
 }
 
 func TestRunningClientsMoveToLogins(t *testing.T) {
@@ -223,26 +224,26 @@ func TestRunningClientsMoveToLogins(t *testing.T) {
 		harness.Eventually(t, "the setting has changed", func() bool { return strings.Contains(s.Stderr(), fmt.Sprintf(`"new":%q`, user)) })
 	}
 	running := s.Dial()
-	hears(t, running, "SEND t one", "+OK t/0@0 disk")
+	scenario.RequestLines(t, running, "SEND t one", "+OK t/0@0 disk")
 	reload("old")
-	hears(t, running, "USER ADD root admin=true password=x", "-ERR BAD_ARGS 'auth.anonymous_user is old, which does not exist…")
+	scenario.RequestLines(t, running, "USER ADD root admin=true password=x", "-ERR BAD_ARGS 'auth.anonymous_user is old, which does not exist…")
 	putUser(t, running, "ADD old admin=true token=true")
 	putUser(t, running, "ADD root admin=true password=root's%20hunter2")
 	root := asRoot(t, s)
-	hears(t, root, "ACL ADD old produce topic:t", "+OK old")
+	scenario.RequestLines(t, root, "ACL ADD old produce topic:t", "+OK old")
 	putUser(t, root, "ALTER old admin=false token=false")
-	hears(t, running, "SEND t two", "+OK t/0@1 disk")
-	hears(t, running, "GET t", "-ERR NOT_ALLOWED 'user old …")
-	hears(t, running, "USER ALTER old password=mine", "-ERR NOT_ALLOWED …")
-	hears(t, s.Dial(), "PUB t 1\nx", "+OK t/0@2 disk")
-	hears(t, s.Dial(), "AUTH root wrong", "-ERR NOT_AUTHENTICATED …")
+	scenario.RequestLines(t, running, "SEND t two", "+OK t/0@1 disk")
+	scenario.RequestLines(t, running, "GET t", "-ERR NOT_ALLOWED 'user old …")
+	scenario.RequestLines(t, running, "USER ALTER old password=mine", "-ERR NOT_ALLOWED …")
+	scenario.RequestLines(t, s.Dial(), "PUB t 1\nx", "+OK t/0@2 disk")
+	scenario.RequestLines(t, s.Dial(), "AUTH root wrong", "-ERR NOT_AUTHENTICATED …")
 	page := func(path string) string { return getPage(t, nil, "http://root:root's%20hunter2@"+s.HTTP+path) }
 	wantPart(t, page("/connz"), `"authorized_user":"old"`)
 	harness.Eventually(t, "the setting is a problem", func() bool { return strings.Contains(page("/metrics"), `trunkline_problems{kind="access"} 1`) })
 
 	reload("")
 	endsWith(t, running, "-ERR NOT_AUTHENTICATED …")
-	hears(t, root, "PING", "PONG")
+	scenario.RequestLines(t, root, "PING", "PONG")
 	wantPart(t, getPage(t, nil, "http://"+s.HTTP+"/metrics"), "401")
 	wantPart(t, page("/metrics"), "trunkline_failed_logins_total 2")
 }
@@ -256,8 +257,8 @@ func TestQuotasLimitConnectionsAndBytes(t *testing.T) {
 	second.Send("AUTH slow x\n")
 	endsWith(t, second, "-ERR LIMIT_EXCEEDED 'user slow has 1 connections…")
 
-	hears(t, slow, "SEND t "+strings.Repeat("x", 48<<10), "+OK t/0@0 disk")
-	hears(t, slow, "FETCH t/0@0", "BATCH…")
+	scenario.RequestLines(t, slow, "SEND t "+strings.Repeat("x", 48<<10), "+OK t/0@0 disk")
+	scenario.RequestLines(t, slow, "FETCH t/0@0", "BATCH…")
 	slow.ReadN(48 << 10)
 	if page := getPage(t, nil, "http://root:root's%20hunter2@"+s.HTTP+"/metrics"); !strings.Contains(page, `trunkline_quota_wait_seconds_total{user="slow"}`) {
 		t.Error("the client has not waited")

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write what the server answers into testdata/malformed.txt; commit only a diff you can explain")
@@ -89,13 +90,13 @@ func TestMalformedInputIsAnsweredExactly(t *testing.T) {
 	s := harness.StartIn(t, []string{"TRUNKLINE_SUBJECTS_LIVE=never.>"})
 	setup := s.Dial()
 	for _, topic := range []string{"here partitions=2", "log", "co.lli.de", "small message.bytes=1KiB"} {
-		hears(t, setup, "TOPIC CREATE "+topic, "+OK "+strings.Fields(topic)[0])
+		scenario.RequestLines(t, setup, "TOPIC CREATE "+topic, "+OK "+strings.Fields(topic)[0])
 	}
 	for i := range 5 {
-		hears(t, setup, "SEND log x", fmt.Sprintf("+OK log/0@%d disk", i))
+		scenario.RequestLines(t, setup, "SEND log x", fmt.Sprintf("+OK log/0@%d disk", i))
 	}
-	hears(t, setup, "TOPIC TRIM log/0@2", "+OK log/0@2")
-	hears(t, setup, "METADATA", "DATA …", "{…") // the one connection that is there all the time
+	scenario.RequestLines(t, setup, "TOPIC TRIM log/0@2", "+OK log/0@2")
+	scenario.RequestLines(t, setup, "METADATA", "DATA …", "{…") // the one connection that is there all the time
 	rows, text := readMalformed(t)
 	if *rewrite {
 		rewriteMalformed(t, s, text)
@@ -117,7 +118,7 @@ func TestMalformedInputIsAnsweredExactly(t *testing.T) {
 		row.wellTold(t)
 	}
 	nothingWasWritten(t, s)
-	hears(t, setup, "PING", "PONG")
+	scenario.RequestLines(t, setup, "PING", "PONG")
 }
 
 func (m *malformed) String() string {
@@ -179,9 +180,9 @@ func send(t *testing.T, s *harness.Server, input string, step int) *malformed {
 func nothingWasWritten(t *testing.T, s *harness.Server) {
 	t.Helper()
 	l := s.Dial()
-	hears(t, l, "GET here@latest", "+OK here/0@0 here/1@0")
-	hears(t, l, "GET small@latest", "+OK small/0@0")
-	hears(t, l, "GET log@latest", "+OK log/0@5")
+	scenario.RequestLines(t, l, "GET here@latest", "+OK here/0@0 here/1@0")
+	scenario.RequestLines(t, l, "GET small@latest", "+OK small/0@0")
+	scenario.RequestLines(t, l, "GET log@latest", "+OK log/0@5")
 	entries, err := os.ReadDir(filepath.Join(s.Data, "logs"))
 	if err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 func page(t *testing.T, s *harness.Server, path string) string {
@@ -43,9 +44,9 @@ func TestMetricsKeepTheirNames(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	request(t, l, "SEND t x", "+OK t/0@0 disk")
-	request(t, l, "JOIN g t", "+OK m-… 0")
-	expect(t, l, "ASSIGN g 1 t/0@0")
+	scenario.Request(t, l, "SEND t x", "+OK t/0@0 disk")
+	scenario.Request(t, l, "JOIN g t", "+OK m-… 0")
+	scenario.Expect(t, l, "ASSIGN g 1 t/0@0")
 	text := page(t, s, "/metrics")
 	var names []string
 	for line := range strings.Lines(text) {
@@ -66,7 +67,7 @@ func TestMetricsKeepTheirNames(t *testing.T) {
 			t.Errorf("no %q", want)
 		}
 	}
-	request(t, s.Dial(), "TOPIC CREATE empty", "+OK empty")
+	scenario.Request(t, s.Dial(), "TOPIC CREATE empty", "+OK empty")
 	if !strings.Contains(page(t, s, "/metrics"), `trunkline_topic_written_records_total{topic="empty"} 0`) {
 		t.Error("a new topic has no counter, so a rate would miss its first records")
 	}
@@ -116,7 +117,7 @@ func TestMonitoringPagesOfNATS(t *testing.T) {
 		t.Errorf("got %v", one)
 	}
 	page(t, s, "/subsz")
-	request(t, s.Dial(), "TOPIC CREATE t subjects=t.*", "+OK t")
+	scenario.Request(t, s.Dial(), "TOPIC CREATE t subjects=t.*", "+OK t")
 	if all := page(t, s, "/jsz?streams=true&consumers=true&config=true"); !strings.Contains(all, `"stream_detail":[{"name":`) || !strings.Contains(all, `"subjects":`) {
 		t.Errorf("/jsz: %s", all)
 	}

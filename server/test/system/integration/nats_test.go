@@ -16,9 +16,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
-
-func itoa(n int) string { return strconv.Itoa(n) }
 
 func connectNATS(t *testing.T, s *harness.Server, o ...nats.Option) *nats.Conn {
 	t.Helper()
@@ -71,10 +70,10 @@ func TestAHeaderBlockOfNoBytesIsNone(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	hears(t, l, "HPUB t 0 2\r\nhi", "+OK t/0@0 disk")
-	hears(t, l, "GET t", "MSG t/0@0 0 2", "hi", "+OK t/0@1")
-	hears(t, l, "SUB _INBOX.x 1", "+OK")
-	hears(t, l, "HPUB _INBOX.x 0 2\r\nhi", "+OK", "MSG _INBOX.x 1 2", "hi")
+	scenario.RequestLines(t, l, "HPUB t 0 2\r\nhi", "+OK t/0@0 disk")
+	scenario.RequestLines(t, l, "GET t", "MSG t/0@0 0 2", "hi", "+OK t/0@1")
+	scenario.RequestLines(t, l, "SUB _INBOX.x 1", "+OK")
+	scenario.RequestLines(t, l, "HPUB _INBOX.x 0 2\r\nhi", "+OK", "MSG _INBOX.x 1 2", "hi")
 }
 
 func TestUnmodifiedNATSClientSubscribesToATopic(t *testing.T) {
@@ -103,7 +102,7 @@ func TestNATSClientSurvivesWhatIsNotOffered(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
 	l := s.Dial()
-	hears(t, l, "TOPIC CREATE orders", "+OK orders")
+	scenario.RequestLines(t, l, "TOPIC CREATE orders", "+OK orders")
 	heard := make(chan error, 10)
 	nc := connectNATS(t, s, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { heard <- err }))
 	queue := strings.Repeat("w", 400) // too long for the name of a group
@@ -153,8 +152,8 @@ func TestRequestAndReply(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 200 {
-		m, err := client.Request("svc.add", []byte(itoa(i)), harness.Patience)
-		if err != nil || string(m.Data) != "re "+itoa(i) {
+		m, err := client.Request("svc.add", []byte(strconv.Itoa(i)), harness.Patience)
+		if err != nil || string(m.Data) != "re "+strconv.Itoa(i) {
 			t.Fatalf("request %d: %v, %v", i, m, err)
 		}
 	}
@@ -217,7 +216,7 @@ func TestClientReconnectsAndGoesOn(t *testing.T) {
 func TestJetStreamPublishWorksUnmodified(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	hears(t, s.Dial(), "TOPIC CREATE orders.eu partitions=3", "+OK orders.eu")
+	scenario.RequestLines(t, s.Dial(), "TOPIC CREATE orders.eu partitions=3", "+OK orders.eu")
 	js, err := jetstream.New(connectNATS(t, s))
 	if err != nil {
 		t.Fatal(err)
@@ -247,13 +246,13 @@ func TestJetStreamPublishWorksUnmodified(t *testing.T) {
 	}
 	l := s.Dial()
 	p := first.Sequence >> 42
-	hears(t, l, fmt.Sprintf("GET orders.eu/%d", p), fmt.Sprintf("HMSG orders.eu/%d@0 0 …", p), "NATS/1.0", "Key: alice", "Nats-Msg-Id: id-1", "", "one", "HMSG…")
+	scenario.RequestLines(t, l, fmt.Sprintf("GET orders.eu/%d", p), fmt.Sprintf("HMSG orders.eu/%d@0 0 …", p), "NATS/1.0", "Key: alice", "Nats-Msg-Id: id-1", "", "one", "HMSG…")
 }
 
 func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t)
-	hears(t, s.Dial(), "TOPIC CREATE orders partitions=3", "+OK orders")
+	scenario.RequestLines(t, s.Dial(), "TOPIC CREATE orders partitions=3", "+OK orders")
 	js, err := jetstream.New(connectNATS(t, s), jetstream.WithPublishAsyncMaxPending(2000))
 	if err != nil {
 		t.Fatal(err)
@@ -261,7 +260,7 @@ func TestJetStreamPublishAsyncLosesNothing(t *testing.T) {
 	const n = 20_000
 	futures := make([]jetstream.PubAckFuture, n)
 	for i := range futures {
-		if futures[i], err = js.PublishAsync("orders", []byte(itoa(i)), jetstream.WithStallWait(harness.Patience)); err != nil {
+		if futures[i], err = js.PublishAsync("orders", []byte(strconv.Itoa(i)), jetstream.WithStallWait(harness.Patience)); err != nil {
 			t.Fatal(err)
 		}
 	}

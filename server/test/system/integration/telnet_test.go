@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 func TestInterruptOfTelnetEndsTheConnection(t *testing.T) {
@@ -19,5 +20,5 @@ func TestInterruptOfTelnetEndsTheConnection(t *testing.T) {
 			t.Errorf("%s: %q", name, got)
 		}
 	}
-	request(t, s.Dial(), "PUB tel 5\r\n\xff\xf4\xff\xfd\x06", "+OK tel/0@0 disk")
+	scenario.Request(t, s.Dial(), "PUB tel 5\r\n\xff\xf4\xff\xfd\x06", "+OK tel/0@0 disk")
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 func TestTopicCommandsTellWhatIsThere(t *testing.T) {
@@ -91,6 +92,6 @@ func object(t *testing.T, out string, into any) {
 func TestMetadataRepeatsTheWholeNameOfAMissingTopic(t *testing.T) {
 	t.Parallel()
 	l, name := harness.Start(t).Dial(), strings.Repeat("n", 249)
-	request(t, l, "METADATA "+name, "DATA …")
-	expect(t, l, `…"topics":[{"name":"`+name+`","error":"UNKNOWN_TOPIC"}]}`)
+	scenario.Request(t, l, "METADATA "+name, "DATA …")
+	scenario.Expect(t, l, `…"topics":[{"name":"`+name+`","error":"UNKNOWN_TOPIC"}]}`)
 }
