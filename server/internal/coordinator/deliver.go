@@ -256,6 +256,9 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 		if !from.Loaded || from.Offset != at {
 			err := s.readLocked(ctx, p, from, at)
 			from.Loaded = from.Loaded && (from == &p.fresh || from.Offset == at) // otherwise the record has left the log
+			if !from.Loaded {
+				s.skipDamageLocked(ctx, from, err)
+			}
 			switch {
 			case p.removed || ctx.Err() != nil:
 				return
@@ -313,6 +316,17 @@ func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at re
 	return err
 }
 
+// skipDamageLocked moves the cursor past the damaged records that err reports, if any. It unlocks the group for that,
+// because it reads the log.
+func (s *sharing) skipDamageLocked(ctx context.Context, from *source.Source, err error) {
+	if _, isDamage := errors.AsType[*logdir.CorruptError](err); !isDamage {
+		return
+	}
+	s.group.mu.Unlock()
+	defer s.group.mu.Lock()
+	from.Cursor.Skip(ctx)
+}
+
 // passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.
 func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.Offset, err error) bool {
 	var damage *logdir.CorruptError
@@ -330,7 +344,6 @@ func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.
 		p.records.Trim(start)
 	case errors.As(err, &damage):
 		log.Error("consumer group passes over damaged records", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(at), "err", err)
-		from.Cursor.Skip(s.group.coordinator.ctx)
 		if from == &p.again {
 			p.records.Skip(at)
 		} else {
