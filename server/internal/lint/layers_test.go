@@ -157,6 +157,7 @@ var layers = map[string][]string{
 	"server/test/harness/scenario":     {"server/test/harness", "protocol"},
 	"server/test/harness/manual":       {},
 	"server/test/harness/natsd":        {"server/test/harness"},
+	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
 }
 
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,

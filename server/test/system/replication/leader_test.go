@@ -1,131 +1,30 @@
 package replication
 
 import (
-	"fmt"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
 )
 
-func TestLeaderWithAFullDiskHandsOver(t *testing.T) {
-	c := startTrouble(t, testcluster.Options{DiskBytes: 128 << 20})
-	c.padding = strings.Repeat(".", 200<<10)
-	free := c.leader.Disk.Fill(0)
-	c.await("-ERR STORAGE_FULL", func() testcluster.Answer { return c.send(c.leader, "all") })
-	c.awaitFailover()
-	free()
-	c.verify()
+func TestDeadLeaderAndControllerIsReplacedWithinItsSession(t *testing.T) {
+	c := trouble.StartEarly(t, testcluster.Start)
+	if controller := c.WaitConnected(); controller != c.Leader {
+		t.Fatalf("broker %d is the controller, and %d leads", controller.ID, c.Leader.ID)
+	}
+	c.KillInSession(c.Leader)
+	c.AwaitFailover()
+	c.CheckRegistered(c.Leader)
+	c.Verify()
 }
 
 func TestLeaderWithAFailedDiskResigns(t *testing.T) {
 	c := startTrouble(t, testcluster.Options{DiskBytes: 128 << 20})
-	c.leader.Disk.AbortJournal()
-	c.await("-ERR STORAGE", func() testcluster.Answer { return c.send(c.leader, "all") })
-	c.awaitFailover()
-	c.publish(c.leader) // it still forwards
-	c.leader.Kill()
-	c.leader.Disk.Remount()
-	c.verify()
-}
-
-func TestLeaderCutFromItsFollowersHandsOver(t *testing.T) {
-	c := startTrouble(t, testcluster.Options{})
-	c.CutFromPeers(c.leader)
-	if a := c.send(c.leader, "all"); a.Outcome == testcluster.Acked {
-		t.Errorf("the leader alone answered %q", a.Line)
-	}
-	c.awaitFailover()
-	c.verify()
-}
-
-// The leader writes eight groups without its followers. Each request is large enough for a group of its own.
-func TestTimedOutChainKeepsItsWrittenRecords(t *testing.T) {
-	c := startTrouble(t, testcluster.Options{Session: 20 * time.Second, LagMax: time.Minute})
-	before := len(c.leader.ReadAll("t", 0))
-	c.follower.Pause()
-	conn, written := c.dial(c.leader), 0
-	const requests = 11
-	for i := range requests {
-		conn.Send(testcluster.Produce("t/0 chain=1 timeout=3s", testcluster.Batch(fmt.Sprint(i, strings.Repeat(".", 600<<10)))))
-	}
-	for i := range requests {
-		switch a := conn.ReadAnswer(); {
-		case strings.HasPrefix(a.Line, "-ERR TIMEOUT") && written == i:
-			written++
-		case !strings.HasPrefix(a.Line, "-ERR CHAIN_BROKEN"):
-			t.Errorf("request %d: %q", i, a.Line)
-		}
-	}
-	if n := len(c.third.ReadAll("t", 0)); n != before || written < 2 || written > 8 {
-		t.Errorf("%d records are written, and %d of them are visible", written, n-before)
-	}
-	c.follower.Resume()
-	if a := c.leader.Ask(testcluster.Produce("t/0 timeout=30s", testcluster.Batch("last"))); a.Offset != int64(before+written) {
-		t.Errorf("%q follows %d records and %d that have timed out", a.Line, before, written)
-	}
-}
-
-func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
-	c := startTrouble(t, testcluster.Options{Session: 10 * time.Second, PublishTimeout: 30 * time.Second})
-	withID := func(value string) string {
-		head := "NATS/1.0\r\nNats-Msg-Id: " + value + "\r\n\r\n"
-		return fmt.Sprintf("HPUB t %d %d\r\n%s%s", len(head), len(head)+len(value), head, value)
-	}
-	chained := func(value string) string { return testcluster.Produce("t/0 chain=1", testcluster.Batch(value)) }
-	for round := range 3 {
-		leader := c.Broker(c.WaitInSync("t")[0].Leader)
-		var stopped atomic.Bool
-		var started, ended sync.WaitGroup
-		for i, request := range []func(string) string{withID, withID, chained, chained} {
-			conn := c.dial(c.Others(leader)[i%2])
-			started.Add(1)
-			begun := sync.OnceFunc(started.Done)
-			ended.Go(func() {
-				defer begun()
-				const window = 40
-				for n, last := 0, int64(-1); !stopped.Load(); n++ {
-					if conn.Send(request(fmt.Sprintf("%d-%d-%d", round, i, n))); n < window {
-						continue
-					}
-					a := conn.ReadAnswer()
-					if begun(); a.Outcome != testcluster.Acked || a.Offset <= last {
-						t.Errorf("publisher %d: %q after offset %d", i, a.Line, last)
-						return
-					}
-					last = a.Offset
-				}
-			})
-		}
-		started.Wait()
-		leader.Stop()
-		leader.Start()
-		stopped.Store(true)
-		ended.Wait()
-	}
-}
-
-func TestUncleanElectionRefusesALeaderThatIsOnlySilent(t *testing.T) {
-	c := startTrouble(t, testcluster.Options{Session: 20 * time.Second})
-	c.Cut(c.leader.ID, c.follower.ID)
-	c.publish(c.leader)
-	c.awaitShrink()
-	c.Cut(c.third.ID, c.follower.ID)
-	if a := c.follower.Ask("CLUSTER ELECT t/0 unclean=true"); !strings.Contains(a.Line, "has a leader") {
-		t.Errorf("the answer is %q", a.Line)
-	}
-	c.verify()
-}
-
-func TestIdlePartitionsReturnToTheirPreferredLeader(t *testing.T) {
-	c := startTrouble(t, testcluster.Options{})
-	c.CreateTopic("idle", "partitions=30 replicas=3")
-	c.leader.Kill()
-	c.awaitFailover()
-	c.leader.Start()
-	c.WaitInSync("idle")
-	c.follower.WaitFor("idle", "the preferred replicas lead", func(p testcluster.Partition) bool { return p.Leader == p.Replicas[0] })
+	c.Leader.Disk.AbortJournal()
+	c.Await("-ERR STORAGE", func() testcluster.Answer { return c.Send(c.Leader, "all") })
+	c.AwaitFailover()
+	c.Publish(c.Leader) // it still forwards
+	c.Leader.Kill()
+	c.Leader.Disk.Remount()
+	c.Verify()
 }

@@ -12,16 +12,16 @@ import (
 
 func TestStarvedBrokerKeepsItsPluginsAndItsSession(t *testing.T) {
 	c := startTrouble(t, testcluster.Options{})
-	s := c.leader.Server
+	s := c.Leader.Server
 	plugins := s.Plugins()
 	for range 20 { // enough work for the whole time
-		c.dial(c.leader).Send(strings.Repeat("METADATA\r\n", 1000))
+		c.Dial(c.Leader).Send(strings.Repeat("METADATA\r\n", 1000))
 	}
 	feed := testenv.Starve(t, s.PID())
 	<-time.After(3 * c.Options.Session)
 	feed()
-	c.verify()
-	c.checkRegistered(c.leader)
+	c.Verify()
+	c.CheckRegistered(c.Leader)
 	if now := s.Plugins(); !maps.Equal(now, plugins) {
 		t.Errorf("the plugins were %v, and are %v", plugins, now)
 	}

@@ -1,4 +1,4 @@
-package replication
+package simtest
 
 import (
 	"context"
@@ -8,19 +8,20 @@ import (
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
 )
 
 // PINGs and the periodic METADATA are too rare to help the client here.
 func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
-	for name, fail := range map[string]func(*trouble){
-		"silent":   func(c *trouble) { c.leader.Pause() },
-		"isolated": func(c *trouble) { c.Isolate(c.leader) },
+	for name, fail := range map[string]func(*trouble.Cluster){
+		"silent":   func(c *trouble.Cluster) { c.Leader.Pause() },
+		"isolated": func(c *trouble.Cluster) { c.Isolate(c.Leader) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		runCase(t, name, func(t *testing.T) {
 			c := startTrouble(t, testcluster.Options{})
 			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience/2)
 			defer cancel()
-			client, err := trunkline.Dial(ctx, c.leader.Address, trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
+			client, err := trunkline.Dial(ctx, c.Leader.Address, trunkline.WithDialer(c.DialContext), trunkline.WithPingInterval(time.Hour), trunkline.WithMetadataAge(time.Hour))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -51,7 +52,7 @@ func TestClientLeavesItsOwnBrokerForTheNextLeader(t *testing.T) {
 			roundTrip("a", func() {})
 			fail(c)
 			roundTrip("b", func() {
-				c.follower.WaitFor("t", "another broker leads", func(p testcluster.Partition) bool { return p.Leader > 0 && p.Leader != c.leader.ID })
+				c.Follower.WaitFor("t", "another broker leads", func(p testcluster.Partition) bool { return p.Leader > 0 && p.Leader != c.Leader.ID })
 			})
 			roundTrip("c", func() {})
 		})

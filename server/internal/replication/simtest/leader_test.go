@@ -1,0 +1,133 @@
+package simtest
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+func TestLeaderWithAFullDiskHandsOver(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{DiskBytes: 128 << 20})
+		c.Padding = strings.Repeat(".", 200<<10)
+		free := c.Leader.FillDisk(0)
+		c.Await("-ERR STORAGE_FULL", func() testcluster.Answer { return c.Send(c.Leader, "all") })
+		c.AwaitFailover()
+		free()
+		c.Verify()
+	})
+}
+
+func TestLeaderCutFromItsFollowersHandsOver(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{})
+		c.CutFromPeers(c.Leader)
+		if a := c.Send(c.Leader, "all"); a.Outcome == testcluster.Acked {
+			t.Errorf("the leader alone answered %q", a.Line)
+		}
+		c.AwaitFailover()
+		c.Verify()
+	})
+}
+
+// The leader writes eight groups without its followers. Each request is large enough for a group of its own.
+func TestTimedOutChainKeepsItsWrittenRecords(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{Session: 20 * time.Second, LagMax: time.Minute})
+		before := len(c.Leader.ReadAll("t", 0))
+		c.Follower.Pause()
+		conn, written := c.Dial(c.Leader), 0
+		const requests = 11
+		for i := range requests {
+			conn.Send(testcluster.Produce("t/0 chain=1 timeout=3s", testcluster.Batch(fmt.Sprint(i, strings.Repeat(".", 600<<10)))))
+		}
+		for i := range requests {
+			switch a := conn.ReadAnswer(); {
+			case strings.HasPrefix(a.Line, "-ERR TIMEOUT") && written == i:
+				written++
+			case !strings.HasPrefix(a.Line, "-ERR CHAIN_BROKEN"):
+				t.Errorf("request %d: %q", i, a.Line)
+			}
+		}
+		if n := len(c.Third.ReadAll("t", 0)); n != before || written < 2 || written > 8 {
+			t.Errorf("%d records are written, and %d of them are visible", written, n-before)
+		}
+		c.Follower.Resume()
+		if a := c.Leader.Ask(testcluster.Produce("t/0 timeout=30s", testcluster.Batch("last"))); a.Offset != int64(before+written) {
+			t.Errorf("%q follows %d records and %d that have timed out", a.Line, before, written)
+		}
+	})
+}
+
+func TestHandoverKeepsTheOrderOfPipelinedRequests(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{Session: 10 * time.Second, PublishTimeout: 30 * time.Second})
+		withID := func(value string) string {
+			head := "NATS/1.0\r\nNats-Msg-Id: " + value + "\r\n\r\n"
+			return fmt.Sprintf("HPUB t %d %d\r\n%s%s", len(head), len(head)+len(value), head, value)
+		}
+		chained := func(value string) string { return testcluster.Produce("t/0 chain=1", testcluster.Batch(value)) }
+		for round := range 3 {
+			leader := c.Broker(c.WaitInSync("t")[0].Leader)
+			var stopped atomic.Bool
+			var started, ended sync.WaitGroup
+			for i, request := range []func(string) string{withID, withID, chained, chained} {
+				conn := c.Dial(c.Others(leader)[i%2])
+				started.Add(1)
+				begun := sync.OnceFunc(started.Done)
+				ended.Go(func() {
+					defer begun()
+					const window = 40
+					for n, last := 0, int64(-1); !stopped.Load(); n++ {
+						if conn.Send(request(fmt.Sprintf("%d-%d-%d", round, i, n))); n < window {
+							continue
+						}
+						a := conn.ReadAnswer()
+						if begun(); a.Outcome != testcluster.Acked || a.Offset <= last {
+							t.Errorf("publisher %d: %q after offset %d", i, a.Line, last)
+							return
+						}
+						last = a.Offset
+					}
+				})
+			}
+			started.Wait()
+			leader.Stop()
+			leader.Start()
+			stopped.Store(true)
+			ended.Wait()
+		}
+	})
+}
+
+func TestUncleanElectionRefusesALeaderThatIsOnlySilent(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{Session: 20 * time.Second})
+		c.Cut(c.Leader.ID, c.Follower.ID)
+		c.Publish(c.Leader)
+		c.AwaitShrink()
+		c.Cut(c.Third.ID, c.Follower.ID)
+		if a := c.Follower.Ask("CLUSTER ELECT t/0 unclean=true"); !strings.Contains(a.Line, "has a leader") {
+			t.Errorf("the answer is %q", a.Line)
+		}
+		c.Verify()
+	})
+}
+
+func TestIdlePartitionsReturnToTheirPreferredLeader(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{})
+		c.CreateTopic("idle", "partitions=30 replicas=3")
+		c.Leader.Kill()
+		c.AwaitFailover()
+		c.Leader.Start()
+		c.WaitInSync("idle")
+		c.Follower.WaitFor("idle", "the preferred replicas lead", func(p testcluster.Partition) bool { return p.Leader == p.Replicas[0] })
+	})
+}
