@@ -79,7 +79,7 @@ func FuzzFile(f *testing.F) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		file, err := os.Open(path)
+		file, err := vfs.OS().Open(path, vfs.Read)
 		if err != nil {
 			t.Fatal(err)
 		}
