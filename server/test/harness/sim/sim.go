@@ -45,6 +45,9 @@ func Reload(c *testcluster.Cluster, yaml string) {
 	}
 }
 
+// LoseAllUnsynced makes every later power loss drop all unsynced writes. A test of one missing sync then always fails.
+func LoseAllUnsynced(c *testcluster.Cluster) { c.Platform.(*world).losesAll = true }
+
 // world is the testcluster.Platform of one cluster.
 type world struct {
 	t        testing.TB
@@ -52,6 +55,7 @@ type world struct {
 	metadata *memstore.Backend
 	clients  *sockets
 	machines []*machine
+	losesAll bool           // see LoseAllUnsynced
 	servers  sync.WaitGroup // all runs of servers, also the killed ones that still stop their goroutines
 
 	mu       sync.Mutex
@@ -102,19 +106,26 @@ func (w *world) NewMachine(b *testcluster.Broker) (testcluster.Machine, testclus
 		m.args = append(m.args, "--zookeeper", addressOf(testcluster.ZooKeeper, 2181).String())
 	}
 	w.machines = append(w.machines, m)
-	return m, &volume{Disk: m.disk, files: m.disk.Mount()}
+	return m, &volume{Disk: m.disk, world: w, files: m.disk.Mount()}
 }
 
 // volume is the test's view of a broker's disk.
 type volume struct {
 	*crashfs.Disk
+	world *world
 	files vfs.FS
 }
 
 func (v *volume) Files() vfs.FS { return v.files }
 
 // PowerLoss keeps none of the unsynced writes, all of them, only their lengths, or random sectors.
-func (v *volume) PowerLoss() { v.Disk.PowerLoss(rand.Uint64N(2 * crashfs.Random)) }
+func (v *volume) PowerLoss() {
+	seed := rand.Uint64N(2 * crashfs.Random)
+	if v.world.losesAll {
+		seed = crashfs.Nothing
+	}
+	v.Disk.PowerLoss(seed)
+}
 
 func (v *volume) Remount() { v.files = v.Mount() }
 
