@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
@@ -100,7 +101,7 @@ func TestDeletedKeysDoNotReturnFromAReplicaThatWasAway(t *testing.T) {
 		old.copyTo(t, data)
 		c.Follower.Start()
 		c.awaitCopies("it is fetched again", isPurged, c.Follower)
-		check(t, trouble.HasAll(c.Follower.Log(), "has removed tombstones"))
+		scenario.Must(t, trouble.HasAll(c.Follower.Log(), "has removed tombstones"))
 		c.WaitInSync("t")
 
 		t.Log("new replicas copy a log whose tombstones are gone")
@@ -120,13 +121,15 @@ func TestCleanedLogsAreRepairedFromEachOther(t *testing.T) {
 		}
 		c.awaitCopies("it is cleaned", isClean, c.Brokers...)
 		segment := func(b *testcluster.Broker, i int) string { return trouble.Segments(t, b, "t", 0)[i] }
-		flip := func(b *testcluster.Broker, at int64) { check(t, overwrite(b, segment(b, 0), []byte("damage"), at)) }
+		flip := func(b *testcluster.Broker, at int64) {
+			scenario.Must(t, overwrite(b, segment(b, 0), []byte("damage"), at))
+		}
 		for _, b := range c.Brokers { // ends the passes, which would replace the damaged files
 			c.Must(b, "TOPIC ALTER t compact.lag=1h")
 		}
 		flip(c.Follower, 1<<10)
 		flip(c.Third, 12<<10)
-		check(t, c.Third.Files().Remove(segment(c.Third, 1)))
+		scenario.Must(t, c.Third.Files().Remove(segment(c.Third, 1)))
 		c.awaitCopies("it is repaired", isClean, c.Brokers...)
 		for _, b := range c.Brokers {
 			if log := b.Log(); strings.Contains(log, "fetched again") {
@@ -135,8 +138,8 @@ func TestCleanedLogsAreRepairedFromEachOther(t *testing.T) {
 		}
 		c.Third.Stop()
 		runLogCommand(t, c.Third, "verify")
-		check(t, trouble.HasAll(runLogCommand(t, c.Third, "dump", "--records"), `key "key23"`))
-		check(t, trouble.HasAll(runLogCommand(t, c.Third, "repair", "--to", filepath.Join(t.TempDir(), "t-0")), "of which 0 are lost"))
+		scenario.Must(t, trouble.HasAll(runLogCommand(t, c.Third, "dump", "--records"), `key "key23"`))
+		scenario.Must(t, trouble.HasAll(runLogCommand(t, c.Third, "repair", "--to", filepath.Join(t.TempDir(), "t-0")), "of which 0 are lost"))
 	})
 }
 

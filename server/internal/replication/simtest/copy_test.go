@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
@@ -45,7 +46,7 @@ func damageAndAwaitRepair(t *testing.T, b *testcluster.Broker) {
 	for at := 30; at < len(damaged); at += record.HeaderBytes {
 		damaged[at] ^= 1
 	}
-	check(t, errors.Join(overwrite(b, segmentOf(b, 0), damaged, 0), b.Files().Remove(segmentOf(b, 30))))
+	scenario.Must(t, errors.Join(overwrite(b, segmentOf(b, 0), damaged, 0), b.Files().Remove(segmentOf(b, 30))))
 	harness.Eventually(t, "the segments are repaired", func() bool { return bytes.Equal(read(0), first) && bytes.Equal(read(30), second) })
 }
 
@@ -55,7 +56,7 @@ func TestLogWithGapsIsCopiedAndRepaired(t *testing.T) {
 		c := trouble.New(t, sim.Start(t, testcluster.Options{}))
 		first := c.Brokers[0]
 		dir := filepath.Join(first.Data, "adopt", "t-0")
-		check(t, vfs.MakeDirs(first.Files(), dir))
+		scenario.Must(t, vfs.MakeDirs(first.Files(), dir))
 		for base, batches := range map[record.Offset][]byte{
 			0:        slices.Concat(thinned(3, 6, 1), thinned(8, 9, 1), record.Emptied(9, 11, 1), thinned(12, 13, 2)),
 			20:       nil,
@@ -63,7 +64,7 @@ func TestLogWithGapsIsCopiedAndRepaired(t *testing.T) {
 			far:      thinned(far+2, far+3, 4),
 			far + 10: nil,
 		} {
-			check(t, vfs.WriteFile(first.Files(), filepath.Join(dir, kafkalog.SegmentName(base)), batches, vfs.Synced))
+			scenario.Must(t, vfs.WriteFile(first.Files(), filepath.Join(dir, kafkalog.SegmentName(base)), batches, vfs.Synced))
 		}
 		c.Must(first, "TOPIC CREATE t adopt=true")
 		first.WaitFor("t", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })
@@ -116,12 +117,12 @@ func TestCopiedRecordsKeepTheirAgeAtTheNextLeader(t *testing.T) {
 		// The records become two days older, because the retention clock never goes back to the time of day.
 		path := filepath.Join(c.Leader.Data, "logs", "retention-clock")
 		text, err := vfs.ReadFile(c.Leader.Files(), path)
-		check(t, err)
+		scenario.Must(t, err)
 		var era, now int64
 		_, err = fmt.Sscanf(string(text), "1 %d %d", &era, &now)
-		check(t, err)
+		scenario.Must(t, err)
 		text = fmt.Appendf(nil, "1 %d %d 0\n", era, now+(48*time.Hour).Milliseconds())
-		check(t, vfs.WriteFile(c.Leader.Files(), path, fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli))), vfs.Synced))
+		scenario.Must(t, vfs.WriteFile(c.Leader.Files(), path, fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli))), vfs.Synced))
 		c.Leader.Start()
 		c.Must(c.Leader, "TOPIC ALTER t replicas=3")
 		c.Leader.WaitFor("t", "three replicas are in sync", func(p testcluster.Partition) bool { return len(p.ISR) == 3 })

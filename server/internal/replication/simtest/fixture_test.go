@@ -4,20 +4,18 @@ package simtest
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/logcmd"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
@@ -25,13 +23,6 @@ import (
 
 func startTrouble(t *testing.T, o testcluster.Options) *trouble.Cluster {
 	return trouble.Start(t, sim.Start(t, o))
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // runCase runs a subtest under a fake clock.
@@ -50,22 +41,6 @@ func awaitData(t *testing.T, b *testcluster.Broker, request string, texts ...str
 		}
 		return trouble.HasAll(string(data), texts...)
 	})
-}
-
-// natsDialer connects nats.go to a cluster.
-type natsDialer struct{ cluster *testcluster.Cluster }
-
-func (d natsDialer) Dial(network, address string) (net.Conn, error) {
-	return d.cluster.DialContext(context.Background(), network, address)
-}
-
-// connectNATS returns a connection that never reconnects, because nats.go holds a mutex meanwhile.
-func connectNATS(t *testing.T, c *testcluster.Cluster, url string) *nats.Conn {
-	t.Helper()
-	nc, err := nats.Connect(url, nats.SetCustomDialer(natsDialer{c}), nats.NoReconnect(), nats.SkipHostLookup())
-	check(t, err)
-	t.Cleanup(nc.Close)
-	return nc
 }
 
 // overwrite changes a file of a broker in place.
@@ -98,7 +73,7 @@ func (d directory) child(name string) directory { return directory{d.fs, filepat
 func (d directory) copyTo(t *testing.T, target directory) {
 	t.Helper()
 	entries, err := d.fs.ReadDir(d.path)
-	check(t, errors.Join(err, vfs.MakeDirsVolatile(target.fs, target.path)))
+	scenario.Must(t, errors.Join(err, vfs.MakeDirsVolatile(target.fs, target.path)))
 	for _, e := range entries {
 		from, to := d.child(e.Name()), target.child(e.Name())
 		if e.IsDir() {
@@ -106,7 +81,7 @@ func (d directory) copyTo(t *testing.T, target directory) {
 			continue
 		}
 		content, err := vfs.ReadFile(from.fs, from.path)
-		check(t, errors.Join(err, vfs.WriteFile(to.fs, to.path, content, vfs.Unsynced)))
+		scenario.Must(t, errors.Join(err, vfs.WriteFile(to.fs, to.path, content, vfs.Unsynced)))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 	"github.com/trunkline-mq/trunkline/server/test/harness/trouble"
@@ -51,7 +52,7 @@ func TestSubscribersGoOnAtABrokerCutFromZooKeeper(t *testing.T) {
 		for _, s := range subscribers {
 			for {
 				line, err := s.ReadLine()
-				check(t, err)
+				scenario.Must(t, err)
 				if line == last {
 					break
 				}

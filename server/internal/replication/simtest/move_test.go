@@ -21,6 +21,7 @@ func TestMovedRecordsSurviveAPowerLossWithoutSyncs(t *testing.T) {
 			t.Fatal(err)
 		}
 		to.WaitFor("t", "it has moved", func(p testcluster.Partition) bool { return slices.Equal(p.Replicas, []int{to.ID}) })
+		sim.LoseAllUnsynced(c)
 		testcluster.PowerLoss(to)
 		to.Start()
 		if got := to.ReadAll("t", 0); len(got) != 1 {

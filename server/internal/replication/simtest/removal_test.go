@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
@@ -22,7 +23,7 @@ import (
 func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{})
-		js, _ := jetstream.New(connectNATS(t, c, c.URL())) // only options fail
+		js, _ := jetstream.New(scenario.DialNATS(t, c.Brokers[0])) // only options fail
 		retry := func(what string, try func(context.Context) error) {
 			t.Helper()
 			testcluster.Await(t, what, func() error {
@@ -54,7 +55,7 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 			})
 		}
 		reconnect := func(b *testcluster.Broker) {
-			js, _ = jetstream.New(connectNATS(t, c, b.Address))
+			js, _ = jetstream.New(scenario.DialNATS(t, b))
 			retry("the stream is found", func(ctx context.Context) (err error) {
 				stream, err = js.Stream(ctx, "S")
 				return err
@@ -116,10 +117,10 @@ func TestRemovalsReachEveryReplicaBeforeItLeads(t *testing.T) {
 func removalFiles(t *testing.T, b *testcluster.Broker) (all []fs.DirEntry) {
 	dir := filepath.Join(b.Data, "removed")
 	topics, err := b.Files().ReadDir(dir)
-	check(t, err)
+	scenario.Must(t, err)
 	for _, topic := range topics {
 		files, err := b.Files().ReadDir(filepath.Join(dir, topic.Name()))
-		check(t, err)
+		scenario.Must(t, err)
 		all = append(all, files...)
 	}
 	return all
@@ -129,7 +130,7 @@ func removalFiles(t *testing.T, b *testcluster.Broker) (all []fs.DirEntry) {
 func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, testcluster.Options{})
-		nc := connectNATS(t, c, c.URL())
+		nc := scenario.DialNATS(t, c.Brokers[0])
 		js, _ := jetstream.New(nc) // only options fail
 		testcluster.Await(t, "the stream is created", func() error {
 			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", MaxMsgs: 99, Replicas: 3})
@@ -156,7 +157,7 @@ func TestFollowerThatCannotStoreRemovalsStillTrims(t *testing.T) {
 		if _, err := follower.Files().Stat(first); errors.Join(err, follower.Files().Rename(removed, removed+".away"), vfs.WriteNew(follower.Files(), removed, nil)) != nil {
 			t.Fatal("the files of the follower are not as expected")
 		}
-		check(t, nc.PublishRequest("$JS.API.STREAM.MSG.DELETE.S", nats.NewInbox(), []byte(`{"seq":5}`))) // it waits for the follower
+		scenario.Must(t, nc.PublishRequest("$JS.API.STREAM.MSG.DELETE.S", nats.NewInbox(), []byte(`{"seq":5}`))) // it waits for the follower
 		testcluster.Await(t, "the follower fails", func() error {
 			if !strings.Contains(follower.Log(), "save the list of removed records") {
 				return errors.New("its log has no such error")

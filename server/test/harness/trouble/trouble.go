@@ -5,7 +5,6 @@ package trouble
 import (
 	"fmt"
 	"io"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -177,13 +176,8 @@ func StartEarly(t *testing.T, start func(testing.TB, testcluster.Options) *testc
 // AwaitPage waits until an HTTP page has a status and some texts.
 func (c *Cluster) AwaitPage(b *testcluster.Broker, path string, status int, texts ...string) {
 	c.T.Helper()
-	transport := &http.Transport{DisableKeepAlives: true}
-	if c.Cluster != nil {
-		transport.DialContext = c.DialContext
-	}
-	client := http.Client{Transport: transport}
 	testcluster.Await(c.T, path, func() error {
-		got, err := client.Get("http://" + b.HTTP + path)
+		got, err := b.HTTPClient().Get("http://" + b.HTTP + path)
 		if err != nil {
 			return err
 		}
