@@ -7,6 +7,7 @@ package testcluster
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -37,6 +38,7 @@ type Options struct {
 	LagMax         time.Duration // 0: 1.5 s
 	PublishTimeout time.Duration // 0: 5 s
 	Env            []string      // more KEY=VALUE pairs for the brokers
+	TLS            *tls.Config   // for Broker.Dial, if Env makes the brokers require TLS
 	Config         string        // their configuration file, in YAML
 }
 

@@ -3,6 +3,7 @@ package testcluster
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -25,14 +26,16 @@ type Conn struct {
 
 // Dial connects to the broker as a client.
 func (b *Broker) Dial() (*Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
-	defer cancel()
-	nc, err := b.cluster.DialContext(ctx, "tcp", b.Address)
+	nc, err := b.Connect()
 	if err != nil {
 		return nil, err
 	}
 	c := &Conn{nc: nc, in: bufio.NewReader(nc)}
 	_, err = c.ReadLine()
+	if config := b.cluster.Options.TLS; config != nil {
+		c.nc = tls.Client(nc, config)
+		c.in.Reset(c.nc)
+	}
 	if login := b.cluster.login.Load(); login != nil && err == nil {
 		c.Send(*login)
 		_, err = c.ReadLine() // after a refusal the next request fails

@@ -7,18 +7,21 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestAnyBrokerShowsTheCluster(t *testing.T) {
 	t.Parallel()
-	zk := zookeepertest.Start(t)
-	env := []string{"TRUNKLINE_CLUSTER_SESSION=20s", "TRUNKLINE_STORAGE_RESERVE=1MiB", "TRUNKLINE_CLUSTER_BALANCE=off", "TRUNKLINE_CLUSTER_MOVE_RATE=4KiB", rarePings[0]}
-	first, second := harness.StartIn(t, env, "--zookeeper", zk.Address), harness.StartIn(t, env, "--zookeeper", zk.Address)
+	o := scenario.Options(2, "cluster: {balance: off, move_rate: 4KiB}")
+	o.Session = 20 * time.Second
+	o.Env = rarePings
+	cluster := testcluster.Start(t, o)
+	first, second := cluster.Broker(1).Server, cluster.Broker(2).Server
 	c := dial(t, first, connectAs("till"))
-	harness.Eventually(t, "the first broker knows the second", func() bool { return strings.Count(c.must("CLUSTER INFO"), `"state":"running"`) == 2 })
 	c.must("TOPIC CREATE orders partitions=4 replicas=1", "TOPIC CREATE payments partitions=2 replicas=2")
 	c.order("orders", 0, 40)
 	c.must("GROUP CREATE billing", "GROUP SEEK billing orders@earliest")
@@ -33,7 +36,7 @@ func TestAnyBrokerShowsTheCluster(t *testing.T) {
 		b.open("/brokers", "2 of 2", "controller", first.Client, second.Client)
 	}
 	watchMove(b, c)
-	second.Kill()
+	cluster.Broker(2).Kill()
 	b.open("/brokers", "1 of 2", "down", "offline")
 	b.looksWhole("broker-down")
 	b.open("/topics/orders", "Records are missing")

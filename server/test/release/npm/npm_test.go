@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -113,9 +114,9 @@ func TestTheClientOfNPMWorksUnmodified(t *testing.T) {
 
 func TestClientOfNPMLogsInOverTLSAndFollowsFailover(t *testing.T) {
 	node, dir := tools(t)
-	s := harness.StartSecured(t)
+	s := testcluster.StartSecured(t)
 	logins, err := json.Marshal(map[string]string{
-		"server": s.Leader.Client, "ca": s.CA.File, "password": s.Password, "token": s.Token, "seed": s.Seed, "cert": s.Certificate.CertFile, "key": s.Certificate.KeyFile,
+		"server": s.Leader.Address, "ca": s.CA.File, "password": s.Password, "token": s.Token, "seed": s.Seed, "cert": s.Certificate.CertFile, "key": s.Certificate.KeyFile,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +125,7 @@ func TestClientOfNPMLogsInOverTLSAndFollowsFailover(t *testing.T) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, node, "login.cjs")
 	cmd.Env = append(os.Environ(), "NODE_PATH="+dir, "LOGINS="+string(logins))
-	runSteps(t, cmd, s.Leader, []string{"refusal", "login", "failover"}, s.Leader.Kill)
+	runSteps(t, cmd, s.Leader.Server, []string{"refusal", "login", "failover"}, s.Leader.Kill)
 }
 
 // runSteps runs a program that must report these steps.

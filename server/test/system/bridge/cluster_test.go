@@ -3,12 +3,15 @@ package bridge
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // TestBrokersRunABridgeOnce gives three brokers one configuration, and kills the one that imports the stream.
@@ -22,14 +25,15 @@ export:
   - {topic: in2, subject: out, jetstream: true}`)
 	h.stream("IN", "in")
 	out := h.stream("OUT", "out")
-	zk := zookeepertest.Start(t)
-	var brokers []*harness.Server
-	clients := map[*harness.Server]*trunkline.Client{}
-	for range 3 {
-		h.trunkline = harness.StartIn(t, []string{"TRUNKLINE_ZOOKEEPER_SESSION=3s"}, "--zookeeper", zk.Address, "-c", h.file)
-		brokers, clients[h.trunkline] = append(brokers, h.trunkline), h.dial()
+	config, err := os.ReadFile(h.file)
+	scenario.Must(t, err)
+	brokers := slices.Clone(testcluster.Start(t, scenario.Options(3, string(config))).Brokers)
+	clients := map[*testcluster.Broker]*trunkline.Client{}
+	for _, b := range brokers {
+		h.trunkline = b.Server
+		clients[b] = h.dial()
 	}
-	var importer *harness.Server
+	var importer *testcluster.Broker
 	runsOnce := func() bool {
 		running := []int{0, 0, 0}
 		for _, b := range brokers {
@@ -69,8 +73,8 @@ export:
 	h.publish("in", 0, 5000)
 	victim := importer
 	victim.Kill()
-	brokers = slices.DeleteFunc(brokers, func(b *harness.Server) bool { return b == victim })
-	h.trunkline, c = brokers[0], clients[brokers[0]]
+	brokers = slices.DeleteFunc(brokers, func(b *testcluster.Broker) bool { return b == victim })
+	h.trunkline, c = brokers[0].Server, clients[brokers[0]]
 	h.publish("in", 5000, 6000)
 	h.wantNumbers(c, "in", 0, 6000)
 	produce(t, c, "in2", 100, 200)

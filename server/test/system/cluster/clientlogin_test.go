@@ -12,13 +12,14 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // TestClientsLogInOverTLSAndFollowFailover connects nats.go and the Go client by each method to the leader alone, and kills
 // it. They must find the other brokers, and log in there.
 func TestClientsLogInOverTLSAndFollowFailover(t *testing.T) {
 	t.Parallel()
-	s := harness.StartSecured(t)
+	s := testcluster.StartSecured(t)
 	key, err := nkeys.FromSeed([]byte(s.Seed))
 	if err != nil {
 		t.Fatal(err)
@@ -30,14 +31,14 @@ func TestClientsLogInOverTLSAndFollowFailover(t *testing.T) {
 		trunkline.WithPassword("password", s.Password), trunkline.WithToken(s.Token), trunkline.WithNKey(s.Seed), trunkline.WithCertificate(cert.CertFile, cert.KeyFile),
 	}
 	var echoes []func(text string)
-	for i, method := range harness.Methods {
+	for i, method := range testcluster.Methods {
 		echoes = append(echoes, natsEcho(t, s, method, theirs[i]), goEcho(t, s, method, ours[i]))
 	}
 	for _, echo := range echoes {
 		echo("before")
 	}
 
-	console := harness.NewConsole(t, s.Leader.Client) // these commands open further connections
+	console := harness.NewConsole(t, s.Leader.Address) // these commands open further connections
 	console.Set("TRUNKLINE_CA_FILE", s.CA.File)
 	console.Set("TRUNKLINE_PASSWORD", s.Password)
 	for command, want := range map[string]string{
@@ -55,9 +56,9 @@ func TestClientsLogInOverTLSAndFollowFailover(t *testing.T) {
 }
 
 // natsEcho connects nats.go. The function that it returns publishes until the subscription has received the record.
-func natsEcho(t *testing.T, s *harness.Secured, method string, login nats.Option) func(string) {
+func natsEcho(t *testing.T, s *testcluster.Secured, method string, login nats.Option) func(string) {
 	t.Helper()
-	nc, err := nats.Connect("tls://"+s.Leader.Client, login, nats.RootCAs(s.CA.File), nats.Timeout(harness.Patience), nats.MaxReconnects(-1),
+	nc, err := nats.Connect("tls://"+s.Leader.Address, login, nats.RootCAs(s.CA.File), nats.Timeout(harness.Patience), nats.MaxReconnects(-1),
 		nats.ReconnectWait(50*time.Millisecond), nats.ReconnectJitter(0, 0))
 	if err != nil {
 		t.Fatalf("nats.go, %s: %v", method, err)
@@ -82,9 +83,9 @@ func natsEcho(t *testing.T, s *harness.Secured, method string, login nats.Option
 }
 
 // goEcho is natsEcho for the Go client, with a producer and a consumer, which retry by themselves.
-func goEcho(t *testing.T, s *harness.Secured, method string, login trunkline.Option) func(string) {
+func goEcho(t *testing.T, s *testcluster.Secured, method string, login trunkline.Option) func(string) {
 	t.Helper()
-	c, err := trunkline.Dial(t.Context(), s.Leader.Client, login, trunkline.WithCAFile(s.CA.File))
+	c, err := trunkline.Dial(t.Context(), s.Leader.Address, login, trunkline.WithCAFile(s.CA.File))
 	if err != nil {
 		t.Fatalf("Go client, %s: %v", method, err)
 	}

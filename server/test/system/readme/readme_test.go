@@ -78,7 +78,7 @@ func TestEveryBlockIsOfAKindThatIsRun(t *testing.T) {
 				t.Errorf("%s: no test runs this block of kind %q:\n%s", page, b.kind, b.text)
 			}
 		}
-		// Package cluster runs the steps of docs/cluster.md.
+		// Package system/cluster runs the steps of docs/cluster.md.
 		if strings.Contains(read(t, page), " ```") && page != "docs/cluster.md" {
 			t.Errorf("%s: no test runs an indented block", page)
 		}
@@ -99,7 +99,7 @@ var exportLine = regexp.MustCompile(`^export (TRUNKLINE_CONTEXT)=(\w+)$`)
 // serverLine is a command that runs as long as the server does: what it starts is running.
 var serverLine = regexp.MustCompile(`^(make run|bin/trunkline-server)\b`)
 
-// clusterLine is in the blocks that need a cluster. Package cluster runs them.
+// clusterLine is in the blocks that need a cluster. Package system/cluster runs them.
 var clusterLine = regexp.MustCompile(`(?m)^\$ (bin/trunkline cluster (up|drain)|kill )`)
 
 // downloadLine is a command that needs a package registry.
@@ -120,7 +120,7 @@ func TestCommands(t *testing.T) {
 	t.Parallel()
 	for _, page := range pages {
 		text := read(t, page)
-		if !strings.Contains(text, "\n```console\n") || page == "docs/plugins.md" { // package cluster runs that page
+		if !strings.Contains(text, "\n```console\n") || page == "docs/plugins.md" { // package system/cluster runs that page
 			continue
 		}
 		t.Run(page, func(t *testing.T) {

@@ -1,16 +1,17 @@
-package harness
+package testcluster
 
 import (
 	"context"
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nkeys"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/testcert"
-	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 
 // Methods are the ways to log in. A Secured cluster has a user with each of these names.
@@ -19,9 +20,9 @@ var Methods = []string{"password", "token", "nkey", "certificate"}
 // Secured is a cluster of three brokers that require TLS and a login. The users in Methods may produce to and consume
 // from its topic orders, which has one partition with three replicas. The administrator root has the same password.
 type Secured struct {
-	Brokers []*Server
-	Leader  *Server // of the topic
-	CA      *testcert.CA
+	*Cluster
+	Leader *Broker // of the topic
+	CA     *testcert.CA
 
 	Password, Token, Seed string
 	Certificate           testcert.Cert
@@ -32,18 +33,16 @@ func StartSecured(t testing.TB) *Secured {
 	t.Helper()
 	s := &Secured{CA: testcert.NewCA(t), Password: `p@ss:+%, "wörd"`}
 	s.Certificate = s.CA.Client(t, "client.example.com")
-	zk := zookeepertest.Start(t)
-	env := append(s.CA.Env(s.CA.Server(t)), "TRUNKLINE_CLUSTER_SESSION=4s", "TRUNKLINE_STORAGE_RESERVE=1MiB")
-	for range 3 {
-		s.Brokers = append(s.Brokers, StartIn(t, env, "--zookeeper", zk.Address))
-	}
+	env := append(s.CA.Env(s.CA.Server(t)), "TRUNKLINE_STORAGE_RESERVE=1MiB")
+	s.Cluster = Start(t, Options{Direct: true, Session: 4 * time.Second, LagMax: 4 * time.Second, Env: env, TLS: s.CA.Config()})
+	s.CreateTopic("orders", "partitions=1 replicas=3")
 	// retry repeats a step as root until it succeeds. Without users the server ignores the login.
-	retry := func(at *Server, what string, step func(context.Context, *trunkline.Client) (bool, error)) {
+	retry := func(at *Broker, what string, step func(context.Context, *trunkline.Client) (bool, error)) {
 		t.Helper()
-		Eventually(t, what, func() (done bool) {
-			ctx, cancel := context.WithTimeout(t.Context(), Patience)
+		harness.Eventually(t, what, func() (done bool) {
+			ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
 			defer cancel()
-			c, err := trunkline.Dial(ctx, at.Client, trunkline.WithCAFile(s.CA.File), trunkline.WithPassword("root", s.Password))
+			c, err := trunkline.Dial(ctx, at.Address, trunkline.WithCAFile(s.CA.File), trunkline.WithPassword("root", s.Password))
 			if err == nil {
 				defer c.Close()
 				done, err = step(ctx, c)
@@ -54,7 +53,6 @@ func StartSecured(t testing.TB) *Secured {
 			return done && err == nil
 		})
 	}
-	retry(s.Brokers[0], "the topic has three replicas in sync", s.createTopic)
 	retry(s.Brokers[0], "the users are added", s.addUsers)
 	for _, b := range s.Brokers {
 		retry(b, "a broker has the last rule", func(ctx context.Context, c *trunkline.Client) (bool, error) {
@@ -70,14 +68,6 @@ func StartSecured(t testing.TB) *Secured {
 		})
 	}
 	return s
-}
-
-func (s *Secured) createTopic(ctx context.Context, c *trunkline.Client) (bool, error) {
-	topic, err := c.TopicInfo(ctx, "orders")
-	if err != nil {
-		return false, c.CreateTopic(ctx, "orders", trunkline.TopicConfig{Partitions: 1, Settings: map[string]string{"replicas": "3"}})
-	}
-	return len(topic.Partitions[0].ISR) == 3, nil
 }
 
 // addUsers adds the missing users and rules.
