@@ -156,6 +156,7 @@ var layers = map[string][]string{
 	"server/test/harness/sim/memstore": {"plugins/metadata"},
 	"server/test/harness/scenario":     {"server/test/harness", "clients/go", "protocol"},
 	"server/test/harness/manual":       {},
+	"server/test/combined/model":       {},
 	"server/test/harness/natsd":        {"server/test/harness"},
 	"server/test/harness/trouble":      {"server/test/harness", "server/internal/broker"},
 }

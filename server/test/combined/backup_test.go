@@ -1,0 +1,79 @@
+package combined
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// backUp adds a run with all topics to the scenario's backup.
+func backUp(c *call) error {
+	if c.backupDir == "" {
+		c.backupDir = c.t.TempDir()
+	}
+	if err := c.runCLI("backup", c.backupDir); err != nil {
+		return err
+	}
+	for _, t := range c.topics {
+		t.backup = t.Backup()
+	}
+	return nil
+}
+
+// restore replaces the topic by that of the last backup.
+func restore(c *call) error {
+	t := c.topic
+	if t.backup == nil {
+		return errNothingToDo
+	}
+	remove := deleteTopic
+	if isStream(t.kind) {
+		remove = deleteStream
+	}
+	c.replaceTopic(remove, func() {
+		c.insist(t, "restore the topic", func(c *call) error { return c.runCLI("restore", c.backupDir, "--topic", t.name) })
+		t.Restore(t.backup, c.action.name)
+	})
+	return nil
+}
+
+// runCLI runs the command backup or restore of the command line program.
+func (c *call) runCLI(args ...string) error {
+	dialer := trunkline.WithDialer(func(ctx context.Context, _, address string) (net.Conn, error) {
+		return c.dial(ctx, address, 1)
+	})
+	dial := func(ctx context.Context) (*trunkline.Client, error) {
+		return trunkline.Dial(ctx, c.tokens[c.user]+"@"+c.broker().Address, dialer)
+	}
+	shell := backupcmd.Shell{
+		JSON:      new(true),
+		Args:      cobra.RangeArgs,
+		Dial:      dial,
+		PrintJSON: func(any) error { return nil },
+		Usage:     fmt.Errorf,
+		Connected: func(run func(context.Context, *trunkline.Client, []string) error) func(*cobra.Command, []string) error {
+			return func(cmd *cobra.Command, args []string) error {
+				client, err := dial(cmd.Context())
+				if err != nil {
+					return err
+				}
+				defer func() { _ = client.Close() }() // the command has its outcome
+				return run(cmd.Context(), client, args)
+			}
+		},
+	}
+	program := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
+	program.AddCommand(shell.Commands()...)
+	program.SetOut(io.Discard)
+	program.SetArgs(append(args, "--wait", requestTimeout.String()))
+	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
+	defer cancel()
+	return program.ExecuteContext(ctx)
+}

@@ -1,0 +1,190 @@
+// Package combined runs random scenarios in which all features meet, and checks them against a model. See README.md.
+package combined
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime/debug"
+	"runtime/pprof"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server/ats"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+)
+
+var (
+	runTime   = flag.Duration("time", 0, "run scenarios for this real time, and until each row has run")
+	firstSeed = flag.Int64("seed", -1, "seed of the first scenario, which without -time is the only one; 0: random")
+	showSteps = flag.Bool("steps", false, "print all steps")
+	showLogs  = flag.Bool("logs", false, "print the logs of the brokers")
+	showFault = flag.String("fault", "", "report the known fault of this name like a new one")
+)
+
+const (
+	quickScenarios = 15 // without flags
+	// coverageScenarios is the number of scenarios after which a row that has not run is an error. A run continues
+	// beyond its time for a missing row, so the speed of the machine does not decide.
+	coverageScenarios = 1000
+	hangTimeout       = 5 * time.Minute // real time for one scenario
+)
+
+func TestFeaturesKeepPromisesTogether(t *testing.T) {
+	t.Setenv("GODEBUG", os.Getenv("GODEBUG")+",tracebacklabels=1") // a panic shows the seed
+	// This goroutine of nats-server waits for a global channel. Started in a bubble, it would stop the fake clock.
+	ats.Register()
+	defer ats.Unregister()
+	seed := uint64(max(*firstSeed, 1))
+	if *firstSeed == 0 {
+		seed = 1 + rand.Uint64N(1e12)
+	}
+	r := &run{began: time.Now(), firstSeed: seed, counts: map[string]int{}, hits: map[*knownFault][]uint64{}, classes: map[string][]uint64{}}
+	for ; r.continues(); seed++ {
+		r.add(t, seed, runScenario(t, seed))
+	}
+	fmt.Print(r)
+	if missing := r.missingRows(); *runTime > 0 && len(missing) > 0 {
+		t.Errorf("these rows never took effect: %q", missing)
+	}
+}
+
+func repeatCommand(seed uint64) string {
+	return fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
+}
+
+func runScenario(t *testing.T, seed uint64) *journal {
+	watchdog := time.AfterFunc(hangTimeout, func() {
+		debug.SetTraceback("all")
+		panic("the fake clock stands still; look for a busy loop or a sync.Mutex. Repeat with: " + repeatCommand(seed))
+	})
+	defer watchdog.Stop()
+	j := &journal{counts: map[string]int{}, hits: map[*knownFault]bool{}}
+	pprof.Do(t.Context(), pprof.Labels("seed", fmt.Sprint(seed)), func(context.Context) {
+		passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			sim.Run(t, func(t *testing.T) { play(t, newPlan(seed), j) })
+		})
+		if !passed || *showSteps {
+			fmt.Println("steps of", repeatCommand(seed))
+			for _, e := range j.events {
+				fmt.Println(e)
+			}
+		}
+	})
+	return j
+}
+
+// run sums up scenarios.
+type run struct {
+	began            time.Time
+	firstSeed        uint64
+	scenarios, steps int
+	counts           map[string]int
+	hits             map[*knownFault][]uint64 // seeds
+	classes          map[string][]uint64      // seeds, by the class of their finding
+}
+
+func (r *run) continues() bool {
+	switch {
+	case *runTime > 0:
+		return time.Since(r.began) < *runTime || len(r.missingRows()) > 0 && r.scenarios < coverageScenarios
+	case *firstSeed >= 0:
+		return r.scenarios == 0
+	}
+	return r.scenarios < quickScenarios
+}
+
+func (r *run) add(t *testing.T, seed uint64, j *journal) {
+	r.scenarios++
+	r.steps += j.stepCount
+	for row, count := range j.counts {
+		r.counts[row] += count
+	}
+	for known := range j.hits {
+		r.hits[known] = append(r.hits[known], seed)
+	}
+	if j.finding == nil {
+		return
+	}
+	class := j.finding.class()
+	if len(r.classes[class]) == 0 {
+		t.Errorf("seed %d: %s\nrepeat with: %s", seed, j.finding, repeatCommand(seed))
+	}
+	r.classes[class] = append(r.classes[class], seed)
+}
+
+// table has the names of the rows of a table.
+type table struct {
+	name string
+	rows []string
+}
+
+func tableOf[T any](name string, rows []T, nameOf func(T) string) table {
+	t := table{name: name}
+	for _, row := range rows {
+		t.rows = append(t.rows, nameOf(row))
+	}
+	return t
+}
+
+func tables() []table {
+	actionName := func(a *action) string { return a.name }
+	return []table{
+		tableOf("kinds", kinds, func(k *kind) string { return k.name }),
+		tableOf("users", users, func(u *user) string { return u.name }),
+		tableOf("writers", writers, actionName),
+		tableOf("readers", readers, actionName),
+		tableOf("records", shapes, func(s *shape) string { return s.name }),
+		tableOf("operations", operations, actionName),
+		tableOf("faults", faults, func(f *fault) string { return f.name }),
+		tableOf("moments of faults", moments, func(m moment) string { return string(m) }),
+	}
+}
+
+func allRows() (rows []string) {
+	for _, t := range tables() {
+		rows = append(rows, t.rows...)
+	}
+	return rows
+}
+
+func (r *run) missingRows() []string {
+	return filter(allRows(), func(row string) bool { return r.counts[row] == 0 })
+}
+
+func (r *run) String() string {
+	var text strings.Builder
+	injected := 0
+	for _, f := range faults {
+		injected += r.counts[f.name]
+	}
+	elapsed := time.Since(r.began)
+	rate := func(count int) float64 { return float64(count) / elapsed.Minutes() }
+	fmt.Fprintf(&text, "%d scenarios from seed %d in %s; per minute: %.0f scenarios, %.0f steps, %.0f injected faults\n",
+		r.scenarios, r.firstSeed, elapsed.Round(time.Second), rate(r.scenarios), rate(r.steps), rate(injected))
+	if r.scenarios == 1 {
+		return text.String()
+	}
+	for _, t := range tables() {
+		var counts []string
+		for _, row := range t.rows {
+			counts = append(counts, fmt.Sprint(row, " ", r.counts[row]))
+		}
+		fmt.Fprintf(&text, "%s: %s\n", t.name, strings.Join(counts, ", "))
+	}
+	text.WriteString("scenarios with each fault, and their first seeds:\n")
+	printSeeds := func(name string, seeds []uint64) {
+		fmt.Fprintf(&text, "%6d  %s %v\n", len(seeds), name, seeds[:min(len(seeds), 3)])
+	}
+	for _, known := range knownFaults {
+		printSeeds("known: "+known.name, r.hits[known])
+	}
+	for class, seeds := range r.classes {
+		printSeeds("NEW: "+class, seeds)
+	}
+	return text.String()
+}

@@ -1,0 +1,230 @@
+package combined
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// outage is a set of the situations in which the manual promises that certain requests go on.
+type outage int
+
+const (
+	oneBroker outage = 1 << iota // one broker fails, so two replicas are healthy
+	metadata                     // the metadata store is away, and all brokers are healthy
+	noSpace                      // disks are full
+)
+
+type broker = testcluster.Broker
+
+// fault is something that goes wrong, until world.endFaults.
+type fault struct {
+	name    string
+	inject  func(*world, *broker)
+	outage  outage
+	cluster bool // a lone server cannot have it
+	bridges bool // it needs a bridge
+	kills   bool // the broker's process ends
+	disk    bool // it concerns only the disk
+}
+
+var faults = []*fault{
+	{name: "crash", outage: oneBroker, kills: true, inject: func(_ *world, b *broker) { b.Kill() }},
+	{name: "power loss", outage: oneBroker, kills: true, inject: func(_ *world, b *broker) { testcluster.PowerLoss(b) }},
+	{name: "power loss of all", kills: true, cluster: true, inject: func(w *world, _ *broker) {
+		testcluster.PowerLoss(slices.DeleteFunc(slices.Clone(w.cluster.Brokers), w.isDown)...)
+	}},
+	{name: "pause", outage: oneBroker, inject: func(w *world, b *broker) {
+		b.Pause()
+		w.repairWith(b.Resume)
+	}},
+	{name: "cut link", outage: oneBroker, cluster: true, inject: func(w *world, b *broker) {
+		w.cluster.CutOneWay(b.ID, w.cluster.Others(b)[0].ID)
+	}},
+	{name: "cut from brokers", outage: oneBroker, cluster: true, inject: func(w *world, b *broker) {
+		w.cluster.CutFromPeers(b)
+		w.repairWith(w.cluster.DropCut)
+	}},
+	{name: "cut from metadata", outage: oneBroker, cluster: true, inject: func(w *world, b *broker) {
+		w.cluster.Cut(b.ID, testcluster.ZooKeeper)
+	}},
+	{name: "cut from both", outage: oneBroker, cluster: true, inject: func(w *world, b *broker) { w.cluster.Isolate(b) }},
+	{name: "cut from NATS", outage: anyOutage, bridges: true, inject: func(w *world, _ *broker) { w.repairWith(w.nats.cut()) }},
+	{name: "full disk", outage: oneBroker | noSpace, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FillDisk(0)) }},
+	{name: "frozen disk", outage: oneBroker, disk: true, inject: func(w *world, b *broker) { w.repairWith(b.FreezeDisk()) }},
+	{name: "metadata away", outage: metadata, cluster: true, inject: func(w *world, _ *broker) {
+		w.cluster.Stores[0].Kill()
+		w.repairWith(w.cluster.Stores[0].Restart)
+	}},
+}
+
+// moment is when a fault strikes, relative to the requests of its step.
+type moment string
+
+const (
+	before   moment = "before the request"
+	inFlight moment = "in flight"
+	after    moment = "after the answer"
+)
+
+var moments = []moment{before, inFlight, after}
+
+// strike is a fault in a plan.
+type strike struct {
+	fault    *fault
+	moment   moment
+	victim   int           // counts brokers from the leader of the step's topic
+	requests int32         // in flight: it follows so many requests of the step
+	delay    time.Duration // in flight: the time after the last of them
+}
+
+// injury is a fault that has struck.
+type injury struct {
+	*fault
+	victim *broker
+}
+
+// damage is the state of a scenario's faults.
+type damage struct {
+	active   []injury
+	recent   []injury  // since the cluster was last complete; includes the active ones
+	since    time.Time // of the first active one
+	repairs  []func()
+	fuse     *fuse // nil unless a fault waits for its moment
+	doubtful bool  // a request without an answer may still take effect
+	moving   bool  // a partition may be moving
+}
+
+// fuse injects a fault while its step runs.
+type fuse struct {
+	injury   injury
+	requests atomic.Int32 // left until it is lit
+	lit      chan struct{}
+	due      chan struct{} // closed when the fault must not wait any longer
+	moment   moment        // valid after task
+	task     sync.WaitGroup
+}
+
+func (f *fuse) countRequest() {
+	left := f.requests.Add(-1)
+	if left == 0 {
+		close(f.lit)
+	}
+}
+
+func (d *damage) repairWith(repair func()) { d.repairs = append(d.repairs, repair) }
+
+func (d *damage) isDown(b *broker) bool {
+	return slices.ContainsFunc(d.active, func(i injury) bool { return i.kills && (i.victim == b || i.outage == 0) })
+}
+
+func (d *damage) isVictim(b *broker) bool {
+	return slices.ContainsFunc(d.active, func(i injury) bool { return i.victim == b })
+}
+
+func (d *damage) onlyDisksFail() bool {
+	return !slices.ContainsFunc(d.recent, func(i injury) bool { return !i.disk })
+}
+
+// arm prepares the fault of a step. It strikes at its moment, and at the latest in awaitFault.
+func (w *world) arm(s *strike, t *topic) {
+	victim := w.cluster.Brokers[(w.leaderIndex(t)+s.victim)%len(w.cluster.Brokers)]
+	isActive := slices.ContainsFunc(w.active, func(i injury) bool { return i.fault == s.fault })
+	if isActive || w.isDown(victim) || s.fault.bridges && w.nats == nil {
+		return
+	}
+	f := &fuse{injury: injury{s.fault, victim}, lit: make(chan struct{}), due: make(chan struct{}), moment: after}
+	w.fuse = f
+	switch s.moment {
+	case before:
+		f.moment = before
+		defer w.awaitFault()
+	case inFlight:
+		f.requests.Store(s.requests)
+	}
+	f.task.Go(func() {
+		select {
+		case <-f.lit:
+		case <-f.due:
+		}
+		select {
+		case <-time.After(s.delay):
+			f.moment = inFlight
+		case <-f.due:
+		}
+		s.fault.inject(w, victim)
+	})
+}
+
+// awaitFault returns when the fault of the current step has struck, if it has one.
+func (w *world) awaitFault() {
+	f := w.fuse
+	if f == nil {
+		return
+	}
+	close(f.due)
+	f.task.Wait()
+	w.fuse = nil
+	if len(w.active) == 0 {
+		w.since = time.Now()
+	}
+	w.active = append(w.active, f.injury)
+	w.recent = append(w.recent, f.injury)
+	w.count(f.injury.name, string(f.moment))
+	w.logf(nil, f.injury.name, "at broker %d, %s", f.injury.victim.ID, f.moment)
+}
+
+// endFaults ends all faults, and does not wait for the replicas.
+func (w *world) endFaults() {
+	w.awaitFault()
+	if len(w.active) == 0 {
+		return
+	}
+	w.logf(nil, "faults end", "")
+	w.repair()
+	w.cluster.StartAll()
+}
+
+func (w *world) repair() {
+	for _, repair := range w.repairs {
+		repair()
+	}
+	w.cluster.Heal()
+	w.repairs = nil
+	w.active = nil
+}
+
+// leaderIndex returns the index of the broker that leads a topic, or 0 if that is not known.
+func (w *world) leaderIndex(t *topic) int {
+	c := w.asAdmin(t)
+	defer c.close()
+	var answer struct {
+		Topics [1]struct{ Partitions [1]struct{ Leader int } }
+	}
+	_ = c.query("METADATA "+t.name, &answer) // any broker will do as a victim
+	return max(answer.Topics[0].Partitions[0].Leader-1, 0)
+}
+
+// mustProgress reports whether an action is promised to succeed in spite of the active faults.
+func (w *world) mustProgress(a *action, t *topic) bool {
+	if len(w.active) == 0 {
+		return true
+	}
+	survived := a.survives
+	if len(w.cluster.Brokers) == 1 || t.kind.volatile {
+		survived &^= oneBroker
+	}
+	if w.moving {
+		survived &^= metadata // a change of the leader may be half done
+	}
+	for _, i := range w.recent {
+		survived &= i.outage
+		if i.victim != w.recent[0].victim {
+			survived &^= oneBroker | noSpace
+		}
+	}
+	return survived != 0
+}

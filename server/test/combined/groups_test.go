@@ -1,0 +1,148 @@
+package combined
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/combined/model"
+)
+
+// group is the group that commits offsets, in the text protocol and in Kafka's.
+func (t *topic) group() string { return "readers-" + t.name }
+
+// workers is the group that acknowledges single records.
+func (t *topic) workers() string { return t.name + ":workers" }
+
+func (t *topic) deadLetters() string { return t.name + "_failed" }
+
+// advance checks the position of the group, and commits a later one.
+func (c *call) advance(position int64, commit func(next int64) error) error {
+	if err := c.refreshModel(); err != nil {
+		return err
+	}
+	c.topic.ReadPosition(position)
+	next := min(position+1+int64(c.number%3), c.topic.End())
+	if next <= position {
+		return errNothingToDo
+	}
+	c.notef("from %d to %d", position, next)
+	err := commit(next)
+	c.topic.Position.Set(next, c.outcome(err))
+	return err
+}
+
+func commitText(c *call) error {
+	t := c.topic
+	if err := c.command("JOIN %s %s", t.group(), t.name); err != nil {
+		return err
+	}
+	assignment, err := c.text().await("ASSIGN")
+	if err != nil {
+		return err
+	}
+	return c.advance(offsetIn(assignment.line), func(next int64) error {
+		return c.command("COMMIT %s %s %s/0@%d", t.group(), assignment.word(2), t.name, next)
+	})
+}
+
+func commitKafka(c *call) error {
+	conn, err := c.kafkaCoordinator()
+	if err != nil {
+		return err
+	}
+	position, err := conn.fetchPosition(c.topic)
+	if err != nil {
+		return err
+	}
+	return c.advance(position, func(next int64) error { return conn.commit(c.topic, next) })
+}
+
+func readPosition(c *call) error {
+	var committed struct{ Partitions [1]struct{ Offset int64 } }
+	err := ignore(c.query("COMMITTED "+c.topic.group(), &committed), "UNKNOWN_GROUP")
+	if err == nil {
+		err = c.refreshModel()
+	}
+	if err == nil {
+		c.topic.ReadPosition(committed.Partitions[0].Offset)
+	}
+	return err
+}
+
+// createWorkers gives a stream a consumer, and another topic a group. It may be repeated.
+func createWorkers(c *call) error {
+	t := c.topic
+	if isStream(t.kind) {
+		config := object{"durable_name": "workers", "ack_policy": "explicit", "ack_wait": 2 * time.Second, "max_deliver": 1000}
+		err := c.api("CONSUMER.CREATE."+t.name+".workers", object{"stream_name": t.name, "config": config}, nil)
+		return cmp.Or(err, c.command("GROUP ALTER %s dead_letter=%s", t.workers(), t.deadLetters()))
+	}
+	settings := "share=records ack=explicit ack_wait=2s max_deliver=1000 dead_letter=" + t.deadLetters()
+	if !t.kind.subjects {
+		settings += " filter=" + t.name // NATS libraries filter by the subject to which they subscribe
+	}
+	return ignore(c.command("GROUP CREATE %s %s", t.workers(), settings), "GROUP_EXISTS")
+}
+
+func work(c *call) error   { return c.answerJobs(1+c.number%4, "+ACK", c.topic.Acknowledge) }
+func giveUp(c *call) error { return c.answerJobs(1, "+TERM", c.topic.GiveUp) }
+
+// answerJobs pulls some records, sends the same answer for each, and passes its outcome to the model.
+func (c *call) answerJobs(count int, answer string, record func(int, model.Outcome)) error {
+	jobs, err := c.library().pull(c.topic.name, "workers", count)
+	for _, job := range jobs {
+		c.notef("record %d", job.ID)
+		c.topic.Deliver(job.Record)
+	}
+	if err != nil || len(jobs) == 0 {
+		return cmp.Or(err, errNothingToDo)
+	}
+	for _, job := range jobs {
+		_, err := c.library().request(job.reply, nil, []byte(answer))
+		record(job.ID, c.outcome(err))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func finishWork(c *call) (missing []int, _ error) {
+	err := c.answerJobs(1000, "+ACK", c.topic.Acknowledge)
+	return c.topic.Due(), err
+}
+
+func redrive(c *call) error {
+	t := c.topic
+	letters, err := c.get(t.deadLetters())
+	if err != nil && !hasCode(err, "UNKNOWN_TOPIC") {
+		return err
+	}
+	if len(letters) == 0 {
+		return errNothingToDo
+	}
+	c.notef("letters %v", model.IDs(letters))
+	err = c.command("GROUP REDRIVE %s", t.workers())
+	t.Redrive(model.IDs(letters), c.outcome(err), c.action.name)
+	if c.outcome(err) == model.Unknown {
+		c.settle() // a late redrive would also take later letters
+	}
+	return err
+}
+
+// nameForDeadLetters makes the topic the place for the dead letters of another topic's group, which gives nothing up.
+func nameForDeadLetters(c *call) error {
+	if c.other == c.topic || !allowsGroups(c.other.kind) {
+		return errNothingToDo
+	}
+	const settings = "share=records ack=explicit max_deliver=1000"
+	err := c.command("GROUP CREATE %s:guests %s dead_letter=%s", c.other.name, settings, c.topic.name)
+	if hasCode(err, "GROUP_EXISTS") {
+		return errNothingToDo
+	}
+	c.topic.ExposeRetention(c.may(mayAlter))
+	if err == nil {
+		_, err = c.library().pull(c.other.name, "guests", 1)
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package combined
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/trunkline-mq/trunkline/server/test/combined/model"
+)
+
+// kind is a kind of topic.
+type kind struct {
+	name     string
+	settings string // of TOPIC CREATE
+	stream   object // JetStream's configuration; nil: it is created by TOPIC CREATE
+	subjects bool   // it records subjects
+	bucket   bool
+	volatile bool // it has one replica, which loses its records when its broker ends
+	limits   model.Limits
+}
+
+var kinds = []*kind{
+	{name: "plain", settings: "segment.bytes=64KiB"},
+	{name: "compacted", settings: "cleanup=compact", limits: model.Limits{Compacted: true}},
+	{name: "compacted with subjects", settings: "cleanup=compact", subjects: true, limits: model.Limits{Compacted: true}},
+	{name: "size-limited", settings: "retention.bytes=128KiB", limits: model.Limits{Bytes: 128 << 10}},
+	{name: "memory", settings: "storage=memory retention.bytes=16MiB", volatile: true, limits: model.Limits{Bytes: 8 << 20}},
+	{name: "stream", stream: object{}, subjects: true},
+	{name: "stream with limits", stream: object{"max_msgs": 6}, subjects: true, limits: model.Limits{Messages: 6}},
+	{name: "work queue", stream: object{"retention": "workqueue"}, subjects: true, limits: model.Limits{WorkQueue: true}},
+	{
+		name: "bucket", subjects: true, bucket: true, limits: model.Limits{PerSubject: 2},
+		stream: object{"max_msgs_per_subject": 2, "discard": "new", "allow_rollup_hdrs": true, "allow_msg_ttl": true},
+	},
+}
+
+func isStream(k *kind) bool     { return k.stream != nil }
+func isBucket(k *kind) bool     { return k.bucket }
+func isReplicated(k *kind) bool { return !k.volatile }
+func hasCleaner(k *kind) bool   { return k.limits.Compacted || k.limits.PerSubject > 0 }
+func hasAgeLimit(k *kind) bool  { return !k.limits.Compacted }
+func hasRetention(k *kind) bool { return !k.limits.Compacted && !isStream(k) }
+
+// allowsGroups is false for a work queue, from which any group would take records away.
+func allowsGroups(k *kind) bool { return !k.limits.WorkQueue }
+
+// topic is a topic of a scenario.
+type topic struct {
+	*model.Topic
+	kind     *kind
+	name     string
+	prefix   string // of its keys and subjects
+	parts    parts
+	exported map[string][]model.Record // read at NATS so far, by bridge
+	backup   *model.Topic              // nil before the first backup
+}
+
+// parts are what a topic gets at its creation, because steps need them.
+type parts int
+
+const (
+	withWorkers parts = 1 << iota
+	withImport
+	withExport
+	withSecondExport
+
+	withBridges = withImport | withExport | withSecondExport
+)
+
+func newTopic(k *kind, number int) *topic {
+	t := &topic{Topic: model.New(k.limits), kind: k, name: fmt.Sprint("t", number), prefix: fmt.Sprint("s", number, ".")}
+	t.exported = map[string][]model.Record{}
+	if k.bucket {
+		t.prefix = "$KV." + t.name + "."
+		t.name = "KV_" + t.name
+	}
+	return t
+}
+
+func (t *topic) has(p parts) bool { return t.parts&p != 0 }
+
+func (t *topic) streamConfig() object {
+	config := object{"name": t.name, "subjects": []string{t.prefix + ">"}}
+	maps.Copy(config, t.kind.stream)
+	return config
+}
+
+// createTopic may be repeated.
+func createTopic(c *call) error {
+	t := c.topic
+	if isStream(t.kind) {
+		return c.api("STREAM.CREATE."+t.name, t.streamConfig(), nil)
+	}
+	settings := t.kind.settings
+	if t.kind.subjects {
+		settings += " subjects=" + t.prefix + ">"
+	}
+	return ignore(c.command("TOPIC CREATE %s %s", t.name, settings), "TOPIC_EXISTS")
+}

@@ -1,0 +1,147 @@
+package combined
+
+import "github.com/trunkline-mq/trunkline/server/test/combined/model"
+
+type symptoms = []model.Symptom
+
+const (
+	streams anyOf = "stream|stream with limits|work queue|bucket"
+	// byName has the writers that publish to the name of a topic, and not to a subject.
+	byName     anyOf = "HTTP post|text produce|Kafka produce|Kafka idempotent|Kafka acks=1"
+	publishers       = byName + "|text publish|JetStream publish|JetStream publish with id"
+	// coordinated has the readers whose requests the coordinator of a group or stream answers.
+	coordinated anyOf = "text group|Kafka group|worker|failing worker|JetStream consumer|JetStream get|bucket get"
+	// failover has the rows that can give a partition another leader.
+	failover anyOf = "crash|power loss|power loss of all|pause|cut link|cut from brokers|cut from metadata|cut from both|" +
+		"full disk|frozen disk|move"
+	replacement anyOf = "delete and create|delete and create a stream|restore"
+)
+
+// knownFaults do not fail a run. Remove a row together with its fault.
+var knownFaults = []*knownFault{
+	{
+		name:     "an import stores removed messages again",
+		symptoms: symptoms{model.Duplicated, model.Reordered}, causes: []anyOf{"import"},
+		detail: "may have been removed", after: []anyOf{failover + "|cut from NATS"}, spreads: true,
+	},
+	{
+		name:     "an import leaves a gap after a restore",
+		symptoms: symptoms{model.Lost, model.LostOldest}, detail: "at offset -1", causes: []anyOf{"import", "restore"},
+	},
+	{
+		name:     "a restore drops records with old timestamps",
+		symptoms: symptoms{model.LostOldest}, kind: streams, causes: []anyOf{"old timestamp", "restore"},
+		after: []anyOf{"alter", "back up", "restore"},
+	},
+	{
+		name:     "a new max_age drops records with old timestamps",
+		symptoms: symptoms{model.LostOldest}, kind: streams, causes: []anyOf{"old timestamp"},
+		after: []anyOf{"old timestamp", "alter"},
+	},
+	{
+		name:     "trimmed records return after a failover",
+		symptoms: symptoms{model.Returned}, causes: []anyOf{"trim|Kafka trim|purge"}, after: []anyOf{failover},
+	},
+	{
+		name:     "a leader with a frozen disk keeps its stream",
+		symptoms: symptoms{model.Stalled}, kind: streams, during: "frozen disk", seenBy: publishers,
+		detail: "(?i)timeout|TIMED_OUT",
+	},
+	{
+		name:     "a leader with a full disk keeps its stream",
+		symptoms: symptoms{model.Stalled}, kind: streams, during: "full disk", seenBy: publishers,
+		detail: "STORAGE_FULL|KAFKA_STORAGE_ERROR",
+	},
+	{
+		name:     "a broker with a frozen disk keeps old rules",
+		symptoms: symptoms{model.Unauthorised}, detail: "request of operator", during: "frozen disk", after: []anyOf{"change rules"},
+	},
+	{
+		name:     "a rollup needs no permission to delete",
+		symptoms: symptoms{model.Unauthorised}, detail: "was removed", kind: "bucket", causes: []anyOf{"rollup"},
+	},
+	{
+		name:     "a key removes the value of a forbidden subject",
+		symptoms: symptoms{model.Unauthorised}, detail: "was removed", kind: "compacted with subjects",
+		causes: []anyOf{"key of another subject"},
+	},
+	{
+		name:     "dead_letter alters a topic without the permission",
+		symptoms: symptoms{model.Unauthorised}, detail: "the retention", after: []anyOf{"name for dead letters"},
+	},
+	{
+		name:     "a redrive skips the letters of a deleted topic",
+		symptoms: symptoms{model.Undelivered}, seenBy: "worker", causes: []anyOf{"delete and create", "redrive"},
+	},
+	{
+		name:     "a redrive takes the letter of an earlier topic",
+		symptoms: symptoms{model.Undelivered}, seenBy: "worker", causes: []anyOf{"redrive"},
+		after: []anyOf{"failing worker", replacement, "failing worker", "redrive"},
+	},
+	{
+		name:     "a redrive applies the letter of an earlier topic to a new record",
+		symptoms: symptoms{model.Redelivered}, after: []anyOf{"failing worker", replacement, "redrive"},
+	},
+	{
+		name:     "TOPIC DELETE leaves the consumers of a stream",
+		symptoms: symptoms{model.Returned}, detail: "the consumer", kind: streams, seenBy: "delete and create",
+	},
+	{
+		name:     "two bridges into one stream lose messages",
+		symptoms: symptoms{model.Undelivered}, seenBy: "export|second export", parts: withExport | withSecondExport,
+	},
+	{
+		name:     "a consumer in memory needs disk space",
+		symptoms: symptoms{model.Stalled}, detail: "STORAGE_FULL", seenBy: "JetStream consumer", during: "full disk",
+	},
+	{
+		name:     "a position is shown before it is stored",
+		symptoms: symptoms{model.WrongValue}, detail: "the position .* read after a failed request", after: []anyOf{"Kafka group"},
+	},
+	{
+		name:     "a copied Nats-Subject hides a record from consumers",
+		symptoms: symptoms{model.Undelivered}, kind: "plain|compacted|size-limited|memory", seenBy: "worker",
+		causes: []anyOf{"copied headers|import"},
+	},
+	{
+		name:     "a topic keeps less than retention.bytes",
+		symptoms: symptoms{model.LostOldest}, kind: "size-limited", after: []anyOf{"large"},
+	},
+	{
+		name:     "JetStream's API does not answer with a year beyond 9999",
+		symptoms: symptoms{model.Stalled}, detail: "timeout", seenBy: "JetStream get|bucket get|alter", after: []anyOf{"microseconds"},
+	},
+	{
+		name:     "a header loses the white space at its end",
+		symptoms: symptoms{model.Changed}, detail: `header Number .* instead of ".*\\t"`, causes: []anyOf{"binary header"},
+	},
+	{
+		name:     "acks=1 is refused while the metadata store is away",
+		symptoms: symptoms{model.Stalled}, detail: "NOT_LEADER", seenBy: "Kafka acks=1", during: "metadata away",
+	},
+	{
+		name:     "a write to a bucket's topic does not change its key",
+		symptoms: symptoms{model.Different}, kind: "bucket", seenBy: "bucket get",
+		causes: []anyOf{byName},
+	},
+	{
+		name:     "+TERM is answered before it is stored",
+		symptoms: symptoms{model.Redelivered}, detail: "was given up", after: []anyOf{"failing worker", failover},
+	},
+	{
+		name:     "FETCH from earliest returns the removed messages of its first batch",
+		symptoms: symptoms{model.Returned, model.Different}, kind: streams, seenBy: "text fetch from earliest",
+	},
+	{
+		name:     "a get of the next message stops at a compacted one",
+		symptoms: symptoms{model.Lost, model.LostOldest, model.Different}, kind: "compacted|compacted with subjects", seenBy: "JetStream get",
+	},
+	{
+		name:     "a coordinator keeps its groups while it cannot reach a running leader",
+		symptoms: symptoms{model.Stalled}, seenBy: coordinated, during: "cut link|cut from brokers",
+	},
+	{
+		name:     "an import repeats the records that wait at a stalled broker",
+		symptoms: symptoms{model.Duplicated}, causes: []anyOf{"import"}, after: []anyOf{"pause|frozen disk"}, spreads: true,
+	},
+}

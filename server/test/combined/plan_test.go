@@ -1,0 +1,223 @@
+package combined
+
+import (
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/combined/model"
+)
+
+// action is a row of the writers, the readers or the operations.
+type action struct {
+	name      string
+	run       func(*call) error // makes one attempt, and passes its outcome to the model
+	fits      func(*kind) bool  // nil: all kinds
+	needs     rights            // 0: only the administrator runs it
+	survives  outage            // it must succeed in these outages too
+	parts     parts
+	global    bool   // it concerns all topics
+	rare      bool   // it is costly, so few scenarios have it
+	companion string // a scenario with this row also has that one
+
+	writer *writer
+	list   func(*call) ([]model.Record, error)  // of a reader that returns the whole log
+	finish func(*call) (missing []int, _ error) // of a reader that must get each record in the end
+}
+
+func (a *action) fitsKind(k *kind) bool { return a.fits == nil || a.fits(k) }
+
+// step is an action with all its choices.
+type step struct {
+	action  *action
+	topic   *topic
+	other   *topic // for an action that concerns two; it may be the same
+	user    *user
+	shape   *shape // nil unless it writes
+	key     string
+	number  int           // for the action's own choices
+	entry   int           // chooses the broker to which the client connects
+	patient bool          // the client retries during faults, as far as progress is promised
+	idle    time.Duration // passes before the step
+	strike  *strike       // may be nil
+	ending  ending
+}
+
+// ending is what follows a step.
+type ending int
+
+const (
+	goOn ending = iota
+	endFaults
+	endFaultsAndAudit
+)
+
+// plan is a scenario. It depends only on its seed and the tables.
+type plan struct {
+	brokers int
+	topics  []*topic
+	users   []*user
+	steps   []step
+}
+
+const stepsPerScenario = 60
+
+// planner draws steps from a few rows of each table, so that these rows meet often (swarm testing).
+type planner struct {
+	*rand.Rand
+	plan
+	actions []*action // a row's share of the entries is its probability
+	shapes  []*shape
+	faults  []*fault
+	bridges bool // rows with bridges may be chosen, which double the cost of a scenario
+}
+
+func pick[T any](p *planner, rows []T) T { return rows[p.IntN(len(rows))] }
+
+// some returns between least and most different rows, or all if there are fewer.
+func some[T any](p *planner, rows []T, least, most int) []T {
+	rows = slices.Clone(rows)
+	p.Shuffle(len(rows), reflect.Swapper(rows))
+	return rows[:min(len(rows), least+p.IntN(most-least+1))]
+}
+
+func filter[T any](rows []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(rows), func(row T) bool { return !keep(row) })
+}
+
+func (p *planner) oneIn(n int) bool { return p.IntN(n) == 0 }
+
+func allActionRows() []*action { return slices.Concat(writers, readers, operations) }
+
+// newPlan draws plans until one uses the seed's own row several times. So consecutive seeds cover all rows.
+func newPlan(seed uint64) plan {
+	rows := allRows()
+	row := rows[seed%uint64(len(rows))]
+	random := rand.New(rand.NewPCG(seed, 0))
+	for range 10_000 {
+		p := drawPlan(random)
+		if len(filter(p.steps, func(s step) bool { return s.uses(row) })) >= 4 {
+			return p
+		}
+	}
+	panic("no plan uses the row " + row)
+}
+
+func (s step) uses(row string) bool {
+	rows := []string{s.action.name, s.topic.kind.name, s.user.name}
+	if s.shape != nil {
+		rows = append(rows, s.shape.name)
+	}
+	if s.strike != nil {
+		rows = append(rows, s.strike.fault.name, string(s.strike.moment))
+	}
+	return slices.Contains(rows, row)
+}
+
+func drawPlan(random *rand.Rand) plan {
+	p := &planner{Rand: random}
+	p.bridges = p.oneIn(3)
+	p.brokers = pick(p, []int{1, 1, 3, 3, 3, 3, 3, 3, 3, 4})
+	for i := range pick(p, []int{1, 1, 2, 2, 3}) {
+		p.topics = append(p.topics, newTopic(pick(p, kinds), i+1))
+	}
+	p.users = some(p, users, 1, 3)
+	p.enable(writers, 3, 24)
+	p.enable(readers, 3, 12)
+	p.enable(operations, 5, 16)
+	special := filter(shapes, func(s *shape) bool { return s.fits != nil && p.canWrite(s) })
+	general := filter(shapes, func(s *shape) bool { return s.fits == nil })
+	p.shapes = append(some(p, special, 1, 3), some(p, general, 1, 2)...)
+	p.faults = some(p, filter(faults, p.canInject), 1, 3)
+	active := 0
+	for range stepsPerScenario {
+		s := p.drawStep()
+		if active == 0 && p.oneIn(8) || active == 1 && p.oneIn(14) {
+			s.strike = p.drawStrike()
+			active++
+		}
+		if active > 0 && p.oneIn(4) {
+			s.ending = pick(p, []ending{endFaults, endFaultsAndAudit, endFaultsAndAudit})
+			active = 0
+		}
+		s.topic.parts |= s.action.parts
+		p.steps = append(p.steps, s)
+	}
+	return p.plan
+}
+
+// enable adds some rows of a table to the scenario, which share a weight.
+func (p *planner) enable(table []*action, most, weight int) {
+	rows := some(p, filter(table, p.canRun), 2, most)
+	for _, row := range slices.Clone(rows) {
+		rows = append(rows, filter(allActionRows(), func(a *action) bool { return a.name == row.companion && !slices.Contains(rows, a) })...)
+	}
+	p.actions = append(p.actions, slices.Repeat(rows, weight/len(rows))...)
+}
+
+func (p *planner) canRun(a *action) bool {
+	return len(p.topicsFor(a)) > 0 && (p.bridges || a.parts&withBridges == 0) && (!a.rare || p.oneIn(4))
+}
+
+func (p *planner) canWrite(s *shape) bool {
+	return slices.ContainsFunc(p.actions, func(a *action) bool {
+		return a.writer != nil && slices.ContainsFunc(p.topics, func(t *topic) bool { return s.suits(t.kind, a.writer) })
+	})
+}
+
+func (p *planner) canInject(f *fault) bool {
+	hasBridge := slices.ContainsFunc(p.actions, func(a *action) bool { return a.parts&withBridges != 0 })
+	return (p.brokers > 1 || !f.cluster) && (hasBridge || !f.bridges)
+}
+
+func (p *planner) topicsFor(a *action) []*topic {
+	return filter(p.topics, func(t *topic) bool { return a.fitsKind(t.kind) })
+}
+
+func (p *planner) drawStep() step {
+	a := pick(p, p.actions)
+	s := step{
+		action: a, topic: pick(p, p.topicsFor(a)), other: pick(p, p.topics), user: admin, key: pick(p, keys),
+		number: p.IntN(1 << 30), entry: p.IntN(p.brokers), patient: p.oneIn(2),
+	}
+	if a.needs != 0 && !p.oneIn(3) {
+		s.user = pick(p, p.users)
+	}
+	lacksRights := s.user.rights&a.needs != a.needs && (s.user.ownKey == "" || a.writer == nil)
+	if lacksRights && p.oneIn(2) {
+		s.user = admin // most requests should have an effect
+	}
+	if s.user.ownKey != "" && p.oneIn(2) {
+		s.key = s.user.ownKey
+	}
+	if a.writer != nil {
+		fitting := filter(p.shapes, func(r *shape) bool { return r.suits(s.topic.kind, a.writer) })
+		s.shape = pick(p, append(fitting, shapes[0]))
+	}
+	if p.oneIn(16) {
+		s.idle = 30 * time.Millisecond << p.IntN(8)
+	}
+	return s
+}
+
+func (p *planner) drawStrike() *strike {
+	return &strike{
+		fault:    pick(p, p.faults),
+		moment:   pick(p, []moment{before, inFlight, inFlight, after, after}),
+		victim:   pick(p, []int{0, 0, 0, 1, 2}),
+		requests: pick(p, []int32{1, 1, 1, 1, 1, 2, 3, 4 + p.Int32N(8)}),
+		delay:    time.Duration(1+p.IntN(250<<p.IntN(5))) * time.Microsecond,
+	}
+}
+
+func TestPlanDependsOnlyOnSeed(t *testing.T) {
+	first := newPlan(1)
+	if !reflect.DeepEqual(first, newPlan(1)) {
+		t.Error("one seed gives two plans")
+	}
+	if reflect.DeepEqual(first, newPlan(2)) {
+		t.Error("two seeds give one plan")
+	}
+}

@@ -1,0 +1,88 @@
+package combined
+
+import (
+	"fmt"
+	"time"
+)
+
+// rights are what the manual allows a user with certain rules, for all topics of a scenario.
+type rights int
+
+const (
+	mayProduce rights = 1 << iota
+	mayConsume
+	mayAlter
+	mayDelete
+	mayAdminister
+)
+
+// user is a user with its rules.
+type user struct {
+	name   string
+	rules  []string // arguments of ACL ADD
+	rights rights
+	ownKey string // it may also publish to the subjects that end in this token
+}
+
+const allActions = "produce,consume,create,alter,delete"
+
+var (
+	admin    = &user{name: "admin", rights: mayProduce | mayConsume | mayAlter | mayDelete | mayAdminister}
+	operator = &user{
+		name: "operator", rights: mayProduce | mayConsume | mayAlter | mayDelete,
+		rules: []string{allActions + " topic:>", allActions + " group:>"},
+	}
+)
+
+var users = []*user{
+	admin,
+	operator,
+	{name: "app", rights: mayProduce | mayConsume, rules: []string{"produce,consume topic:>", "create,consume group:>"}},
+	{name: "auditor", rights: mayConsume, rules: []string{"produce,consume topic:>", "produce topic:> deny=true", "consume group:>"}},
+	{name: "sensor", ownKey: "a", rules: []string{"produce topic:*.a", "produce topic:$KV.*.a"}},
+}
+
+// addUser gives the user a token, because a password would be hashed for each connection.
+func (w *world) addUser(u *user) {
+	w.insist(w.topics[0], "add a user", func(c *call) error {
+		var added struct {
+			Token string `json:"new_token"`
+		}
+		err := c.query(fmt.Sprintf("USER ADD %s admin=%t token=true", u.name, u == admin), &added)
+		w.tokens[u] = added.Token
+		return err
+	})
+	for _, rule := range u.rules {
+		w.insist(w.topics[0], "add a rule", func(c *call) error { return c.command("ACL ADD %s %s", u.name, rule) })
+	}
+	w.rights[u] = u.rights
+}
+
+func (c *call) may(r rights) bool { return c.rights[c.user]&r == r }
+
+// isAllowed reports whether the user has the permissions for the step.
+func (c *call) isAllowed() bool {
+	toOwnSubject := c.action.writer != nil && c.action.writer.bySubject && c.topic.kind.subjects && c.key == c.user.ownKey
+	return toOwnSubject || c.may(c.action.needs)
+}
+
+// changeRules takes the operator's rule for topics away, or gives it back.
+func changeRules(c *call) error {
+	if c.tokens[operator] == "" {
+		return errNothingToDo
+	}
+	verb := "DELETE"
+	c.rights[operator] ^= operator.rights
+	if c.rights[operator] != 0 {
+		verb = "ADD"
+	}
+	c.insist(c.topic, "change a rule", func(c *call) error {
+		return ignore(c.command("ACL %s %s %s", verb, operator.name, operator.rules[0]), "BAD_ARGS") // it is deleted already
+	})
+	c.awaitFault()
+	if c.doubtful || !c.onlyDisksFail() {
+		c.settle() // a broker that is cut off keeps its rules, and a request in flight may meet either
+	}
+	pause(time.Second)
+	return nil
+}

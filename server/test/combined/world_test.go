@@ -1,0 +1,243 @@
+package combined
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/combined/model"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// All these times are those of the fake clock.
+const (
+	requestTimeout  = 6 * time.Second  // above the fixture's limit for a publish
+	progressTimeout = 30 * time.Second // twice the longest failover in the manual
+	faultTimeMax    = 40 * time.Second // keeps late requests within the window for duplicates
+)
+
+// world is a running scenario. Apart from a fuse, only the test's goroutine uses it.
+type world struct {
+	plan
+	damage
+	*journal
+	t         *testing.T
+	cluster   *testcluster.Cluster
+	nats      *natsServer // nil without bridges
+	tokens    map[*user]string
+	rights    map[*user]rights
+	stalled   map[string]bool // topics with actions that were reported for a lack of progress
+	lastID    int             // of a record
+	backupDir string
+	row       string // the action that runs
+}
+
+// errAbandoned is the panic that ends a scenario after a finding with which it cannot continue.
+var errAbandoned = errors.New("the scenario is abandoned")
+
+func pause(d time.Duration) { <-time.After(d) }
+
+// play runs a scenario in a bubble, up to its first finding that is not a known fault.
+func play(t *testing.T, p plan, j *journal) {
+	w := &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, stalled: map[string]bool{}}
+	w.cluster = sim.Start(t, testcluster.Options{Brokers: p.brokers, Alone: p.brokers == 1, Kafka: true})
+	defer func() {
+		cause := recover()
+		if err, _ := cause.(error); cause != nil && !errors.Is(err, errAbandoned) {
+			panic(cause)
+		}
+		w.close()
+	}()
+	w.setUp()
+	for _, s := range p.steps {
+		w.runStep(s)
+	}
+	w.audit(readers)
+	w.finish()
+}
+
+func (w *world) setUp() {
+	for _, u := range users {
+		if u == admin || slices.Contains(w.users, u) {
+			w.addUser(u)
+		}
+	}
+	for _, t := range w.topics {
+		w.insist(t, "create the topic", createTopic)
+		w.equip(t)
+	}
+	if slices.ContainsFunc(w.topics, func(t *topic) bool { return t.has(withBridges) }) {
+		w.startNATS()
+		w.startBridges()
+	}
+	w.settle()
+}
+
+// equip prepares a topic that was created or restored.
+func (w *world) equip(t *topic) {
+	w.insist(t, "read the retention", readRetention)
+	if t.has(withWorkers) {
+		w.insist(t, "create the workers", createWorkers)
+	}
+}
+
+func (w *world) close() {
+	w.awaitFault()
+	if *showLogs {
+		for _, b := range w.cluster.Brokers {
+			fmt.Printf("log of broker %d:\n%s\n", b.ID, b.Log())
+		}
+	}
+	w.repair()
+	testcluster.Kill(w.cluster.Brokers...)
+	if w.nats != nil {
+		w.nats.close()
+	}
+}
+
+func (w *world) runStep(s step) {
+	w.stepCount++
+	pause(s.idle)
+	if s.strike != nil {
+		w.arm(s.strike, s.topic)
+	}
+	w.allowLossOfMemory(s.strike) // for what the step reads
+	w.perform(s)
+	w.allowLossOfMemory(s.strike) // for what it has written
+	switch {
+	case s.ending == endFaultsAndAudit:
+		w.audit(nil)
+	case s.ending == endFaults || time.Since(w.since) > faultTimeMax:
+		w.endFaults()
+	}
+}
+
+func (w *world) allowLossOfMemory(s *strike) {
+	for _, t := range w.topics {
+		if s != nil && s.fault.kills && t.kind.volatile {
+			t.AllowLoss()
+		}
+	}
+}
+
+// perform makes the request of a step. It retries as long as the request is promised to succeed.
+func (w *world) perform(s step) {
+	w.row = s.action.name
+	c := &call{world: w, step: s}
+	err := c.attempt()
+	name := s.topic.name + " " + s.action.name
+	waits := s.patient || len(w.active) == 0
+	if err == nil || !waits || !c.isAllowed() || w.stalled[name] || !w.mustProgress(s.action, s.topic) {
+		return
+	}
+	if err := c.retry((*call).attempt); err != nil {
+		w.stalled[name] = true
+		w.report(s.topic, model.Violation{Symptom: model.Stalled, Detail: err.Error()})
+	}
+}
+
+// attempt runs the action once, and reports the violations that this shows.
+func (c *call) attempt() error {
+	c.notes = nil
+	c.producer = nil
+	allowed := c.isAllowed()
+	event := c.logf(c.topic, c.action.name, "as %s at broker %d", c.user.name, c.broker().ID)
+	if c.action.global {
+		event.topic = nil
+	}
+	if c.shape != nil {
+		event.rows = append(event.rows, c.shape.name)
+	}
+	err := c.action.run(c)
+	c.awaitFault()
+	c.close()
+	if err != nil {
+		c.notef("%.160v", err)
+	}
+	event.result = strings.Join(c.notes, ", ")
+	switch {
+	case errors.Is(err, errNothingToDo):
+		event.isIdle = true
+		err = nil
+	case err == nil && !allowed:
+		c.report(c.topic, model.Violation{Symptom: model.Unauthorised, Detail: "a request of " + c.user.name + " has succeeded"})
+	case err == nil:
+		c.count(event.rows...)
+		c.count(c.topic.kind.name, c.user.name)
+	case !allowed && (isRefusal(err) || strings.Contains(err.Error(), "NOT_ALLOWED")):
+		event.isIdle = true
+	default:
+		c.doubtful = true
+	}
+	c.collect(c.topic)
+	return err
+}
+
+// retry repeats a request that has failed, at one broker after the other. After progressTimeout, it returns the
+// different errors.
+func (c *call) retry(request func(*call) error) error {
+	defer c.close()
+	var texts []string
+	deadline := time.Now().Add(progressTimeout)
+	for wait := 50 * time.Millisecond; time.Now().Before(deadline); wait = min(2*wait, 3*time.Second) {
+		pause(wait)
+		c.useNextBroker()
+		err := request(c)
+		if err == nil {
+			return nil
+		}
+		texts = slices.DeleteFunc(texts, func(text string) bool { return text == err.Error() })
+		texts = append(texts, err.Error())
+	}
+	return errors.New(strings.Join(texts[max(0, len(texts)-3):], " | "))
+}
+
+// insist makes a request as the administrator, without which the scenario cannot continue. If it fails, the faults end.
+func (w *world) insist(t *topic, what string, request func(*call) error) {
+	c := w.asAdmin(t)
+	defer c.close()
+	err := request(c)
+	if err != nil && (w.fuse != nil || len(w.recent) > 0) {
+		w.logf(t, what, "fails: %.160v", err)
+		w.doubtful = true
+		w.settle()
+	}
+	if err != nil {
+		err = c.retry(request)
+	}
+	if err != nil {
+		w.report(t, model.Violation{Symptom: model.Stalled, Detail: what + ": " + err.Error()})
+		panic(errAbandoned)
+	}
+	w.collect(t)
+}
+
+func (w *world) collect(t *topic) {
+	for _, v := range t.Violations() {
+		w.report(t, v)
+	}
+}
+
+// report notes a finding. It abandons the scenario unless that is a known fault.
+func (w *world) report(t *topic, v model.Violation) {
+	f := &finding{Violation: v, topic: t, row: w.row, brokers: w.brokers, history: w.historyOf(t)}
+	for _, i := range w.active {
+		f.faults = append(f.faults, i.name)
+	}
+	known := findKnown(f)
+	if known == nil {
+		w.finding = f
+		panic(errAbandoned)
+	}
+	if !w.hits[known] {
+		w.logf(t, "known fault", "(%s): %.160s", known.name, v.Detail)
+	}
+	w.hits[known] = true
+	if known.spreads {
+		panic(errAbandoned)
+	}
+}
