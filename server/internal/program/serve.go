@@ -64,7 +64,7 @@ func (p *program) serve() error {
 		_, _ = fmt.Fprintf(p.stderr, "ready client=%s http=%s data=%s\n", ports.Clients.Addr(), ports.HTTPAddress(), s.DataPath())
 		err = p.handleSignals(s)
 	}
-	_, closeErr := p.untilSignal(s.Close)
+	_, closeErr := p.untilSignal(s.Close, syscall.SIGUSR2)
 	return errors.Join(err, closeErr)
 }
 
@@ -79,7 +79,6 @@ func (p *program) handleSignals(s *server.Server) error {
 		select {
 		case <-p.hups:
 			p.reload(s)
-			s.ReloadCertificates()
 		case sig := <-p.stops:
 			if sig == syscall.SIGUSR2 {
 				_, err := p.untilSignal(s.Retire, syscall.SIGUSR2)
@@ -93,15 +92,27 @@ func (p *program) handleSignals(s *server.Server) error {
 	}
 }
 
-// reload applies a changed configuration, either all of it or nothing. In the second case it logs the reason.
+// reload applies a changed configuration, either all of it or nothing. The certificates are read in both cases.
 func (p *program) reload(s *server.Server) {
+	next, ok := p.readAgain()
+	if !ok {
+		s.ReloadCertificates()
+		return
+	}
+	p.source.Accept(next)
+	p.level.Set(next.Config.Log.Level)
+	s.Reload(next)
+}
+
+// readAgain returns the configuration if a running server can apply it. Otherwise it logs the reason.
+func (p *program) readAgain() (_ config.Reading, ok bool) {
 	next, err := p.source.Read()
 	if faulty, ok := errors.AsType[*config.Error](err); ok {
 		p.log.Error("configuration not reloaded, because it has errors; nothing was changed", "faults", len(faulty.Faults))
 		for _, fault := range faulty.Faults {
 			p.log.Error("configuration fault", "fault", fault)
 		}
-		return
+		return next, false
 	}
 	var fixed []string
 	for _, c := range next.Changes {
@@ -111,19 +122,12 @@ func (p *program) reload(s *server.Server) {
 	}
 	if len(fixed) > 0 {
 		p.log.Error("configuration not reloaded, because these keys need a restart; nothing was changed", "keys", strings.Join(fixed, " "))
-		return
+		return next, false
 	}
 	for _, w := range next.Config.Warnings {
 		p.log.Warn("configuration", "warning", w)
 	}
-	p.cfg = next.Config
-	p.source.Accept(next)
-	p.level.Set(p.cfg.Log.Level)
-	s.Reload(p.cfg)
-	for _, c := range next.Changes {
-		p.log.Info("configuration changed", "key", c.Key, "old", c.Old, "new", c.New)
-	}
-	p.log.Info("configuration reloaded", "file", p.cfg.File, "changes", len(next.Changes))
+	return next, true
 }
 
 // untilSignal runs a step that may wait for other systems. A request to end cancels the step, unless it is one of the

@@ -112,12 +112,18 @@ func (s *Server) end(why error) {
 }
 
 // Reload applies a configuration in which only keys have changed that need no restart.
-func (s *Server) Reload(cfg config.Config) {
+func (s *Server) Reload(next config.Reading) {
+	cfg := next.Config
 	s.cfg = cfg
 	s.broker.Tune(creation(cfg))
 	s.broker.Cleaner().Tune(cleanerLimits(cfg))
 	s.tune(cfg, s.log)
+	for _, c := range next.Changes {
+		s.log.Info("configuration changed", "key", c.Key, "old", c.Old, "new", c.New)
+	}
+	s.log.Info("configuration reloaded", "file", cfg.File, "changes", len(next.Changes))
 	s.logPluginChanges()
+	s.ReloadCertificates()
 	s.bridges.apply(cfg.Bridges)
 }
 

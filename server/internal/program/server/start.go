@@ -34,6 +34,9 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.startBroker(ctx); err != nil {
 		return err
 	}
+	if ctx.Err() != nil { // the remaining steps would accept clients
+		return context.Cause(ctx)
+	}
 	identity := s.newIdentity()
 	if err := s.startLayers(identity); err != nil {
 		return err

@@ -179,7 +179,7 @@ func (m *machine) reload() {
 	}
 	applied := make(chan struct{})
 	apply := func(s *server.Server) {
-		s.Reload(cfg)
+		s.Reload(config.Reading{Config: cfg})
 		close(applied)
 	}
 	select {
