@@ -413,7 +413,10 @@ func sortedNames(names map[string]*node) []string {
 }
 
 // SyncDir makes the names in a directory durable, and the earlier changes that they depend on.
-func (f *FS) SyncDir(name string) error {
+func (f *FS) SyncDir(name string) error { return f.syncDir(name, func(*change) bool { return true }) }
+
+// syncDir is SyncDir for the covered changes, which are the oldest ones.
+func (f *FS) syncDir(name string, covered func(*change) bool) error {
 	c := Call{Op: "syncdir", Path: name}
 	return f.change(c, func() error {
 		dir, err := f.find(name)
@@ -424,7 +427,7 @@ func (f *FS) SyncDir(name string) error {
 			return syscall.ENOTDIR
 		}
 		if !f.lies(c) {
-			f.syncNames(dir)
+			f.syncNames(dir, covered)
 		}
 		return nil
 	})
@@ -434,11 +437,11 @@ func (f *FS) lies(c Call) bool { return f.opt.Lie != nil && f.opt.Lie(c) }
 
 // syncNames commits the changes in dir, and those before them in every directory that a committed one was made in: a
 // journal has no way of keeping one half of a rename, nor the later of two changes of one directory.
-func (f *FS) syncNames(dir *node) {
+func (f *FS) syncNames(dir *node, covered func(*change) bool) {
 	synced := map[*node]bool{dir: true}
 	var kept, done []*change
 	for _, c := range slices.Backward(f.pending) {
-		if !slices.ContainsFunc(*c, func(e edit) bool { return synced[e.dir] }) {
+		if !slices.ContainsFunc(*c, func(e edit) bool { return synced[e.dir] }) || !covered(c) {
 			kept = append(kept, c)
 			continue
 		}

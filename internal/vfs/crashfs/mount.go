@@ -3,6 +3,7 @@ package crashfs
 import (
 	"io/fs"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -149,9 +150,14 @@ func (m *Mount) Stat(name string) (vfs.Info, error) {
 	return get(m, reading, func() (vfs.Info, error) { return m.fs.Stat(name) })
 }
 
-// SyncDir implements vfs.FS.
+// SyncDir implements vfs.FS. It leaves out the changes that arrive while it runs.
 func (m *Mount) SyncDir(name string) error {
-	return m.sync(func() error { return m.fs.SyncDir(name) })
+	earlier, err := get(m, reading, func() ([]*change, error) { return slices.Clone(m.fs.pending), nil })
+	if err != nil {
+		return err
+	}
+	covered := func(c *change) bool { return slices.Contains(earlier, c) }
+	return m.sync(func() error { return m.fs.syncDir(name, covered) })
 }
 
 // DropCache implements vfs.FS.

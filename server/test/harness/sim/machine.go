@@ -137,13 +137,14 @@ func (p *process) exit(err error) {
 	close(p.ended)
 }
 
-// kill takes the sockets first, so that the failures of the files reach no client.
+// kill first takes all effects from the server, which runs on and would react to the loss of its first socket.
 func (p *process) kill() {
 	if p.killed.Swap(true) {
 		return
 	}
-	p.sockets.close()
+	p.sockets.mute()
 	p.files.Close()
+	p.sockets.close()
 	p.stop()
 }
 

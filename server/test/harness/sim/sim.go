@@ -121,6 +121,9 @@ func (v *volume) Files() vfs.FS { return v.files }
 // PowerLoss keeps none of the unsynced writes, all of them, only their lengths, or random sectors.
 func (v *volume) PowerLoss() {
 	seed := rand.Uint64N(2 * crashfs.Random)
+	if seed >= crashfs.Random {
+		seed = rand.Uint64() // not printed, because the unsynced writes differ in each run
+	}
 	if v.world.losesAll {
 		seed = crashfs.Nothing
 	}

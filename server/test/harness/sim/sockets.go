@@ -141,6 +141,16 @@ func (s *sockets) resume() {
 	}
 }
 
+// mute drops all that the process sends from now on.
+func (s *sockets) mute() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for _, c := range s.conns {
+		c.Mute()
+	}
+}
+
 // close does what the kernel does at the end of a process.
 func (s *sockets) close() {
 	defer s.resume()

@@ -70,8 +70,30 @@ func ask[Request, Answer any](ctx context.Context, c *storeClient, limit time.Du
 			return answer, err
 		}
 	case <-ctx.Done():
+		c.start(func() {
+			<-done
+			closeFileOf(answer)
+		})
 	}
 	return none, fmt.Errorf("%w: %w", storage.ErrNoAnswer, ctx.Err())
+}
+
+// closeFileOf closes the file in an answer that came too late. Otherwise it would keep its space after its deletion.
+func closeFileOf(answer any) {
+	var file storage.File
+	switch a := answer.(type) {
+	case storage.File:
+		file = a
+	case storage.Opened:
+		file = a.Lease.File
+	case storage.Lease:
+		file = a.File
+	case storage.Extent:
+		file = a.File
+	}
+	if file != nil {
+		_ = file.Close() // nothing was written
+	}
 }
 
 // order is ask for a method without a result.

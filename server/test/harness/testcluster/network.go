@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -32,6 +33,7 @@ type Network struct {
 	cuts      map[direction]bool
 	refusing  map[int]bool         // brokers
 	triggers  map[direction][]byte // see CutAnswersAfter
+	drops     int                  // calls of DropCut
 	links     map[*link]bool
 	listeners []net.Listener
 	closed    bool
@@ -102,6 +104,9 @@ func (n *Network) Heal() {
 
 // DropCut closes the connections that are cut in any direction. The bytes that were held back are lost. The cuts stay.
 func (n *Network) DropCut() {
+	n.mu.Lock()
+	n.drops++
+	n.mu.Unlock()
 	n.drop(func(l *link) bool {
 		return n.cuts[direction{l.dialer, l.target}] || n.cuts[direction{l.target, l.dialer}]
 	})
@@ -167,7 +172,8 @@ func (n *Network) Join(dialer, target int, near, far net.Conn) {
 	n.tasks.Go(func() { n.serve(&link{dialer: dialer, target: target, near: near, far: far}) })
 }
 
-// Pass returns nil when a message that needs no connection has passed from one node to another. It waits during a cut.
+// Pass returns nil when a message that needs no connection has passed from one node to another. It waits during a cut,
+// and fails after DropCut.
 func (n *Network) Pass(ctx context.Context, from, to int, message []byte) error {
 	n.delay()
 	way := direction{from, to}
@@ -176,8 +182,12 @@ func (n *Network) Pass(ctx context.Context, from, to int, message []byte) error 
 	if n.cuts[way] {
 		defer context.AfterFunc(ctx, n.wake)()
 	}
+	drops := n.drops
 	for n.cuts[way] && ctx.Err() == nil {
 		n.changed.Wait()
+		if n.drops != drops {
+			return os.ErrDeadlineExceeded
+		}
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()

@@ -30,7 +30,7 @@ type Conn struct {
 	address net.Addr // immutable
 
 	received                    bytes.Buffer
-	closed, writeClosed         bool
+	closed, writeClosed, muted  bool
 	writing                     bool // a write is incomplete, so others must wait
 	readDeadline, writeDeadline time.Time
 }
@@ -70,6 +70,9 @@ func (c *Conn) failure(op string, cause error) error {
 
 // SetPaused holds back all data in both directions, and the end of the connection too, or lets them pass again.
 func (c *Conn) SetPaused(paused bool) { c.change(func() { c.paused = paused }) }
+
+// Mute makes later writes at this end succeed without an effect.
+func (c *Conn) Mute() { c.change(func() { c.muted = true }) }
 
 // Abort closes this end as the death of its process does. What it has written during a pause is lost.
 func (c *Conn) Abort() {
@@ -126,6 +129,8 @@ func (c *Conn) Write(p []byte) (written int, _ error) {
 		switch {
 		case c.closed:
 			return written, c.failure("write", net.ErrClosed)
+		case c.muted:
+			return len(p), nil
 		case c.writeClosed || c.other.closed && !c.paused:
 			return written, c.failure("write", syscall.EPIPE)
 		case hasPassed(c.writeDeadline):

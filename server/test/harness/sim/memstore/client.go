@@ -70,6 +70,9 @@ func (c *Client) call(ctx context.Context, request []byte, serveLocked func() er
 func (c *Client) serve(serveLocked func() error) error {
 	c.backend.mu.Lock()
 	defer c.backend.mu.Unlock()
+	if c.backend.restarted != nil { // it was killed while the request was on its way
+		return metadata.ErrUnavailable
+	}
 	select {
 	case <-c.closed:
 		return metadata.ErrUnavailable
@@ -159,11 +162,13 @@ func (w *watcher) Next(ctx context.Context) (events []metadata.Event, err error)
 	if w.inFlight == nil {
 		w.inFlight, err = w.Watcher.Next(ctx)
 	}
-	if err == nil {
-		err = w.client.receive(ctx)
-	}
 	if err != nil {
 		return nil, err
+	}
+	for w.client.receive(ctx) != nil { // a watch outlives its connection
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
 	}
 	events = w.inFlight
 	w.inFlight = nil
