@@ -51,9 +51,15 @@ func parse(t *testing.T, name string, text []byte) *source {
 	}
 }
 
+// parsed is the result of tree, which the tests share and do not change.
+var parsed []*source
+
 // tree parses every Go file of the repository.
 func tree(t *testing.T) []*source {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	var files []*source
 	err := filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -81,6 +87,7 @@ func tree(t *testing.T) []*source {
 	if len(files) < 20 {
 		t.Fatalf("only %d Go files found: the walk is wrong", len(files))
 	}
+	parsed = files
 	return files
 }
 
