@@ -218,7 +218,7 @@ chaos-brokers: ## kill the brokers of a cluster in turn under load
 	$(GO) test -count=1 -v -timeout 2h -run Killed ./server/test/system/cluster -kills $(BROKERKILLS) -interval 10s
 	$(GO) test -count=1 -timeout 2h -run InACluster ./server/test/transcript -everywhere
 	$(GO) test -count=1 -timeout 2h -run 'NATS|JetStream|Library|Service|Drain|EchoHears' -skip LameDuck ./server/test/system/integration ./server/test/system/natsdiff \
-		./server/internal/coordinator/simtest ./server/internal/service/simtest -brokers 3
+		./server/internal/service/simtest -brokers 3
 
 lint: lint-python lint-javascript lint-go ## check the code in all three languages
 

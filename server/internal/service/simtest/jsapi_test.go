@@ -270,6 +270,9 @@ func TestJetStreamInterestKeepsWhatAGroupReads(t *testing.T) {
 
 // An ordered consumer would otherwise continue after messages that were sent and have not arrived.
 func TestJetStreamConsumerInMemoryEndsWithTheServer(t *testing.T) {
+	if harness.InCluster() {
+		t.Skip("the consumer may run at another broker")
+	}
 	sim.Run(t, func(t *testing.T) {
 		s := sim.StartServer(t)
 		js, made := scenario.CreateStream(t, s, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})

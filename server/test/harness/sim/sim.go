@@ -150,5 +150,12 @@ func (directLink) Receive(context.Context) error      { return nil }
 func StartServer(t testing.TB) *testcluster.Broker {
 	t.Helper()
 	c := Start(t, testcluster.Options{Alone: !harness.InCluster(), Brokers: harness.Brokers()})
-	return c.Brokers[len(c.Brokers)-1]
+	last := c.Brokers[len(c.Brokers)-1]
+	if harness.InCluster() { // finished jobs are removed only while all coordinators run, and the first group starts them
+		last.Ask("GROUP CREATE first")
+		c.WaitReplicated()
+		testcluster.Await(t, "all coordinators run", func() error { return last.Query("GROUP LIST", new(any)) })
+		last.Ask("GROUP DELETE first")
+	}
+	return last
 }
