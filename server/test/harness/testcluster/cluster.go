@@ -40,6 +40,7 @@ type Options struct {
 	Env            []string      // more KEY=VALUE pairs for the brokers
 	TLS            *tls.Config   // for Broker.Dial, if Env makes the brokers require TLS
 	Config         string        // their configuration file, in YAML
+	Prepare        func(*Broker) // called before the first start of each broker; may be nil
 }
 
 // Cluster is a running cluster. It ends with the test.
@@ -110,6 +111,9 @@ func (c *Cluster) newBroker(id int) *Broker {
 		fmt.Sprintf("TRUNKLINE_REPLICA_LAG_MAX=%dms", o.LagMax.Milliseconds()),
 		fmt.Sprintf("TRUNKLINE_LIMITS_PUBLISH_TIMEOUT=%dms", o.PublishTimeout.Milliseconds()))
 	b.Setenv(o.Env...)
+	if o.Prepare != nil {
+		o.Prepare(b)
+	}
 	c.t.Cleanup(b.Kill)
 	return b
 }

@@ -8,27 +8,33 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // member is a broker with plugins of its own.
 type member struct {
 	*harness.Server
 	*shelf
+	broker *testcluster.Broker // starts and ends the server
 }
 
 // startCluster starts three brokers, whose shelves are filled by a function of their ids.
 func startCluster(t *testing.T, fill func(id int, s *shelf)) (all []*member) {
 	t.Helper()
-	zk := zookeepertest.Start(t)
-	for id := 1; id <= 3; id++ {
-		s := newShelf(t)
-		fill(id, s)
-		all = append(all, &member{s.serve("--zookeeper", zk.Address), s})
-	}
-	connected(t, all)
+	testcluster.Start(t, testcluster.Options{
+		Direct: true, Session: 6 * time.Second, LagMax: 10 * time.Second, PublishTimeout: 10 * time.Second,
+		Prepare: func(b *testcluster.Broker) {
+			s := newShelf(t)
+			fill(b.ID, s)
+			s.save()
+			b.SetFlags("-c", s.file)
+			all = append(all, &member{b.Server, s, b})
+		},
+	})
 	return all
 }
 
@@ -114,8 +120,8 @@ func TestBrokersThatDifferMoveNoKey(t *testing.T) {
 		same(m)
 	}
 	// It starts with that configuration. Then the upgrade is completed.
-	b[1].Term()
-	b[1].Restart()
+	b[1].broker.Stop()
+	b[1].broker.Start()
 	connected(t, b)
 	wantDoctor(t, b[0].Server, "broker 2: partitioner/prefix places no keys of topic t")
 	b[1].configure(`{separator: ":"}`)
@@ -151,7 +157,7 @@ func TestEveryRunningBrokerNeedsACalledPartitioner(t *testing.T) {
 	// It is down during the swap, and returns without the plugin.
 	b[2].named = nil
 	b[2].save()
-	b[2].Term()
+	b[2].broker.Stop()
 	harness.Eventually(t, "broker 3 has left", func() bool {
 		return !strings.Contains(b[0].ask("CLUSTER INFO"), `"registered":true`) && strings.Contains(b[0].ask("CLUSTER INFO"), `"down"`)
 	})
@@ -160,7 +166,7 @@ func TestEveryRunningBrokerNeedsACalledPartitioner(t *testing.T) {
 	b[0].run("plugin reload partitioner/prefix --all", 0, "broker 3: left out, because it is down")
 	b[0].ok(swap)
 	at := where(b[0].ok("SEND t#anna:cart x"))
-	b[2].Restart()
+	b[2].broker.Start()
 	connected(t, b)
 	wantRefusal(t, b[2].ask("SEND t#anna:cart x"), "PARTITIONER_UNAVAILABLE", "broker 3 lacks partitioner/prefix", "accept_reorder=true")
 	wantDoctor(t, b[0].Server, "broker 3: partitioner/prefix places no keys of topic t")
@@ -229,7 +235,7 @@ func TestPartitionsGoOnlyWhereTheirStoreIs(t *testing.T) {
 	want("three", 1, 2, 3)
 	b[2].ok("TOPIC DELETE one")
 	wantDoctor(t, b[0].Server, "")
-	b[2].Term()
+	b[2].broker.Stop()
 	b[0].ok("TOPIC CREATE four storage=moody replicas=3") // a broker that is down may have the store
 }
 
@@ -242,7 +248,7 @@ func TestDigestOfAConfigurationDependsOnTheCluster(t *testing.T) {
 		var p struct {
 			Digest string `json:"config_digest"`
 		}
-		m := &member{s.serve("--zookeeper", zookeepertest.Start(t).Address), s}
+		m := &member{Server: s.serve("--zookeeper", zookeepertest.Start(t).Address), shelf: s}
 		if got := m.ask("PLUGIN INFO partitioner/prefix"); json.Unmarshal([]byte(got), &p) != nil || p.Digest == "" || slices.Contains(digests, p.Digest) {
 			t.Errorf("%s after %q", got, digests)
 		}

@@ -147,9 +147,9 @@ func TestSwapsAndReloadsInAClusterRefuseLoseAndDuplicateNothing(t *testing.T) {
 		name, at := names[i/2%len(names)], steady[i/2%2]
 		switch i % 40 {
 		case 10:
-			victim.Kill()
+			victim.broker.Kill()
 		case 20:
-			victim.Restart()
+			victim.broker.Start()
 			connected(t, b)
 		}
 		if i%2 == 0 {
