@@ -132,11 +132,9 @@ race-programs:
 	$(call programs,bin/test-race,-race)
 
 test: test-programs ## the first tier: unit tests, clusters inside the tests, a few real servers; needs only Go, make and git
-	$(call go-test,bin/test,-parallel 4 $(call packages,.,$(SYSTEM) $(COMBINED) $(RELEASE)))
+	$(call go-test,bin/test,-parallel 4 $(call packages,.,$(SYSTEM) $(COMBINED) $(RELEASE)) ./$(COMBINED)/model)
 
-# Dozens of processes share the cores, and their idle threads would take a quarter of the time. With more packages at a time,
-# brokers on two cores miss their own time limits.
-test-system test-cluster: TEST_ENV := GOMAXPROCS=1
+# With more packages at a time, brokers on two cores miss their own time limits.
 test-system test-cluster test-release test-race: TESTJOBS := 3
 test-system: system-tools test-programs ## of the second tier: real processes, disks, ZooKeeper and etcd, and the manual
 	$(call go-test,bin/test,-parallel 3 $(call packages,$(SYSTEM)))

@@ -76,6 +76,9 @@ func (p *processes) NewMachine(b *Broker) (Machine, Volume) {
 	b.HTTP = harness.FreeAddress(t)
 	b.Server = harness.Prepare(t, b.Data, "--"+c.Plugin(), strings.Join(stores, ","),
 		"--listen", listen, "--advertise", b.Address, "--http", b.HTTP, "--broker-id", strconv.Itoa(b.ID))
+	if _, measures := t.(*testing.B); !measures {
+		b.Server.Setenv("GOMAXPROCS=1") // dozens of processes share the cores, and their idle threads would take a quarter of the time
+	}
 	if c.Options.Kafka {
 		listen := harness.FreeAddress(t)
 		b.Kafka = p.proxyTo(b, listen)
