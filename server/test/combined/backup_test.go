@@ -11,6 +11,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 // backUp adds a run with all topics to the scenario's backup.
@@ -41,6 +42,35 @@ func restore(c *call) error {
 		c.insist(t, "restore the topic", func(c *call) error { return c.runCLI("restore", c.backupDir, "--topic", t.name) })
 		t.Restore(t.backup, c.action.name)
 	})
+	return nil
+}
+
+// restoreElsewhere replaces the cluster by a new one with the last backup.
+func restoreElsewhere(c *call) error {
+	if c.topic.backup == nil {
+		return errNothingToDo
+	}
+	c.settle()
+	if c.nats != nil {
+		c.stopBridges(c.topics...)
+	}
+	testcluster.Kill(c.cluster.Brokers...)
+	c.startCluster()
+	c.insist(c.topic, "restore all topics", func(c *call) error { return c.runCLI("restore", c.backupDir) })
+	for _, t := range c.topics {
+		t.Delete(c.action.name)
+		t.Restore(t.backup, c.action.name)
+		t.backup = nil
+	}
+	c.backupDir = "" // a directory belongs to one cluster
+	if c.nats != nil {
+		c.nats.listen(c.cluster)
+		c.startBridges()
+	}
+	c.settle()
+	for _, t := range c.topics {
+		c.equip(t)
+	}
 	return nil
 }
 

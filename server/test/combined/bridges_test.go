@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
 )
 
 const natsAddress = "127.77.1.1:4222" // in the simulated network
@@ -37,8 +38,8 @@ func (w *world) startNATS() {
 		w.t.Fatal(err)
 	}
 	s.Start()
-	w.nats = &natsServer{server: s, listener: sim.Listen(w.cluster, natsAddress)}
-	w.nats.tasks.Go(w.nats.accept)
+	w.nats = &natsServer{server: s}
+	w.nats.listen(w.cluster)
 	for _, t := range w.topics {
 		w.createAtNATS(t, "IN_"+t.name, t.prefix+">")
 		w.createAtNATS(t, "OUT_"+t.name, "out."+t.name+".*")
@@ -50,9 +51,19 @@ func (w *world) createAtNATS(t *topic, stream, subjects string) {
 	w.insist(t, "create a stream at NATS", func(c *call) error { return c.atNATS().api("STREAM.CREATE."+stream, config, nil) })
 }
 
-func (n *natsServer) accept() {
+// listen moves the server's port into the network of a cluster.
+func (n *natsServer) listen(c *testcluster.Cluster) {
+	if n.listener != nil {
+		_ = n.listener.Close()
+	}
+	listener := sim.Listen(c, natsAddress)
+	n.listener = listener
+	n.tasks.Go(func() { n.accept(listener) })
+}
+
+func (n *natsServer) accept(listener net.Listener) {
 	for {
-		near, err := n.listener.Accept()
+		near, err := listener.Accept()
 		if err != nil {
 			return
 		}
@@ -148,13 +159,15 @@ func (w *world) bridgeConfig(name string, imported, exported parts) string {
 		name, natsAddress, strings.Join(imports, ", "), strings.Join(exports, ", "))
 }
 
-// stopBridges stops all bridges, and discards what they have exported from one topic.
-func (w *world) stopBridges(t *topic) {
+// stopBridges stops all bridges, and discards what they have exported from some topics.
+func (w *world) stopBridges(topics ...*topic) {
 	sim.Reload(w.cluster, "bridges: []\n")
 	w.nats.isBridged = false
 	pause(time.Second)
-	clear(t.exported)
-	w.insist(t, "purge a stream at NATS", func(c *call) error { return c.atNATS().api("STREAM.PURGE.OUT_"+t.name, nil, nil) })
+	for _, t := range topics {
+		clear(t.exported)
+		w.insist(t, "purge a stream at NATS", func(c *call) error { return c.atNATS().api("STREAM.PURGE.OUT_"+t.name, nil, nil) })
+	}
 }
 
 func publishAtNATS(c *call, drafts []*draft) (int64, error) {

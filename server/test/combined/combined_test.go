@@ -112,7 +112,9 @@ func (r *run) add(t *testing.T, seed uint64, j *journal) {
 	}
 	class := j.finding.class()
 	if len(r.classes[class]) == 0 {
-		t.Errorf("seed %d: %s\nrepeat with: %s", seed, j.finding, repeatCommand(seed))
+		// At once, because a later scenario may end the program.
+		fmt.Printf("FAILURE with seed %d: %s\nrepeat with: %s\n\n", seed, j.finding, repeatCommand(seed))
+		t.Fail()
 	}
 	r.classes[class] = append(r.classes[class], seed)
 }

@@ -14,11 +14,16 @@ const (
 	// failover has the rows that can give a partition another leader.
 	failover anyOf = "crash|power loss|power loss of all|pause|cut link|cut from brokers|cut from metadata|cut from both|" +
 		"full disk|frozen disk|move"
-	replacement anyOf = "delete and create|delete and create a stream|restore"
+	replacement anyOf = "delete and create|delete and create a stream|" + restores
+	restores    anyOf = "restore|restore elsewhere"
 )
 
 // knownFaults do not fail a run. Remove a row together with its fault.
 var knownFaults = []*knownFault{
+	{
+		name:     "an import repeats everything after a restore into a new cluster",
+		symptoms: symptoms{model.Duplicated, model.Returned, model.Reordered}, causes: []anyOf{"import", "restore elsewhere"}, spreads: true,
+	},
 	{
 		name:     "an import stores removed messages again",
 		symptoms: symptoms{model.Duplicated, model.Reordered}, causes: []anyOf{"import"},
@@ -30,8 +35,8 @@ var knownFaults = []*knownFault{
 	},
 	{
 		name:     "a restore drops records with old timestamps",
-		symptoms: symptoms{model.LostOldest}, kind: streams, causes: []anyOf{"old timestamp", "restore"},
-		after: []anyOf{"alter", "back up", "restore"},
+		symptoms: symptoms{model.LostOldest}, kind: streams, causes: []anyOf{"old timestamp", restores},
+		after: []anyOf{"alter", "back up", restores},
 	},
 	{
 		name:     "a new max_age drops records with old timestamps",
@@ -51,10 +56,6 @@ var knownFaults = []*knownFault{
 		name:     "a leader with a full disk keeps its stream",
 		symptoms: symptoms{model.Stalled}, kind: streams, during: "full disk", seenBy: publishers,
 		detail: "STORAGE_FULL|KAFKA_STORAGE_ERROR",
-	},
-	{
-		name:     "a broker with a frozen disk keeps old rules",
-		symptoms: symptoms{model.Unauthorised}, detail: "request of operator", during: "frozen disk", after: []anyOf{"change rules"},
 	},
 	{
 		name:     "a rollup needs no permission to delete",
@@ -96,7 +97,8 @@ var knownFaults = []*knownFault{
 	},
 	{
 		name:     "a position is shown before it is stored",
-		symptoms: symptoms{model.WrongValue}, detail: "the position .* read after a failed request", after: []anyOf{"Kafka group"},
+		symptoms: symptoms{model.WrongValue}, detail: "the position .* read after a failed request",
+		after: []anyOf{"Kafka group|text group"},
 	},
 	{
 		name:     "a copied Nats-Subject hides a record from consumers",
@@ -139,6 +141,16 @@ var knownFaults = []*knownFault{
 	{
 		name:     "a coordinator keeps its groups while it cannot reach a running leader",
 		symptoms: symptoms{model.Stalled}, seenBy: coordinated, during: "cut link|cut from brokers",
+	},
+	{
+		name:     "a fault during the deletion of a stream leaves its consumers",
+		symptoms: symptoms{model.Returned}, detail: "the consumer", kind: streams, seenBy: "delete and create a stream|restore",
+		after: []anyOf{failover + "|metadata away"},
+	},
+	{
+		name:     "a redriven record is dropped when its original leaves the middle of the log",
+		symptoms: symptoms{model.Undelivered}, detail: "may have been removed", kind: streams + "|compacted|compacted with subjects",
+		causes: []anyOf{"redrive"},
 	},
 	{
 		name:     "an import repeats the records that wait at a stalled broker",

@@ -22,6 +22,7 @@ var operations = []*action{
 	{name: "name for dead letters", run: nameForDeadLetters, fits: hasRetention, needs: mayProduce | mayConsume},
 	{name: "back up", run: backUp, global: true, needs: mayAdminister, companion: "restore"},
 	{name: "restore", run: restore, companion: "back up"},
+	{name: "restore elsewhere", run: restoreElsewhere, global: true, rare: true, companion: "back up"},
 	{name: "delete and create", run: recreating(deleteTopic), needs: mayDelete},
 	{name: "delete and create a stream", run: recreating(deleteStream), fits: isStream, needs: mayDelete},
 	{name: "change rules", run: changeRules, global: true},

@@ -44,7 +44,6 @@ func pause(d time.Duration) { <-time.After(d) }
 // play runs a scenario in a bubble, up to its first finding that is not a known fault.
 func play(t *testing.T, p plan, j *journal) {
 	w := &world{plan: p, journal: j, t: t, tokens: map[*user]string{}, rights: map[*user]rights{}, stalled: map[string]bool{}}
-	w.cluster = sim.Start(t, testcluster.Options{Brokers: p.brokers, Alone: p.brokers == 1, Kafka: true})
 	defer func() {
 		cause := recover()
 		if err, _ := cause.(error); cause != nil && !errors.Is(err, errAbandoned) {
@@ -60,12 +59,18 @@ func play(t *testing.T, p plan, j *journal) {
 	w.finish()
 }
 
-func (w *world) setUp() {
+func (w *world) startCluster() {
+	w.cluster = sim.Start(w.t, testcluster.Options{Brokers: w.brokers, Alone: w.brokers == 1, Kafka: true})
+	clear(w.tokens)
 	for _, u := range users {
 		if u == admin || slices.Contains(w.users, u) {
 			w.addUser(u)
 		}
 	}
+}
+
+func (w *world) setUp() {
+	w.startCluster()
 	for _, t := range w.topics {
 		w.insist(t, "create the topic", createTopic)
 		w.equip(t)
@@ -86,6 +91,9 @@ func (w *world) equip(t *topic) {
 }
 
 func (w *world) close() {
+	if w.cluster == nil {
+		return
+	}
 	w.awaitFault()
 	if *showLogs {
 		for _, b := range w.cluster.Brokers {

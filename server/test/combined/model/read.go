@@ -149,6 +149,7 @@ func (t *Topic) ReadExport(records []Record) (missing []int) {
 // ReportOverdue reports records that have not reached a worker or another server in time.
 func (t *Topic) ReportOverdue(ids []int) {
 	for _, id := range ids {
-		t.report(t.find(id), Undelivered, "has not arrived")
+		e := t.find(id)
+		t.report(e, Undelivered, "has not arrived"+e.removalNote())
 	}
 }

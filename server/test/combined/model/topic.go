@@ -49,12 +49,12 @@ func (e *entry) mayBeStored() bool {
 
 func (e *entry) isRequired() bool { return e.Outcome == Acked && e.presence == required && !e.reported }
 
-// removalNote is for violations that a second copy of a removed record would explain.
+// removalNote is for violations that the removal of the record could explain.
 func (e *entry) removalNote() string {
 	if e.presence == required {
 		return ""
 	}
-	return "; its first copy may have been removed"
+	return "; the original may have been removed"
 }
 
 func (e *entry) addCauses(causes ...string) {
