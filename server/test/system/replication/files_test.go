@@ -42,7 +42,7 @@ func TestOnlyReplicaStopsWhenItsFilesAreGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.awaitOutput(b, "trunkline doctor", "10", "t/0 is offline", "logs/other-0 in the data directory has records, but no topic")
-	c.AwaitPage(b, "/readyz", 200, "ok\nwarning: logs/other-0")
+	c.AwaitPage(b, "/readyz", 200, "\nwarning: logs/other-0") // a failed attempt to open t/0 adds an earlier warning
 	c.Await("-ERR", func() testcluster.Answer { return b.Ask("SEND t refused") })
 	if err := os.Rename(away, b.Dir("t", 0)); err != nil {
 		t.Fatal(err)
