@@ -75,6 +75,7 @@ return {b"log": 3, b"bool": True, b"high": partitions, b"low": -1, b"none": None
 	plugins := newShelf(t)
 	plugins.put("partitioner", "mine", file, `{separator: "/"}`)
 	s := plugins.serve()
+	s.Dial().Ask("PLUGIN RELOAD partitioner/mine") // waits for the start of Python, which a creation does only briefly
 	play(t, harness.NewConsole(t, s.Client), `$ trunkline topic create t --partitions 4 --set partitioner=mine
 created t, partitions: 4
 $ trunkline pub t x --key raise
