@@ -83,6 +83,10 @@ func compare(c *call) error {
 	c.collect(c.topic)
 	if slices.Equal(ids[0], ids[2]) && !slices.Equal(ids[0], ids[1]) {
 		detail := fmt.Sprintf("it gets the records %v, and GET %v", ids[1], ids[0])
+shared := min(len(ids[0]), len(ids[1]))
+if slices.Equal(ids[0][len(ids[0])-shared:], ids[1][len(ids[1])-shared:]) {
+detail += "; only their starts differ"
+}
 		c.report(c.topic, model.Violation{Symptom: model.Different, Detail: detail})
 	}
 	return errNothingToDo // only the steps of the plan count for their rows

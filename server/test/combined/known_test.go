@@ -14,6 +14,7 @@ const (
 	// failover has the rows that can give a partition another leader.
 	failover anyOf = "crash|power loss|power loss of all|pause|cut link|cut from brokers|cut from metadata|cut from both|" +
 		"full disk|frozen disk|move"
+trims anyOf = "trim|Kafka trim|purge"
 	replacement anyOf = "delete and create|delete and create a stream|" + restores
 	restores    anyOf = "restore|restore elsewhere"
 )
@@ -45,7 +46,7 @@ var knownFaults = []*knownFault{
 	},
 	{
 		name:     "trimmed records return after a failover",
-		symptoms: symptoms{model.Returned}, causes: []anyOf{"trim|Kafka trim|purge"}, after: []anyOf{failover},
+		symptoms: symptoms{model.Returned}, causes: []anyOf{trims}, after: []anyOf{failover},
 	},
 	{
 		name:     "a leader with a frozen disk keeps its stream",
@@ -152,6 +153,10 @@ var knownFaults = []*knownFault{
 		symptoms: symptoms{model.Undelivered}, detail: "may have been removed", kind: streams + "|compacted|compacted with subjects",
 		causes: []anyOf{"redrive"},
 	},
+	{
+name: "brokers disagree on the start of a log after a failover has undone a trim",
+symptoms: symptoms{model.Different}, detail: "only their starts differ", after: []anyOf{trims, failover},
+},
 	{
 		name:     "an import repeats the records that wait at a stalled broker",
 		symptoms: symptoms{model.Duplicated}, causes: []anyOf{"import"}, after: []anyOf{"pause|frozen disk"}, spreads: true,
