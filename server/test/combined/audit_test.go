@@ -78,24 +78,27 @@ func compare(c *call) error {
 			return err
 		}
 		c.topic.Read(records)
+		c.collect(c.topic)
 		ids[i] = model.IDs(records)
 	}
-	c.collect(c.topic)
 	if slices.Equal(ids[0], ids[2]) && !slices.Equal(ids[0], ids[1]) {
 		detail := fmt.Sprintf("it gets the records %v, and GET %v", ids[1], ids[0])
-shared := min(len(ids[0]), len(ids[1]))
-if slices.Equal(ids[0][len(ids[0])-shared:], ids[1][len(ids[1])-shared:]) {
-detail += "; only their starts differ"
-}
+		shared := min(len(ids[0]), len(ids[1]))
+		if slices.Equal(ids[0][len(ids[0])-shared:], ids[1][len(ids[1])-shared:]) {
+			detail += "; only their starts differ"
+		}
 		c.report(c.topic, model.Violation{Symptom: model.Different, Detail: detail})
 	}
 	return errNothingToDo // only the steps of the plan count for their rows
 }
 
-// finish checks that each topic still accepts a record, and that workers and exports get all that is due.
+// finish checks that each broker writes and reads each topic, and that workers and exports get all that is due.
 func (w *world) finish() {
 	for _, t := range w.topics {
-		w.perform(step{action: writers[0], topic: t, user: admin, shape: shapes[0], key: keys[0]})
+		for entry := range w.brokers {
+			w.perform(step{action: writers[0], topic: t, user: admin, shape: ordinary, key: keys[0], entry: entry, pinned: true})
+			w.perform(step{action: readers[0], topic: t, user: admin, entry: entry, pinned: true})
+		}
 		for _, a := range readers {
 			if a.finish != nil && t.has(a.parts) {
 				w.drain(t, a)
@@ -125,6 +128,7 @@ func (w *world) drain(t *topic, a *action) {
 	}
 	if len(missing) > 0 {
 		w.insist(t, "read the log", (*call).refreshModel)
+		w.insist(t, "read the exports", readExports)
 		t.ReportOverdue(missing)
 		w.collect(t)
 	}

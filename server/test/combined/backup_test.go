@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/backupcmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
@@ -101,6 +102,10 @@ func (c *call) runCLI(args ...string) error {
 	}
 	program := &cobra.Command{SilenceErrors: true, SilenceUsage: true}
 	program.AddCommand(shell.Commands()...)
+	for _, cmd := range program.Commands() {
+		// Cobra keeps flags with completions for ever. Their values would keep the whole cluster in memory.
+		defer cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Value = nil })
+	}
 	program.SetOut(io.Discard)
 	program.SetArgs(append(args, "--wait", requestTimeout.String()))
 	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)

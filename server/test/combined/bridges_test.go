@@ -1,6 +1,7 @@
 package combined
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -195,6 +196,19 @@ func checkImport(c *call) error {
 	return fmt.Errorf("NATS has the consumers %+v", list.Consumers)
 }
 
+// readExports lets a finding name the bridges that have exported its record.
+func readExports(c *call) error {
+	for _, a := range readers {
+		if !c.topic.has(a.parts & withBridges) {
+			continue
+		}
+		if err := a.run(c); err != nil && !errors.Is(err, errNothingToDo) {
+			return err
+		}
+	}
+	return nil
+}
+
 // exporting returns the reader of what a bridge has exported.
 func exporting(name, bridge string, p parts) *action {
 	check := func(c *call) (missing []int, _ error) {
@@ -209,7 +223,7 @@ func exporting(name, bridge string, p parts) *action {
 		if len(records) == 0 {
 			err = errNothingToDo
 		}
-		return c.topic.ReadExport(records), err
+		return c.topic.ReadExport(records, name), err
 	}
 	run := func(c *call) error {
 		_, err := check(c)

@@ -2,6 +2,7 @@ package combined
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -16,6 +17,15 @@ type object = map[string]any
 
 // errNothingToDo ends a step that has no effect, such as the trim of an empty topic. It does not count for its row.
 var errNothingToDo = errors.New("nothing to do")
+
+// errMalformed marks an answer that no fault excuses.
+var errMalformed = errors.New("malformed answer")
+
+func isMalformed(err error) bool {
+	_, badSyntax := errors.AsType[*json.SyntaxError](err)
+	_, badType := errors.AsType[*json.UnmarshalTypeError](err)
+	return badSyntax || badType || errors.Is(err, errMalformed)
+}
 
 // answerError is an error that a server has sent.
 type answerError struct {
@@ -67,7 +77,9 @@ func (c *call) broker() *broker { return c.cluster.Brokers[c.entry%c.brokers] }
 
 func (c *call) useNextBroker() {
 	c.close()
-	c.entry++
+	if !c.pinned {
+		c.entry++
+	}
 }
 
 func (c *call) close() {

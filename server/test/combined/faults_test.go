@@ -129,6 +129,17 @@ func (d *damage) onlyDisksFail() bool {
 	return !slices.ContainsFunc(d.recent, func(i injury) bool { return !i.disk })
 }
 
+// disturbances returns the rows from which the cluster may not have recovered.
+func (d *damage) disturbances() (rows []string) {
+	for _, i := range d.recent {
+		rows = append(rows, i.name)
+	}
+	if d.moving {
+		rows = append(rows, "move")
+	}
+	return rows
+}
+
 // arm prepares the fault of a step. It strikes at its moment, and at the latest in awaitFault.
 func (w *world) arm(s *strike, t *topic) {
 	victim := w.cluster.Brokers[(w.leaderIndex(t)+s.victim)%len(w.cluster.Brokers)]
@@ -173,6 +184,9 @@ func (w *world) awaitFault() {
 	}
 	w.active = append(w.active, f.injury)
 	w.recent = append(w.recent, f.injury)
+	for _, t := range w.topics {
+		t.Disturb(f.injury.name)
+	}
 	w.count(f.injury.name, string(f.moment))
 	w.logf(nil, f.injury.name, "at broker %d, %s", f.injury.victim.ID, f.moment)
 }

@@ -2,6 +2,7 @@ package combined
 
 import (
 	"cmp"
+	"errors"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
@@ -109,7 +110,11 @@ func (c *call) answerJobs(count int, answer string, record func(int, model.Outco
 
 func finishWork(c *call) (missing []int, _ error) {
 	err := c.answerJobs(1000, "+ACK", c.topic.Acknowledge)
-	return c.topic.Due(), err
+	if err != nil && !errors.Is(err, errNothingToDo) {
+		return nil, err
+	}
+	letters, err := c.get(c.topic.deadLetters())
+	return append(c.topic.Due(), c.topic.MissingLetters(model.IDs(letters))...), ignore(err, "UNKNOWN_TOPIC")
 }
 
 func redrive(c *call) error {

@@ -78,7 +78,7 @@ func getHTTP(c *call) ([]model.Record, error) {
 			return records, nil
 		}
 		if page.Next == from {
-			return nil, fmt.Errorf("the page at %s is empty, but %d records remain", from, page.Remaining)
+			return nil, fmt.Errorf("%w: the page at %s is empty, but %d records remain", errMalformed, from, page.Remaining)
 		}
 		from = page.Next
 	}

@@ -24,6 +24,7 @@ type event struct {
 	time         time.Time
 	topic        *topic // nil: it concerns all
 	rows         []string
+	disturbances []string // the faults and moves from which the cluster had not recovered
 	text, result string
 	isIdle       bool // it had nothing to do, or was refused as expected
 }

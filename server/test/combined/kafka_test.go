@@ -2,7 +2,6 @@ package combined
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -139,7 +138,7 @@ func fetchKafka(c *call) ([]model.Record, error) {
 		}
 		part := answer.(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if part.HighWatermark < bounds[1] {
-			return nil, fmt.Errorf("the log ends at %d instead of %d", part.HighWatermark, bounds[1])
+			return nil, fmt.Errorf("%w: the log ends at %d instead of %d", errMalformed, part.HighWatermark, bounds[1])
 		}
 		if len(part.RecordBatches) == 0 {
 			return log.records, nil
@@ -207,7 +206,7 @@ func (b *batchReader) add(batches []byte) error {
 		}
 		batch := record.Batch(batches[:size])
 		if err := batch.Check(); err != nil {
-			return err
+			return fmt.Errorf("%w: %w", errMalformed, err)
 		}
 		reader.Reset(batch, record.BatchBytesMax)
 		var r record.Record
@@ -217,13 +216,13 @@ func (b *batchReader) add(batches []byte) error {
 			}
 		}
 		if err := reader.Err(); err != nil {
-			return err
+			return fmt.Errorf("%w: %w", errMalformed, err)
 		}
 		b.next = int64(batch.NextOffset())
 		batches = batches[size:]
 	}
 	if b.next <= first {
-		return errors.New("a fetch has returned no batch after its offset")
+		return fmt.Errorf("%w: a fetch has returned no batch after its offset", errMalformed)
 	}
 	return nil
 }

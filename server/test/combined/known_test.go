@@ -14,7 +14,7 @@ const (
 	// failover has the rows that can give a partition another leader.
 	failover anyOf = "crash|power loss|power loss of all|pause|cut link|cut from brokers|cut from metadata|cut from both|" +
 		"full disk|frozen disk|move"
-trims anyOf = "trim|Kafka trim|purge"
+	trims       anyOf = "trim|Kafka trim|purge"
 	replacement anyOf = "delete and create|delete and create a stream|" + restores
 	restores    anyOf = "restore|restore elsewhere"
 )
@@ -46,7 +46,7 @@ var knownFaults = []*knownFault{
 	},
 	{
 		name:     "trimmed records return after a failover",
-		symptoms: symptoms{model.Returned}, causes: []anyOf{trims}, after: []anyOf{failover},
+		symptoms: symptoms{model.Returned}, causes: []anyOf{trims}, after: []anyOf{trims, failover}, cluster: true,
 	},
 	{
 		name:     "a leader with a frozen disk keeps its stream",
@@ -90,7 +90,8 @@ var knownFaults = []*knownFault{
 	},
 	{
 		name:     "two bridges into one stream lose messages",
-		symptoms: symptoms{model.Undelivered}, seenBy: "export|second export", parts: withExport | withSecondExport,
+		symptoms: symptoms{model.Undelivered}, seenBy: "export|second export",
+		causes: []anyOf{"export|second export"}, // the other one has delivered it
 	},
 	{
 		name:     "a consumer in memory needs disk space",
@@ -104,11 +105,11 @@ var knownFaults = []*knownFault{
 	{
 		name:     "a copied Nats-Subject hides a record from consumers",
 		symptoms: symptoms{model.Undelivered}, kind: "plain|compacted|size-limited|memory", seenBy: "worker",
-		causes: []anyOf{"copied headers|import"},
+		causes: []anyOf{withSubject + "|import"},
 	},
 	{
 		name:     "a topic keeps less than retention.bytes",
-		symptoms: symptoms{model.LostOldest}, kind: "size-limited", after: []anyOf{"large"},
+		symptoms: symptoms{model.LostOldest}, kind: "size-limited", detail: "has reached its size",
 	},
 	{
 		name:     "JetStream's API does not answer with a year beyond 9999",
@@ -142,6 +143,7 @@ var knownFaults = []*knownFault{
 	{
 		name:     "a coordinator keeps its groups while it cannot reach a running leader",
 		symptoms: symptoms{model.Stalled}, seenBy: coordinated, during: "cut link|cut from brokers",
+		detail: "cannot be reached|COORDINATOR_NOT_AVAILABLE|i/o timeout",
 	},
 	{
 		name:     "a fault during the deletion of a stream leaves its consumers",
@@ -154,11 +156,11 @@ var knownFaults = []*knownFault{
 		causes: []anyOf{"redrive"},
 	},
 	{
-name: "brokers disagree on the start of a log after a failover has undone a trim",
-symptoms: symptoms{model.Different}, detail: "only their starts differ", after: []anyOf{trims, failover},
-},
+		name:     "brokers disagree on the start of a log after a failover has undone a trim",
+		symptoms: symptoms{model.Different}, detail: "only their starts differ", after: []anyOf{trims, failover}, cluster: true,
+	},
 	{
 		name:     "an import repeats the records that wait at a stalled broker",
-		symptoms: symptoms{model.Duplicated}, causes: []anyOf{"import"}, after: []anyOf{"pause|frozen disk"}, spreads: true,
+		symptoms: symptoms{model.Duplicated}, causes: []anyOf{"import", "pause|frozen disk"}, spreads: true,
 	},
 }

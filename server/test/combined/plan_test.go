@@ -39,6 +39,7 @@ type step struct {
 	key     string
 	number  int           // for the action's own choices
 	entry   int           // chooses the broker to which the client connects
+	pinned  bool          // retries go to the same broker
 	patient bool          // the client retries during faults, as far as progress is promised
 	idle    time.Duration // passes before the step
 	strike  *strike       // may be nil
@@ -194,7 +195,7 @@ func (p *planner) drawStep() step {
 	}
 	if a.writer != nil {
 		fitting := filter(p.shapes, func(r *shape) bool { return r.suits(s.topic.kind, a.writer) })
-		s.shape = pick(p, append(fitting, shapes[0]))
+		s.shape = pick(p, append(fitting, ordinary))
 	}
 	if p.oneIn(16) {
 		s.idle = 30 * time.Millisecond << p.IntN(8)

@@ -82,6 +82,10 @@ func (c *call) fetch(position string) ([]model.Record, error) {
 }
 
 func getJetStream(c *call) ([]model.Record, error) {
+
+	if err := c.refreshModel(); err != nil {
+		return nil, err
+	}
 	return c.library().messages(c.topic.name, ">", nil)
 }
 
@@ -139,8 +143,13 @@ func getKeys(c *call) error {
 // refreshModel reads the log, so that a lost record is reported as that, and not by its consequences.
 func (c *call) refreshModel() error {
 	records, err := getText(c)
-	if err == nil {
-		c.topic.Read(records)
+	if err != nil {
+		return err
 	}
-	return err
+	row := c.row
+	c.row = "audit" // what this read shows is no fault of the step's reader
+	c.topic.Read(records)
+	c.collect(c.topic)
+	c.row = row
+	return nil
 }

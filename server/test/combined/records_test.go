@@ -24,21 +24,24 @@ func (s *shape) suits(k *kind, w *writer) bool { return s.fits == nil || s.fits(
 // draft is a record before it is sent.
 type draft struct {
 	model.Write
+	number        int    // for the choices of its shape
 	copiedSubject string // sent as the header Nats-Subject
 	codec         record.Codec
 }
 
+var ordinary = &shape{name: "ordinary", apply: func(*call, *draft) {}}
+
 var shapes = []*shape{
-	{name: "ordinary", apply: func(*call, *draft) {}},
+	ordinary,
 	{name: "binary", apply: func(_ *call, d *draft) { d.Value = append(noise(d.ID, 40), "\r\n\x00\xff"...) }},
 	{name: "binary header", fits: inBatches, apply: func(_ *call, d *draft) {
-		d.Headers["Number"] = string([]byte{0, 0, 0, byte(d.ID % 16)})
+		d.Headers["Number"] = string([]byte{0, 0, 0, byte(d.number % 16)})
 	}},
 	{name: "null", apply: func(_ *call, d *draft) { d.Value = nil }},
 	{name: "empty", apply: func(_ *call, d *draft) { d.Value = []byte{} }},
 	{name: "large", apply: func(_ *call, d *draft) {
 		d.Value = noise(d.ID, 10_000)
-		if d.ID%16 == 0 { // rarely, because each reader gets it
+		if d.number%16 == 0 { // rarely, because each reader gets it
 			d.Value = noise(d.ID, 150_000)
 		}
 	}},
@@ -82,6 +85,9 @@ const (
 	subjectHeader = "Nats-Subject"
 )
 
+// withSubject is the cause of a record whose writer has copied the header Nats-Subject.
+const withSubject = "copied subject"
+
 func noise(seed, size int) []byte {
 	data := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(seed)}).Read(data) // cannot fail
@@ -93,16 +99,21 @@ func copyHeaders(c *call, d *draft) {
 	source := c.asAdmin(c.other)
 	defer source.close()
 	records, _ := source.get(c.other.name + "@-1") // without a record there is nothing to copy
-	for _, r := range records {
-		d.copiedSubject = r.Subject
-		d.Headers["Trace"] = r.Headers["Trace"]
+	if len(records) == 0 {
+		c.shape = ordinary // the step does not count for this row
+		return
+	}
+	d.Headers["Trace"] = records[0].Headers["Trace"]
+	d.copiedSubject = records[0].Subject
+	if d.copiedSubject != "" {
+		d.Causes = append(d.Causes, withSubject)
 	}
 }
 
-// newDraft returns the next record of a step.
-func (c *call) newDraft() *draft {
+// newDraft returns the record with an index in its batch.
+func (c *call) newDraft(index int) *draft {
 	c.lastID++
-	d := &draft{}
+	d := &draft{number: c.number + index}
 	d.ID = c.lastID
 	d.Key = c.topic.prefix + c.key
 	d.Value = fmt.Append(nil, "value ", d.ID)

@@ -16,10 +16,10 @@ type knownFault struct {
 	symptoms []model.Symptom
 	detail   string  // a regular expression
 	kind     anyOf   // of the topic
-	parts    parts   // the topic has all of them
+	cluster  bool    // a lone server does not have it
 	seenBy   anyOf   // the action that shows it
 	causes   []anyOf // rows that wrote, removed or changed the record
-	after    []anyOf // rows that have preceded, in this order
+	after    []anyOf // rows that have preceded, in this order; a fault also follows the steps during it
 	during   anyOf   // an active fault
 	spreads  bool    // the model cannot follow its consequences, so it ends the scenario
 }
@@ -40,7 +40,7 @@ func (k *knownFault) matches(f *finding) bool {
 	if !k.kind.matches(f.topic.kind.name) || !k.seenBy.matches(f.row) || !k.during.matches(f.faults...) {
 		return false
 	}
-	if f.topic.parts&k.parts != k.parts {
+	if k.cluster && f.brokers == 1 {
 		return false
 	}
 	for _, cause := range k.causes {
@@ -50,8 +50,10 @@ func (k *knownFault) matches(f *finding) bool {
 	}
 	awaited := k.after
 	for _, e := range f.history {
-		if len(awaited) > 0 && awaited[0].matches(e.rows...) {
-			awaited = awaited[1:]
+		for _, rows := range [][]string{e.rows, e.disturbances} {
+			if len(awaited) > 0 && awaited[0].matches(rows...) {
+				awaited = awaited[1:]
+			}
 		}
 	}
 	return len(awaited) == 0
@@ -67,7 +69,7 @@ func findKnown(f *finding) *knownFault {
 }
 
 func TestSignaturesNameExistingRows(t *testing.T) {
-	rows := []string{"", "audit", "limit"}
+	rows := []string{"", "audit", "limit", withSubject}
 	for _, row := range allRows() {
 		if slices.Contains(rows, row) {
 			t.Errorf("two rows have the name %q", row)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// rights are what the manual allows a user with certain rules, for all topics of a scenario.
+// rights are what the manual allows a user with certain rules.
 type rights int
 
 const (
@@ -18,10 +18,11 @@ const (
 
 // user is a user with its rules.
 type user struct {
-	name   string
-	rules  []string // arguments of ACL ADD
-	rights rights
-	ownKey string // it may also publish to the subjects that end in this token
+	name     string
+	rules    []string // arguments of ACL ADD
+	rights   rights
+	confined bool   // it has its rights only for the first topic
+	ownKey   string // it may also publish to the subjects that end in this token
 }
 
 const allActions = "produce,consume,create,alter,delete"
@@ -38,7 +39,10 @@ var users = []*user{
 	admin,
 	operator,
 	{name: "app", rights: mayProduce | mayConsume, rules: []string{"produce,consume topic:>", "create,consume group:>"}},
-	{name: "auditor", rights: mayConsume, rules: []string{"produce,consume topic:>", "produce topic:> deny=true", "consume group:>"}},
+	{
+		name: "auditor", rights: mayConsume, confined: true,
+		rules: []string{"produce,consume topic:t1", "consume topic:KV_t1", "produce topic:> deny=true", "consume group:>"},
+	},
 	{name: "sensor", ownKey: "a", rules: []string{"produce topic:*.a", "produce topic:$KV.*.a"}},
 }
 
@@ -58,7 +62,9 @@ func (w *world) addUser(u *user) {
 	w.rights[u] = u.rights
 }
 
-func (c *call) may(r rights) bool { return c.rights[c.user]&r == r }
+func (c *call) may(r rights) bool {
+	return c.rights[c.user]&r == r && (!c.user.confined || c.topic == c.topics[0])
+}
 
 // isAllowed reports whether the user has the permissions for the step.
 func (c *call) isAllowed() bool {

@@ -157,12 +157,13 @@ func (c *call) attempt() error {
 	if c.action.global {
 		event.topic = nil
 	}
-	if c.shape != nil {
-		event.rows = append(event.rows, c.shape.name)
-	}
 	err := c.action.run(c)
 	c.awaitFault()
 	c.close()
+	event.disturbances = c.disturbances()
+	if c.shape != nil {
+		event.rows = append(event.rows, c.shape.name)
+	}
 	if err != nil {
 		c.notef("%.160v", err)
 	}
@@ -171,8 +172,11 @@ func (c *call) attempt() error {
 	case errors.Is(err, errNothingToDo):
 		event.isIdle = true
 		err = nil
+	case isMalformed(err):
+		c.report(c.topic, model.Violation{Symptom: model.Changed, Detail: err.Error()})
 	case err == nil && !allowed:
 		c.report(c.topic, model.Violation{Symptom: model.Unauthorised, Detail: "a request of " + c.user.name + " has succeeded"})
+	case err == nil && c.pinned: // only the steps of the plan count for their rows
 	case err == nil:
 		c.count(event.rows...)
 		c.count(c.topic.kind.name, c.user.name)

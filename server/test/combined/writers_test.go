@@ -39,9 +39,9 @@ func writing(name string, w writer) *action {
 // write sends new records, and passes their outcome to the model.
 func write(c *call) error {
 	w := c.action.writer
-	drafts := []*draft{c.newDraft()}
+	drafts := []*draft{c.newDraft(0)}
 	for w.batches && len(drafts) <= c.number%3 {
-		drafts = append(drafts, c.newDraft())
+		drafts = append(drafts, c.newDraft(len(drafts)))
 	}
 	offset, err := w.send(c, drafts)
 	refused := isRefusal(err) // the refusal of a retry would not settle the first attempt
@@ -66,6 +66,7 @@ func write(c *call) error {
 		c.topic.Write(d.Write)
 		c.notef("record %d", d.ID)
 	}
+	c.topic.Disturb(c.disturbances()...)
 	c.notef("key %s", c.key)
 	if outcome == model.Acked {
 		c.notef("offset %d", offset)

@@ -167,6 +167,10 @@ func TestGroupsKeepTheirProgress(t *testing.T) {
 			t.Acknowledge(0, Unknown)
 			t.Deliver(at(0, 0))
 		}},
+		{name: "dead letter lost", limits: Limits{WorkQueue: true}, want: Undelivered, run: func(t *Topic) {
+			t.GiveUp(0, Acked)
+			t.ReportOverdue(t.MissingLetters(nil))
+		}},
 		{name: "redriven job not delivered", want: Undelivered, run: func(t *Topic) {
 			t.GiveUp(0, Acked)
 			t.Delete("")

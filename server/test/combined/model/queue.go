@@ -94,6 +94,18 @@ func (t *Topic) DeleteWorkers(withGroup bool) {
 	}
 }
 
+// MissingLetters returns the ids of the records that were given up, and must still become dead letters.
+func (t *Topic) MissingLetters(letters []int) []int {
+	var ids []int
+	for _, e := range t.entries {
+		onlyFinished := t.limits.WorkQueue && !e.deletable && !e.former && !e.reported
+		if e.job.state == givenUp && (e.isRequired() || onlyFinished) && !slices.Contains(letters, e.ID) {
+			ids = append(ids, e.ID)
+		}
+	}
+	return ids
+}
+
 // Due returns the ids of the records that workers must still get.
 func (t *Topic) Due() []int {
 	var ids []int

@@ -65,6 +65,8 @@ func (t *Topic) reportLoss(e *entry, isOldest bool) {
 	switch {
 	case e.attacked:
 		t.report(e, Unauthorised, "was removed")
+	case isOldest && reaches(t.writtenBytes(), t.limits.Bytes):
+		t.report(e, LostOldest, "is missing from a log that has reached its size")
 	case isOldest:
 		t.report(e, LostOldest, "is missing")
 	default:
@@ -114,6 +116,7 @@ func (t *Topic) ReadRetention(value string) {
 }
 
 // ExposeRetention notes a request after which the server may raise the setting at any time, if the user may do that.
+// The request refers to the name of the topic, so it outlasts Delete.
 func (t *Topic) ExposeRetention(permitted bool) {
 	t.retentionFree = t.retentionFree || permitted
 	t.retentionAttacked = t.retentionAttacked || !permitted
@@ -121,7 +124,7 @@ func (t *Topic) ExposeRetention(permitted bool) {
 
 // ReadExport checks what a bridge has copied to another server since the topic was created. It returns the ids of the
 // records that must still arrive there.
-func (t *Topic) ReadExport(records []Record) (missing []int) {
+func (t *Topic) ReadExport(records []Record, causes ...string) (missing []int) {
 	seen := map[*entry]bool{}
 	newest := map[string]int64{} // offsets by key
 	for _, r := range records {
@@ -136,6 +139,7 @@ func (t *Topic) ReadExport(records []Record) (missing []int) {
 			t.report(e, Reordered, fmt.Sprintf("was exported after offset %d", newest[e.Key]))
 		}
 		seen[e] = true
+		e.addCauses(causes...)
 		newest[e.Key] = max(newest[e.Key], e.Offset)
 	}
 	for _, e := range t.entries {

@@ -162,6 +162,15 @@ func (t *Topic) place(e *entry, offset int64) {
 	}
 }
 
+// Disturb adds causes to the records that were imported since the last Settle.
+func (t *Topic) Disturb(causes ...string) {
+	for _, e := range t.entries {
+		if e.imported && e.overtakes == math.MaxInt {
+			e.addCauses(causes...)
+		}
+	}
+}
+
 // Settle notes that no request is in flight any more, and that bridges have stored all queued records.
 func (t *Topic) Settle() {
 	for _, e := range t.entries {
