@@ -19,7 +19,7 @@ const (
 	restores    anyOf = "restore|restore elsewhere"
 )
 
-// knownFaults do not fail a run. Remove a row together with its fault.
+// knownFaults do not fail a run. Remove a row together with its fault. Some need thousands of scenarios.
 var knownFaults = []*knownFault{
 	{
 		name:     "an import repeats everything after a restore into a new cluster",

@@ -55,6 +55,8 @@ func play(t *testing.T, p plan, j *journal) {
 	for _, s := range p.steps {
 		w.runStep(s)
 	}
+	w.endFaults()
+	pause(5 * time.Second) // for retention, expiry and the cleaner
 	w.audit(readers)
 	w.finish()
 }
