@@ -3,6 +3,7 @@
 package program
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -10,18 +11,17 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 	"github.com/trunkline-mq/trunkline/server/internal/program/server"
 )
 
-// openPorts opens the listeners of a configuration. After an error none is open.
-func openPorts(cfg config.Config) (ports server.Listeners, err error) {
-	ports.Clients, err = listenAfter(cfg.Data, "clients", "listen", cfg.Listen)
+// openPorts opens the listeners of the configuration. After an error none is open.
+func (p *program) openPorts(ctx context.Context) (ports server.Listeners, err error) {
+	ports.Clients, err = p.listenAfter(ctx, "clients", "listen", p.cfg.Listen)
 	if err == nil {
-		ports.HTTP, err = listenAfter(cfg.Data, "HTTP", "http", cfg.HTTP)
+		ports.HTTP, err = p.listenAfter(ctx, "HTTP", "http", p.cfg.HTTP)
 	}
 	if err == nil {
-		ports.Kafka, err = listenAfter(cfg.Data, "Kafka's clients", "kafka", cfg.Kafka.Listen)
+		ports.Kafka, err = p.listenAfter(ctx, "Kafka's clients", "kafka", p.cfg.Kafka.Listen)
 	}
 	if err != nil {
 		return server.Listeners{}, errors.Join(err, ports.Close())
@@ -31,11 +31,26 @@ func openPorts(cfg config.Config) (ports server.Listeners, err error) {
 
 // listenAfter works like listen. If the address is in use, and so is the data directory, it waits: after a quick
 // restart, the earlier server may still be stopping.
-func listenAfter(data, what, key, addr string) (net.Listener, error) {
-	for begin := time.Now(); ; time.Sleep(listenRetry) {
+func (p *program) listenAfter(ctx context.Context, what, key, addr string) (net.Listener, error) {
+	ctx, cancel := context.WithTimeout(ctx, datadir.LockWait)
+	defer cancel()
+	for attempt := 0; ; attempt++ {
 		l, err := listen(what, key, addr)
-		if !errors.Is(err, syscall.EADDRINUSE) || time.Since(begin) > datadir.LockWait || datadir.Holder(data) == "" {
+		if !errors.Is(err, syscall.EADDRINUSE) {
 			return l, err
+		}
+		holder := datadir.Holder(p.cfg.Data)
+		if holder == "" {
+			return listen(what, key, addr) // the earlier server may have ended just now
+		}
+		if attempt == 0 {
+			p.log.Warn("the address is in use, and another server uses the data directory; this one will take over when it ends",
+				"address", addr, "data", p.cfg.Data, "holder", holder, "gives_up_after", datadir.LockWait.String())
+		}
+		select {
+		case <-time.After(listenRetry):
+		case <-ctx.Done():
+			return nil, err
 		}
 	}
 }

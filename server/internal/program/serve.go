@@ -41,7 +41,15 @@ func (p *program) serve() error {
 	}
 	signal.Notify(p.stops, syscall.SIGTERM, syscall.SIGINT, syscall.SIGUSR2)
 	defer signal.Stop(p.stops)
-	ports, err := openPorts(p.cfg)
+	var ports server.Listeners
+	interrupted, err := p.untilSignal(func(ctx context.Context) (err error) {
+		ports, err = p.openPorts(ctx)
+		return err
+	})
+	if interrupted {
+		p.log.Info("received a stop signal during startup")
+		return ports.Close()
+	}
 	if err != nil {
 		return err
 	}
@@ -51,7 +59,7 @@ func (p *program) serve() error {
 			return launch.NewProcesses(data, "/proc/self/exe", p.log)
 		},
 	})
-	interrupted, err := p.untilSignal(s.Start)
+	interrupted, err = p.untilSignal(s.Start)
 	if interrupted {
 		p.log.Info("received a stop signal during startup")
 	}

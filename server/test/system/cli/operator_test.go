@@ -188,6 +188,27 @@ func askedWhileItWaits(t *testing.T, s *harness.Server) bool {
 	return second.ProcessState.ExitCode() == 0 // it ended the wait
 }
 
+func TestSignalEndsTheWaitForAnAddress(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t)
+	harness.Eventually(t, "the signal arrives before the second server gives up", func() bool {
+		second := exec.CommandContext(t.Context(), harness.Binary("trunkline-server"), "--data", s.Data, "--listen", s.Client, "--http", "-")
+		out, err := second.StderrPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := second.Start(); err != nil {
+			t.Fatal(err)
+		}
+		first, err := bufio.NewReader(out).ReadString('\n')
+		if err != nil || !strings.Contains(first, fmt.Sprintf(`"holder":"pid %d"`, s.PID())) {
+			t.Errorf("its first line is %q, %v; want the first server's process", first, err)
+		}
+		_ = second.Process.Signal(syscall.SIGTERM)
+		return second.Wait() == nil
+	})
+}
+
 // TestSecondServerSaysThatItTakesOver: whoever started it by mistake is to find out why there is a server elsewhere.
 func TestSecondServerSaysThatItTakesOver(t *testing.T) {
 	t.Parallel()
