@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,10 @@ const (
 )
 
 func TestFeaturesKeepPromisesTogether(t *testing.T) {
+	isShown := func(k *knownFault) bool { return k.name == *showFault }
+	if *showFault != "" && !slices.ContainsFunc(knownFaults, isShown) {
+		t.Fatalf("-fault: known_test.go has no fault %q", *showFault)
+	}
 	t.Setenv("GODEBUG", os.Getenv("GODEBUG")+",tracebacklabels=1") // a panic shows the seed
 	// This goroutine of nats-server waits for a global channel. Started in a bubble, it would stop the fake clock.
 	ats.Register()
@@ -54,7 +59,11 @@ func TestFeaturesKeepPromisesTogether(t *testing.T) {
 }
 
 func repeatCommand(seed uint64) string {
-	return fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
+	command := fmt.Sprintf("go test ./server/test/combined -seed %d -count 10 -failfast", seed)
+	if *showFault != "" {
+		command += fmt.Sprintf(" -fault %q", *showFault)
+	}
+	return command
 }
 
 func runScenario(t *testing.T, seed uint64) *journal {

@@ -160,6 +160,10 @@ var knownFaults = []*knownFault{
 		symptoms: symptoms{model.Different}, detail: "only their starts differ", after: []anyOf{trims, failover}, cluster: true,
 	},
 	{
+		name:     "an import waits for the messages that a paused broker has pulled",
+		symptoms: symptoms{model.Stalled}, detail: "wait for the import.*InFlight:[1-9]", after: []anyOf{"import", "pause"},
+	},
+	{
 		name:     "an import repeats the records that wait at a stalled broker",
 		symptoms: symptoms{model.Duplicated}, causes: []anyOf{"import", "pause|frozen disk"}, spreads: true,
 	},

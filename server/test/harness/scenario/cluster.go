@@ -98,9 +98,12 @@ func Ask(t *testing.T, s harness.Endpoint, line, want string) {
 }
 
 // AwaitMoved waits until a broker reports no pending move.
-func AwaitMoved(t *testing.T, s harness.Endpoint) {
+func AwaitMoved(t *testing.T, b *testcluster.Broker) {
 	t.Helper()
-	AwaitAnswer(t, s, "CLUSTER MOVES", `"count":0,`)
+	harness.Eventually(t, "all moves have ended", func() bool {
+		var moves struct{ Count int }
+		return b.Query("CLUSTER MOVES", &moves) == nil && moves.Count == 0
+	})
 }
 
 // Placements returns a broker's view of the partitions of a topic.

@@ -63,8 +63,8 @@ func watchClock(ctx context.Context) {
 		waiters := stalledBy(allStacks())
 		if waiters != "" && waiters == before {
 			debug.SetTraceback("all")
-			panic("fake time stands still, because these goroutines wait for a lock of package sync whose holder waits too. " +
-				"Unless that is a deadlock, use package iolock for it.\n\n" + waiters)
+			panic("fake time stands still, because these goroutines wait for a real socket, or for a lock of package sync " +
+				"whose holder waits too. Use Cluster.DialContext, or package iolock unless it is a deadlock.\n\n" + waiters)
 		}
 		before = waiters
 	}
@@ -76,15 +76,15 @@ func allStacks() string {
 	return stacks.String()
 }
 
-// stalledBy returns the stacks of a bubble's goroutines that wait for a lock, if all its others wait for time or for
-// each other.
+// stalledBy returns the stacks of a bubble's goroutines that wait for a lock or a real socket, if all its others wait
+// for time or for each other.
 func stalledBy(stacks string) string {
 	var waiters []string
 	for stack := range strings.SplitSeq(stacks, "\n\n") {
 		state, _, _ := strings.Cut(stack, "\n")
 		switch {
 		case !strings.Contains(state, "synctest bubble") || strings.Contains(state, "(durable)"):
-		case strings.Contains(state, "Mutex."):
+		case strings.Contains(state, "Mutex.") || strings.Contains(state, "IO wait"):
 			waiters = append(waiters, stack)
 		default:
 			return ""

@@ -30,7 +30,7 @@ func replicaCounts(t *testing.T, s harness.Endpoint) (counts []int) {
 	return counts
 }
 
-func awaitCounts(t *testing.T, s harness.Endpoint, want ...int) {
+func awaitCounts(t *testing.T, s *testcluster.Broker, want ...int) {
 	t.Helper()
 	harness.Eventually(t, fmt.Sprint("the brokers have the replicas ", want), func() bool { return slices.Equal(replicaCounts(t, s), want) })
 	scenario.AwaitMoved(t, s)
