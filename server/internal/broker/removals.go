@@ -15,6 +15,8 @@ const (
 	RemovalLevel = datadir.FormatRemovals
 	// KafkaLevel allows the state that only Kafka's clients cause.
 	KafkaLevel = datadir.FormatKafka
+	// Level7 allows the state that docs/backup-upgrade.md lists for it.
+	Level7 = datadir.Format7
 )
 
 // CheckRemovals refuses a feature that needs RemovalLevel while a broker may lack it.
@@ -30,6 +32,16 @@ func (b *Broker) PrepareRemovals(feature string) *errcode.Error {
 // PrepareKafka works like PrepareRemovals for KafkaLevel.
 func (b *Broker) PrepareKafka(feature string) *errcode.Error {
 	return b.prepareLevel(KafkaLevel, feature)
+}
+
+// CheckLevel7 works like CheckRemovals for Level7.
+func (b *Broker) CheckLevel7(feature string) *errcode.Error {
+	return b.checkLevel(Level7, feature)
+}
+
+// PrepareLevel7 works like PrepareRemovals for Level7.
+func (b *Broker) PrepareLevel7(feature string) *errcode.Error {
+	return b.prepareLevel(Level7, feature)
 }
 
 func (b *Broker) checkLevel(level int, feature string) *errcode.Error {

@@ -40,7 +40,7 @@ import (
 
 // Level is the highest level that this version supports. A new kind of metadata, or a request that earlier versions do
 // not know, needs a higher one. Brokers use it when the cluster has reached it.
-const Level = broker.KafkaLevel
+const Level = broker.Level7
 
 // Options configure a Node.
 type Options struct {

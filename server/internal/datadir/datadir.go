@@ -32,6 +32,7 @@ import (
 // versions would admit everybody. It is FormatJournal only while the journal may have records that the segments lack.
 // It becomes FormatRemovals for good before records leave the middle of a log, because earlier versions would show them.
 // It becomes FormatKafka for good before state is stored that only Kafka's clients cause, which earlier versions would lose.
+// Format7 is the same for the state that docs/backup-upgrade.md lists.
 const (
 	FormatAlone    = 1
 	FormatCluster  = 2
@@ -39,6 +40,7 @@ const (
 	FormatJournal  = 4
 	FormatRemovals = 5
 	FormatKafka    = 6
+	Format7        = 7
 )
 
 // AnyBroker stands for the number that the directory has. A new directory gets the number 1.
@@ -67,7 +69,7 @@ type Dir struct {
 	hasUsers   atomic.Bool
 	marking    iolock.Mutex // held while the identity is written
 	hasJournal bool         // guarded by marking
-	lasting    int          // 0, FormatRemovals or FormatKafka; guarded by marking
+	lasting    int          // 0, or from FormatRemovals on; guarded by marking
 }
 
 // TakesAnyNumber reports whether Open was called with AnyBroker.
@@ -261,9 +263,9 @@ func (d *Dir) identify() error {
 	case err != nil:
 		return fmt.Errorf("%s is damaged: it names no format; restore it from a backup, or choose another data directory with --data", path)
 	}
-	if format > FormatKafka {
+	if format > Format7 {
 		return fmt.Errorf("data directory %s has format %d, this server reads up to %d: start a newer version, or choose another with --data",
-			d.Path, format, FormatKafka)
+			d.Path, format, Format7)
 	}
 	id, err := strconv.Atoi(props["broker.id"])
 	if err != nil || props["cluster.id"] == "" {
@@ -364,7 +366,7 @@ func (d *Dir) MarkUsers() error {
 	return err
 }
 
-// Raise changes the format to FormatRemovals or FormatKafka, unless it is higher.
+// Raise changes the format to FormatRemovals or a later one, unless it is higher.
 func (d *Dir) Raise(format int) error {
 	d.marking.Lock()
 	defer d.marking.Unlock()
