@@ -38,6 +38,9 @@ func MakeRunDir(data string) (string, error) {
 	} else if len(short) > 0 {
 		dir = short[0]
 	}
+	if dir == places[0] {
+		makePrivate(dir)
+	}
 	if dir != places[0] && !isOwnDir(dir) { // every user can create names in a directory for temporary files
 		return os.MkdirTemp(filepath.Dir(dir), "trunkline-")
 	}
@@ -80,8 +83,17 @@ func RemoveRunDir(dir string) error {
 	return removeEmpty(dir)
 }
 
-// removeSockets removes the sockets in dir, and dir itself if it is then empty.
+// makePrivate resets the mode of a directory of this user. Kubernetes, for one, adds rights to a whole volume.
+func makePrivate(dir string) {
+	var st unix.Stat_t
+	if unix.Lstat(dir, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR && int(st.Uid) == os.Geteuid() {
+		_ = os.Chmod(dir, 0o700) // the next use reports a wrong mode
+	}
+}
+
+// removeSockets removes the sockets below dir, and the directories that are then empty.
 func removeSockets(dir string) error {
+	makePrivate(dir)
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -90,10 +102,13 @@ func removeSockets(dir string) error {
 		return err
 	}
 	for _, e := range entries {
-		if e.Type()&fs.ModeSocket == 0 {
-			continue
+		switch path := filepath.Join(dir, e.Name()); {
+		case e.IsDir(): // go-plugin makes one for each process
+			err = removeSockets(path)
+		case e.Type()&fs.ModeSocket != 0:
+			err = os.Remove(path)
 		}
-		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,12 +16,12 @@ func TestMakeRunDirRemovesSocketsAndNothingElse(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(data) })
 	run := filepath.Join(data, "run")
-	for _, dir := range []string{"storage-filelog", "metadata-embedded~", "holiday"} {
+	for _, dir := range []string{"storage-filelog/plugin-dir1", "metadata-embedded~", "holiday"} {
 		if err := os.MkdirAll(filepath.Join(run, dir), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(run, "storage-filelog", "plugin1"), Net: "unix"})
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(run, "storage-filelog", "plugin-dir1", "plugin1"), Net: "unix"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,6 +30,9 @@ func TestMakeRunDirRemovesSocketsAndNothingElse(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(run, "notes.txt"), []byte("mine"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.Chmod(filepath.Join(run, "storage-filelog"), 0o070), os.Chmod(run, 0o577)); err != nil {
 		t.Fatal(err)
 	}
 	got, err := MakeRunDir(data)

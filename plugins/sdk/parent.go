@@ -16,12 +16,13 @@ type parentWatch struct {
 	wg    sync.WaitGroup
 }
 
-// watchParent calls gone, once, when the parent ends.
-func watchParent(gone func()) (*parentWatch, error) {
+// watchParent calls gone, once, when the parent ends. open is unix.PidfdOpen. If that fails, as it does before Linux
+// 5.10 and in some sandboxes, only Pdeathsig remains.
+func watchParent(open func(pid, flags int) (int, error), gone func()) (*parentWatch, error) {
 	ppid := os.Getppid()
-	fd, err := unix.PidfdOpen(ppid, unix.PIDFD_NONBLOCK)
+	fd, err := open(ppid, unix.PIDFD_NONBLOCK)
 	if err != nil && !errors.Is(err, unix.ESRCH) {
-		return nil, fmt.Errorf("watch the host's process: %w", err)
+		return &parentWatch{}, nil
 	}
 	if os.Getppid() != ppid || err != nil {
 		gone()
@@ -49,6 +50,6 @@ func ended(fd uintptr) bool {
 
 // close ends the watch.
 func (w *parentWatch) close() {
-	_ = w.pidfd.Close() // it only ends Read
+	_ = w.pidfd.Close() // it only ends Read, and does nothing for nil
 	w.wg.Wait()
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/go-plugin"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	grpcmetadata "google.golang.org/grpc/metadata"
 
@@ -77,7 +78,7 @@ func Serve(p Plugin) {
 		os.Exit(1)
 	}
 	signal.Ignore(os.Interrupt) // a terminal's Ctrl-C is for the host, which then asks us to end
-	parent, err := watchParent(func() { os.Exit(1) })
+	parent, err := watchParent(unix.PidfdOpen, func() { os.Exit(1) })
 	if err != nil {
 		Fatal(err)
 	}
