@@ -150,8 +150,8 @@ groups:
           summary: "Bridge {{ $labels.bridge }} does not copy {{ $labels.from }}"
           description: Run trunkline bridge info.
       - alert: TrunklineCertificateExpires
-        expr: trunkline_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: trunkline_certificate_renewal_timestamp_seconds < time()
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.key }} of {{ $labels.instance }} expires within two weeks"
+          summary: "{{ $labels.key }} of {{ $labels.instance }} expires soon"
           description: Replace the file, and send the server HUP.

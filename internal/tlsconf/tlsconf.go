@@ -3,11 +3,13 @@
 package tlsconf
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 )
 
@@ -18,7 +20,8 @@ type Files struct {
 	CA        string // empty: the authorities of the system
 }
 
-// Validity is the time in which the certificates of a file are valid: that of the one that expires first.
+// Validity is the time in which the certificates of a file are valid: that of the one that expires first. Of
+// authorities, only those count that are probably in use.
 type Validity struct {
 	Key       string // of the configuration
 	File      string
@@ -29,12 +32,13 @@ type Validity struct {
 // Load reads the files. The configuration has Certificates and RootCAs.
 func (f Files) Load() (config *tls.Config, valid []Validity, _ error) {
 	config = &tls.Config{MinVersion: tls.VersionTLS12}
+	var own []*x509.Certificate
 	if f.Cert != "" {
-		text, chain, err := readCertificates(f.Section+".cert_file", f.Cert)
+		text, chain, err := readCertificates(f.Section+".cert_file", f.Cert, false)
 		if err != nil {
 			return nil, nil, err
 		}
-		key, err := os.ReadFile(f.Key)
+		key, err := readPEM(f.Key)
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s.key_file: %w", f.Section, err)
 		}
@@ -42,11 +46,12 @@ func (f Files) Load() (config *tls.Config, valid []Validity, _ error) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s.key_file %s is not the unencrypted key of %[1]s.cert_file %[3]s: %w", f.Section, f.Key, f.Cert, err)
 		}
+		own = chain
 		config.Certificates = []tls.Certificate{pair}
 		valid = append(valid, earliest(Validity{Key: f.Section + ".cert_file", File: f.Cert}, chain))
 	}
 	if f.CA != "" {
-		_, authorities, err := readCertificates(f.Section+".ca_file", f.CA)
+		_, authorities, err := readCertificates(f.Section+".ca_file", f.CA, true)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -54,14 +59,41 @@ func (f Files) Load() (config *tls.Config, valid []Validity, _ error) {
 		for _, one := range authorities {
 			config.RootCAs.AddCert(one)
 		}
-		valid = append(valid, earliest(Validity{Key: f.Section + ".ca_file", File: f.CA, Authority: true}, authorities))
+		valid = append(valid, earliest(Validity{Key: f.Section + ".ca_file", File: f.CA, Authority: true}, inUse(authorities, own, time.Now())))
 	}
 	return config, valid, nil
 }
 
+// readPEM removes byte order marks. A file that was joined from several can have one before each block.
+func readPEM(path string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
+}
+
+// bundleMin is the number of authorities from which a file counts as a public bundle, of which few are in use.
+const bundleMin = 10
+
+// inUse returns the authorities whose expiry matters, at least one: the newest issuer of the own chain, and unless they
+// are a bundle, all that have not expired.
+func inUse(authorities, own []*x509.Certificate, now time.Time) (used []*x509.Certificate) {
+	var issuers []*x509.Certificate
+	for _, ca := range authorities {
+		if len(authorities) < bundleMin && now.Before(ca.NotAfter) {
+			used = append(used, ca)
+		}
+		if slices.ContainsFunc(own, func(c *x509.Certificate) bool { return bytes.Equal(c.RawIssuer, ca.RawSubject) }) {
+			issuers = append(issuers, ca)
+		}
+	}
+	if issuers == nil {
+		issuers = authorities
+	}
+	return append(used, slices.MaxFunc(issuers, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }))
+}
+
 // readCertificates returns the text of a file and its certificates, at least one.
-func readCertificates(key, path string) (text []byte, all []*x509.Certificate, err error) {
-	if text, err = os.ReadFile(path); err != nil {
+func readCertificates(key, path string, skipsUnreadable bool) (text []byte, all []*x509.Certificate, err error) {
+	if text, err = readPEM(path); err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", key, err)
 	}
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -69,6 +101,9 @@ func readCertificates(key, path string) (text []byte, all []*x509.Certificate, e
 			continue
 		}
 		one, err := x509.ParseCertificate(block.Bytes)
+		if err != nil && skipsUnreadable {
+			continue
+		}
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s %s: %w", key, path, err)
 		}
@@ -92,10 +127,11 @@ func earliest(v Validity, all []*x509.Certificate) Validity {
 // noticeMax is less than the 30 days at which common tools renew a certificate.
 const noticeMax = 21 * 24 * time.Hour
 
-// IsEnding reports whether a renewal is overdue: less than 21 days are left, and less than a fifth of the lifetime.
-func (v Validity) IsEnding(now time.Time) bool {
-	return v.To.Sub(now) < min(noticeMax, v.To.Sub(v.From)/5)
-}
+// Renewal returns when a renewal is overdue: less than 21 days are left, and less than a fifth of the lifetime.
+func (v Validity) Renewal() time.Time { return v.To.Add(-min(noticeMax, v.To.Sub(v.From)/5)) }
+
+// IsEnding reports whether a renewal is overdue.
+func (v Validity) IsEnding(now time.Time) bool { return now.After(v.Renewal()) }
 
 // HasEnded reports whether the file's own certificate has expired, so that the other side refuses it.
 func (v Validity) HasEnded(now time.Time) bool { return !v.Authority && now.After(v.To) }

@@ -1,8 +1,12 @@
 package tlsconf
 
 import (
+	"errors"
+	"os"
 	"testing"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/testcert"
 )
 
 func TestValidityEndsWithNotice(t *testing.T) {
@@ -24,5 +28,25 @@ func TestValidityEndsWithNotice(t *testing.T) {
 		if v.IsEnding(now) != test.ending || v.HasEnded(now) != test.ended {
 			t.Errorf("%s: ending %t, ended %t", test.name, v.IsEnding(now), v.HasEnded(now))
 		}
+	}
+}
+
+func TestLoadSkipsMarksAndUnusedAuthorities(t *testing.T) {
+	ca := testcert.NewCA(t)
+	own := ca.Issue(t, testcert.Options{CommonName: "own"})
+	expired, err := os.ReadFile(ca.Issue(t, testcert.Options{CommonName: "old", NotAfter: time.Now().Add(-time.Hour)}).CertFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const unreadable = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+	for path, prefix := range map[string]string{own.CertFile: "", own.KeyFile: "", ca.File: unreadable + string(expired)} {
+		text, err := os.ReadFile(path)
+		if err := errors.Join(err, os.WriteFile(path, append([]byte(prefix+"\ufeff"), text...), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, valid, err := Files{Cert: own.CertFile, Key: own.KeyFile, CA: ca.File}.Load()
+	if err != nil || valid[1].IsEnding(time.Now()) {
+		t.Errorf("%+v, %v", valid, err)
 	}
 }

@@ -1,6 +1,8 @@
 package etcd
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -38,7 +40,7 @@ func (o *Options) readTLS() (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if o.CAFile != "" {
-		text, err := os.ReadFile(o.CAFile)
+		text, err := readPEM(o.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read etcd.ca_file: %w", err)
 		}
@@ -47,13 +49,21 @@ func (o *Options) readTLS() (*tls.Config, error) {
 		}
 	}
 	if o.CertFile != "" {
-		pair, err := tls.LoadX509KeyPair(o.CertFile, o.KeyFile)
-		if err != nil {
+		cert, certErr := readPEM(o.CertFile)
+		key, keyErr := readPEM(o.KeyFile)
+		pair, err := tls.X509KeyPair(cert, key)
+		if err := cmp.Or(certErr, keyErr, err); err != nil {
 			return nil, fmt.Errorf("read etcd.cert_file and etcd.key_file: %w", err)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
 	return config, nil
+}
+
+// readPEM removes byte order marks, which OpenSSL ignores.
+func readPEM(path string) ([]byte, error) {
+	text, err := os.ReadFile(path)
+	return bytes.ReplaceAll(text, []byte("\ufeff"), nil), err
 }
 
 // dial returns a connection to a server that has just answered a linearizable read.

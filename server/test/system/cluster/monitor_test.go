@@ -99,7 +99,7 @@ func TestMetricsAndClientsFollowTheDeathOfABroker(t *testing.T) {
 
 func checkNames(t *testing.T, brokers []*testcluster.Broker) {
 	// These need a bridge and TLS, whose tests read them.
-	exist := []string{"trunkline_bridge_up", "trunkline_certificate_expiry_timestamp_seconds"}
+	exist := []string{"trunkline_bridge_up", "trunkline_certificate_expiry_timestamp_seconds", "trunkline_certificate_renewal_timestamp_seconds"}
 	metric := regexp.MustCompile(`\b(trunkline|process|go)_\w+`)
 	harness.Eventually(t, "the metrics of the group", func() bool {
 		exist = append(exist, metric.FindAllString(regexp.MustCompile(`(?m)^#.*`).ReplaceAllString(scrape(t, brokers...), ""), -1)...)

@@ -8,6 +8,7 @@ package readme
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -229,6 +230,7 @@ func playPage(t *testing.T, page string) {
 				}
 				continue
 			}
+			step.Command = strings.Replace(step.Command, "chown trunkline ", fmt.Sprintf("chown %d ", os.Getuid()), 1) // the account of this server
 			if m := serviceLine.FindStringSubmatch(step.Command); m != nil {
 				if m[1] != "start" && s.Term() != 0 {
 					t.Errorf("the server has not ended well:\n%s", s.Stderr())

@@ -100,6 +100,7 @@ var (
 	leaderless      = desc("leaderless_partitions", "Partitions of the cluster without a running leader. Only in a cluster.")
 	damaged         = desc("damaged_replicas", "Replicas of this broker with damage that could not be repaired. Only in a cluster.")
 	problems        = desc("problems", "Problems of this broker that need an operator, or the logs that have them; see CLUSTER INFO.", "kind")
+	certificateDue  = desc("certificate_renewal_timestamp_seconds", "When the renewal of the file of this configuration key is overdue.", "key")
 	certificateEnd  = desc("certificate_expiry_timestamp_seconds", "When the first certificate expires in the file of this configuration key.", "key")
 	pluginUp        = desc("plugin_up", "1 if the plugin is ready.", "kind", "name")
 	pluginRestarts  = desc("plugin_restarts_total", "Starts of the plugin after the first one.", "kind", "name")
@@ -135,6 +136,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	if c.Certificates != nil {
 		for _, v := range c.Certificates() {
 			gauge(certificateEnd, float64(v.To.Unix()), v.Key)
+			gauge(certificateDue, float64(v.Renewal().Unix()), v.Key)
 		}
 	}
 
