@@ -150,6 +150,7 @@ func TestWarningsNameWhatNeedsAnOperator(t *testing.T) {
 		{status{version: "3.4.31", bytes: 79 << 20, quota: 100 << 20}, metadata.ErrUnavailable, nil},
 		{status{version: "3.5.13", bytes: 79 << 20, quota: -1}, nil, nil},
 		{status{version: "3.6.0", bytes: 81 << 20, quota: 100 << 20}, nil, []string{"quota of 100 MiB"}},
+		{status{version: "3.6.0", corrupt: true}, nil, []string{"CORRUPT"}},
 		{status{version: "3.4.30", full: true}, nil, []string{"NOSPACE", "etcd 3.4.30 can end"}},
 		{status{version: "3.5.12"}, nil, []string{"15247"}},
 		{status{}, ErrDenied, []string{"does not show its size", "compact its history"}},

@@ -249,6 +249,8 @@ func (l *link) refusal(err error) error {
 		return l.denied(err)
 	case is(err, rpctypes.ErrNoSpace):
 		return l.unavailable(errFull)
+	case is(err, rpctypes.ErrCorrupt):
+		return l.unavailable(errCorrupt)
 	}
 	return nil
 }

@@ -36,12 +36,17 @@ const makeRoom = "run etcdctl compact and etcdctl defrag, or raise etcd's --quot
 
 var errFull = errors.New("it has reached its quota; " + makeRoom + ", then run etcdctl alarm disarm")
 
+const repair = "replace the member that etcdctl alarm list names, then run etcdctl alarm disarm"
+
+var errCorrupt = errors.New("it has the alarm CORRUPT; " + repair)
+
 // status is what an examination has found at one server.
 type status struct {
 	member       *member // through which it was read
 	version      string
 	bytes, quota int64
 	full         bool // etcd has raised its alarm NOSPACE
+	corrupt      bool // the same for CORRUPT
 	open         bool // see member.isOpen
 }
 
@@ -101,7 +106,9 @@ func (m *member) examine(ctx context.Context, found map[string]status) error {
 		return err
 	}
 	now := status{member: m, version: resp.Version, bytes: resp.DbSize, quota: resp.DbSizeQuota, open: m.isOpen}
-	now.full = slices.ContainsFunc(resp.Errors, func(alarm string) bool { return strings.Contains(alarm, pb.AlarmType_NOSPACE.String()) })
+	alarms := strings.Join(resp.Errors, " ")
+	now.full = strings.Contains(alarms, pb.AlarmType_NOSPACE.String())
+	now.corrupt = strings.Contains(alarms, pb.AlarmType_CORRUPT.String())
 	switch before := found[m.address]; {
 	case now.quota != 0:
 	case before.member == m: // only a restart changes it
@@ -110,7 +117,7 @@ func (m *member) examine(ctx context.Context, found map[string]status) error {
 		now.quota = m.readQuota(ctx)
 	}
 	for address, other := range found { // an alarm is that of all servers
-		other.full = now.full
+		other.full, other.corrupt = now.full, now.corrupt
 		found[address] = other
 	}
 	found[m.address] = now
@@ -151,7 +158,10 @@ func warnings(found map[string]status, unexamined, uncompacted error) (all []met
 	}
 	for _, address := range slices.Sorted(maps.Keys(found)) {
 		st := found[address]
-		if st.full {
+		if st.corrupt {
+			all = slices.Compact(slices.Insert(all, 0, metadata.Warning{Fix: repair, ReadOnly: true,
+				What: "etcd has found damaged data (alarm CORRUPT), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
+		} else if st.full {
 			all = slices.Compact(slices.Insert(all, 0, metadata.Warning{Fix: makeRoom + ", then run etcdctl alarm disarm; see docs/etcd.md", ReadOnly: true,
 				What: "etcd has reached its quota (alarm NOSPACE), so topics cannot be changed, leaders are not replaced, and brokers cannot start"}))
 		} else if st.quota > 0 && st.bytes >= st.quota/100*quotaPercent {
