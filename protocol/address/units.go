@@ -36,12 +36,23 @@ func (o outcome) String() string {
 	return "can be read"
 }
 
+// describe is String for the text that was read.
+func (o outcome) describe(text string) string {
+	switch {
+	case o == unknownUnit && strings.ContainsAny(text, ".,"):
+		return "has a fraction"
+	case o == unknownUnit && strings.ContainsAny(text, " \t"):
+		return "has a blank"
+	}
+	return o.String()
+}
+
 // ParseBytes parses a size: a whole number with one of the units B, KiB, MiB, GiB and TiB. 0 needs no unit. The error
 // is an *errcode.Error.
 func ParseBytes(s string) (int64, error) {
 	n, f := parseBytes(s)
 	if f != fine {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("size %q %s", clip(s), f), bytesHint(s))
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("size %q %s", clip(s), f.describe(s)), bytesHint(s))
 	}
 	return n, nil
 }
@@ -81,7 +92,7 @@ func parseBytes(s string) (int64, outcome) {
 func ParseDuration(s string) (time.Duration, error) {
 	d, f := parseDuration(s)
 	if f != fine {
-		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("time %q %s", clip(s), f), durationHint(s))
+		return 0, errcode.New(errcode.BadSetting, fmt.Sprintf("time %q %s", clip(s), f.describe(s)), durationHint(s))
 	}
 	return d, nil
 }
@@ -158,11 +169,11 @@ func SettingError(key, value, bounds string) *errcode.Error {
 	every, timed := strings.CutPrefix(value, "interval:")
 	if key == "sync" && timed || strings.HasSuffix(key, ".time") {
 		if _, f := parseDuration(every); f == noUnit || f == unknownUnit {
-			what, hint = f.String(), durationHint(every)+": "+hint
+			what, hint = f.describe(every), durationHint(every)+": "+hint
 		}
 	} else if strings.HasSuffix(key, ".bytes") { // which may be plain numbers, too
 		if _, f := parseBytes(value); f == unknownUnit {
-			what, hint = f.String(), bytesHint(value)+": "+hint
+			what, hint = f.describe(value), bytesHint(value)+": "+hint
 		}
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s=%s %s", key, clip(value), what), hint)

@@ -78,6 +78,7 @@ func run(args, env []string, stderr io.Writer) int {
 	if w := secretWarning(cfg.Cluster.SecretFile, secrets.Current); w != "" {
 		cfg.Warnings = append(cfg.Warnings, w)
 	}
+	cfg.Warnings = append(cfg.Warnings, server.AdminWarnings(cfg.Auth)...)
 	if secrets.Changing {
 		cfg.Warnings = append(cfg.Warnings, "the secret of cluster.old_secret_file is still accepted; remove that key when all brokers run with the new secret")
 	}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/trunkline-mq/trunkline/server/internal/program/config"
 )
 
 // serviceDir has the configuration of an installed service.
@@ -27,6 +29,9 @@ func isForAnotherMachine(path string) bool {
 // secretWarning names the invisible bytes that an editor may have added to a secret, or returns "". They stay part of the
 // secret, because other brokers may have the same file.
 func secretWarning(path string, secret []byte) string {
+	if utf8.Valid(secret) && config.NamesVariable(string(secret)) {
+		return fmt.Sprintf("cluster.secret_file %s seems to name a variable, which is not replaced; write the secret itself", path)
+	}
 	const mark = "\uFEFF"
 	var stray []string
 	if bytes.HasPrefix(secret, []byte("\xff\xfe")) || bytes.HasPrefix(secret, []byte("\xfe\xff")) {

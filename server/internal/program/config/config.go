@@ -170,7 +170,7 @@ type loader struct {
 	home     home
 	bridges  *yaml.Node // value of the key in the file; may be nil
 
-	untrimmed string // the value of data before a CR was taken off; empty: it is not from a flag or variable
+	formerData string // the value of data as earlier versions have read it: with its CR, or as a number
 }
 
 func newLoader() *loader {
@@ -179,7 +179,7 @@ func newLoader() *loader {
 }
 
 func (l *loader) fault(format string, args ...any) {
-	l.faults = append(l.faults, fmt.Sprintf(format, args...))
+	l.faults = append(l.faults, withoutLogins(fmt.Sprintf(format, args...)))
 }
 
 func loadAll(args, env []string) (Config, *loader, error) {
@@ -264,7 +264,7 @@ func (l *loader) readFlags(flags *pflag.FlagSet) {
 // a CR at its end.
 func (l *loader) set(name, value, origin string) {
 	if name == "data" {
-		l.untrimmed = value
+		l.formerData = value
 	}
 	value = strings.TrimSuffix(value, "\r")
 	l.values.Set(name, value)
@@ -312,6 +312,7 @@ func (l *loader) apply(c *Config) {
 	l.applyEtcd(&c.Etcd)
 	l.applyTLS(c)
 	l.checkAuth(c)
+	l.warnOfVariables(c)
 	if l.sound(sessionKey, zookeeperSessionKey) {
 		l.applySession(c)
 	}

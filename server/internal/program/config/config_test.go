@@ -231,7 +231,7 @@ func TestFaults(t *testing.T) {
 		{"unknown key far from all", "xyzzyplugh: 1\n", nil, nil, "unknown key xyzzyplugh"},
 		{"a key with a dash", "broker-id: 1\n", nil, nil, "did you mean broker_id?"},
 		{"a group as a value", "limits: 5\n", nil, nil, "limits is a group of keys"},
-		{"a value as a group", "data:\n  dir: /x\n", nil, nil, "unknown key data.dir"},
+		{"a value as a group", "data:\n  dir: /x\n", nil, nil, "data is not one text"},
 		{"a key that is not built", "zookeeper: {tls: true}\n", nil, nil, "unknown key zookeeper.tls"},
 		{"a certificate without a key", "tls: {cert_file: /c}\n", nil, nil, "need each other"},
 		{"authorities without a certificate", "tls: {ca_file: /c}\n", nil, nil, "does nothing without tls.cert_file"},
@@ -262,7 +262,7 @@ func TestFaults(t *testing.T) {
 		{"a number out of range", "topics: {defaults: {partitions: 2049}}\n", nil, nil, "not a whole number from 1 to 2048"},
 		{"no whole number", "limits: {connections: 1.5}\n", nil, nil, "not a whole number"},
 		{"no truth", "topics: {auto_create: maybe}\n", nil, nil, "neither true nor false"},
-		{"a list as a value", "data: [a, b]\n", nil, nil, "where one value belongs"},
+		{"a list as a value", "data: [a, b]\n", nil, nil, "is not one text"},
 		{"a value as a list", "subjects: {live: 5}\n", nil, nil, "is no list"},
 		{"a number as a subject", "subjects: {live: [5]}\n", nil, nil, "not a subject"},
 		{"no subject", "subjects: {live: [\"a..b\"]}\n", nil, nil, "is no subject"},
@@ -497,15 +497,17 @@ func TestDataRefusesPathsThatNothingExpands(t *testing.T) {
 	}
 }
 
-func TestSecondDocumentIsReported(t *testing.T) {
+func TestSecondDocumentIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
 		"listen: h:1\n---\nlog: {level: warn}\n": ":3: a second YAML document begins here",
+		"listen: h:1\n---\n---\nauth: {}\n":      ":4: a second YAML document begins here",
+		"listen: h:1\n---\nauth: [\n":            ":3: a second YAML document begins here",
 		"---\nlisten: h:1\n---\n":                "",
 		"---\nlisten: h:1\n...\n":                "",
 		"listen: h:1\n---\n# nothing\n":          "",
 	} {
 		c, err := load(t, text, nil, nil)
-		if err != nil || c.Listen != "h:1" || len(c.Warnings) != min(len(want), 1) || !strings.Contains(strings.Join(c.Warnings, ""), want) {
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, %q", text, err, c.Warnings)
 		}
 	}

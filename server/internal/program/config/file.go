@@ -2,7 +2,9 @@ package config
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -70,7 +72,7 @@ func (l *loader) readText(path string, text []byte) {
 		return
 	}
 	if line := secondDocument(text); line > 0 {
-		l.warnings = append(l.warnings, fmt.Sprintf("%s:%d: a second YAML document begins here and is not read; remove the line --- in front of it", path, line))
+		l.fault("%s:%d: a second YAML document begins here and would not be read; remove the line --- in front of it", path, line)
 	}
 	faults := len(l.faults)
 	defer func() {
@@ -92,14 +94,18 @@ func (l *loader) readText(path string, text []byte) {
 // secondDocument returns the first line with content behind the first YAML document, 0 where there is none.
 func secondDocument(text []byte) int {
 	d := yaml.NewDecoder(bytes.NewReader(text))
-	var n yaml.Node
-	if err := d.Decode(&n); err != nil {
-		return 0
+	for count := 0; ; count++ {
+		var n yaml.Node
+		switch err := d.Decode(&n); {
+		case errors.Is(err, io.EOF):
+			return 0
+		case err != nil: // the first document is valid
+			separator := max(bytes.LastIndex(text, []byte("\n---")), bytes.LastIndex(text, []byte("\n...")))
+			return bytes.Count(text[:separator+1], []byte("\n")) + 2
+		case count > 0 && n.Kind != 0 && resolved(&n).Tag != "!!null":
+			return resolved(&n).Line
+		}
 	}
-	if err := d.Decode(&n); err != nil || n.Kind == 0 || resolved(&n).Tag == "!!null" {
-		return 0
-	}
-	return resolved(&n).Line
 }
 
 func (r *fileReader) faultAt(line int, format string, args ...any) {
@@ -120,7 +126,7 @@ func resolved(n *yaml.Node) *yaml.Node {
 // group reads the keys of a mapping. Its nesting is bounded by that of the keys there are.
 func (r *fileReader) group(prefix string, n *yaml.Node) {
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		name, value := prefix+strings.ToLower(n.Content[i].Value), resolved(n.Content[i+1])
+		name, value := prefix+keyName(n.Content[i]), resolved(n.Content[i+1])
 		line := n.Content[i].Line
 		if first, twice := r.line[name]; twice && !r.known(name) && r.isGroup(name) {
 			r.faultAt(line, "%s is there twice, first in line %d; put its keys together", name, first)
@@ -132,6 +138,15 @@ func (r *fileReader) group(prefix string, n *yaml.Node) {
 		r.line[name] = line
 		r.key(name, line, value)
 	}
+}
+
+// keyName leaves out a value that has become part of its key for lack of a blank, because it may be a secret.
+func keyName(n *yaml.Node) string {
+	name := strings.ToLower(n.Value)
+	if end := strings.IndexAny(name, ":="); end >= 0 {
+		return name[:end+1]
+	}
+	return name
 }
 
 // deepest is how deep the keys nest, with one to spare for a fault to be named.
@@ -148,6 +163,8 @@ func (r *fileReader) key(name string, line int, value *yaml.Node) {
 		r.value(name, line, value)
 	case r.known(name) && null:
 		r.faultAt(line, "%s has no value; write one, or leave the key out", name)
+	case r.takesText(name):
+		r.text(name, line, value)
 	case mapping && len(value.Content) > 0 && strings.Count(name, ".") < deepest:
 		r.group(name+".", value)
 	case r.isGroup(name) && (null || mapping): // all its keys are commented out
@@ -168,9 +185,7 @@ func (r *fileReader) value(name string, line int, n *yaml.Node) {
 		r.faultAt(line, "%s cannot be read: %s", name, strings.TrimPrefix(err.Error(), "yaml: "))
 		return
 	}
-	if n.Kind == yaml.ScalarNode && value != nil && (name == "etcd.user" || name == "etcd.password") { // even if it looks like a number
-		value = n.Value
-	} else if warning := octalWarning(name, n, value); warning != "" {
+	if warning := octalWarning(name, n, value); warning != "" {
 		r.warnings = append(r.warnings, fmt.Sprintf("%s:%d: %s", r.path, line, warning))
 	}
 	if n.Tag == "!!timestamp" || n.Tag == "!!float" {
@@ -179,6 +194,29 @@ func (r *fileReader) value(name string, line int, n *yaml.Node) {
 	if name == bridgesKey {
 		r.bridges = n
 	}
+	r.store(name, line, value)
+}
+
+// takesText reports whether the value of a key is free text, such as a name, a path or a password.
+func (l *loader) takesText(name string) bool {
+	return name == "data" || slices.ContainsFunc(l.keys, func(k key) bool { return k.name == name && k.def == "" })
+}
+
+// text reads a value as it was typed, also if it looks like a number. A fault does not repeat it.
+func (r *fileReader) text(name string, line int, n *yaml.Node) {
+	isTagged := n.Style&yaml.TaggedStyle != 0 && n.Tag != "!!str"
+	if n.Kind != yaml.ScalarNode || isTagged {
+		r.faultAt(line, "%s is not one text; a value that begins with {, [ or ! needs quotes", name)
+		return
+	}
+	var number int64
+	if name == "data" && n.Tag == "!!int" && n.Decode(&number) == nil {
+		r.formerData = fmt.Sprint(number)
+	}
+	r.store(name, line, n.Value)
+}
+
+func (r *fileReader) store(name string, line int, value any) {
 	r.values.Set(name, value)
 	r.origin[name] = r.path + ":" + strconv.Itoa(line)
 	r.inFile[name] = true

@@ -27,7 +27,7 @@ func (h home) path(name, path string, fault func(format string, args ...any)) st
 // directory named "~" or one whose name ends in a CR.
 func (l *loader) applyData(c *Config) {
 	c.Data = l.home.path("data", c.Data, l.fault)
-	for _, literal := range []string{fmt.Sprint(l.values.Get("data")), l.untrimmed} {
+	for _, literal := range []string{fmt.Sprint(l.values.Get("data")), l.formerData} {
 		if literal == "" || literal == c.Data || filepath.Clean(literal) == filepath.Clean(c.Data) {
 			continue
 		}

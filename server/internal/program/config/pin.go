@@ -46,9 +46,6 @@ func (p Pin) Enter(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if secondDocument(text) > 0 {
-		return nil, errLayout
-	}
 	if text, err = p.edit(text, before.Dir == ""); err != nil {
 		return nil, err
 	}

@@ -31,8 +31,6 @@ func Show(args, env []string, origin bool) (string, error) {
 			e.value = k.shown(text)
 		} else if k.name == bridgesKey {
 			e.value = withoutSecrets(e.value)
-		} else if k.shown("x") == hidden { // a password of digits
-			e.value = hidden
 		}
 		if origin {
 			if e.origin = l.origin[k.name]; e.origin == "" {

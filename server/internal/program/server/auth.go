@@ -4,6 +4,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -31,6 +32,20 @@ func AdminPassword(a config.Auth) (string, error) {
 	return first, nil
 }
 
+var errVariable = errors.New("auth.admin_password or its file names a variable, which is not replaced, so no user is created from it; " +
+	"write the password itself, or set TRUNKLINE_AUTH_ADMIN_PASSWORD")
+
+// AdminWarnings returns the probable mistakes in the password of auth.admin.
+func AdminWarnings(a config.Auth) []string {
+	switch password, _ := AdminPassword(a); { // a start reports the error if it needs the password
+	case config.NamesVariable(password):
+		return []string{errVariable.Error() + "; if the user has that text as its password, run trunkline user passwd"}
+	case password != strings.TrimSpace(password):
+		return []string{"auth.admin_password or its file has a blank or other white space at an end, which is part of the password"}
+	}
+	return nil
+}
+
 // addFirstAdmin adds auth.admin if there are no users. After an error the server must not serve, because it would be open.
 func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access.Set) error {
 	if a.Admin == "" || !users.IsEmpty() && users != access.OnlyLocal {
@@ -39,6 +54,9 @@ func (s *Server) addFirstAdmin(ctx context.Context, a config.Auth, users *access
 	password, err := AdminPassword(a)
 	if err != nil {
 		return err
+	}
+	if config.NamesVariable(password) {
+		return errVariable
 	}
 	if err := s.service.AddFirstAdmin(ctx, a.Admin, password); err != nil {
 		return fmt.Errorf("auth.admin cannot be added: %s; or start without that key", err.Text())
