@@ -1,6 +1,7 @@
 package program
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,7 @@ type readFlags struct {
 
 const formatHelp = "The --format pattern has %t topic, %p partition, %o offset, %v value, %k key, %h headers, %d time, %T time in\n" +
 	"milliseconds, %S and %K for the lengths of value and key (-1: null), %% for %, and " +
-	`\n \t \0 \xNN. No newline is added.`
+	`\n \t \0 \xNN. No newline is added.` + "\nOn a terminal, the control characters of records are escaped."
 
 func (f *readFlags) declare(cmd *cobra.Command, count int, what string) {
 	cmd.Flags().IntVarP(&f.count, "count", "c", count, what)
@@ -46,7 +47,7 @@ func (f *readFlags) printer(a *app, cmd *cobra.Command) (*printer, error) {
 	if cmd.Flags().Changed("count") && f.count < 1 {
 		return nil, fmt.Errorf("-c %d is less than 1", f.count)
 	}
-	p := &printer{app: a, positions: newPositions()}
+	p := &printer{app: a, positions: newPositions(), onTerminal: a.terminal(a.streams.out)}
 	if cmd.Flags().Changed("format") {
 		if a.json {
 			return nil, errors.New("--format and --json are two forms; leave one of them out")
@@ -168,16 +169,17 @@ func (s *positions) addresses() []string {
 // printer prints records.
 type printer struct {
 	*app
-	format    *format.Format // nil: the value and a line end
-	names     []string       // topics, subjects and patterns of the command
-	left      int            // records still to print
-	bounded   bool
-	end       *address.Position // the value of --until; nil: none; never Ago
-	open      map[place]bool    // of follow, with end: whether records of a partition are still wanted
-	positions positions
-	unread    []place // partitions that were skipped because they are offline
-	scratch   []byte
-	exact     *exact.Reader // for JSON; nil before the first record
+	format     *format.Format // nil: the value and a line end
+	names      []string       // topics, subjects and patterns of the command
+	left       int            // records still to print
+	bounded    bool
+	onTerminal bool
+	end        *address.Position // the value of --until; nil: none; never Ago
+	open       map[place]bool    // of follow, with end: whether records of a partition are still wanted
+	positions  positions
+	unread     []place // partitions that were skipped because they are offline
+	scratch    []byte
+	exact      *exact.Reader // for JSON; nil before the first record
 }
 
 // placeOf returns the place from which to read on after a record. For the record of a subject this is the subject,
@@ -210,6 +212,8 @@ func (p *printer) print(ctx context.Context, c *trunkline.Client, r *trunkline.R
 func (p *printer) printStored(r *trunkline.Record) (bool, error) {
 	var err error
 	switch {
+	case p.onTerminal:
+		_, err = p.out.Write(p.visible(r))
 	case p.json:
 		err = p.printJSON(r)
 	case p.format != nil:
@@ -228,6 +232,19 @@ func (p *printer) printStored(r *trunkline.Record) (bool, error) {
 	}
 	p.left--
 	return !p.bounded || p.left > 0, err
+}
+
+// visible returns the output for a record without codes that control a terminal.
+func (p *printer) visible(r *trunkline.Record) []byte {
+	switch {
+	case p.json:
+		var text bytes.Buffer
+		_ = encodeTo(&text, r) // texts and numbers: this cannot fail
+		return format.AppendVisible(nil, text.Bytes())
+	case p.format != nil:
+		return p.format.AppendVisible(nil, r)
+	}
+	return append(format.AppendVisible(nil, r.Value), '\n')
 }
 
 // stored returns a record with its headers as they are stored, which their delivery may have changed.

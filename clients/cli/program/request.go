@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trunkline-mq/trunkline/clients/cli/format"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
@@ -90,6 +91,8 @@ func (a *app) request(ctx context.Context, c *trunkline.Client, subject string, 
 			return err
 		case a.json:
 			_ = a.printJSON(r) // Flush returns the error
+		case a.terminal(a.streams.out):
+			fmt.Fprintf(a.out, "%s\n", format.AppendVisible(nil, r.Value))
 		default:
 			fmt.Fprintf(a.out, "%s\n", r.Value)
 		}
