@@ -330,7 +330,7 @@ func (p *Parser) takePayload(c *Command, end int) (bool, error) {
 	}
 	total := parseSize(c.Args[len(c.Args)-1])
 	if total < 0 {
-		return false, badSize(fmt.Sprintf("%q is not a size", echo(c.Args[len(c.Args)-1])), row.usage)
+		return false, badSize(fmt.Sprintf("%q is not a size", echo(c.Args[len(c.Args)-1])), sizeHint(c.Verb))
 	}
 	header := 0
 	if sizes == 2 {
@@ -437,6 +437,13 @@ func badArgs(v Verb, what string) *errcode.Error {
 }
 
 func badSize(what, hint string) error { return errcode.New(errcode.BadSize, what, hint) }
+
+func sizeHint(v Verb) string {
+	if v == Pub {
+		return v.Usage() + ", or SEND <address> <text>"
+	}
+	return v.Usage()
+}
 
 // echo limits how much of a peer's input is repeated in an error.
 func echo(b []byte) []byte { return b[:min(len(b), 64)] }
