@@ -82,8 +82,7 @@ func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error)
 	slices.SortFunc(all.Replicas, func(a, b answer.ReplicaLag) int { return cmp.Compare(b.Lag, a.Lag) })
 	var err *errcode.Error
 	if len(unanswered) > 0 {
-		err = errcode.New(errcode.StorageUnavailable, "the numbers lack what these brokers have: "+strings.Trim(fmt.Sprint(unanswered), "[]"),
-			"they are down, slow, or have an earlier version")
+		err = c.svc.errUnanswered(unanswered)
 	}
 	return c.describableActivity(all), err
 }
@@ -187,4 +186,18 @@ func (s *Service) ownGroups(ctx context.Context, earlier []answer.Summary) []ans
 		return all
 	}
 	return earlier
+}
+
+// errUnanswered explains why the numbers of some brokers are missing.
+func (s *Service) errUnanswered(ids []int32) *errcode.Error {
+	view, _ := s.opt.Broker.View()
+	var reasons []string
+	for _, id := range ids {
+		state := "is down"
+		if slices.ContainsFunc(view.Members, func(m broker.Member) bool { return m.ID == id && m.Runs() }) {
+			state = "does not answer"
+		}
+		reasons = append(reasons, fmt.Sprint("broker ", id, " ", state))
+	}
+	return errcode.New(errcode.StorageUnavailable, strings.Join(reasons, " and ")+", so the numbers are too low", "trunkline cluster info shows the brokers")
 }

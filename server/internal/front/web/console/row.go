@@ -31,10 +31,13 @@ type row struct {
 	Headers    []header
 	Bytes      int
 	IsCut      bool
+	Removal    string // how a key of a bucket has ended with this record; may be empty
 	Cause      string // of a dead letter
 	group      string // of a dead letter
 	order      int64  // the largest timestamp so far in its partition
 }
+
+var removals = map[string]string{"DEL": "deleted", "PURGE": "purged", "MaxAge": "expired"}
 
 type header struct{ Name, Value string }
 
@@ -54,6 +57,8 @@ func (w row) fill(r *record.Record, bytesMax int) row {
 	for _, h := range r.Headers {
 		w.Bytes += len(h.Key) + len(h.Value)
 		switch string(h.Key) {
+		case "KV-Operation", "Nats-Marker-Reason":
+			w.Removal = removals[string(h.Value)]
 		case "Dead-Letter-Cause":
 			w.Cause = line(h.Value, 2*lineBytes)
 		case "Dead-Letter-Group":
@@ -80,7 +85,8 @@ func contentOf(b []byte, bytesMax int) *content {
 	case !isText:
 		c.Format, c.Text = "hex", hex.Dump(shown)
 	case len(shown) == len(b) && isShallow(b) && json.Indent(&indented, b, "", "  ") == nil:
-		c.Format, c.Text = "JSON", indented.String()
+		c.Format, c.Text = "JSON", string(withLetters(indented.Bytes()))
+		c.Line = line(withLetters(b), lineBytes)
 	}
 	return c
 }

@@ -42,7 +42,14 @@ type sessions struct {
 // cookieOf returns the session cookie without a value. Its name has the port, because brokers on one host share cookies.
 func cookieOf(r *http.Request) *http.Cookie {
 	_, port, _ := net.SplitHostPort(r.Host)
-	return &http.Cookie{Name: "trunkline-session" + port, Path: "/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteLaxMode}
+	return &http.Cookie{Name: "trunkline-session" + port, Path: "/", HttpOnly: true, Secure: usesHTTPS(r), SameSite: http.SameSiteLaxMode}
+}
+
+// usesHTTPS reports whether the browser uses TLS, also if a proxy ends it.
+func usesHTTPS(r *http.Request) bool {
+	header := func(name string) string { return strings.ToLower(r.Header.Get(name)) }
+	return r.TLS != nil || strings.HasPrefix(header("Origin"), "https:") || strings.HasPrefix(header("X-Forwarded-Proto"), "https") ||
+		strings.Contains(header("Forwarded"), "proto=https")
 }
 
 func keyOf(r *http.Request) sessionKey {

@@ -133,7 +133,8 @@ func (s *stream) search() (update, *errcode.Error) {
 		return update{}, err
 	}
 	q := records.Query{
-		Topic: s.r.PathValue("name"), Partition: id, From: cmp.Or(form.Get("after"), position(form.Get("from"))), Key: bytesOrNil(form.Get("key")), Text: form.Get("text"),
+		Topic: s.r.PathValue("name"), Partition: id, From: cmp.Or(form.Get("after"), position(form.Get("from"))),
+		Selects: newSearch(form.Get("key"), form.Get("text")).selects,
 	}
 	var scanned int64 // by the finished reads
 	found, sent, warning := 0, 0, ""

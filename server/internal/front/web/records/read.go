@@ -43,11 +43,16 @@ type Query struct {
 	Text      string        // only records with these bytes in their key, their value or the value of a header
 	Limit     int           // 0: LimitDefault for Read, and none for Follow
 
+	// Selects replaces Key and Text, unless it is nil.
+	Selects func(*record.Record) bool
 	// Progress is called several times a second during a Read, with the page so far. It may be nil.
 	Progress func(Page)
 }
 
 func (q *Query) selects(r *record.Record) bool {
+	if q.Selects != nil {
+		return q.Selects(r)
+	}
 	if q.Key != nil && (r.Key == nil || !bytes.Equal(r.Key, q.Key)) {
 		return false
 	}

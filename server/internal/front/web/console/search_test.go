@@ -1,0 +1,40 @@
+package console
+
+import (
+	"net/http/httptest"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+func TestSearchFindsWhatIsShown(t *testing.T) {
+	r := &record.Record{Key: []byte{0, 2, 0x57}, Value: []byte(`"\u5f20三 \uD83D\ude00 \\u0041 \u0022\u001b\ud83d"`)}
+	shown := row{}.fill(r, listedBytes)
+	if want := `"张三 😀 \\u0041 \u0022\u001b\ud83d"`; shown.Value.Text != want || shown.Value.Line != want {
+		t.Errorf("the value is shown as %+v", shown.Value)
+	}
+	for input, want := range map[[2]string]bool{
+		{shown.Key.Line, ""}: true, {"", "张三"}: true, {"", `\u5f20`}: true, {"", "0x0257"}: true, {"0x0257", ""}: false, {shown.Key.Line, "A"}: false,
+	} {
+		if got := newSearch(input[0], input[1]).selects(r); got != want {
+			t.Errorf("%q: %t", input, got)
+		}
+	}
+}
+
+func TestRowMarksTheDeletionOfAKey(t *testing.T) {
+	r := &record.Record{Headers: []record.Header{{Key: []byte("KV-Operation"), Value: []byte("DEL")}}}
+	if got := (row{}).fill(r, listedBytes).Removal; got != "deleted" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestCookieIsSecureBehindAProxyWithTLS(t *testing.T) {
+	for header, want := range map[[2]string]bool{{"Origin", "https://a"}: true, {"X-Forwarded-Proto", "https"}: true, {"Origin", "http://a"}: false} {
+		r := httptest.NewRequest("POST", "/login", nil)
+		r.Header.Set(header[0], header[1])
+		if got := cookieOf(r).Secure; got != want {
+			t.Errorf("%q: %t", header, got)
+		}
+	}
+}
