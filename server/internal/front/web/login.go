@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
@@ -82,9 +84,24 @@ func FaultOf(err *errcode.Error) Fault {
 }
 
 // Fail answers a request with an error in JSON.
-func Fail(w http.ResponseWriter, _ *http.Request, err *errcode.Error) {
+func Fail(w http.ResponseWriter, r *http.Request, err *errcode.Error) {
+	if AcceptsEvents(r) && err.Code.Retriable() { // a browser's EventSource gives up after any other status than 200
+		protect(w.Header())
+		w.Header().Set("Content-Type", EventStream)
+		text, _ := json.Marshal(FaultOf(err))                     // texts: this cannot fail
+		_, _ = fmt.Fprintf(w, "event: error\ndata: %s\n\n", text) // fails only if the client has gone
+		return
+	}
 	status, err := Status(w, err)
 	WriteJSON(w, status, map[string]Fault{"error": FaultOf(err)})
+}
+
+// EventStream is the media type of server-sent events.
+const EventStream = "text/event-stream"
+
+// AcceptsEvents reports whether a request asks for server-sent events.
+func AcceptsEvents(r *http.Request) bool {
+	return r.Method == http.MethodGet && slices.ContainsFunc(r.Header.Values("Accept"), func(types string) bool { return strings.Contains(types, EventStream) })
 }
 
 // WriteJSON answers a request with one line of JSON.

@@ -120,6 +120,7 @@ func (c *call) decode(into any, example string) *errcode.Error {
 	if fault != nil {
 		return fault
 	}
+	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	in := json.NewDecoder(bytes.NewReader(data))
 	in.DisallowUnknownFields()
 	err := in.Decode(into)

@@ -408,6 +408,7 @@ components:
         plan: {$ref: "#/components/schemas/Plan"}
         partitions: {type: array, nullable: true, items: {$ref: "#/components/schemas/Partition"}}
         live: {type: boolean}
+        ignored: {type: array, items: {type: string}}
     Offsets:
       type: object
       required: [topic, partitions]

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -34,8 +33,6 @@ func publish(c *call) *errcode.Error {
 	return err
 }
 
-const eventStream = "text/event-stream"
-
 func read(c *call) *errcode.Error {
 	id, badPartition := c.partition()
 	limit, badLimit := c.number("limit", 1)
@@ -43,8 +40,7 @@ func read(c *call) *errcode.Error {
 		return err
 	}
 	q := records.Query{Topic: c.r.PathValue("topic"), Partition: id, From: c.query.Get("from"), Key: c.key(), Text: c.query.Get("text"), Limit: max(0, limit)}
-	accepts := slices.ContainsFunc(c.r.Header.Values("Accept"), func(types string) bool { return strings.Contains(types, eventStream) })
-	if c.flag("follow") || accepts && !c.query.Has("follow") {
+	if c.flag("follow") || web.AcceptsEvents(c.r) && !c.query.Has("follow") {
 		q.From = cmp.Or(c.r.Header.Get("Last-Event-ID"), q.From)
 		return follow(c, q)
 	}
@@ -113,7 +109,7 @@ type stream struct {
 func (s *stream) send(e records.Event) error {
 	if !s.begun {
 		s.begun = true
-		s.w.Header().Set("Content-Type", eventStream)
+		s.w.Header().Set("Content-Type", web.EventStream)
 		s.w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	}
 	var text []byte
