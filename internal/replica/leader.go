@@ -73,6 +73,9 @@ func (e Publish) apply(r *Replica, now time.Time) error {
 
 // CanPublish returns nil if the replica can append records now. After an error, they were certainly not written.
 func (r *Replica) CanPublish(now time.Time, acks Acks) error {
+	if r.needsLease(acks) && !now.Before(r.lease) {
+		acks = AcksAll // see answerSynced
+	}
 	switch {
 	case r.role == closed:
 		return ErrClosed

@@ -275,7 +275,7 @@ func (p *Partition) failure(err error) *errcode.Error {
 			"nothing was written; CLUSTER INFO shows which brokers are down")
 	case errors.Is(err, replica.ErrNoLease):
 		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("the leader of %s cannot reach the metadata store, and may have been replaced", p.Address()),
-			"nothing was written; try again, or use acks=all with two replicas in sync")
+			"nothing was written; try again when the store or a second replica is back")
 	case errors.Is(err, replica.ErrNotLeader):
 		return p.notLeader()
 	case errors.Is(err, logdir.ErrNoStore):
