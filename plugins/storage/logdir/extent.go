@@ -157,6 +157,9 @@ func (l *Log) placeBetween(s *segment, after, upTo int64) (place, bool) {
 // Place returns the offset of the first record and the size in bytes.
 func (e *Extent) Place() (record.Offset, int64) { return e.Base, e.Size }
 
+// End returns the offset after the last batch.
+func (e *Extent) End() record.Offset { return e.Next }
+
 // Release ends the use of the segment's file. Further calls have no effect.
 func (e *Extent) Release() {
 	if e.file != nil {

@@ -283,6 +283,14 @@ func ExtentOf(batches []byte) *Extent { return &Extent{record.Batch(batches).Bas
 // Place returns the offset of the first record and the size in bytes.
 func (e *Extent) Place() (record.Offset, int64) { return e.base, int64(len(e.bytes)) }
 
+// End returns the offset after the last batch.
+func (e *Extent) End() (end record.Offset) {
+	for b := record.Batch(e.bytes); len(b) > 0; b = b[b.Size():] {
+		end = b.NextOffset()
+	}
+	return end
+}
+
 // Release does nothing; the garbage collector frees the memory.
 func (e *Extent) Release() {}
 

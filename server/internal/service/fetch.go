@@ -44,6 +44,7 @@ type Part struct {
 	log         *commitlog.Partition // nil unless locate has found it
 	off         record.Offset
 	truncations uint64 // of the partition when off was resolved
+	isCut       bool   // the last read has left records out
 }
 
 // Fetch resolves the names in a request. Relative positions refer to nowMS.
@@ -113,7 +114,7 @@ func (f *Fetch) Run(stop, end <-chan struct{}) {
 		changed := f.client.svc.AccessChanged()
 		f.review()
 		size, after := f.gather(ctx)
-		if over || after == gatherAnswer || size >= f.Min {
+		if over || after == gatherAnswer || size >= min(f.Min, max(f.Max, 1)) {
 			return
 		}
 		f.Release()
@@ -202,12 +203,13 @@ const (
 )
 
 // gather reads the records that exist now. It reads at least one batch if there is one. Further batches must fit into
-// f.Max bytes.
+// f.Max bytes. As in Kafka, a part that its limit has cut adds that limit to size.
 //
 // A fetch holds one file descriptor for each partition with batches. If there are not enough descriptors, gather keeps
 // the partitions that it has read.
 func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 	room := f.copiedMax
+	unused := int64(0) // of the limits that have cut a part
 	for i := range f.Parts {
 		p := &f.Parts[i]
 		if p.Fault == "" && isClosed(p.topic.Gone()) {
@@ -232,8 +234,10 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				return size, gatherAnswer
 			case err != nil:
 				p.fail(errcode.From(err, errcode.StorageUnavailable))
-			case f.led && n > 0 && (p.InMemory || !p.log.IsInLastSegment(p.off)): // it may not have all that exists
+			case p.isCut && (!f.led || p.InMemory || !p.log.IsInLastSegment(p.off)): // a wait would add nothing to it
 				after = gatherAnswer
+			case p.isCut:
+				unused += max(limit-n, 0)
 			}
 			if size += n; p.InMemory {
 				room -= n
@@ -243,7 +247,7 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			after = gatherAnswer
 		}
 	}
-	return size, after
+	return size + unused, after
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -261,6 +265,7 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 	if to, truncated := p.log.TruncatedSince(p.truncations); truncated && p.off > to {
 		return 0, errcode.New(errcode.OffsetOutOfRange, "", "")
 	}
+	p.isCut = false
 	end := p.log.HighWatermark()
 	var e commitlog.Extent
 	var err error
@@ -283,8 +288,10 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 	_, size := e.Place()
 	if size > limit && !first {
 		e.Release()
+		p.isCut = true
 		return 0, nil
 	}
+	p.isCut = e.End() < end
 	p.Batches, p.HighWatermark, p.LogStart = e, end, p.log.Log().Stats().LogStart
 	return size, nil
 }

@@ -107,6 +107,8 @@ type Reader interface {
 type Extent interface {
 	// Place returns the offset of the first record and the size in bytes.
 	Place() (record.Offset, int64)
+	// End returns the offset after the last batch.
+	End() record.Offset
 	// SendTo sends the bytes to a connection. progress is called before each piece.
 	SendTo(nc syscall.Conn, progress func() error) error
 	// Reader returns the bytes for a connection that SendTo cannot use. It is valid until Release.

@@ -99,6 +99,7 @@ type countedExtent struct {
 	fails bool
 }
 
+func (h countedExtent) End() record.Offset            { return 1 }
 func (h countedExtent) Place() (record.Offset, int64) { return 0, 1 }
 
 func (h countedExtent) Reader() io.Reader { return strings.NewReader("") }
