@@ -30,6 +30,8 @@ type Topic struct {
 	// Live means that the server's configuration has since made the topic's name a live subject. Its records are kept,
 	// but new messages go only to current subscribers, and a Producer gets an error.
 	Live bool `json:"live,omitempty"`
+	// Ignored lists the configurations that Kafka's clients have set, and that lack their effect here, as name=value.
+	Ignored []string `json:"ignored,omitempty"`
 	// Error is set instead of the other fields if the server could not read them.
 	Error errcode.Code `json:"error,omitempty"`
 }

@@ -5,11 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"runtime"
-	"sync"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
-	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
@@ -18,58 +15,37 @@ import (
 // CheckBatches validates a client's batches before they are written. They must be complete and undamaged, have
 // consecutive offsets, and use no transactions. It returns the number of offsets that they need.
 func CheckBatches(b []byte, messageBytes int) (int32, *errcode.Error) {
-	return checkBatches(b, messageBytes, "")
+	return BatchRules{BytesMax: messageBytes}.Check(context.Background(), b)
 }
 
-// CheckBatchesFor is CheckBatches with the settings of a topic. If that is compacted, each record needs a key.
-func CheckBatchesFor(b []byte, topic string, set *setting.Topic) (int32, *errcode.Error) {
-	if !set.IsCompacted() {
-		topic = ""
-	}
-	return checkBatches(b, set.MessageBytes, topic)
+// BatchRules are what a topic and a protocol require of batches, beyond CheckBatches.
+type BatchRules struct {
+	BytesMax int // of one batch, as it is sent
+	// OpensAll also checks compressed records that no rule concerns, and limits each to 16 MiB or BytesMax.
+	OpensAll bool
+	// Record returns why a record is refused; nil: none is. It may get a record twice.
+	Record func(*record.Record) *errcode.Error
 }
 
-// CheckOpened is CheckBatchesFor for one batch, whose records it also checks if they are compressed.
-func CheckOpened(ctx context.Context, b record.Batch, topic string, set *setting.Topic) (int32, *errcode.Error) {
-	limit := set.KafkaBatchBytes()
-	if b.Codec() == record.CodecNone || len(b) > limit || b.Check() != nil { // checkBatches reports the last two
-		if !set.IsCompacted() {
-			topic = ""
-		}
-		return checkBatches(b, limit, topic)
-	}
-	var err error
-	for _, lane := range lanes {
-		select {
-		case lane.turns <- struct{}{}:
-		case <-ctx.Done():
-			return 0, errcode.New(errcode.StorageUnavailable, "too many compressed batches wait for their check", "nothing was written; try again")
-		}
-		err = checkUnpacked(b, set.IsCompacted(), max(lane.recordMax, limit), lane.total)
-		if <-lane.turns; !errors.Is(err, codec.ErrTooLarge) {
-			break
-		}
-	}
-	if errors.Is(err, errNoKey) {
-		return 0, setting.KeyRequired(topic)
-	} else if err != nil {
-		return 0, badBatch(0, err)
-	}
-	return checkBatches(b, limit, "")
+// RecordFault names a refused record.
+type RecordFault struct {
+	Index int32 // in its batch
+	Err   *errcode.Error
 }
 
-// lanes limit the memory and the processors for compressed batches. Large ones are checked one at a time, so that they
-// delay no usual one.
-var lanes = []struct {
-	turns            chan struct{}
-	recordMax, total int // bytes
-}{
-	{make(chan struct{}, runtime.GOMAXPROCS(0)), 1 << 20, 8 << 20},
-	{make(chan struct{}, 1), 16 << 20, math.MaxInt},
-}
+// RecordFaults is the cause of an error from BatchRules.Record. It lists the first recordFaultsMax refused records of
+// a batch.
+type RecordFaults []RecordFault
 
-// checkBatches requires keys unless the name of the compacted topic is empty.
-func checkBatches(b []byte, messageBytes int, compacted string) (int32, *errcode.Error) {
+const recordFaultsMax = 10_000
+
+func (f RecordFaults) Error() string { return f[0].Err.Error() }
+
+// Unwrap returns the first error.
+func (f RecordFaults) Unwrap() error { return f[0].Err }
+
+// Check works like CheckBatches. ctx limits the wait for the memory in which compressed records are read.
+func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Error) {
 	if len(b) == 0 {
 		return 0, errcode.New(errcode.BadBatch, "PRODUCE carries no batch", "send at least one record batch")
 	}
@@ -79,17 +55,15 @@ func checkBatches(b []byte, messageBytes int, compacted string) (int32, *errcode
 		if err == nil && size > len(b)-at {
 			err = errors.New("it is cut off")
 		}
-		if err == nil && size > messageBytes {
-			return 0, errcode.New(errcode.TooLarge, fmt.Sprintf("batch of %d bytes exceeds the topic's message.bytes of %d", size, messageBytes),
+		if err == nil && size > rules.BytesMax {
+			return 0, errcode.New(errcode.TooLarge, fmt.Sprintf("batch of %d bytes exceeds the topic's message.bytes of %d", size, rules.BytesMax),
 				"send smaller batches, or raise the limit with TOPIC ALTER <topic> message.bytes=<size>")
 		}
 		if err != nil {
 			return 0, badBatch(at, err)
 		}
 		batch := record.Batch(b[at : at+size])
-		if err := checkBatch(batch, compacted != ""); errors.Is(err, errNoKey) {
-			return 0, setting.KeyRequired(compacted)
-		} else if err != nil {
+		if err := rules.checkBatch(ctx, batch); err != nil {
 			return 0, badBatch(at, err)
 		}
 		if batch.Epoch() == record.KeepOffsets { // only RESTORE may ask for that
@@ -116,70 +90,79 @@ const (
 )
 
 func badBatch(at int, err error) *errcode.Error {
+	if refusal, ok := errors.AsType[*errcode.Error](err); ok {
+		return errcode.Wrap(refusal.Code, err, refusal.What, refusal.Hint)
+	}
 	return errcode.Wrap(errcode.BadBatch, err, fmt.Sprintf("the batch at byte %d of the payload: %v", at, err),
 		"send Kafka record batches of magic 2")
 }
 
-var errNoKey = errors.New("a record has no key")
-
-func checkBatch(b record.Batch, keyed bool) error {
+func (rules BatchRules) checkBatch(ctx context.Context, b record.Batch) (err error) {
 	if err := b.Check(); err != nil {
 		return err
 	}
+	needsRecords := rules.Record != nil || b.MaxTimestamp() < 0
 	switch {
 	case b.Count() < 1 || b.Count() != b.LastDelta()+1:
 		return fmt.Errorf("%d records with a last offset delta of %d", b.Count(), b.LastDelta())
-	case b.MaxTimestamp() < 0 || keyed && b.Codec() != 0:
-		return checkUnpacked(b, keyed, int(codec.BatchLimit(len(b))), math.MaxInt)
-	case b.Codec() != 0:
-		return nil // only consumers decompress the records
-	case !keyed && b.IsUsual():
+	case b.Codec() == record.CodecNone && !needsRecords && b.IsUsual():
 		return nil
+	case b.Codec() == record.CodecNone:
+		return rules.checkRecords(b, 0, math.MaxInt)
+	case !needsRecords && !rules.OpensAll:
+		return nil // only consumers decompress the records
 	}
-	var r record.Record
-	it := record.NewIterator(b)
-	for want := b.BaseOffset(); ; want++ {
-		off, ok := it.Next(&r)
-		if !ok {
-			return it.Err()
-		}
-		if off != want {
-			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
-		}
-		if r.Timestamp > b.MaxTimestamp() || keyed && r.Key == nil {
-			return checkUnpacked(b, keyed, int(codec.BatchLimit(len(b))), math.MaxInt)
-		}
+	err = usualLane.run(ctx, func() error { return rules.checkRecords(b, usualRecordBytes, usualBatchBytes) })
+	if !errors.Is(err, codec.ErrTooLarge) {
+		return err
 	}
+	recordMax := int(codec.BatchLimit(len(b)))
+	if rules.OpensAll {
+		recordMax = max(largeRecordBytes, rules.BytesMax)
+	}
+	return largeLane.run(ctx, func() error { return rules.checkRecords(b, recordMax, math.MaxInt) })
 }
 
-// readers keeps the memory of the codecs between the calls of checkUnpacked.
-var readers = sync.Pool{New: func() any { return new(codec.Reader) }}
-
-// checkUnpacked is checkBatch that also reads compressed records. It raises a largest timestamp that is too low: some
-// libraries send -1, and reads by time would miss the batch. recordMax and total limit the bytes that it reads.
-func checkUnpacked(b record.Batch, keyed bool, recordMax, total int) error {
-	var r record.Record
-	records := readers.Get().(*codec.Reader)
+// checkRecords raises a largest timestamp that is too low: some libraries send -1, and reads by time would miss the
+// batch. recordMax and total limit the bytes that it unpacks.
+func (rules BatchRules) checkRecords(b record.Batch, recordMax, total int) error {
+	var faults RecordFaults
+	records := readers.Get().(*batchReader)
 	defer readers.Put(records)
 	records.Reset(b, recordMax)
+	r := &records.record
 	latest := b.MaxTimestamp()
-	for want := b.BaseOffset(); ; want++ {
-		off, ok := records.Next(&r)
+	for index := int32(0); len(faults) < recordFaultsMax; index++ {
+		off, ok := records.Next(r)
 		if !ok {
-			if latest > b.MaxTimestamp() {
-				b.SetMaxTimestamp(latest)
-			}
-			return records.Err()
+			break
 		}
-		if total -= record.EncodedBound(&r); total < 0 {
+		total -= record.EncodedBound(r)
+		if total < 0 {
 			return codec.ErrTooLarge
 		}
-		if off != want {
-			return fmt.Errorf("record %d has offset delta %d", want-b.BaseOffset(), off-b.BaseOffset())
-		}
-		if keyed && r.Key == nil {
-			return errNoKey
+		if delta := off - b.BaseOffset(); delta != record.Offset(index) {
+			return fmt.Errorf("record %d has offset delta %d", index, delta)
 		}
 		latest = max(latest, r.Timestamp)
+		if rules.Record == nil {
+			continue
+		}
+		switch err := rules.Record(r); {
+		case err != nil && err.Code == errcode.NotAllowed: // each refusal is audited
+			return err
+		case err != nil:
+			faults = append(faults, RecordFault{index, err})
+		}
 	}
+	if err := records.Err(); err != nil {
+		return err
+	}
+	if len(faults) > 0 {
+		return faults
+	}
+	if latest > b.MaxTimestamp() {
+		b.SetMaxTimestamp(latest)
+	}
+	return nil
 }

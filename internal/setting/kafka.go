@@ -15,6 +15,13 @@ import (
 
 // The settings decide what a topic does. Topic.Kafka only adds what Kafka's clients expect to read back: which keys they
 // have set, values beyond the range of a setting, and keys without an effect. An entry counts while its setting agrees.
+// The exception is TimeLimits, which exists only there.
+
+// Kafka has the configurations that Kafka's clients have set. See KafkaConfigs.
+type Kafka struct {
+	Query      string     // as in a URL
+	TimeLimits TimeLimits // derived from it
+}
 
 // kafkaBytesMax limits Topic.Kafka, because values in the metadata store should be below 4 KiB.
 const kafkaBytesMax = 2000
@@ -24,7 +31,7 @@ type KafkaConfig struct {
 	Name, Value string
 	Default     string
 	BrokerName  string // of the default; may be empty
-	Setting     string // that it stands for; empty: it has no effect
+	Setting     string // that it stands for, or "kafka" for TimeLimits; empty: it has no effect
 	Type        KafkaType
 	IsSet       bool
 }
@@ -35,6 +42,9 @@ func (t *Topic) KafkaConfigs() (all []KafkaConfig) {
 	for i := range kafkaKeys {
 		k := &kafkaKeys[i]
 		c := KafkaConfig{Name: k.name, Default: k.defaultFor(t), BrokerName: k.broker, Setting: k.setting, Type: k.kind}
+		if k.limitsTime() {
+			c.Setting = "kafka"
+		}
 		if c.Value, c.IsSet = set[k.name]; !c.IsSet {
 			c.Value = c.Default
 		}
@@ -44,6 +54,31 @@ func (t *Topic) KafkaConfigs() (all []KafkaConfig) {
 	}
 	slices.SortFunc(all, func(a, b KafkaConfig) int { return strings.Compare(a.Name, b.Name) })
 	return all
+}
+
+// Ignored returns the configurations, each as name=value, that are stored but do not apply as they would in Kafka.
+func (t *Topic) Ignored() (all []string) {
+	if t.Kafka.Query == "" {
+		return nil
+	}
+	for name, value := range t.kafkaStored() {
+		k, _ := findKafkaKey(name)
+		switch {
+		case k.setting == "" && !k.limitsTime() && value != k.initial:
+			all = append(all, name+"="+value)
+		case k.applies(t) && isClamped(number(value), number(k.get(t))):
+			all = append(all, fmt.Sprintf("%s=%s (%s applies)", name, value, k.get(t)))
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
+// isClamped reports whether a setting has another number than was given. Negative and huge numbers all mean no limit.
+func isClamped(given, applied int64) bool {
+	usual := int64(Defaults().MessageBytes)
+	isUsualBatch := applied == usual+batchOverhead && given >= usual
+	return given != applied && given >= 0 && given < timeMax.Milliseconds() && !isUsualBatch
 }
 
 func (k *kafkaKey) defaultFor(t *Topic) string {
@@ -63,7 +98,7 @@ func (k *kafkaKey) applies(t *Topic) bool {
 // kafkaStored returns the entries of t.Kafka that the settings agree with.
 func (t *Topic) kafkaStored() map[string]string {
 	all := make(map[string]string)
-	stored, _ := url.ParseQuery(t.Kafka) // readKafka has checked it
+	stored, _ := url.ParseQuery(t.Kafka.Query) // readKafka has checked it
 	for name, values := range stored {
 		k, _ := findKafkaKey(name)
 		if with := *t; k.applies(t) {
@@ -89,7 +124,7 @@ func (t *Topic) kafkaSet() map[string]string {
 }
 
 func (t *Topic) kafkaText() string {
-	if t.Kafka == "" {
+	if t.Kafka.Query == "" {
 		return ""
 	}
 	return encodeKafka(t.kafkaStored())
@@ -117,7 +152,7 @@ func readKafka(t *Topic, text string) bool {
 			return false
 		}
 	}
-	t.Kafka = text
+	t.Kafka = Kafka{text, parseTimeLimits(text)}
 	return true
 }
 
@@ -173,7 +208,7 @@ func (t *Topic) ChangeKafka(changes []KafkaChange, replace bool) *errcode.Error 
 			k.set(t, cmp.Or(value, k.defaultFor(t)))
 		}
 	}
-	t.Kafka = text
+	t.Kafka = Kafka{text, parseTimeLimits(text)}
 	t.noteCompaction()
 	return nil
 }

@@ -64,7 +64,7 @@ func TestAllShownKafkaConfigsCanBeSet(t *testing.T) {
 	}
 	want := topic.Text()
 	err := topic.ChangeKafka(all, true)
-	if want["kafka"] = topic.Kafka; err != nil || !maps.Equal(topic.Text(), want) {
+	if want["kafka"] = topic.Kafka.Query; err != nil || !maps.Equal(topic.Text(), want) {
 		t.Errorf("got %v, %v", topic.Text(), err)
 	}
 }

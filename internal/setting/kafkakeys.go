@@ -29,7 +29,7 @@ type kafkaKey struct {
 	only   []string // the allowed values, or items of a list; nil: all of the type
 	why    string   // the reason for only, if Kafka allows more
 
-	// A key without a setting has no effect, and a fixed default.
+	// A key without a setting has a fixed default. It has no effect, except for TimeLimits.
 	setting string
 	get     func(*Topic) string
 	set     func(t *Topic, value string) // takes the nearest value that the setting allows
@@ -43,8 +43,6 @@ const (
 	batchOverhead = 12
 	// timeMax stands for all longer times, which could overflow.
 	timeMax = 100 * 365 * 24 * time.Hour
-
-	noTimeCheck = "Trunkline does not refuse records by their timestamps"
 )
 
 // kafkaKeys has cleanup.policy first, because it resets retention.
@@ -74,10 +72,9 @@ var kafkaKeys = []kafkaKey{
 	{name: "unclean.leader.election.enable", broker: "unclean.leader.election.enable", kind: KafkaBoolean, initial: "false", only: []string{"false"},
 		why: "only an operator starts such an election, with trunkline cluster elect --unclean"},
 	{name: "remote.storage.enable", kind: KafkaBoolean, initial: "false", only: []string{"false"}, why: "Trunkline has no tiered storage"},
-	{name: "message.timestamp.before.max.ms", broker: "log.message.timestamp.before.max.ms", kind: KafkaLong, initial: noLimit, only: []string{noLimit}, why: noTimeCheck},
-	{name: "message.timestamp.after.max.ms", broker: "log.message.timestamp.after.max.ms", kind: KafkaLong, initial: noLimit, why: noTimeCheck,
-		only: []string{noLimit, "3600000"}}, // the default of Kafka 4, which tools copy
-	{name: "message.timestamp.difference.max.ms", kind: KafkaLong, initial: noLimit, only: []string{noLimit}, why: noTimeCheck, retired: true},
+	{name: keyTimeBefore, broker: "log." + keyTimeBefore, kind: KafkaLong, initial: noLimit},
+	{name: keyTimeAfter, broker: "log." + keyTimeAfter, kind: KafkaLong, initial: noLimit},
+	{name: keyTimeDifference, kind: KafkaLong, initial: noLimit, retired: true},
 
 	{name: "compression.type", broker: "compression.type", kind: KafkaString, initial: "producer", only: []string{"uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"}},
 	{name: "compression.gzip.level", broker: "compression.gzip.level", kind: KafkaInt, min: -1, initial: "-1"},

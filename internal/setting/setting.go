@@ -49,8 +49,7 @@ type Topic struct {
 	// UsesCompaction is true once one of these three has differed from its default. The logs may be cleaned then.
 	UsesCompaction bool
 	CompactLagMax  time.Duration // a record of this age starts a pass of the cleaner; 0: no limit
-	// Kafka has the configurations that Kafka's clients have set, as a URL's query. See KafkaConfigs.
-	Kafka string
+	Kafka          Kafka
 	// Restoring hides the topic from clients while a backup is written into it. Clients cannot set it.
 	Restoring bool
 	// Stream is not stored with the settings. The broker derives it from the configuration of the stream.

@@ -9,12 +9,17 @@ import (
 // dst. The block is empty if the record has no headers.
 func AppendPublished(dst []byte, topic string, r *record.Record) (subject, header []byte) {
 	subject, plain := CutSubject(r)
-	if subject == nil {
-		subject = []byte(topic)
+	if !IsSubject(subject) {
+		return []byte(topic), AppendHeaders(dst, r)
 	}
-	if !line.NeedsHeaders(&plain) {
-		return subject, dst[:0]
+	return subject, AppendHeaders(dst, &plain)
+}
+
+// AppendHeaders is AppendPublished for a record without a subject: SubjectHeader is an ordinary header there.
+func AppendHeaders(dst []byte, r *record.Record) []byte {
+	if !line.NeedsHeaders(r) {
+		return dst[:0]
 	}
-	header, _ = line.AppendHeaders(dst[:0], &plain, line.HeaderOptions{Library: true})
-	return subject, header
+	header, _ := line.AppendHeaders(dst[:0], r, line.HeaderOptions{Library: true, Untrimmed: true})
+	return header
 }

@@ -48,6 +48,19 @@ func Subject(r *record.Record, topic string) []byte {
 	return []byte(topic)
 }
 
+// subjectBytesMax is the length of the longest subject that NATS permits.
+const subjectBytesMax = 4096
+
+// IsSubject reports whether the value of a SubjectHeader fits into the first line of a message.
+func IsSubject(value []byte) bool {
+	for _, c := range value {
+		if c == ' ' || c == '\t' || c == '\r' || c == '\n' {
+			return false
+		}
+	}
+	return len(value) > 0 && len(value) <= subjectBytesMax
+}
+
 func findSubject(r *record.Record) (subject []byte, at int) {
 	for i := len(r.Headers) - 1; i >= 0; i-- {
 		if h := &r.Headers[i]; bytes.Equal(h.Key, subjectHeader) {

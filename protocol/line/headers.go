@@ -193,6 +193,7 @@ func badHeaders(what, hint string) error { return errcode.New(errcode.BadHeaders
 type HeaderOptions struct {
 	Timestamp bool // a Timestamp: line
 	Library   bool // for a NATS library: headers that another one published come as it wrote them
+	Untrimmed bool // a value with white space at an end, which readers would trim, is sent in base64
 }
 
 // NeedsHeaders reports whether r has anything that a MSG without a header block would lose, its timestamp aside.
@@ -223,19 +224,32 @@ func AppendHeaders(dst []byte, r *record.Record, opt HeaderOptions) (block []byt
 	for i := range r.Headers {
 		h := &r.Headers[i]
 		switch {
+		case opt.Untrimmed && isPadded(h.Value) && !isField(h.Key) && (isToken(h.Key) || opt.Library && isVisible(h.Key)):
+			dst = appendEncoded(dst, h)
 		case opt.Library && (isField(h.Key) || isVisible(h.Key)) && isLine(h.Value):
 			dst = appendPlain(append(dst, h.Key...), h.Value)
 		case !isToken(h.Key) || isField(h.Key):
 			leftOut++
-		case bytes.IndexByte(h.Value, '\r') >= 0 || bytes.IndexByte(h.Value, '\n') >= 0 || !utf8.Valid(h.Value):
-			dst = append(dst, h.Key...)
-			dst = appendBase64(append(dst, suffixBase64+": "...), h.Value)
+		case !isLine(h.Value):
+			dst = appendEncoded(dst, h)
 		default:
 			dst = appendPlain(append(dst, h.Key...), h.Value)
 		}
 	}
 	return append(dst, '\r', '\n'), leftOut
 }
+
+func appendEncoded(dst []byte, h *record.Header) []byte {
+	dst = append(dst, h.Key...)
+	return appendBase64(append(dst, suffixBase64+": "...), h.Value)
+}
+
+// isPadded reports whether a value begins or ends with ASCII's white space.
+func isPadded(value []byte) bool {
+	return len(value) > 0 && (isSpace(value[0]) || isSpace(value[len(value)-1]))
+}
+
+func isSpace(c byte) bool { return c == ' ' || '\t' <= c && c <= '\r' }
 
 // IsHeaderName reports whether a header block can contain this name.
 func IsHeaderName(name []byte) bool { return isToken(name) }

@@ -2,6 +2,8 @@ package doctor
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -40,5 +42,23 @@ func (d *Report) kafka(ctx context.Context, brokers []trunkline.ClusterBroker) {
 	}
 	if len(addresses) > 0 {
 		d.OK("kafka", "its clients are sent to %s", strings.Join(addresses, ", "))
+	}
+}
+
+// ignoredConfigs reports each of Kafka's configurations that lacks its effect, once for all topics.
+func (d *Report) ignoredConfigs(topics []trunkline.Topic) {
+	names := make(map[string][]string) // of the topics, by configuration
+	for _, t := range topics {
+		for _, config := range t.Ignored {
+			names[config] = append(names[config], t.Name)
+		}
+	}
+	for _, config := range slices.Sorted(maps.Keys(names)) {
+		where := names[config][0]
+		if more := len(names[config]) - 1; more > 0 {
+			where += fmt.Sprintf(" and %d more", more)
+		}
+		d.Note("topics", "docs/settings.md lists those with an effect; remove it with kafka-configs --delete-config",
+			"Kafka's configuration %s is ignored in topic %s", config, where)
 	}
 }

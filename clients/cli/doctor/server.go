@@ -132,6 +132,7 @@ func (d *Report) topics(ctx context.Context, c *trunkline.Client) {
 	for _, f := range clustercmd.ExamineTopics(d.brokers, topics) {
 		d.Warn("topics", f.Fix, "%s", f.What)
 	}
+	d.ignoredConfigs(topics)
 	partitions, offline := 0, 0
 	for i, t := range topics {
 		if i == topicsExamined {

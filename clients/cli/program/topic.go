@@ -539,6 +539,9 @@ func (a *app) describeTopic(ctx context.Context, c *trunkline.Client, args []str
 	for _, key := range slices.Sorted(maps.Keys(t.Settings)) {
 		settings.row("  "+key, showSetting(key, t.Settings[key]))
 	}
+	if len(t.Ignored) > 0 {
+		settings.row("  ignored", strings.Join(t.Ignored, ", "))
+	}
 	if err := settings.flush(); err != nil {
 		return err
 	}

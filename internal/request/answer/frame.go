@@ -38,7 +38,7 @@ func (f *Framer) Append(dst []byte, at Place, r *record.Record) []byte {
 	}
 	f.header = f.header[:0]
 	if f.Opt.Headers && (f.Opt.Timestamps || line.NeedsHeaders(r)) {
-		f.header, _ = line.AppendHeaders(f.header, r, line.HeaderOptions{Timestamp: f.Opt.Timestamps, Library: f.Opt.Library})
+		f.header, _ = line.AppendHeaders(f.header, r, line.HeaderOptions{Timestamp: f.Opt.Timestamps, Library: f.Opt.Library, Untrimmed: true})
 		if len(f.header) <= len("NATS/1.0\r\n\r\n") { // only headers that this client does not receive
 			f.header = f.header[:0]
 		}

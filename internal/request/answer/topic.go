@@ -21,7 +21,8 @@ type Topic struct {
 	Settings   map[string]any `json:"settings"`
 	Plan       partition.Plan `json:"plan"`
 	Partitions []Partition    `json:"partitions"`
-	Live       bool           `json:"live,omitempty"` // by subjects.live, which came later than the topic
+	Live       bool           `json:"live,omitempty"`    // by subjects.live, which came later than the topic
+	Ignored    []string       `json:"ignored,omitempty"` // Kafka's configurations that lack their effect, as name=value
 }
 
 // Partition describes a partition of a topic.

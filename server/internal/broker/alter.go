@@ -54,7 +54,7 @@ func logSettings(t *Topic) logdir.Settings {
 func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
-		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(),
+		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: view.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
 	}

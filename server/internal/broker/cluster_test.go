@@ -131,7 +131,7 @@ func TestNamesAndSettingsOfKafkaWaitForTheLevelOfTheCluster(t *testing.T) {
 	b := &Broker{}
 	for _, level := range []int{KafkaLevel - 1, KafkaLevel} {
 		b.opt.Cluster = clusterOfLevel{level: level}
-		for name, set := range map[string]setting.Topic{"__x": {}, "a..b": {}, "stored": {Kafka: "flush.ms=1"}, "lag": {CompactLagMax: time.Hour}, "plain": {}, GroupsTopic: {}} {
+		for name, set := range map[string]setting.Topic{"__x": {}, "a..b": {}, "stored": {Kafka: setting.Kafka{Query: "flush.ms=1"}}, "lag": {CompactLagMax: time.Hour}, "plain": {}, GroupsTopic: {}} {
 			if err := admit(name, &set, nil, b.prepareLevel); (err == nil) != (level == KafkaLevel || name == "plain" || name == GroupsTopic) {
 				t.Errorf("%s at level %d: %v", name, level, err)
 			}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -387,7 +386,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 		from.Allowed = true
 	}
 	if from == &p.fresh && from.Filter != s.filter.Text { // it was read before the filter was changed
-		if s.filter.Text != "" && !group.MatchesAny(s.filter.Patterns, jetstream.Subject(&from.Record, p.at.Topic)) {
+		if s.filter.Text != "" && !group.MatchesAny(s.filter.Patterns, p.log.Subject(&from.Record)) {
 			p.records.Ack(from.Offset)
 			s.changedLocked(p, now)
 		}

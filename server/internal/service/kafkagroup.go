@@ -33,6 +33,9 @@ func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errc
 	if err := c.Authorize(Describe, Group(name)); err != nil {
 		return 0, err
 	}
+	if c.broker.LookupGroups() == nil && c.isMetadataAway() {
+		return 0, errMetadataAway
+	}
 	valid := group.CheckName(name) == nil
 	home, err := c.svc.opt.Groups.Find(ctx, cmp.Or(name, "."), valid && c.mayPlace(name)) // an empty name would mean all groups
 	if err != nil {

@@ -58,7 +58,7 @@ func (c *Client) CreateKafkaTopic(ctx context.Context, r KafkaTopic, dryRun bool
 			err = errcode.Wrap(errcode.BadSetting, ErrReplicaCount, fmt.Sprintf("a topic cannot have %d replicas", r.Replicas), "choose "+topicsetting.Range("replicas"))
 		}
 	}
-	if err := cmp.Or(c.checkAssignment(r.Assignment), err, metadataError(address.ValidTopic(r.Name)), c.checkStored(r.Name)); err != nil {
+	if err := cmp.Or(c.checkAssignment(r.Assignment), err, metadataError(address.ValidTopic(r.Name)), c.checkNewName(r.Name)); err != nil {
 		return made, err
 	}
 	// The configurations depend on the number of replicas, which the first check chooses.

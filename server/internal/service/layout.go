@@ -56,16 +56,15 @@ type Placement struct {
 	Replicas, ISR []int32 // must not be changed
 }
 
-// Layout describes a topic without asking another broker. If create is true, it creates a missing topic as a publish does.
+// Layout describes a topic without asking another broker. If create is true, it creates a missing topic as a publish
+// does. That continues after ctx has ended.
 func (c *Client) Layout(ctx context.Context, name string, create bool) (Layout, *errcode.Error) {
 	t, err := c.topic(Describe, name)
 	if err != nil && err.Code == errcode.UnknownTopic {
 		if bad := address.ValidTopic(name); bad != nil {
 			err = errcode.From(bad, errcode.BadName)
 		} else if create && c.svc.tuned.Load().AutoCreate {
-			if err = c.checkStored(name); err == nil {
-				t, err = c.createOnDemand(ctx, name, partition.None)
-			}
+			t, err = c.createInBackground(ctx, name)
 		}
 	}
 	if err != nil {

@@ -92,14 +92,10 @@ func errNotLeader(at At) *errcode.Error {
 	return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader, fmt.Sprintf("this broker does not lead %s/%d", at.Topic, at.Partition), "ask its leader")
 }
 
-// Check checks a batch that is to be written, and returns the number of its records. It also opens a compressed one,
-// because a consumer of Kafka cannot continue after a batch that it cannot read.
-func (l Led) Check(ctx context.Context, b record.Batch) (int32, *errcode.Error) {
-	n, err := request.CheckOpened(ctx, b, l.topic.Meta.Name, &l.topic.Set)
-	if err == nil {
-		err = l.client.admitBatches(l.topic, b)
-	}
-	return n, err
+// Admit checks a batch, and returns it as it is to be written. It also opens a compressed one, because a consumer of
+// Kafka cannot continue after a batch that it cannot read.
+func (l Led) Admit(ctx context.Context, b record.Batch) (commitlog.Batches, *errcode.Error) {
+	return l.client.admitBatches(ctx, l.topic, b, request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), OpensAll: true})
 }
 
 // Refresh makes the high watermark include everything that was acknowledged before the call.

@@ -33,28 +33,17 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog
 	if err := r.CheckPlan(t.Meta.Plan.Version); err != nil {
 		return err
 	}
-	n, err := request.CheckBatchesFor(r.Batches, t.Meta.Name, &t.Set)
-	if err == nil {
-		err = c.admitBatches(t, r.Batches)
-	}
+	batches, err := c.admitBatches(ctx, t, r.Batches, request.BatchRules{BytesMax: t.Set.MessageBytes})
 	if err != nil {
 		return err
 	}
 	done, owner := accept(to)
-	if err := to.Produce(ctx.Done(), commitlog.Batches{Bytes: r.Batches, Records: n, Owner: owner, Link: link, LeaderOnly: r.LeaderOnly}, done); err != nil {
+	batches.Owner = owner
+	batches.Link = link
+	batches.LeaderOnly = r.LeaderOnly
+	if err := to.Produce(ctx.Done(), batches, done); err != nil {
 		done.Resolved(commitlog.Outcome{N: 1, Err: err})
 	}
-	return nil
-}
-
-// admitBatches checks the producer of valid batches, and samples their keys.
-func (c *Client) admitBatches(t *broker.Topic, batches record.Batch) *errcode.Error {
-	if sequence.IsNumbered(batches) {
-		if err := cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(batches.ProducerID())); err != nil {
-			return err
-		}
-	}
-	noteKeys(t, batches)
 	return nil
 }
 

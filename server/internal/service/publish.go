@@ -74,7 +74,6 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 		}
 	}
 	if r.recorded {
-		r.Broadcast(m.Live)
 		if r.client.dialect.Library && len(r.topic.Meta.Stream) > 0 {
 			jetstream.SetLibrarySubject(rec, addr.Topic)
 			rec.Timestamp = m.NowMS // consumers start by the time of arrival; a header Timestamp stays a header
@@ -83,6 +82,9 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 		}
 	}
 	t, err := r.ensureTopic(ctx, addr.Topic, addr.Partition)
+	if err == nil {
+		err = r.admit(t, addr.Topic, m)
+	}
 	id := addr.Partition
 	if err == nil && id == partition.None {
 		id, err = r.client.choose(ctx, t, m, to.conditions)
@@ -91,6 +93,23 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 		to.Log, err = t.Partition(id)
 	}
 	return to, Refusal(err)
+}
+
+// admit applies the rules for records. The subscribers of a recorded subject also get a message that the topic refuses,
+// unless a permission is missing.
+func (r Route) admit(t *broker.Topic, subject []byte, m *Message) (err *errcode.Error) {
+	if r.recorded {
+		err = r.client.authorizeKey(t, m.Record.Key, subject)
+	} else {
+		_, err = r.client.settleSubject(t, &m.Record)
+	}
+	if err == nil {
+		err = r.client.checkRecord(t, &m.Record, m.NowMS)
+	}
+	if r.recorded && (err == nil || err.Code != errcode.NotAllowed) {
+		r.Broadcast(m.Live)
+	}
+	return err
 }
 
 // Refusal returns an error with the numbers that JetStream has for it, or nil for nil.

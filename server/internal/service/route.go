@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
@@ -253,7 +254,11 @@ func (c *Client) createOnDemand(ctx context.Context, name string, id partition.I
 	if err := c.Authorize(Create, Topic(name)); err != nil {
 		return nil, err
 	}
+	if c.svc.creations.hasFailed.Load() && c.isMetadataAway() { // the first one waits, in case the outage is short
+		return nil, errMetadataAway
+	}
 	t, err := c.broker.EnsureTopic(ctx, name, id)
+	c.svc.creations.hasFailed.Store(errors.Is(err, errcode.Of(errcode.MetadataUnavailable)))
 	if err != nil {
 		return nil, c.concealCollision(metadataError(err), name)
 	}

@@ -67,6 +67,7 @@ type Service struct {
 	libraryTopic sync.Once     // logs the first topic that a NATS library's publish creates
 	waitlist     waitlist.List // wakes subscriptions that wait for new records
 	watchers     watchers
+	creations    *creations
 	history      history.Store
 	rates        atomic.Pointer[map[string]history.Value] // of its last step
 }
@@ -77,6 +78,7 @@ func New(o Options) *Service {
 	if o.Groups != nil {
 		o.Groups.SetLetterCheck(s.letterRefusal)
 	}
+	s.creations = newCreations()
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none
 		o.Broker.ServeSurveys(s.answerSurvey)
@@ -91,6 +93,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer tasks.Wait()
 	tasks.Go(func() { s.opt.Broker.FollowUsers(ctx, s.applyUsers) })
 	tasks.Go(func() { s.recordHistory(ctx) })
+	tasks.Go(func() { s.creations.run(ctx) })
 	s.watchTopics(ctx)
 	s.waitlist.Wait()
 }

@@ -26,7 +26,7 @@ func (c *Client) CreateTopic(ctx context.Context, r request.CreateTopic, stream 
 			return err
 		}
 	}
-	if err := c.checkStored(r.Name); err != nil {
+	if err := c.checkNewName(r.Name); err != nil {
 		return err
 	}
 	if err := c.check(&r.Set, nil); err != nil {
@@ -129,6 +129,16 @@ func metadataError(err error) *errcode.Error {
 		return nil
 	}
 	return errcode.From(err, errcode.MetadataUnavailable)
+}
+
+// checkNewName refuses a name that a client cannot give to a new topic. A backup may have Kafka's internal ones.
+func (c *Client) checkNewName(name string) *errcode.Error {
+	isKafkas := name == "__consumer_offsets" || name == "__transaction_state"
+	if isKafkas && c.broker.Lookup([]byte(name)) == nil {
+		return errcode.New(errcode.BadName, name+" is an internal topic of Kafka, and would stay empty here",
+			"for lag, use the metric trunkline_group_lag_records, trunkline group lag, or OffsetFetch")
+	}
+	return c.checkStored(name)
 }
 
 // checkStored refuses the name of a new topic if it is a live subject.

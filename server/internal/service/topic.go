@@ -136,7 +136,7 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 	extents := failed != nil
 	d := answer.Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Plan: t.Meta.Plan,
-		Settings: t.Set.Show(), Live: address.IsLive([]byte(t.Meta.Name), s.opt.LiveSubjects),
+		Settings: t.Set.Show(), Ignored: t.Set.Ignored(), Live: address.IsLive([]byte(t.Meta.Name), s.opt.LiveSubjects),
 	}
 	d.Settings["partitions"] = t.Meta.Partitions
 	d.Settings["partitioner"], d.Settings["storage"] = t.Meta.Plan.By(), t.Meta.Store()

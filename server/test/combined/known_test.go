@@ -59,15 +59,6 @@ var knownFaults = []*knownFault{
 		detail: "STORAGE_FULL|KAFKA_STORAGE_ERROR",
 	},
 	{
-		name:     "a rollup needs no permission to delete",
-		symptoms: symptoms{model.Unauthorised}, detail: "was removed", kind: "bucket", causes: []anyOf{"rollup"},
-	},
-	{
-		name:     "a key removes the value of a forbidden subject",
-		symptoms: symptoms{model.Unauthorised}, detail: "was removed", kind: "compacted with subjects",
-		causes: []anyOf{"key of another subject"},
-	},
-	{
 		name:     "dead_letter alters a topic without the permission",
 		symptoms: symptoms{model.Unauthorised}, detail: "the retention", after: []anyOf{"name for dead letters"},
 	},
@@ -103,30 +94,8 @@ var knownFaults = []*knownFault{
 		after: []anyOf{"Kafka group|text group"},
 	},
 	{
-		name:     "a copied Nats-Subject hides a record from consumers",
-		symptoms: symptoms{model.Undelivered}, kind: "plain|compacted|size-limited|memory", seenBy: "worker",
-		causes: []anyOf{withSubject + "|import"},
-	},
-	{
 		name:     "a topic keeps less than retention.bytes",
 		symptoms: symptoms{model.LostOldest}, kind: "size-limited", detail: "has reached its size",
-	},
-	{
-		name:     "JetStream's API does not answer with a year beyond 9999",
-		symptoms: symptoms{model.Stalled}, detail: "timeout", seenBy: "JetStream get|bucket get|alter", after: []anyOf{"microseconds"},
-	},
-	{
-		name:     "a header loses the white space at its end",
-		symptoms: symptoms{model.Changed}, detail: `header Number .* instead of ".*\\t"`, causes: []anyOf{"binary header"},
-	},
-	{
-		name:     "acks=1 is refused while the metadata store is away",
-		symptoms: symptoms{model.Stalled}, detail: "NOT_LEADER", seenBy: "Kafka acks=1", during: "metadata away",
-	},
-	{
-		name:     "a write to a bucket's topic does not change its key",
-		symptoms: symptoms{model.Different}, kind: "bucket", seenBy: "bucket get",
-		causes: []anyOf{byName},
 	},
 	{
 		name:     "+TERM is answered before it is stored",
@@ -135,10 +104,6 @@ var knownFaults = []*knownFault{
 	{
 		name:     "FETCH from earliest returns the removed messages of its first batch",
 		symptoms: symptoms{model.Returned, model.Different}, kind: streams, seenBy: "text fetch from earliest",
-	},
-	{
-		name:     "a get of the next message stops at a compacted one",
-		symptoms: symptoms{model.Lost, model.LostOldest, model.Different}, kind: "compacted|compacted with subjects", seenBy: "JetStream get",
 	},
 	{
 		name:     "a coordinator keeps its groups while it cannot reach a running leader",

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -124,8 +125,10 @@ func (c *call) newDraft(index int) *draft {
 	case !c.topic.kind.subjects:
 	case w.bySubject || w.success == model.Queued:
 		d.Subject = c.topic.prefix + c.key
-	default:
+	case strings.HasPrefix(d.copiedSubject, c.topic.prefix):
 		d.Subject = d.copiedSubject
+	case hasCleaner(c.topic.kind):
+		d.Subject = d.Key
 	}
 	return d
 }

@@ -2,6 +2,7 @@ package kafkawire
 
 import (
 	"bytes"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net/http"
@@ -80,7 +81,7 @@ func TestTLSIsRequiredAndACertificateLogsIn(t *testing.T) {
 	ca, s := testcert.NewCA(t), start(t)
 	withUsers(t, s, "certificate=anna.example.com")
 	s.Term()
-	s.Setenv(ca.Env(ca.Server(t))...)
+	s.Setenv(append(ca.Env(ca.Server(t)), "TRUNKLINE_AUTH_TIMEOUT=1s")...)
 	s.Restart()
 	c := kafkaconn.Dial(t, s.Kafka)
 	c.Send(kmsg.NewPtrApiVersionsRequest())
@@ -88,6 +89,12 @@ func TestTLSIsRequiredAndACertificateLogsIn(t *testing.T) {
 	cert := ca.Client(t, "anna.example.com")
 	config, _, err := tlsconf.Files{CA: ca.File, Cert: cert.CertFile, Key: cert.KeyFile}.Load()
 	must(t, err)
+	idle, err := tls.Dial("tcp", s.Kafka, config)
+	must(t, err)
+	stranger, err := tls.Dial("tcp", s.Kafka, ca.Config())
+	must(t, err)
+	kafkaconn.New(t, stranger).AwaitEnd()
+	expectCode(t, "after auth.timeout", kafkaconn.New(t, idle).Ask(kafkaconn.Metadata("a", false)), nil)
 	anna := newClient(t, s.Kafka, kgo.DialTLSConfig(config), kgo.DefaultProduceTopic("a"), kgo.ConsumeTopics("a"), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	must(t, anna.ProduceSync(patient(t), &kgo.Record{Value: make([]byte, 200_000)}).FirstErr())
 	if got := poll(t, anna, 1); len(got[0].Value) != 200_000 {

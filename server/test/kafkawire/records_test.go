@@ -156,6 +156,14 @@ func TestSequencesKeepTheOrderOfAProducer(t *testing.T) {
 	do(t, s, "TOPIC CREATE a message.bytes=2KiB")
 	c := kafkaconn.Dial(t, s.Kafka)
 	id := c.Ask(&kmsg.InitProducerIDRequest{Version: 4, ProducerID: -1, ProducerEpoch: -1}).(*kmsg.InitProducerIDResponse).ProducerID
+	large, successor := kafkaconn.Batch(strings.Repeat("x", 5000)), kafkaconn.Batch("x")
+	large.SetProducer(id, 0, 7)
+	successor.SetProducer(id, 0, 8)
+	both := kafkaconn.Produce("a", 0, large)
+	both.Topics = append(both.Topics, kafkaconn.Produce("a", 0, successor).Topics...)
+	if got := c.Ask(both).(*kmsg.ProduceResponse).Topics[1].Partitions[0].ErrorCode; got != kerr.OutOfOrderSequenceNumber.Code {
+		t.Errorf("the batch in flight after a refused one: %v", kerr.ErrorForCode(got))
+	}
 	for _, step := range []struct {
 		name     string
 		epoch    int16
@@ -164,8 +172,6 @@ func TestSequencesKeepTheOrderOfAProducer(t *testing.T) {
 		offset   int64
 		want     *kerr.Error
 	}{
-		{"a refused first batch", 0, 7, 5000, -1, kerr.MessageTooLarge},
-		{"its successor", 0, 8, 1, -1, kerr.OutOfOrderSequenceNumber},
 		{"any first sequence", 0, 7, 1, 0, nil},
 		{"the next", 0, 8, 1, 1, nil},
 		{"a duplicate", 0, 7, 1, 0, nil},

@@ -185,10 +185,8 @@ func (c call) directGet(ctx context.Context) (any, *streams.Fault) {
 	case fault != nil:
 		return c.status("408 Bad Request: " + fault.Description)
 	}
-	header := append(make([]byte, 0, len(m.Header)+len(m.Stream)+len(m.Subject)+128), "NATS/1.0\r\n"...)
-	if len(m.Header) > 0 {
-		header = append(header[:0], m.Header[:len(m.Header)-len("\r\n")]...)
-	}
+	header := slices.Grow(m.Header, len(m.Stream)+len(m.Subject)+128)
+	header = streams.OpenHeaders(header, "Nats-Stream", "Nats-Subject", "Nats-Sequence", "Nats-Time-Stamp")
 	header = append(append(header, "Nats-Stream: "...), m.Stream...)
 	header = append(append(header, "\r\nNats-Subject: "...), m.Subject...)
 	header = strconv.AppendUint(append(header, "\r\nNats-Sequence: "...), m.Seq, 10)

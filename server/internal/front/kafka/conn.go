@@ -48,6 +48,7 @@ type conn struct {
 type seen struct {
 	start             time.Time
 	active            atomic.Int64 // Unix time of the last request, in milliseconds
+	requests          atomic.Int64 // that have begun to arrive
 	clientID          atomic.Pointer[string]
 	software          atomic.Pointer[[2]string] // name and version
 	records, content  atomic.Int64              // that it has produced
@@ -121,7 +122,7 @@ func (c *conn) warn(why error) {
 // explain logs why a topic or batch was refused, if a retry cannot help. Many clients show only the code of a response.
 func (c *conn) explain(topic string, code int16, text *string) {
 	switch code {
-	case kerr.InvalidRecord.Code, kerr.MessageTooLarge.Code, kerr.InvalidTopicException.Code, kerr.PolicyViolation.Code:
+	case kerr.InvalidRecord.Code, kerr.InvalidTimestamp.Code, kerr.MessageTooLarge.Code, kerr.InvalidTopicException.Code, kerr.PolicyViolation.Code:
 		if c.srv.refusals.Allow() {
 			c.srv.opt.Logger.Warn("request of a Kafka client refused; about one per second is logged",
 				"client", c.client.Address(), "client_id", request.Clip(c.clientID()), "topic", request.Clip(topic), "err", fmt.Sprintf("%.400s", *text))

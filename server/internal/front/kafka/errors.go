@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
@@ -29,6 +30,7 @@ var causes = []struct {
 	{service.ErrAssignment, kerr.InvalidReplicaAssignment},
 	{service.ErrCompacted, kerr.PolicyViolation},
 	{errOfCluster, kerr.ClusterAuthorizationFailed},
+	{setting.ErrTimestamp, kerr.InvalidTimestamp},
 	{record.ErrCRC, kerr.CorruptMessage},
 	{codec.ErrTooLarge, kerr.MessageTooLarge},
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // groupType is Kafka's name for groups whose clients assign the work.
@@ -49,7 +48,7 @@ func (c *conn) describeGroups(ctx context.Context, r *kmsg.DescribeGroupsRequest
 		}
 		g.Group, g.ErrorCode, g.State, g.ProtocolType = id, c.groupCode(classic.OK, err, kerr.GroupIDNotFound), string(v.State), v.Type
 		if r.IncludeAuthorizedOperations && err == nil {
-			g.AuthorizedOperations = c.operations(service.Group(name))
+			g.AuthorizedOperations = c.groupOperations(name)
 		}
 		if v.State == classic.Stable {
 			g.Protocol = v.Protocol

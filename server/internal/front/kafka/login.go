@@ -20,7 +20,8 @@ import (
 
 // login is the state of a connection's login. Its other fields belong to the request that is carried out.
 type login struct {
-	session atomic.Pointer[gate.Session] // nil: the client has not logged in
+	session     atomic.Pointer[gate.Session] // nil: the client has not logged in
+	isCertified atomic.Bool                  // its certificate is verified; it may still log in with SASL
 
 	mechanism string        // of the handshake; empty: there was none
 	raw       bool          // the next frame is a message of SASL, as after version 0 of the handshake
@@ -35,7 +36,7 @@ func precedesLogin(key kmsg.Key) bool {
 
 // IsStranger implements registry.Conn.
 func (c *conn) IsStranger() bool {
-	return !c.login.isIn() && c.ctx.Err() == nil && c.srv.gate.NeedsLogin()
+	return !c.login.isIn() && !c.login.isCertified.Load() && c.ctx.Err() == nil && c.srv.gate.NeedsLogin()
 }
 
 // Evict implements registry.Conn.
@@ -60,6 +61,7 @@ func (c *conn) secure() error {
 	if err := c.nc.Accept(t.ForClients()); err != nil {
 		return fmt.Errorf("TLS handshake: %w", err)
 	}
+	c.login.isCertified.Store(len(c.nc.ConnectionState().VerifiedChains) > 0)
 	return nil
 }
 

@@ -23,6 +23,8 @@ func (c *conn) cluster() ([]service.KafkaBroker, int32) {
 }
 
 func (c *conn) metadata(ctx context.Context, r *kmsg.MetadataRequest) kmsg.Response {
+	ctx, cancel := context.WithTimeout(ctx, service.MetadataWait)
+	defer cancel()
 	res := kmsg.NewPtrMetadataResponse()
 	brokers, controller := c.cluster()
 	res.ClusterID, res.ControllerID = new(c.srv.opt.Service.ClusterID()), controller
@@ -31,7 +33,7 @@ func (c *conn) metadata(ctx context.Context, r *kmsg.MetadataRequest) kmsg.Respo
 		res.Brokers, listed[b.ID] = append(res.Brokers, kmsg.MetadataResponseBroker{NodeID: b.ID, Host: b.Host, Port: b.Port, Rack: nullable(b.Rack)}), true
 	}
 	if r.IncludeClusterAuthorizedOperations {
-		res.AuthorizedOperations = c.operations(service.Cluster())
+		res.AuthorizedOperations = c.clusterOperations()
 	}
 	var names []string
 	if r.Topics == nil || r.Version == 0 && len(r.Topics) == 0 {
@@ -106,7 +108,7 @@ func (c *conn) describeCluster(_ context.Context, r *kmsg.DescribeClusterRequest
 		res.Brokers = append(res.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: b.ID, Host: b.Host, Port: b.Port, Rack: nullable(b.Rack)})
 	}
 	if r.IncludeClusterAuthorizedOperations {
-		res.ClusterAuthorizedOperations = c.operations(service.Cluster())
+		res.ClusterAuthorizedOperations = c.clusterOperations()
 	}
 	return res
 }
@@ -131,6 +133,26 @@ func (c *conn) operations(on service.Resource) (set int32) {
 		}
 	}
 	return set
+}
+
+// clusterOperations is operations for the cluster. In Kafka, CREATE there allows topics of every name.
+func (c *conn) clusterOperations() int32 {
+	const ofTopics = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationCreate
+	set := c.operations(service.Cluster()) &^ ofTopics
+	set |= 1 << kmsg.ACLOperationIdempotentWrite // every user gets producer ids
+	if c.client.May(service.Create, service.Topic(">")) {
+		set |= 1 << kmsg.ACLOperationCreate
+	}
+	if c.client.May(service.Alter, service.Cluster()) {
+		set |= 1 << kmsg.ACLOperationClusterAction
+	}
+	return set
+}
+
+// groupOperations is operations for a group.
+func (c *conn) groupOperations(name string) int32 {
+	const ofTopics = 1<<kmsg.ACLOperationWrite | 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationAlter
+	return c.operations(service.Group(name)) &^ ofTopics
 }
 
 // topicID returns the bytes of one of our ids, which has 32 hexadecimal digits.

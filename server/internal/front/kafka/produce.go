@@ -32,12 +32,13 @@ type produced struct {
 // outcome receives the result of one batch. It implements commitlog.Fenced, so the batch is never forwarded: an error
 // makes the client find the leader.
 type outcome struct {
-	conn   *conn
-	of     *produced
-	to     service.Led
-	run    *run            // nil: the batch has no sequence number
-	number int64           // in run
-	next   sequence.Number // after the batch
+	conn    *conn
+	of      *produced
+	to      service.Led
+	run     *run            // nil: the batch has no sequence number
+	number  int64           // in run
+	next    sequence.Number // after the batch
+	isFirst bool            // no earlier batch of run is open
 
 	known  atomic.Bool // the next two are set
 	result commitlog.Outcome
@@ -56,8 +57,7 @@ func (o *outcome) Lend(bytes int) commitlog.Owner {
 func (o *outcome) Resolved(result commitlog.Outcome) {
 	o.result, o.code = result, cmp.Or(o.code, code(result.Err))
 	if result.Err == nil && o.run != nil {
-		o.run.next.Store(int32(o.next))
-		o.run.written.Store(o.number)
+		o.run.close(o.number, o.next)
 	}
 	if o.known.Store(true); o.of.open.Add(-1) == 0 {
 		close(o.of.done)
@@ -100,9 +100,8 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 		o.code = refusal.Code
 		return errcode.New(errcode.NotSupported, what, "")
 	}
-	batches := commitlog.Batches{Bytes: b, LeaderOnly: r.Acks != -1}
 	if len(b) >= record.HeaderBytes && sequence.IsNumbered(b) { // also a refused batch counts for those after it
-		batches.AnySequence = c.follow(runKey{topic, part.Partition, b.ProducerID()}, b, o)
+		o.isFirst = c.follow(runKey{topic, part.Partition, b.ProducerID()}, b, o)
 	}
 	if err := overdue(ctx); err != nil { // the client would get no outcome, and repeat the batch
 		return err
@@ -110,9 +109,12 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	if o.to, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch}); err != nil {
 		return err
 	}
-	if batches.Records, err = o.to.Check(ctx, b); err != nil {
+	batches, err := o.to.Admit(ctx, b)
+	if err != nil {
 		return err
 	}
+	batches.LeaderOnly = r.Acks != -1
+	batches.AnySequence = o.isFirst
 	c.seen.records.Add(int64(batches.Records))
 	c.seen.content.Add(int64(len(b)))
 	in.users.Add(1)
@@ -163,6 +165,7 @@ func (c *conn) awaitProduced(p *produced) kmsg.Response {
 		for j := range t.Partitions {
 			part := &res.Topics[i].Partitions[j]
 			next[0].describe(part)
+			next[0].noteRefusal()
 			if part.Partition, next = t.Partitions[j].Partition, next[1:]; part.ErrorCode != 0 && p.request.Acks == 0 {
 				c.warn(fmt.Errorf("a Produce with acks=0 to %s/%d has failed: %s", request.Clip(t.Topic), part.Partition, *part.ErrorMessage))
 				c.flush()
@@ -185,6 +188,10 @@ func (o *outcome) describe(p *kmsg.ProduceResponseTopicPartition) {
 		p.ErrorCode, p.ErrorMessage = kerr.RequestTimedOut.Code, new("the batch has no outcome yet, and may still be written")
 	case o.code != 0:
 		p.ErrorCode, p.ErrorMessage = o.code, message(o.result.Err)
+		faults, _ := errors.AsType[request.RecordFaults](o.result.Err)
+		for _, f := range faults {
+			p.ErrorRecords = append(p.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{RelativeOffset: f.Index, ErrorMessage: &f.Err.What})
+		}
 	default:
 		p.BaseOffset, p.LogStartOffset, p.LogAppendTime = int64(o.result.Base), int64(o.to.Log.Log().LogStart()), cmp.Or(o.result.AppendTime, -1)
 	}

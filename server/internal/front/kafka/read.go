@@ -87,6 +87,7 @@ func (c *conn) awaitRequest() (int, error) {
 	if _, err := c.in.from.Peek(1); err != nil {
 		return 0, err
 	}
+	c.seen.requests.Add(1)
 	c.awaitRunning()
 	for c.memory.add(0) > c.tuned.Pending && c.in.ctx.Err() == nil {
 		select {

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"sync/atomic"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -19,10 +21,18 @@ type runKey struct {
 // run follows these batches on one connection.
 type run struct {
 	epoch   int16
-	first   sequence.Number // of the oldest batch that may not be written
-	sent    int64           // number of the newest batch
-	written atomic.Int64    // number of the newest batch that is written
-	next    atomic.Int32    // the sequence number after that batch
+	first   sequence.Number         // of the oldest batch that may not be written
+	sent    int64                   // number of the newest batch
+	closed  atomic.Int64            // number of the newest batch that is written, or finally refused
+	next    atomic.Int32            // the sequence number after that batch
+	refusal atomic.Pointer[refusal] // of the oldest open batch; may be nil
+}
+
+// refusal is a final error that was sent to the client.
+type refusal struct {
+	number   int64 // of the batch
+	next     sequence.Number
+	requests int64 // that had begun to arrive
 }
 
 // runsMax limits the runs of a connection to about 2 MiB.
@@ -35,7 +45,7 @@ func (c *conn) follow(key runKey, b record.Batch, o *outcome) (isFirst bool) {
 	r, first := c.runs[key], sequence.Number(b.BaseSequence())
 	if r == nil || r.epoch != b.ProducerEpoch() {
 		if len(c.runs) >= runsMax {
-			maps.DeleteFunc(c.runs, func(_ runKey, r *run) bool { return r.written.Load() == r.sent })
+			maps.DeleteFunc(c.runs, func(_ runKey, r *run) bool { return r.closed.Load() == r.sent })
 		}
 		if c.runs == nil || len(c.runs) >= runsMax {
 			c.runs = make(map[runKey]*run)
@@ -44,10 +54,32 @@ func (c *conn) follow(key runKey, b record.Batch, o *outcome) (isFirst bool) {
 			c.runs[key] = r
 		}
 	}
-	if isFirst = r.written.Load() == r.sent || r.next.Load() == int32(first) || !r.first.IsBefore(first); isFirst {
+	if last := r.refusal.Load(); last != nil && last.requests < c.seen.requests.Load() {
+		r.close(last.number, last.next)
+	}
+	isFirst = r.closed.Load() == r.sent || r.next.Load() == int32(first) || !r.first.IsBefore(first)
+	if isFirst {
 		r.first = first
+		r.refusal.Store(nil)
 	}
 	r.sent++
 	o.run, o.number, o.next = r, r.sent, first.Add(b.Count())
 	return isFirst
+}
+
+// close notes that later batches need not wait for this one.
+func (r *run) close(number int64, next sequence.Number) {
+	if number > r.closed.Load() {
+		r.next.Store(int32(next))
+		r.closed.Store(number)
+	}
+}
+
+// noteRefusal is called when a batch is answered. After a final refusal, some clients continue with the next sequence
+// number. Others split the batch and send it again, so the batches that were in flight before the answer are refused.
+func (o *outcome) noteRefusal() {
+	isFinal := o.known.Load() && o.code != 0 && !kerr.IsRetriable(kerr.ErrorForCode(o.code))
+	if isFinal && o.isFirst {
+		o.run.refusal.Store(&refusal{o.number, o.next, o.conn.seen.requests.Load()})
+	}
 }

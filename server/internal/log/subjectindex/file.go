@@ -18,7 +18,7 @@ import (
 //	0       4        6       8      16     24      28          32           36
 //	+-------+--------+-------+------+------+-------+-----------+------------+----------+-----------+--------+ - -
 //	| magic | version| flags | base | next | leader| crc       | directory  | checksum | directory | blocks |
-//	| TLSI  | = 1    |       |      |      | epoch |           | bytes      |          |           |        |
+//	| TLSI  | = 2    |       |      |      | epoch |           | bytes      |          |           |        |
 //	+-------+--------+-------+------+------+-------+-----------+------------+----------+-----------+--------+ - -
 //
 // The file covers the offsets [base, next). Leader epoch and crc are those of the batch that contains next-1. They show
@@ -34,7 +34,7 @@ import (
 // from each other, the first from base. These numbers are unsigned varints.
 const (
 	fileMagic   = "TLSI"
-	fileVersion = 1
+	fileVersion = 2
 	flagDamaged = 1
 	headerBytes = 40
 	// blockBytes is the size after which a block ends. A reader of one subject reads one block of each file.

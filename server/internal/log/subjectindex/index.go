@@ -15,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
@@ -24,8 +23,6 @@ import (
 const (
 	// rangeRecords is the number of offsets in a file. A tail needs 8 bytes for each, and its subjects.
 	rangeRecords = 1 << 18
-	// subjectBytesMax is the length of the longest subject that NATS permits.
-	subjectBytesMax = 4096
 	// unsavedBytesMax limits how much of the log a server reads again after a crash.
 	unsavedBytesMax = 256 << 20
 )
@@ -330,7 +327,7 @@ func (x *Index) read(ctx context.Context, t *tail) error {
 		case off >= t.end:
 			t.skip(t.end)
 		default:
-			t.add(x.subject(&r), off)
+			t.add(x.part.Subject(&r), off)
 			t.payload += int64(len(r.Key) + len(r.Value))
 		}
 	}
@@ -355,14 +352,6 @@ func (x *Index) pass(ctx context.Context, t *tail, err error) (again bool, _ err
 		return true, nil
 	}
 	return false, err
-}
-
-// subject returns the subject of a record. A header that cannot be a subject does not count.
-func (x *Index) subject(r *record.Record) []byte {
-	if s := jetstream.Subject(r, x.part.Name.Topic); len(s) > 0 && len(s) <= subjectBytesMax {
-		return s
-	}
-	return []byte(x.part.Name.Topic)
 }
 
 // save writes the records that t has read to its file.

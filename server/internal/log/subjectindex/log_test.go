@@ -164,7 +164,7 @@ var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
 func openPartition(t testing.TB, l commitlog.Log) *commitlog.Partition {
 	t.Helper()
 	p := commitlog.Open(storage.Partition{Topic: "sensors", TopicID: "one"}, l, commitlog.Options{
-		PublishTimeout: time.Minute, Set: commitlog.Settings{MessageBytes: 1 << 20}, Logger: quiet,
+		PublishTimeout: time.Minute, Set: commitlog.Settings{MessageBytes: 1 << 20, RecordsSubjects: true}, Logger: quiet,
 	})
 	t.Cleanup(func() { p.Close(errcode.New(errcode.ShuttingDown, "", "")) })
 	return p

@@ -234,14 +234,11 @@ func (c *courier) Send(d *coordinator.Delivery) coordinator.SendResult {
 
 // encodeLocked sets the message for a record. It has the subject to which the record was published, as in JetStream.
 func (c *courier) encodeLocked(d *coordinator.Delivery) {
-	subject, header := jetstream.AppendPublished(c.header, d.Log.Name.Topic, d.Record)
+	subject, header := d.Log.AppendPublished(c.header, d.Record)
 	c.header = header
 	c.message = live.Message{Subject: c.message.Subject, Name: subject, Reply: d.Reply, Header: header, Payload: d.Record.Value, From: c, Batch: c.batch}
 	if c.cfg.HeadersOnly {
-		if len(header) == 0 {
-			header = append(header, "NATS/1.0\r\n\r\n"...)
-		}
-		header = append(header[:len(header)-len("\r\n")], "Nats-Msg-Size: "...)
+		header = append(OpenHeaders(header, "Nats-Msg-Size"), "Nats-Msg-Size: "...)
 		header = strconv.AppendInt(header, int64(len(d.Record.Value)), 10)
 		c.header = append(header, "\r\n\r\n"...)
 		c.message.Header, c.message.Payload = c.header, nil

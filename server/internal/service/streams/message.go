@@ -115,9 +115,14 @@ func ask(ctx context.Context, t *broker.Topic, p *commitlog.Partition, q commitl
 
 // messageOf keeps the value of r.
 func messageOf(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record) Message {
-	subject, header := jetstream.AppendPublished(nil, t.Meta.Name, r)
+	var subject, header []byte
+	if t.IsRecording() {
+		subject, header = jetstream.AppendPublished(nil, t.Meta.Name, r)
+	} else {
+		subject, header = []byte(t.Meta.Name), jetstream.AppendHeaders(nil, r)
+	}
 	return Message{
-		Stream: streamName(t), Subject: string(subject), Seq: jetstream.Sequence(id, off), Time: time.UnixMilli(r.Timestamp).UTC(),
+		Stream: streamName(t), Subject: string(subject), Seq: jetstream.Sequence(id, off), Time: timeOf(r.Timestamp),
 		Header: header, Data: r.Value,
 	}
 }
@@ -172,7 +177,30 @@ func (s *Service) following(ctx context.Context, t *broker.Topic, subject string
 		return Message{}, faultOf(err)
 	}
 	selected := s.index.Of(p).NewReader([]string{subject})
-	return s.search(ctx, t, p, func() (record.Offset, bool, error) { return selected.Next(ctx, jetstream.OffsetOf(seq)) })
+	for from := jetstream.OffsetOf(seq); ; {
+		off, ok, err := selected.Next(ctx, from)
+		if err != nil {
+			return Message{}, faultOf(cursor.ReadFailed(p, err))
+		}
+		if !ok {
+			return Message{}, ErrNoMessage
+		}
+		if m, fault := s.read(ctx, t, p.Name.ID, off); fault != ErrNoMessage {
+			return m, fault
+		}
+		from = nextStored(ctx, p, off+1) // the index may list records that the cleaner has removed
+	}
+}
+
+// nextStored skips the offsets without a record. It leaves an error to the next read.
+func nextStored(ctx context.Context, p *commitlog.Partition, from record.Offset) record.Offset {
+	records := cursor.New(p, from)
+	defer records.Release()
+	off, ok, _ := records.Record(ctx, p.HighWatermark(), new(record.Record))
+	if !ok {
+		return max(from, records.Offset())
+	}
+	return off
 }
 
 // firstSince returns the first message of a subject or pattern from a time on.

@@ -50,7 +50,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo 
 		if at := timeAt(ctx, p.log, first); !at.IsZero() && (state.FirstTime.IsZero() || at.Before(state.FirstTime)) {
 			state.FirstTime = at
 		}
-		last := time.UnixMilli(usage.LastTime).UTC()
+		last := timeOf(usage.LastTime)
 		if usage.LastTime == 0 {
 			last = timeAt(ctx, p.log, max(p.end-1, first))
 		}
@@ -134,7 +134,7 @@ func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time
 	if _, ok, err := from.Record(ctx, p.HighWatermark(), &r); !ok || err != nil {
 		return time.Time{}
 	}
-	return time.UnixMilli(r.Timestamp).UTC()
+	return timeOf(r.Timestamp)
 }
 
 // deletedMax limits the sequences that Deleted lists.

@@ -1,0 +1,127 @@
+package service
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// This file has the rules for the keys, headers and timestamps of new records, for all protocols. A record needs a
+// permission check of its own only if it can remove the records of other subjects.
+
+// checkRecord refuses a record that its topic does not accept, or whose effect the client may not cause.
+func (c *Client) checkRecord(t *broker.Topic, r *record.Record, nowMS int64) *errcode.Error {
+	if r.Key == nil && t.Set.IsCompacted() {
+		return setting.KeyRequired(t.Meta.Name)
+	}
+	if t.Set.Stream.Config.Rollups {
+		m := jetstream.ReadStored(r, nil, jetstream.Allowed{Rollups: true})
+		if m.Rollup == jetstream.RollupAll || m.Rollup == jetstream.RollupSubject && address.HasWildcard(m.Subject) {
+			if err := c.Authorize(Delete, Topic(t.Meta.Name)); err != nil {
+				return err
+			}
+		}
+	}
+	return t.Set.CheckTimestamp(r.Timestamp, nowMS)
+}
+
+// authorizeKey checks the key of a record for a recorded subject. Compaction removes the earlier records with this key:
+// those of the subject that it names, or else those of any subject.
+func (c *Client) authorizeKey(t *broker.Topic, key, subject []byte) *errcode.Error {
+	mayWriteAll := c.routes.recorder == t && c.routes.pattern == t.Set.Subjects
+	switch {
+	case !t.Set.IsCompacted() || mayWriteAll || bytes.Equal(key, subject) || c.svc.users.Load().IsEmpty():
+		return nil
+	case recordsSubject(t, key):
+		return c.Authorize(Produce, Topic(string(key)))
+	}
+	return c.Authorize(Produce, written(t.Meta.Name, t)[1:]...)
+}
+
+func recordsSubject(t *broker.Topic, subject []byte) bool {
+	if !jetstream.IsSubject(subject) || !address.ValidSubject(subject) {
+		return false
+	}
+	for pattern := range strings.SplitSeq(t.Set.Subjects, ",") {
+		if address.Records(pattern, subject) {
+			return true
+		}
+	}
+	return false
+}
+
+var subjectHeader = []byte(jetstream.SubjectHeader)
+
+// settleSubject gives a record that is written to the name of a topic its subject, and reports whether it has added a
+// header for that. A Nats-Subject that the topic does not record stays as data. The writer decides this and not the
+// reader, because the subjects of a topic can change.
+func (c *Client) settleSubject(t *broker.Topic, r *record.Record) (added bool, _ *errcode.Error) {
+	if !t.IsRecording() {
+		return false, nil
+	}
+	subject := jetstream.Subject(r, "")
+	keepsLastValues := t.Set.IsCompacted() || t.Set.Stream.Config.PerSubject > 0
+	switch {
+	case recordsSubject(t, subject):
+		return false, nil
+	case len(subject) > 0 && c.User() == access.Local: // an import keeps its subjects, like a source in JetStream
+		return false, nil
+	case keepsLastValues && recordsSubject(t, r.Key) && !address.HasWildcard(r.Key):
+		subject = r.Key
+	case isKeyValueBucket(t):
+		return false, errcode.New(errcode.KeyRequired, fmt.Sprintf("topic %s is a bucket, and the record names none of its keys", t.Meta.Name),
+			fmt.Sprintf("nothing was written; give it the key %sNAME, or publish to that subject", strings.TrimSuffix(t.Set.Subjects, ">")))
+	case len(subject) == 0 || string(subject) == t.Meta.Name:
+		return false, nil
+	default:
+		subject = []byte(t.Meta.Name)
+	}
+	r.Headers = append(r.Headers, record.Header{Key: subjectHeader, Value: subject})
+	return true, nil
+}
+
+func isKeyValueBucket(t *broker.Topic) bool {
+	return strings.HasPrefix(t.Meta.Name, "KV_") && strings.HasPrefix(t.Set.Subjects, "$KV.") && t.Set.Stream.Config.PerSubject > 0
+}
+
+// admitBatches checks batches for a topic, and returns them as they are to be written.
+func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.Batch, rules request.BatchRules) (b commitlog.Batches, err *errcode.Error) {
+	needsSubjects := false
+	if t.IsRecording() || t.Set.IsCompacted() || t.Set.LimitsTimestamps() {
+		nowMS := time.Now().UnixMilli()
+		rules.Record = func(r *record.Record) *errcode.Error {
+			added, err := c.settleSubject(t, r)
+			needsSubjects = needsSubjects || added
+			return cmp.Or(err, c.checkRecord(t, r, nowMS))
+		}
+	}
+	b.Records, err = rules.Check(ctx, sent)
+	if err == nil && sequence.IsNumbered(sent) {
+		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(sent.ProducerID()))
+	}
+	if err != nil {
+		return b, err
+	}
+	noteKeys(t, sent)
+	b.Bytes = sent
+	if needsSubjects {
+		b.Bytes, err = request.RewriteBatches(ctx, sent, func(r *record.Record) {
+			_, _ = c.settleSubject(t, r) // the record has passed
+		})
+	}
+	return b, err
+}
