@@ -64,6 +64,16 @@ type Log struct {
 	Removed Ranges `json:"removed,omitempty"`
 	// TTLsFrom: the records below it were written before the stream allowed a Nats-TTL. Only BACKUP LOG sets it.
 	TTLsFrom record.Offset `json:"ttls_from,omitempty"`
+	// Arrivals are in ascending order. Only BACKUP LOG sets them.
+	Arrivals []Arrival `json:"arrivals,omitempty"`
+}
+
+// Arrival says when the messages of a stream from an offset on were written, in milliseconds: between Since and Time, or
+// without Since, not before Time. Their age counts from then if their timestamps differ.
+type Arrival struct {
+	From  record.Offset `json:"from"`
+	Time  int64         `json:"time"`
+	Since int64         `json:"since,omitempty"`
 }
 
 // CleanedLog is the result of BACKUP LOG. Except for Log, it describes the replica that BACKUP READ uses.

@@ -46,7 +46,8 @@ func (r Rule) Segment(size int64, age time.Duration) (int64, time.Duration) {
 }
 
 // Expired reports whether to delete the oldest segment of a partition. total is the size of the partition, size that of
-// the segment, and age the time since the segment's last record was written.
+// the segment, and age the time since the segment's last record was written. It keeps the bound BytesMax, so
+// for a log on disk the caller also asks Keeps.
 func (r Rule) Expired(total, size int64, age time.Duration) bool {
 	left := total - size
 	switch {
@@ -55,5 +56,9 @@ func (r Rule) Expired(total, size int64, age time.Duration) bool {
 	case r.Bytes < 0:
 		return false
 	}
-	return total > r.BytesMax() || left > 0 && left >= r.Bytes
+	return total > r.BytesMax() || !r.Keeps(left)
 }
+
+// Keeps reports whether the size is no reason to delete a segment on disk, after which so many bytes follow. As in Kafka,
+// a partition keeps at least Bytes, and its newest batch.
+func (r Rule) Keeps(left int64) bool { return left == 0 || left < r.Bytes }

@@ -28,6 +28,9 @@ func (s *Store) Expire(_ context.Context, r storage.ExpireRequest) (record.Offse
 	rule := retention.Rule{Time: r.RetentionTime, Bytes: r.RetentionBytes}
 	for i := range p.objects {
 		o := &p.objects[i]
+		if rule.Keeps(total - o.size) {
+			rule.Bytes = -1
+		}
 		if o.next > r.Limit || !rule.Expired(total, o.size, time.Duration(now-o.put)*time.Millisecond) {
 			break
 		}

@@ -7,13 +7,14 @@ import (
 	"io/fs"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
 
-// The reserve is space for the store's own writes when the disk is full: checkpoints, the name of the next segment, and
-// the end of an index.
+// The reserve is space for the store's own writes when the disk is full: checkpoints, the name of the next segment, the
+// end of an index, and the rewritten segments of the cleaner.
 const (
 	reserveDefault  = 64 << 20
 	reserveFraction = 16 // at most this fraction of the file system: 1/16
@@ -26,10 +27,11 @@ const (
 
 // reserve is the size of the reserve file and the lock for work on it.
 type reserve struct {
-	size    int64         // immutable
-	turn    chan struct{} // one slot
-	wanting atomic.Bool   // the disk was full, and Room has not found room since
-	spent   atomic.Bool   // the reserve was released and is not complete again
+	size    int64                     // immutable
+	turn    chan struct{}             // one slot
+	wanting atomic.Bool               // the disk was full, and Room has not found room since
+	spent   atomic.Bool               // the reserve was released and is not complete again
+	lent    atomic.Pointer[time.Time] // when it was last released for the cleaner, or nil
 }
 
 // reserveBytes returns the intended size of the reserve.
@@ -77,8 +79,33 @@ func (s *Store) spendReserve() (bool, error) {
 	return true, s.disk.fs.Remove(s.disk.reserve())
 }
 
+// lendTime is how long the cleaner has the reserve, unless there is room before.
+const lendTime = 5 * time.Second
+
+// lendReserve releases the reserve if the disk is full.
+func (s *Store) lendReserve() {
+	if s.reserve.spent.Load() || s.lacks(roomBytes) {
+		s.reserve.lent.Store(new(time.Now()))
+		_, _ = s.spendReserve() // then the next write reports the full disk
+	}
+}
+
+// lacks reports whether the disk is known to have less free space.
+func (s *Store) lacks(bytes int64) bool {
+	room, ok := s.disk.fs.(vfs.Room)
+	if !ok {
+		return false
+	}
+	volume, err := room.Volume(s.disk.logs())
+	return err == nil && volume.Free < bytes
+}
+
 // Room implements storage.Keeper.
 func (s *Store) Room(context.Context) error {
+	lent := s.reserve.lent.Load()
+	if lent != nil && time.Since(*lent) < lendTime && s.reserve.spent.Load() && s.lacks(s.reserve.size+roomBytes) {
+		return fmt.Errorf("%w: the cleaner uses the reserve", storage.ErrFull)
+	}
 	if err := s.restoreReserve(); err != nil {
 		return fmt.Errorf("reserve: %w", withFull(err))
 	}

@@ -17,7 +17,7 @@ import (
 
 var _ storage.Compactor = (*Store)(nil)
 
-// Scratch implements storage.Compactor. It does not use the reserve.
+// Scratch implements storage.Compactor. On a full disk it releases the reserve.
 func (s *Store) Scratch(ctx context.Context, r storage.ScratchRequest) (storage.File, error) {
 	p, err := s.enterOpen(ctx, r.Partition, r.Instance)
 	if err != nil {
@@ -25,6 +25,7 @@ func (s *Store) Scratch(ctx context.Context, r storage.ScratchRequest) (storage.
 	}
 	defer s.leave(p)
 	path := filepath.Join(s.disk.partition(p.name), scratchName)
+	s.lendReserve()
 	var f vfs.File
 	if err = s.disk.removeQuietly(path); err == nil {
 		f, err = s.disk.fs.Open(path, vfs.Create)

@@ -97,6 +97,17 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 	return err
 }
 
+// BorrowReserve prepares a Replace on a full disk. A store may release its reserved space when it lends a scratch file.
+func (l *Log) BorrowReserve(ctx context.Context) error {
+	l.use.rewriting.Lock()
+	defer l.use.rewriting.Unlock()
+	file, err := l.openScratch(ctx)
+	if err != nil {
+		return err
+	}
+	return file.Close()
+}
+
 // eagerFile starts to write to disk at once, so that its sync does not stall those of appends.
 type eagerFile struct{ vfs.File }
 

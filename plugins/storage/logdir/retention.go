@@ -74,41 +74,43 @@ func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit
 	return start, err
 }
 
-// keepNewest returns the offset from which size-based retention must not delete records yet. Segments that were written
-// under a higher limit, or by an earlier version, can be much longer than the rule allows now. Deleting such a segment
-// would also delete the newest records. So it stays until newer records fill r.Bytes. On a full disk it is deleted
-// anyway, to free space. A segment that consists of one large batch is not protected.
+// keepNewest returns the offset from which size-based retention must not delete records yet, whatever the store proposes.
+// A log on disk keeps what Retention.Keeps says, and one in memory its newest batch.
+//
+// Segments that were written under a higher limit can be much longer than the rule allows now. Such a segment also stays
+// in memory. On a full disk it is deleted, because a lower limit is the operator's way to free space.
 func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 	const none = math.MaxInt64
-	if r.Bytes < 0 || l.dir.Healthy() != nil {
+	full, inMemory := l.dir.Healthy() != nil, l.dir.pinned()
+	if r.Bytes < 0 || full && inMemory {
 		return none
 	}
 	longest, _ := r.Segment(none, 0)
-	type long struct {
-		base record.Offset
-		size int64
+	segments := l.Segments()
+	var left int64
+	for _, s := range segments {
+		left += s.Bytes
 	}
-	var all []long
-	l.mu.Lock()
-	left, start := l.bytesLocked(), l.logStart
-	for _, s := range l.segments {
-		if left -= s.size; left < r.Bytes && s.size > longest {
-			all = append(all, long{s.base, s.size})
+	for _, s := range segments {
+		left -= s.Bytes
+		if !r.Keeps(left) {
+			continue
 		}
-	}
-	l.mu.Unlock()
-	for _, s := range all {
-		first, err := l.Extent(ctx, max(s.base, start), l.End(), 1) // returns exactly one batch
-		if err != nil {
-			return s.base
-		}
-		size := first.Size
-		first.Release()
-		if size < s.size {
-			return s.base
+		predatesRule := (full || inMemory) && s.Bytes > longest && l.hasSeveralBatches(ctx, s)
+		if inMemory && (left == 0 || predatesRule) || !inMemory && !predatesRule {
+			return s.Base
 		}
 	}
 	return none
+}
+
+func (l *Log) hasSeveralBatches(ctx context.Context, s SegmentInfo) bool {
+	first, err := l.Extent(ctx, max(s.Base, l.LogStart()), l.End(), 1) // returns exactly one batch
+	if err != nil {
+		return false
+	}
+	defer first.Release()
+	return first.Size < s.Bytes
 }
 
 // holdsTrimmed reports whether a sealed segment is below the log start because a trim could not delete it.

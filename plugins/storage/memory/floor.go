@@ -44,8 +44,8 @@ func (f floors) write(p storage.Partition, floor record.Offset) error {
 	return nil
 }
 
-// read returns the floor, or ErrDataMissing if there is none for this topic. If the file is damaged, it returns the
-// milliseconds since 1970, which is above every offset that can have been used.
+// read returns the floor, or ErrDataMissing if there is none for this topic. If the file is damaged, it returns
+// lostFloor.
 func (f floors) read(p storage.Partition) (record.Offset, error) {
 	text, err := vfs.ReadWhole(f.fs, f.path(p), floorBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -62,13 +62,16 @@ func (f floors) read(p storage.Partition) (record.Offset, error) {
 	case n > 0 && format > 1:
 		return 0, fmt.Errorf("floor of %s: %w: format %d", p, storage.ErrFormat, format)
 	case n < 3 || err != nil || format < 1 || floor < 0:
-		return record.Offset(time.Now().UnixMilli()), nil
+		return lostFloor(), nil
 	}
 	if id != p.TopicID {
 		return 0, fmt.Errorf("%w: what lies there is of topic id %s", storage.ErrDataMissing, id)
 	}
 	return floor, nil
 }
+
+// lostFloor returns the milliseconds since 1970, which is above every offset that can have been used.
+func lostFloor() record.Offset { return record.Offset(time.Now().UnixMilli()) }
 
 // remove removes the floor if it is of that topic.
 func (f floors) remove(p storage.Partition) error {

@@ -75,6 +75,9 @@ func (s *Store) begin(p *part, r storage.OpenRequest) error {
 	floor, err := s.floors.read(r.Partition)
 	if r.Create && errors.Is(err, storage.ErrDataMissing) {
 		floor, err = 0, nil
+		if r.Replace {
+			floor = lostFloor()
+		}
 	}
 	if err != nil {
 		return err

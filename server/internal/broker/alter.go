@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
@@ -41,6 +42,9 @@ func logSettings(t *Topic) logdir.Settings {
 	s := t.Set
 	if retentionBytes(t) != s.RetentionBytes {
 		s.SegmentBytes, s.RetentionBytes = min(s.SegmentBytes, max(s.RetentionBytes/8, queueSegmentMin)), -1
+	}
+	if t.diskBytes > 0 && (s.IsExact() || s.IsCompacted()) {
+		s.SegmentBytes = min(s.SegmentBytes, compact.SegmentBytesMax(t.diskBytes))
 	}
 	modes := map[setting.SyncMode]logdir.SyncMode{
 		setting.SyncBatch: logdir.SyncBatch, setting.SyncInterval: logdir.SyncInterval, setting.SyncNever: logdir.SyncNever,
@@ -85,8 +89,8 @@ func (b *Broker) apply(t *Topic, errs ...error) error {
 	return nil
 }
 
-// Trim deletes a partition's records below off, which must not be above the high watermark. It returns the new log
-// start.
+// Trim deletes a partition's records below off, which must not be above the high watermark. See
+// commitlog.Partition.Trim.
 func (b *Broker) Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (record.Offset, error) {
 	if end := p.HighWatermark(); off > end {
 		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", p.Address(), end, off), "trim to @latest at most")
@@ -94,7 +98,11 @@ func (b *Broker) Trim(ctx context.Context, p *commitlog.Partition, off record.Of
 	// If the client disconnects, the call must complete anyway, because an unanswered call ends the plugin.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
-	start, err := p.Log().Trim(ctx, off)
+	start, err := p.Trim(ctx, off)
+	if err != nil && p.IsReplicated() {
+		what := fmt.Sprintf("the trim of %s is not confirmed: %s", p.Address(), errcode.From(err, errcode.StorageUnknown).What)
+		return 0, errcode.Wrap(errcode.StorageUnknown, err, what, "the records may be deleted or not; try again")
+	}
 	if err != nil {
 		return 0, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s could not be trimmed", p.Address()), "see the server's log, then try again")
 	}

@@ -48,21 +48,34 @@ func (b *Broker) BackupLog(ctx context.Context, topicID string, id partition.ID)
 	if set := p.Removed(); set != nil { // before the end, which then includes the records that have caused the removals
 		removed = backup.Missing(set, p.Log().LogStart(), p.HighWatermark())
 	}
-	asks := t.Set.UsesCompaction || t.Set.Stream.Config.TTLs
-	if a, _ := t.Assignment(int(id)); asks && p.IsRemote() {
-		err = b.opt.Cluster.Ask(ctx, a.Leader, Command{Name: commandProgress, Topic: t.Meta.Name, Partition: id}, &l)
-	} else if asks {
-		l, err = b.leaderProgress(t.Meta.Name, id)
+	if t.Set.UsesCompaction {
+		l, err = b.askProgress(ctx, t, p)
 	}
-	ttlsFrom := l.TTLsFrom
 	if err == nil {
 		l.Log, err = t.backupLog(ctx, id)
+	}
+	if err == nil && t.Set.IsExact() { // after the end, so that all records have their arrivals
+		var noted backup.CleanedLog
+		noted, err = b.askProgress(ctx, t, p)
+		l.TTLsFrom = min(noted.TTLsFrom, l.End)
+		l.Arrivals = noted.Arrivals
 	}
 	if err != nil {
 		return l, errcode.From(err, errcode.StorageUnavailable)
 	}
-	l.Removed, l.TTLsFrom, l.Bytes = removed, ttlsFrom, p.Log().Stats().Bytes
+	l.Removed = removed
+	l.Bytes = p.Log().Stats().Bytes
 	return l, nil
+}
+
+// askProgress calls leaderProgress at the leader.
+func (b *Broker) askProgress(ctx context.Context, t *Topic, p *commitlog.Partition) (l backup.CleanedLog, _ error) {
+	if !p.IsRemote() {
+		return b.leaderProgress(t.Meta.Name, p.Name.ID)
+	}
+	leader, _ := t.Leader(int(p.Name.ID))
+	err := b.opt.Cluster.Ask(ctx, leader, Command{Name: commandProgress, Topic: t.Meta.Name, Partition: p.Name.ID}, &l)
+	return l, err
 }
 
 // leaderProgress returns what only the leader knows about a log.

@@ -131,6 +131,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, b.Close())
 	}
+	b.markUsers()
 	close(b.ready)
 	return nil
 }

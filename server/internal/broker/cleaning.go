@@ -47,7 +47,11 @@ func (b *Broker) runCleaner(ctx context.Context) error {
 		return all
 	}, func(p *commitlog.Partition) (cleaner.Job, bool) {
 		if t := b.lookup([]byte(p.Name.Topic)); t != nil && t.Meta.ID == p.Name.TopicID && !b.RetentionPaused() {
-			return cleaningJob(t, p)
+			job, ok := cleaningJob(t, p)
+			if t.diskBytes > 0 {
+				job.Disk = b.opt.Plugins.Data
+			}
+			return job, ok
 		}
 		return cleaner.Job{}, false
 	})

@@ -289,13 +289,17 @@ func (t *Topic) Refreshable() (all []*commitlog.Partition) {
 // openRemote opens the partitions of t from first on that other brokers can lead. The replication opens the logs
 // that this broker has of them.
 func (b *Broker) openRemote(t *Topic, first int) {
+	durable := "disk" // only stores on disk have replicas
+	if t.Meta.IsInMemory() {
+		durable = "memory"
+	}
 	for i := first; i < len(t.partitions); i++ {
 		if !b.isSole(&t.Meta, i) {
 			name := t.name(i)
 			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Parts[i].Leader), commitlog.Options{
 				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t), Logger: b.log, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
 				Removals: b.opt.Removals, KeepLimits: b.RetentionPaused,
-				Durable: "disk", Observe: b.opt.ObserveWrite, // only stores on disk have replicas
+				Durable: durable, Observe: b.opt.ObserveWrite,
 			})
 		}
 	}

@@ -218,7 +218,7 @@ func (o *opener) catchUp(l *lazyPartition, part *commitlog.Partition, set settin
 			return
 		}
 		set = t.Set
-		if err := o.broker.apply(&Topic{Meta: t.Meta, Set: set, partitions: []*commitlog.Partition{part}}); err != nil {
+		if err := o.broker.apply(&Topic{Meta: t.Meta, Set: set, diskBytes: t.diskBytes, partitions: []*commitlog.Partition{part}}); err != nil {
 			o.broker.log.Error("new settings could not be applied to a partition", "partition", part.Name.Address(), "err", err)
 		}
 	}

@@ -68,7 +68,9 @@ func (b *Broker) openPartition(ctx context.Context, t *Topic, i int) (*storage.C
 
 // opening has the options for opening a partition that are not settings of its topic.
 type opening struct {
+	served        *commitlog.Partition // gets the log; nil: a new one does
 	create, adopt bool
+	replace       bool // a missing log begins empty
 	epoch         record.Epoch
 	wait          time.Duration // wait for a plugin and a descriptor; 0: until the context ends
 }
@@ -77,7 +79,7 @@ type opening struct {
 func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
 	var reopened reopened
 	l, cut, err := keep.OpenLog(ctx, name, logdir.OpenOptions{
-		Create: o.create, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
+		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return b.advanceEpoch(ctx, name) },
 		Reopened: reopened.tell, BeforeTrim: reopened.beforeTrim, KeepAll: b.RetentionPaused, Wait: o.wait,
 	})
@@ -85,11 +87,16 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 		return nil, nil, err
 	}
 	b.logCut(name, cut)
-	p := commitlog.Open(name, l, commitlog.Options{
-		PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
-		Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
-		Removals: b.opt.Removals, KeepLimits: b.RetentionPaused,
-	})
+	p := o.served
+	if p != nil {
+		p.TakeOver(l)
+	} else {
+		p = commitlog.Open(name, l, commitlog.Options{
+			PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
+			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
+			Removals: b.opt.Removals, KeepLimits: b.RetentionPaused,
+		})
+	}
 	if missing := p.MissingFiles(); missing != nil {
 		b.log.Error("records are missing", "partition", name.Address(), "err", missing)
 	}

@@ -111,6 +111,7 @@ func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topic
 			meta = t.Meta
 		}
 		_, err := b.catchUpLocked(ctx, store, t, meta)
+		b.relocateLocked(ctx, t.Current())
 		if errors.Is(err, errOvertaken) { // the other change is applied soon
 			continue
 		}
@@ -151,6 +152,9 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	t := &Topic{
 		Meta: meta, Set: set, Plan: evaluator, state: newTopicState(), altered: make(chan struct{}),
 		partitions: make([]*commitlog.Partition, meta.Partitions), faults: make([]*errcode.Error, meta.Partitions),
+	}
+	if meta.Store() == catalog.DefaultStore {
+		_, t.diskBytes = b.opt.Plugins.Data.LogDisk()
 	}
 	t.state.timeout = b.opt.PublishTimeout
 	if b.opt.Cluster != nil {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/reopen"
-
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -202,6 +201,7 @@ func (r *reopener) open(ctx context.Context, name storage.Partition, p *offlineP
 		return nil, t.Set, errInDoubt(name)
 	}
 	o := opening{epoch: max(p.epoch, t.Meta.Epochs[name.ID], a.Epoch), wait: reopenWait}
+	o.replace = b.InCluster() && t.Meta.IsInMemory() // an empty directory may have replaced that of the broker
 	if (p.lazy || t.lazy(e.Description())) && !p.advanced {
 		if o.epoch, err = b.advanceEpoch(ctx, name); err != nil {
 			return nil, t.Set, err
@@ -236,7 +236,7 @@ func (r *reopener) discard(p *commitlog.Partition) {
 func (r *reopener) serve(ctx context.Context, part *commitlog.Partition, p *offlinePartition, set setting.Topic) error {
 	return r.inOrder(ctx, p, func(t *Topic) error {
 		if t.Set != set { // the topic was altered in the meantime
-			next := Topic{Meta: t.Meta, Set: t.Set, partitions: []*commitlog.Partition{part}}
+			next := Topic{Meta: t.Meta, Set: t.Set, diskBytes: t.diskBytes, partitions: []*commitlog.Partition{part}}
 			if err := r.broker.apply(&next); err != nil {
 				return err
 			}

@@ -41,6 +41,9 @@ func (b *Broker) runRetention(ctx context.Context) error {
 					p.Tick()
 				}
 			}
+			if len(t.relocated()) > 0 {
+				b.requestReconcile()
+			}
 			topics[t.Meta.Store()] = append(topics[t.Meta.Store()], t)
 		}
 		for store, all := range topics {
@@ -122,7 +125,7 @@ func (b *Broker) expire(ctx context.Context, t *Topic, p *commitlog.Partition) b
 	ctx, cancel := context.WithTimeout(ctx, expireTimeout)
 	defer cancel()
 	before := p.Log().Stats().LogStart
-	start, err := p.Log().Expire(ctx, t.Set.StoreAge(), retentionBytes(t), p.HighWatermark())
+	start, err := p.Expire(ctx, logdir.Retention{Time: t.Set.StoreAge(), Bytes: retentionBytes(t)})
 	switch {
 	case err != nil && ctx.Err() == nil:
 		b.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)

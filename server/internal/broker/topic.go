@@ -41,6 +41,7 @@ type Topic struct {
 	partitions     []*commitlog.Partition // an element is nil if the partition could not be opened
 	faults         []*errcode.Error       // why an element of partitions is nil
 	lazyPartitions []*lazyPartition       // partitions to open after a start; if nil, partitions and faults apply
+	diskBytes      int64                  // size of the disk with its logs; 0: unknown
 	state          *topicState
 	altered        chan struct{} // closed when there is a newer version
 }

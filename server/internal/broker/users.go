@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
@@ -40,18 +41,57 @@ func (b *Broker) readUsers(ctx context.Context) (metadata.Store, catalog.Users, 
 	for old := b.users.Load(); old == nil || old.Version < users.Version; old = b.users.Load() {
 		b.users.CompareAndSwap(old, &users)
 	}
-	if !users.IsEmpty() {
-		if err := b.opt.Plugins.Data.MarkUsers(); err != nil { // a broker must run on a full disk; the next read retries
-			b.log.Warn("the data directory does not record yet that there are users", "err", err)
+	return store, users, nil
+}
+
+// markUsers records in the data directory that there are users. It returns false if that must be retried. Users take effect
+// without it, and a broker that starts reads them before it admits a client.
+func (b *Broker) markUsers() bool {
+	data := b.opt.Plugins.Data
+	if data.HasUsers() || b.Users().IsEmpty() {
+		return true
+	}
+	err := data.MarkUsers()
+	if err != nil {
+		b.log.Warn("the data directory does not record yet that there are users; will retry", "err", err)
+	}
+	return err == nil
+}
+
+// markPause is the pause after markUsers has failed.
+const markPause = 5 * time.Second
+
+// keepUsersMarked calls markUsers when that is due, until ctx ends.
+func (b *Broker) keepUsersMarked(ctx context.Context, due <-chan struct{}) {
+	var retry <-chan time.Time
+	for {
+		select {
+		case <-due:
+		case <-retry:
+		case <-ctx.Done():
+			return
+		}
+		done := b.markUsers()
+		if !done {
+			retry = time.After(markPause)
 		}
 	}
-	return store, users, nil
 }
 
 // FollowUsers calls changed after the users may have changed, until ctx ends.
 func (b *Broker) FollowUsers(ctx context.Context, changed func()) {
+	due := make(chan struct{}, 1)
+	var marker sync.WaitGroup
+	defer marker.Wait()
+	marker.Go(func() { b.keepUsersMarked(ctx, due) })
 	for ctx.Err() == nil {
-		err := b.followUsersOnce(ctx, changed)
+		err := b.followUsersOnce(ctx, func() {
+			changed()
+			select {
+			case due <- struct{}{}:
+			default:
+			}
+		})
 		b.log.Debug("the users are read again", "err", err)
 		_ = backoff.Sleep(ctx, usersPause) // the loop checks ctx
 	}
@@ -79,6 +119,9 @@ func (b *Broker) followUsersOnce(ctx context.Context, changed func()) error {
 	}
 	return err
 }
+
+// usersCopyTime limits how long a change of users waits for the disk of a broker in a cluster.
+const usersCopyTime = 2 * time.Second
 
 // ChangeUser stores what change returns as the user of a name; nil deletes it. change is called again if another broker
 // was faster.
@@ -111,7 +154,9 @@ func (b *Broker) ChangeUser(ctx context.Context, name string, change func(*acces
 	}
 	_, _, _ = b.readUsers(ctx) // FollowUsers retries
 	if b.opt.Cluster != nil {
-		_ = b.opt.Cluster.Copies().Save(ctx) // it is retried
+		short, cancel := context.WithTimeout(ctx, usersCopyTime)
+		defer cancel()
+		_ = b.opt.Cluster.Copies().Save(short) // it is retried
 	}
 	return nil
 }

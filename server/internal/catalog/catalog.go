@@ -416,3 +416,6 @@ func decode(e metadata.Entry) (Topic, error) {
 	}
 	return t, nil
 }
+
+// IsInMemory reports whether the records of the topic end with the process of their broker.
+func (t *Topic) IsInMemory() bool { return t.Store() == "memory" }

@@ -57,8 +57,8 @@ func listSome(names []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:namesMax], ", "), len(names)-namesMax)
 }
 
-// countReplicas returns the number of replicated partitions on a broker, and the addresses of those whose records
-// no other broker has.
+// countReplicas returns the number of partitions on a broker that an empty directory can take, and the addresses of
+// those whose records no other broker has.
 func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []catalog.Broker) (n int, only []string, _ error) {
 	contents, err := catalog.Load(ctx, s)
 	if err != nil {
@@ -70,10 +70,10 @@ func countReplicas(ctx context.Context, s metadata.Store, id int32, brokers []ca
 	}
 	for _, t := range contents.Topics {
 		for i, a := range parts[t.ID] {
-			if a.IsReplicated() && slices.Contains(a.Replicas, id) {
+			if (a.IsReplicated() || t.IsInMemory()) && slices.Contains(a.Replicas, id) {
 				n++
 			}
-			if i < int(t.Partitions) && slices.Contains(a.InSyncBrokers(), id) && !slices.ContainsFunc(a.ISR, hasRecords) {
+			if !t.IsInMemory() && i < int(t.Partitions) && slices.Contains(a.InSyncBrokers(), id) && !slices.ContainsFunc(a.ISR, hasRecords) {
 				only = append(only, fmt.Sprintf("%s/%d", t.Name, i))
 			}
 		}

@@ -63,7 +63,8 @@ type Dir struct {
 	BrokerID  int
 	// ID is random and distinguishes the directory from others with the same broker id. It is empty until Join.
 	ID        string
-	anyNumber bool // see TakesAnyNumber
+	Writes    Writes // of WriteFile and WritePrivate
+	anyNumber bool   // see TakesAnyNumber
 	lock      vfs.File
 
 	hasUsers   atomic.Bool
@@ -83,7 +84,7 @@ func Open(ctx context.Context, fsys vfs.FS, path string, brokerID int, waiting f
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", path, err)
 	}
-	err = vfs.MakeDirsVolatile(fsys, abs)
+	err = makeDirs(fsys, abs)
 	if err != nil {
 		return nil, explain(abs, err)
 	}
@@ -105,6 +106,19 @@ func Open(ctx context.Context, fsys vfs.FS, path string, brokerID int, waiting f
 		return nil, err
 	}
 	return d, nil
+}
+
+// makeDirs creates a directory and its missing parents durably.
+func makeDirs(fsys vfs.FS, path string) error {
+	missing := 0
+	for dir := path; dir != filepath.Dir(dir) && !vfs.MayExist(fsys, dir); dir = filepath.Dir(dir) {
+		missing++
+	}
+	err := vfs.MakeDirsVolatile(fsys, path)
+	if err != nil || missing == 0 {
+		return err
+	}
+	return vfs.SyncDirs(fsys, path, missing)
 }
 
 // errForeign is in the error for a directory that holds files of others where the server would write or delete.
@@ -435,10 +449,12 @@ func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
 // write replaces a file, so that it is there as a whole or not at all.
 func (d *Dir) write(name, text string, mode vfs.Mode) error {
 	path := filepath.Join(d.Path, name)
+	begin := d.Writes.Begin()
 	err := vfs.ReplaceFile(d.FS, path, []byte(text), mode)
 	if err == nil {
 		err = vfs.SyncDirs(d.FS, filepath.Dir(path), 1)
 	}
+	d.Writes.End(begin, err != nil)
 	if err != nil {
 		return explain(d.Path, err)
 	}

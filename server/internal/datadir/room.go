@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"math"
+	"path/filepath"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
@@ -20,14 +21,34 @@ func (d *Dir) Room() int64 {
 }
 
 // Disk returns the free bytes and the size of the directory's disk, or zeros if they are unknown.
-func (d *Dir) Disk() (free, size int64) {
+func (d *Dir) Disk() (free, size int64) { return d.diskOf(d.Path) }
+
+// LogDisk is Disk for the logs of the default store, which may have a mount of their own.
+func (d *Dir) LogDisk() (free, size int64) {
+	free, size = d.diskOf(filepath.Join(d.Path, "logs"))
+	if size == 0 { // the store has not started yet
+		return d.Disk()
+	}
+	return free, size
+}
+
+func (d *Dir) diskOf(path string) (free, size int64) {
 	room, ok := d.FS.(vfs.Room)
 	if !ok {
 		return 0, 0
 	}
-	volume, err := room.Volume(d.Path)
+	volume, err := room.Volume(path)
 	if err != nil {
 		return 0, 0
 	}
 	return volume.Free, volume.Size
+}
+
+// fullBytes is the free space below which the store of logs does not resume after a full disk.
+const fullBytes = 2 << 20
+
+// IsFull reports whether LogDisk has next to no free space.
+func (d *Dir) IsFull() bool {
+	free, size := d.LogDisk()
+	return size > 0 && free < fullBytes
 }

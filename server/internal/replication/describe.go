@@ -30,6 +30,7 @@ type description struct {
 	LastEpochStart record.Offset `json:"last_epoch_start"`
 	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
 	IntactStart    bool          `json:"intact_start"` // see local.lostStart
+	DiskTrouble    bool          `json:"disk_trouble,omitempty"`
 
 	commitlog.Origin
 	Cleaned record.Offset `json:"cleaned,omitempty"` // see commitlog.Progress
@@ -111,6 +112,7 @@ func (d *driver) describe() (l description) {
 			LastEpoch: m.LastEpoch(), LastEpochStart: m.LastEpochStart(), PriorEpoch: m.EpochAt(m.LastEpochStart() - 1),
 		}
 	})
+	l.DiskTrouble = d.part.hasDiskTrouble(slowWrite)
 	progress := d.replica.Progress()
 	l.Origin, l.Cleaned = progress.Origin(), progress.Cleaned
 	return l

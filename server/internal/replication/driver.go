@@ -47,6 +47,8 @@ type driver struct {
 func newDriver(p *part, self replica.Incarnation, a *assignment) *driver {
 	d := &driver{part: p, self: self, log: p.local.log, assignment: a, parked: make(map[int32]*fetch), newcomers: make(map[int32]*newcomer)}
 	d.trouble.resigned = make(map[record.Offset]time.Time)
+	d.removals.starts = make(map[int32]followerStart)
+	d.removals.startMin = d.log.LogStart()
 	d.ctx, d.cancel = context.WithCancel(p.ctx)
 	return d
 }
@@ -167,6 +169,9 @@ func (d *driver) applyAssignment() {
 			d.following.retry = time.After(reopenPauses.Max)
 			return
 		}
+		if before.Leader != d.self {
+			d.requireStart(d.log.LogStart())
+		}
 		l.unverified = false
 		l.lostStart.Store(false)
 	}
@@ -202,8 +207,9 @@ func (d *driver) changeInSync(e replica.ChangeInSync) {
 		}
 	}
 	a := p.assignment.Load()
-	unfit := func(one replica.Incarnation) bool { // later removals wait for it, see AwaitRemovals
-		return !p.m.lives(one) || one != d.self && !d.hasRemovals(one, a.Epoch, d.storedRemovals())
+	unfit := func(one replica.Incarnation) bool { // later removals wait for it, see awaitRivals
+		hasDeletions := d.hasRemovals(one, a.Epoch, d.storedRemovals()) && d.hasStart(one.Broker, a.Epoch, d.requiredStart())
+		return !p.m.lives(one) || one != d.self && !hasDeletions
 	}
 	if a.Version != e.Version || !p.m.isLeased() || slices.ContainsFunc(e.Live, unfit) {
 		done()

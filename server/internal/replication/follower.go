@@ -18,6 +18,7 @@ import (
 type following struct {
 	fetch     replica.Fetch // the last one
 	committed record.Offset // the high watermark when it was sent
+	untrimmed record.Offset // the start that the log has failed to store, or 0
 	link      *peer.Link
 	id        uint64
 	answer    chan answer      // nil: no request is pending
@@ -59,6 +60,11 @@ func (d *driver) request(e replica.Fetch) error {
 	if err := d.compareStart(e); d.part.local.refetch {
 		return err
 	} else if err != nil {
+		d.fetchFailed(err)
+		return nil
+	}
+	err := d.followStart(f.untrimmed)
+	if err != nil { // without requests it leaves the in-sync set, so that the trim can be answered
 		d.fetchFailed(err)
 		return nil
 	}
@@ -166,7 +172,8 @@ func (d *driver) receive(a answer) error {
 		_, err = d.replica.Step(replica.Diverged{Fetch: f.fetch, Last: r.epoch, End: r.offset})
 	case replyRemovals:
 		if err = d.fetchRemovals(); err != nil {
-			err = errors.Join(err, d.makeRoom(r.start))
+			// Otherwise a follower with a full disk could never store the removals, and so would not learn of a trim.
+			err = errors.Join(err, d.followStart(min(r.start, f.committed)))
 		}
 		if d.step(replica.FetchFailed{Fetch: f.fetch}); err == nil {
 			d.step(replica.Tick{})
@@ -229,10 +236,7 @@ func (d *driver) append(leader marks, g logdir.Group) error {
 	if len(g.Bytes) > 0 {
 		e.Runs = []replica.Run{{Epoch: record.Batch(g.Bytes).Epoch(), Next: g.Next}}
 	}
-	var trimErr error
-	if start := min(leader.start, g.Base); start > d.log.LogStart() { // first, because it makes room on a full disk
-		_, trimErr = d.log.Trim(ctx, start)
-	}
+	trimErr := d.followStart(min(leader.start, g.Base)) // first, because it makes room on a full disk
 	err := d.replica.Receive(ctx, e, g, leader.segment == g.Base)
 	if err == nil && slices.Contains(d.assignment.Adding, d.self.Broker) {
 		err = d.log.Sync() // whatever the topic's setting: this may soon be the only copy of old records

@@ -31,6 +31,7 @@ type leading struct {
 	began         time.Time     // since when a handover is possible, and was not tried
 	healthy       time.Time     // when the partition last committed, or could not have done better elsewhere
 	balanced      time.Time     // when the preferred leader was last not ready to take over
+	searched      time.Time     // when it last searched a successor because of its disk
 }
 
 // trouble is the state of handovers and repairs. Guarded by driver.mu.
@@ -100,18 +101,28 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		l.balanced = now
 	}
 	h := handover{drain: drainTime}
+	run := func(h handover) { d.handOver(d.ctx, h) }
 	switch {
 	case stalled > m.opt.stallMax():
 		h = handover{reason: "it cannot commit records", force: true}
 	case d.givesUp(now):
 		h.reason = "its log refuses records"
+	case now.Sub(l.searched) > searchPause && d.part.hasDiskTrouble(m.opt.stallMax()):
+		l.searched = now
+		h.reason = "a write to its disk has failed"
+		if d.part.pendingWrite() > m.opt.stallMax() {
+			h = handover{reason: "its disk hangs", force: true}
+		}
+		d.spawn(func() { d.handOverIfBetter(h) })
+		return true
 	case now.Sub(l.balanced) > balanceAfter:
+		run = d.handOverIfBetter
 		h.reason, h.to = "the preferred leader is in sync", preferred
 	default:
-		return !healthy || !balanced
+		return !healthy || !balanced || d.part.hasDiskTrouble(slowWrite)
 	}
 	l.began, l.healthy, l.balanced = now, now, now
-	d.spawn(func() { d.handOver(d.ctx, h) })
+	d.spawn(func() { run(h) })
 	return true
 }
 

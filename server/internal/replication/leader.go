@@ -62,7 +62,11 @@ func (m *Manager) serveFetch(r *peer.Request) {
 		return
 	}
 	f := &fetch{parsed, r}
-	switch d := m.driver(f.id); {
+	d := m.driver(f.id)
+	if d != nil {
+		d.noteStart(f)
+	}
+	switch {
 	case d == nil:
 		f.refuse(errNotOpen)
 	case f.Offset >= d.log.LogStart():

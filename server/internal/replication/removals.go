@@ -28,10 +28,19 @@ type removalsRequest struct {
 	Stored      removal.Position `json:"stored"`
 }
 
-// followerRemovals has the last request of each follower. Guarded by driver.mu.
+// followerRemovals has the deletions that each follower has stored. Guarded by driver.mu.
 type followerRemovals struct {
 	byBroker map[int32]removalsRequest
-	changed  chan struct{} // closed at the next request; nil: no caller waits
+	starts   map[int32]followerStart
+	startMin record.Offset // a follower with a lower start cannot join the in-sync set
+	changed  chan struct{} // closed at the next change; nil: no caller waits
+}
+
+func (r *followerRemovals) wake() {
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
+	}
 }
 
 // hasRemovals reports whether a follower has stored the removals up to a position.
@@ -62,10 +71,8 @@ func (m *Manager) serveRemovals(r *peer.Request) {
 	if d.removals.byBroker == nil {
 		d.removals.byBroker = make(map[int32]removalsRequest)
 	}
-	if d.removals.byBroker[r.From.Broker] = q; d.removals.changed != nil {
-		close(d.removals.changed)
-		d.removals.changed = nil
-	}
+	d.removals.byBroker[r.From.Broker] = q
+	d.removals.wake()
 	d.mu.Unlock()
 	if q.Stored.Includes(d.storedRemovals()) {
 		r.Answer()
@@ -87,7 +94,7 @@ func (d *driver) fetchRemovals() error {
 		case size == 1:
 			err = replica.ErrOtherEpoch
 		default:
-			err = store.Save(answer.Body)
+			err = d.part.served.SaveRemovals(answer.Body)
 		}
 		if answer.Free(); err != nil {
 			return fmt.Errorf("fetch the removed messages: %w", err)
@@ -97,25 +104,25 @@ func (d *driver) fetchRemovals() error {
 	}
 }
 
-// makeRoom deletes the committed records below the leader's start. Otherwise a follower with a full disk could never store
-// the removals, and so would not learn of a trim.
-func (d *driver) makeRoom(start record.Offset) (err error) {
-	if start = min(start, d.following.committed); start > d.log.LogStart() {
-		ctx, cancel := context.WithTimeout(d.part.work, pluginTime)
-		defer cancel()
-		_, err = d.log.Trim(ctx, start)
-	}
-	return err
-}
-
-// rivalsPause is the time after which AwaitRemovals looks whether a silent follower has left the in-sync set.
+// rivalsPause is the time after which awaitRivals looks whether a silent follower has left the in-sync set.
 const rivalsPause = 20 * time.Millisecond
 
 var errRemovalsUnconfirmed = errors.New("its followers have not confirmed the removed messages")
 
 // AwaitRemovals implements commitlog.Driver.
 func (d *driver) AwaitRemovals(ctx context.Context) error {
-	for want := d.storedRemovals(); d.part.active.Load() == d; {
+	want := d.storedRemovals()
+	return d.awaitRivals(ctx, func(rival replica.Incarnation, epoch record.Epoch) bool {
+		if now := d.storedRemovals(); now.Run != want.Run {
+			want = now
+		}
+		return d.hasRemovals(rival, epoch, want)
+	})
+}
+
+// awaitRivals waits until every replica that can become the leader has stored a deletion.
+func (d *driver) awaitRivals(ctx context.Context, has func(replica.Incarnation, record.Epoch) bool) error {
+	for d.part.active.Load() == d {
 		d.mu.Lock()
 		if d.removals.changed == nil {
 			d.removals.changed = make(chan struct{})
@@ -126,10 +133,7 @@ func (d *driver) AwaitRemovals(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if now := d.storedRemovals(); now.Run != want.Run {
-			want = now
-		}
-		if !slices.ContainsFunc(rivals, func(broker int32) bool { return !d.hasRemovals(replica.Incarnation{Broker: broker}, epoch, want) }) {
+		if !slices.ContainsFunc(rivals, func(broker int32) bool { return !has(replica.Incarnation{Broker: broker}, epoch) }) {
 			return nil
 		}
 		select {

@@ -92,7 +92,7 @@ func (d *driver) lease() time.Time {
 // hasChanged polls a resting partition.
 func (p *part) hasChanged(everyLog bool) bool {
 	r := &p.rest
-	return p.active.Load() != r.driver || p.failing.Load() != nil ||
+	return p.active.Load() != r.driver || p.failing.Load() != nil || r.leads && p.hasDiskTrouble(slowWrite) ||
 		r.driver != nil && (r.leads || everyLog) && r.driver.logState() != r.log
 }
 

@@ -167,7 +167,7 @@ func (c *Client) DeleteRecords(ctx context.Context, name string, id partition.ID
 	case below < 0:
 		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%d is no offset", below), "use -1 for the end")
 	case below <= start:
-		return start, nil
+		below = 0 // the followers may still lack that start
 	}
 	start, failure := c.broker.Trim(ctx, p, below)
 	return start, metadataError(failure)

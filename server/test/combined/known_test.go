@@ -6,15 +6,11 @@ type symptoms = []model.Symptom
 
 const (
 	streams anyOf = "stream|stream with limits|work queue|bucket"
-	// byName has the writers that publish to the name of a topic, and not to a subject.
-	byName     anyOf = "HTTP post|text produce|Kafka produce|Kafka idempotent|Kafka acks=1"
-	publishers       = byName + "|text publish|JetStream publish|JetStream publish with id"
 	// coordinated has the readers whose requests the coordinator of a group or stream answers.
 	coordinated anyOf = "text group|Kafka group|worker|failing worker|JetStream consumer|JetStream get|bucket get"
 	// failover has the rows that can give a partition another leader.
 	failover anyOf = "crash|power loss|power loss of all|pause|cut link|cut from brokers|cut from metadata|cut from both|" +
 		"full disk|frozen disk|move"
-	trims       anyOf = "trim|Kafka trim|purge"
 	replacement anyOf = "delete and create|delete and create a stream|" + restores
 	restores    anyOf = "restore|restore elsewhere"
 )
@@ -33,30 +29,6 @@ var knownFaults = []*knownFault{
 	{
 		name:     "an import leaves a gap after a restore",
 		symptoms: symptoms{model.Lost, model.LostOldest}, detail: "at offset -1", causes: []anyOf{"import", "restore"},
-	},
-	{
-		name:     "a restore drops records with old timestamps",
-		symptoms: symptoms{model.LostOldest}, kind: streams, causes: []anyOf{"old timestamp", restores},
-		after: []anyOf{"alter", "back up", restores},
-	},
-	{
-		name:     "a new max_age drops records with old timestamps",
-		symptoms: symptoms{model.LostOldest}, kind: streams, causes: []anyOf{"old timestamp"},
-		after: []anyOf{"old timestamp", "alter"},
-	},
-	{
-		name:     "trimmed records return after a failover",
-		symptoms: symptoms{model.Returned}, causes: []anyOf{trims}, after: []anyOf{trims, failover}, cluster: true,
-	},
-	{
-		name:     "a leader with a frozen disk keeps its stream",
-		symptoms: symptoms{model.Stalled}, kind: streams, during: "frozen disk", seenBy: publishers,
-		detail: "(?i)timeout|TIMED_OUT",
-	},
-	{
-		name:     "a leader with a full disk keeps its stream",
-		symptoms: symptoms{model.Stalled}, kind: streams, during: "full disk", seenBy: publishers,
-		detail: "STORAGE_FULL|KAFKA_STORAGE_ERROR",
 	},
 	{
 		name:     "dead_letter alters a topic without the permission",
@@ -94,16 +66,8 @@ var knownFaults = []*knownFault{
 		after: []anyOf{"Kafka group|text group"},
 	},
 	{
-		name:     "a topic keeps less than retention.bytes",
-		symptoms: symptoms{model.LostOldest}, kind: "size-limited", detail: "has reached its size",
-	},
-	{
 		name:     "+TERM is answered before it is stored",
 		symptoms: symptoms{model.Redelivered}, detail: "was given up", after: []anyOf{"failing worker", failover},
-	},
-	{
-		name:     "FETCH from earliest returns the removed messages of its first batch",
-		symptoms: symptoms{model.Returned, model.Different}, kind: streams, seenBy: "text fetch from earliest",
 	},
 	{
 		name:     "a coordinator keeps its groups while it cannot reach a running leader",
@@ -119,10 +83,6 @@ var knownFaults = []*knownFault{
 		name:     "a redriven record is dropped when its original leaves the middle of the log",
 		symptoms: symptoms{model.Undelivered}, detail: "may have been removed", kind: streams + "|compacted|compacted with subjects",
 		causes: []anyOf{"redrive"},
-	},
-	{
-		name:     "brokers disagree on the start of a log after a failover has undone a trim",
-		symptoms: symptoms{model.Different}, detail: "only their starts differ", after: []anyOf{trims, failover}, cluster: true,
 	},
 	{
 		name:     "an import waits for the messages that a paused broker has pulled",

@@ -249,7 +249,7 @@ func (s *survey) remove(id int32) error {
 	}
 	if names := s.list(func(p *part) bool {
 		inSync := p.InSyncBrokers()
-		return slices.Contains(p.Replicas, id) && len(s.current(p)) == 0 && (slices.Contains(inSync, id) || len(inSync) == 0)
+		return !s.mayRestart(p) && slices.Contains(p.Replicas, id) && len(s.current(p)) == 0 && (slices.Contains(inSync, id) || len(inSync) == 0)
 	}); names != "" {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d may have the last copy of %s", id, names),
 			"nothing was changed; start it and drain it, or start another broker with a copy in sync; to give the records up, delete the topic or elect another replica")

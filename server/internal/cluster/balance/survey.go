@@ -41,6 +41,7 @@ type part struct {
 	wanted    int
 	minInSync int
 	store     string
+	inMemory  bool
 	lacking   []int32 // the brokers without that store
 	unmovable error   // by its store
 	to        []int32 // the planned replicas; never nil
@@ -107,7 +108,7 @@ func (b *Balancer) survey(ctx context.Context) (*survey, error) {
 		for i := range int(t.Meta.Partitions) {
 			a, _ := t.Assignment(i)
 			s.parts = append(s.parts, part{
-				Assignment: a, id: catalog.PartID{TopicID: t.Meta.ID, Partition: i}, topic: t.Meta.Name,
+				Assignment: a, id: catalog.PartID{TopicID: t.Meta.ID, Partition: i}, topic: t.Meta.Name, inMemory: t.Meta.IsInMemory(),
 				wanted: max(t.Set.Replicas, 1), minInSync: t.Set.InSyncMin(), store: store, lacking: lacking, unmovable: unmovable, to: a.Goal(),
 			})
 		}
@@ -225,7 +226,8 @@ func (s *survey) propose(goal placement.Goal) ([]placement.Move, []placement.Stu
 				parts[i].Lagging = append(parts[i].Lagging, id)
 			}
 		}
-		if why != nil && slices.ContainsFunc(p.to, func(id int32) bool { return leaving[id] || s.isRemoved(id) }) {
+		_, restarts := s.restarted(p)
+		if why != nil && !restarts && slices.ContainsFunc(p.to, func(id int32) bool { return leaving[id] || s.isRemoved(id) }) {
 			stuck = append(stuck, placement.Stuck{Partition: i, Reason: why})
 		}
 	}
@@ -308,6 +310,10 @@ func (s *survey) plan(goal placement.Goal) {
 func (s *survey) changes() (all []catalog.PartChange) {
 	for i := range s.parts {
 		p := &s.parts[i]
+		if next, ok := s.restarted(p); ok {
+			all = append(all, catalog.PartChange{ID: p.id, Next: next, Current: []replica.Incarnation{s.self}})
+			continue
+		}
 		if next := p.Assignment; p.isNew() || slices.ContainsFunc(p.Removed, s.isRemoved) {
 			if next.Removed = slices.DeleteFunc(slices.Clone(p.Removed), s.isRemoved); p.handsOver {
 				next.Target, next.Origin = p.to, p.to

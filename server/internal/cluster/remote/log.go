@@ -217,7 +217,10 @@ func (l *Log) note(s state) {
 	case before.run == 0:
 		l.first = firstState{began: time.Now().Add(-s.age), opened: s.opened, end: s.end}
 	case l.replicated:
-		s.start, s.end = min(max(s.start, before.start), s.end), max(s.end, before.end)
+		if before.run == s.run && before.opened == s.opened { // the next leader may lack a trim that was not answered
+			s.start = min(max(s.start, before.start), s.end)
+		}
+		s.end = max(s.end, before.end)
 	case before.run != s.run: // the leader has started again, and may have lost records
 		fell = s.opened
 	case s.truncations < before.truncations:

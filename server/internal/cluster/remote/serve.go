@@ -163,7 +163,7 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 	case peer.KindSince:
 		return binary.BigEndian.AppendUint64(nil, uint64(p.Log().FirstSince(ctx, at(0)))), nil
 	case peer.KindTrim:
-		_, err := p.Log().Trim(ctx, record.Offset(at(0)))
+		_, err := p.TrimLeader(ctx, record.Offset(at(0)))
 		return nil, err
 	case peer.KindAsk:
 		var q commitlog.Question

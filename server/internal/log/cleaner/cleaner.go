@@ -18,6 +18,8 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 )
@@ -32,6 +34,7 @@ type Limits struct {
 type Job struct {
 	Partition *commitlog.Partition
 	Rules     compact.Rules
+	Disk      *datadir.Dir  // on whose disk the log is; nil: that is unknown
 	IDWindow  time.Duration // records with message ids stay this long, because a restart reads the ids from them
 }
 
@@ -64,7 +67,8 @@ type task struct {
 	notBefore time.Time // after a failure
 	failures  int       // in a row
 
-	planner compact.Planner // used only by Run
+	planner  compact.Planner // used only by Run
+	idsSaved record.Offset   // end of the records whose ids are saved; used only by Run
 }
 
 // New returns a Cleaner that does nothing before Run.
@@ -168,6 +172,8 @@ const (
 	// The pause after a failure doubles up to retryPauseMax, because each attempt may read the whole log.
 	retryPause    = 5 * time.Second
 	retryPauseMax = 10 * time.Minute
+	// After a lack of space, the pause grows only by retryFactor times the duration of the attempt.
+	retryFactor = 10
 )
 
 // Run cleans until ctx ends. all lists the partitions to clean. job returns false for one that is no longer cleaned.
@@ -222,6 +228,7 @@ func (c *Cleaner) visit(ctx context.Context, j Job, holds func() bool) {
 	requests, force := t.requests, t.requests > t.served
 	c.mu.Unlock()
 	w := &work{Job: j, cleaner: c, task: t, holds: holds}
+	begin := time.Now()
 	more, err := w.run(ctx, force)
 
 	c.mu.Lock()
@@ -235,6 +242,9 @@ func (c *Cleaner) visit(ctx context.Context, j Job, holds func() bool) {
 	case err != nil:
 		failed, t.status.Error, t.served = true, err.Error(), requests
 		t.notBefore = time.Now().Add(min(retryPause<<min(t.failures, 10), retryPauseMax))
+		if w.space.Size > 0 && isLackOfSpace(err) { // publishers may wait for the next attempt
+			t.notBefore = time.Now().Add(min(retryPause+retryFactor*time.Since(begin), retryPauseMax))
+		}
 		t.failures++
 	case more:
 		t.requests++

@@ -33,14 +33,23 @@ type work struct {
 	holds   func() bool
 	own     *commitlog.Own
 	first   *commitlog.Own // from which the producers were taken
+	space   compact.Space  // at the beginning, so without a borrowed reserve
 	unpaid  int            // bytes that the rate has not counted yet
 }
 
 // run cleans the log if that is due.
 func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
+	w.space = w.spaceNow()
 	plan, _, err := w.look(force)
-	if err != nil || !plan.Run && w.task.failures == 0 { // only Run changes failures
+	if err != nil {
 		return false, err
+	}
+	due := plan.Run || w.task.failures > 0 // only Run changes failures
+	if due || w.Partition.Writes().HasFailed() {
+		w.borrowReserve(ctx)
+	}
+	if !due {
+		return false, nil
 	}
 	w.show(func(s *answer.Cleaning) { s.State = answer.CleaningRunning })
 	producers, err := w.prepare(ctx, plan.Roll)
@@ -48,12 +57,16 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 		return false, err
 	}
 	_, view, err := w.look(false)
+	if err == nil {
+		err = w.saveIDs(ctx)
+	}
 	if err != nil {
 		return false, err
 	}
 	begin := time.Now()
 	more, err = w.task.planner.Run(ctx, &compact.Pass{
 		View: *view, Log: w, Producers: producers, Thorough: plan.Thorough || !plan.Run, Clock: time.Now,
+		Room:    func() int64 { return w.spaceNow().Room() },
 		KeysMax: max(1, int(w.cleaner.memory.Load()/compact.KeyBytes)),
 	})
 	if err != nil {
@@ -73,7 +86,7 @@ func (w *work) look(force bool) (plan compact.Plan, _ *compact.View, err error) 
 	}
 	o := w.own
 	v := &compact.View{
-		Rules: w.Rules, Now: time.Now(), Start: o.Log().LogStart(),
+		Rules: w.Rules, Space: w.space, Now: time.Now(), Start: o.Log().LogStart(),
 		Limit: o.Limit, PurgeLimit: o.PurgeLimit, Cleaned: o.Progress.Cleaned, Reach: o.Progress.Reach,
 	}
 	for _, s := range o.Segments() {
@@ -88,7 +101,7 @@ func (w *work) look(force bool) (plan compact.Plan, _ *compact.View, err error) 
 	if v.Cleaned > v.Segments[len(v.Segments)-1].Base { // an operator has replaced the files
 		v.Cleaned, v.Marks = 0, nil
 	}
-	if o.HoldsIDs() {
+	if o.HoldsIDs() && !w.savesIDs() {
 		v.Lag = max(v.Lag, w.IDWindow)
 	}
 	plan = w.task.planner.Plan(v, force)
@@ -189,7 +202,7 @@ func (w *work) Begin(reach, purged record.Offset) error {
 func (w *work) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
 	before := w.bytesIn(base, next)
 	err := w.own.Replace(ctx, base, next, func(out io.Writer) error {
-		err := write(paidWriter{out, w})
+		err := write(paidWriter{w.yielding(out), w})
 		if err == nil && !w.holds() {
 			return logdir.ErrMoved
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"syscall"
 	"time"
@@ -17,7 +16,10 @@ import (
 // beginWrite takes turn for the writer, and returns the view that applies to g, or nil. After an error, it does not hold turn.
 func (p *Partition) beginWrite(g *writeGroup) (*leaderView, *errcode.Error) {
 	needed := g.expectsOfSubjects()
-	p.turn.Lock()
+	err := p.lockTurn(context.Background())
+	if err != nil {
+		return nil, p.notLeader()
+	}
 	if !needed && p.set.Load().Limits == nil && p.removals.view.Load() == nil {
 		return nil, nil
 	}
@@ -26,9 +28,7 @@ func (p *Partition) beginWrite(g *writeGroup) (*leaderView, *errcode.Error) {
 	defer ctx.Cancel()
 	v, err := p.lockView(ctx, needed)
 	if v != nil {
-		v.mu.Lock()
-		v.mustStore = v.Arrive(g.oldestTime(), time.Now().UnixMilli()) || v.mustStore
-		v.mu.Unlock()
+		p.noteArrival(v, g)
 		if v.mustStore {
 			if err = p.store(ctx, v); err != nil {
 				p.turn.Unlock()
@@ -48,18 +48,6 @@ func (p *Partition) beginWrite(g *writeGroup) (*leaderView, *errcode.Error) {
 
 func (g *writeGroup) expectsOfSubjects() bool {
 	return slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.bySubject || c.marker })
-}
-
-// oldestTime returns the lowest timestamp with which a batch of g begins.
-func (g *writeGroup) oldestTime() int64 {
-	if !g.whole {
-		return g.batch.BaseTimestamp()
-	}
-	oldest := int64(math.MaxInt64)
-	for b := range g.batches {
-		oldest = min(oldest, b.BaseTimestamp())
-	}
-	return oldest
 }
 
 // eachRecord calls visit for the records of g until it returns false.

@@ -23,6 +23,8 @@ type Question struct {
 	Action  Action          `json:"action"`
 	Subject []byte          `json:"subject,omitempty"`
 	Offsets []record.Offset `json:"offsets,omitempty"` // ascending
+	// Arrivals are those of a backup, with AskRemove. Earlier versions ignore them.
+	Arrivals []view.Arrival `json:"arrivals,omitempty"`
 }
 
 // Action is what a Question asks for.
@@ -79,15 +81,15 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	}
 	switch {
 	case q.Action == AskRemove:
-		return Reply{}, p.remove(ctx, q.Offsets)
+		return Reply{}, p.remove(ctx, q.Offsets, q.Arrivals)
 	case q.Action == AskUsage:
-		v, err := p.lockView(ctx, true)
+		var reply Reply
+		var end record.Offset
+		v, err := p.freshView(ctx, func(v *leaderView) { reply.Usage, end = v.Usage(), v.End() })
 		if err != nil {
 			return Reply{}, err
 		}
-		usage, end := v.Usage(), v.End()
-		p.turn.Unlock()
-		return Reply{Usage: usage}, p.awaitCertain(ctx, v, end)
+		return reply, p.awaitCertain(ctx, v, end)
 	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
 		return p.get(ctx, &q)
 	}
@@ -100,9 +102,10 @@ func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.
 		return err
 	}
 	if n := v.requested.Load(); n > v.confirmed.Load() {
-		p.turn.Lock() // the removals are being stored meanwhile
-		stored := !v.mustStore
-		p.turn.Unlock()
+		stored, err := p.awaitStored(ctx, v)
+		if err != nil {
+			return err
+		}
 		if d := p.route.Load().driver; d != nil {
 			if err := d.AwaitRemovals(ctx); err != nil {
 				return err
@@ -113,6 +116,21 @@ func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.
 		}
 	}
 	return nil
+}
+
+// awaitStored waits for a write of the removals, and reports whether they are stored. If the disk hangs, it waits longer
+// only for a deletion that the coming handover takes back.
+func (p *Partition) awaitStored(ctx context.Context, v *leaderView) (bool, error) {
+	mayReturn := p.IsReplicated() && v.requested.Load() > 1
+	if !mayReturn && !p.awaitWrite(ctx) {
+		return false, nil
+	}
+	err := p.lockTurn(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer p.turn.Unlock()
+	return !v.mustStore, nil
 }
 
 // get reads one message. It waits for the writer only if that message may have expired, or if the view is out of date.
@@ -143,8 +161,12 @@ func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error)
 			return reply, err
 		case reply.Record != nil && expiring:
 			v.mu.RLock()
-			outdated = outdated || v.MayExpire(reply.Record, now)
+			expired := v.HasExpired(reply.Offset, reply.Record, now)
 			v.mu.RUnlock()
+			if expired && fresh {
+				return Reply{Offset: -1}, nil
+			}
+			outdated = outdated || expired
 		case reply.Offset < 0 && q.Action == AskLast && damage != nil && p.Removed().Next(0) <= damage.Offset:
 			return reply, errcode.Wrap(errcode.Corrupt, damage, fmt.Sprintf("the subject may have its message in a damaged part of the log: %v", damage),
 				"publish the message again, or run trunkline log repair")
@@ -154,9 +176,7 @@ func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error)
 		if !outdated || fresh {
 			return reply, nil
 		}
-		if v, err = p.lockView(ctx, true); err == nil {
-			p.turn.Unlock()
-		}
+		v, err = p.freshView(ctx, func(*leaderView) {})
 	}
 	return reply, err
 }
@@ -193,7 +213,7 @@ func (p *Partition) Remove(ctx context.Context, offsets []record.Offset) error {
 	}
 }
 
-func (p *Partition) remove(ctx context.Context, offsets []record.Offset) error {
+func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrivals []view.Arrival) error {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
 	defer cancel()
 	v, err := p.lockView(ctx, true)
@@ -211,6 +231,7 @@ func (p *Partition) remove(ctx context.Context, offsets []record.Offset) error {
 	v.mustStore = true
 	var unread offsetList
 	v.mu.Lock()
+	v.RestoreArrivals(arrivals)
 	for _, off := range offsets {
 		if !v.Remove(off, nil) {
 			unread = append(unread, off)

@@ -10,7 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
-func (*memoryLog) LogStart() record.Offset               { return 0 }
+func (*memoryLog) LogStart() record.Offset                           { return 0 }
+func (otherBrokers) AwaitStart(context.Context, record.Offset) error { return nil }
+
 func (otherBrokers) AwaitRemovals(context.Context) error { return nil }
 
 // A failover can lose a record that is not committed, so no answer may depend on it.

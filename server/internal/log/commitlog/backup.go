@@ -5,14 +5,14 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
-// DescribeForBackup returns what only the leader knows: from where on a Nats-TTL applies, and how far the cleaner has
-// come in a compacted log.
+// DescribeForBackup returns what only the leader knows: the arrivals, from where on a Nats-TTL applies, and how far the
+// cleaner has come in a compacted log.
 func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err error) {
-	if l.TTLsFrom, err = p.ttlsFrom(); err != nil {
+	err = p.describeNote(&l.Log)
+	if err != nil {
 		return l, err
 	}
 	var progress Progress
@@ -32,14 +32,24 @@ func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err 
 	return l, err
 }
 
-// ttlsFrom returns the offset below which a Nats-TTL has no effect, or 0 if the stream allows none.
-func (p *Partition) ttlsFrom() (record.Offset, error) {
-	if rules := p.Limits(); rules == nil || !rules.TTLs {
-		return 0, nil
+// describeNote sets the fields that come from the stored note of a stream.
+func (p *Partition) describeNote(l *backup.Log) error {
+	rules := p.Limits()
+	if rules == nil {
+		return nil
 	}
-	end, note := p.HighWatermark(), view.Note{} // first, because new rules are stored before the next record
-	if err := p.CheckRemovals(p.Log()); err != nil || json.Unmarshal(p.removals.stored.Note(), &note) != nil || !note.Rules.TTLs {
-		return end, err
+	end := p.HighWatermark() // first, because new rules are stored before the next record
+	err := p.CheckRemovals(p.Log())
+	var note view.Note
+	_ = json.Unmarshal(p.removals.stored.Note(), &note) // there may be none yet
+	switch {
+	case rules.TTLs && note.Rules.TTLs:
+		l.TTLsFrom = note.TTLsFrom
+	case rules.TTLs:
+		l.TTLsFrom = end
 	}
-	return note.TTLsFrom, nil
+	for _, a := range note.Arrivals {
+		l.Arrivals = append(l.Arrivals, backup.Arrival(a))
+	}
+	return err
 }

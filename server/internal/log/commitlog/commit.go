@@ -58,10 +58,13 @@ func (p *Partition) rollAged() {
 	defer cancel()
 	p.turn.Lock()
 	defer p.turn.Unlock()
-	if p.Log().Aged() {
-		p.ids.Save()
-	}
-	if err := p.Log().RollAged(ctx); err != nil {
+	err := p.watchWrite(func() error {
+		if p.Log().Aged() {
+			p.ids.Save()
+		}
+		return p.Log().RollAged(ctx)
+	})
+	if err != nil {
 		p.opt.Logger.Warn("aged segment was not ended; will retry", "partition", p.Name.Address(), "err", err)
 	}
 }
@@ -144,6 +147,9 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.showRecovered() // the store may have the group in spite of the error
 		p.resolve(g, Outcome{Err: p.failure(err)})
 		return
+	}
+	if ids != nil && r.driver == nil && l.Durable() >= g.next { // followers note the arrival of ids themselves
+		p.ids.SaveArrival(g.buf, g.times.Oldest)
 	}
 	if g.reportOffsets(base); v != nil {
 		p.applyWritten(v, g)

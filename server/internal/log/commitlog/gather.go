@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
 const (
@@ -69,6 +70,7 @@ type writeGroup struct {
 	groupKind
 	groupMemory
 	batch   record.Builder // the batch of single records, which is built in buf
+	times   view.Times     // of the single records
 	waiters []waiter
 
 	conditions []conditional // in the order of their records
@@ -168,6 +170,7 @@ func (p *Partition) Extend(r *record.Record, completion Completion) bool {
 	}
 	last.n++
 	g.batch.Append(r)
+	g.times.Add(r.Timestamp)
 	return true
 }
 
@@ -202,6 +205,7 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 		}
 		p.addWaiterLocked(g, waiter{completion: completion, n: 1, fence: fence})
 		g.batch.Append(r)
+		g.times.Add(r.Timestamp)
 		return true
 	})
 }
@@ -369,6 +373,7 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 	g.waiters = g.waiters[:0]
 	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
 	g.readers.Store(0)
+	g.times = view.NoTimes
 	if !kind.whole {
 		g.batch.Reset(g.buffer())
 	}

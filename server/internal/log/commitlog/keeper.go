@@ -8,7 +8,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
@@ -116,16 +115,19 @@ func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 		first = min(s.shown.Next(v.start), p.HighWatermark()) // also after an error, because this makes room on a full disk
 	}
 	wait := min(p.storeDue(v), time.Duration(min(v.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
-	markers, ttl := v.markers, v.Rules().MarkerTTL
-	v.markers = nil
+	ttl := v.Rules().MarkerTTL
 	p.turn.Unlock()
-	for _, subject := range markers {
-		p.addMarker(v, subject, ttl)
+	if err != nil && v.markers.needLog() {
+		first = 0
+	}
+	pending := p.sendMarkers(v, ttl)
+	if pending {
+		wait = min(wait, keepRetry)
 	}
 	if first > v.log.LogStart() && p.holds(v) {
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 		defer cancel()
-		_, trimErr := v.log.Trim(trim, first)
+		trimErr := p.trimLog(trim, v.log, first)
 		err = cmp.Or(err, trimErr)
 	}
 	return wait, err
@@ -141,27 +143,6 @@ func (p *Partition) storeDue(v *leaderView) time.Duration {
 		return 0
 	}
 	return storeEvery - time.Since(v.storedAt)
-}
-
-// marking is the completion of a marker.
-type marking struct {
-	part  *Partition
-	since record.Epoch
-}
-
-// LeaderEpoch implements Fenced.
-func (m marking) LeaderEpoch() record.Epoch { return m.since }
-
-// Resolved implements Completion.
-func (m marking) Resolved(o Outcome) {
-	if o.Err != nil && jetstream.Number(o.Err) == 0 { // otherwise the subject has a new message
-		m.part.opt.Logger.Warn("an expired message got no marker", "partition", m.part.Address(), "err", o.Err)
-	}
-}
-
-func (p *Partition) addMarker(v *leaderView, subject []byte, ttl time.Duration) {
-	r, done := jetstream.Marker(subject, ttl, time.Now().UnixMilli()), marking{p, v.since}
-	done.Resolved(Outcome{Err: p.publish(p.removals.ctx.Done(), &r, &Conditions{Next: -1, marker: true}, done)})
 }
 
 // awaitView waits until the leader has a view, with subjects if the partition needs them.
@@ -195,9 +176,12 @@ func (p *Partition) lacksView() bool {
 // does not hold turn.
 func (p *Partition) lockView(ctx context.Context, needed bool) (*leaderView, error) {
 	for {
-		p.turn.Lock()
+		err := p.lockTurn(ctx)
+		if err != nil {
+			return nil, err
+		}
 		if v := p.currentView(); v != nil {
-			err := p.catchUp(ctx, v)
+			err = p.catchUp(ctx, v)
 			if err == nil {
 				return v, nil
 			} else if !errors.Is(err, errViewEnded) {

@@ -57,6 +57,7 @@ type ProgressStore interface {
 type rewritable interface {
 	Copy
 	Compacts() bool
+	BorrowReserve(ctx context.Context) error
 	Segments() []logdir.SegmentInfo
 	Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error
 }
@@ -100,7 +101,8 @@ func (p *Partition) changeProgress(change func(*Progress) (bool, error)) (err er
 		return err
 	}
 	if store != nil {
-		if err := store.Save(p.Name, next); err != nil {
+		err = p.watchWrite(func() error { return store.Save(p.Name, next) })
+		if err != nil {
 			return fmt.Errorf("save the progress of cleaning: %w", err)
 		}
 	}
@@ -173,9 +175,19 @@ func (o *Own) Roll(ctx context.Context) error {
 	if err := o.check(); err != nil {
 		return err
 	}
-	o.part.ids.Save()
-	return o.log.Roll(ctx)
+	return o.part.watchWrite(func() error {
+		o.part.ids.Save()
+		return o.log.Roll(ctx)
+	})
 }
+
+// SaveIDs saves the message ids of the records from an offset to Limit, so that these records can be removed.
+func (o *Own) SaveIDs(ctx context.Context, from record.Offset) error {
+	return o.part.ids.SaveIDs(ctx, scanner{o.log}, from, o.Limit)
+}
+
+// BorrowReserve makes the store release the space that it keeps for a full disk.
+func (o *Own) BorrowReserve(ctx context.Context) error { return o.log.BorrowReserve(ctx) }
 
 func (o *Own) check() error {
 	closed := o.part.closedBy() != nil

@@ -20,11 +20,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
@@ -89,9 +89,10 @@ type Partition struct {
 	writer sync.WaitGroup
 
 	inFlight    inFlight
-	turn        iolock.Mutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
+	turn        token // held during changes of the log, which the writer makes for a leader and the Driver for a follower
 	truncations truncations
 	cleaning    cleaning
+	writes      datadir.Writes
 	watch       watchers
 	removals    removals
 	ids         *dedup.Tracker // owned by the holder of turn
@@ -120,7 +121,7 @@ func Open(name storage.Partition, l Log, o Options) *Partition {
 }
 
 func newPartition(name storage.Partition, r route, o Options) *Partition {
-	p := &Partition{Name: name, opt: o}
+	p := &Partition{Name: name, opt: o, turn: make(token, 1)}
 	r.changed = make(chan struct{})
 	p.route.Store(&r)
 	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}

@@ -151,13 +151,20 @@ func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit in
 		return nil, err
 	}
 	r := p.route.Load()
-	// The first batch may begin before off. Readers drop those records.
 	if removed := p.Removed(); off < min(end, removed.End()) && off >= r.log.LogStart() && removed.Live(off, end) < int64(end-off) {
 		return p.thinExtent(ctx, off, end, limit)
 	}
 	e, err := r.log.Extent(ctx, off, end, limit)
 	if err != nil {
 		return nil, p.readFailed(ctx, r, err)
+	}
+	// The first batch may begin before off, which a client that has asked for @earliest does not know.
+	if base, _ := e.Place(); base < min(off, p.Removed().End()) {
+		base = max(base, r.log.LogStart())
+		if p.Removed().Live(base, off) < int64(off-base) {
+			e.Release()
+			return p.thinExtent(ctx, off, end, limit)
+		}
 	}
 	return e, nil
 }

@@ -56,6 +56,11 @@ func (p *Partition) RemovedForGood() *removal.Set {
 // StoredRemovals returns the store of this broker's replica. Followers copy that of the leader.
 func (p *Partition) StoredRemovals() *removal.Store { return &p.removals.stored }
 
+// SaveRemovals saves a change in StoredRemovals.
+func (p *Partition) SaveRemovals(change []byte) error {
+	return p.watchWrite(func() error { return p.removals.stored.Save(change) })
+}
+
 // CheckRemovals loads the stored removals that belong to a log of this broker. After an error, removed records of that log
 // would return.
 func (p *Partition) CheckRemovals(l Log) error {

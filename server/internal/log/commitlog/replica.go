@@ -28,8 +28,8 @@ type Replica struct {
 // now is time.Now for measuring durations. It reads one clock and not two.
 func (r *Replica) now() time.Time { return r.created.Add(time.Since(r.created)) }
 
-// Driver does the work of a Replica that needs other brokers or the metadata store. Only Confirm and
-// AwaitRemovals may block.
+// Driver does the work of a Replica that needs other brokers or the metadata store. Only the methods with a
+// context may block.
 type Driver interface {
 	// Queue gets the effects Fetch, Truncate, Restart, ChangeInSync and Resign. It must not call the Replica.
 	Queue(e replica.Effect)
@@ -45,6 +45,8 @@ type Driver interface {
 	Confirm(ctx context.Context) error
 	// AwaitRemovals returns nil when every replica that can become the leader has the stored removals of this one.
 	AwaitRemovals(ctx context.Context) error
+	// AwaitStart does the same for a start of the log.
+	AwaitStart(ctx context.Context, start record.Offset) error
 }
 
 // soleReplica returns a leader without followers. The store has stored the log's epoch.

@@ -118,6 +118,18 @@ func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) 
 	return own
 }
 
+// TakeOver makes l the log of a partition whose only replica was at a broker that is gone. Its readers continue there.
+func (p *Partition) TakeOver(l Log) {
+	_ = p.route.Load().remote.Close(context.Background()) // it returns no error
+	p.inFlight.mu.Lock()
+	p.watch.mu.Lock()
+	p.rerouteLocked(route{role: roleLeading, log: l, began: time.Now(), opened: l.End()})
+	p.watch.mu.Unlock()
+	p.raiseHighWatermark(l, l.End())
+	p.inFlight.mu.Unlock()
+	p.watch.wake()
+}
+
 // NoLeader is the Broker of a Leader if there is none.
 const NoLeader int32 = -1
 

@@ -36,14 +36,14 @@ type leaderView struct {
 
 	points  point.Index
 	pending pendingRemovals
+	markers markers
 	// requested counts the removals that do not follow from the log. All in-sync replicas have stored the first confirmed ones.
 	requested, confirmed atomic.Int64
 
 	// Guarded by turn.
 	trial     view.Trial
 	scanner   recordScanner
-	markers   [][]byte // subjects that need one
-	mustStore bool     // before the next record
+	mustStore bool // before the next record
 	storedEnd record.Offset
 	storedAt  time.Time
 }
@@ -92,8 +92,10 @@ func (p *Partition) loadView(l Log, exact bool) (*view.View, *removal.Feed, erro
 			if note = (view.Note{}); json.Unmarshal(text, &note) != nil {
 				return nil, nil, fmt.Errorf("%w: its note is no JSON", removal.ErrDamaged)
 			}
-		} else if files, ok := l.(Copy); ok && start < end {
-			note.Arrivals = []view.Arrival{{Time: time.Now().Add(-files.AgeOf(start).First).UnixMilli()}}
+		}
+		note.Noted.From = min(note.Noted.From, end) // an unclean election reuses offsets
+		if note.Noted.Time == 0 && !note.Rules.Restoring {
+			beginArrivals(&note, l, len(p.removals.stored.Note()) == 0)
 		}
 		if len(p.removals.stored.Note()) == 0 && !p.set.Load().HasStoredRemovals { // the records are older than all rules
 			note.RollupsFrom, note.TTLsFrom = end, end
@@ -126,6 +128,7 @@ func (p *Partition) buildView(ctx context.Context, r *route) error {
 		return err
 	}
 	v.bySubject = v.BySubject()
+	v.markers.add(v.Note().Markers...)
 	var removed []removal.Range
 	for committed := p.HighWatermark(); v.End() < committed; {
 		if err := p.replay(ctx, v, &known.Set, min(committed, known.Next(v.End())+removal.RecentMax)); err != nil {
@@ -166,7 +169,9 @@ func (p *Partition) replay(ctx context.Context, v *leaderView, known *removal.Se
 		return true
 	})
 	if err == nil {
+		v.mu.Lock()
 		v.Skip(end)
+		v.mu.Unlock()
 	}
 	return err
 }
@@ -211,6 +216,9 @@ func (p *Partition) catchUp(ctx context.Context, v *leaderView) error {
 			return err
 		}
 		v.mu.Lock()
+		if v.Rules().Restoring {
+			v.EndRestore(now)
+		}
 		v.SetRules(rules)
 		v.mu.Unlock()
 		v.mustStore = v.exact
@@ -262,7 +270,7 @@ func (p *Partition) settle(ctx context.Context, v *leaderView, now int64) error 
 func (p *Partition) noteMarkers(ctx context.Context, v *leaderView, lapsed []record.Offset) {
 	slices.Sort(lapsed)
 	err := p.scan(ctx, v, offsetList(lapsed), removal.Range{To: v.End()}, func(_ record.Offset, r *record.Record) bool {
-		v.markers = append(v.markers, slices.Clone(jetstream.Subject(r, p.Name.Topic)))
+		v.markers.add(slices.Clone(jetstream.Subject(r, p.Name.Topic)))
 		return true
 	})
 	if err != nil {
@@ -290,13 +298,15 @@ func (p *Partition) store(ctx context.Context, v *leaderView) error {
 		return err
 	}
 	if files, ok := v.log.(Copy); ok && files.Durable() < v.End() { // otherwise a crash could leave neither the old value nor the new
-		if err := files.Sync(); err != nil {
+		err := p.watchWrite(files.Sync)
+		if err != nil {
 			return err
 		}
 	}
 	p.show(v)
 	n := v.Note()
 	n.Stored = time.Now().UnixMilli()
+	n.Markers = v.markers.forNote()
 	note, _ := json.Marshal(n) // numbers: this cannot fail
 	shown, stored := &p.removals.shown, &p.removals.stored
 	p.truncations.mu.Lock()
@@ -310,7 +320,8 @@ func (p *Partition) store(ctx context.Context, v *leaderView) error {
 	if !holds {
 		return errViewEnded
 	}
-	if err := stored.Save(change); err != nil {
+	err := p.SaveRemovals(change)
+	if err != nil {
 		return err
 	}
 	v.mustStore, v.storedEnd = false, v.End()

@@ -39,6 +39,7 @@ type Pass struct {
 	KeysMax   int
 	Thorough  bool             // see Plan
 	Clock     func() time.Time // for the end of the pass
+	Room      func() int64     // returns the present Space.Room; nil: there is no limit
 
 	thinner codec.Thinner
 	keys    keyTable // of the records from Cleaned on
@@ -105,13 +106,25 @@ func (p *Pass) dropReplaced(ctx context.Context) (more bool, _ error) {
 	}, dropsAll: func(b record.Batch) bool {
 		return !p.keyless && b.BaseOffset() >= p.Cleaned && nextNewest(b.BaseOffset()) >= b.NextOffset()
 	}}
+	var skipped error
 	for _, g := range p.groups(ripe) {
 		if g[0].Base >= reach {
 			break
 		}
-		if _, err := p.rewrite(ctx, g, keep); err != nil {
+		before := newest
+		err = p.checkRoom(ctx, g, keep)
+		newest = before
+		if err == nil {
+			_, err = p.rewrite(ctx, g, keep)
+		}
+		if errors.Is(err, ErrNoRoom) { // the later segments may make room for the next pass
+			skipped = err
+		} else if err != nil {
 			return false, err
 		}
+	}
+	if skipped != nil {
+		return false, skipped
 	}
 	return reach < end, p.Log.Finish(reach, p.nextMarks(purge, tombstonesEnd))
 }
@@ -184,14 +197,22 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 			return b.NextOffset() < p.Limit && p.Removed.Live(b.BaseOffset(), b.NextOffset()) == 0
 		},
 	}
+	var skipped error
 	for _, g := range p.groups(p.ripe()) {
 		if err := pl.countRecords(ctx, p, g); err != nil {
 			return err
 		}
 		garbage := pl.garbage(&p.View, g...)
-		due := p.isWorthwhile(garbage, sizeOf(g)-pl.trimmed(&p.View, g[0]))
+		due := p.isWorthwhile(garbage, sizeOf(g)-pl.trimmed(&p.View, g[0])) || pl.isUrgentlyTrimmed(&p.View, g[0])
 		if !due && !(p.Thorough && (garbage > 0 || pl.isMostlyTrimmed(&p.View, g[0]))) {
 			continue
+		}
+		err := p.checkRoom(ctx, g, keep)
+		if errors.Is(err, ErrNoRoom) { // the later segments may make room for the next pass
+			skipped = err
+			continue
+		} else if err != nil {
+			return err
 		}
 		next := g[len(g)-1].Next
 		if err := p.Log.Begin(p.Limit, 0); err != nil { // any committed record may have caused a removal
@@ -206,13 +227,13 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 		}
 		pl.stored[g[0].Base] = count{next, kept}
 	}
-	return nil
+	return skipped
 }
 
 // countRecords reads the segments that may have been cleaned before a restart.
 func (pl *Planner) countRecords(ctx context.Context, p *Pass, segments []Segment) error {
 	for _, s := range segments {
-		if _, known := pl.recordsIn(&p.View, s); known || pl.garbage(&p.View, s) == 0 {
+		if !pl.needsCount(&p.View, s) {
 			continue
 		}
 		c := count{next: s.Next}
@@ -232,36 +253,42 @@ func (pl *Planner) countRecords(ctx context.Context, p *Pass, segments []Segment
 
 // rewrite replaces adjacent segments by one with the records that keep selects, and returns their number.
 func (p *Pass) rewrite(ctx context.Context, g []Segment, keep rule) (kept int64, _ error) {
-	base, next := g[0].Base, g[len(g)-1].Next
+	err := p.Log.Replace(ctx, g[0].Base, g[len(g)-1].Next, func(w io.Writer) (err error) {
+		kept, err = p.copyKept(ctx, g, keep, w)
+		return err
+	})
+	return kept, err
+}
+
+// copyKept writes the batches for rewrite.
+func (p *Pass) copyKept(ctx context.Context, g []Segment, keep rule, w io.Writer) (kept int64, _ error) {
 	var anonymous, empty record.Batch
-	err := p.Log.Replace(ctx, base, next, func(w io.Writer) error {
-		return p.Log.Scan(ctx, max(base, p.Start), next, func(b record.Batch) (err error) {
-			if b.Control() {
-				_, err = w.Write(b)
-				return err
-			}
-			if keep.dropsAll(b) {
-				empty = b.AppendEmpty(empty[:0])
-				b = empty
-			} else if b, err = p.thinner.Thin(b, keep.keeps); err != nil {
-				return err
-			}
-			oldest, remembered := p.Producers.Oldest[b.ProducerID()]
-			switch {
-			case b.ProducerID() >= 0 && b.BaseOffset() >= p.Producers.End, remembered && b.BaseOffset() >= oldest:
-				// After a restart, the sequence numbers are taken from these headers.
-			case b.Count() == 0:
-				return nil
-			case b.ProducerID() >= 0 && !remembered && !b.Transactional():
-				// Its later batches may go, and then this one would give the producer an old sequence number.
-				anonymous = append(anonymous[:0], b...)
-				anonymous.SetProducer(-1, -1, -1)
-				b = anonymous
-			}
-			kept += int64(b.Count())
+	err := p.Log.Scan(ctx, max(g[0].Base, p.Start), g[len(g)-1].Next, func(b record.Batch) (err error) {
+		if b.Control() {
 			_, err = w.Write(b)
 			return err
-		})
+		}
+		if keep.dropsAll(b) {
+			empty = b.AppendEmpty(empty[:0])
+			b = empty
+		} else if b, err = p.thinner.Thin(b, keep.keeps); err != nil {
+			return err
+		}
+		oldest, remembered := p.Producers.Oldest[b.ProducerID()]
+		switch {
+		case b.ProducerID() >= 0 && b.BaseOffset() >= p.Producers.End, remembered && b.BaseOffset() >= oldest:
+			// After a restart, the sequence numbers are taken from these headers.
+		case b.Count() == 0:
+			return nil
+		case b.ProducerID() >= 0 && !remembered && !b.Transactional():
+			// Its later batches may go, and then this one would give the producer an old sequence number.
+			anonymous = append(anonymous[:0], b...)
+			anonymous.SetProducer(-1, -1, -1)
+			b = anonymous
+		}
+		kept += int64(b.Count())
+		_, err = w.Write(b)
+		return err
 	})
 	return kept, err
 }

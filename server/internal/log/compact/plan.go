@@ -45,6 +45,7 @@ type Rules struct {
 // View is a log at one moment.
 type View struct {
 	Rules
+	Space      Space
 	Now        time.Time
 	Segments   []Segment // the last is the active one
 	Start      record.Offset
@@ -133,9 +134,9 @@ func (v *View) quietTime() time.Duration {
 	return min(wait+time.Duration(sizeOf(v.Segments)/quietBytes)*time.Second, quietTimeMax)
 }
 
-// isWorthwhile reports whether a pass over total bytes has to write no more than it may free.
+// isWorthwhile reports whether a pass over total bytes has to write no more than it may free, or if space is short.
 func (v *View) isWorthwhile(dirty, total int64) bool {
-	return dirty >= min(dirtyBytesMin, v.SegmentBytes) && 2*dirty >= total
+	return dirty >= min(dirtyBytesMin, v.SegmentBytes) && 2*dirty >= total || v.Space.urges(dirty, total)
 }
 
 func (v *View) planKeys(candidates []Segment) (plan Plan, pending bool) {
@@ -161,11 +162,15 @@ func (p *Planner) planRemovals(v *View, candidates []Segment) (plan Plan, pendin
 			plan.Run, plan.Roll = true, g[len(g)-1].Base == v.Segments[len(v.Segments)-1].Base
 		}
 	}
+	if v.Space.IsLow() && slices.ContainsFunc(v.ripe(), func(s Segment) bool { return p.needsCount(v, s) }) {
+		plan.Run = true
+	}
 	if first := v.Segments[0]; p.isMostlyTrimmed(v, first) {
 		plan.DirtyBytes += p.trimmed(v, first)
 		if len(v.Segments) == 1 && len(candidates) == 1 { // once it is sealed, later trims may delete it without a copy
 			plan.Run, plan.Roll = true, true
 		}
+		plan.Run = plan.Run || len(v.ripe()) > 0 && p.isUrgentlyTrimmed(v, first)
 	}
 	return plan, plan.DirtyBytes > 0
 }
@@ -188,6 +193,17 @@ func (p *Planner) trimmed(v *View, s Segment) int64 {
 // isMostlyTrimmed reports whether the trimmed part of a segment is larger than the rest of the log.
 func (p *Planner) isMostlyTrimmed(v *View, s Segment) bool {
 	return v.isWorthwhile(p.trimmed(v, s), sizeOf(v.Segments))
+}
+
+// isUrgentlyTrimmed reports whether the disk needs the trimmed part of a segment.
+func (p *Planner) isUrgentlyTrimmed(v *View, s Segment) bool {
+	return v.Space.urges(p.trimmed(v, s), sizeOf(v.Segments))
+}
+
+// needsCount reports whether a segment has removed records, which may have left it before a restart.
+func (p *Planner) needsCount(v *View, s Segment) bool {
+	_, known := p.recordsIn(v, s)
+	return !known && p.garbage(v, s) > 0
 }
 
 // garbage estimates the bytes of the removed records in segments. It is 0 only if there are none.
@@ -238,7 +254,7 @@ func (v *View) groups(segments []Segment) (all [][]Segment) {
 		n, bytes := 1, segments[0].Bytes
 		for ; n < len(segments); n++ {
 			s := segments[n]
-			if bytes += s.Bytes; bytes > min(v.SegmentBytes, groupBytesMax) || s.Next-segments[0].Base > math.MaxInt32 ||
+			if bytes += s.Bytes; bytes > min(v.SegmentBytes, groupBytesMax, v.Space.Room()) || s.Next-segments[0].Base > math.MaxInt32 ||
 				s.Base != segments[n-1].Next || !v.expireTogether(segments[0], s) {
 				break
 			}

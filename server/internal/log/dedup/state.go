@@ -32,6 +32,7 @@ type State struct {
 	Producers sequence.Table
 	IDs       msgid.Index // no ids are collected while its Window is 0
 
+	unread  []entry // saved ids from end on
 	end     record.Offset
 	last    mark  // the newest batch
 	unsaved int64 // bytes of the log since the newest snapshot
@@ -79,6 +80,7 @@ func (s *State) apply(b record.Batch, from Origin, now time.Time) {
 		if from == Old {
 			at = e.timeAtMost(now)
 		}
+		s.addSaved(e.offset+1, now)
 		s.IDs.Add(e.id, e.offset, at)
 	})
 }
@@ -117,6 +119,7 @@ func (s *State) catchUp(ctx context.Context, l Log) error {
 		return err
 	}
 	s.end = end
+	s.addSaved(end, now)
 	return nil
 }
 

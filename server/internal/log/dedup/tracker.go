@@ -140,10 +140,11 @@ func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 	if window := t.opt.Window(); s == nil || !s.setWindow(window) {
 		s = withoutSnapshot(ctx, l, window)
 		now := time.Now()
-		for _, e := range t.readTrimmed(0, l.Stats().LogStart) {
+		for _, e := range t.readTrimmed(0, max(s.end, l.Stats().LogStart)) {
 			s.IDs.Add(e.id, e.offset, e.timeAtMost(now))
 		}
 	}
+	s.unread = t.readTrimmed(s.end, l.End())
 	if err := s.catchUp(ctx, l); err != nil {
 		return nil, err
 	}

@@ -81,20 +81,7 @@ func (t *Tracker) KeepIDs(ctx context.Context, l Log, to record.Offset) {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		defer cancel()
 	}
-	err := t.lockTrimmed(ctx)
-	if err == nil {
-		defer t.unlockTrimmed()
-		var ids []byte
-		since := time.Now().Add(-window).UnixMilli()
-		err = l.Scan(ctx, max(l.Stats().LogStart, l.FirstSince(ctx, since)), to, func(b record.Batch) {
-			eachID(b, func(e entry) {
-				if e.offset < to && e.ms >= since {
-					ids = e.append(ids)
-				}
-			})
-		})
-		err = errors.Join(err, t.appendTrimmed(ids))
-	}
+	err := t.SaveIDs(ctx, l, 0, to)
 	if err != nil {
 		t.opt.Logger.Warn("ids of trimmed records were not saved; after a restart, their retries are stored again", "partition", t.opt.Name.Address(), "err", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -113,10 +114,11 @@ type Store struct {
 	Path string
 	Feed // changed only by the methods of Store
 
+	// note is changed with turn held. Its readers do not wait for the disk. nil: the file was neither read nor written.
+	note atomic.Pointer[[]byte]
+
 	turn        iolock.Mutex // a token, held while the file is used; it guards the fields below
-	exists      bool         // the file was read or written
-	note        []byte
-	first, size int // bytes of the first frame and of the file; 0: the file must be written again
+	first, size int          // bytes of the first frame and of the file; 0: the file must be written again
 }
 
 // ErrDamaged means that the file cannot be used. Its removed records would return.
@@ -124,10 +126,14 @@ var ErrDamaged = errors.New("the list of removed records is damaged")
 
 // Load reads the file once, and reports whether there is one. An empty file has no removals.
 func (s *Store) Load() (exists bool, _ error) {
+	if s.note.Load() != nil {
+		return true, nil
+	}
 	s.turn.Lock()
 	defer s.turn.Unlock()
-	if s.exists || s.Path == "" {
-		return s.exists, nil
+	exists = s.note.Load() != nil
+	if exists || s.Path == "" {
+		return exists, nil
 	}
 	b, err := vfs.ReadFile(s.FS, s.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -153,7 +159,8 @@ func (s *Store) Load() (exists bool, _ error) {
 		at += frameHeadBytes + len(change)
 		first = cmp.Or(first, at)
 	}
-	if s.exists, s.note = true, note; at == len(b) { // a torn end is never continued
+	defer s.note.Store(&note)
+	if at == len(b) { // a torn end is never continued
 		s.first, s.size = first, at
 	}
 	return true, s.Apply(read.Whole(nil))
@@ -161,9 +168,10 @@ func (s *Store) Load() (exists bool, _ error) {
 
 // Note returns the note of the last Save.
 func (s *Store) Note() []byte {
-	s.turn.Lock()
-	defer s.turn.Unlock()
-	return s.note
+	if note := s.note.Load(); note != nil {
+		return *note
+	}
+	return nil
 }
 
 // Export returns the change for another Store with a position, or nil if that one is up to date.
@@ -173,7 +181,7 @@ func (s *Store) Export(since Position) []byte {
 	if since == s.Position() {
 		return nil
 	}
-	return s.Since(Change(s.note), since)
+	return s.Since(Change(s.Note()), since)
 }
 
 // Save makes a change durable, and then applies it. After an error, the next Load may find it all the same.
@@ -194,13 +202,13 @@ func (s *Store) Save(change []byte) error {
 	case u.whole:
 		err = s.replace(frame(change), nil)
 	default:
-		err = s.replace(frame(s.Whole(Change(s.note))), frame(change))
+		err = s.replace(frame(s.Whole(Change(s.Note()))), frame(change))
 	}
 	if err != nil {
 		s.size = 0
 		return fmt.Errorf("save the list of removed records: %w", err)
 	}
-	s.exists, s.note = true, note
+	defer s.note.Store(&note)
 	return s.apply(&u)
 }
 
@@ -235,6 +243,7 @@ func (s *Store) Delete() error {
 			return err
 		}
 	}
-	s.exists, s.note, s.size = false, nil, 0
+	s.note.Store(nil)
+	s.size = 0
 	return s.apply(&update{whole: true})
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -30,10 +29,20 @@ func (d *deadlines) Pop() any {
 	return nil
 }
 
-func (v *View) addDeadline(e *entry, ttl time.Duration) {
+// deadlineOf returns when a message with a TTL expires.
+func (v *View) deadlineOf(e *entry, ttl time.Duration) int64 {
 	if rules := &v.note.Rules; rules.PerSubject != 1 { // as in JetStream: no message expires before a marker would
 		ttl = max(ttl, rules.MarkerTTL)
 	}
+	return e.reaches(ttl)
+}
+
+// reaches returns when the message has an age.
+func (e *entry) reaches(age time.Duration) int64 {
+	return min(e.written, math.MaxInt64-age.Milliseconds()) + age.Milliseconds()
+}
+
+func (v *View) addDeadline(e *entry, ttl time.Duration) {
 	if len(v.deadlines) > 2*int(v.window.live)+64 {
 		v.deadlines = slices.DeleteFunc(v.deadlines, func(d deadline) bool {
 			_, live := v.window.find(d.offset)
@@ -41,7 +50,7 @@ func (v *View) addDeadline(e *entry, ttl time.Duration) {
 		})
 		heap.Init(&v.deadlines)
 	}
-	v.deadlines = append(v.deadlines, deadline{e.timestamp + ttl.Milliseconds(), e.offset})
+	v.deadlines = append(v.deadlines, deadline{v.deadlineOf(e, ttl), e.offset})
 	heap.Push(&v.deadlines, nil)
 }
 
@@ -64,7 +73,7 @@ func (v *View) expire(i int32) {
 func (v *View) ageDue() int64 {
 	if age := v.note.Rules.MaxAge; age > 0 {
 		if e := v.window.aging(); e != nil {
-			return min(v.note.writtenAt(e.offset, e.timestamp), math.MaxInt64-age.Milliseconds()) + age.Milliseconds()
+			return e.reaches(age)
 		}
 	}
 	return math.MaxInt64
@@ -90,9 +99,9 @@ func (v *View) Lapsed() []record.Offset {
 	return all
 }
 
-// MayExpire reports whether the time of a message may be over.
-func (v *View) MayExpire(r *record.Record, now int64) bool {
-	rules := &v.note.Rules
-	ttl, age := jetstream.ReadStored(r, nil, rules.Allowed).TTL, now-r.Timestamp
-	return rules.MaxAge > 0 && age >= rules.MaxAge.Milliseconds() || ttl > 0 && age >= ttl.Milliseconds()
+// HasExpired reports whether the time of a message is over.
+func (v *View) HasExpired(off record.Offset, r *record.Record, now int64) bool {
+	e, m := v.describe(off, r)
+	age := v.note.Rules.MaxAge
+	return age > 0 && !e.lasting && e.reaches(age) <= now || m.TTL > 0 && v.deadlineOf(&e, m.TTL) <= now
 }

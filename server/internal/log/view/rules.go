@@ -6,8 +6,6 @@
 package view
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
@@ -27,6 +25,7 @@ type Rules struct {
 	DiscardNew    bool `json:"discard_new,omitempty"`     // MaxMsgs and MaxBytes refuse new messages
 	DiscardNewPer bool `json:"discard_new_per,omitempty"` // PerSubject does, too
 	Sealed        bool `json:"sealed,omitempty"`
+	Restoring     bool `json:"restoring,omitempty"` // the records have their arrivals from a backup
 	InMemory      bool `json:"in_memory,omitempty"` // sizes are those of JetStream's store in memory
 	jetstream.Allowed
 }
@@ -39,9 +38,10 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	c := &set.Stream.Config
 	r := &Rules{InMemory: c.Storage == "memory", Allowed: jetstream.Allowed{Rollups: c.Rollups, TTLs: c.TTLs}}
 	if c.Sealed {
-		return &Rules{InMemory: r.InMemory, Sealed: !set.Restoring}
+		return &Rules{InMemory: r.InMemory, Sealed: !set.Restoring, Restoring: set.Restoring}
 	}
 	if set.Restoring {
+		r.Restoring = true
 		r.Rollups = false // a backup lacks what its rollups have removed, and may have some from before they were allowed
 		return r
 	}
@@ -78,37 +78,11 @@ type Note struct {
 	Estimated record.Offset `json:"estimated,omitempty"`
 	SizeEach  int64         `json:"size_each,omitempty"`
 	Arrivals  []Arrival     `json:"arrivals,omitempty"` // ascending
+	// Noted says from which offset on Arrivals are complete. The earlier records were written before its time. Earlier
+	// versions drop it.
+	Noted   Arrival  `json:"noted,omitzero"`
+	Markers [][]byte `json:"markers,omitempty"` // subjects whose markers may be missing; set by the caller
 	// The headers of earlier records have no effect, because the rules did not allow them.
 	RollupsFrom record.Offset `json:"rollups_from,omitempty"`
 	TTLsFrom    record.Offset `json:"ttls_from,omitempty"`
-}
-
-// Arrival says that the records from an offset on count as written no earlier than a time, in milliseconds. Otherwise a
-// record with an old timestamp of its client would be too old at once.
-type Arrival struct {
-	From record.Offset `json:"from"`
-	Time int64         `json:"time"`
-}
-
-// arrivalsPerAge limits the arrivals within MaxAge. A record may live longer by this share of it.
-const arrivalsPerAge = 64
-
-// Arrive notes that a record with a timestamp is about to be added. It returns true if the Note must be stored first.
-func (v *View) Arrive(timestamp, now int64) bool {
-	n := &v.note
-	age := n.Rules.MaxAge.Milliseconds()
-	if age == 0 || timestamp >= now-min(age/4, max(1000, age/arrivalsPerAge)) || n.writtenAt(n.End, timestamp) >= now {
-		return false
-	}
-	n.Arrivals = slices.DeleteFunc(n.Arrivals, func(a Arrival) bool { return a.Time+age < now || a.From == n.End })
-	n.Arrivals = append(n.Arrivals, Arrival{n.End, now + age/arrivalsPerAge})
-	return true
-}
-
-// writtenAt returns the time from which the age of a record counts.
-func (n *Note) writtenAt(off record.Offset, timestamp int64) int64 {
-	if i, _ := slices.BinarySearchFunc(n.Arrivals, off+1, func(a Arrival, off record.Offset) int { return cmp.Compare(a.From, off) }); i > 0 {
-		return max(timestamp, n.Arrivals[i-1].Time)
-	}
-	return timestamp
 }

@@ -96,7 +96,7 @@ func (v *View) Take(dst []removal.Range) []removal.Range {
 func (v *View) describe(off record.Offset, r *record.Record) (entry, jetstream.Stored) {
 	rules := &v.note.Rules
 	m := jetstream.ReadStored(r, v.topic, jetstream.Allowed{Rollups: rules.Rollups && off >= v.note.RollupsFrom, TTLs: rules.TTLs && off >= v.note.TTLsFrom})
-	e := entry{offset: off, timestamp: r.Timestamp, bytes: uint32(m.Size(rules.InMemory)), lasting: m.TTL == jetstream.Never, marker: m.Marker}
+	e := entry{offset: off, written: v.note.writtenAt(off, r.Timestamp), bytes: uint32(m.Size(rules.InMemory)), lasting: m.TTL == jetstream.Never, marker: m.Marker}
 	if off < v.note.Estimated {
 		e.bytes = uint32(v.note.SizeEach)
 	}
@@ -131,8 +131,8 @@ func (v *View) Skip(next record.Offset) {
 // Add adds the next record of the log, and removes the messages that it replaces. now is in milliseconds.
 func (v *View) Add(off record.Offset, r *record.Record, now int64) {
 	v.Skip(off)
-	v.expireByTTL(min(r.Timestamp, now)) // a rebuild must not count messages that had expired when the record came
 	e, m := v.describe(off, r)
+	v.expireByTTL(min(e.written, now)) // a rebuild must not count messages that had expired when the record came
 	if m.Rollup == jetstream.RollupAll && v.BySubject() {
 		for v.window.live > 0 {
 			v.remove(v.window.oldest())

@@ -194,22 +194,6 @@ func TestLongStreamKeepsOnlyItsOldestMessagesInMemory(t *testing.T) {
 	}
 }
 
-func TestOldTimestampsOfClientsExpireFromTheirArrival(t *testing.T) {
-	const now, minute = 1_000_000, 60_000
-	l := leader{stored: new(removal.Feed), note: Note{Rules: Rules{MaxAge: time.Minute}}}
-	l.restart(nil, now)
-	if l.Arrive(now-5, now) || !l.Arrive(7, now) || l.Arrive(7, now+1) {
-		t.Fatal("only the first old timestamp needs a note")
-	}
-	l.store()
-	log := []record.Record{message("s", 1, 7)}
-	for at, want := range map[int64]int64{now + minute - 1: 1, now + minute + minute/arrivalsPerAge: 0} {
-		if l.restart(log, at); l.Usage().Messages != want {
-			t.Errorf("at %d: %+v", at, l.Usage())
-		}
-	}
-}
-
 func TestTrialSeesTheEarlierRecordsOfItsGroup(t *testing.T) {
 	l := leader{stored: new(removal.Feed), note: Note{Rules: Rules{PerSubject: 1, MaxMsgs: 2, MaxBytes: 100, DiscardNew: true}}}
 	l.restart([]record.Record{message("a", 9, 1)}, 1)

@@ -20,10 +20,10 @@ func idOf(subject []byte) subjectID {
 
 // entry is a message. It has no pointers, so the garbage collector does not visit it.
 type entry struct {
-	offset    record.Offset
-	timestamp int64
-	subject   subjectID
-	bytes     uint32
+	offset  record.Offset
+	written int64 // see Note.writtenAt
+	subject subjectID
+	bytes   uint32
 	// The messages of a subject form a ring. count is their number, and is valid in the newest.
 	older, newer, count int32
 

@@ -152,10 +152,12 @@ func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (i
 	removed := p.log.Removed()
 	to := removed.Last(p.start, max(p.start, p.end), int64(min(ask.Keep, uint64(p.end))))
 	n := removed.Live(p.start, to)
-	if to > p.start {
-		if _, err := s.broker.Trim(ctx, p.log, to); err != nil {
-			return 0, removalFault(err)
-		}
+	if to <= p.start {
+		to = 0 // the followers may still lack that start
+	}
+	_, err := s.broker.Trim(ctx, p.log, to)
+	if err != nil {
+		return 0, removalFault(err)
 	}
 	if p.log.Limits() == nil {
 		return n, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -212,7 +213,11 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		return info, streamFault(err)
 	}
 	if next.Exact != "" {
-		if fault := s.settleLocked(ctx, t); fault != nil {
+		fault = s.settleLocked(ctx, t)
+		if fault != nil && t.Set.Replicas > 1 { // a failover could bring removed messages back, if the limits are raised again
+			return info, faultOf(errcode.New(errcode.StorageUnknown, "the stream is updated, but its replicas have not confirmed the limits: "+fault.Description, "try again"))
+		}
+		if fault != nil {
 			s.log.Warn("the replicas of a stream have not confirmed its new limits yet", "stream", t.Meta.Name, "err", fault.Description)
 		}
 	}

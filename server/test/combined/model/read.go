@@ -65,8 +65,6 @@ func (t *Topic) reportLoss(e *entry, isOldest bool) {
 	switch {
 	case e.attacked:
 		t.report(e, Unauthorised, "was removed")
-	case isOldest && reaches(t.writtenBytes(), t.limits.Bytes):
-		t.report(e, LostOldest, "is missing from a log that has reached its size")
 	case isOldest:
 		t.report(e, LostOldest, "is missing")
 	default:

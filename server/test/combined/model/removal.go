@@ -109,16 +109,6 @@ func (l Limits) allowRemoval(s successors) bool {
 	return l.requireRemoval(s) || l.Compacted && s.hasKey || reaches(s.bytes, l.Bytes)
 }
 
-// writtenBytes bounds the size of all records that the topic has ever had.
-func (t *Topic) writtenBytes() (size int) {
-	for _, e := range t.entries {
-		if e.mayBeStored() {
-			size += len(e.Value) + overheadBytesMax
-		}
-	}
-	return size
-}
-
 func reaches(n, limit int) bool { return limit > 0 && n >= limit }
 
 func (t *Topic) applyLimits(e *entry) {

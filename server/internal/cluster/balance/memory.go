@@ -1,0 +1,28 @@
+package balance
+
+import (
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// A partition in memory cannot move. But its records have ended with a removed broker, so it begins empty at another one.
+
+// mayRestart reports whether a partition can begin empty at another broker. Earlier versions would not follow it.
+func (s *survey) mayRestart(p *part) bool { return p.inMemory && s.level >= broker.Level7 }
+
+// restarted returns the next assignment of such a partition if its broker is removed, and another one can take it.
+func (s *survey) restarted(p *part) (catalog.Assignment, bool) {
+	if !s.mayRestart(p) || !s.isRemoved(p.Leader) {
+		return catalog.Assignment{}, false
+	}
+	fit := slices.DeleteFunc(slices.Clone(s.members), func(m broker.Member) bool { return m.Draining || !m.Runs() })
+	if len(fit) == 0 {
+		return catalog.Assignment{}, false
+	}
+	heir := fit[p.id.Partition%len(fit)]
+	next := catalog.Alone(heir.ID, p.Epoch+1, heir.Incarnation)
+	next.Version = p.Version
+	return next, true
+}

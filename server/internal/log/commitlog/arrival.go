@@ -1,0 +1,71 @@
+package commitlog
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+)
+
+// noteArrival prepares a view for the timestamps of g. The caller holds turn.
+func (p *Partition) noteArrival(v *leaderView, g *writeGroup) {
+	if !v.exact {
+		return
+	}
+	now := time.Now().UnixMilli()
+	times := g.times
+	switch {
+	case p.set.Load().AppendTime:
+		times = view.NoTimes
+	case g.whole && !v.CoversArrival(now):
+		_ = v.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
+			times.Add(r.Timestamp)
+			return true
+		})
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.mustStore = v.Arrive(times, now) || v.mustStore
+}
+
+// segmentArrivalsMax keeps the note of a log with many segments small.
+const segmentArrivalsMax = 256
+
+// beginArrivals completes a note whose records were written without arrivals, by the times of the segments.
+func beginArrivals(note *view.Note, l Log, isNew bool) {
+	end := l.End()
+	note.Noted = view.Arrival{From: end, Time: time.Now().UnixMilli()}
+	files, hasFiles := l.(rewritable)
+	hasExpired := !isNew && (note.Rules.MaxAge > 0 || note.Rules.TTLs) // then the messages keep their times
+	if !hasFiles || hasExpired || l.LogStart() == end {
+		return
+	}
+	note.Arrivals = nil
+	var since int64
+	segments := slices.DeleteFunc(files.Segments(), func(s logdir.SegmentInfo) bool { return s.Base >= end })
+	for run := range slices.Chunk(segments, 1+len(segments)/segmentArrivalsMax) {
+		last := run[len(run)-1].Last.UnixMilli()
+		note.Arrivals = append(note.Arrivals, view.Arrival{From: run[0].Base, Since: cmp.Or(since, run[0].First.UnixMilli()), Time: last})
+		since = last
+	}
+	note.Arrivals = append(note.Arrivals, view.Arrival{From: end})
+}
+
+// RestoreArrivals gives a stream that is being restored the arrivals of its backup. It precedes the records.
+func (p *Partition) RestoreArrivals(ctx context.Context, all []backup.Arrival) *errcode.Error {
+	if len(all) == 0 || p.Limits() == nil {
+		return nil
+	}
+	q := Question{Action: AskRemove}
+	for _, a := range all {
+		q.Arrivals = append(q.Arrivals, view.Arrival(a))
+	}
+	_, err := p.Ask(ctx, q)
+	return err
+}

@@ -1,0 +1,107 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+)
+
+// This file keeps a failing disk from blocking the handover and the readers of a partition.
+
+// Writes has the writes of this broker's replica other than appends, whose trouble the state machine shows.
+func (p *Partition) Writes() *datadir.Writes { return &p.writes }
+
+// watchWrite runs a write under the watch of Writes.
+func (p *Partition) watchWrite(write func() error) error {
+	begin := p.writes.Begin()
+	err := write()
+	p.writes.End(begin, isDiskFailure(err))
+	return err
+}
+
+// otherCauses are errors of writes that say nothing about the disk.
+var otherCauses = []error{
+	context.Canceled, logdir.ErrClosed, logdir.ErrMoved, logdir.ErrNoStore, removal.ErrGap,
+	storage.ErrNoAnswer, storage.ErrNotOpen, storage.ErrOffsetOutOfRange,
+}
+
+func isDiskFailure(err error) bool {
+	return err != nil && !slices.ContainsFunc(otherCauses, func(cause error) bool { return errors.Is(err, cause) })
+}
+
+// token is a lock whose waiters can give up. It needs a buffer of one element.
+type token chan struct{}
+
+// Lock waits until it has the token.
+func (t token) Lock() { t <- struct{}{} }
+
+// Unlock releases the token.
+func (t token) Unlock() { <-t }
+
+// errDiskBusy means that a write has not ended in time.
+var errDiskBusy = errors.New("its leader waits for the disk")
+
+// readerPatience is how long a reader waits for a write, if it can also do without turn.
+const readerPatience = 500 * time.Millisecond
+
+// lockTurn takes turn for the leader. It gives up when ctx or the leadership ends.
+func (p *Partition) lockTurn(ctx context.Context) error {
+	select {
+	case p.turn <- struct{}{}:
+		return nil
+	default:
+	}
+	for r := p.route.Load(); r.role == roleLeading; r = p.route.Load() {
+		select {
+		case p.turn <- struct{}{}:
+			return nil
+		case <-r.changed:
+		case <-ctx.Done():
+			return errDiskBusy
+		}
+	}
+	return ErrNotLeader
+}
+
+// awaitWrite waits for the holder of turn, at most for readerPatience. It reports whether that one has finished.
+func (p *Partition) awaitWrite(ctx context.Context) bool {
+	short := &Deadline{Parent: ctx, Limit: readerPatience}
+	defer short.Cancel()
+	err := p.lockTurn(short)
+	if err == nil {
+		p.turn.Unlock()
+	}
+	return err == nil
+}
+
+// freshView calls look with the view as it is now, and returns it. While the disk hangs, it may still have expired messages.
+func (p *Partition) freshView(ctx context.Context, look func(*leaderView)) (*leaderView, error) {
+	if !p.awaitWrite(ctx) {
+		if v := p.currentView(); v != nil && p.lacksOnlyExpiry(v) {
+			v.mu.RLock()
+			defer v.mu.RUnlock()
+			look(v)
+			return v, nil
+		}
+	}
+	v, err := p.lockView(ctx, true)
+	if err == nil {
+		look(v)
+		p.turn.Unlock()
+	}
+	return v, err
+}
+
+func (p *Partition) lacksOnlyExpiry(v *leaderView) bool {
+	start := v.log.LogStart()
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	hasSubjects := v.bySubject || !p.removals.bySubject.Load()
+	return hasSubjects && p.Removed().Next(v.start) >= start && *v.Rules() == p.rulesFor(v.Rules())
+}

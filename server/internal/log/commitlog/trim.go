@@ -1,0 +1,78 @@
+package commitlog
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Trim deletes the records below an offset, and returns the start of the log. All in-sync replicas have stored that start
+// then. The offset 0 only waits for this, which an earlier call with an unknown outcome may have left undone.
+func (p *Partition) Trim(ctx context.Context, to record.Offset) (start record.Offset, err error) {
+	for begin := time.Now(); ; {
+		r := p.route.Load()
+		if r.role == roleLeading {
+			start, err = p.TrimLeader(ctx, to)
+		} else {
+			start, err = r.remote.Trim(ctx, to)
+		}
+		if !isLeaderGone(err) || !r.isReplicated() || !p.awaitRoute(ctx, r, begin) {
+			return start, err
+		}
+	}
+}
+
+// TrimLeader is Trim for the request of another broker, which is not passed on to a third one. It also trims while
+// followers are missing, because that frees a full disk.
+func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Offset, error) {
+	r := p.route.Load()
+	if r.role != roleLeading || r.isReplicated() && (r.driver == nil || to > p.HighWatermark()) {
+		return 0, p.notLeader()
+	}
+	if to > 0 {
+		err := p.trimLog(ctx, r.log, to)
+		if err != nil {
+			return 0, err
+		}
+	}
+	start := r.log.LogStart()
+	if r.driver == nil {
+		return start, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+	defer cancel()
+	err := r.driver.AwaitStart(ctx, start)
+	switch {
+	case errors.Is(err, ErrNotLeader):
+		return 0, p.notLeader()
+	case err != nil:
+		return 0, errcode.Wrap(errcode.StorageUnknown, err, "the new start of "+p.Address()+" is not stored by all replicas yet",
+			"the records may return after a failover; try again")
+	}
+	return start, nil
+}
+
+func (p *Partition) trimLog(ctx context.Context, l Log, to record.Offset) error {
+	return p.watchWrite(func() error {
+		_, err := l.Trim(ctx, to)
+		return err
+	})
+}
+
+// Expire applies retention to the leader's log, and returns its start. The followers get a new start at once.
+func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start record.Offset, err error) {
+	r := p.route.Load()
+	before := r.log.Stats().LogStart
+	err = p.watchWrite(func() error {
+		start, err = r.log.Expire(ctx, rule.Time, rule.Bytes, p.HighWatermark())
+		return err
+	})
+	if start > before && r.driver != nil {
+		_ = r.driver.AwaitStart(cancelled, start) // without a wait, which would delay other partitions
+	}
+	return start, err
+}

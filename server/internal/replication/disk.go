@@ -1,0 +1,40 @@
+package replication
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+)
+
+// A leader hands over if any write of its partition or of its data directory fails or hangs. It chooses a successor without
+// such trouble, so a partition stays where it is while all disks are full.
+
+const (
+	// slowWrite is the age of a pending write from which a replica is no better leader.
+	slowWrite = time.Second
+	// searchPause is the pause between two searches for a successor.
+	searchPause = 2 * time.Second
+)
+
+func (p *part) pendingWrite() time.Duration {
+	return max(p.served.Writes().Pending(), p.m.opt.Data.Writes.Pending())
+}
+
+// hasDiskTrouble reports whether a write has failed, or is pending for longer than a limit.
+func (p *part) hasDiskTrouble(limit time.Duration) bool {
+	return p.served.Writes().HasFailed() || p.m.opt.Data.Writes.HasFailed() || p.pendingWrite() > limit
+}
+
+// handOverIfBetter is handOver to a replica whose disk works.
+func (d *driver) handOverIfBetter(h handover) {
+	a := d.part.assignment.Load()
+	for l := range d.part.describe(d.ctx, a) {
+		one := replica.Incarnation{Broker: l.Broker, Number: l.Incarnation}
+		isWanted := h.to == one || h.to == replica.Incarnation{}
+		if isWanted && !l.DiskTrouble && d.successor(a, one) == one {
+			h.to = one
+			d.handOver(d.ctx, h)
+			return
+		}
+	}
+}
