@@ -85,7 +85,8 @@ type ServerInfo struct {
 // Client publishes records, and opens producers, consumers and subscriptions. It has a connection of its own.
 type Client struct {
 	opt        *options
-	main       *link.Session // for publishes and administration
+	main       *link.Session             // for publishes and administration
+	lastVerb   atomic.Pointer[knownVerb] // see checkVerb
 	maxPayload atomic.Int64
 	clustered  atomic.Bool // a server has reported several brokers
 	lost       lostRecords // failures of publishes without a callback
@@ -235,7 +236,7 @@ func (c *Client) Command(ctx context.Context, text string, payload []byte) ([]by
 	}
 	l, err := c.main.Get(ctx)
 	if verb, _, _ := strings.Cut(text, " "); err == nil && payload != nil {
-		_, err = l.Call(ctx, "HELP "+verb, false)
+		err = c.checkVerb(ctx, l, verb)
 		text = fmt.Sprintf("%s %d", text, len(payload))
 	}
 	if err != nil {
@@ -243,6 +244,25 @@ func (c *Client) Command(ctx context.Context, text string, payload []byte) ([]by
 	}
 	a, err := l.CallBody(ctx, text, payload)
 	return a.Data, err
+}
+
+// knownVerb is a verb that the server of a link knows.
+type knownVerb struct {
+	link *link.Link
+	verb string
+}
+
+// checkVerb returns an error unless the server knows a verb. It does not ask twice in a row, because the answer would
+// wait for those of the commands in flight.
+func (c *Client) checkVerb(ctx context.Context, l *link.Link, verb string) error {
+	if last := c.lastVerb.Load(); last != nil && *last == (knownVerb{l, verb}) {
+		return nil
+	}
+	_, err := l.Call(ctx, "HELP "+verb, false)
+	if err == nil {
+		c.lastVerb.Store(&knownVerb{l, verb})
+	}
+	return err
 }
 
 func (c *Client) callJSON(ctx context.Context, text string, into any) error {

@@ -43,7 +43,7 @@ type Plugin struct{ Kind, Name string }
 func (p Plugin) String() string { return p.Kind + "/" + p.Name }
 
 // ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, USER, ACL, CLUSTER, PLUGIN and BRIDGE. It returns one of
-// the requests in admin.go, move.go, topic.go, group.go and user.go.
+// the requests in admin.go, bridge.go, move.go, topic.go, group.go and user.go.
 func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
 	args := make([]string, len(cmd.Args))
 	for i, arg := range cmd.Args {
@@ -137,6 +137,13 @@ func (c subcommand) parseServer() (any, *errcode.Error) {
 		return ReloadPlugin(p), err
 	case "BRIDGE LIST":
 		return ListBridges{}, c.noArgs()
+	case "BRIDGE STATE":
+		return c.parseFlowState()
+	case "BRIDGE STORE":
+		return c.parseStoreFlow()
+	case "BRIDGE RESTORED":
+		name, err := c.name()
+		return RestoredTopics{name}, err
 	case "BRIDGE INFO":
 		name, err := c.name()
 		return BridgeInfo{name}, err

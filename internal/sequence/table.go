@@ -11,6 +11,9 @@ import (
 
 // Table holds the last batches of the producers of one partition. The zero Table is empty.
 type Table struct {
+	// Pinned reports whether an import still exists. Such a producer is never forgotten. May be nil.
+	Pinned func(id int64) bool
+
 	producers map[int64]*producer
 	admitted  map[int64]producer // the producers of the current group, as they will be after its write
 	oldest    int64              // no producer's last batch is older; Unix time in milliseconds
@@ -114,15 +117,19 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 
 // Add remembers a numbered batch of the log. Offsets ascend from call to call.
 func (t *Table) Add(b record.Batch, now time.Time) {
-	p := t.producers[b.ProducerID()]
+	t.add(b.ProducerID(), batch{spanOf(b), b.BaseOffset()}, now)
+}
+
+func (t *Table) add(id int64, b batch, now time.Time) {
+	p := t.producers[id]
 	if p == nil {
 		if len(t.producers) >= ProducersMax {
 			t.evict()
 		}
 		p = &producer{written: now.UnixMilli()}
-		t.insert(b.ProducerID(), p)
+		t.insert(id, p)
 	}
-	p.push(batch{spanOf(b), b.BaseOffset()})
+	p.push(b)
 	p.written = max(p.written, now.UnixMilli())
 }
 
@@ -136,19 +143,21 @@ func (t *Table) insert(id int64, p *producer) {
 // evict forgets the tenth of the producers whose last batches have the lowest offsets.
 func (t *Table) evict() {
 	bases := make([]record.Offset, 0, len(t.producers))
-	for _, p := range t.producers {
-		bases = append(bases, p.batches[0].base)
+	for id, p := range t.producers {
+		if !t.isPinned(id) {
+			bases = append(bases, p.batches[0].base)
+		}
 	}
 	slices.Sort(bases)
 	t.retain(func(p *producer) bool { return p.batches[0].base >= bases[len(bases)/10] })
 }
 
-// retain moves the selected producers to a new map, because maps never shrink.
+// retain moves the selected and the pinned producers to a new map, because maps never shrink.
 func (t *Table) retain(selected func(*producer) bool) {
 	old := t.producers
-	*t = Table{}
+	*t = Table{Pinned: t.Pinned}
 	for id, p := range old {
-		if selected(p) {
+		if selected(p) || t.isPinned(id) {
 			t.insert(id, p)
 		}
 	}
@@ -157,6 +166,11 @@ func (t *Table) retain(selected func(*producer) bool) {
 // Expire forgets the producers that have not written for Lifetime.
 func (t *Table) Expire(now time.Time) {
 	if limit := now.Add(-Lifetime).UnixMilli(); t.oldest <= limit {
+		for id, p := range t.producers {
+			if t.isPinned(id) {
+				p.written = now.UnixMilli()
+			}
+		}
 		t.retain(func(p *producer) bool { return p.written > limit })
 	}
 }

@@ -85,6 +85,7 @@ func TestParseFaults(t *testing.T) {
 		{"no list", m{}, "is no list"},
 		{"unknown key", group(m{"imports": []any{}}), "unknown key imports; did you mean import?"},
 		{"unknown key far from all", group(m{"xyzzy": 1}), "there are creds, dead_letter"},
+		{"key with its value", group(m{"password:secret": ""}), "unknown key password:…;"},
 		{"bad name", group(m{"name": "My House"}), "a name has 1 to 24"},
 		{"no nats", group(m{"nats": nil}), "nats is missing"},
 		{"bad URL hides its password", group(m{"nats": "http://u:secret@n"}), "nats is not a URL"},
@@ -129,6 +130,11 @@ func TestParseFaults(t *testing.T) {
 }
 
 func TestRedactedHidesCredentials(t *testing.T) {
+	for _, password := range []string{"X,X", "X@X", "1/X", "1#X", "X?X", "X%X", "X@X,X,X"} {
+		if got := Redacted("nats://u:" + password + "@a:1"); strings.Contains(got, "X") || !strings.HasSuffix(got, "a:1") {
+			t.Errorf("%s: %s", password, got)
+		}
+	}
 	if got := Redacted("nats://u:p@a:1, token@b:2,tls://c"); got != "nats://a:1,b:2,tls://c" {
 		t.Error(got)
 	}

@@ -122,11 +122,22 @@ func decodeGroup(value any, into reflect.Value) error {
 			if near := typo.Nearest(strings.ToLower(key), known, max(len(key)/3, 1)); near != "" {
 				hint = "did you mean " + near + "?"
 			}
-			return &PathError{[]string{key}, fmt.Errorf("unknown key %.64s; %s", key, hint)}
+			return &PathError{[]string{key}, fmt.Errorf("unknown key %.64s; %s", shownKey(key), hint)}
 		}
 		if err := decode(group[key], into.Field(i)); err != nil {
 			return within(err, strings.ToLower(key), key)
 		}
 	}
 	return nil
+}
+
+// shownKey leaves out a value that a typing error has joined to its key, because it may be a password.
+func shownKey(key string) string {
+	if strings.Contains(key, "@") {
+		return "…"
+	}
+	if i := strings.IndexAny(key, ":= "); i >= 0 {
+		return key[:i+1] + "…"
+	}
+	return key
 }

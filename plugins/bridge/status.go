@@ -1,7 +1,7 @@
 package bridge
 
 import (
-	"net/url"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -47,7 +47,7 @@ type Flow struct {
 	Rate      float64 // messages per second in the last seconds
 	Lag       int64   // messages that wait to be copied; -1: unknown
 	Looped    int64   // not copied, because they had passed this bridge before
-	Dropped   int64   // lost messages of core subjects
+	Dropped   int64   // lost messages of core subjects, and those that are missing after a restore
 	GivenUp   int64   // stored as dead letters
 	Restarts  int64   // attempts after the first one
 }
@@ -82,15 +82,36 @@ func (s *Status) Sum() {
 // Redacted returns the URLs of a configuration without user names and passwords.
 func Redacted(urls string) string {
 	var all []string
-	for text := range strings.SplitSeq(urls, ",") {
+	parts := strings.Split(urls, ",")
+	for i, text := range parts {
 		text = strings.TrimSpace(text)
-		if u, err := url.Parse(text); err == nil && u.User != nil {
-			u.User = nil
-			text = u.String()
-		} else if _, behind, ok := strings.Cut(text, "@"); ok {
-			text = behind
+		at := strings.LastIndexByte(text, '@')
+		isComplete := at >= 0 && hostAndPort.MatchString(text[at+1:])
+		switch {
+		case !isComplete && continuesLogin(parts[i+1:]):
+		case at >= 0:
+			all = append(all, urlScheme.FindString(text)+text[at+1:])
+		default:
+			all = append(all, text)
 		}
-		all = append(all, text)
 	}
 	return strings.Join(all, ",")
+}
+
+var (
+	urlScheme   = regexp.MustCompile(`^(nats|tls|wss?)://`)
+	hostAndPort = regexp.MustCompile(`.:\d+$`)
+)
+
+// continuesLogin reports whether the texts after a comma may be the rest of a password.
+func continuesLogin(parts []string) bool {
+	for _, text := range parts {
+		if urlScheme.MatchString(strings.TrimSpace(text)) {
+			return false
+		}
+		if strings.Contains(text, "@") {
+			return true
+		}
+	}
+	return false
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"time"
 
@@ -183,9 +184,13 @@ func (b *backingUp) confirm(ctx context.Context, r *run) error {
 	logs := make(map[string][]backup.Log)
 	for _, t := range r.Topics {
 		logs[t.ID] = t.Logs
+		imports := t.Bridging.Imports()
 		for id, l := range t.Logs {
 			if id >= len(now[t.ID]) || now[t.ID][id].Epoch != l.Epoch {
 				return fmt.Errorf("%s/%d may have lost records: %w", t.Name, id, errChanged)
+			}
+			if !maps.EqualFunc(l.Imports, imports, func(uint64, []uint64) bool { return true }) {
+				return fmt.Errorf("an import into %s has begun: %w", t.Name, errChanged)
 			}
 			if now[t.ID][id].Cleaned && !l.Cleaned {
 				return fmt.Errorf("the cleaner may have begun with %s/%d: %w", t.Name, id, errChanged)

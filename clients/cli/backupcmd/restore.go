@@ -92,6 +92,7 @@ func (r *restoring) choose() (*run, error) {
 		}
 		one := &target{RestoreTopic: backup.RestoreTopic{Topic: t.Topic, Origin: t.ID + "@" + from.Began.Format(time.RFC3339Nano)}, files: t.Files}
 		one.Settings, one.Logs = maps.Clone(t.Settings), slices.Clone(t.Logs)
+		one.Bridging.Clusters = append(slices.Clip(t.Bridging.Clusters), r.dir.Cluster)
 		for i := range one.Logs { // the server does not need them
 			one.removed, one.Logs[i].Removed = append(one.removed, one.Logs[i].Removed), nil
 		}

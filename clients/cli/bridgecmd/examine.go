@@ -86,7 +86,7 @@ func examineFlows(name string, b *trunkline.Bridge) []Finding {
 		}
 		if f.Dropped > 0 {
 			all = append(all, Finding{fmt.Sprintf("%s has lost %s messages, %s: %s", name, humanize.Comma(f.Dropped), what, cmp.Or(f.LastError, "they did not fit in memory")),
-				"import from a stream, which keeps its messages"})
+				"import from a stream that keeps its messages, at least until the next backup"})
 		}
 	}
 	return all

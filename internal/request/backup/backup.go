@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -33,6 +34,7 @@ type Topic struct {
 	Sample   []PlacedKey       `json:"sample,omitempty"` // answers of a called partitioner; empty if it did not answer
 	Stream   json.RawMessage   `json:"stream,omitempty"`
 	Logs     []Log             `json:"logs"` // by partition
+	Bridging bridging.Topic    `json:"bridging,omitzero"`
 }
 
 // TTLsFrom returns the values of Log.TTLsFrom that are not 0.
@@ -58,6 +60,8 @@ type Log struct {
 	End   record.Offset `json:"end"`
 	// Epoch is the last leader epoch at whose beginning the log may have lost records that readers had seen.
 	Epoch record.Epoch `json:"epoch"`
+	// Imports has the positions of imports at End, by producer id.
+	Imports map[int64]uint64 `json:"imports,omitempty"`
 	// Cleaned is true if records can leave the middle of the log. Copy it with BACKUP LOG and BACKUP READ.
 	Cleaned bool `json:"cleaned,omitempty"`
 	// Removed has the messages of a stream that readers do not get. Only BACKUP LOG sets it.

@@ -4,9 +4,9 @@
 // failure. The next session finds out what the previous one has copied, in the same way as after a crash. So there is
 // one way to recover, and no library repeats messages in another order.
 //
-//   - Import of a stream: each record contains the sequence and the time of its message. A session reads the records
-//     since the oldest message without an acknowledgement, and copies only the missing ones. So every message is stored
-//     once and in order.
+//   - Import of a stream: each batch has the position of its last message, and the partition's leader accepts only the
+//     batch that continues its position. A session skips what the positions cover. So every message is stored once and
+//     in order.
 //   - Import of core subjects: messages wait in memory while a server is away, up to a limit.
 //   - Export: a consumer group stores the positions. They are committed after the NATS server has acknowledged the
 //     messages. JetStream drops repeated messages by their id.

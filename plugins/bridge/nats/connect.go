@@ -3,9 +3,13 @@ package nats
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +17,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/tlsconf"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 )
 
@@ -55,6 +60,9 @@ func (b *Bridge) dialNATS(ctx context.Context, purpose string, more ...natsgo.Op
 	if cause := d.failure.Load(); errors.Is(err, natsgo.ErrNoServers) && cause != nil {
 		err = *cause
 	}
+	if err != nil && hasOddLogin(c.NATS) {
+		err = errOddLogin
+	}
 	if err != nil {
 		return nil, fmt.Errorf("connect to NATS server %s: %w", bridge.Redacted(c.NATS), err)
 	}
@@ -82,15 +90,56 @@ func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
 		all = append(all, nkey)
 	}
 	if t := c.TLS; t != nil {
-		all = append(all, natsgo.Secure())
-		if t.CA != "" {
-			all = append(all, natsgo.RootCAs(t.CA))
-		}
-		if t.Cert != "" {
-			all = append(all, natsgo.ClientCert(t.Cert, t.Key))
-		}
+		all = append(all, natsgo.Secure(), tlsOption(t))
 	}
 	return all, nil
+}
+
+// tlsOption reads the files for each connection, so that they can be renewed.
+func tlsOption(t *bridge.TLS) natsgo.Option {
+	files := tlsconf.Files{Section: "tls", Cert: t.Cert, Key: t.Key, CA: t.CA}
+	return func(o *natsgo.Options) error {
+		if t.CA != "" {
+			o.RootCAsCB = func() (*x509.CertPool, error) {
+				config, _, err := files.Load()
+				if err != nil {
+					return nil, err
+				}
+				return config.RootCAs, nil
+			}
+		}
+		if t.Cert != "" {
+			o.TLSCertCB = func() (tls.Certificate, error) {
+				config, _, err := files.Load()
+				if err != nil {
+					return tls.Certificate{}, err
+				}
+				return config.Certificates[0], nil
+			}
+		}
+		_, _, err := files.Load()
+		return err
+	}
+}
+
+var errOddLogin = errors.New("the login in its URL may have a character such as , / ? # or %; use the keys user and password, or token")
+
+// hasOddLogin reports whether nats.go would take a part of a login for an address, and so repeat it in an error.
+func hasOddLogin(urls string) bool {
+	if !strings.Contains(urls, "@") {
+		return false
+	}
+	for text := range strings.SplitSeq(urls, ",") {
+		text = strings.TrimSpace(text)
+		if !strings.Contains(text, "://") {
+			text = "nats://" + text
+		}
+		u, err := url.Parse(text)
+		if err != nil || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
+			return true
+		}
+	}
+	return strings.Count(urls, ",") != strings.Count(bridge.Redacted(urls), ",")
 }
 
 // connectNATS opens a connection that is not replaced when it ends. Then it calls fail.
@@ -183,7 +232,6 @@ const serverIDBytes = 8
 
 // serverID returns a short id of the Trunkline server's data. It keeps bridges of the same name apart that belong to
 // different servers.
-func serverID(c *trunkline.Client) string {
-	id := c.Info().Trunkline.Cluster
-	return id[:min(len(id), serverIDBytes)]
-}
+func serverID(c *trunkline.Client) string { return shortID(c.Info().Trunkline.Cluster) }
+
+func shortID(cluster string) string { return cluster[:min(len(cluster), serverIDBytes)] }

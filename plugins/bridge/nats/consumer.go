@@ -32,7 +32,7 @@ func newJetStream(nc *natsgo.Conn, c *bridge.Config) (jetstream.JetStream, error
 }
 
 // open finds the stream and its consumer, and creates the consumer if it does not exist.
-func (s *streamSession) open(ctx context.Context, name string) error {
+func (s *streamSession) open(ctx context.Context, name string, restored []string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
 	defer cancel()
 	js, err := newJetStream(s.nc, &s.bridge.config)
@@ -53,7 +53,10 @@ func (s *streamSession) open(ctx context.Context, name string) error {
 		err = s.dropIfAhead(ctx)
 	}
 	if errors.Is(err, jetstream.ErrConsumerNotFound) {
-		s.handle, err = s.create(ctx, name)
+		err = s.dropFormerConsumer(ctx, restored)
+		if err == nil {
+			s.handle, err = s.create(ctx, name)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("consumer %s of stream %s: %w", name, s.in.Stream, err)
@@ -163,7 +166,11 @@ func (s *streamSession) storeFirstStart(ctx context.Context, at time.Time) error
 	if _, err := openTopic(ctx, s.client, topic, ownTopic()); err != nil {
 		return err
 	}
-	if _, err := s.producer.ProduceSync(ctx, topic, &trunkline.Message{Key: []byte(s.startKey()), Value: []byte("first start"), Timestamp: at}); err != nil {
+	producer, err := s.client.NewProducer() // it is closed with the client
+	if err != nil {
+		return err
+	}
+	if _, err := producer.ProduceSync(ctx, topic, &trunkline.Message{Key: []byte(s.startKey()), Value: []byte("first start"), Timestamp: at}); err != nil {
 		return err
 	}
 	s.firstStart = at

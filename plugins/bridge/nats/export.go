@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,20 +69,23 @@ type exportSession struct {
 	unanswered atomic.Int64                   // messages for which JetStream's answer is missing
 	positions  map[partition]trunkline.Offset // last done record, until it is committed; used by the goroutine that commits
 
-	idsMu sync.Mutex
-	ids   map[string]string // guarded by idsMu; beginning of message ids by topic
+	states     *states
+	reassigned atomic.Bool // partitions were assigned since topics was cleared
 
 	// Used by the goroutine that publishes.
 	message   natsgo.Msg
 	buf       []byte
 	unflushed []int // slots of core messages that the NATS server has not confirmed
 	dead      *deadLetters
+	topics    map[string]*exported
+	polled    time.Time // when the present records had arrived
+	ttls      ttlStreams
 }
 
 func (e *export) session(parent context.Context) error {
 	ctx, fail := context.WithCancelCause(parent)
 	defer fail(nil)
-	s := &exportSession{export: e, fail: fail, ring: newRing[published](exportInFlightMax), ids: map[string]string{}, positions: map[partition]trunkline.Offset{}}
+	s := &exportSession{export: e, fail: fail, ring: newRing[published](exportInFlightMax), topics: map[string]*exported{}, positions: map[partition]trunkline.Offset{}}
 	s.message.Header = natsgo.Header{}
 	var err error
 	if s.nc, err = e.bridge.connectNATS(ctx, "export "+e.out.Topic, fail); err != nil {
@@ -100,6 +102,10 @@ func (e *export) session(parent context.Context) error {
 	defer func() { _ = s.client.Close() }() // the outcome of each dead letter was reported
 	s.dead = e.bridge.deadLetters(e.flow, s.client)
 	s.self = e.bridge.config.Name + "-" + serverID(s.client)
+	err = s.prepareTopics(ctx)
+	if err != nil {
+		return err
+	}
 	if err := s.join(ctx); err != nil {
 		return err
 	}
@@ -151,7 +157,7 @@ func (s *exportSession) join(ctx context.Context) error {
 	s.group, err = s.client.NewGroupConsumer(ctx, name, []string{s.out.Topic}, trunkline.WithManualCommit(),
 		trunkline.WithMemberID(s.self), // so that the next process gets the partitions at once
 		trunkline.WithConsumerOptions(trunkline.ReuseRecords()),
-		trunkline.OnAssigned(func(context.Context, *trunkline.GroupConsumer, []trunkline.GroupPartition) { s.forgetIDs() }))
+		trunkline.OnAssigned(func(context.Context, *trunkline.GroupConsumer, []trunkline.GroupPartition) { s.reassigned.Store(true) }))
 	return err
 }
 
@@ -168,6 +174,7 @@ func (s *exportSession) publishAll(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
+		s.polled = time.Now()
 		for i := range records {
 			if err := s.publish(ctx, &records[i]); err != nil {
 				return err
@@ -271,34 +278,32 @@ func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (strin
 	if r.Topic != s.out.Topic && s.bridge.config.IsOwnTopic(r.Topic) { // a refused dead letter would cause the next one
 		return "", nil
 	}
-	m := &s.message
-	clear(m.Header)
-	path := ""
-	for i := range r.Headers {
-		h := &r.Headers[i]
-		switch {
-		case h.Name == headerPath:
-			path = string(h.Value)
-		case !strings.HasPrefix(h.Name, natsPrefix):
-			addHeader(m.Header, h)
-		}
-	}
-	if path != "" && hasPassed(path, s.self) {
-		s.flow.looped.Add(1)
-		return "", nil
-	}
-	id, err := s.idOf(ctx, r.Topic)
+	t, err := s.topic(ctx, r.Topic)
 	if err != nil {
 		return "", err
 	}
-	s.buf = strconv.AppendInt(append(append(s.buf[:0], id...), '/'), int64(r.Partition), 10)
-	s.buf = strconv.AppendInt(append(s.buf, '@'), int64(r.Offset), 10)
-	id = string(s.buf)
+	path, err := s.pathOf(ctx, t, r)
+	if err != nil {
+		return "", err
+	}
+	if path != "" && slices.ContainsFunc(t.aliases, func(name string) bool { return hasPassed(path, name) }) {
+		s.flow.looped.Add(1)
+		return "", nil
+	}
+	m := &s.message
+	clear(m.Header)
+	for i := range r.Headers {
+		if h := &r.Headers[i]; h.Name != headerPath && !strings.HasPrefix(h.Name, natsPrefix) {
+			addHeader(m.Header, h)
+		}
+	}
+	id := s.idOf(t, r)
 	m.Header[headerID] = []string{id}
 	if path != "" {
 		path += ", "
 	}
-	m.Header[headerPath] = []string{path + s.self + "/" + id}
+	s.buf = appendSeal(s.buf[:0], s.self, r.Value)
+	m.Header[headerPath] = []string{path + string(s.buf) + ", " + s.self + "/" + id}
 	if r.Key != nil {
 		name, value := keyHeader(r.Key)
 		m.Header[name] = []string{value}
@@ -308,54 +313,11 @@ func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (strin
 	}
 	s.buf = s.subject.Expand(s.buf[:0], valuesOf(r))
 	m.Subject, m.Data = string(s.buf), r.Value
-	return id, nil
+	return id, s.addTTL(ctx, r)
 }
 
 func valuesOf(r *trunkline.Record) bridge.Values {
 	return bridge.Values{Topic: r.Topic, Partition: int32(r.Partition), Key: r.Key, Header: func(name string) string { return headerOf(r, name) }}
-}
-
-// idBytes is the length of the part of a topic's id that is used in message ids.
-const idBytes = 8
-
-// idTag distinguishes the message ids of an export from those of earlier ones that may have the same records. A stream
-// that gets both would drop the second message.
-func idTag(out *bridge.Export, earlier []bridge.Export) string {
-	if !slices.ContainsFunc(earlier, func(e bridge.Export) bool {
-		return e.Topic == out.Topic || strings.ContainsAny(e.Topic+out.Topic, "*>")
-	}) {
-		return ""
-	}
-	return fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(out.Subject)))
-}
-
-// idOf returns the beginning of a topic's message ids. It contains the topic's id, because another topic of that name
-// can have the same offsets.
-func (s *exportSession) idOf(ctx context.Context, topic string) (string, error) {
-	s.idsMu.Lock()
-	id := s.ids[topic]
-	s.idsMu.Unlock()
-	if id != "" {
-		return id, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	m, err := s.client.Metadata(ctx, topic)
-	if err != nil {
-		return "", err
-	}
-	id = topic + "-" + m.Topics[0].ID[:min(len(m.Topics[0].ID), idBytes)] + s.idTag
-	s.idsMu.Lock()
-	defer s.idsMu.Unlock()
-	s.ids[topic] = id
-	return id, nil
-}
-
-// forgetIDs is called when partitions are assigned, because a topic may have been created again.
-func (s *exportSession) forgetIDs() {
-	s.idsMu.Lock()
-	defer s.idsMu.Unlock()
-	clear(s.ids)
 }
 
 // listen subscribes to the acknowledgements of JetStream. The end of a reply subject is the number of the slot.
@@ -455,6 +417,9 @@ func (s *exportSession) watchLag(ctx context.Context) {
 	tick := time.NewTicker(lagPause)
 	defer tick.Stop()
 	for {
+		if !s.states.offered && s.states.hasChanged(ctx) {
+			s.fail(errChanged)
+		}
 		lag, err := s.lag(ctx)
 		if err == nil {
 			s.flow.lag.Store(lag)
@@ -479,8 +444,12 @@ func (s *exportSession) lag(ctx context.Context) (int64, error) {
 	}
 	sum := int64(0)
 	for _, p := range lag.Partitions {
-		if address.Match(s.out.Topic, p.Topic) { // the group may have read other topics before
-			sum += max(p.Lag, 0)
+		switch {
+		case !address.Match(s.out.Topic, p.Topic): // the group may have read other topics before
+		case p.Lag < 0:
+			return -1, nil
+		default:
+			sum += p.Lag
 		}
 	}
 	return sum, nil

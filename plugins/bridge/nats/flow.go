@@ -57,7 +57,7 @@ func (f *flow) run(ctx context.Context, session func(context.Context) error) {
 			f.change(bridge.StateStopped)
 			return
 		}
-		if errors.Is(err, errStandby) {
+		if errors.Is(err, errStandby) || errors.Is(err, errChanged) {
 			continue
 		}
 		if time.Since(begin) > healthyAfter || f.progress() != before {

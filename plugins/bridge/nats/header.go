@@ -45,13 +45,13 @@ func hasPassed(path, self string) bool {
 	return false
 }
 
-// placeOf returns where a message was before it last passed the bridge, or "".
-func placeOf(path, self string) string {
-	last := path[strings.LastIndexByte(path, ' ')+1:]
-	if rest, ok := strings.CutPrefix(last, self); ok {
-		return strings.TrimPrefix(rest, "/")
+// placeOf returns where a message was before its last hop, or "" if that bridge has none of these names.
+func placeOf(path string, aliases ...string) string {
+	name, place, _ := strings.Cut(path[strings.LastIndexByte(path, ' ')+1:], "/")
+	if !slices.Contains(aliases, name) {
+		return ""
 	}
-	return ""
+	return place
 }
 
 // recorder turns NATS messages into records. Only one goroutine at a time may use it.
@@ -62,6 +62,7 @@ type recorder struct {
 	buf        []byte // memory of the record's key and headers
 	record     trunkline.Message
 	names      []string
+	hopBytes   int // length of the last hop in the record's path
 }
 
 func newRecorder(in *bridge.Import) (*recorder, error) {
@@ -74,7 +75,7 @@ func newRecorder(in *bridge.Import) (*recorder, error) {
 		return nil, err
 	}
 	fixed, _ := topic.Fixed()
-	return &recorder{topic: topic, key: key, fixed: fixed}, nil
+	return &recorder{topic: topic, key: key, fixed: fixed, buf: []byte{}}, nil // with a nil buf, an empty key would be none
 }
 
 // source is a message as it came from NATS.
@@ -85,7 +86,7 @@ type source struct {
 	time     time.Time
 	stream   string // empty for a core message
 	sequence uint64
-	again    bool // the server has refused this core message once
+	again    bool // the server has refused this core message once, or this message of a stream was acknowledged before
 }
 
 // topicOf returns the topic for a message.
@@ -131,10 +132,11 @@ func (r *recorder) convert(m *source) *trunkline.Message {
 		out.Headers = append(out.Headers, trunkline.Header{Name: headerID, Value: place})
 	}
 	start = len(r.buf)
-	if before := m.header.Get(headerPath); before != "" {
+	if before := m.path(); before != "" {
 		r.buf = append(append(r.buf, before...), ", "...)
 	}
 	r.buf = append(append(append(r.buf, r.self...), '/'), place...)
+	r.hopBytes = len(r.self) + 1 + len(place)
 	out.Headers = append(out.Headers, trunkline.Header{Name: headerPath, Value: r.buf[start:len(r.buf):len(r.buf)]})
 	return out
 }
@@ -182,7 +184,7 @@ func addHeader(to natsgo.Header, h *trunkline.Header) {
 	if !line.IsHeaderName([]byte(name)) {
 		return
 	}
-	if strings.ContainsAny(value, "\r\n") || strings.Trim(value, " \t") != value || !utf8.ValidString(value) {
+	if strings.ContainsAny(value, "\r\n") || strings.Trim(value, " \t\v\f") != value || !utf8.ValidString(value) {
 		name, value = name+"-Base64", base64.StdEncoding.EncodeToString(h.Value)
 	}
 	to[name] = append(to[name], value)

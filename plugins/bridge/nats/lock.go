@@ -23,7 +23,8 @@ const (
 	// pauseMax is the longest pause of the process after which it certainly still holds its locks.
 	pauseMax = lockSession * 3 / 4
 	// lockTopic is what the member of a lock's group reads. No topic can match it, so it gets no records.
-	lockTopic = "_INBOX.*"
+	// Every user may read below a named inbox.
+	lockTopic = "_INBOX.bridge-lock.*"
 )
 
 // lockPauses are the pauses between attempts to acquire a lock. The jitter separates processes that joined together.

@@ -167,8 +167,10 @@ func TestAdmitRemovesInstructionsThatTheServerWouldApply(t *testing.T) {
 func TestPastComparesSequenceAndTime(t *testing.T) {
 	at := time.UnixMilli(100_000)
 	p := &past{last: 9, topics: map[string]*topicEnd{"t": {stored: map[stamp]struct{}{{7, at.UnixMilli()}: {}}}}}
+	d := &destination{topic: "t"}
+	d.Unsure = 9
 	for when, want := range map[time.Time]bool{at: true, at.Add(time.Second): false} {
-		if got, err := p.contains(t.Context(), "t", &source{sequence: 7, time: when}, false); got != want || err != nil {
+		if got, err := p.contains(t.Context(), d, &source{sequence: 7, time: when}, nil); got != want || err != nil {
 			t.Errorf("at %v: %v, %v", when, got, err)
 		}
 	}

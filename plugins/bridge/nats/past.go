@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,10 +20,10 @@ const (
 	commitTimeout = 30 * time.Second
 )
 
-// past knows which messages earlier sessions have stored without an acknowledgement.
+// past finds messages in the records of a topic where no position covers them: dead letters, and messages that were
+// stored by an earlier version, below level 7, or before a change of the partitions.
 type past struct {
 	client  *trunkline.Client
-	self    string // the bridge in paths
 	stream  string
 	created time.Time // of the stream
 	last    uint64    // newest message that an earlier session can have stored; 0: none
@@ -31,9 +32,11 @@ type past struct {
 
 // topicEnd lists the messages of the stream that a topic has since some time.
 type topicEnd struct {
-	since  time.Time
-	stored map[stamp]struct{}
-	newest map[uint64]int64 // highest timestamp by sequence; only if the records have the time of the server
+	since       time.Time
+	stored      map[stamp]struct{} // milli is 0 if the records have the time of the server
+	newest      map[series]stamp
+	first, last uint64 // lowest and highest sequence; 0: none
+	trimmed     bool   // a partition has lost its first records
 }
 
 // stamp identifies a message. The sequence alone does not, because a restored or recreated stream uses it again.
@@ -42,36 +45,56 @@ type stamp struct {
 	milli    int64
 }
 
-// contains reports whether a topic has a message already. It reads the end of each topic once, unless the times of the
-// messages go back. appendTime says that the topic's records have the time of the server.
-func (p *past) contains(ctx context.Context, topic string, m *source, appendTime bool) (bool, error) {
-	if m.sequence > p.last {
+// series names messages that are stored in order. So one of them proves the earlier ones, even if it has replaced them.
+type series struct{ subject, key string }
+
+// contains reports whether a topic has had a message, whose record has a key.
+func (p *past) contains(ctx context.Context, d *destination, m *source, key []byte) (bool, error) {
+	if m.sequence > d.Unsure {
 		return false, nil
 	}
-	end := p.topics[topic]
-	if end == nil || m.time.Before(end.since) {
-		end = &topicEnd{since: m.time.Add(-clockStep), stored: map[stamp]struct{}{}}
-		if appendTime {
-			end.newest = map[uint64]int64{}
-		}
-		if err := p.read(ctx, topic, end); err != nil && !errors.Is(err, trunkline.ErrNotFound) {
-			return false, fmt.Errorf("read the end of topic %s: %w", topic, err)
-		}
-		p.topics[topic] = end
+	end, err := p.since(ctx, d, m.time)
+	if err != nil || len(end.stored) == 0 {
+		return false, err
 	}
-	if milli, ok := end.newest[m.sequence]; ok { // a record cannot be older than its message or its stream
-		return milli >= max(m.time.Add(-clockStep).UnixMilli(), p.created.UnixMilli()), nil
+	own := stamp{m.sequence, m.time.UnixMilli()}
+	earliest := own.milli
+	if d.appendTime {
+		own.milli = 0
+		earliest -= clockStep.Milliseconds()
 	}
-	_, ok := end.stored[stamp{m.sequence, m.time.UnixMilli()}]
-	return ok, nil
+	_, found := end.stored[own]
+	later := end.newest[series{m.subject, string(key)}]
+	isOrdered := d.plan != nil && (d.plan.Plan().Keyed() || d.plan.Plan().Partitions == 1)
+	wasTrimmed := end.trimmed && end.since.Unix() == 0 && m.sequence < end.first
+	if found {
+		return !d.appendTime || later.milli >= earliest, nil
+	}
+	wasReplaced := isOrdered && later.sequence > m.sequence && later.milli >= earliest
+	return wasReplaced || wasTrimmed, nil
+}
+
+// since returns the end of a topic from a time on. It reads each topic once, unless the times go back.
+func (p *past) since(ctx context.Context, d *destination, at time.Time) (*topicEnd, error) {
+	end := p.topics[d.topic]
+	if end != nil && !at.Before(end.since) {
+		return end, nil
+	}
+	end = &topicEnd{since: time.UnixMilli(max(at.Add(-clockStep).UnixMilli(), 0)), stored: map[stamp]struct{}{}, newest: map[series]stamp{}}
+	err := p.read(ctx, d, end)
+	if err != nil && !errors.Is(err, trunkline.ErrNotFound) {
+		return nil, fmt.Errorf("read the end of topic %s: %w", d.topic, err)
+	}
+	p.topics[d.topic] = end
+	return end, nil
 }
 
 // read fills end.
-func (p *past) read(ctx context.Context, topic string, end *topicEnd) error {
-	if err := p.awaitCommit(ctx, topic); err != nil {
+func (p *past) read(ctx context.Context, d *destination, end *topicEnd) error {
+	if err := p.awaitCommit(ctx, d.topic, end); err != nil {
 		return err
 	}
-	at := topic + "@" + end.since.UTC().Format("2006-01-02T15:04:05.000Z")
+	at := d.topic + "@" + end.since.UTC().Format("2006-01-02T15:04:05.000Z")
 	c, err := p.client.NewConsumer(ctx, []string{at}, trunkline.UntilLatest(), trunkline.ReuseRecords())
 	if err != nil {
 		return err
@@ -84,22 +107,38 @@ func (p *past) read(ctx context.Context, topic string, end *topicEnd) error {
 		if err != nil {
 			return err
 		}
-		text, ok := strings.CutPrefix(placeOf(headerOf(r, headerPath), p.self), p.stream+":")
-		n, err := strconv.ParseUint(text, 10, 64)
-		switch {
-		case !ok || err != nil || isIncomplete(r):
-		case end.newest != nil:
-			end.newest[n] = max(end.newest[n], r.Timestamp.UnixMilli())
-		default:
-			end.stored[stamp{n, r.Timestamp.UnixMilli()}] = struct{}{}
-		}
+		p.note(d, end, r)
 	}
 	return nil
 }
 
+// note adds a record to end, if the import has written it.
+func (p *past) note(d *destination, end *topicEnd, r *trunkline.Record) {
+	path := headerOf(r, headerPath)
+	text, ok := strings.CutPrefix(placeOf(path, d.aliases...), p.stream+":")
+	n, err := strconv.ParseUint(text, 10, 64)
+	isLetter := d.plan == nil // its seal is that for another topic
+	if !ok || err != nil || n > d.Unsure || isIncomplete(r) || !isLetter && isCopy(r, path, d.appendTime) {
+		return
+	}
+	found := stamp{n, r.Timestamp.UnixMilli()}
+	if d.appendTime && found.milli < p.created.UnixMilli() {
+		return
+	}
+	end.newest[series{headerOf(r, headerSubject), string(r.Key)}] = found
+	if d.appendTime {
+		found.milli = 0
+	}
+	end.stored[found] = struct{}{}
+	if !r.Timestamp.Before(p.created.Truncate(time.Millisecond)) {
+		end.first = min(cmp.Or(end.first, n), n)
+		end.last = max(end.last, n)
+	}
+}
+
 // awaitCommit waits until the records that a topic has written so far can be read. After the loss of a broker, the last
-// records of an earlier session wait for replicas.
-func (p *past) awaitCommit(ctx context.Context, topic string) error {
+// records of an earlier session wait for replicas. It also sets into.trimmed.
+func (p *past) awaitCommit(ctx context.Context, topic string, into *topicEnd) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	ends := map[trunkline.PartitionID]trunkline.Offset{}
@@ -116,6 +155,7 @@ func (p *past) awaitCommit(ctx context.Context, topic string) error {
 			if end, ok := ends[part.Partition]; !ok || part.End < end {
 				ends[part.Partition] = part.End
 			}
+			into.trimmed = into.trimmed || part.Start > 0
 			pending = pending || part.HighWatermark < ends[part.Partition]
 		}
 		if !pending {

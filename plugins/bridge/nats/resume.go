@@ -21,26 +21,29 @@ import (
 const settleTime = 300 * time.Millisecond
 
 // resume copies the messages that were delivered before and not acknowledged. JetStream would deliver them only after
-// newer ones.
-func (s *streamSession) resume(ctx context.Context) error {
+// newer ones. Before that, it completes the restored topics.
+func (s *streamSession) resume(ctx context.Context, restored []string) error {
 	floor, err := s.ackFloor(ctx)
 	if err != nil {
 		return err
 	}
 	delivered, info := s.consumer.Delivered.Stream, s.stream.CachedInfo()
 	s.settled.Store(floor)
-	s.highest, s.next = delivered, s.consumer.Delivered.Consumer+1
-	s.past = &past{
-		client: s.client, self: s.records.self, stream: s.in.Stream, created: info.Created, last: max(info.State.LastSeq, delivered), topics: map[string]*topicEnd{},
-	}
-	if delivered <= floor {
-		return nil
-	}
-	if err := backoff.Sleep(ctx, settleTime); err != nil {
-		return err
+	s.next.Store(s.consumer.Delivered.Consumer + 1)
+	s.past = &past{client: s.client, stream: s.in.Stream, created: info.Created, last: max(info.State.LastSeq, delivered), topics: map[string]*topicEnd{}}
+	if delivered > floor {
+		err = backoff.Sleep(ctx, settleTime)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err == nil {
+		err = s.refill(ctx, restored, floor)
+	}
+	s.settled.Store(floor)
+	s.highest = delivered
+	if err != nil || delivered <= floor {
+		return err
+	}
 	for m, err := range s.between(ctx, floor+1, delivered) {
 		if err == nil {
 			reply := ""
@@ -174,19 +177,17 @@ func (s *streamSession) betweenSingly(ctx context.Context, first, last uint64) i
 
 // store returns nil when all records in flight are stored.
 func (s *streamSession) store(ctx context.Context) error {
-	if err := s.producer.Flush(ctx); err != nil {
-		return err
+	for {
+		err := s.remove()
+		if err != nil || s.ring.inFlight() == 0 {
+			return err
+		}
+		select {
+		case <-s.ring.finished:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
 	}
-	if ctx.Err() != nil { // the callback of a failed record has ended it
-		return context.Cause(ctx)
-	}
-	if err := s.remove(); err != nil {
-		return err
-	}
-	if n := s.ring.inFlight(); n > 0 {
-		return fmt.Errorf("%d records have no outcome", n)
-	}
-	return nil
 }
 
 // get returns the first message from a sequence on that the consumer would deliver, or nil. It does not use GetMsg of

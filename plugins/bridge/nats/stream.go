@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +26,8 @@ const (
 	ackWait = 30 * time.Second
 	// ackPause is the least time between two acknowledgements. One acknowledges all earlier messages.
 	ackPause = 2 * time.Millisecond
+	// watchPause is the time between two checks of the consumer and the topics.
+	watchPause = time.Second
 	// closeTimeout is the time for records in flight at the end of a session.
 	closeTimeout = 3 * time.Second
 )
@@ -56,24 +60,26 @@ type streamSession struct {
 	stream   jetstream.Stream
 	handle   jetstream.Consumer
 	consumer *jetstream.ConsumerInfo // at the start of the session
-	producer *trunkline.Producer
+	writer   *writer
 	ring     *ring[delivered]
-	complete []func(trunkline.Ack, error) // callbacks of the ring's slots
-	settled  atomic.Uint64                // all messages up to this sequence are stored
-	pending  atomic.Uint64                // messages behind the newest one
+	states   *states
+	settled  atomic.Uint64 // all messages up to this sequence are stored
+	pending  atomic.Uint64 // messages behind the newest one
 	reading
 }
 
 // reading is the part of a streamSession that handles messages.
 type reading struct {
-	mu       iolock.Mutex // held while a message is handled
-	over     bool         // guarded by mu
-	next     uint64       // guarded by mu; expected consumer sequence
-	highest  uint64       // guarded by mu; sequence of the newest message
-	requests *pull        // guarded by mu
-	past     *past        // guarded by mu
-	targets  *targets     // guarded by mu
-	dead     *deadLetters // guarded by mu
+	mu       iolock.Mutex  // held while a message is handled
+	over     bool          // guarded by mu
+	next     atomic.Uint64 // changed with mu held; expected consumer sequence
+	highest  uint64        // guarded by mu; sequence of the newest message
+	requests *pull         // guarded by mu
+	past     *past         // guarded by mu
+	targets  *targets      // guarded by mu
+	dead     *deadLetters  // guarded by mu
+
+	destinations map[string]*destination // guarded by mu
 }
 
 // session copies messages until something fails.
@@ -94,16 +100,19 @@ func (s *streamImport) session(parent context.Context) error {
 		return err
 	}
 	defer func() { _ = run.client.Close() }() // the outcome of each record was reported
-	if run.producer, err = run.client.NewProducer(trunkline.RetryUnknown(false)); err != nil {
-		return err
-	}
-	run.complete = make([]func(trunkline.Ack, error), len(run.ring.slots))
-	for i := range run.complete {
-		run.complete[i] = func(_ trunkline.Ack, err error) { run.outcome(i, err) }
-	}
+	run.writer = newWriter(run.client, run.ring)
+	writing, stop := context.WithCancel(context.Background()) // it outlasts ctx, for the records in flight
+	defer stop()
+	var task sync.WaitGroup
+	task.Go(func() {
+		run.abort(run.writer.run(writing))
+		stop()
+	})
 	err = run.copy(ctx)
 	fail(err) // a message that is being handled may wait for the server
-	run.end()
+	run.end(writing)
+	stop()
+	task.Wait()
 	return err
 }
 
@@ -116,10 +125,19 @@ func (s *streamSession) copy(ctx context.Context) error {
 	if s.targets, err = openTargets(ctx, s.client, s.records.fixed); err != nil {
 		return err
 	}
-	if err := s.open(ctx, s.bridge.config.ConsumerName(s.in, server)); err != nil {
+	s.destinations = make(map[string]*destination)
+	var restored []string
+	s.states, restored, err = s.bridge.openStates(ctx, s.client, bridge.DirectionImport, s.in.From(), s.in.Consumer)
+	if err != nil {
 		return err
 	}
-	if err := s.resume(ctx); err != nil {
+	if s.records.fixed != "" { // it may be from a backup without positions
+		restored = append(slices.DeleteFunc(restored, func(topic string) bool { return topic == s.records.fixed }), s.records.fixed)
+	}
+	if err := s.open(ctx, s.bridge.config.ConsumerName(s.in, server), restored); err != nil {
+		return err
+	}
+	if err := s.resume(ctx, restored); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -136,10 +154,11 @@ func (s *streamSession) copy(ctx context.Context) error {
 
 // acknowledge acknowledges stored messages until ctx ends.
 func (s *streamSession) acknowledge(ctx context.Context) error {
-	watch := time.NewTicker(heartbeat)
+	watch := time.NewTicker(watchPause)
 	defer watch.Stop()
 	pause := time.NewTimer(ackPause)
 	defer pause.Stop()
+	var delivered uint64 // at the last inspection
 	for idle := true; ; {
 		select {
 		case <-s.ring.finished:
@@ -156,8 +175,14 @@ func (s *streamSession) acknowledge(ctx context.Context) error {
 			if err := s.requests.check(); err != nil {
 				return err
 			}
+			if idle && delivered >= s.next.Load() && !s.requests.handling.Load() {
+				return s.errShared() // for example to the open request of a paused process; the next session reads them
+			}
 			if idle {
-				s.askLag(ctx)
+				delivered = s.inspect(ctx)
+			}
+			if s.states.hasChanged(ctx) {
+				return errChanged
 			}
 			idle = true
 		case <-ctx.Done():
@@ -166,13 +191,21 @@ func (s *streamSession) acknowledge(ctx context.Context) error {
 	}
 }
 
-// askLag updates the lag of a consumer that delivers nothing, for example because it is paused.
-func (s *streamSession) askLag(ctx context.Context) {
+// inspect updates the lag of a consumer that delivers nothing, for example because it is paused. It returns the
+// consumer's sequence of its last delivery, or 0.
+func (s *streamSession) inspect(ctx context.Context) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if info, err := s.handle.Info(ctx); err == nil { // the heartbeats decide whether the session ends
-		s.flow.lag.Store(int64(info.NumPending) + int64(s.ring.inFlight()))
+	info, err := s.handle.Info(ctx)
+	if err != nil { // the heartbeats decide whether the session ends
+		return 0
 	}
+	s.flow.lag.Store(int64(info.NumPending) + int64(s.ring.inFlight()))
+	return info.Delivered.Consumer
+}
+
+func (s *streamSession) errShared() error {
+	return fmt.Errorf("consumer %s has delivered messages to another program; only one bridge may use it", s.consumer.Name)
 }
 
 // remove removes the stored messages at the beginning of the ring and acknowledges them.
@@ -199,16 +232,6 @@ func (s *streamSession) remove() error {
 
 var ackBody = []byte("+ACK")
 
-// outcome is called when the outcome of a record is known. After a failure, no later record may be stored before the
-// next session, because that would change their order.
-func (s *streamSession) outcome(i int, err error) {
-	if err == nil {
-		s.ring.finish(i)
-		return
-	}
-	s.abort(err)
-}
-
 // abort ends the session, and sends no further record.
 func (s *streamSession) abort(err error) {
 	s.fail(err)
@@ -217,16 +240,18 @@ func (s *streamSession) abort(err error) {
 
 // end waits until the outcomes of all records in flight are known, if that is possible. The next session would
 // otherwise read the topic before the server has written them.
-func (s *streamSession) end() {
+func (s *streamSession) end(writing context.Context) {
 	if s.lock.check() != nil {
 		s.links.cut()
 	}
 	s.mu.Lock()
 	s.over = true
 	s.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	ctx, cancel := context.WithTimeout(writing, closeTimeout)
 	defer cancel()
-	_ = s.producer.Close(ctx) // outcome was called for each record
+	if s.consumer != nil {
+		_ = s.store(ctx) // the next session copies the rest
+	}
 	s.links.cut()
 	if s.consumer != nil && !s.nc.IsClosed() && s.remove() == nil {
 		_ = s.nc.FlushTimeout(closeTimeout) // JetStream delivers messages without an acknowledgement again
@@ -251,11 +276,11 @@ func (s *streamSession) message(ctx context.Context, m *natsgo.Msg) {
 	case !ok:
 		s.fail(fmt.Errorf("message of stream %s has the unknown reply subject %.200q", s.in.Stream, m.Reply))
 		return
-	case at.consumer != s.next:
-		s.fail(fmt.Errorf("consumer %s has delivered messages to another program; only one bridge may use it", s.consumer.Name))
+	case at.consumer != s.next.Load():
+		s.fail(s.errShared())
 		return
 	}
-	s.next++
+	s.next.Add(1)
 	s.pending.Store(at.pending)
 	if at.stream <= s.highest && at.deliveries == 1 {
 		s.fail(fmt.Errorf("stream %s delivers message %d after message %d", s.in.Stream, at.stream, s.highest))
@@ -279,42 +304,70 @@ func (s *streamSession) submit(ctx context.Context, m *source, reply string) err
 	if err != nil {
 		return err
 	}
-	slot := &s.ring.slots[i].value
-	*slot = delivered{reply: reply, sequence: m.sequence, bytes: -1}
-	s.ring.publish()
-	if path := m.header.Get(headerPath); path != "" && hasPassed(path, s.records.self) {
-		s.flow.looped.Add(1)
+	slot := &s.ring.slots[i]
+	slot.value = delivered{reply: reply, sequence: m.sequence, bytes: -1}
+	queued, err := s.enqueue(ctx, m, i)
+	if err != nil {
+		return err
+	}
+	s.ring.publish()                 // only now, so that the ring has no message that will never finish
+	if !queued || slot.done.Load() { // the writer may have been faster
 		s.ring.finish(i)
-		return nil
 	}
-	topic, r := s.records.topicOf(m), s.records.convert(m)
-	stored := false
+	return nil
+}
+
+// enqueue passes a message to the writer. It returns false if the message needs no record, or has become a dead letter.
+func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool, error) {
+	if hasReturned(m, s.records.self) {
+		s.flow.looped.Add(1)
+		return false, nil
+	}
+	topic := s.records.topicOf(m)
+	r := s.records.convert(m)
+	s.records.seal(r, topic)
 	to, err := s.targets.admit(ctx, topic, r)
-	if err == nil {
-		stored, err = s.past.contains(ctx, topic, m, to.appendTime)
+	if isPermanent(err) {
+		return false, s.giveUp(ctx, m, r, err)
 	}
+	if err != nil {
+		return false, fmt.Errorf("message %d of stream %s: %w", m.sequence, m.stream, err)
+	}
+	d, err := s.destination(ctx, topic, to)
+	switch {
+	case err != nil:
+		return false, err
+	case d.Restored && !m.again:
+		return false, errChanged
+	case m.sequence <= d.Floor || hasReturned(m, d.aliases...):
+		return false, nil
+	}
+	stored, err := s.past.contains(ctx, d, m, r.Key)
 	if err == nil {
 		err = s.lock.check()
 	}
-	if err == nil && !stored {
-		slot.bytes = len(m.data)
-		if err = produce(ctx, s.producer, topic, r, s.complete[i]); err == nil {
+	if err != nil || stored {
+		return false, err
+	}
+	s.ring.slots[slot].value.bytes = len(m.data)
+	return true, s.writer.add(ctx, r, entry{destination: d, slot: slot, sequence: m.sequence, bytesMax: to.bytesMax})
+}
+
+// giveUp stores a message as a dead letter, unless an earlier session has done so.
+func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Message, cause error) error {
+	letters := &destination{topic: s.dead.topic, aliases: []string{s.records.self}}
+	letters.Unsure = s.past.last
+	if d := s.destinations[s.records.topicOf(m)]; d != nil {
+		if m.sequence <= d.oldest() || m.again && !d.Restored {
 			return nil
 		}
-		slot.bytes = -1
+		letters.aliases = d.aliases
 	}
-	origin := fmt.Sprintf("message %d of stream %s", m.sequence, m.stream)
-	if cause := err; isPermanent(cause) {
-		if stored, err = s.past.contains(ctx, s.dead.topic, m, false); err == nil && !stored {
-			err = s.dead.write(ctx, r, origin, cause)
-		}
-	} else if err != nil {
-		err = fmt.Errorf("%s: %w", origin, err)
+	stored, err := s.past.contains(ctx, letters, m, r.Key)
+	if err != nil || stored {
+		return err
 	}
-	if err == nil {
-		s.ring.finish(i)
-	}
-	return err
+	return s.dead.write(ctx, r, fmt.Sprintf("message %d of stream %s", m.sequence, m.stream), cause)
 }
 
 func (s *streamSession) isWorkQueue() bool {

@@ -151,12 +151,13 @@ func (s *subjectSession) keepLock(ctx context.Context, nc *natsgo.Conn) error {
 // message copies a message. It runs on the subscription's goroutine, and waits there while the producer is full or the
 // Trunkline server is away.
 func (s *subjectSession) message(ctx context.Context, m *natsgo.Msg) {
-	if path := m.Header.Get(headerPath); path != "" && hasPassed(path, s.records.self) {
+	in := &source{subject: m.Subject, header: m.Header, data: m.Data, time: time.Now()}
+	if hasReturned(in, s.records.self) {
 		s.flow.looped.Add(1)
 		return
 	}
 	s.inFlight.Add(1)
-	s.copy(ctx, &source{subject: m.Subject, header: m.Header, data: m.Data, time: time.Now()})
+	s.copy(ctx, in)
 }
 
 // resubmit compares oversize messages with the present limits, and so makes them dead letters, until ctx ends.
@@ -202,6 +203,7 @@ func (s *subjectSession) copy(ctx context.Context, in *source) {
 // submit passes a message to the producer, or stores it as a dead letter.
 func (s *subjectSession) submit(ctx context.Context, m *source) error {
 	topic, r, bytes := s.records.topicOf(m), s.records.convert(m), len(m.data)
+	s.records.seal(r, topic)
 	_, err := s.targets.admit(ctx, topic, r)
 	if err == nil {
 		err = produce(ctx, s.producer, topic, r, func(_ trunkline.Ack, err error) {

@@ -20,9 +20,11 @@ const topicsMax = 10000
 
 // target describes a topic to which the bridge writes.
 type target struct {
-	bytesMax   int  // of a batch
-	singly     bool // only the server can choose the partition, so records are sent as HPUB
-	appendTime bool // records get the time of the server
+	bytesMax    int  // of a batch
+	singly      bool // only the server can choose the partition, so records are sent as HPUB
+	appendTime  bool // records get the time of the server
+	plan        plan.Plan
+	partitioner string
 }
 
 // openTopic describes a topic, and creates it if it does not exist. It returns a permanentError if no topic can have
@@ -50,10 +52,14 @@ func openTopic(ctx context.Context, c *trunkline.Client, name string, config tru
 	switch {
 	case t.Error != "":
 		return nil, fmt.Errorf("topic %s is not available: %s", name, t.Error)
+	case t.Plan == nil:
+		return nil, fmt.Errorf("topic %s has no plan", name)
 	case t.Live:
 		return nil, permanentError{fmt.Errorf("%s is a live subject in the server's configuration", name)}
 	}
-	to := &target{bytesMax: c.Info().MaxPayload, singly: t.Plan != nil && t.Plan.Kind == plan.KindCalled, appendTime: t.Settings["timestamps"] == "append"}
+	to := &target{bytesMax: c.Info().MaxPayload, singly: t.Plan.Kind == plan.KindCalled, appendTime: t.Settings["timestamps"] == "append"}
+	to.plan = plan.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}
+	to.partitioner, _ = t.Settings["partitioner"].(string)
 	if text, ok := t.Settings["message.bytes"].(json.Number); ok {
 		if n, err := text.Int64(); err == nil {
 			to.bytesMax = min(to.bytesMax, int(n))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -59,6 +60,7 @@ func partitionSettings(t *Topic) commitlog.Settings {
 	s := &t.Set
 	return commitlog.Settings{
 		MessageBytes: s.MessageBytes, AppendTime: s.AppendTime, KeyRequired: s.IsCompacted(), RecordsSubjects: t.IsRecording(),
+		Imports:      t.Meta.Bridging.Imports(),
 		SegmentBytes: logSettings(t).Bounded().SegmentBytes, DuplicateWindow: s.DuplicateWindow,
 		Limits: view.RulesOf(s, t.Meta.Partitions), HasStoredRemovals: s.Stream.Exact == setting.Exact, TTLsFrom: t.Meta.TTLsFrom,
 	}
@@ -119,6 +121,8 @@ type Alteration struct {
 	AcceptReorder bool
 	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
 	DryRun        bool            // the change is only checked
+
+	flow *bridging.Change // see StoreFlow; nil: no change
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -192,7 +196,12 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	if next.Partitions > t.Meta.Partitions {
 		return b.growLocked(ctx, store, t, set, next)
 	}
+	flows, err := changedFlows(&meta, a.flow)
+	if err != nil {
+		return err
+	}
 	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
+		m.Bridging.Flows = flows
 		if m.Settings, m.Plan = set.Text(), next.Plan; next.movesKeys {
 			m.Reference = next.reference
 		}

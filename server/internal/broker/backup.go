@@ -63,7 +63,7 @@ func (b *Broker) BackupTopics(ctx context.Context, cleaned bool) (all backup.Top
 func (b *Broker) backupTopic(ctx context.Context, t *Topic) backup.Topic {
 	d := backup.Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Storage: t.Meta.Store(), Settings: t.Set.Text(), Plan: t.Meta.Plan, Stream: t.Meta.Stream,
-		Logs: make([]backup.Log, t.Meta.Partitions),
+		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Bridging,
 	}
 	if b.InCluster() {
 		d.Settings["replicas"] = strconv.Itoa(t.Set.Replicas)
@@ -128,5 +128,6 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	}
 	l.End, l.Cleaned = p.HighWatermark(), t.Set.UsesCompaction || t.Set.IsExact() || p.Removed() != nil
 	l.Start = min(p.Log().Stats().LogStart, l.End)
-	return l, nil
+	err := t.addImports(ctx, p, &l)
+	return l, err
 }

@@ -185,6 +185,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	first, err := b.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
 	if err == nil && n.restored != nil {
+		meta.Bridging = restoredBridging(&n.restored.Topic)
 		meta.Origin, meta.TTLsFrom, err = n.restored.Origin, n.restored.TTLsFrom(), checkPlacement(ctx, &n.restored.Topic, first)
 	}
 	if err != nil {

@@ -159,6 +159,12 @@ func (b *Broker) createRestoredLocked(ctx context.Context, r *backup.RestoreTopi
 	if err != nil {
 		return nil, err
 	}
+	if len(r.Bridging.Flows) > 0 {
+		fault := b.PrepareLevel7(BridgeState)
+		if fault != nil {
+			return nil, fault
+		}
+	}
 	set.Replicas = min(set.Replicas, most)
 	set.MinInSync = min(set.MinInSync, cmp.Or(set.Replicas, most))
 	// Retention deletes whole segments, so they must be as small as it will need them.

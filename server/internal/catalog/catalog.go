@@ -22,6 +22,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -62,6 +63,8 @@ type Topic struct {
 	Origin string `json:"origin,omitempty"`
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only a restore sets it.
 	TTLsFrom map[partition.ID]record.Offset `json:"ttls_from,omitempty"`
+	// Bridging is the state of the imports and exports of bridges.
+	Bridging bridging.Topic `json:"bridging,omitzero"`
 	// Grow is, while partitions are being added, the plan that counts once they are made. Until then those from
 	// Partitions on may have directories, and are not served.
 	Grow *partition.Plan `json:"grow,omitempty"`

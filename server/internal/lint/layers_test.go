@@ -85,30 +85,31 @@ var layers = map[string][]string{
 	"plugins/sdk/plugintest":       {"plugins", "protocol"},
 
 	// Every package may import these.
-	"internal/access":         {"protocol"},
-	"internal/backoff":        {},
-	"internal/buildinfo":      {},
-	"internal/classic":        {"protocol"},
-	"internal/group":          {"protocol"},
-	"internal/iolock":         {},
-	"internal/sequence":       {"protocol"},
-	"internal/msgid":          {"protocol"},
-	"internal/placement":      {},
-	"internal/patience":       {},
-	"internal/recordjson":     {"protocol"},
-	"internal/reopen":         {},
-	"internal/request":        {"protocol"},
-	"internal/request/backup": {"protocol"},
-	"internal/request/answer": {"protocol"},
-	"internal/replica":        {"protocol"},
-	"internal/testcert":       {},
-	"internal/testenv":        {},
-	"internal/setting":        {"protocol"},
-	"internal/tlsconf":        {},
-	"internal/typo":           {},
-	"internal/vfs":            {},
-	"internal/vfs/crashfs":    {},
-	"internal/vfs/faultfs":    {},
+	"internal/access":           {"protocol"},
+	"internal/backoff":          {},
+	"internal/buildinfo":        {},
+	"internal/classic":          {"protocol"},
+	"internal/group":            {"protocol"},
+	"internal/iolock":           {},
+	"internal/sequence":         {"protocol"},
+	"internal/msgid":            {"protocol"},
+	"internal/placement":        {},
+	"internal/patience":         {},
+	"internal/recordjson":       {"protocol"},
+	"internal/reopen":           {},
+	"internal/request":          {"protocol"},
+	"internal/request/backup":   {"protocol"},
+	"internal/request/bridging": {"protocol"},
+	"internal/request/answer":   {"protocol"},
+	"internal/replica":          {"protocol"},
+	"internal/testcert":         {},
+	"internal/testenv":          {},
+	"internal/setting":          {"protocol"},
+	"internal/tlsconf":          {},
+	"internal/typo":             {},
+	"internal/vfs":              {},
+	"internal/vfs/crashfs":      {},
+	"internal/vfs/faultfs":      {},
 
 	"clients/internal/scripted":    {},
 	"clients/go":                   {"protocol", "clients/internal", "clients/go/internal"},
@@ -303,6 +304,8 @@ func testMay(pkg, imported string) bool {
 		return below(imported, "protocol")
 	case below(pkg, "clients"):
 		return below(imported, "clients") || below(imported, "protocol")
+	case pkg == "plugins/bridge/nats" && imported == "clients/go": // the bridge is itself a client
+		return true
 	case below(pkg, "plugins"):
 		return !below(imported, "server") && !below(imported, "clients")
 	}

@@ -17,13 +17,15 @@ type trimmedRequest struct {
 	catalog.PartID
 	From record.Offset `json:"from"`
 	End  record.Offset `json:"end"`
+	// Positions asks for the positions of imports instead. The range is empty then.
+	Positions bool `json:"positions,omitempty"`
 }
 
 // fetchTrimmedIDs gets the message ids of the records that the leader has deleted before this follower had them.
 func (d *driver) fetchTrimmedIDs(end record.Offset) error {
 	ctx, cancel := context.WithTimeout(d.ctx, pluginTime)
 	defer cancel()
-	for r := (trimmedRequest{d.part.id, d.log.LogStart(), end}); r.From < end && d.following.link != nil; {
+	for r := (trimmedRequest{PartID: d.part.id, From: d.log.LogStart(), End: end}); r.From < end && d.following.link != nil; {
 		question, _ := json.Marshal(r) // a text and numbers: this cannot fail
 		answer, err := d.following.link.Call(ctx, peer.KindTrimmedIDs, question)
 		next := end
@@ -35,7 +37,31 @@ func (d *driver) fetchTrimmedIDs(end record.Offset) error {
 		}
 		r.From = max(next, r.From+1)
 	}
+	return d.fetchTrimmedPositions(ctx)
+}
+
+// fetchTrimmedPositions does the same for the positions of imports.
+func (d *driver) fetchTrimmedPositions(ctx context.Context) error {
+	if d.following.link == nil {
+		return nil
+	}
+	question, _ := json.Marshal(trimmedRequest{PartID: d.part.id, Positions: true}) // a text and numbers: this cannot fail
+	answer, err := d.following.link.Call(ctx, peer.KindTrimmedIDs, question)
+	defer answer.Free()
+	if err == nil {
+		err = d.part.served.TrimmedIDs().ImportPositions(answer.Body)
+	}
+	if err != nil {
+		return fmt.Errorf("fetch the import positions of trimmed records: %w", err)
+	}
 	return nil
+}
+
+func (d *driver) exportTrimmed(q *trimmedRequest) ([]byte, error) {
+	if q.Positions {
+		return d.part.served.TrimmedIDs().ExportPositions()
+	}
+	return d.part.served.TrimmedIDs().Export(d.ctx, q.From, q.End)
 }
 
 func (m *Manager) serveTrimmedIDs(r *peer.Request) {
@@ -46,7 +72,7 @@ func (m *Manager) serveTrimmedIDs(r *peer.Request) {
 	}
 	d := m.driver(q.PartID)
 	started := d != nil && d.spawn(func() {
-		if ids, err := d.part.served.TrimmedIDs().Export(d.ctx, q.From, q.End); err != nil {
+		if ids, err := d.exportTrimmed(&q); err != nil {
 			r.Answer([]byte{0})
 		} else {
 			r.Answer(ids)

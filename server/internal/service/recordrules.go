@@ -103,7 +103,11 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	needsSubjects := false
 	if t.IsRecording() || t.Set.IsCompacted() || t.Set.LimitsTimestamps() {
 		nowMS := time.Now().UnixMilli()
+		isImport := len(sent) >= record.HeaderBytes && sequence.IsNumbered(sent) && sequence.IsImport(sent.ProducerID())
 		rules.Record = func(r *record.Record) *errcode.Error {
+			if isImport { // it keeps its subjects, also if the bridge runs alone
+				return c.checkRecord(t, r, nowMS)
+			}
 			added, err := c.settleSubject(t, r)
 			needsSubjects = needsSubjects || added
 			return cmp.Or(err, c.checkRecord(t, r, nowMS))
@@ -111,7 +115,7 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	}
 	b.Records, err = rules.Check(ctx, sent)
 	if err == nil && sequence.IsNumbered(sent) {
-		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(sent.ProducerID()))
+		err = cmp.Or(c.broker.CheckIdempotence(), c.checkProducer(sent.ProducerID()), c.checkImport(t, sent.ProducerID()))
 	}
 	if err != nil {
 		return b, err

@@ -18,19 +18,6 @@ const (
 // knownFaults do not fail a run. Remove a row together with its fault. Some need thousands of scenarios.
 var knownFaults = []*knownFault{
 	{
-		name:     "an import repeats everything after a restore into a new cluster",
-		symptoms: symptoms{model.Duplicated, model.Returned, model.Reordered}, causes: []anyOf{"import", "restore elsewhere"}, spreads: true,
-	},
-	{
-		name:     "an import stores removed messages again",
-		symptoms: symptoms{model.Duplicated, model.Reordered}, causes: []anyOf{"import"},
-		detail: "may have been removed", after: []anyOf{failover + "|cut from NATS"}, spreads: true,
-	},
-	{
-		name:     "an import leaves a gap after a restore",
-		symptoms: symptoms{model.Lost, model.LostOldest}, detail: "at offset -1", causes: []anyOf{"import", "restore"},
-	},
-	{
 		name:     "dead_letter alters a topic without the permission",
 		symptoms: symptoms{model.Unauthorised}, detail: "the retention", after: []anyOf{"name for dead letters"},
 	},
@@ -50,11 +37,6 @@ var knownFaults = []*knownFault{
 	{
 		name:     "TOPIC DELETE leaves the consumers of a stream",
 		symptoms: symptoms{model.Returned}, detail: "the consumer", kind: streams, seenBy: "delete and create",
-	},
-	{
-		name:     "two bridges into one stream lose messages",
-		symptoms: symptoms{model.Undelivered}, seenBy: "export|second export",
-		causes: []anyOf{"export|second export"}, // the other one has delivered it
 	},
 	{
 		name:     "a consumer in memory needs disk space",
@@ -83,13 +65,5 @@ var knownFaults = []*knownFault{
 		name:     "a redriven record is dropped when its original leaves the middle of the log",
 		symptoms: symptoms{model.Undelivered}, detail: "may have been removed", kind: streams + "|compacted|compacted with subjects",
 		causes: []anyOf{"redrive"},
-	},
-	{
-		name:     "an import waits for the messages that a paused broker has pulled",
-		symptoms: symptoms{model.Stalled}, detail: "wait for the import.*InFlight:[1-9]", after: []anyOf{"import", "pause"},
-	},
-	{
-		name:     "an import repeats the records that wait at a stalled broker",
-		symptoms: symptoms{model.Duplicated}, causes: []anyOf{"import", "pause|frozen disk"}, spreads: true,
 	},
 }

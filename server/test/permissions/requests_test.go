@@ -135,6 +135,9 @@ var rows = []row{
 	{"CLUSTER CLIENTS", seesCluster, "connections"}, {"CLUSTER DRAIN 9", runsCluster, ""}, {"CLUSTER UNDRAIN 9", runsCluster, ""}, {"CLUSTER REMOVE 9", runsCluster, ""},
 	{"PLUGIN LIST", seesCluster, "filelog"}, {"PLUGIN INFO storage/filelog", seesCluster, "filelog"}, {"PLUGIN RELOAD storage/none", runsCluster, "-ERR"},
 	{"BRIDGE LIST", seesCluster, "bridges"}, {"BRIDGE INFO none", seesCluster, "UNKNOWN_BRIDGE"},
+	{"BRIDGE STATE orders f", "describe topic:orders", "topic_id"},
+	{`BRIDGE STORE orders {"name":"f","import":{}}`, "produce topic:orders", "PRODUCER_FENCED"},
+	{`BRIDGE STORE orders {"name":"f","export":{}}`, "consume topic:orders", "PRODUCER_FENCED"},
 
 	{"BACKUP LIST", admin, "root"}, {"BACKUP GROUP clerks", admin, "positions"}, {"BACKUP TOPICS", admin, "orders"},
 	{"BACKUP LOG id 0", admin, "UNKNOWN_TOPIC"}, {"BACKUP READ id 0 0", admin, "UNKNOWN_TOPIC"},

@@ -118,6 +118,12 @@ func (s *Server) administer(ctx context.Context, by caller, r any) (any, *errcod
 		return client.Plugin(ctx, r)
 	case request.ReloadPlugin:
 		return r.String(), client.ReloadPlugin(ctx, r)
+	case request.FlowState:
+		return client.FlowState(ctx, r)
+	case request.StoreFlow:
+		return client.StoreFlow(ctx, r)
+	case request.RestoredTopics:
+		return client.RestoredTopics(r.Name)
 	case request.ListBridges:
 		return client.Bridges(ctx)
 	case request.BridgeInfo:
@@ -131,7 +137,7 @@ func onlyShows(r any) bool {
 	switch r.(type) {
 	case request.ListTopics, request.TopicInfo, request.Metadata, request.Offsets, request.ListGroups, request.GroupInfo, request.GroupLag, request.Committed,
 		request.ClusterInfo, request.ListClients, request.RestartCheck, request.ListPlugins, request.PluginInfo, request.ListBridges, request.BridgeInfo,
-		request.ListUsers, request.UserInfo, request.ListRules, request.TestRule:
+		request.ListUsers, request.UserInfo, request.ListRules, request.TestRule, request.FlowState, request.RestoredTopics:
 		return true
 	}
 	return false

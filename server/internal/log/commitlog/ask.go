@@ -35,6 +35,8 @@ const (
 	AskUsage  Action = "usage"
 	AskRecord Action = "record" // the message at the first offset
 	AskLast   Action = "last"   // the newest message of the subject
+	// AskPositions asks any topic for its committed end, and for the positions of its imports there.
+	AskPositions Action = "positions"
 	// AskRemove removes the messages at the offsets, if there are any. All removals so far are then stored by the in-sync
 	// replicas.
 	AskRemove Action = "remove"
@@ -45,6 +47,8 @@ type Reply struct {
 	Usage  view.Usage     `json:"usage,omitzero"`
 	Offset record.Offset  `json:"offset,omitempty"`
 	Record *record.Record `json:"record,omitempty"` // nil: there is no such message
+
+	Positions map[int64]uint64 `json:"positions,omitempty"` // by producer id
 }
 
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
@@ -76,6 +80,9 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 
 // Answer answers a question at the leader, after RefreshLeader.
 func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
+	if q.Action == AskPositions {
+		return p.answerPositions(ctx)
+	}
 	if p.set.Load().Limits == nil {
 		return Reply{}, p.viewFailed(errors.New("its leader does not have the new settings yet"), "try again")
 	}

@@ -20,7 +20,8 @@ import (
 func (p *Partition) newTracker() *dedup.Tracker {
 	o := dedup.Options{
 		Name: p.Name, Timeout: p.opt.PublishTimeout, Logger: p.opt.Logger,
-		Window: func() time.Duration { return p.set.Load().DuplicateWindow },
+		Window:  func() time.Duration { return p.set.Load().DuplicateWindow },
+		Imports: func() map[int64][]uint64 { return p.set.Load().Imports },
 	}
 	if p.opt.Durable == durableDisk { // other logs end with the process
 		o.Dir = p.opt.Snapshots
@@ -89,6 +90,8 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 			v.Err = Broken(p.Address())
 		case err != nil:
 			v.Err = p.idsUnknown(l, err)
+		case sequence.IsImport(record.Batch(batch).ProducerID()):
+			v = p.admitImport(&state.Producers, batch)
 		default:
 			admit := state.Producers.Admit
 			if w.anySequence {
@@ -190,16 +193,19 @@ func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, er
 	}
 }
 
-// KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
+// KeepIDs saves the ids and import positions of the records of l below an offset, which are about to be deleted.
 func (p *Partition) KeepIDs(ctx context.Context, l Log, to record.Offset) {
+	p.ids.KeepPositions(ctx, scanner{l}, to)
 	p.ids.KeepIDs(ctx, scanner{l}, to)
 }
 
 // TrimmedIDs returns the saved ids of deleted records.
 func (p *Partition) TrimmedIDs() TrimmedIDs { return p.ids }
 
-// TrimmedIDs passes the ids of deleted records between replicas. Package dedup describes the methods.
+// TrimmedIDs passes the ids and import positions of deleted records between replicas. Package dedup describes the methods.
 type TrimmedIDs interface {
 	Export(ctx context.Context, from, end record.Offset) (ids []byte, _ error)
 	Import(ctx context.Context, ids []byte) (next record.Offset, _ error)
+	ExportPositions() ([]byte, error)
+	ImportPositions(positions []byte) error
 }

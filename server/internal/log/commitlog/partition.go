@@ -57,6 +57,8 @@ type Settings struct {
 	SegmentBytes int64
 	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
 	Limits *view.Rules
+	// Imports has the initial positions of the topic's imports, by producer id and partition. It is not changed.
+	Imports map[int64][]uint64
 	// HasStoredRemovals is set if every replica with records must have the file of its removals.
 	HasStoredRemovals bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.

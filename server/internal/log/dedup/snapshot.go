@@ -43,7 +43,7 @@ func (d Dir) RemovePartition(p storage.Partition) error {
 	if d.Path == "" {
 		return nil
 	}
-	return errors.Join(d.FS.RemoveAll(d.file(p, 0)), d.FS.RemoveAll(d.file(p, 1)), d.FS.RemoveAll(d.trimmedFile(p)))
+	return errors.Join(d.FS.RemoveAll(d.file(p, 0)), d.FS.RemoveAll(d.file(p, 1)), d.FS.RemoveAll(d.trimmedFile(p)), d.FS.RemoveAll(d.positionsFile(p)))
 }
 
 // Retain deletes the snapshots of all topics except the given ones. It keeps names that are no topic ids.

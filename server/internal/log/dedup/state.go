@@ -2,12 +2,14 @@
 // producers, and the ids of recent records.
 //
 // The log is the only authority. A snapshot saves reading all of it, and is used only if it matches the log. So
-// snapshots are not synced, and may be deleted at any time. Only the ids of trimmed records have a file that counts.
+// snapshots are not synced, and may be deleted at any time. Only the ids and the import positions of trimmed records
+// have files that count.
 package dedup
 
 import (
 	"bytes"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
@@ -39,6 +41,10 @@ type State struct {
 	saved   int64 // size of that snapshot
 	slot    int   // the file for the next snapshot
 	adopted bool  // the Tracker's owner has used the state
+
+	// For trims, which do not run on the owner's goroutine.
+	marks    atomic.Pointer[[]sequence.Mark] // of Producers
+	marksEnd atomic.Int64                    // marks describes the log at least up to this offset
 }
 
 // mark identifies a batch, and with it the log up to there: a leader writes each offset once in its epoch.
@@ -68,8 +74,12 @@ var idHeader = []byte(jetstream.IDHeader)
 func (s *State) apply(b record.Batch, from Origin, now time.Time) {
 	s.end, s.last = b.NextOffset(), markOf(b)
 	s.unsaved += int64(len(b))
+	defer s.marksEnd.Store(int64(s.end))
 	if sequence.IsNumbered(b) {
 		s.Producers.Add(b, now)
+		if sequence.IsImport(b.ProducerID()) {
+			s.shareMarks()
+		}
 		return
 	}
 	if from == Written || s.IDs.Window == 0 {

@@ -19,6 +19,8 @@ type Options struct {
 	Window  func() time.Duration // returns how long ids are remembered; 0: not at all
 	Timeout time.Duration        // longest wait for the state
 	Logger  *slog.Logger
+	// Imports returns a map with the producer ids of the topic's imports. May be nil.
+	Imports func() map[int64][]uint64
 }
 
 // Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed,
@@ -33,6 +35,7 @@ type Tracker struct {
 	noIDs     atomic.Bool           // there is a state, and it has no ids
 	trimming  chan struct{}         // a token, held while the ids of trimmed records are written or used
 	untracked int64                 // bytes appended without a state; used by the owner
+	positions trimmedMarks
 	rebuilds  sync.WaitGroup
 
 	mu      sync.Mutex
@@ -139,16 +142,24 @@ func (t *Tracker) readOnce(ctx context.Context, l Log) (*State, error) {
 	}
 	if window := t.opt.Window(); s == nil || !s.setWindow(window) {
 		s = withoutSnapshot(ctx, l, window)
+		if t.hasImports() { // their last batches may be anywhere
+			s.end = l.Stats().LogStart
+		}
 		now := time.Now()
 		for _, e := range t.readTrimmed(0, max(s.end, l.Stats().LogStart)) {
 			s.IDs.Add(e.id, e.offset, e.timeAtMost(now))
 		}
 	}
 	s.unread = t.readTrimmed(s.end, l.End())
+	s.Producers.Pinned = t.isImport
 	if err := s.catchUp(ctx, l); err != nil {
 		return nil, err
 	}
-	return s, s.catchUp(ctx, l) // the batches appended meanwhile, so that few are left for the owner
+	err = s.catchUp(ctx, l) // the batches appended meanwhile, so that few are left for the owner
+	if err != nil {
+		return nil, err
+	}
+	return s, t.addTrimmedMarks(s)
 }
 
 // Drop discards the state. Call it after the log was cut, or may have been.
@@ -196,6 +207,9 @@ func (t *Tracker) adopt(s *State, l Log) error {
 	ctx, cancel := context.WithTimeout(context.Background(), t.opt.Timeout)
 	defer cancel()
 	err := s.catchUp(ctx, l)
+	if err == nil { // some may be trimmed already
+		err = t.addTrimmedMarks(s)
+	}
 	if err != nil {
 		t.Drop()
 	}
@@ -238,6 +252,7 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 
 // Save writes a snapshot if the log has grown since the last one.
 func (t *Tracker) Save() {
+	t.retryMarks()
 	if s := t.state.Load(); s != nil {
 		t.save(s)
 	}
@@ -246,11 +261,12 @@ func (t *Tracker) Save() {
 // IsDue reports whether Expire has something to do.
 func (t *Tracker) IsDue() bool {
 	due := t.due.Load()
-	return due != 0 && time.Now().UnixNano() >= due
+	return due != 0 && time.Now().UnixNano() >= due || t.positions.unsaved.Load()
 }
 
 // Expire frees the memory of old ids and producers.
 func (t *Tracker) Expire() {
+	t.retryMarks()
 	s, now := t.state.Load(), time.Now()
 	if s == nil {
 		t.due.Store(0)

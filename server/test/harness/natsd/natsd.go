@@ -85,6 +85,9 @@ func (s *Server) Configure(config string) {
 	s.Restart()
 }
 
+// Dir returns the directory with the data.
+func (s *Server) Dir() string { return s.dir }
+
 // Restart starts the server again.
 func (s *Server) Restart() {
 	s.t.Helper()

@@ -97,3 +97,34 @@ func TestTwoExportsOfARecordReachOneStream(t *testing.T) {
 		t.Errorf("both messages have the subject %s", got[0].Subject())
 	}
 }
+
+func TestExportCopiesARecordWithTheHeadersOfAnImportedOne(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "import: [{stream: IN, to: t}]\nexport: [{topic: t, subject: out, jetstream: true}]")
+	h.stream("IN", "in")
+	out := h.stream("OUT", "out")
+	h.publish("in", 0, 1)
+	c := h.run()
+	store(t, c, "t", &trunkline.Message{Value: []byte("reply"), Headers: h.read(c, "t", 1)[0].Headers})
+	wantStream(t, out, "reply")
+}
+
+func TestExportPassesATTLOnWhereTheStreamAllowsIt(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `export: [{topic: t, subject: "{key}", jetstream: true}]`)
+	c := h.run()
+	for _, row := range []struct {
+		name      string
+		allowed   bool
+		ttl, want string
+	}{{"allowed", true, "1h", "1h"}, {"disabled", false, "1h", ""}, {"invalid", true, "soon", ""}} {
+		s, err := h.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: row.name, AllowMsgTTL: row.allowed})
+		if err != nil {
+			t.Fatal(err)
+		}
+		store(t, c, "t", &trunkline.Message{Key: []byte(row.name), Headers: []trunkline.Header{{Name: "Nats-TTL", Value: []byte(row.ttl)}}})
+		if got := fetch(t, s, 1)[0].Headers().Get("Nats-TTL"); got != row.want {
+			t.Errorf("%s: the header is %q", row.name, got)
+		}
+	}
+}

@@ -7,6 +7,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
+	"log/slog"
 	"math/big"
 	"net"
 	"os"
@@ -19,7 +21,13 @@ import (
 	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nkeys"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	natsbridge "github.com/trunkline-mq/trunkline/plugins/bridge/nats"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 func write(t *testing.T, text []byte) string {
@@ -164,4 +172,37 @@ func TestBridgeOutlastsTheFirstUser(t *testing.T) {
 	h.publish("orders.eu", 5, 10)
 	h.trunkline.Client = "nats://root:x@" + h.trunkline.Client
 	h.read(h.dial(), "orders", 10)
+}
+
+func TestBridgeOfARestrictedUserKeepsItsPositionToItself(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "")
+	h.stream("S", "in")
+	h.publish("in", 0, 3)
+	h.trunkline = harness.Start(t)
+	h.trunkline.Dial().Ask("USER ADD root admin=true password=x")
+	address := h.trunkline.Client
+	h.trunkline.Client = "nats://root:x@" + address
+	root := h.dial()
+	for _, request := range []string{
+		"TOPIC CREATE t", "USER ADD u password=x", "ACL ADD u produce,consume topic:t", "ACL ADD u create,consume group:>",
+	} {
+		_, err := root.Command(t.Context(), request, nil)
+		scenario.Must(t, err)
+	}
+	config := bridge.Config{Name: "alone", NATS: h.nats.URL, Server: "nats://u:x@" + address, Import: []bridge.Import{{Stream: "S", To: "t"}}}
+	b, err := natsbridge.Start(natsbridge.Options{Config: config, Logger: slog.New(slog.DiscardHandler), Standalone: true})
+	scenario.Must(t, err)
+	defer b.Close()
+	h.wantNumbers(root, "t", 0, 3)
+
+	info, err := root.TopicInfo(t.Context(), "t")
+	scenario.Must(t, err)
+	stored, err := root.Command(t.Context(), "BACKUP READ "+info.ID+" 0 2", nil)
+	scenario.Must(t, err)
+	sequence.SetPosition(stored, record.Batch(stored).ProducerID(), 3, 100)
+	_, err = root.Command(t.Context(), "PRODUCE t/0", stored)
+	if !errors.Is(err, errcode.Of(errcode.ProducerFenced)) {
+		t.Errorf("the batch of another user gets %v", err)
+	}
 }

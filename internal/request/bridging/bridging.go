@@ -1,0 +1,97 @@
+// Package bridging has the state that a topic keeps for bridges. The metadata and backups store Topic, so add fields
+// to it, but change none.
+package bridging
+
+import (
+	"slices"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// Topic is the state of all imports and exports of a topic. Its slices are replaced, and never changed.
+type Topic struct {
+	Flows []Flow `json:"flows,omitempty"`
+	// Clusters are those from whose backups the topic was restored, the oldest first.
+	Clusters []string `json:"clusters,omitempty"`
+}
+
+// Flow is the state of one import or one export.
+type Flow struct {
+	Name   string  `json:"name"`
+	Owner  string  `json:"owner,omitempty"` // empty: the server and its administrators
+	Import *Import `json:"import,omitempty"`
+	Export *Export `json:"export,omitempty"`
+}
+
+// Import gives the positions in the batches of a producer their meaning.
+type Import struct {
+	Producer  int64  `json:"producer"`
+	Stream    int64  `json:"stream"`    // creation time of the source, in Unix nanoseconds
+	Placement uint32 `json:"placement"` // checksum of all that decides the partition of a message
+	// Floor is the sequence of position 0. No message up to it needs to be stored.
+	Floor uint64 `json:"floor"`
+	// Unsure is the last sequence that may have been stored without a position of this producer.
+	Unsure uint64 `json:"unsure"`
+	// Restored is set by a restore, until the import has fetched the messages that the backup lacks.
+	Restored bool `json:"restored,omitempty"`
+	// Initial has the positions of the backup, by partition. Each counts until the producer writes to its partition.
+	Initial []uint64 `json:"initial,omitempty"`
+}
+
+// Export separates the records that an earlier version of the bridge may have handled from the later ones.
+type Export struct {
+	Ends []record.Offset `json:"ends,omitempty"` // of the partitions when this state was stored
+	// EarlierIDs is set if the records below Ends may have been published with the message ids of an earlier version.
+	EarlierIDs bool `json:"earlier_ids,omitempty"`
+}
+
+// Change is the argument of BRIDGE STORE.
+type Change struct {
+	Flow
+	TopicID  string `json:"topic_id"`
+	Replaces int64  `json:"replaces,omitempty"` // the present producer of the import; 0: none
+}
+
+// State is the result of BRIDGE STATE and BRIDGE STORE. Without a stored flow, Import and Export are nil.
+type State struct {
+	Flow
+	TopicID   string   `json:"topic_id"`
+	Clusters  []string `json:"clusters,omitempty"`
+	Positions []uint64 `json:"positions,omitempty"` // of an import, by partition; they are committed
+}
+
+// Restored is the result of BRIDGE RESTORED.
+type Restored struct {
+	Topics []string `json:"topics"`
+}
+
+// Find returns a flow and its index, or the zero Flow and -1.
+func (t *Topic) Find(owner, name string) (Flow, int) {
+	i := slices.IndexFunc(t.Flows, func(f Flow) bool { return f.Owner == owner && f.Name == name })
+	if i < 0 {
+		return Flow{}, i
+	}
+	return t.Flows[i], i
+}
+
+// Producer returns the producer of an import, or 0.
+func (f *Flow) Producer() int64 {
+	if f.Import == nil {
+		return 0
+	}
+	return f.Import.Producer
+}
+
+// Imports returns the initial positions of all imports by their producers, or nil if there is no import.
+func (t *Topic) Imports() (all map[int64][]uint64) {
+	for _, f := range t.Flows {
+		if f.Import == nil {
+			continue
+		}
+		if all == nil {
+			all = make(map[int64][]uint64)
+		}
+		all[f.Import.Producer] = f.Import.Initial
+	}
+	return all
+}

@@ -1,0 +1,158 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/plugins/bridge"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+)
+
+// idBytes is the length of the part of a topic's id that is used in message ids.
+const idBytes = 8
+
+// exported is a topic that a session exports.
+type exported struct {
+	// prefix begins its message ids. It contains the topic's id, because another topic of that name has the same offsets.
+	prefix     string
+	state      *bridging.Export // nil: the server keeps none
+	aliases    []string         // of the bridge in the topic's records
+	appendTime bool
+	described  time.Time
+}
+
+// isEarly reports whether an earlier version of the bridge may have imported or exported a record.
+func (t *exported) isEarly(r *trunkline.Record) bool {
+	return t.state == nil || int(r.Partition) < len(t.state.Ends) && r.Offset < t.state.Ends[r.Partition]
+}
+
+// idTag returns the part of a message id by which earlier versions distinguish the exports of one bridge.
+func idTag(out *bridge.Export, earlier []bridge.Export) string {
+	if !slices.ContainsFunc(earlier, func(e bridge.Export) bool {
+		return e.Topic == out.Topic || strings.ContainsAny(e.Topic+out.Topic, "*>")
+	}) {
+		return ""
+	}
+	return fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(out.Subject)))
+}
+
+// idOf returns the message id of a record. It names the export, because a stream that gets the record from two exports
+// would drop the second message. A record that an earlier version may have published keeps the id from then.
+func (s *exportSession) idOf(t *exported, r *trunkline.Record) string {
+	s.buf = append(s.buf[:0], t.prefix...)
+	if t.state == nil || t.state.EarlierIDs && t.isEarly(r) {
+		s.buf = append(s.buf, s.idTag...)
+	} else {
+		s.buf = append(append(s.buf, '-'), s.states.name...)
+	}
+	s.buf = strconv.AppendInt(append(s.buf, '/'), int64(r.Partition), 10)
+	s.buf = strconv.AppendInt(append(s.buf, '@'), int64(r.Offset), 10)
+	return string(s.buf)
+}
+
+// prepareTopics stores the state of the export in the topics that lack it. This precedes the join, so only an earlier
+// version can have left a group that has read such a topic.
+func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
+	group := s.bridge.config.GroupName(s.out)
+	s.states, _, err = s.bridge.openStates(ctx, s.client, bridge.DirectionExport, group)
+	if err != nil || !s.states.offered {
+		return err
+	}
+	var committed struct{ Partitions []struct{ Topic string } }
+	err = ask(ctx, s.client, "COMMITTED "+group, nil, &committed)
+	if err != nil && !errors.Is(err, trunkline.ErrNotFound) {
+		return fmt.Errorf("read the positions of group %s: %w", group, err)
+	}
+	wasRead := make(map[string]bool)
+	for _, p := range committed.Partitions {
+		wasRead[p.Topic] = true
+	}
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	m, err := s.client.Metadata(limited)
+	if err != nil {
+		return err
+	}
+	for _, t := range m.Topics {
+		if t.Error != "" || !address.Match(s.out.Topic, t.Name) {
+			continue
+		}
+		_, err = s.ensureState(ctx, t.Name, wasRead[t.Name])
+		if err != nil && !errors.Is(err, trunkline.ErrNotAllowed) { // the group gets no records of such a topic
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *exportSession) ensureState(ctx context.Context, topic string, wasRead bool) (bridging.State, error) {
+	state, err := s.states.load(ctx, topic)
+	if err != nil || state.Export != nil {
+		return state, err
+	}
+	return s.states.store(ctx, topic, &state, bridging.Flow{Export: &bridging.Export{EarlierIDs: wasRead && len(state.Clusters) == 0}})
+}
+
+// topic describes a topic, unless that was done since the last assignment.
+func (s *exportSession) topic(ctx context.Context, name string) (*exported, error) {
+	stale := s.reassigned.Swap(false)
+	if stale { // a topic may have been created again
+		clear(s.topics)
+	}
+	if t := s.topics[name]; t != nil {
+		return t, nil
+	}
+	t := &exported{described: time.Now()}
+	limited, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	m, err := s.client.Metadata(limited, name)
+	if err != nil {
+		return nil, err
+	}
+	id := m.Topics[0].ID
+	if id == "" {
+		return nil, errReplaced(name)
+	}
+	var state bridging.State
+	if s.states.offered {
+		state, err = s.ensureState(ctx, name, false)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.prefix = name + "-" + id[:min(len(id), idBytes)]
+	t.state = state.Export
+	t.aliases = s.bridge.aliases(s.self, state.Clusters)
+	t.appendTime = m.Topics[0].Settings["timestamps"] == "append"
+	s.topics[name] = t
+	return t, nil
+}
+
+// pathOf returns the path of a record, or "" if a client has copied it from another one.
+func (s *exportSession) pathOf(ctx context.Context, t *exported, r *trunkline.Record) (string, error) {
+	path := headerOf(r, headerPath)
+	switch {
+	case path == "" || isCopy(r, path, true):
+		return "", nil
+	case sealOf(path) == "" && placeOf(path, t.aliases...) != "" && !t.isEarly(r): // this version seals its records
+		return "", nil
+	case !isCopy(r, path, t.appendTime):
+		return path, nil
+	case t.described.After(s.polled):
+		return "", nil
+	}
+	delete(s.topics, r.Topic) // only the timestamp differs, and the topic may set it by now
+	t, err := s.topic(ctx, r.Topic)
+	if err != nil || !t.appendTime {
+		return "", err
+	}
+	return path, nil
+}

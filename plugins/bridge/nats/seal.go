@@ -1,0 +1,99 @@
+package nats
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"hash/crc32"
+	"slices"
+	"strings"
+	"time"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+)
+
+// Programs copy headers from one message to the next, and such a path must not keep the new message from a bridge. So
+// the last hop of a path follows a seal, "BRIDGE/#DIGITS", which binds the path to its message. The hex digits are the
+// checksum of the value, and after an import also that of the topic and the low bits of the timestamp. Earlier versions
+// take a seal for a hop.
+const (
+	sealMark = "/#"
+	sumBytes = 8
+)
+
+func appendSum(dst []byte, sum uint32) []byte {
+	var b [4]byte
+	binary.BigEndian.PutUint32(b[:], sum)
+	return hex.AppendEncode(dst, b[:])
+}
+
+func isSum(digits string, sum uint32) bool {
+	var b [sumBytes]byte
+	return string(appendSum(b[:0], sum)) == digits
+}
+
+// nameSum is FNV-1a, without the allocation of package fnv.
+func nameSum(name string) uint32 {
+	sum := uint32(2166136261)
+	for i := range len(name) {
+		sum = (sum ^ uint32(name[i])) * 16777619
+	}
+	return sum
+}
+
+func timeSum(t time.Time) uint32 { return uint32(t.UnixMilli()) }
+
+// appendSeal appends the seal of an exported message, which is also the beginning of that of a record.
+func appendSeal(dst []byte, self string, value []byte) []byte {
+	return appendSum(append(append(dst, self...), sealMark...), crc32.ChecksumIEEE(value))
+}
+
+// seal adds the seal to a result of convert.
+func (r *recorder) seal(m *trunkline.Message, topic string) {
+	path := &m.Headers[len(m.Headers)-1]
+	last := len(path.Value) - r.hopBytes
+	start := len(r.buf)
+	r.buf = appendSeal(append(r.buf, path.Value[:last]...), r.self, m.Value)
+	r.buf = appendSum(appendSum(r.buf, nameSum(topic)), timeSum(m.Timestamp))
+	r.buf = append(append(r.buf, ", "...), path.Value[last:]...)
+	path.Value = slices.Clip(r.buf[start:])
+}
+
+// sealOf returns the digits of the seal before the last hop, or "".
+func sealOf(path string) string {
+	before := path[:max(strings.LastIndex(path, ", "), 0)]
+	_, digits, _ := strings.Cut(before[strings.LastIndexByte(before, ' ')+1:], sealMark)
+	if len(digits) != sumBytes && len(digits) != 3*sumBytes {
+		return ""
+	}
+	return digits
+}
+
+// path returns the path of a message, or "" if it was copied from another one.
+func (m *source) path() string {
+	path := m.header.Get(headerPath)
+	if digits := sealOf(path); digits != "" && !isSum(digits[:sumBytes], crc32.ChecksumIEEE(m.data)) {
+		return ""
+	}
+	return path
+}
+
+// hasReturned reports whether a message has passed a bridge with one of these names.
+func hasReturned(m *source, aliases ...string) bool {
+	path := m.path()
+	return path != "" && slices.ContainsFunc(aliases, func(name string) bool { return hasPassed(path, name) })
+}
+
+// isCopy reports whether the seal in a record's path was made for another record. appendTime says that the server may
+// have replaced the timestamp.
+func isCopy(r *trunkline.Record, path string, appendTime bool) bool {
+	digits := sealOf(path)
+	switch {
+	case digits == "":
+		return false
+	case !isSum(digits[:sumBytes], crc32.ChecksumIEEE(r.Value)):
+		return true
+	case len(digits) == sumBytes:
+		return false
+	}
+	return !isSum(digits[sumBytes:2*sumBytes], nameSum(r.Topic)) || !appendTime && !isSum(digits[2*sumBytes:], timeSum(r.Timestamp))
+}

@@ -1,0 +1,153 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// BridgeState is the name of the feature in refusals below Level7.
+const BridgeState = "the state of a bridge"
+
+// These limit the flows in the metadata of a topic: all of them, and those of each ordinary user.
+const (
+	flowsMax     = 1000
+	userFlowsMax = 100
+)
+
+// StoreFlow stores the state of an import or export with its topic.
+func (b *Broker) StoreFlow(ctx context.Context, t *Topic, c bridging.Change) error {
+	fault := b.PrepareLevel7(BridgeState)
+	if fault != nil {
+		return fault
+	}
+	if c.Export != nil {
+		c.Export.Ends = t.knownEnds(ctx)
+	}
+	return b.AlterTopic(ctx, t.Meta.Name, Alteration{flow: &c})
+}
+
+// knownEnds returns the end of each partition, or the highest offset for one that is offline.
+func (t *Topic) knownEnds(ctx context.Context) []record.Offset {
+	ends := slices.Repeat([]record.Offset{math.MaxInt64}, int(t.Meta.Partitions))
+	for id := range ends {
+		p, fault := t.present(ctx, partition.ID(id))
+		if fault == nil {
+			ends[id] = p.HighWatermark()
+		}
+	}
+	return ends
+}
+
+// changedFlows returns the flows of a topic after a change, which may be nil.
+func changedFlows(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, error) {
+	flows := slices.Clone(meta.Bridging.Flows)
+	if c == nil {
+		return flows, nil
+	}
+	old, i := meta.Bridging.Find(c.Owner, c.Name)
+	if c.TopicID != meta.ID || c.Replaces != old.Producer() {
+		return nil, errcode.New(errcode.ProducerFenced, fmt.Sprintf("topic %s or its import was replaced", meta.Name), "BRIDGE STATE shows the present one")
+	}
+	next := c.Flow
+	switch {
+	case old.Export != nil:
+		return flows, nil
+	case next.Import == nil:
+	case old.Import != nil && next.Producer() == old.Producer():
+		next.Import = new(*old.Import)
+		next.Import.Restored = false
+	default:
+		next.Import = new(*c.Import)
+		next.Import.Producer = sequence.NewImportID(rand.Uint64())
+		next.Import.Initial = nil
+	}
+	if i >= 0 {
+		flows[i] = next
+		return flows, nil
+	}
+	owned := 0
+	for _, f := range flows {
+		if f.Owner != "" && f.Owner == c.Owner {
+			owned++
+		}
+	}
+	if len(flows) >= flowsMax || owned >= userFlowsMax {
+		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("topic %s has the state of %d imports and exports", meta.Name, len(flows)), "use another topic")
+	}
+	return append(flows, next), nil
+}
+
+// ImportPositions returns the committed positions of an import, by partition.
+func (t *Topic) ImportPositions(ctx context.Context, producer int64) ([]uint64, error) {
+	positions := make([]uint64, t.Meta.Partitions)
+	var tasks errgroup.Group
+	tasks.SetLimit(refreshAtOnce)
+	for id := range positions {
+		tasks.Go(func() error {
+			p, fault := t.Partition(partition.ID(id))
+			if fault != nil {
+				return fault
+			}
+			reply, fault := p.Ask(ctx, commitlog.Question{Action: commitlog.AskPositions})
+			if fault != nil {
+				return fault
+			}
+			position, ok := reply.Positions[producer]
+			if !ok {
+				return errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" does not have the import yet", "try again")
+			}
+			positions[id] = position
+			return nil
+		})
+	}
+	return positions, tasks.Wait()
+}
+
+// addImports adds the positions of imports to a log of a backup, and moves its end to where they apply.
+func (t *Topic) addImports(ctx context.Context, p *commitlog.Partition, l *backup.Log) error {
+	if t.Meta.Bridging.Imports() == nil {
+		return nil
+	}
+	reply, fault := p.Ask(ctx, commitlog.Question{Action: commitlog.AskPositions})
+	if fault != nil {
+		return fault
+	}
+	l.End = reply.Offset
+	l.Imports = reply.Positions
+	return nil
+}
+
+// restoredBridging returns the state for bridges that a restored topic begins with.
+func restoredBridging(from *backup.Topic) bridging.Topic {
+	state := bridging.Topic{Clusters: from.Bridging.Clusters}
+	for _, f := range from.Bridging.Flows {
+		if f.Export != nil { // the topic has a new id, and so has each message
+			f.Export = &bridging.Export{Ends: f.Export.Ends}
+		}
+		if f.Import != nil {
+			f.Import = new(*f.Import)
+			f.Import.Restored = true
+			f.Import.Initial = make([]uint64, len(from.Logs))
+			for id, l := range from.Logs {
+				f.Import.Initial[id] = l.Imports[f.Import.Producer]
+			}
+			f.Import.Producer = sequence.NewImportID(rand.Uint64()) // this fences the sessions from before the restore
+		}
+		state.Flows = append(state.Flows, f)
+	}
+	return state
+}

@@ -1,0 +1,70 @@
+package commitlog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// admitImport decides about the batch of an import.
+func (p *Partition) admitImport(producers *sequence.Table, b record.Batch) sequence.Verdict {
+	initial, ok := p.set.Load().Imports[b.ProducerID()]
+	if !ok {
+		return sequence.Verdict{Err: UnknownImport(p.Name.Topic, b.ProducerID())}
+	}
+	return producers.AdmitImport(b, p.initialPosition(initial))
+}
+
+// UnknownImport returns the error for a batch whose import was replaced, or belongs to another topic or user.
+func UnknownImport(topic string, producer int64) *errcode.Error {
+	return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d is none of your imports into topic %s", producer, topic), "BRIDGE STATE shows the present one")
+}
+
+func (p *Partition) initialPosition(byPartition []uint64) uint64 {
+	if int(p.Name.ID) >= len(byPartition) {
+		return 0
+	}
+	return byPartition[p.Name.ID]
+}
+
+// answerPositions returns the end of the log with the positions of all imports there, when that end is committed.
+func (p *Partition) answerPositions(ctx context.Context) (Reply, error) {
+	before := p.route.Load()
+	truncations := p.Truncations()
+	if before.role != roleLeading {
+		return Reply{}, ErrNotLeader
+	}
+	reply, err := p.positions(ctx, before.log)
+	if err != nil {
+		return Reply{}, p.idsUnknown(before.log, err)
+	}
+	return reply, p.await(ctx, func() (bool, error) {
+		committed := p.HighWatermark() >= reply.Offset // first, because the next leader has another high watermark
+		now := p.route.Load()
+		if now.role != roleLeading || now.since != before.since || p.Truncations() != truncations {
+			return false, errViewEnded
+		}
+		return committed, nil
+	})
+}
+
+func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
+	err := p.ids.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
+	if err != nil {
+		return Reply{}, err
+	}
+	p.turn.Lock()
+	defer p.turn.Unlock()
+	state, err := p.ids.Current(scanner{l})
+	if err != nil {
+		return Reply{}, err
+	}
+	reply := Reply{Offset: l.End(), Positions: make(map[int64]uint64)}
+	for id, initial := range p.set.Load().Imports {
+		reply.Positions[id] = state.Producers.Position(id, p.initialPosition(initial))
+	}
+	return reply, nil
+}

@@ -1,0 +1,229 @@
+package dedup
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/internal/vfs"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// The position of an import must outlast its batches. So before a trim, the newest deleted batch of each import is noted
+// in the file <topic id>/<partition>.positions-1, whose suffix is the version of the format. Integers are big-endian,
+// and crc is the CRC-32C of the rest of the entry:
+//
+//	0     4        8             16            24
+//	+-----+--------+-------------+-------------+----------+
+//	| crc | unused | producer id | base offset | position |
+//	+-----+--------+-------------+-------------+----------+
+//
+// The file is overwritten in place, which needs no free space. No entry spans two sectors.
+const markBytes = 32
+
+// marksMax is the number of entries from which those of ended imports are replaced.
+const marksMax = 128
+
+// trimmedMarks is the content of that file.
+type trimmedMarks struct {
+	mu      iolock.Mutex    // held while the file is read or written
+	loaded  bool            // guarded by mu
+	marks   []sequence.Mark // guarded by mu
+	unsaved atomic.Bool     // the last write has failed
+}
+
+func (d Dir) positionsFile(p storage.Partition) string {
+	return filepath.Join(d.Path, p.TopicID, fmt.Sprintf("%d.positions-1", p.ID))
+}
+
+func encodeMarks(marks []sequence.Mark) []byte {
+	be := binary.BigEndian
+	all := make([]byte, len(marks)*markBytes)
+	for i, m := range marks {
+		b := all[i*markBytes:][:markBytes]
+		be.PutUint64(b[8:], uint64(m.Producer))
+		be.PutUint64(b[16:], uint64(m.Base))
+		be.PutUint64(b[24:], m.Position)
+		be.PutUint32(b, checksum(b))
+	}
+	return all
+}
+
+// decodeMarks leaves damaged entries out.
+func decodeMarks(b []byte) (marks []sequence.Mark) {
+	for be := binary.BigEndian; len(b) >= markBytes; b = b[markBytes:] {
+		if be.Uint32(b) == checksum(b[:markBytes]) {
+			marks = append(marks, sequence.Mark{Producer: int64(be.Uint64(b[8:])), Base: record.Offset(be.Uint64(b[16:])), Position: be.Uint64(b[24:])})
+		}
+	}
+	return marks
+}
+
+func (t *Tracker) hasImports() bool { return t.opt.Imports != nil && len(t.opt.Imports()) > 0 }
+
+func (t *Tracker) isImport(id int64) bool {
+	if t.opt.Imports == nil {
+		return false
+	}
+	_, ok := t.opt.Imports()[id]
+	return ok
+}
+
+func (t *Tracker) loadMarksLocked() error {
+	if t.positions.loaded || t.opt.Dir.Path == "" {
+		return nil
+	}
+	b, err := vfs.ReadFile(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read the positions of imports: %w", err)
+	}
+	t.positions.marks = decodeMarks(b)
+	t.positions.loaded = true
+	return nil
+}
+
+// saveMarksLocked only logs a failure, because a trim must also work on a full disk. Expire and Save retry.
+func (t *Tracker) saveMarksLocked() {
+	if t.opt.Dir.Path == "" {
+		return
+	}
+	err := overwrite(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name), encodeMarks(t.positions.marks))
+	failedBefore := t.positions.unsaved.Swap(err != nil)
+	if err != nil && !failedBefore {
+		t.opt.Logger.Warn("positions of imports were not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
+	}
+}
+
+func overwrite(fsys vfs.FS, file string, content []byte) error {
+	f, err := fsys.Open(file, vfs.Write)
+	if err != nil {
+		return ReplaceFile(fsys, file, content)
+	}
+	_, err = f.WriteAt(content, 0)
+	return errors.Join(err, f.Truncate(int64(len(content))), f.Sync(), f.Close())
+}
+
+func (t *Tracker) retryMarks() {
+	if t.positions.unsaved.Load() {
+		t.positions.mu.Lock()
+		defer t.positions.mu.Unlock()
+		t.saveMarksLocked()
+	}
+}
+
+// KeepPositions saves the positions in the batches below an offset, which are about to be deleted.
+func (t *Tracker) KeepPositions(ctx context.Context, l Log, to record.Offset) {
+	if to <= l.Stats().LogStart {
+		return
+	}
+	marks, err := t.marksBelow(ctx, l, to)
+	if len(marks) > 0 {
+		err = errors.Join(err, t.keepMarks(marks))
+	}
+	if err != nil && ctx.Err() == nil { // otherwise the trim fails
+		t.opt.Logger.Warn("positions of imports were not saved; after a restart, their last messages may be stored again", "partition", t.opt.Name.Address(), "err", err)
+	}
+}
+
+// marksBelow returns marks that include the newest one of each import below an offset. It may lack an import with
+// sequence.BatchesMax later batches. Only the last of these can be uncommitted, so the others keep the position.
+func (t *Tracker) marksBelow(ctx context.Context, l Log, to record.Offset) (marks []sequence.Mark, err error) {
+	if t.hasImports() {
+		_ = t.Await(l, ctx.Done()) // without a state, all deleted batches are read
+	}
+	from := l.Stats().LogStart
+	if s := t.state.Load(); s != nil {
+		from = max(from, record.Offset(s.marksEnd.Load()))
+		if known := s.marks.Load(); known != nil {
+			marks = slices.Clone(*known)
+		}
+	}
+	if t.hasImports() && from < to {
+		var rest sequence.Table
+		err = l.Scan(ctx, from, to, func(b record.Batch) {
+			if sequence.IsImport(b.ProducerID()) {
+				rest.Add(b, time.Time{})
+			}
+		})
+		marks = append(marks, rest.Marks()...)
+	}
+	return slices.DeleteFunc(marks, func(m sequence.Mark) bool { return m.Base >= to }), err
+}
+
+func (t *Tracker) keepMarks(marks []sequence.Mark) error {
+	kept := &t.positions
+	kept.mu.Lock()
+	defer kept.mu.Unlock()
+	err := t.loadMarksLocked()
+	if err != nil {
+		return err
+	}
+	changed := kept.unsaved.Load()
+	for _, m := range marks {
+		i := slices.IndexFunc(kept.marks, func(k sequence.Mark) bool { return k.Producer == m.Producer })
+		if i >= 0 && kept.marks[i].Base >= m.Base {
+			continue
+		}
+		if i < 0 && len(kept.marks) >= marksMax {
+			i = slices.IndexFunc(kept.marks, func(k sequence.Mark) bool { return !t.isImport(k.Producer) })
+		}
+		if i < 0 {
+			kept.marks = append(kept.marks, m)
+		} else {
+			kept.marks[i] = m
+		}
+		changed = true
+	}
+	if changed {
+		t.saveMarksLocked()
+	}
+	return nil
+}
+
+// addTrimmedMarks completes a state that was read from the log.
+func (t *Tracker) addTrimmedMarks(s *State) error {
+	saved, err := t.ExportPositions()
+	for _, m := range decodeMarks(saved) {
+		if m.Base < s.end {
+			s.Producers.AddMark(m, time.Now())
+		}
+	}
+	s.shareMarks()
+	s.marksEnd.Store(int64(s.end))
+	return err
+}
+
+func (s *State) shareMarks() { s.marks.Store(new(s.Producers.Marks())) }
+
+// ExportPositions returns the saved positions, for a replica that has never had their batches.
+func (t *Tracker) ExportPositions() ([]byte, error) {
+	t.positions.mu.Lock()
+	defer t.positions.mu.Unlock()
+	err := t.loadMarksLocked()
+	return encodeMarks(t.positions.marks), err
+}
+
+// ImportPositions replaces the saved positions by a result of ExportPositions. The next rebuild uses them.
+func (t *Tracker) ImportPositions(positions []byte) error {
+	marks := decodeMarks(positions)
+	if len(marks)*markBytes != len(positions) {
+		return fmt.Errorf("%d bytes are no positions of imports", len(positions))
+	}
+	t.positions.mu.Lock()
+	defer t.positions.mu.Unlock()
+	if len(marks) > 0 { // also if they are known: the file is deleted when a replica leaves its broker
+		t.positions.marks = marks
+		t.positions.loaded = true
+		t.saveMarksLocked()
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package service
+
+import (
+	"context"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// flowOwner returns the owner of the imports and exports that the client can see and change.
+func (c *Client) flowOwner() string {
+	user := c.User()
+	if user == access.Local || c.svc.users.Load().IsAdmin(user) {
+		return ""
+	}
+	return user
+}
+
+// FlowState returns what a topic keeps for an import or export of the client's user.
+func (c *Client) FlowState(ctx context.Context, r request.FlowState) (bridging.State, *errcode.Error) {
+	t, fault := c.topic(Describe, r.Topic)
+	if fault != nil {
+		return bridging.State{}, fault
+	}
+	state := bridging.State{TopicID: t.Meta.ID, Clusters: t.Meta.Bridging.Clusters}
+	state.Flow, _ = t.Meta.Bridging.Find(c.flowOwner(), r.Name)
+	if state.Import == nil {
+		return state, nil
+	}
+	var err error
+	state.Positions, err = t.ImportPositions(ctx, state.Import.Producer)
+	return state, metadataError(err)
+}
+
+// StoreFlow changes that state, and returns the new one.
+func (c *Client) StoreFlow(ctx context.Context, r request.StoreFlow) (bridging.State, *errcode.Error) {
+	action := Produce
+	if r.Export != nil {
+		action = Consume
+	}
+	t, fault := c.topic(action, r.Topic)
+	if fault != nil {
+		return bridging.State{}, fault
+	}
+	r.Owner = c.flowOwner()
+	err := c.broker.StoreFlow(ctx, t, r.Change)
+	if err != nil {
+		return bridging.State{}, metadataError(err)
+	}
+	return c.FlowState(ctx, request.FlowState{Topic: r.Topic, Name: r.Name})
+}
+
+// RestoredTopics returns the topics that an import of the client's user has to complete after a restore.
+func (c *Client) RestoredTopics(name string) (bridging.Restored, *errcode.Error) {
+	list := bridging.Restored{Topics: []string{}}
+	owner := c.flowOwner()
+	for _, t := range c.broker.Topics() {
+		f, _ := t.Meta.Bridging.Find(owner, name)
+		if f.Import != nil && f.Import.Restored && c.May(Describe, Topic(t.Meta.Name)) {
+			list.Topics = append(list.Topics, t.Meta.Name)
+		}
+	}
+	return list, c.broker.CheckLevel7(broker.BridgeState)
+}
+
+// checkImport refuses the producer id of another user's import. With it, a client could move that import's position.
+func (c *Client) checkImport(t *broker.Topic, producer int64) *errcode.Error {
+	if !sequence.IsImport(producer) {
+		return nil
+	}
+	for _, f := range t.Meta.Bridging.Flows {
+		if f.Producer() == producer && f.Owner == c.flowOwner() {
+			return nil
+		}
+	}
+	return commitlog.UnknownImport(t.Meta.Name, producer)
+}

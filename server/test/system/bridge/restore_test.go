@@ -1,0 +1,104 @@
+package bridge
+
+import (
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
+)
+
+// cli runs a command of the program trunkline, and returns its output.
+func (h *house) cli(t *testing.T, args string) string {
+	t.Helper()
+	out, _ := harness.NewConsole(t, h.trunkline.Client).Run(t, "trunkline "+args)
+	return out
+}
+
+// wantEachOnce checks that the first n records of a topic with several partitions have the numbers [0, n).
+func (h *house) wantEachOnce(c *trunkline.Client, topic string, n int) {
+	h.t.Helper()
+	all := h.read(c, topic, n)
+	for i := range n {
+		if !slices.ContainsFunc(all, func(r trunkline.Record) bool { return string(r.Value) == strconv.Itoa(i) }) {
+			h.t.Fatalf("topic %s lacks message %d", topic, i)
+		}
+	}
+}
+
+func TestImportCompletesOnlyTheRestoredTopic(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `import: [{stream: S, subject: "in.*", to: "{1}"}]`)
+	h.stream("S", "in.*")
+	c := h.run()
+	_, err := c.Command(t.Context(), "TOPIC CREATE a partitions=3 partitioner=roundrobin", nil)
+	scenario.Must(t, err)
+	publish := func(from, to int) {
+		h.publish("in.a", from, to)
+		h.publish("in.b", from, to)
+		h.wantEachOnce(c, "a", to)
+		h.wantNumbers(c, "b", 0, to)
+	}
+	publish(0, 10)
+	scenario.Must(t, c.AlterTopic(t.Context(), "a", map[string]string{"partitions": "5"}))
+	publish(10, 12)
+	dir := filepath.Join(t.TempDir(), "backup")
+	h.cli(t, "backup "+dir)
+	publish(12, 30)
+	scenario.Must(t, c.DeleteTopic(t.Context(), "a"))
+	h.cli(t, "restore --topic a "+dir)
+	h.wantEachOnce(c, "a", 30)
+	publish(30, 40)
+	if f := h.flow(c); f.Dropped != 0 {
+		t.Errorf("%+v", f)
+	}
+}
+
+func TestImportReportsWhatAWorkQueueLacksAfterARestore(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `import: [{stream: S, subject: "in.*", to: "{1}"}]`)
+	config := jetstream.StreamConfig{Name: "S", Subjects: []string{"in.*"}, Retention: jetstream.WorkQueuePolicy}
+	s, err := h.js.CreateStream(t.Context(), config)
+	scenario.Must(t, err)
+	h.publish("in.t", 0, 3)
+	h.read(h.run(), "t", 3)
+	dir := filepath.Join(t.TempDir(), "backup")
+	h.cli(t, "backup "+dir)
+	h.publish("in.t", 100, 102)
+	harness.Eventually(t, "the stream is empty", func() bool { return scenario.StreamState(t, s).Msgs == 0 })
+	h.trunkline.Term()
+	c := h.run()
+	h.cli(t, "restore "+dir)
+	h.publish("in.t", 3, 5)
+	h.wantNumbers(c, "t", 0, 5)
+	if out := h.cli(t, "doctor --http -"); !strings.Contains(out, "up to 2 of the messages 4 to 5") {
+		t.Errorf("doctor prints\n%s", out)
+	}
+}
+
+func TestImportCopiesSequencesThatARestoredStreamUsesAgain(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "import: [{stream: S, to: t}]")
+	s := h.stream("S", "in")
+	empty := testcluster.Backup(t, h.nats.Dir())
+	h.publish("in", 0, 3)
+	h.read(h.run(), "t", 3)
+	h.trunkline.Term()
+	h.nats.Kill()
+	testcluster.Restore(t, h.nats.Dir(), empty)
+	h.nats.Restart()
+	harness.Eventually(t, "NATS is back", func() bool {
+		_, err := s.Info(t.Context())
+		return err == nil
+	})
+	h.publish("in", 3, 10)
+	h.trunkline.Restart()
+	h.wantNumbers(h.dial(), "t", 0, 10)
+}
