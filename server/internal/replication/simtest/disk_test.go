@@ -170,6 +170,59 @@ func TestCleanerKeepsASmallDiskUsable(t *testing.T) {
 	}
 }
 
+func TestCleanerSkipsASegmentThatWouldFillTheDisk(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true})
+		b := c.Brokers[0]
+		c.CreateTopic("t", "")
+		js, _ := jetstream.New(scenario.DialNATS(t, b)) // only options fail
+		for i := range 10 {
+			_, err := js.PublishMsg(t.Context(), &nats.Msg{Subject: "t", Header: nats.Header{"Key": {fmt.Sprint(i % 9)}}, Data: make([]byte, 500_000)})
+			scenario.Must(t, err)
+		}
+		free := b.FillDisk(3 << 20)
+		wantSuccess(t, b, "TOPIC ALTER t cleanup=compact")
+		awaitData(t, b, "TOPIC INFO t", "no room for the remaining records")
+		free()
+		<-time.After(10 * time.Second)
+		if got := len(readKept(t, b, "t")); got != 9 {
+			t.Errorf("%d records stay", got)
+		}
+	})
+}
+
+// While all disks of a cluster are full, its groups are not available. So it needs a trim.
+func TestQueueWithOneOpenJobLeavesAFullDisk(t *testing.T) {
+	for _, alone := range []bool{true, false} {
+		sim.Run(t, func(t *testing.T) {
+			c := sim.Start(t, testcluster.Options{Alone: alone, DiskBytes: 32 << 20})
+			js, stream := scenario.CreateStream(t, c.Brokers[0], jetstream.StreamConfig{Name: "W", Subjects: []string{"w"}, Retention: jetstream.WorkQueuePolicy})
+			worker := scenario.CreateConsumer(t, stream, jetstream.ConsumerConfig{Durable: "c", AckWait: time.Hour})
+			var jobs []jetstream.Msg
+			for range 12 {
+				awaitPublish(t, js, "w", 400_000)
+				jobs = append(jobs, scenario.PullOne(t, worker))
+			}
+			for _, b := range c.Brokers {
+				b.FillDisk(0)
+			}
+			_, _ = js.Publish(t.Context(), "w", make([]byte, 900_000)) // it may be refused
+			for _, job := range jobs[1:] {
+				scenario.Must(t, job.Ack())
+			}
+			if !alone {
+				<-time.After(20 * time.Second)
+				wantSuccess(t, c.Brokers[0], "TOPIC TRIM W/0@latest")
+				awaitPublish(t, js, "w", 900_000)
+				return
+			}
+			awaitPublish(t, js, "w", 900_000)
+			_, err := stream.GetMsg(t.Context(), 1)
+			scenario.Must(t, err)
+		})
+	}
+}
+
 func TestPartitionInMemoryRestartsWithoutItsDirectory(t *testing.T) {
 	for _, removed := range []bool{false, true} {
 		sim.Run(t, func(t *testing.T) {

@@ -200,7 +200,7 @@ func TestDamageStopsTheCleanerAndIsReported(t *testing.T) {
 	expect(t, s.page("/metrics"), `trunkline_problems{kind="uncleaned_logs"} 0`)
 }
 
-func TestFullDiskEndsThePassAndLosesNothing(t *testing.T) {
+func TestPassOnAFullDiskFreesItAndLosesNothing(t *testing.T) {
 	if harness.InCluster() {
 		t.Skip("the disk is that of one broker")
 	}
@@ -213,9 +213,7 @@ func TestFullDiskEndsThePassAndLosesNothing(t *testing.T) {
 	s.compactTo(8000)
 	free := disk.Fill(1 << 20)
 	s.run("trunkline topic alter t --set compact.lag=0", 0)
-	s.run("trunkline topic compact t", 1, "t/0 is not cleaned")
+	s.compactTo(4000)
 	s.check()
 	free()
-	s.compactTo(4000)
-	s.update(0, 1, "again")
 }
