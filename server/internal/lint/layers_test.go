@@ -165,7 +165,7 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "peer", "live", "datadir", "transport", "taskset", "lint",
+	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "peer", "live", "datadir", "transport", "budget", "taskset", "lint",
 }
 
 // frontMay is what front ends may import of the server. The packages after the service only have the types of its handles:

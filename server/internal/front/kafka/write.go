@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 )

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
 // Conn is a connection of any protocol. Its methods are safe for concurrent use, and do not block.

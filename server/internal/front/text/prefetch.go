@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )

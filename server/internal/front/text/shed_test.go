@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
 func TestShedAbortsTheConnectionWithMostPendingBytes(t *testing.T) {

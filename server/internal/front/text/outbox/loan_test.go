@@ -3,7 +3,7 @@ package outbox
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
 func TestLoansShareTheLimitWithRequests(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/front/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
