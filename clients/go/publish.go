@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
 	"github.com/trunkline-mq/trunkline/clients/go/internal/publish"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -142,23 +143,35 @@ func (c *Client) unreported(_ Ack, err error) {
 // ProduceBatches writes whole record batches, as PollBatches returns them, to "topic/partition". The server writes all
 // of them or none. The result is the position of the first record. ProduceBatches never sends batches twice. After an
 // error that matches ErrOutcomeUnknown, they may be in the log. Each batch must fit into the topic's message.bytes, and
-// all together into Info().MaxPayload. The caller must not change the batches afterwards.
+// several together into Info().MaxPayload. The caller must not change the batches afterwards.
 //
 // The batches are stored without their producer ids, whose sequence numbers are valid only in the original partition.
 func (c *Client) ProduceBatches(ctx context.Context, address string, batches []byte) (Ack, error) {
 	if err := checkField("address", address); err != nil {
 		return Ack{}, err
 	}
-	if limit := int(c.maxPayload.Load()); len(batches) > limit {
+	limit := int(c.maxPayload.Load())
+	if first, _ := record.SizeOf(batches); len(batches) > limit && first != len(batches) {
 		return Ack{}, fault.TooLarge(len(batches), limit)
 	}
 	l, err := c.main.Get(ctx)
 	if err != nil {
 		return Ack{}, err
 	}
+	batches = publish.WithoutProducers(batches)
+	if len(batches) > limit {
+		l.Parts.Lock()
+		defer l.Parts.Unlock()
+		held, err := sendParts(ctx, l, address, batches, limit)
+		if err != nil {
+			return Ack{}, err
+		}
+		address = fmt.Sprintf("%s held=%d", address, held)
+		batches = batches[held:]
+	}
 	r := &Result{done: make(chan struct{})}
 	text := fmt.Appendf(nil, "PRODUCE %s %d", address, len(batches))
-	err = l.SendBody(text, publish.WithoutProducers(batches), new(atomic.Int32), link.Request{Ack: ackFunc(func(ack Ack, err error) {
+	err = l.SendBody(text, batches, new(atomic.Int32), link.Request{Ack: ackFunc(func(ack Ack, err error) {
 		r.ack, r.err = ack, err
 		close(r.done)
 	})})
@@ -170,6 +183,20 @@ func (c *Client) ProduceBatches(ctx context.Context, address string, batches []b
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	return ack, err
+}
+
+// sendParts sends the beginning of a batch until the rest fits into limit, and returns its size.
+func sendParts(ctx context.Context, l *link.Link, address string, batch []byte, limit int) (held int, _ error) {
+	for ; len(batch)-held > limit; held += limit {
+		_, err := l.CallBody(ctx, fmt.Sprintf("PRODUCE %s part=%d %d", address, held, limit), batch[held:held+limit])
+		if refusal, ok := errors.AsType[*ServerError](err); ok && (refusal.Code == errcode.BadArgs || refusal.Code == errcode.BadBatch) {
+			return 0, fault.TooLarge(len(batch), limit) // the server takes no parts
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	return held, nil
 }
 
 // Flush waits until the outcome of every earlier publish is known and their results are complete. An error means that

@@ -55,6 +55,9 @@ func (rules BatchRules) Check(ctx context.Context, b []byte) (int32, *errcode.Er
 		if err == nil && size > len(b)-at {
 			err = errors.New("it is cut off")
 		}
+		if err == nil && size > record.BatchBytesMax {
+			return 0, errcode.New(errcode.TooLarge, fmt.Sprintf("batch of %d bytes exceeds the limit of 65 MiB for all topics", size), "send smaller batches")
+		}
 		if err == nil && size > rules.BytesMax {
 			return 0, errcode.New(errcode.TooLarge, fmt.Sprintf("batch of %d bytes exceeds the topic's message.bytes of %d", size, rules.BytesMax),
 				"send smaller batches, or raise the limit with TOPIC ALTER <topic> message.bytes=<size>")
@@ -118,7 +121,7 @@ func (rules BatchRules) checkBatch(ctx context.Context, b record.Batch) (err err
 	}
 	recordMax := int(codec.BatchLimit(len(b)))
 	if rules.OpensAll {
-		recordMax = max(largeRecordBytes, rules.BytesMax)
+		recordMax = min(max(largeRecordBytes, rules.BytesMax), unpackedMax)
 	}
 	return largeLane.run(ctx, func() error { return rules.checkRecords(b, recordMax, math.MaxInt) })
 }

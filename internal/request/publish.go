@@ -90,6 +90,8 @@ type Produce struct {
 	Plan       int64         // version of the plan that the client has used; -1 if absent
 	Timeout    time.Duration // 0 if absent
 	Chain      int64         // -1 if absent
+	Held       int           // bytes that earlier requests have sent of the batches
+	IsPart     bool          // a later request has the rest
 }
 
 // ParseProduce parses PRODUCE. Chain is valid also with an error, because a refused request breaks its chain.
@@ -125,6 +127,10 @@ func (r *Produce) setOption(arg string) (ok bool) {
 	case "plan":
 		n, err := strconv.ParseUint(value, 10, 63) // digits only
 		r.Plan, ok = int64(n), err == nil
+	case "held", "part":
+		n, err := strconv.ParseUint(value, 10, 31)
+		r.Held, r.IsPart = int(n), key == "part"
+		ok = err == nil
 	case "chain":
 		n, err := strconv.ParseUint(value, 10, 63)
 		r.Chain, ok = int64(n), err == nil

@@ -189,12 +189,3 @@ func parseFlag(key, value string) (bool, *errcode.Error) {
 	}
 	return value == "true", nil
 }
-
-// CheckMessageBytes refuses a topic whose records could not be published to a server with that limits.payload.
-func CheckMessageBytes(t *setting.Topic, payloadMax int) *errcode.Error {
-	if t.MessageBytes <= max(payloadMax, setting.Defaults().MessageBytes) {
-		return nil
-	}
-	return errcode.New(errcode.BadSetting, fmt.Sprintf("message.bytes=%d exceeds this server's limits.payload of %d", t.MessageBytes, payloadMax),
-		"choose less, or raise limits.payload")
-}

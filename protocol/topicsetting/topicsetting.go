@@ -47,7 +47,7 @@ func All() []Setting {
 			Effect: "Maximum size of a segment file, unless a single batch is larger. Retention may end a segment earlier."},
 		{Key: "segment.time", Default: "7d", Range: "a time from 1s",
 			Effect: "Maximum age of a segment file."},
-		{Key: "message.bytes", Default: "1MiB", Range: "1 byte to the server's limits.payload",
+		{Key: "message.bytes", Default: "1MiB", Range: "1 byte to 2147483647",
 			Effect: "Maximum size of a record (key, value and headers), or of a batch that a client sends."},
 		{Key: "timestamps", Default: "create", Range: "create or append",
 			Effect: "Whether a record keeps the client's time, or gets the time at which the server wrote it."},

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/failover"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // ErrNotEmpty is the error for a destination that has, or had, records.
@@ -74,6 +75,12 @@ func (c *Copy) Run(ctx context.Context) (Result, error) {
 		return r, err
 	}
 	w := newWriter(c, &r)
+	if later != nil { // the copy has created the topic
+		w.makeRoom = func() error {
+			later[messageKey] = fmt.Sprint(source.Settings[messageKey])
+			return c.To.AlterTopic(ctx, c.Destination, map[string]string{messageKey: fmt.Sprint(record.BatchBytesMax)})
+		}
+	}
 	if err = c.move(ctx, w); err == nil && len(later) > 0 {
 		err = c.To.AlterTopic(ctx, c.Destination, later)
 	}

@@ -1,6 +1,7 @@
 package topiccopy
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -25,9 +26,11 @@ const (
 type writer struct {
 	copy   *Copy
 	result *Result
-	limit  int // bytes of a request, and of a batch
+	limit  int // bytes of a request, unless it has only one record
 	next   map[trunkline.PartitionID]trunkline.Offset
 	reader codec.Reader
+	// makeRoom lifts the message.bytes of the destination, which the source may have lowered after a record; may be nil.
+	makeRoom func() error
 }
 
 func newWriter(c *Copy, r *Result) *writer {
@@ -84,6 +87,10 @@ func (w *writer) rewrite(ctx context.Context, b record.Batch, of *trunkline.Batc
 	if b.Control() {
 		return nil
 	}
+	packer, err := codec.NewPacker(b.Codec()) // a record may fit only if it is compressed
+	if err != nil {
+		return err
+	}
 	var (
 		builder record.Builder
 		rec     record.Record
@@ -93,7 +100,11 @@ func (w *writer) rewrite(ctx context.Context, b record.Batch, of *trunkline.Batc
 			return nil
 		}
 		r := request{records: int64(builder.Count())}
-		r.bytes = builder.Finish(0, -1)
+		packed, err := packer.Pack(builder.Finish(0, -1))
+		if err != nil {
+			return err
+		}
+		r.bytes = bytes.Clone(packed)
 		builder.Reset(nil)
 		return w.send(ctx, of.Partition, r)
 	}
@@ -147,6 +158,10 @@ func (w *writer) send(ctx context.Context, id trunkline.PartitionID, r request) 
 		}
 		if err == nil {
 			break
+		}
+		if errors.Is(err, trunkline.ErrTooLarge) && w.makeRoom != nil && w.makeRoom() == nil {
+			w.makeRoom = nil
+			continue
 		}
 		if !mayPass(err) || ctx.Err() != nil || time.Now().After(end) {
 			return err

@@ -81,9 +81,6 @@ func (s *Server) ensureLocked(name string, id partition.ID) (*topic, *errcode.Er
 // check returns an error if the topic cannot have these settings on this server.
 func (t *topic) check(set *setting.Topic) error {
 	s := t.server
-	if err := request.CheckMessageBytes(set, s.opt.maxPayload); err != nil {
-		return err
-	}
 	switch {
 	case set.UsesCompaction:
 		return errNoCompaction()

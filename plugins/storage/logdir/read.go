@@ -58,7 +58,12 @@ type Reader struct {
 	buf  *[]byte       // nil while idle
 	r, w int           // (*buf)[r:w] holds the bytes of the file from pos on
 	bad  *CorruptError // damage at pos; nil after Skip
+
+	admit func(bytes int) error // may be nil
 }
+
+// SetAdmit makes Next call admit before it allocates a buffer for a large batch, and return its error.
+func (r *Reader) SetAdmit(admit func(bytes int) error) { r.admit = admit }
 
 // NewReader returns a reader that starts with the batch that contains from. It calls the plugin only if the segment's
 // file is closed or the position is not known. It returns storage.ErrOffsetOutOfRange for an offset outside the log.
@@ -207,6 +212,11 @@ func (r *Reader) fill(ctx context.Context, n int) error {
 	copy(buf, buf[r.r:r.w])
 	r.r, r.w = 0, r.w-r.r
 	if n > len(buf) {
+		if r.admit != nil {
+			if err := r.admit(n); err != nil {
+				return err
+			}
+		}
 		grown := make([]byte, n)
 		copy(grown, buf[:r.w])
 		buf = grown

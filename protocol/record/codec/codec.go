@@ -64,6 +64,7 @@ type Reader struct {
 	last     int64 // offset delta of the record before
 	finished bool
 	err      error
+	admit    func(recordBytes int) error // may be nil
 }
 
 // Reset starts reading b. recordMax limits the key, value and headers of a record together; BatchLimit limits the whole
@@ -87,6 +88,9 @@ func (r *Reader) Reset(b record.Batch, recordMax int) {
 	}
 	r.in.Reset(&r.limited)
 }
+
+// SetAdmit makes the reader call admit before it unpacks a record, until Close. An error ends the batch, and Err wraps it.
+func (r *Reader) SetAdmit(admit func(recordBytes int) error) { r.admit = admit }
 
 // Packed reports whether the batch is compressed, so that reading takes time.
 func (r *Reader) Packed() bool { return r.packed }
@@ -163,6 +167,12 @@ func (r *Reader) gather() error {
 		return fmt.Errorf("%w: its length is %d", record.ErrRecord, length)
 	case length > r.most:
 		return fmt.Errorf("%w: a record of %d bytes", ErrTooLarge, length)
+	}
+	if r.admit != nil {
+		if err := r.admit(int(length)); err != nil {
+			return err
+		}
+		r.one = slices.Grow(r.one[:0], record.HeaderBytes+binary.MaxVarintLen64+int(length))
 	}
 	r.one = append(r.one[:0], r.batch[:record.HeaderBytes]...)
 	r.one = binary.AppendVarint(r.one, length)

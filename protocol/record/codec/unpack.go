@@ -60,6 +60,26 @@ func (u *unpackers) open(c record.Codec, packed []byte, limit int64) (io.Reader,
 	return nil, fmt.Errorf("%w: %d", record.ErrCodec, c)
 }
 
+// WindowBytes estimates the memory that the codec of a batch needs beside the records.
+func WindowBytes(b record.Batch) int {
+	const lz4BlockSizeAt = 5
+	switch packed := b[record.HeaderBytes:]; {
+	case b.Codec() == record.CodecZstd:
+		var h zstd.Header
+		_ = h.Decode(packed) // the reader reports that
+		if h.SingleSegment {
+			return int(min(h.FrameContentSize, zstdWindowMax))
+		}
+		return int(min(h.WindowSize, zstdWindowMax))
+	case b.Codec() == record.CodecLZ4 && len(packed) > lz4BlockSizeAt:
+		return 2 << (8 + 2*(packed[lz4BlockSizeAt]>>4&7)) // two blocks
+	case b.Codec() == record.CodecSnappy && !bytes.HasPrefix(packed, []byte(xerialMagic)):
+		size, _ := snappy.DecodedLen(packed) // the same
+		return min(size, snappyRatioMax*len(packed))
+	}
+	return 0
+}
+
 func (u *unpackers) close() {
 	if u.zstd != nil {
 		u.zstd.Close()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
@@ -34,10 +35,14 @@ type Options struct {
 	Snapshots      dedup.Dir          // of producers and message ids
 	Cleaner        *cleaner.Cleaner   // nil: one with a small limit of memory
 	Progress       cleaner.Dir        // of the cleaner
+	Budget         *budget.Budget     // for the memory that clients cause; may be nil
 	PublishTimeout time.Duration
 	Logger         *slog.Logger
 	ObserveWrite   func(records, bytes int, took time.Duration, err error) // called after each write to a log; nil: not at all
 }
+
+// Budget returns Options.Budget.
+func (b *Broker) Budget() *budget.Budget { return b.opt.Budget }
 
 // Creation configures topics that are created by publishing. Tune changes it at run time.
 type Creation struct {

@@ -298,7 +298,7 @@ func (b *Broker) openRemote(t *Topic, first int) {
 			name := t.name(i)
 			t.partitions[i] = commitlog.OpenRemote(name, b.opt.Cluster.Log(name, t.Meta.Parts[i].Leader), commitlog.Options{
 				PublishTimeout: b.opt.PublishTimeout, Set: partitionSettings(t), Logger: b.log, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
-				Removals: b.opt.Removals, KeepLimits: b.RetentionPaused,
+				Removals: b.opt.Removals, KeepLimits: b.RetentionPaused, Budget: b.opt.Budget,
 				Durable: durable, Observe: b.opt.ObserveWrite,
 			})
 		}

@@ -94,7 +94,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 		p = commitlog.Open(name, l, commitlog.Options{
 			PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
 			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
-			Removals: b.opt.Removals, KeepLimits: b.RetentionPaused,
+			Removals: b.opt.Removals, KeepLimits: b.RetentionPaused, Budget: b.opt.Budget,
 		})
 	}
 	if missing := p.MissingFiles(); missing != nil {

@@ -1,24 +1,41 @@
-// Package budget limits the memory that many connections use together. Each connection has a Share and reports its use.
-// If the sum exceeds the maximum, Over wakes the code that frees memory.
+// Package budget limits the memory that all clients together make a broker hold. It counts three kinds:
+//
+//   - A connection reports the bytes that it has already as its Share. If their sum exceeds the maximum, Over wakes the
+//     code that closes connections.
+//   - Work that is about to allocate much waits for a Reservation first, which keeps the shares from getting there.
+//   - Partitions count their queues, because these outlive requests and connections.
+//
+// A nil Budget has no limit.
 package budget
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // Step is the unit in bytes in which a Share is counted. Connections with less to send cost no atomic operation.
 const Step = 64 << 10
 
-// Budget is the sum of all shares. Its methods are safe for concurrent use.
+// Budget is safe for concurrent use.
 type Budget struct {
-	used atomic.Int64
-	max  atomic.Int64
-	over chan struct{} // one element: the maximum is exceeded
+	used   atomic.Int64 // by shares and loans
+	queued atomic.Int64 // by partitions
+	max    atomic.Int64
+	over   chan struct{} // one element: the maximum is exceeded
+
+	mu      sync.Mutex
+	pools   [poolCount]pool
+	waiters atomic.Int32 // in all pools; changed with mu held
 }
 
 // New returns a budget of 0; see SetMax.
 func New() *Budget { return &Budget{over: make(chan struct{}, 1)} }
 
 // SetMax changes how many bytes may be used.
-func (b *Budget) SetMax(bytes int64) { b.max.Store(bytes) }
+func (b *Budget) SetMax(bytes int64) {
+	b.max.Store(bytes)
+	b.wake()
+}
 
 // Exceeded reports whether more than the maximum is used.
 func (b *Budget) Exceeded() bool { return b.used.Load() > b.max.Load() }
@@ -47,7 +64,27 @@ func (b *Budget) Borrow(bytes int) bool {
 func (b *Budget) Repay(bytes int) {
 	if b != nil {
 		b.used.Add(-int64(bytes))
+		b.wake()
 	}
+}
+
+// AddQueued counts bytes in the queues of partitions. They may be negative.
+func (b *Budget) AddQueued(bytes int) {
+	if b != nil {
+		b.queued.Add(int64(bytes))
+	}
+}
+
+// HasQueueRoom reports whether a partition may queue more. Those with a backlog stop earlier, so that stalled partitions
+// leave room for the others.
+func (b *Budget) HasQueueRoom(hasBacklog bool) bool {
+	switch {
+	case b == nil:
+		return true
+	case hasBacklog:
+		return b.queued.Load() <= b.max.Load()/4
+	}
+	return b.queued.Load() <= b.max.Load()/2
 }
 
 // Share is the memory use of one connection. The lock of the connection guards it. Without a budget it counts nothing.
@@ -63,7 +100,10 @@ func (s *Share) Set(bytes int) {
 		return
 	}
 	s.counted += more
-	if s.Of.used.Add(int64(more)); more > 0 && s.Of.Exceeded() {
+	s.Of.used.Add(int64(more))
+	if more < 0 {
+		s.Of.wake()
+	} else if s.Of.Exceeded() {
 		select {
 		case s.Of.over <- struct{}{}:
 		default: // the element is still there

@@ -246,6 +246,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 	g := s.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	defer p.pauseSourcesLocked(nil)
 	now := time.Now()
 	for range roundRecords {
 		from, at, ok := s.nextLocked(p)
@@ -253,6 +254,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 			return
 		}
 		if !from.Loaded || from.Offset != at {
+			p.pauseSourcesLocked(from)
 			err := s.readLocked(ctx, p, from, at)
 			from.Loaded = from.Loaded && (from == &p.fresh || from.Offset == at) // otherwise the record has left the log
 			if !from.Loaded {
@@ -275,6 +277,19 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 		if now.Before(s.pauseEnd) || !s.sendLocked(p, from, now) {
 			return
 		}
+	}
+}
+
+// pauseSourcesLocked releases the sources for which the budget has no room while they are not in use.
+func (p *sharedPartition) pauseSourcesLocked(inUse *source.Source) {
+	if inUse != &p.again && !p.again.Cursor.Pause() {
+		p.again.Release()
+	}
+	if inUse != &p.fresh && !p.fresh.Cursor.Pause() {
+		if p.fresh.Loaded && p.fresh.Allowed && !p.removed {
+			p.records.Return(p.fresh.Offset)
+		}
+		p.fresh.Release()
 	}
 }
 

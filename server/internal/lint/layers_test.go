@@ -170,7 +170,7 @@ var serverFolders = []string{
 
 // frontMay is what front ends may import of the server. The packages after the service only have the types of its handles:
 // with them, nothing can be found by its name.
-var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor", "transport"}
+var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor", "transport", "budget"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {

@@ -4,9 +4,12 @@ package program
 
 import (
 	"context"
+	"os"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 )
 
 const (
@@ -37,5 +40,25 @@ func trimHeap(ctx context.Context) {
 			trimmed = now
 		}
 		before = now
+	}
+}
+
+// limitHeap makes the collector keep the process near twice the budget of its clients, until ctx ends. By default, garbage
+// doubles all memory in use. The limit rises with other needs, such as large buckets. GOMEMLIMIT replaces it.
+func limitHeap(ctx context.Context, budgetBytes int) {
+	if os.Getenv("GOMEMLIMIT") != "" {
+		return
+	}
+	inUse := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
+	for {
+		metrics.Read(inUse)
+		var sum int64
+		for _, sample := range inUse {
+			sum += int64(sample.Value.Uint64())
+		}
+		debug.SetMemoryLimit(max(2*int64(budgetBytes), sum+sum/3) + heapBurst)
+		if backoff.Sleep(ctx, heapTick) != nil {
+			return
+		}
 	}
 }

@@ -81,6 +81,7 @@ func (p *program) handleSignals(s *server.Server) error {
 	ctx, stop := context.WithCancel(context.Background())
 	var task sync.WaitGroup
 	task.Go(func() { trimHeap(ctx) })
+	task.Go(func() { limitHeap(ctx, p.cfg.Limits.Budget()) })
 	defer task.Wait()
 	defer stop()
 	for {

@@ -80,16 +80,15 @@ func (c *Client) backupList(ctx context.Context) (backup.List, error) {
 
 // Restore carries out a step of a restore. Each may be repeated after an unknown outcome.
 func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.Error) {
-	held := c.held
-	c.held = nil
 	if err := c.mayBackUp(); err != nil {
 		return nil, err
 	}
-	switch {
-	case r.Held > 0 && r.Held != len(held):
-		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("this connection has %d bytes of the request, not %d", len(held), r.Held), "send it again from its beginning")
-	case r.Held > 0 || r.Word == "PART":
-		r.Body = append(held[:r.Held], r.Body...)
+	if r.Held > 0 || r.Word == "PART" || c.held != nil {
+		var err *errcode.Error
+		r.Body, err = c.joinParts(r.Held, r.Body)
+		if err != nil {
+			return nil, err
+		}
 	}
 	switch r.Word {
 	case "PART":

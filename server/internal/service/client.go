@@ -25,7 +25,7 @@ type Client struct {
 	placed   placement
 	acks     pendingAcks
 	topicIDs map[string]string // by name: the ids that fetches have named for existing topics
-	held     []byte            // the beginning of the next request of a restore
+	held     []byte            // the beginning of the next RESTORE or PRODUCE
 }
 
 // Hooks are the calls to a front end while its client publishes.

@@ -87,7 +87,7 @@ func startAlone(t *testing.T) *world {
 	w, router, subjects := &world{T: t}, live.NewRouter(), subjectindex.NewSet(vfs.OS(), t.TempDir(), quiet)
 	groups := roster.New(coordinator.Options{Broker: b, Subjects: subjects, WriteTimeout: patience, Logger: quiet})
 	w.svc = service.New(service.Options{
-		Broker: b, Groups: groups, Subjects: subjects, Router: router, BrokerID: 1, LiveSubjects: []string{"live.>"}, PayloadMax: 1 << 20, Logger: quiet,
+		Broker: b, Groups: groups, Subjects: subjects, Router: router, BrokerID: 1, LiveSubjects: []string{"live.>"}, Logger: quiet,
 	})
 	w.svc.Tune(service.Tuning{AutoCreate: true})
 	w.streams = streams.NewRole(streams.Options{Service: w.svc, Broker: b, Groups: groups, Subjects: subjects, Router: router, Logger: quiet})

@@ -55,6 +55,8 @@ func resolve(ctx context.Context, from source, p *commitlog.Partition, pos addre
 		return o
 	}
 	o.Offset = cur.Offset()
+	cur.Meter()
+	defer cur.Release()
 	var r record.Record
 	_, ok, readErr := cur.Record(ctx, p.HighWatermark(), &r)
 	var damage *logdir.CorruptError

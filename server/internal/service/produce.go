@@ -22,7 +22,13 @@ type Accept func(to *commitlog.Partition) (commitlog.Completion, commitlog.Owner
 
 // Produce queues record batches at their partition, and creates a missing topic. It either returns an error or calls
 // accept. link may be the zero value.
-func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog.Link, accept Accept) *errcode.Error {
+func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog.Link, accept Accept) (err *errcode.Error) {
+	if r.Held > 0 {
+		r.Batches, err = c.joinParts(r.Held, r.Batches)
+		if err != nil {
+			return err
+		}
+	}
 	t, to, err := c.produceTo(ctx, r)
 	if err != nil {
 		return err

@@ -88,7 +88,7 @@ func TestRefusedRequestsCreateNoTopic(t *testing.T) {
 	w.refuses(w.tryPublish(w.client, "live.c", "x").Err, errcode.BadName)
 	mayOnlyProduce, _ := w.allow("produce topic:>")
 	w.refuses(w.tryPublish(mayOnlyProduce, "d", "x").Err, errcode.NotAllowed)
-	for name, settings := range map[string][]string{"live.e": nil, "f": {"message.bytes=2MiB"}, "g": {"subjects=live.g"}} {
+	for name, settings := range map[string][]string{"live.e": nil, "g": {"subjects=live.g"}} {
 		r, err := request.ParseCreateTopic(name, settings)
 		if w.must(err); w.client.CreateTopic(t.Context(), r, nil) == nil {
 			t.Errorf("%s was created with %s", name, settings)

@@ -21,6 +21,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster/balance"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/roster"
@@ -42,7 +43,6 @@ type Options struct {
 	Cluster      string
 	Kafka        string                                // HOST:PORT for Kafka's clients; empty: there is none
 	LiveSubjects []string                              // patterns of subjects that are never topics
-	PayloadMax   int                                   // bytes of the largest payload that clients can send
 	Bridges      func(context.Context) []bridge.Status // nil: there are none
 	Connections  func() []answer.Connection            // of this broker; never nil
 	Doctor       func(ctx context.Context, user string) []answer.Finding
@@ -103,6 +103,9 @@ func (s *Service) Tune(t Tuning) {
 	s.tuned.Store(&t)
 	s.applyUsers()
 }
+
+// Budget returns the broker's budget for memory.
+func (s *Service) Budget() *budget.Budget { return s.opt.Broker.Budget() }
 
 // Ready returns why the broker does not serve, or nil.
 func (s *Service) Ready() error { return s.opt.Broker.Ready() }

@@ -60,7 +60,7 @@ func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 			}
 		}
 	}
-	return request.CheckMessageBytes(t, s.opt.PayloadMax)
+	return nil
 }
 
 // AlterTopic changes a topic. stream replaces what JetStream's API has stored with it, unless it is nil.

@@ -143,7 +143,7 @@ func TestAdministrationReturnsTheCodesOfKafka(t *testing.T) {
 		{"too many partitions", create("x", 2049, 1), kerr.InvalidPartitions},
 		{"unclean elections", create("x", 1, 1, "unclean.leader.election.enable=true"), kerr.InvalidConfig},
 		{"internal name of Kafka", create("__consumer_offsets", 1, 1), kerr.InvalidTopicException},
-		{"above limits.payload", change("a.b", opSet, "max.message.bytes=2000000000"), kerr.InvalidConfig},
+		{"above limits.payload", change("a.b", opSet, "max.message.bytes=2000000000"), nil},
 		{"no policy left", change("a.b", opSubtract, "cleanup.policy=delete"), kerr.InvalidConfig},
 		{"alter a broker", edited(change("1", opSet, "num.io.threads=3"), func(r *kmsg.IncrementalAlterConfigsRequest) { r.Resources[0].ResourceType = ofBroker }), kerr.InvalidRequest},
 	} {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -89,6 +90,8 @@ func (r *Request) finish(ack Ack, a Answer) {
 
 // Link is a connection with one reader and one writer.
 type Link struct {
+	Parts iolock.Mutex // held while a batch is sent in parts, of which the server keeps one at a time
+
 	conn    net.Conn
 	parser  *line.FrameParser // reader only
 	handler Handler

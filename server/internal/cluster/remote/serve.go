@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 )
@@ -135,7 +136,9 @@ func (c *client) answer(h head, args []byte, r *peer.Request) {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, answerTime)
 	defer cancel()
-	data, err := do(ctx, p, r.Kind, args)
+	memory := p.Budget().NewReservation(budget.Request) // readers here may hold theirs while they wait for that broker
+	defer memory.Release()
+	data, err := do(budget.NewContext(ctx, memory), p, r.Kind, args)
 	if err != nil {
 		r.Answer(appendFault(c.state(p, &h, outcomeFailed), faultOf(p, err)))
 		return
@@ -189,6 +192,7 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 		return nil, err
 	}
 	defer r.Idle()
+	commitlog.SetAdmit(r, budget.FromContext(ctx).Admit(ctx))
 	end := p.HighWatermark()
 	var all []byte
 	for {

@@ -49,6 +49,7 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 	if s.Cursor.Partition() != log || s.Cursor.Offset() != at || s.Filter != f.Text {
 		s.Release()
 		s.Cursor = cursor.New(log, at)
+		s.Cursor.Meter()
 		if s.Filter = f.Text; f.Text != "" {
 			s.Selected = f.Reader(log, at)
 			s.Cursor.Select(s.Selected)

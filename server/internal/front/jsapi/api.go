@@ -14,6 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
@@ -74,7 +75,9 @@ func (s *API) Handle(ctx context.Context, r *Request) {
 		return
 	}
 	s.requests.Add(1)
-	answer := s.dispatch(ctx, r)
+	memory := s.service.Budget().NewReservation(budget.Read)
+	defer memory.Release()
+	answer := s.dispatch(budget.NewContext(ctx, memory), r)
 	if answer == nil || len(r.Reply) == 0 {
 		return
 	}

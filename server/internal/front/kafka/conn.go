@@ -16,6 +16,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -64,6 +65,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.ctx, c.abort = context.WithCancel(s.cutOff)
 	c.in.ctx, c.stopRead = context.WithCancel(c.ctx)
+	c.in.reserved = s.opt.Budget.NewReservation(budget.Request)
 	c.seen.start = time.Now()
 	c.memory.share.Of, c.memory.freed = s.opt.Budget, make(chan struct{}, 1)
 	c.out.to = socket.Sender{Conn: c.nc, Deadline: c.tuned.WriteDeadline, Pacer: c}

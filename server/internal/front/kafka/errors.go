@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -84,7 +85,7 @@ func code(err *errcode.Error) int16 {
 
 // readCode is code for a request that only reads a partition. Consumers give up after REQUEST_TIMED_OUT there.
 func readCode(err *errcode.Error) int16 {
-	if c := code(err); c != kerr.RequestTimedOut.Code {
+	if c := code(err); c != kerr.RequestTimedOut.Code && err != budget.ErrFull {
 		return c
 	}
 	return kerr.NotLeaderForPartition.Code

@@ -73,8 +73,9 @@ func (l loan) Free() {
 
 // frame holds the bytes of a request. Partitions write large batches from there, so it can have several users.
 type frame struct {
-	bytes []byte
-	users atomic.Int32
+	bytes    []byte
+	users    atomic.Int32
+	queuedIn *budget.Budget // counts it after its connection; may be nil
 }
 
 // frames has a pool for each power of two up to 16 MiB.
@@ -93,9 +94,23 @@ func newFrame(size int) (f *frame) {
 	return f
 }
 
+// leave is Free for the connection. A stalled partition keeps the frame beyond its answer.
+func (f *frame) leave(b *budget.Budget) {
+	if f.users.Load() > 1 {
+		f.queuedIn = b
+		b.AddQueued(cap(f.bytes))
+	}
+	f.Free()
+}
+
 // Free implements commitlog.Owner.
 func (f *frame) Free() {
-	if class := bits.Len(uint(cap(f.bytes) - 1)); f.users.Add(-1) == 0 && class < len(frames) {
+	if f.users.Add(-1) > 0 {
+		return
+	}
+	f.queuedIn.AddQueued(-cap(f.bytes))
+	f.queuedIn = nil
+	if class := bits.Len(uint(cap(f.bytes) - 1)); class < len(frames) {
 		f.bytes = f.bytes[:0]
 		frames[class].Put(f)
 	}

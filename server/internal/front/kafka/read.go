@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
 )
@@ -26,8 +27,6 @@ const (
 	elementBytes = 512
 	// readBytes is the buffer of a connection. Larger requests are read into their frames.
 	readBytes = 4 << 10
-	// trustedBytes is how much memory a request gets before its bytes have arrived, unless an earlier one was larger.
-	trustedBytes = 64 << 10
 )
 
 // input is the state of a connection's reader.
@@ -36,8 +35,8 @@ type input struct {
 	from     *bufio.Reader
 	inside   bool      // a part of a request has arrived
 	deadline time.Time // of the socket
-	largest  int       // bytes of the largest request
-	running  *call     // the newest request, unless it is a Produce
+	reserved *budget.Reservation
+	running  *call // the newest request, unless it is a Produce
 }
 
 // call is a request until it is answered.
@@ -137,23 +136,11 @@ func (c *conn) awaitRunning() {
 
 // readCall reads and decodes a request. After an error the connection ends, so its memory is not returned.
 func (c *conn) readCall(size int) (k *call, err error) {
-	k = &call{frame: newFrame(min(size, max(trustedBytes, c.in.largest))), raw: c.login.raw}
-	for {
-		f := k.frame
-		had, room := len(f.bytes), min(size, cap(f.bytes))
-		c.memory.add(room - k.bytes)
-		f.bytes, k.bytes = f.bytes[:room], room
-		if _, err := io.ReadFull(c.in.from, f.bytes[had:]); err != nil {
-			return nil, err
-		}
-		if room == size {
-			break
-		}
-		k.frame = newFrame(min(size, 4*room))
-		k.frame.bytes = append(k.frame.bytes, f.bytes...)
-		f.Free()
+	k = &call{bytes: size, raw: c.login.raw}
+	k.frame, err = c.readFrame(size)
+	if err != nil {
+		return nil, err
 	}
-	c.in.largest = max(c.in.largest, size)
 	if c.seen.active.Store(time.Now().UnixMilli()); k.raw {
 		return k, nil
 	}
@@ -173,6 +160,22 @@ func (c *conn) readCall(size int) (k *call, err error) {
 	k.bytes += k.Elements * elementBytes
 	c.memory.add(k.Elements * elementBytes)
 	return k, nil
+}
+
+// readFrame reads the bytes of a request, which conn.memory counts. A large one waits for room in the budget.
+func (c *conn) readFrame(size int) (*frame, error) {
+	if _, err := c.in.from.Peek(min(size, readBytes)); err != nil { // a size alone takes no memory
+		return nil, err
+	}
+	if err := c.in.reserved.Wait(c.in.ctx, size); err != nil {
+		return nil, err
+	}
+	c.memory.add(size)
+	c.in.reserved.Release()
+	f := newFrame(size)
+	f.bytes = f.bytes[:size]
+	_, err := io.ReadFull(c.in.from, f.bytes)
+	return f, err
 }
 
 // source reads from the socket within the connection's deadlines and quota.

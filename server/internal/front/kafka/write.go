@@ -34,7 +34,7 @@ func (c *conn) write() {
 		if k.done != nil {
 			close(k.done)
 		}
-		k.frame.Free()
+		k.frame.leave(c.srv.opt.Budget)
 		if len(c.answers) == 0 || len(c.out.buf) >= bufferKeep {
 			c.flush()
 		}

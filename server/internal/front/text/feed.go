@@ -39,6 +39,8 @@ func (f *feed) Close() { f.own.Close() }
 // Deliver implements service.Feed.
 func (f *feed) Deliver(cur *cursor.Cursor) bool {
 	s, end := f.of, cur.Partition().HighWatermark()
+	cur.Meter()
+	defer cur.Yield()
 	var r record.Record
 	for {
 		if !s.conn.waitFeedRoom(s.core.Done(), cur, &r) || f.stopped.Load() {

@@ -51,6 +51,8 @@ func (c *conn) get(cmd *line.Command) (next string, _ *errcode.Error) {
 // deliverSome sends up to count records below the current high watermark. It returns the number of sent records.
 func (c *conn) deliverSome(f *answer.Framer, cur *cursor.Cursor, count int) (int, *errcode.Error) {
 	end := cur.Partition().HighWatermark()
+	cur.Meter()
+	defer cur.Release()
 	var r record.Record
 	for n := range count {
 		if !c.waitFeedRoom(c.stop, cur, &r) {

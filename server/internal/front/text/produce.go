@@ -17,6 +17,13 @@ import (
 // handleProduce writes whole record batches to a partition.
 func (c *conn) handleProduce(cmd *line.Command) {
 	r, flaw := request.ParseProduce(cmd)
+	if r.IsPart || r.Held > 0 {
+		defer func() { c.box.SetParts(c.client.Held()) }()
+	}
+	if r.IsPart && flaw == nil {
+		c.reply(cmd, "", c.client.HoldBatch(&r))
+		return
+	}
 	link, err := c.nextInChain(cmd.Args[0], r.Chain)
 	if err = cmp.Or(err, flaw); err == nil {
 		err = c.client.Produce(c.ctx, &r, link, func(to *commitlog.Partition) (commitlog.Completion, commitlog.Owner) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -42,7 +43,7 @@ type Gate struct {
 	serving  sync.WaitGroup
 }
 
-// RequestsMax limits the requests in progress, because each may hold a body, a page of records or a batch.
+// RequestsMax limits the requests in progress, because each may hold budget.Free without a reservation.
 const RequestsMax = 512
 
 // NewGate returns a gate, which must be shut down before the service.
@@ -102,12 +103,25 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode
 		return err
 	}
 	defer g.remove(x)
-	r = r.WithContext(ctx)
+	memory := g.Service.Budget().NewReservation(budget.HTTP)
+	defer memory.Release()
+	if memory.Wait(ctx, g.bodyMemory(r)) != nil {
+		return budget.ErrFull
+	}
+	r = r.WithContext(budget.NewContext(ctx, memory))
 	if r.Body != http.NoBody {
 		r.Body = &body{ReadCloser: r.Body, of: x}
 	}
 	h(x, r, client)
 	return nil
+}
+
+// bodyMemory estimates the bytes for reading a body, whose buffer grows meanwhile.
+func (g *Gate) bodyMemory(r *http.Request) int {
+	if r.ContentLength < 0 {
+		return 2 * g.Records.PayloadMax
+	}
+	return 2 * int(min(r.ContentLength, 3*int64(g.Records.PayloadMax))) // a form may need three bytes for one
 }
 
 // isForeign reports whether a web page of another origin has caused a request. A link from there is allowed, because

@@ -10,15 +10,19 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
 // DenseExtent is Extent without the batches that have no record from *off on. Several libraries for Kafka stall or
 // crash on those. It advances *off over them. copied reports that the extent is in memory.
 func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
+	memory := p.opt.Budget.NewReservation(budget.Read)
+	defer memory.Release() // the connection counts the result
 	for thinned := p.mayBeThinned(*off); ctx.Err() == nil; thinned = true {
 		if thinned {
 			limit = min(limit, thinBytesMax)
 		}
+		memory.Release()
 		e, err := p.Extent(ctx, *off, end, limit)
 		if errors.Is(err, logdir.ErrMoved) {
 			continue
@@ -28,6 +32,10 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 		_, size := e.Place()
 		if !thinned {
 			size = record.HeaderBytes
+		}
+		if err := memory.Wait(ctx, int(size)); err != nil {
+			e.Release()
+			return nil, false, ctx.Err()
 		}
 		b := make(record.Batch, size)
 		if _, err = io.ReadFull(e.Reader(), b); err == nil && !thinned && b.Count() > b.LastDelta() {

@@ -165,12 +165,13 @@ func (p *Partition) Extend(r *record.Record, completion Completion) bool {
 		return false
 	}
 	last := &g.waiters[len(g.waiters)-1]
-	if last.completion != completion {
+	if last.completion != completion || !p.hasMemory(bound) {
 		return false
 	}
 	last.n++
 	g.batch.Append(r)
 	g.times.Add(r.Timestamp)
+	p.count(g, g.size())
 	return true
 }
 
@@ -195,7 +196,7 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 	}
 	bound := record.EncodedBound(r)
 	fence := fenceOf(completion)
-	return p.offer(stop, completion, fence, func() bool {
+	return p.offer(stop, completion, bound, func() bool {
 		g := p.groupLocked(groupKind{conditional: c != nil && p.route.Load().remote != nil, fence: fence}, bound)
 		if g == nil {
 			return false
@@ -206,6 +207,7 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 		p.addWaiterLocked(g, waiter{completion: completion, n: 1, fence: fence})
 		g.batch.Append(r)
 		g.times.Add(r.Timestamp)
+		p.count(g, g.size())
 		return true
 	})
 }
@@ -234,7 +236,7 @@ type Batches struct {
 // is not written, it breaks b's link.
 func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completion) *errcode.Error {
 	kept := false
-	err := p.offer(stop, completion, fenceOf(completion), func() (added bool) {
+	err := p.offer(stop, completion, len(b.Bytes), func() (added bool) {
 		added, kept = p.addBatchesLocked(&b, completion)
 		return added
 	})
@@ -251,7 +253,7 @@ func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completi
 // has done nothing.
 func (p *Partition) TryProduce(b Batches, completion Completion) bool {
 	p.mu.Lock()
-	if p.closed != nil || !fenceOf(completion).holds(p.route.Load()) {
+	if p.closed != nil || !fenceOf(completion).holds(p.route.Load()) || !p.hasMemory(len(b.Bytes)) {
 		p.mu.Unlock()
 		return false
 	}
@@ -276,11 +278,13 @@ func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, 
 		g.buf = append(g.buffer(), b.Bytes...)
 	}
 	p.addWaiterLocked(g, w)
+	p.count(g, g.size())
 	return true, kept
 }
 
 // offer calls addLocked until there was room, the publish timeout has passed or stop is closed.
-func (p *Partition) offer(stop <-chan struct{}, completion Completion, f fence, addLocked func() bool) *errcode.Error {
+func (p *Partition) offer(stop <-chan struct{}, completion Completion, bytes int, addLocked func() bool) *errcode.Error {
+	f := fenceOf(completion)
 	var deadline <-chan time.Time // created only if a wait is needed
 	for {
 		p.mu.Lock()
@@ -292,13 +296,17 @@ func (p *Partition) offer(stop <-chan struct{}, completion Completion, f fence, 
 			p.mu.Unlock()
 			return p.notLeader()
 		}
-		added, room, filled := addLocked(), p.room, p.filled
+		hasMemory := p.hasMemory(bytes)
+		added := hasMemory && addLocked()
+		room, filled := p.room, p.filled
 		p.mu.Unlock()
 		if added {
 			return nil
 		}
 		var stalled <-chan time.Time
-		if lender, ok := completion.(Lender); ok {
+		if !hasMemory {
+			stalled = time.After(budgetRetry)
+		} else if lender, ok := completion.(Lender); ok {
 			if left := stallTime - time.Since(filled); left > 0 {
 				stalled = time.After(left)
 			} else if p.borrow(lender) {

@@ -24,6 +24,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
@@ -38,7 +39,8 @@ type Options struct {
 	Snapshots      dedup.Dir     // of producers and message ids
 	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
 	Removals       removal.Dir
-	KeepLimits     func() bool // reports that Settings.Limits may be old ones; nil: they never are
+	KeepLimits     func() bool    // reports that Settings.Limits may be old ones; nil: they never are
+	Budget         *budget.Budget // of the broker; may be nil
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 }
@@ -84,7 +86,7 @@ type Partition struct {
 	set atomic.Pointer[Settings]
 
 	written struct{ records, bytes atomic.Int64 }
-	held    atomic.Int64 // sum of groupMemory.held; grows only with mu held
+	memory  queueMemory
 
 	mu sync.Mutex
 	queue

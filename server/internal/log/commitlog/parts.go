@@ -15,28 +15,28 @@ type Owner interface{ Free() }
 // Smaller ones are copied.
 const KeepBytesLeast = groupBytesMax / 2
 
-// heldBytesMax limits the sum of Batches.Held in a partition. A batch can keep a much larger request in memory, and its
-// connection stops counting that request after a timeout or a disconnect.
+// heldBytesMax limits the sum of Batches.Held in a partition. A batch can keep a much larger request in memory.
 const heldBytesMax = 32 << 20
 
 // keepLocked adds b to g without a copy. It returns false if the caller must copy b.
 func (p *Partition) keepLocked(g *writeGroup, b *Batches) bool {
-	if b.Owner == nil || len(b.Bytes) < KeepBytesLeast || p.held.Load()+int64(b.Held) > heldBytesMax {
+	if b.Owner == nil || len(b.Bytes) < KeepBytesLeast || p.memory.held.Load()+int64(b.Held) > heldBytesMax || !p.opt.Budget.HasQueueRoom(true) {
 		return false
 	}
-	p.held.Add(int64(b.Held))
+	p.memory.held.Add(int64(b.Held))
 	g.owners, g.held, g.kept = append(g.owners, b.Owner), g.held+b.Held, g.kept+len(b.Bytes)
 	return true
 }
 
 // groupMemory has the bytes of a group.
 type groupMemory struct {
-	buf    []byte  // the batch of single records, or the copied requests
-	pooled *[]byte // element of the pool that buf came from; nil until the first copy
-	owners []Owner // of the requests that are not copied, including removed ones
-	held   int     // memory that these owners hold; see Batches.Held
-	kept   int     // bytes of the requests that are neither copied nor removed
-	loan   Owner   // accounts for a group beyond queueGroupsMax; nil for others
+	buf     []byte  // the batch of single records, or the copied requests
+	pooled  *[]byte // element of the pool that buf came from; nil until the first copy
+	owners  []Owner // of the requests that are not copied, including removed ones
+	held    int     // memory that these owners hold; see Batches.Held
+	kept    int     // bytes of the requests that are neither copied nor removed
+	counted int     // in the budget, unless the group has a loan
+	loan    Owner   // accounts for a group beyond queueGroupsMax; nil for others
 }
 
 // buffer returns buf, which it takes from the pool at the first call.
@@ -50,7 +50,8 @@ func (m *groupMemory) buffer() []byte {
 
 // free returns the memory of g to its owners and to the pool.
 func (p *Partition) free(g *writeGroup) {
-	p.held.Add(-int64(g.held))
+	p.memory.held.Add(-int64(g.held))
+	p.count(g, 0)
 	for _, o := range g.owners {
 		o.Free()
 	}

@@ -55,6 +55,7 @@ func (p *Partition) borrow(from Lender) bool {
 	p.mu.Lock()
 	unchanged := p.pending == g && g.memory() <= bytes
 	if unchanged {
+		p.count(g, 0)
 		g.loan, p.full, p.pending = loan, append(p.full, g), nil
 	}
 	p.mu.Unlock()

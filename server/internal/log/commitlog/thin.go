@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
 // thinBytesMax limits how much of the log is read for one extent without removed records.
@@ -17,6 +18,8 @@ const thinBytesMax = 1 << 20
 // removed records. So a client advances even if it gets no record.
 func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
 	removed, next := p.Removed(), off
+	memory := p.opt.Budget.NewReservation(budget.Read)
+	defer memory.Release()
 	var thinner codec.Thinner
 	defer thinner.Close()
 	var out []byte
@@ -32,6 +35,7 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 				break
 			}
 			defer r.Idle()
+			SetAdmit(r, memory.Admit(ctx))
 		}
 		var b record.Batch
 		if b, err = r.Next(ctx, end); err != nil {

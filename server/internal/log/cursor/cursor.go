@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -41,6 +42,7 @@ type Cursor struct {
 	in          bool   // batch has unread records
 	filter      Filter // nil: all records are selected
 	all         bool   // removed records are returned, too
+	meter       *meter // nil: its memory is not counted
 }
 
 // New returns a cursor whose first record is the one at offset next, or the first one after it.
@@ -163,10 +165,26 @@ func (c *Cursor) idle() {
 	}
 	c.batch.Close()
 	c.in = false
+	if c.meter != nil && c.meter.isOwn {
+		c.meter.memory.Release()
+	}
 }
 
 // read returns the next record below end.
 func (c *Cursor) read(ctx context.Context, end record.Offset, r *record.Record) (record.Offset, bool, error) {
+	for {
+		off, ok, err := c.readReserved(ctx, end, r)
+		if err == nil || !errors.Is(err, errShort) {
+			return off, ok, err
+		}
+		if err := c.awaitMemory(ctx, r); err != nil {
+			return 0, false, err
+		}
+	}
+}
+
+// readReserved is read without a wait for memory.
+func (c *Cursor) readReserved(ctx context.Context, end record.Offset, r *record.Record) (record.Offset, bool, error) {
 	for {
 		if c.in {
 			off, ok := c.inBatch(end, r)
@@ -181,6 +199,7 @@ func (c *Cursor) read(ctx context.Context, end record.Offset, r *record.Record) 
 				return 0, false, &logdir.CorruptError{Partition: c.part.Name, Offset: c.next, Err: err}
 			}
 			c.next = max(c.next, c.reader.Offset())
+			c.takeTurns()
 		}
 		if removed := c.part.Removed(); !c.all && c.next < min(end, removed.End()) {
 			c.jump(min(removed.Next(c.next), end))
@@ -223,6 +242,9 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 			return err
 		}
 		c.reader = r
+		if c.meter != nil {
+			commitlog.SetAdmit(r, c.meter.admitBuffer)
+		}
 	}
 	b, err := c.reader.Next(ctx, end)
 	switch {
@@ -235,6 +257,14 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 	if b.Control() { // Kafka's markers are no records
 		c.next = max(c.next, b.NextOffset())
 		return nil
+	}
+	if c.meter != nil {
+		if err := c.meter.admitBatch(b); err != nil {
+			return err
+		}
+		if b.Codec() != record.CodecNone {
+			c.batch.SetAdmit(c.meter.admitRecord)
+		}
 	}
 	c.batch.Reset(b, int(codec.BatchLimit(len(b)))) // message.bytes bounds a batch as it is sent, and may have changed since
 	c.in = true
@@ -312,6 +342,7 @@ func seekTime(ctx context.Context, p *commitlog.Partition, ms int64, end record.
 // index returns an offset near it, and the records from there are read.
 func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end record.Offset) (record.Offset, int64, *errcode.Error) {
 	cur := New(p, p.Log().FirstSince(ctx, ms))
+	cur.Meter()
 	defer cur.Release()
 	var r record.Record
 	for {
@@ -335,6 +366,8 @@ func ReadFailed(p *commitlog.Partition, err error) *errcode.Error {
 	var damage *logdir.CorruptError
 	var truncated *commitlog.TruncatedError
 	switch {
+	case err == budget.ErrFull:
+		return budget.ErrFull
 	case errors.As(err, &truncated):
 		end := address.AppendAddress(nil, p.Name.Topic, p.Name.ID, truncated.End)
 		return errcode.Wrap(errcode.OffsetOutOfRange, err,

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
 const (
@@ -59,9 +60,9 @@ var (
 	scanners   = sync.Pool{New: func() any { return new(scanner) }}
 )
 
-// Read returns a copy of the record at a committed offset, or nil if the log has none.
+// Read returns a copy of the record at a committed offset, or nil if the log has none. It uses the reservation of ctx.
 func (x *Index) Read(ctx context.Context, l Log, off record.Offset) (*record.Record, error) {
-	if r, ok := x.readPiece(l.Files(), off); ok {
+	if r, ok := x.readPiece(ctx, l.Files(), off); ok {
 		return r, nil
 	}
 	for {
@@ -79,14 +80,14 @@ func (x *Index) after(off record.Offset) int {
 	return sort.Search(len(x.pieces), func(i int) bool { return x.pieces[i].next > off })
 }
 
-func (x *Index) readPiece(files *logdir.Log, off record.Offset) (_ *record.Record, ok bool) {
+func (x *Index) readPiece(ctx context.Context, files *logdir.Log, off record.Offset) (_ *record.Record, ok bool) {
 	var p piece
 	x.mu.RLock()
 	if i := x.after(off); i < len(x.pieces) && x.pieces[i].first <= off {
 		p = x.pieces[i]
 	}
 	x.mu.RUnlock()
-	if p.size == 0 || files == nil {
+	if p.size == 0 || files == nil || budget.FromContext(ctx).Admit(ctx)(int(p.size)) != nil {
 		return nil, false
 	}
 	s := scanners.Get().(*scanner)
@@ -106,7 +107,7 @@ func (x *Index) readPiece(files *logdir.Log, off record.Offset) (_ *record.Recor
 			b = b[b.Size():]
 		}
 	}
-	r, err := s.find(b[:b.Size()], off)
+	r, err := s.find(ctx, b[:b.Size()], off)
 	return r, err == nil
 }
 
@@ -118,7 +119,10 @@ type scanner struct {
 }
 
 // find returns a copy of the record at an offset, or nil.
-func (s *scanner) find(b record.Batch, off record.Offset) (*record.Record, error) {
+func (s *scanner) find(ctx context.Context, b record.Batch, off record.Offset) (*record.Record, error) {
+	if b.Codec() != record.CodecNone {
+		s.batch.SetAdmit(budget.FromContext(ctx).Admit(ctx))
+	}
 	for s.batch.Reset(b, record.BatchBytesMax); !b.Control(); {
 		at, ok := s.batch.Next(&s.record)
 		if !ok || at > off {
@@ -155,6 +159,10 @@ func (x *Index) search(ctx context.Context, l Log, off record.Offset) (*record.R
 		return nil, err
 	}
 	defer reader.Idle()
+	files, hasFiles := reader.(*logdir.Reader)
+	if hasFiles {
+		files.SetAdmit(budget.FromContext(ctx).Admit(ctx))
+	}
 	end := l.End()
 	b, err := reader.Next(ctx, end)
 	if err != nil {
@@ -162,11 +170,15 @@ func (x *Index) search(ctx context.Context, l Log, off record.Offset) (*record.R
 	}
 	var s scanner
 	defer s.batch.Close()
-	r, err := s.find(b, off)
+	r, err := s.find(ctx, b, off)
+	if errors.Is(err, budget.ErrFull) {
+		return nil, budget.ErrFull
+	}
 	if err != nil {
 		return nil, &logdir.CorruptError{Offset: off, Err: err}
 	}
-	if files, ok := reader.(*logdir.Reader); ok {
+	if hasFiles {
+		files.SetAdmit(func(int) error { return budget.ErrFull }) // the index alone is not worth a larger buffer
 		var pieces []piece
 		for read := 0; err == nil && read < learnBytes; b, err = reader.Next(ctx, end) {
 			pieces, read = cut(pieces, b, int32(files.Position())-int32(len(b))), read+len(b)

@@ -118,6 +118,9 @@ type Limits struct {
 	LameDuck       LameDuck
 }
 
+// Budget returns the bytes for all clients together, which one connection alone cannot exceed.
+func (l Limits) Budget() int { return max(l.PendingTotal, 2*l.Pending) }
+
 // LameDuck says how a server that is to go lets its clients go.
 type LameDuck struct {
 	Grace  time.Duration // for going by themselves

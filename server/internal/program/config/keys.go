@@ -99,7 +99,7 @@ func keys() []key {
 			size(func(c *Config) *int { return &c.Limits.Payload }, 1<<10, 64<<20)},
 		{"limits.pending", "8MiB", "", "Maximum bytes queued for one client, or from it for stalled partitions. Topic subscriptions pause there; live subscribers are disconnected. At least limits.payload.",
 			size(func(c *Config) *int { return &c.Limits.Pending }, 64<<10, 1<<30)},
-		{"limits.pending_total", "256MiB", "", "Maximum bytes queued for all clients together, including incomplete commands. Beyond it, the client with the most is disconnected. Values below twice limits.pending count as that.",
+		{"limits.pending_total", "256MiB", "", "Memory for the requests, reads and unsent messages of all clients together. Beyond it they wait, or the one with the most is disconnected. Values below twice limits.pending count as that.",
 			size(func(c *Config) *int { return &c.Limits.PendingTotal }, 1<<20, 1<<40)},
 		{"limits.write_deadline", "10s", "", "Time after which a client that accepts no data is disconnected.",
 			span(func(c *Config) *time.Duration { return &c.Limits.WriteDeadline }, 100*time.Millisecond, time.Hour)},

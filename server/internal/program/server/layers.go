@@ -56,7 +56,7 @@ type fronts struct {
 // newLayers connects the parts and starts their background work. It completes the options with the parts.
 func newLayers(cfg config.Config, data *datadir.Dir, o service.Options, front fronts) *layers {
 	b, log := o.Broker, o.Logger
-	l := &layers{subjects: subjectindex.NewSet(data.FS, filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: budget.New(),
+	l := &layers{subjects: subjectindex.NewSet(data.FS, filepath.Join(data.Path, "index"), log), router: live.NewRouter(), budget: b.Budget(),
 		registry: new(registry.Registry), balancer: o.Balancer}
 	l.subjects.Follow(func() []subjectindex.Topic { return recordingTopics(b) })
 	l.groups = roster.New(coordinator.Options{Broker: b, Subjects: l.subjects, WriteTimeout: cfg.Limits.PublishTimeout, Logger: log})
@@ -90,7 +90,7 @@ func (l *layers) tune(cfg config.Config, log *slog.Logger) {
 	}
 	limits := cfg.Limits
 	l.service.Tune(service.Tuning{AutoCreate: cfg.Topics.AutoCreate, AutoCreateOwn: cfg.Topics.AutoCreateOwn, Anonymous: cfg.Auth.AnonymousUser})
-	total := max(limits.PendingTotal, 2*limits.Pending) // so that one connection alone cannot exceed it
+	total := limits.Budget()
 	l.budget.SetMax(int64(total))
 	l.kafka.Tune(kafka.Tuning{Pending: limits.Pending, PendingTotal: total, WriteDeadline: limits.WriteDeadline, LoginTimeout: cfg.Auth.Timeout})
 	l.registry.SetMax(connections(cfg, log))

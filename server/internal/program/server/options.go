@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/cluster"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text"
@@ -26,7 +27,10 @@ import (
 // brokerOptions configure the broker. node is nil if the metadata are the server's own.
 func (s *Server) brokerOptions(node *cluster.Node) broker.Options {
 	cfg, data := s.cfg, s.data
+	memory := budget.New()
+	memory.SetMax(int64(cfg.Limits.Budget()))
 	o := broker.Options{
+		Budget: memory,
 		Plugins: pluginpool.Options{
 			Data: data, Launcher: s.launcher, Metadata: s.opt.Metadata,
 			ThirdParty: thirdParty(cfg), Breaker: pluginpool.Breaker{Crashes: cfg.Plugins.BreakerCrashes, Window: cfg.Plugins.BreakerWindow},
@@ -107,7 +111,7 @@ func connections(cfg config.Config, log *slog.Logger) int {
 
 func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *datadir.Dir) service.Options {
 	return service.Options{
-		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects, PayloadMax: cfg.Limits.Payload,
+		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects,
 		Bridges: links.status, Logger: links.log,
 	}
 }

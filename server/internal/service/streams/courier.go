@@ -222,6 +222,7 @@ func (c *courier) Send(d *coordinator.Delivery) coordinator.SendResult {
 	} else {
 		sent = c.pullLocked(size)
 	}
+	c.message.Payload = nil // it would keep a whole batch in memory
 	if !sent {
 		return coordinator.Full
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -88,6 +89,7 @@ func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, of
 		return Message{}, ErrNoMessage
 	}
 	from := cursor.New(p, off)
+	from.MeterWith(budget.FromContext(ctx), 0)
 	defer from.Release()
 	var r record.Record
 	at, ok, fail := from.Record(ctx, p.HighWatermark(), &r)
@@ -195,6 +197,7 @@ func (s *Service) following(ctx context.Context, t *broker.Topic, subject string
 // nextStored skips the offsets without a record. It leaves an error to the next read.
 func nextStored(ctx context.Context, p *commitlog.Partition, from record.Offset) record.Offset {
 	records := cursor.New(p, from)
+	records.MeterWith(budget.FromContext(ctx), 0)
 	defer records.Release()
 	off, ok, _ := records.Record(ctx, p.HighWatermark(), new(record.Record))
 	if !ok {

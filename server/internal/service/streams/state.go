@@ -106,6 +106,7 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 		sum = tally{start: p.start, end: p.start, truncations: n}
 	}
 	from, topic := cursor.New(p.log, sum.end), []byte(t.Meta.Name)
+	from.Meter()
 	defer from.Release()
 	for r := new(record.Record); ; {
 		if _, ok, err := from.Record(ctx, p.end, r); err != nil {
@@ -129,6 +130,7 @@ func (all *tallies) count(ctx context.Context, t *broker.Topic, p *extent) (byte
 // timeAt returns the timestamp of the first record from an offset on, or the zero time if it cannot be read.
 func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time.Time {
 	from := cursor.New(p, off)
+	from.Meter()
 	defer from.Release()
 	var r record.Record
 	if _, ok, err := from.Record(ctx, p.HighWatermark(), &r); !ok || err != nil {

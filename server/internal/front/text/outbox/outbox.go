@@ -86,6 +86,7 @@ type pending struct {
 	share   budget.Share
 	sending int // bytes that the writer took out of buf and has not sent
 	input   int // bytes of an incomplete command
+	parts   int // bytes of an incomplete batch, from earlier commands
 	lent    int // bytes of loans, which share does not count
 }
 
@@ -114,7 +115,7 @@ func (b *Outbox) countLocked() {
 		b.pending.share.Set(0)
 		return
 	}
-	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input)
+	b.pending.share.Set(len(b.buf) + b.held + b.pending.sending + b.pending.input + b.pending.parts)
 }
 
 // SetInput sets how many bytes of an incomplete command have arrived, which the budget counts too.
@@ -122,6 +123,14 @@ func (b *Outbox) SetInput(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pending.input = bytes
+	b.countLocked()
+}
+
+// SetParts is SetInput for the parts of a batch.
+func (b *Outbox) SetParts(bytes int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pending.parts = bytes
 	b.countLocked()
 }
 

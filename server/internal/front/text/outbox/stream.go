@@ -43,6 +43,7 @@ const (
 
 // liveBytes counts the live messages in an outbox. They exist in no log, so they must wait in memory.
 type liveBytes struct {
+	large           int        // of large stored records among the waiting messages; only the budget limits them
 	queued, sending int        // bytes in buf, and bytes that the writer has
 	batch           live.Batch // of the newest message; its publisher flushes the outbox
 }
@@ -111,7 +112,13 @@ func (s *Stream) SendLive(m *live.Message, size int) Delivery {
 	if s.ended || b.finished || b.dead || b.sealed {
 		return Dropped
 	}
-	if waiting := b.live.queued + b.live.sending; waiting > 0 && waiting+size > b.opt.Limit {
+	if !b.lagsLocked() {
+		b.live.large = 0
+	}
+	if isRecord := m.Name != nil; size > b.opt.Limit && b.live.large == 0 || isRecord && size > b.opt.Limit/4 {
+		b.live.large += size
+	}
+	if waiting := b.live.queued + b.live.sending; waiting > 0 && waiting+size > b.opt.Limit+b.live.large {
 		b.sendLastLocked(s.live.AppendOverflow)
 		return Overflowed
 	}

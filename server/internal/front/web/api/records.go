@@ -58,7 +58,8 @@ func writePage(w http.ResponseWriter, page records.Page) {
 	separator := ""
 	_, _ = out.WriteString(`{"records":[`)
 	for _, r := range page.Records {
-		if _, err := fmt.Fprintf(out, "%s\n%s", separator, recordJSON(r)); err != nil {
+		_, _ = out.WriteString(separator + "\n")
+		if err := r.Encode(out); err != nil {
 			return // the client has gone
 		}
 		separator = ","
@@ -76,11 +77,6 @@ func writePage(w http.ResponseWriter, page records.Page) {
 	}
 	_, _ = out.WriteString("}\n")
 	_ = out.Flush()
-}
-
-func recordJSON(r *records.Record) []byte {
-	text, _ := r.MarshalJSON() // texts and numbers: this cannot fail
-	return text
 }
 
 func faultJSON(err *errcode.Error) []byte {
@@ -119,7 +115,11 @@ func (s *stream) send(e records.Event) error {
 	flushes := e.Record == nil && e.Warning == nil
 	switch {
 	case e.Record != nil:
-		text = fmt.Appendf(text, "data: %s\n", recordJSON(e.Record))
+		_, err := s.w.Write(append(text, "data: "...))
+		if err := cmp.Or(err, e.Record.Encode(s.w)); err != nil {
+			return err
+		}
+		text = []byte("\n")
 	case e.Warning != nil:
 		text = fmt.Appendf(text, "event: warning\ndata: %s\n", faultJSON(e.Warning))
 	case text == nil && !s.pending:

@@ -112,6 +112,7 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 		e.lo, e.hi = min(at, max(e.start, s.floor[s.Partition], at-record.Offset(n))), at
 	}
 	cur := cursor.New(p, e.lo)
+	cur.Meter()
 	defer cur.Release()
 	var r record.Record
 	for order := int64(0); len(rows) < n; {

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -106,8 +107,11 @@ func (f *follower) run(ctx context.Context, warnings []*errcode.Error) *errcode.
 		select {
 		case cur := <-f.turns:
 			before := f.sent
+			memory := budget.FromContext(ctx)
+			cur.MeterWith(memory, 0)
 			goesOn = f.deliver(ctx, cur)
 			cur.Release()
+			memory.Release()
 			f.turnOver <- goesOn
 			goesOn = goesOn && (f.sent == before || f.flush())
 		case w := <-f.warnings:
@@ -139,6 +143,10 @@ func (f *follower) deliver(ctx context.Context, cur *cursor.Cursor) bool {
 		switch {
 		case ctx.Err() != nil:
 			return false
+		case err == budget.ErrFull: // a stream waits longer
+			if !f.flush() {
+				return false
+			}
 		case err != nil && f.sub.Skip(ctx, cur, err):
 			end = p.HighWatermark() // the log may have been truncated
 		case err != nil || !ok:

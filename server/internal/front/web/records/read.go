@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
@@ -179,10 +180,15 @@ func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, 
 		s.ends = append(s.ends, cursors[i].Partition().HighWatermark())
 	}
 	for i := range cursors {
-		if err := s.readPartition(ctx, &cursors[i], s.ends[i]); err != nil {
+		err := s.readPartition(ctx, &cursors[i], s.ends[i])
+		if err == budget.ErrFull && len(s.page.Records) > 0 {
+			break
+		}
+		if err != nil {
 			return Page{}, endedOr(ctx, err)
 		}
 	}
+	budget.FromContext(ctx).Shrink(s.kept) // the client may be slow
 	return s.result(), nil
 }
 
@@ -195,7 +201,9 @@ func (s *scan) isFull() bool {
 func (s *scan) readPartition(ctx context.Context, cur *cursor.Cursor, end record.Offset) *errcode.Error {
 	defer cur.Release()
 	var r record.Record
+	memory := budget.FromContext(ctx)
 	for p := cur.Partition(); !s.isFull(); {
+		cur.MeterWith(memory, s.kept)
 		off, ok, err := cur.Record(ctx, end, &r)
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			fault := cursor.ReadFailed(p, err)

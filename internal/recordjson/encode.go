@@ -1,0 +1,136 @@
+package recordjson
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/timestamp"
+)
+
+// pieceBytes is how much of a field is encoded at a time. Base64 needs no padding after it.
+const pieceBytes = 48 << 10
+
+// Encode writes the text of MarshalJSON. It needs little memory for a large record, whose text can have six times its size.
+func (r *Record) Encode(w io.Writer) error {
+	e := encoder{w: w}
+	e.put(`{"topic":`)
+	e.text([]byte(r.Topic))
+	e.put(fmt.Sprintf(`,"partition":%d,"offset":%d,"timestamp":`, r.Partition, r.Offset))
+	if r.Timestamp == timestamp.None {
+		e.put("null")
+	} else {
+		e.text(timestamp.Milli(r.Timestamp).Append(nil))
+	}
+	e.field(`,"key`, r.Key)
+	e.field(`,"value`, r.Value)
+	e.headerMap(r.Headers)
+	if !fitMap(r.Headers) {
+		e.headerList(r.Headers)
+	}
+	e.put("}")
+	e.flush()
+	return e.err
+}
+
+// encoder writes JSON in pieces. It keeps its first error.
+type encoder struct {
+	w   io.Writer
+	buf []byte
+	err error
+}
+
+func (e *encoder) put(text string) { e.buf = append(e.buf, text...) }
+
+func (e *encoder) flush() {
+	if e.err == nil {
+		_, e.err = e.w.Write(e.buf)
+	}
+	e.buf = e.buf[:0]
+}
+
+func (e *encoder) flushIfFull() {
+	if len(e.buf) >= pieceBytes {
+		e.flush()
+	}
+}
+
+// field writes a member whose name lacks its closing quote, because bytes that are no text add _base64 to it.
+func (e *encoder) field(name string, b []byte) {
+	e.put(name)
+	switch {
+	case b == nil:
+		e.put(`":null`)
+	case utf8.Valid(b):
+		e.put(`":`)
+		e.text(b)
+	default:
+		e.put(`_base64":"`)
+		for piece := range slices.Chunk(b, pieceBytes) {
+			e.buf = base64.StdEncoding.AppendEncode(e.buf, piece)
+			e.flushIfFull()
+		}
+		e.put(`"`)
+	}
+}
+
+func (e *encoder) text(b []byte) {
+	e.flushIfFull()
+	e.put(`"`)
+	for len(b) > 0 && e.err == nil {
+		end := min(len(b), pieceBytes)
+		for end < min(len(b), pieceBytes+utf8.UTFMax) && !utf8.RuneStart(b[end]) {
+			end++
+		}
+		quoted, _ := json.Marshal(string(b[:end])) // a text: this cannot fail
+		e.buf = append(e.buf, quoted[1:len(quoted)-1]...)
+		e.flushIfFull()
+		b = b[end:]
+	}
+	e.put(`"`)
+}
+
+// headerMap writes the values of each name, sorted by name.
+func (e *encoder) headerMap(headers []record.Header) {
+	byName := func(a, b record.Header) int { return bytes.Compare(a.Key, b.Key) }
+	if !slices.IsSortedFunc(headers, byName) {
+		headers = slices.SortedStableFunc(slices.Values(headers), byName)
+	}
+	e.put(`,"headers":{`)
+	for i, h := range headers {
+		if i > 0 {
+			e.put(",")
+		}
+		if i == 0 || byName(headers[i-1], h) != 0 {
+			e.text(h.Key)
+			e.put(":[")
+		}
+		e.text(h.Value)
+		if i == len(headers)-1 || byName(h, headers[i+1]) != 0 {
+			e.put("]")
+		}
+	}
+	e.put("}")
+}
+
+// headerList writes the headers exactly. A value of null means that the header has none.
+func (e *encoder) headerList(headers []record.Header) {
+	e.put(`,"header_list":[`)
+	for i, h := range headers {
+		if i > 0 {
+			e.put(",")
+		}
+		if h.Key == nil {
+			h.Key = []byte{}
+		}
+		e.field(`{"name`, h.Key)
+		e.field(`,"value`, h.Value)
+		e.put("}")
+	}
+	e.put("]")
+}

@@ -1,0 +1,30 @@
+package recordjson
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+func TestEncodeKeepsFieldsOfSeveralPieces(t *testing.T) {
+	r := Record{Record: record.Record{
+		Key: bytes.Repeat([]byte{0xff}, 2*pieceBytes+1), Value: []byte("x" + strings.Repeat("张😀\x00", pieceBytes)),
+		Headers: []record.Header{{Key: []byte("b"), Value: []byte("1")}, {Key: []byte("a")}, {Key: []byte("b"), Value: []byte("2")}},
+	}}
+	text, err := r.MarshalJSON()
+	var got struct {
+		Key     []byte `json:"key_base64"`
+		Value   string
+		Headers json.RawMessage
+	}
+	if err := errors.Join(err, json.Unmarshal(text, &got)); err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(got.Key, r.Key) || got.Value != string(r.Value) || string(got.Headers) != `{"a":[""],"b":["1","2"]}` {
+		t.Errorf("a key of %d bytes, a value of %d, and %s", len(got.Key), len(got.Value), got.Headers)
+	}
+}

@@ -1,0 +1,84 @@
+package cursor
+
+import (
+	"context"
+	"errors"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/protocol/record/codec"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
+)
+
+// meter counts the buffers of a cursor against a reservation, and also one copy of its current record.
+type meter struct {
+	memory   *budget.Reservation
+	isOwn    bool // it is released with the buffers
+	retained int  // bytes that the caller keeps of earlier records
+	batch    int  // bytes for the current batch and its codec
+	wanted   int  // bytes that were not available
+}
+
+// errShort ends a read that is repeated when meter.wanted is reserved.
+var errShort = errors.New("the reservation is too small")
+
+func (m *meter) cover(bytes int) error {
+	m.wanted = m.retained + bytes
+	if !m.memory.Try(m.wanted) {
+		return errShort
+	}
+	return nil
+}
+
+func (m *meter) admitBuffer(bytes int) error { return m.cover(2 * bytes) }
+func (m *meter) admitRecord(bytes int) error { return m.cover(m.batch + 2*bytes) }
+
+func (m *meter) admitBatch(b record.Batch) error {
+	m.batch = 2*len(b) + codec.WindowBytes(b)
+	return m.cover(m.batch)
+}
+
+// Meter makes the cursor wait for room in the broker's budget before it uses much memory. Every cursor whose number
+// depends on clients needs that. The caller must then call Release or Yield before it waits or reads another cursor.
+func (c *Cursor) Meter() {
+	if c.meter == nil {
+		c.meter = &meter{memory: c.part.Budget().NewReservation(budget.Read), isOwn: true}
+	}
+}
+
+// MeterWith is Meter with the reservation of a request, which the caller releases. It also covers the bytes that the
+// caller has retained. If these exceed budget.Free, Record returns budget.ErrFull instead of waiting.
+func (c *Cursor) MeterWith(memory *budget.Reservation, retained int) {
+	if c.meter == nil {
+		c.meter = new(meter)
+	}
+	c.meter.memory = memory
+	c.meter.retained = retained
+}
+
+// Yield is Release, but only if the cursor has reserved memory.
+func (c *Cursor) Yield() {
+	if c.meter != nil && c.meter.memory.IsHeld() {
+		c.Release()
+	}
+}
+
+// Pause reports whether the cursor may keep its buffers for any time. Otherwise the caller must release it.
+func (c *Cursor) Pause() bool { return c.meter == nil || c.meter.memory.Idle() }
+
+// awaitMemory handles errShort. It clears the last record, which refers to the buffers.
+func (c *Cursor) awaitMemory(ctx context.Context, last *record.Record) error {
+	c.Release()
+	*last = record.Record{}
+	if c.meter.retained > budget.Free {
+		return budget.ErrFull
+	}
+	return c.meter.memory.Wait(ctx, c.meter.wanted)
+}
+
+// takeTurns lets the waiters go first, between two batches.
+func (c *Cursor) takeTurns() {
+	if m := c.meter; m != nil && m.retained <= budget.Free && m.memory.IsAwaited() {
+		c.Release()
+		m.memory.Release()
+	}
+}
