@@ -168,19 +168,21 @@ func TestTroubleISRChangeWhoseAnswerIsLost(t *testing.T) {
 	})
 }
 
-func TestTroubleZooKeeperAwayKeepsAcksAllGoing(t *testing.T) {
+func TestTroubleZooKeeperAwayTreatsAllPublishesAsAcksAll(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := startTrouble(t, testcluster.Options{LagMax: 20 * time.Second, PublishTimeout: 2 * time.Second})
 		c.Stores[0].Kill()
 		<-time.After(2 * c.Options.Session)
-		c.Await("-ERR METADATA_UNAVAILABLE", func() testcluster.Answer { return c.Send(c.Leader, "1") })
+		c.Await("+OK", func() testcluster.Answer { return c.Send(c.Leader, "1") })
 		for _, b := range c.Brokers {
 			c.Publish(b)
 			b.ReadAll("t", 0)
 		}
 		c.Follower.Kill()
-		if a := c.Send(c.Leader, "all"); a.Outcome == testcluster.Acked {
-			t.Errorf("the leader answered %q, although it cannot shrink the ISR", a.Line)
+		for _, acks := range []string{"1", "all"} {
+			if a := c.Send(c.Leader, acks); a.Outcome == testcluster.Acked {
+				t.Errorf("the leader answered %q, although it cannot shrink the ISR", a.Line)
+			}
 		}
 		c.Stores[0].Restart()
 		c.Stores[0].WaitReady()
