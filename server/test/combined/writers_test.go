@@ -71,7 +71,7 @@ func write(c *call) error {
 	if outcome == model.Acked {
 		c.notef("offset %d", offset)
 	}
-	if drafts[0].Contained && hasCode(err, "NOT_ALLOWED") {
+	if drafts[0].Contained && err != nil && strings.Contains(err.Error(), "NOT_ALLOWED") {
 		return errNothingToDo // the server may refuse such a record, or store it without its effect
 	}
 	return err
