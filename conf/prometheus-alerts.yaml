@@ -114,7 +114,10 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within four hours"
           description: Add space, or lower the retention of the topics that grow.
       - alert: TrunklineGroupBehind
-        expr: max by (job, group) (trunkline_group_lag_seconds) > 300
+        # Positions do not expire, so a group without members for a day counts as abandoned.
+        expr: >-
+          max by (job, group) (trunkline_group_lag_seconds) > 300 unless
+          max by (job, group) (max_over_time(trunkline_group_members[1d])) == 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -23,6 +23,9 @@ type Group struct {
 	Skipped    int64  `json:"skipped,omitempty"`  // records that were deleted before the group read them
 	Broker     *int   `json:"broker,omitempty"`   // id of the broker that runs the group; nil without a cluster
 	Home       string `json:"home,omitempty"`     // in a cluster: the internal partition with its positions, such as __groups/0
+
+	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
+	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
 }
 
 // GroupInfo describes a consumer group with its settings and members, in the protocol's JSON.
@@ -70,19 +73,21 @@ type GroupMember struct {
 	Address     string    `json:"address,omitempty"`      // HOST:PORT of the member's connection
 	ClientName  string    `json:"client_name,omitempty"`  // see WithName
 	LastCommit  time.Time `json:"last_commit,omitzero"`   // of the last commit or acknowledgement; zero if there was none
-	IdleSeconds float64   `json:"idle_seconds,omitempty"` // time since LastCommit, or since the member has joined
+	IdleSeconds float64   `json:"idle_seconds,omitempty"` // time since LastCommit, or since the member has joined; 0 if unknown
 }
 
 // GroupLag describes how far a consumer group is behind, in the protocol's JSON.
 type GroupLag struct {
 	Name       string              `json:"name"`
 	Lag        int64               `json:"lag"`                   // records that the group has not processed yet
-	LagSeconds float64             `json:"lag_seconds"`           // age of the oldest record that is not processed
+	LagSeconds float64             `json:"lag_seconds"`           // age of the oldest record that is not processed; -1 if unknown
 	MemberList []GroupMember       `json:"member_list,omitempty"` // only if the members share records
 	Partitions []GroupPartitionLag `json:"partitions"`
+
+	UnknownPartitions int `json:"unknown_partitions,omitempty"` // partitions whose lag is unknown, and is missing in Lag
 }
 
-// GroupPartitionLag describes how far a consumer group is behind in one partition. Unknown offsets are -1.
+// GroupPartitionLag describes how far a consumer group is behind in one partition. Unknown offsets and lags are -1.
 type GroupPartitionLag struct {
 	Topic         string       `json:"topic"`
 	Partition     PartitionID  `json:"partition"`

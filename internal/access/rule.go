@@ -65,7 +65,7 @@ func (r Resource) String() string {
 	return r.Kind + ":" + r.Name
 }
 
-// resourceBytesMax limits the name in a rule.
+// resourceBytesMax limits the name of a topic in a rule.
 const resourceBytesMax = 512
 
 // allGroups is the name in a rule that stands for every group. After a topic and a colon it stands for the topic's groups.
@@ -79,10 +79,14 @@ var slips = regexp.MustCompile(`,|/[0-9]+$|[^.][*>]|[*>][^.]`)
 // ParseResource parses what String returns.
 func ParseResource(text string) (Resource, *errcode.Error) {
 	kind, name, _ := strings.Cut(text, ":")
+	if kind == "group" && !strings.Contains(name, ":") { // with a colon, a queue and a Kafka program would mean different groups
+		stem := strings.TrimSuffix(name, allGroups)
+		name = group.FromScript(stem) + name[len(stem):]
+	}
 	switch {
 	case text == "cluster":
 		return Cluster(), nil
-	case len(name) > resourceBytesMax:
+	case kind != "group" && len(name) > resourceBytesMax:
 	case kind == "topic" && slips.MatchString(name):
 		return Resource{}, errcode.New(errcode.BadArgs, fmt.Sprintf("%.64q would match only a subject with exactly these characters", text),
 			"add one rule for each topic, without a partition; * and > stand for whole tokens, as in topic:orders.>")

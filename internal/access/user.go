@@ -12,6 +12,7 @@ import (
 // User is the stored form of a user.
 type User struct {
 	Name        string    `json:"name"`
+	ID          string    `json:"id,omitempty"` // see Set.Reference
 	Admin       bool      `json:"admin,omitempty"`
 	Password    *Password `json:"password,omitempty"`
 	Token       string    `json:"token_sha256,omitempty"` // hexadecimal
@@ -77,6 +78,8 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 		return errcode.New(errcode.BadArgs, name+" is the last administrator who can log in", "add another one first")
 	case u == nil:
 		return nil
+	case u.ruleBytes() > RulesMax*resourceBytesMax:
+		return errcode.New(errcode.BadArgs, fmt.Sprintf("the names in the rules of user %s would be too long", name), "use patterns, such as group:shop->")
 	case len(u.Rules) > RulesMax:
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("user %s would have more than %d rules", name, RulesMax), "use patterns, such as topic:orders.>")
 	}
@@ -86,4 +89,11 @@ func (s *Set) CheckChange(name string, u *User) *errcode.Error {
 		}
 	}
 	return nil
+}
+
+func (u *User) ruleBytes() (n int) {
+	for _, r := range u.Rules {
+		n += len(r.On.Name)
+	}
+	return n
 }

@@ -32,11 +32,16 @@ func (r *Records) Redrive(off record.Offset, key uint64, from Copy, deleted bool
 	} else {
 		r.Reopen(off, key)
 	}
+	r.SetCopy(off, from)
+	return true
+}
+
+// SetCopy makes a record that is not done outlive its original.
+func (r *Records) SetCopy(off record.Offset, from Copy) {
 	if r.copies == nil {
 		r.copies = make(map[record.Offset]Copy)
 	}
 	r.copies[off] = from
-	return true
 }
 
 // revive opens a record that the position has passed.
@@ -46,8 +51,30 @@ func (r *Records) revive(off record.Offset, key uint64) {
 	}
 }
 
-// isPassed reports whether the position or the ranges above it include a record.
-func (r *Records) isPassed(off record.Offset) bool { return off < r.position || r.done.Contains(off) }
+// isPassed reports whether the position or the ranges above it include a record. They include all spare offsets.
+func (r *Records) isPassed(off record.Offset) bool {
+	return off < r.position || r.done.Contains(off) || IsSpare(off)
+}
+
+// Spare offsets stand for dead letters whose own offset belongs to another record now, or to a future one. They are just
+// below the highest offset that a reply subject can have.
+const (
+	spareCount = 1 << 32
+	spareFirst = 1<<42 - 2*spareCount
+)
+
+// IsSpare reports whether an offset is a result of Spare.
+func IsSpare(off record.Offset) bool { return off >= spareFirst && off < spareFirst+spareCount }
+
+// Spare returns an unused spare offset. It depends on the letter, so that a late acknowledgement meets no other one.
+func (r *Records) Spare(letter Copy) record.Offset {
+	const perPartition = 1 << 22
+	for n := record.Offset(letter.ID)*perPartition + letter.Offset; ; n++ {
+		if off := spareFirst + n%spareCount; r.State(off) == Done {
+			return off
+		}
+	}
+}
 
 // CopyOf returns the dead letter to read for a record, if the log that begins at start does not have the original.
 func (r *Records) CopyOf(off, start record.Offset) (Copy, bool) {

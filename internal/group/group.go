@@ -217,8 +217,13 @@ func (g *Group) Positions() []StoredPosition {
 	for p, at := range g.positions {
 		all = append(all, StoredPosition{Position{p, at.next}, at.topicID, at.skipped, at.note})
 	}
-	slices.SortFunc(all, func(a, b StoredPosition) int { return comparePartitions(a.Partition, b.Partition) })
+	SortPositions(all)
 	return all
+}
+
+// SortPositions orders positions by topic and partition.
+func SortPositions(all []StoredPosition) {
+	slices.SortFunc(all, func(a, b StoredPosition) int { return comparePartitions(a.Partition, b.Partition) })
 }
 
 // Put sets a position that no member owns, in any direction. A negative one removes it.
@@ -232,6 +237,15 @@ func (g *Group) Put(p StoredPosition) {
 		at.skipped = old.skipped + p.Skipped
 	}
 	g.positions[p.Partition] = at
+}
+
+// Revert sets a position to an earlier result of Stored.
+func (g *Group) Revert(p StoredPosition) {
+	if p.TopicID == "" {
+		delete(g.positions, p.Partition)
+		return
+	}
+	g.positions[p.Partition] = position{next: p.Next, topicID: p.TopicID, skipped: p.Skipped, note: p.Note}
 }
 
 // HasPositions reports whether the group has any position.

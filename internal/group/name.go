@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"unicode"
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -12,9 +13,11 @@ import (
 const (
 	// nameBytesMax limits the id of a member, and the name of a group in all versions.
 	nameBytesMax = 64
-	// longNameBytesMax limits the name of a group.
+	// plainKeyBytesMax limits the names that are part of their key in the metadata store.
 	// The metadata store allows keys of 1024 bytes, which have up to three for each byte.
-	longNameBytesMax = 330
+	plainKeyBytesMax = 330
+	// idBytesMax limits the name of a group before it is escaped.
+	idBytesMax = 1024
 )
 
 func isWord(s string) bool {
@@ -40,11 +43,11 @@ func CheckMemberID(id string) *errcode.Error {
 
 // CheckName returns an error unless name can be the name of a group: the result of QueueName or FromKafka.
 func CheckName(name string) *errcode.Error {
-	if name != "" && len(name) <= longNameBytesMax && FromKafka(ToKafka(name)) == name {
+	if id := ToKafka(name); id != "" && len(id) <= idBytesMax && FromKafka(id) == name {
 		return nil
 	}
 	return errcode.New(errcode.BadName, fmt.Sprintf("group name %q is not allowed", name[:min(len(name), nameBytesMax)]),
-		"use 1 to 330 of A-Z a-z 0-9 _ - and dots, such as billing, and %20 for a space; the group of SUB orders workers is orders:workers")
+		"use 1 to 1024 of A-Z a-z 0-9 _ - and dots, such as billing, and %20 for a space; the group of SUB orders workers is orders:workers")
 }
 
 func isQueueName(name string) bool {
@@ -103,4 +106,40 @@ func QueueName(pattern, queue string) string {
 		}
 	}
 	return string(name)
+}
+
+// IsLong reports whether the versions before level 7 refuse a valid name for its length.
+func IsLong(name string) bool { return len(name) > plainKeyBytesMax }
+
+// FromTyped returns the name of the group that a person means: by that name, or by the id that a Kafka program uses.
+func FromTyped(text string) string {
+	if CheckName(text) == nil {
+		return text
+	}
+	return FromKafka(text)
+}
+
+// FromScript works like FromTyped for a text with characters beyond ASCII. It leaves other texts, so that a slip in the
+// name of a new group or rule is refused.
+func FromScript(text string) string {
+	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return text
+	}
+	return FromTyped(text)
+}
+
+// Display returns a name with its letters in place of escapes, if it is then still one harmless word for a terminal and a
+// shell. FromTyped is its inverse.
+func Display(name string) string {
+	id := ToKafka(name)
+	needsEscape := func(r rune) bool {
+		if r <= unicode.MaxASCII {
+			return !isWordByte(byte(r)) && r != '.' && r != ':'
+		}
+		return r == unicode.ReplacementChar || !unicode.IsPrint(r)
+	}
+	if strings.ContainsFunc(id, needsEscape) || FromScript(id) != name {
+		return name
+	}
+	return id
 }

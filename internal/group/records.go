@@ -106,7 +106,9 @@ func (r *Records) SetRules(rules Rules) {
 }
 
 // Changed reports whether there is something to store.
-func (r *Records) Changed() bool { return len(r.unsaved) > 0 || len(r.retried) > 0 }
+func (r *Records) Changed() bool {
+	return len(r.unsaved) > 0 || len(r.retried) > 0 || len(r.uncopied) > 0
+}
 
 // Position returns the offset below which all records are done.
 func (r *Records) Position() record.Offset { return r.position }
@@ -394,6 +396,23 @@ func (r *Records) Terminate(off record.Offset, attempt int, cause string) bool {
 	return true
 }
 
+// TerminateWaiting works like Terminate for a record that waits for its next delivery.
+func (r *Records) TerminateWaiting(off record.Offset, cause string) bool {
+	o, _ := r.open.get(off)
+	if o.attempts == 0 || o.state == InFlight {
+		return false
+	}
+	r.unready(off)
+	r.fail(off, o, cause)
+	return true
+}
+
+// IsGivenUp reports whether a record is given up, and is not done yet.
+func (r *Records) IsGivenUp(off record.Offset) bool {
+	o, _ := r.open.get(off)
+	return o.state == InFlight && o.consumer == 0
+}
+
 // delivery returns a record that is in flight with this attempt.
 func (r *Records) delivery(off record.Offset, attempt int) (openRecord, bool) {
 	o, _ := r.open.get(off)
@@ -611,6 +630,9 @@ func (r *Records) close(off record.Offset) {
 }
 
 func (r *Records) finishRange(one Range) {
+	if IsSpare(one.From) {
+		return
+	}
 	r.done = r.done.Add(one)
 	r.unsaved = r.unsaved.Add(one)
 	r.advance()

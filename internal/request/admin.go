@@ -60,7 +60,7 @@ func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
 		return Offsets{at}, err
 	case line.Committed:
 		args = append(args, "", "")
-		return Committed{args[0], args[1]}, Count(cmd, 1, 2)
+		return Committed{GroupName(args[0], false), args[1]}, Count(cmd, 1, 2)
 	}
 	c := subcommand{verb: cmd.Verb}
 	if len(args) > 0 {

@@ -54,7 +54,18 @@ type Seek struct {
 	Force  bool              // although the group has members
 }
 
+// GroupName returns the group that the first argument of GROUP or COMMITTED stands for.
+func GroupName(text string, creates bool) string {
+	if creates {
+		return group.FromScript(text)
+	}
+	return group.FromTyped(text)
+}
+
 func (c subcommand) parseGroup() (any, *errcode.Error) {
+	if len(c.args) > 0 {
+		c.args[0] = GroupName(c.args[0], c.word == "CREATE")
+	}
 	switch c.word {
 	case "LIST":
 		return ListGroups{}, c.noArgs()
@@ -127,7 +138,7 @@ func parseSeek(args []string) (r Seek, _ *errcode.Error) {
 		case arg == "force=true":
 			r.Force = true
 		case strings.HasPrefix(arg, "from="):
-			r.From = arg[len("from="):]
+			r.From = group.FromTyped(arg[len("from="):])
 		default:
 			addr, err := ReadAddress([]byte(arg), false)
 			if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/words"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -59,18 +60,23 @@ func (d *Report) groups(ctx context.Context, c *trunkline.Client) {
 	var behind []*trunkline.GroupLag
 	for _, g := range groups {
 		members, d.group = members+g.Members, g.Name
+		name := g.Name
+		g.Name = group.Display(name)
+		if g.UnknownPartitions > 0 {
+			d.unknownLag(ctx, c, lagOf(name))
+		}
 		d.losses(ctx, c, &g)
 		if g.Lag == 0 {
 			continue
 		}
 		if g.Members == 0 {
-			if strings.HasPrefix(g.Name, bridgecmd.GroupPrefix) || d.expires(ctx, c, g.Name) { // the check of bridges covers theirs
+			if strings.HasPrefix(g.Name, bridgecmd.GroupPrefix) || d.expires(ctx, c, d.group) { // the check of bridges covers theirs
 				continue
 			}
 			d.Note("groups", "start its consumers; or, if nobody needs it, trunkline group rm "+g.Name, "%s has no members and a lag of %s", g.Name, words.Records(g.Lag))
 			continue
 		}
-		if lag := lagOf(g.Name); lag != nil && lag.LagSeconds > lagSecondsMax {
+		if lag := lagOf(name); lag != nil && lag.LagSeconds > lagSecondsMax {
 			behind = append(behind, lag)
 		}
 	}
@@ -81,6 +87,7 @@ func (d *Report) groups(ctx context.Context, c *trunkline.Client) {
 		if lag := lagOf(before.Name); lag != nil {
 			info, _ := c.GroupInfo(ctx, lag.Name) // without it, members have only ids
 			d.group = lag.Name
+			lag.Name = group.Display(lag.Name)
 			d.compareLag(before, lag, info)
 		}
 	}
@@ -93,14 +100,18 @@ func (d *Report) groups(ctx context.Context, c *trunkline.Client) {
 
 // losses reports the records that a group has not processed and does not deliver again.
 func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.Group) {
-	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, c, g.Name)) {
+	if g.Skipped > 0 && (g.Members > 0 || !d.expires(ctx, c, d.group)) {
 		d.Warn("groups", "trunkline group lag "+g.Name+" shows where; keep records longer there, or start more members. A seek resets the count",
 			"%s has skipped %s, deleted before it read them", g.Name, words.Records(g.Skipped))
+	}
+	if g.LettersExpireEarly {
+		d.Warn("groups", "raise retention.time of the topic that trunkline group info "+g.Name+" shows as dead_letter",
+			"the dead letters of %s have a shorter retention than their source, and its owner may not alter their topic", g.Name)
 	}
 	if g.GivenUp == 0 && (g.Lag == 0 || !strings.Contains(g.Name, ":")) {
 		return
 	}
-	info, err := c.GroupInfo(ctx, g.Name)
+	info, err := c.GroupInfo(ctx, d.group)
 	if err != nil || info.Records == nil { // it was deleted meanwhile
 		return
 	}
@@ -120,23 +131,60 @@ func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 			"%s has given up %s, and stores no dead letters", g.Name, words.Records(g.GivenUp))
 	default:
 		left, err := c.RedriveGroup(ctx, g.Name, true)
-		if !d.isForbidden("groups", err) && (err != nil || left.Records > 0) {
+		if !d.isForbidden("groups", err) && (err != nil || left.Records+left.Deleted > 0) {
 			d.Warn("groups", "read them with trunkline sub "+topic+"@earliest --exit; correct the cause; then trunkline group redrive "+g.Name,
 				"%s has given up %s; dead letters wait in %s", g.Name, words.Records(g.GivenUp), topic)
 		}
 	}
 }
 
-// describeMember returns the id of a member with its address and name, and the time in which it has committed nothing.
+// describeMember returns the id of a member with its address and name, and its idleClause.
 func describeMember(id string, info *trunkline.GroupInfo) (who, idle string) {
 	if info != nil {
 		for _, m := range info.MemberList {
 			if m.ID == id && m.Address != "" {
-				return fmt.Sprintf("%s (address %s, client %s)", id, m.Address, words.Name(m.ClientName)), words.Age(m.IdleSeconds)
+				return fmt.Sprintf("%s (address %s, client %s)", id, m.Address, words.Name(m.ClientName)), idleClause(m.IdleSeconds)
 			}
 		}
 	}
-	return id, lagPause.String()
+	return id, idleClause(lagPause.Seconds())
+}
+
+// idleClause returns for how long a member has committed nothing, or "" if that is unknown.
+func idleClause(seconds float64) string {
+	if seconds == 0 {
+		return ""
+	}
+	return " for " + words.Age(seconds)
+}
+
+// unknownLag reports the partitions whose lag is unknown, one for each cause and member. lag may be nil.
+func (d *Report) unknownLag(ctx context.Context, c *trunkline.Client, lag *trunkline.GroupLag) {
+	if lag == nil {
+		return
+	}
+	name := group.Display(lag.Name)
+	if i := slices.IndexFunc(lag.Partitions, func(p trunkline.GroupPartitionLag) bool { return p.Lag < 0 && p.Error != "" }); i >= 0 {
+		p := lag.Partitions[i]
+		d.Warn("groups", "trunkline topic info "+p.Topic+" shows why", "the lag of %s is unknown, because %s/%d is not available", name, p.Topic, p.Partition)
+	}
+	info, err := c.GroupInfo(ctx, lag.Name)
+	if err != nil { // it was deleted meanwhile
+		return
+	}
+	for _, m := range info.MemberList {
+		i := slices.IndexFunc(lag.Partitions, func(p trunkline.GroupPartitionLag) bool { return p.Member == m.ID && p.Lag < 0 && p.Error == "" })
+		if i < 0 {
+			continue
+		}
+		report := d.Note
+		if m.IdleSeconds == 0 || m.IdleSeconds > lagSecondsMax {
+			report = d.Warn
+		}
+		who, _ := describeMember(m.ID, info)
+		report("groups", "see whether that program is stuck; it may also have begun at the end, or keep its positions elsewhere",
+			"member %s of %s has no commit yet in %s/%d, which has records; its lag is unknown", who, name, lag.Partitions[i].Topic, lag.Partitions[i].Partition)
+	}
 }
 
 // unread reports the topics that add to the lag of a group although no member reads them.
@@ -172,7 +220,7 @@ func (d *Report) compareLag(before, now *trunkline.GroupLag, info *trunkline.Gro
 	for _, m := range now.MemberList {
 		if who, idle := describeMember(m.ID, info); m.Address != "" && m.InFlight > 0 && m.IdleSeconds > lagSecondsMax {
 			d.Warn("groups", "see whether that program is stuck; if it ends, other members get its records",
-				"member %s of %s has acknowledged nothing for %s, and has %s in flight", who, now.Name, idle, words.Records(int64(m.InFlight)))
+				"member %s of %s has acknowledged nothing%s, and has %s in flight", who, now.Name, idle, words.Records(int64(m.InFlight)))
 		}
 	}
 	type place struct {
@@ -197,7 +245,7 @@ func (d *Report) compareLag(before, now *trunkline.GroupLag, info *trunkline.Gro
 		}
 		who, since := describeMember(member, info)
 		d.Warn("groups", "see whether that program is stuck; if it ends, other members get its partitions",
-			"member %s of %s has committed nothing for %s, although records wait in %s", who, now.Name, since, where)
+			"member %s of %s has committed nothing%s, although records wait in %s", who, now.Name, since, where)
 	}
 	if len(d.findings) == found && now.Lag > before.Lag {
 		d.Warn("groups", "start more members, up to one per partition; trunkline group lag "+now.Name+" --watch shows the lag",

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/bridgecmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/words"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/typo"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
@@ -38,6 +39,7 @@ func (a *app) groupCommand() *cobra.Command {
 func (a *app) withGroup(do func(ctx context.Context, c *trunkline.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		return a.connected(func(ctx context.Context, c *trunkline.Client, _ []string) error {
+			args[0] = group.FromTyped(args[0])
 			return meantGroup(ctx, c, args[0], do(ctx, c, args))
 		})(cmd, args[1:]) // connected compares them with the names of topics
 	}
@@ -152,7 +154,7 @@ func (a *app) listGroups(ctx context.Context, c *trunkline.Client, _ []string) e
 	w := a.table()
 	w.row("GROUP", "MEMBERS", "PARTITIONS", "LAG")
 	for _, g := range groups {
-		w.row(g.Name, strconv.Itoa(g.Members), strconv.Itoa(g.Partitions), humanize.Comma(g.Lag))
+		w.row(group.Display(g.Name), strconv.Itoa(g.Members), strconv.Itoa(g.Partitions), partialLag(humanize.Comma, g.Lag, g.UnknownPartitions))
 	}
 	return w.flush()
 }
@@ -169,7 +171,7 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 	if g.Broker != nil {
 		at = fmt.Sprintf(", run by broker %d, the leader of %s", *g.Broker, g.Home)
 	}
-	fmt.Fprintf(a.out, "group %s, id %s%s\n", g.Name, g.ID, at)
+	fmt.Fprintf(a.out, "group %s, id %s%s\n", group.Display(g.Name), g.ID, at)
 	settings := a.table()
 	for _, key := range slices.Sorted(maps.Keys(g.Settings)) {
 		settings.row("  "+key, showSetting(key, g.Settings[key]))
@@ -182,10 +184,10 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 		state = "; partitions are moving to other members"
 	}
 	oldest := ""
-	if lag, err := c.GroupLag(ctx, g.Name); err == nil && lag.Lag > 0 { // the rest is useful without it
-		oldest = ", the oldest is " + words.Age(lag.LagSeconds) + " old"
+	if lag, err := c.GroupLag(ctx, g.Name); err == nil { // the rest is useful without it
+		oldest = oldestOf(lag)
 	}
-	fmt.Fprintf(a.out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, words.Records(g.Lag), oldest, state)
+	fmt.Fprintf(a.out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
 	if r := g.Records; r != nil {
 		fmt.Fprintf(a.out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
 		if !r.PausedUntil.IsZero() {
@@ -211,6 +213,8 @@ func (a *app) printMembers(all []trunkline.GroupMember) error {
 		}
 		if !m.LastCommit.IsZero() {
 			commit = words.Age(m.IdleSeconds) + " ago"
+		} else if m.IdleSeconds == 0 && m.Address != "" { // it has joined an earlier coordinator
+			commit = "unknown"
 		}
 		w.row("  "+m.ID, state, strconv.Itoa(m.Partitions), strings.Join(m.Topics, " "), cmp.Or(m.Address, "-"), words.Name(m.ClientName), commit)
 	}
@@ -241,7 +245,7 @@ func (a *app) redriveCommand() *cobra.Command {
 		}
 		fmt.Fprintf(a.out, text, done.Group, words.Records(int64(done.Records)))
 		if done.Deleted > 0 {
-			a.note("trunkline: records whose topic was deleted: %d; only their dead letters are left", done.Deleted)
+			a.note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again", done.Deleted)
 		}
 		return nil
 	})
@@ -313,7 +317,7 @@ func (a *app) deletePositions(ctx context.Context, c *trunkline.Client, name, to
 	loss := groupLossJSON{DryRun: f.dryRun, Group: name}
 	for _, p := range lag.Partitions {
 		if p.Topic == topic {
-			loss.Partitions, loss.Lag = loss.Partitions+1, loss.Lag+p.Lag
+			loss.Partitions, loss.Lag = loss.Partitions+1, loss.Lag+max(p.Lag, 0)
 		}
 	}
 	text := "would be deleted"
@@ -351,7 +355,7 @@ func (a *app) dryDeleteGroup(ctx context.Context, c *trunkline.Client, name stri
 	if a.json {
 		err = a.printJSON(groupLossJSON{true, g.Name, g.Members, g.Partitions, g.Lag})
 	} else {
-		_, err = fmt.Fprintf(a.out, "%s would be deleted; members: %d, positions that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, words.Records(g.Lag))
+		_, err = fmt.Fprintf(a.out, "%s would be deleted; members: %d, positions that would be lost: %d, lag: %s\n", name, g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions))
 	}
 	a.noteActive(g, force)
 	return err

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	"github.com/trunkline-mq/trunkline/clients/cli/words"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
@@ -53,7 +54,7 @@ func (a *app) lagCommand() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.watch { // for long: it outlives the server's restarts
 			return a.dialled(func(ctx context.Context, c *trunkline.Client, _ []string) error {
-				return meantGroup(ctx, c, args[0], a.watchLag(ctx, c, args[0], f.interval))
+				return meantGroup(ctx, c, args[0], a.watchLag(ctx, c, group.FromTyped(args[0]), f.interval))
 			})(cmd, nil)
 		}
 		return a.withGroup(a.showLag)(cmd, args)
@@ -115,11 +116,26 @@ func (a *app) refreshLag(lag *trunkline.GroupLag, redraw bool) error {
 
 // summary describes the lag of a group in one line.
 func summary(lag *trunkline.GroupLag) string {
-	text := lag.Name + ": lag " + words.Records(lag.Lag)
-	if lag.Lag > 0 {
-		text += ", the oldest is " + words.Age(lag.LagSeconds) + " old"
+	return group.Display(lag.Name) + ": lag " + partialLag(words.Records, lag.Lag, lag.UnknownPartitions) + oldestOf(lag)
+}
+
+// partialLag formats a lag that may lack some partitions.
+func partialLag(format func(int64) string, lag int64, unknownPartitions int) string {
+	switch {
+	case unknownPartitions == 0:
+		return format(lag)
+	case lag == 0:
+		return "unknown"
 	}
-	return text
+	return "at least " + format(lag)
+}
+
+// oldestOf returns a clause with the age of the oldest waiting record, if that is known.
+func oldestOf(lag *trunkline.GroupLag) string {
+	if lag.Lag == 0 || lag.LagSeconds < 0 {
+		return ""
+	}
+	return ", the oldest is " + words.Age(lag.LagSeconds) + " old"
 }
 
 func (a *app) printLag(lag *trunkline.GroupLag) error {
@@ -139,14 +155,22 @@ func (a *app) printLag(lag *trunkline.GroupLag) error {
 		case member == "":
 			member = "none"
 		}
+		position := "no commit yet"
+		if p.Offset >= 0 {
+			position = strconv.FormatInt(int64(p.Offset), 10)
+		}
+		records := "unknown"
+		if p.Lag >= 0 {
+			records = strconv.FormatInt(p.Lag, 10)
+		}
 		if p.Error != "" {
-			w.row(at, member, strconv.FormatInt(int64(p.Offset), 10), string(p.Error))
+			w.row(at, member, position, string(p.Error))
 			continue
 		}
-		if p.Lag > 0 {
+		if p.Lag > 0 && p.LagSeconds >= 0 {
 			oldest = words.Age(p.LagSeconds)
 		}
-		w.row(at, member, strconv.FormatInt(int64(p.Offset), 10), strconv.FormatInt(int64(p.HighWatermark), 10), strconv.FormatInt(p.Lag, 10), oldest, strconv.FormatInt(p.Skipped, 10))
+		w.row(at, member, position, strconv.FormatInt(int64(p.HighWatermark), 10), records, oldest, strconv.FormatInt(p.Skipped, 10))
 	}
 	return cmp.Or(w.flush(), a.printMembers(lag.MemberList))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/failover"
 	"github.com/trunkline-mq/trunkline/clients/cli/platform"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/typo"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -43,8 +44,6 @@ func checkGroupReading(group string, topics []address.Address, other bool) error
 		return nil
 	case topic == "" || queue == "":
 		return usage("%q is no queue group; write TOPIC:QUEUE, such as orders:workers", group)
-	case len(topics) > 1 || string(topics[0].Topic) != topic:
-		return usage("group %s reads only %s; write trunkline sub %s --group %s", group, topic, topic, group)
 	}
 	return nil
 }
@@ -72,7 +71,11 @@ const (
 )
 
 func (a *app) subGroup(cmd *cobra.Command, g groupReading) error {
+	g.group = group.FromScript(g.group)
 	read := func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		if err := g.checkQueueTopic(ctx, c); err != nil {
+			return err
+		}
 		if err := g.checkTopics(ctx, c); err != nil {
 			return err
 		}
@@ -209,6 +212,19 @@ func (g *groupReading) isDone(ctx context.Context, c *trunkline.Client, member *
 		return false, err
 	}
 	return g.isRead(ctx, c, slices.DeleteFunc(lag.Partitions, func(p trunkline.GroupPartitionLag) bool { return p.Member != member.MemberID() }))
+}
+
+// checkQueueTopic refuses other topics than that of a queue group. A group that shares partitions may have any name.
+func (g *groupReading) checkQueueTopic(ctx context.Context, c *trunkline.Client) error {
+	topic, _, scoped := strings.Cut(g.group, ":")
+	if !scoped || len(g.topics) == 1 && g.topics[0] == topic {
+		return nil
+	}
+	info, err := c.GroupInfo(ctx, g.group)
+	if errors.Is(err, trunkline.ErrNotFound) || err == nil && info.Settings["share"] == "records" {
+		return usage("group %s reads only %s; write trunkline sub %s --group %s", g.group, topic, topic, g.group)
+	}
+	return err
 }
 
 // checkQueue returns whether the members of a queue group acknowledge records, and whether they share records. If the
@@ -358,7 +374,7 @@ func (g *groupReading) isRead(ctx context.Context, c *trunkline.Client, lag []tr
 		switch {
 		case slices.Contains(offline, at):
 			unread = append(unread, at)
-		case p.Lag > 0:
+		case p.Lag != 0: // also if it is unknown
 			return false, nil
 		}
 	}

@@ -28,6 +28,9 @@ type Summary struct {
 	Skipped    int64  `json:"skipped,omitempty"`  // as in PartitionLag, in all partitions
 	Broker     *int32 `json:"broker,omitempty"`   // that runs the group; nil: there is no cluster
 	Home       string `json:"home,omitempty"`     // its partition of __groups, in a cluster
+
+	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
+	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
 }
 
 // Group describes a group.
@@ -70,7 +73,7 @@ type MemberInfo struct {
 	InFlight   int      `json:"in_flight,omitempty"` // records
 	Client
 	LastCommit  time.Time `json:"last_commit,omitzero"`   // or acknowledgement
-	IdleSeconds float64   `json:"idle_seconds,omitempty"` // since then, or since it has joined
+	IdleSeconds float64   `json:"idle_seconds,omitempty"` // since then, or since it has joined; 0: unknown
 }
 
 // Client identifies the program of a member.
@@ -86,9 +89,14 @@ type Lag struct {
 	LagSeconds float64        `json:"lag_seconds"`           // age of the oldest record that was not committed
 	Members    []MemberInfo   `json:"member_list,omitempty"` // with share=records, where partitions have no owners
 	Partitions []PartitionLag `json:"partitions"`
+
+	UnknownPartitions int `json:"unknown_partitions,omitempty"` // partitions whose lag is unknown, and is missing in Lag
 }
 
-// PartitionLag describes one partition of a group. Unknown offsets are -1.
+// Unknown stands for an offset, a lag or an age that is not known.
+const Unknown = -1
+
+// PartitionLag describes one partition of a group. Its offsets and lags may be Unknown.
 type PartitionLag struct {
 	Topic         string        `json:"topic"`
 	Partition     partition.ID  `json:"partition"`
@@ -136,7 +144,7 @@ type Redriven struct {
 	Group   string `json:"group"`
 	DryRun  bool   `json:"dry_run"`
 	Records int    `json:"records"` // that the group receives again
-	Deleted int    `json:"deleted"` // dead letters whose topic was deleted
+	Deleted int    `json:"deleted"` // dead letters that wait because their topic was deleted
 }
 
 // Restored lists the groups that continue at the positions of their checkpoints.

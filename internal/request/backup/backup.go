@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -31,6 +32,7 @@ type Topic struct {
 	Storage  string            `json:"storage"`
 	Settings map[string]string `json:"settings"` // without replicas, the topic is from a single server
 	Plan     partition.Plan    `json:"plan"`
+	Seal     group.Seal        `json:"seal,omitzero"`
 	Sample   []PlacedKey       `json:"sample,omitempty"` // answers of a called partitioner; empty if it did not answer
 	Stream   json.RawMessage   `json:"stream,omitempty"`
 	Logs     []Log             `json:"logs"` // by partition
@@ -104,6 +106,7 @@ type Group struct {
 	Settings  map[string]string `json:"settings,omitempty"`
 	Consumer  json.RawMessage   `json:"consumer,omitempty"`
 	Owner     string            `json:"owner,omitempty"`
+	Cluster   string            `json:"cluster,omitempty"`   // in which the references to owners are valid
 	Transient bool              `json:"transient,omitempty"` // it is deleted when it has no members and no positions
 	State     State             `json:"state"`
 }
@@ -116,6 +119,14 @@ type State struct {
 	Lost      int64      `json:"lost,omitempty"`
 	GivenUp   int64      `json:"given_up,omitempty"`
 	GivenUpAt int64      `json:"given_up_at,omitempty"`
+}
+
+// NeedsLevel7 reports whether a redriven record has a spare offset.
+func (s *State) NeedsLevel7() bool {
+	isSpare := func(pair [2]record.Offset) bool { return group.IsSpare(pair[0]) }
+	return slices.ContainsFunc(s.Positions, func(p Position) bool {
+		return slices.ContainsFunc(p.Copies, func(c Copies) bool { return slices.ContainsFunc(c.Offsets, isSpare) })
+	})
 }
 
 // Place is a partition of one topic, also among topics that had the same name.
@@ -133,6 +144,7 @@ type Position struct {
 	Done    [][2]record.Offset `json:"done,omitempty"`
 	Tried   [][4]int64         `json:"tried,omitempty"`
 	Copies  []Copies           `json:"copies,omitempty"`
+	Waiting group.Ranges       `json:"waiting,omitempty"` // in State.Redriven
 	// Metadata is from one of Kafka's clients. Its leader epoch is left out, because a restored log has other ones.
 	Metadata string `json:"metadata,omitempty"`
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -115,8 +116,9 @@ func (b *Broker) Trim(ctx context.Context, p *commitlog.Partition, off record.Of
 type Alteration struct {
 	// Settings changes the settings in place, or returns why it cannot. nil: no change.
 	Settings    func(s *setting.Topic) *errcode.Error
-	Partitioner string // empty: no change
-	Partitions  int32  // 0: no change
+	seal        group.Seal // ignored if the topic has another key
+	Partitioner string     // empty: no change
+	Partitions  int32      // 0: no change
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
 	AcceptReorder bool
 	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
@@ -202,6 +204,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	}
 	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Bridging.Flows = flows
+		if m.Seal.Key == "" || m.Seal.Key == a.seal.Key {
+			m.Seal = a.seal
+		}
 		if m.Settings, m.Plan = set.Text(), next.Plan; next.movesKeys {
 			m.Reference = next.reference
 		}

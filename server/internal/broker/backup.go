@@ -64,6 +64,7 @@ func (b *Broker) backupTopic(ctx context.Context, t *Topic) backup.Topic {
 	d := backup.Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Storage: t.Meta.Store(), Settings: t.Set.Text(), Plan: t.Meta.Plan, Stream: t.Meta.Stream,
 		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Bridging,
+		Seal: t.Meta.Seal,
 	}
 	if b.InCluster() {
 		d.Settings["replicas"] = strconv.Itoa(t.Set.Replicas)

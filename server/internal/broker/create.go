@@ -192,6 +192,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		return nil, err
 	}
 	meta.Plan, meta.Reference = first.Plan, first.reference
+	meta.Seal = b.firstSeal(&n)
 	if b.opt.Cluster != nil {
 		meta.State, meta.Maker = catalog.Creating, b.maker()
 		if err := b.assign(ctx, store, &meta); err != nil {

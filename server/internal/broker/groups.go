@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -123,4 +124,16 @@ func (b *Broker) AskGroups(ctx context.Context, broker int32, request, result an
 func (b *Broker) Reaches(broker int32) bool {
 	_, ok := b.reachable()[broker]
 	return ok || broker == b.ID()
+}
+
+// ReachesAll reports whether this broker is connected to all registered brokers of its cluster.
+func (b *Broker) ReachesAll() bool {
+	return !slices.ContainsFunc(b.opt.Cluster.View().Members, func(m Member) bool { return m.Registered && m.Down != nil && m.ID != b.ID() })
+}
+
+// YieldGroups hands a partition of GroupsTopic over to a broker with better connections, if that is possible now.
+func (b *Broker) YieldGroups(ctx context.Context, id partition.ID, broker int32) {
+	if t := b.LookupGroups(); t != nil {
+		b.opt.Cluster.Replicas().Yield(ctx, catalog.PartID{TopicID: t.Meta.ID, Partition: int(id)}, broker, "it cannot reach all running brokers")
+	}
 }

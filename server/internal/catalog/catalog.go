@@ -22,6 +22,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -59,6 +60,7 @@ type Topic struct {
 	Storage    string            `json:"storage,omitempty"`  // name of its store; see Store for empty
 	Adopt      bool              `json:"adopt,omitempty"`    // while creating: the directories are moved in
 	Stream     json.RawMessage   `json:"stream,omitempty"`   // configuration that JetStream's API has got; nil: the API did not create the topic
+	Seal       group.Seal        `json:"seal,omitzero"`
 	// Origin names the topic and the run of a backup that this topic was restored from; empty: none.
 	Origin string `json:"origin,omitempty"`
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only a restore sets it.

@@ -2,12 +2,14 @@ package catalog
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -22,14 +24,19 @@ type Group struct {
 	ID        string            `json:"id"` // 32 hex digits; differs after the group was deleted and created again
 	Settings  map[string]string `json:"settings,omitempty"`
 	Consumer  json.RawMessage   `json:"consumer,omitempty"`  // configuration that JetStream's API has got; nil: the API did not create the group
-	Owner     string            `json:"owner,omitempty"`     // the user whose rights dead letters need; empty: there were no users
+	Owner     string            `json:"owner,omitempty"`     // reference of the user whose rights dead letters need; empty: there were no users
 	Transient bool              `json:"transient,omitempty"` // one of Kafka's clients has created it, and it ends with its members and positions
+	TopicID   string            `json:"topic_id,omitempty"`  // with Consumer: of its stream; empty from earlier versions
+	Volatile  bool              `json:"-"`                   // neither the group nor its progress is stored
 	Version   metadata.Version  `json:"-"`
 }
 
 // key returns the group's key. Names of queue groups have bytes that keys cannot have, and dots: these are written as a dot
-// and two hex digits.
+// and two hex digits. A long name is replaced by its hash.
 func (g Group) key() string {
+	if group.IsLong(g.Name) {
+		return fmt.Sprintf("%slong.name-%x", groupsPrefix, sha256.Sum256([]byte(g.Name)))
+	}
 	key := []byte(groupsPrefix)
 	for i := range len(g.Name) {
 		switch c := g.Name[i]; {

@@ -123,7 +123,7 @@ func (s *sharing) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
 		return true
 	}
 	end, certain := s.group.coordinator.endBefore(log)
-	return off >= end && !certain
+	return off >= end && !certain && !group.IsSpare(off)
 }
 
 // applyDeferred refreshes the logs of deferred acknowledgements and applies these, until there are none.
@@ -162,7 +162,17 @@ func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 			s.changedLocked(p, now)
 		}
 	}
-	if a.Stored != nil {
+	mayGiveUp := known && s.group.sharesRecords() && (a.Kind == jetstream.Terminated || a.Kind == jetstream.Refused)
+	if mayGiveUp {
+		s.giveUpLocked(p, now)
+	}
+	switch {
+	case a.Stored == nil:
+	case mayGiveUp && p.records.IsGivenUp(a.Of.Offset):
+		s.awaitLetterLocked(p, a)
+	case mayGiveUp && a.Kind == jetstream.Terminated && a.Of.Run != s.group.coordinator.run && p.records.State(a.Of.Offset) != group.Done:
+		a.Stored(ErrMoved) // the record is delivered again
+	default:
 		s.waiting = append(s.waiting, a.Stored)
 		s.saveAt = now
 	}
@@ -316,7 +326,7 @@ func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, n
 	if a.Of.Run == s.group.coordinator.run && p.records.Attempts(off) == 0 {
 		return false // it was not delivered: the acknowledgement is for a group or topic of the same name that was deleted
 	}
-	return p.log != nil && off < p.log.HighWatermark() && p.records.Ack(off)
+	return p.log != nil && (off < p.log.HighWatermark() || group.IsSpare(off)) && p.records.Ack(off)
 }
 
 // stampLocked makes acknowledgements of earlier deliveries void, if the group was moved or the topic created again.

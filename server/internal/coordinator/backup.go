@@ -37,7 +37,7 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	if s := g.share; s != nil {
 		e.Lost, e.GivenUp, e.GivenUpAt, e.Redriven = s.lost, s.givenUp, s.givenUpAt, s.redriven
 	}
-	for _, p := range g.state.Positions() {
+	for _, p := range g.confirmedLocked() {
 		e.Positions = append(e.Positions, g.exportLocked(p))
 	}
 	state := recode[backup.State](e)
@@ -99,6 +99,11 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 			return result, fault
 		}
 	}
+	if from.State.NeedsLevel7() {
+		if fault := c.broker.PrepareLevel7(strayFeature); fault != nil {
+			return result, fault
+		}
+	}
 	g, _, fault := c.ensureGroup(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
 	if fault != nil {
 		return result, fault
@@ -155,7 +160,7 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 	s := g.share
 	for _, p := range positions {
 		if old := s.parts[p.Partition]; old != nil { // of a deleted topic
-			s.removeLocked(old)
+			s.removeWithTopicLocked(old)
 		}
 	}
 	state.Lost, state.GivenUp, state.GivenUpAt = max(s.lost, state.Lost), max(s.givenUp, state.GivenUp), max(s.givenUpAt, state.GivenUpAt)

@@ -56,7 +56,7 @@ const lastCheckpointTime = 3 * time.Second
 func (g *Group) hasChanged() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.changed
+	return g.changed && !g.meta.Volatile
 }
 
 // inherit marks a group as one of an earlier term, with its last checkpoint.
@@ -64,13 +64,14 @@ func (g *Group) inherit(last catalog.Checkpoint) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inherited, g.checkpointParts = true, last.Parts
+	g.inheritStreamLocked()
 	if g.coordinator.isReplicated() && !slices.Equal(g.copyPositionsLocked(), last.Positions) {
 		g.changed = true
 	}
 }
 
 func (g *Group) copyPositionsLocked() (all []catalog.Position) {
-	for _, p := range g.state.Positions() {
+	for _, p := range g.confirmedLocked() {
 		all = append(all, catalog.Position{Topic: p.Topic, TopicID: p.TopicID, Partition: p.ID, Next: p.Next})
 	}
 	return all
@@ -88,8 +89,8 @@ func (c *Coordinator) checkpoint(ctx context.Context) error {
 		copies := make([]*catalog.Checkpoint, len(groups))
 		for i, g := range groups {
 			g.mu.Lock()
-			g.changed = false
 			copies[i] = &catalog.Checkpoint{GroupID: g.meta.ID, Positions: g.copyPositionsLocked(), Parts: g.checkpointParts}
+			g.changed = len(g.commits) > 0
 			g.mu.Unlock()
 		}
 		err = catalog.SaveCheckpoints(ctx, store, copies...)

@@ -46,7 +46,6 @@ func (c *Coordinator) SetStreams(s Streams) { c.streams.Store(&s) }
 // apiConsumer is the part of sharing for JetStream's API.
 type apiConsumer struct {
 	consumer string          // name in the API; empty: the API has not created the group
-	volatile bool            // see QueueRequest
 	pushes   bool            // records are sent without requests
 	skip     group.Range     // offsets before the consumer's start that had no records when it was created
 	acksAll  bool            // an acknowledgement counts for the earlier records, too
@@ -69,6 +68,7 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 // prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would ignore.
 func (c *Coordinator) prepareConsumer(meta *catalog.Group) *errcode.Error {
 	switch a := newAPIConsumer(meta); {
+	case meta.Volatile:
 	case a.acksAll:
 		return c.broker.PrepareRemovals("ack_policy all")
 	case a.ends != nil:
@@ -184,8 +184,7 @@ func (s *sharing) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool 
 		cause += ": " + a.Reason
 	}
 	if !p.records.Terminate(off, attempt, cause) {
-		waits := attempt > 0 && p.records.State(off) != group.InFlight // for its next delivery
-		if s.consumer == "" || !waits || !p.records.Ack(off) {
+		if s.consumer == "" || !p.records.TerminateWaiting(off, cause) {
 			return false
 		}
 	}

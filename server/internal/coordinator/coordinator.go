@@ -28,6 +28,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
@@ -57,8 +58,9 @@ type Home interface {
 	PositionsOf(ctx context.Context, group string) ([]group.StoredPosition, *errcode.Error)
 	// ReadersChange calls the method of the coordinator that runs the topic's stream.
 	ReadersChange(ctx context.Context, topic string) *errcode.Error
-	// CheckLetters returns an error if the owner of a group may not store its dead letters in a topic.
-	CheckLetters(owner, group, topic string) *errcode.Error
+	// CheckLetters returns an error if the owner of a group may not store its dead letters in a topic. With alters, it
+	// must also be allowed to change the topic.
+	CheckLetters(owner, group, topic string, alters bool) *errcode.Error
 }
 
 // Coordinator runs the groups of one home, for one term. It is safe for concurrent use.
@@ -76,9 +78,9 @@ type Coordinator struct {
 	streams  atomic.Pointer[Streams] // nil: SetStreams was not called
 	unserved atomic.Bool             // a stored group is missing in groups
 
-	term      atomic.Pointer[term] // nil: it has not begun, or there is no cluster
-	replaced  chan struct{}        // see Replaced
-	refreshed sync.Map             // names of the partitions for which refreshLog has succeeded
+	term     atomic.Pointer[term] // nil: it has not begun, or there is no cluster
+	replaced chan struct{}        // see Replaced
+	seen     sync.Map             // a *seenLog for the name of each partition that refreshLog has seen
 
 	loading iolock.Mutex  // held while the groups are loaded or restored
 	loaded  chan struct{} // closed when all groups are known
@@ -202,6 +204,7 @@ func (c *Coordinator) loadLocked() error {
 	if err := c.load(); err != nil {
 		return err
 	}
+	c.acceptEarlierLetters()
 	close(c.loaded)
 	return nil
 }
@@ -291,7 +294,11 @@ func (c *Coordinator) find(ctx context.Context, name string) (*Group, *errcode.E
 	if err := c.checkRole(ctx); err != nil {
 		return nil, err
 	}
-	return c.lookup(ctx, name)
+	g, err := c.lookup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return g, g.checkStream(ctx)
 }
 
 // lookup returns a group that exists. It does not wait for other brokers.
@@ -304,7 +311,11 @@ func (c *Coordinator) lookup(ctx context.Context, name string) (*Group, *errcode
 	if g := c.groups[name]; g != nil {
 		return g, nil
 	}
-	return nil, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
+	return nil, errUnknown(name)
+}
+
+func errUnknown(name string) *errcode.Error {
+	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
 }
 
 // Create creates a group. It returns GROUP_EXISTS if one of that name exists. Its dead letters need the rights of owner.
@@ -339,7 +350,7 @@ func (c *Coordinator) beginNow(ctx context.Context, name string) {
 		}
 	}
 	if len(r.To) > 0 {
-		if _, err := c.Seek(ctx, r, time.Now().UnixMilli()); err != nil {
+		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), true); err != nil {
 			c.log.Warn("a new consumer group has no positions yet; its first member sets them", "group", name, "err", err)
 		}
 	}
@@ -355,30 +366,14 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	if g, err := c.find(ctx, name); err == nil || err.Code != errcode.UnknownGroup {
 		return g, false, err
 	}
-	store, err := c.confirmedStore(ctx)
-	if err != nil {
-		return nil, false, errcode.From(err, errcode.MetadataUnavailable)
-	}
-	if fault := c.prepareConsumer(&meta); fault != nil {
-		return nil, false, fault
-	}
-	if meta.Transient || group.IsExtended(name) {
-		if fault := c.broker.PrepareKafka("group " + name); fault != nil {
-			return nil, false, fault
-		}
-	}
-	if fault := c.claim(ctx, name); fault != nil {
-		return nil, false, fault
-	}
-	if topic, _, scoped := strings.Cut(name, ":"); scoped {
-		if fault := c.readersChange(ctx, topic); fault != nil {
-			return nil, false, fault
-		}
-	}
 	meta.ID = datadir.RandomID()
-	meta, err = catalog.CreateGroup(ctx, store, meta)
-	if err != nil && !errors.Is(err, catalog.ErrExists) {
-		return nil, false, metadataFailed(name, "created", err)
+	if meta.Consumer != nil {
+		meta.TopicID = c.streamID(name)
+		meta.Volatile = entry.ParseConsumer(meta.Consumer).IsVolatile()
+	}
+	meta, fault := c.register(ctx, meta)
+	if fault != nil {
+		return nil, false, fault
 	}
 	g, err := c.newGroup(meta)
 	if err != nil {
@@ -396,15 +391,60 @@ func (c *Coordinator) ensureGroup(ctx context.Context, meta catalog.Group) (_ *G
 	return g, true, nil
 }
 
-// claim prepares the creation of a group in this home.
-func (c *Coordinator) claim(ctx context.Context, name string) *errcode.Error {
-	c.mu.Lock()
-	first := len(c.groups) == 0
-	c.mu.Unlock()
-	if fault := c.home.Claim(ctx, name); fault != nil || !first {
-		return fault
+// register adds a group to the metadata store, unless it is volatile. It returns the stored one if there is one already.
+func (c *Coordinator) register(ctx context.Context, meta catalog.Group) (catalog.Group, *errcode.Error) {
+	if meta.Volatile {
+		return meta, c.claim(ctx, &meta)
 	}
-	return c.home.Announce(ctx)
+	store, err := c.confirmedStore(ctx)
+	if err != nil {
+		return meta, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	fault := c.prepareConsumer(&meta)
+	if fault == nil && (meta.Transient || group.IsExtended(meta.Name)) {
+		fault = c.broker.PrepareKafka("group " + meta.Name)
+	}
+	if fault == nil && meta.Settings["dead_letter"] != "" {
+		fault = c.broker.PrepareLetters()
+	}
+	if fault == nil && group.IsLong(meta.Name) {
+		fault = c.broker.PrepareLevel7("a group with such a long name")
+	}
+	if fault == nil {
+		fault = c.claim(ctx, &meta)
+	}
+	if fault != nil {
+		return meta, fault
+	}
+	meta, err = catalog.CreateGroup(ctx, store, meta)
+	if err != nil && !errors.Is(err, catalog.ErrExists) {
+		return meta, metadataFailed(meta.Name, "created", err)
+	}
+	return meta, nil
+}
+
+// claim prepares the creation of a group in this home.
+func (c *Coordinator) claim(ctx context.Context, meta *catalog.Group) *errcode.Error {
+	first := !c.hasStoredGroup()
+	fault := c.home.Claim(ctx, meta.Name)
+	if fault == nil && first && !meta.Volatile { // a consumer has the home of its stream, which is always asked
+		fault = c.home.Announce(ctx)
+	}
+	if topic, _, scoped := strings.Cut(meta.Name, ":"); scoped && fault == nil {
+		fault = c.readersChange(ctx, topic)
+	}
+	return fault
+}
+
+func (c *Coordinator) hasStoredGroup() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, g := range c.groups {
+		if !g.meta.Volatile {
+			return true
+		}
+	}
+	return false
 }
 
 // confirmedStore returns the metadata store for a change, see Confirm.
@@ -455,6 +495,9 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 		fault = g.checkAlterLocked(&set)
 	}
 	g.mu.Unlock()
+	if fault == nil && set.Records.DeadLetter != "" {
+		fault = c.broker.PrepareLetters()
+	}
 	if fault != nil {
 		return fault
 	}
@@ -466,14 +509,19 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	meta.Settings, meta.Owner, meta.Transient = set.Text(), cmp.Or(next.Owner, meta.Owner), false
 	if consumer != nil {
 		meta.Consumer = consumer
+		meta.TopicID = cmp.Or(meta.TopicID, c.streamID(name))
 	}
-	if meta, err = catalog.UpdateGroup(ctx, store, meta); err != nil {
+	if !meta.Volatile {
+		meta, err = catalog.UpdateGroup(ctx, store, meta)
+	}
+	if err != nil {
 		return metadataFailed(name, "changed", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.set.Records.Rules
 	g.meta.Settings, g.meta.Consumer, g.meta.Owner, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Owner, meta.Version, set
+	g.meta.TopicID = meta.TopicID
 	g.meta.Transient = false // the settings are worth keeping
 	if g.share != nil {
 		g.share.alterLocked(before)
@@ -498,11 +546,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 	if fault != nil {
 		return fault
 	}
-	store, err := c.confirmedStore(ctx)
-	if err != nil {
-		return errcode.From(err, errcode.MetadataUnavailable)
-	}
-	return g.delete(ctx, store, func() bool { return !force && len(g.members)+g.kafka.members() > 0 })
+	return g.delete(ctx, func() bool { return !force && len(g.members)+g.kafka.members() > 0 })
 }
 
 // leavingTime is how long a deletion waits for subscriptions that have ended.
@@ -526,7 +570,15 @@ func (g *Group) awaitLeaving() {
 }
 
 // delete deletes the group unless it is in use. inUse is called with the group locked.
-func (g *Group) delete(ctx context.Context, store metadata.Store, inUse func() bool) *errcode.Error {
+func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
+	var store metadata.Store
+	var err error
+	if !g.meta.Volatile {
+		store, err = g.coordinator.confirmedStore(ctx)
+	}
+	if err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
 	g.awaitLeaving()
 	if err := g.coordinator.readersChange(ctx, g.topicsRead()...); err != nil {
 		return err
@@ -545,8 +597,10 @@ func (g *Group) delete(ctx context.Context, store metadata.Store, inUse func() b
 	g.deleted = true // no new members
 	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.checkpointParts}
 	g.mu.Unlock()
-	err := catalog.DeleteGroup(ctx, store, meta)
-	if err == nil {
+	if !meta.Volatile {
+		err = catalog.DeleteGroup(ctx, store, meta)
+	}
+	if err == nil && !meta.Volatile {
 		if err := catalog.SaveCheckpoints(ctx, store, &positions); err != nil {
 			g.coordinator.log.Warn("the positions of a deleted consumer group remain in the metadata store", "group", meta.Name, "err", err)
 		}
@@ -614,12 +668,13 @@ func (c *Coordinator) watchTopics() {
 	gone := make(map[topicRef]bool) // topics that may be deleted
 	c.missing(gone, nil)
 	for {
+		fault := c.DeleteOrphans(c.ctx)
 		c.forget(gone)
 		for _, g := range c.all() {
 			g.keepLetters()
 		}
 		var retry <-chan time.Time
-		if len(gone) > 0 {
+		if len(gone) > 0 || fault != nil {
 			retry = time.After(forgetRetry)
 		}
 		select {

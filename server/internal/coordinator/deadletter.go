@@ -1,13 +1,10 @@
 package coordinator
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
@@ -29,6 +26,36 @@ type deadLetters struct {
 	failure  error           // of the last attempt to store them
 	redriven deadletter.Ends // up to where GROUP REDRIVE has read them
 	unsaved  bool            // redriven is not stored
+	reports  []report        // wait until their records are stored as dead letters; at most deferredMax
+}
+
+// report is a +TERM or a last -NAK whose client waits for an answer.
+type report struct {
+	part   *sharedPartition
+	offset record.Offset
+	stored func(*errcode.Error)
+}
+
+// awaitLetterLocked delays the answer to a report until the dead letter and the progress are stored.
+func (s *sharing) awaitLetterLocked(p *sharedPartition, a *Ack) {
+	if len(s.reports) < deferredMax {
+		s.reports = append(s.reports, report{p, a.Of.Offset, a.Stored})
+	}
+}
+
+// releaseReportsLocked lets the next entry answer the reports whose records are done.
+func (s *sharing) releaseReportsLocked() {
+	s.reports = slices.DeleteFunc(s.reports, func(r report) bool {
+		if r.part.records.State(r.offset) == group.Done {
+			s.waiting = append(s.waiting, r.stored)
+		}
+		return !r.part.records.IsGivenUp(r.offset)
+	})
+	if len(s.waiting) > 0 {
+		s.saveAt = time.Now()
+		s.startLocked()
+		s.signal()
+	}
 }
 
 // giveUpLocked ends the delivery of records that have failed too often. With a topic for dead letters they stay in
@@ -111,9 +138,11 @@ func (s *sharing) takeLetters() (all []deadLetter, failures []deadletter.Failed,
 		case box.Topic == "":
 			s.buriedLocked(l, time.Now())
 		default:
-			all, failures = append(all, l), append(failures, deadletter.Failed{Failure: l.Failure, Log: l.part.log, Copy: l.part.copyLocked(l.Offset)})
+			all = append(all, l)
+			failures = append(failures, deadletter.Failed{Failure: l.Failure, Log: l.part.log, Copy: l.part.records.Copies()[l.Offset], IsCopyOnly: l.part.copyLocked(l.Offset) != nil})
 		}
 	}
+	s.releaseReportsLocked()
 	if s.burying = len(all) > 0; !s.burying {
 		s.failure = nil
 	}
@@ -124,7 +153,9 @@ func (s *sharing) boxLocked() deadletter.Box {
 	g := s.group
 	box := deadletter.Box{Broker: g.coordinator.broker, Logger: g.coordinator.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter}
 	owner := g.meta.Owner
-	box.Check = func() *errcode.Error { return g.coordinator.home.CheckLetters(owner, box.Group, box.Topic) }
+	box.Check = func(alters bool) *errcode.Error {
+		return g.coordinator.home.CheckLetters(owner, box.Group, box.Topic, alters)
+	}
 	for _, p := range s.list {
 		if p.at.ID == 0 {
 			box.Sources = append(box.Sources, p.at.Topic)
@@ -155,86 +186,14 @@ func (p *sharedPartition) copyLocked(off record.Offset) *group.Copy {
 	return nil
 }
 
-// Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter
-// counts once. The change is stored when Redrive returns.
-func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (answer.Redriven, *errcode.Error) {
-	result := answer.Redriven{Group: name, DryRun: dryRun}
-	g, fault := c.find(ctx, name)
-	if fault != nil {
-		return result, fault
-	}
-	var scan deadletter.Scan
-	g.mu.Lock()
-	topic := g.set.Records.DeadLetter
-	had := topic == "" && g.share != nil && g.share.givenUp > 0
-	if topic != "" {
-		rules := g.set.Records.Rules
-		scan = deadletter.Scan{Box: g.share.boxLocked(), Ends: slices.Clone(g.share.redriven), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
-	}
-	g.mu.Unlock()
-	if had {
-		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has no topic for dead letters now, but has given up records", name),
-			"if it had a topic then, set dead_letter=<that topic> with GROUP ALTER, and try again; otherwise move back to them with GROUP SEEK")
-	}
-	if topic == "" {
-		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name), "set dead_letter=<topic> with GROUP ALTER before records fail")
-	}
-	if fault := scan.Read(ctx); fault != nil {
-		return result, fault
-	}
-	stored := make(chan *errcode.Error, 1)
-	g.share.redrive(ctx, &scan, &result, func(err *errcode.Error) { stored <- err })
-	if fault := <-stored; fault != nil || dryRun {
-		return result, fault
-	}
-	c.log.Info("a consumer group receives failed records again", "group", name, "records", result.Records, "deleted", result.Deleted)
-	return result, nil
-}
-
-// leaveTime is how long redrive waits for records to leave the group, because their dead letters were just stored.
-const leaveTime = time.Second
-
-// redrive makes the records of dead letters available again. done is called once, when this is stored.
-func (s *sharing) redrive(ctx context.Context, scan *deadletter.Scan, result *answer.Redriven, done func(*errcode.Error)) {
-	s.group.mu.Lock()
-	defer s.group.mu.Unlock()
-	inFlight := func(l deadletter.Letter) bool {
-		p := s.parts[l.Source]
-		return p != nil && p.records.State(l.Offset) == group.InFlight
-	}
-	for begin := time.Now(); slices.ContainsFunc(scan.Letters, inFlight) && time.Since(begin) < leaveTime && ctx.Err() == nil; {
-		s.group.mu.Unlock()
-		time.Sleep(10 * time.Millisecond)
-		s.group.mu.Lock()
-	}
-	counted := make(map[group.Position]bool) // a record may have several dead letters
-	for _, l := range scan.Letters {
-		p, at := s.parts[l.Source], group.Position{Partition: l.Source, Next: l.Offset}
-		if p != nil && l.Deleted && p.records.State(l.Offset) != group.Done && s.group.logOf(p) != nil { // after a seek
-			p.records.Trim(s.group.logOf(p).Log().Stats().LogStart)
-		}
-		switch {
-		case s.redriven.Next(l.At.TopicID, l.At.ID) > l.At.Offset, counted[at]: // another request was faster
-		case p != nil && p.records.State(l.Offset) == group.Done:
-			counted[at] = true
-			result.Records++
-			if !result.DryRun {
-				p.records.Redrive(l.Offset, l.Key, l.At, l.Deleted)
-				p.incomplete = true
-				s.changedLocked(p, time.Now())
-			}
-		case p == nil || l.Deleted && p.records.Copies()[l.Offset] == group.Copy{}:
-			result.Deleted++
+// acceptEarlierLetters calls the broker's method for all groups.
+func (c *Coordinator) acceptEarlierLetters() {
+	for _, g := range c.all() {
+		g.mu.Lock()
+		topic := g.set.Records.DeadLetter
+		g.mu.Unlock()
+		if err := c.broker.AcceptEarlierLetters(c.ctx, topic); err != nil {
+			c.log.Warn("a redrive may ignore the dead letters of an earlier version", "topic", topic, "err", err, "do", "correct the cause, and restart")
 		}
 	}
-	if result.DryRun {
-		done(nil)
-		return
-	}
-	for i, end := range scan.Ends {
-		scan.Ends[i].Next = max(end.Next, s.redriven.Next(end.TopicID, end.Partition))
-	}
-	s.redriven, s.unsaved = scan.Ends, true
-	s.saveLocked(done)
-	s.signal()
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
@@ -74,6 +75,11 @@ func (c *Coordinator) forget(all map[topicRef]bool) {
 		if !deleted {
 			continue
 		}
+		for name := range c.seen.Range {
+			if name.(storage.Partition).TopicID == ref.id {
+				c.seen.Delete(name)
+			}
+		}
 		for _, g := range c.all() {
 			g.forget(ref)
 		}
@@ -85,17 +91,23 @@ func (c *Coordinator) isDeleted(ref topicRef) (bool, error) {
 	if t := c.broker.Lookup([]byte(ref.name)); t != nil {
 		return t.Meta.ID != ref.id, nil
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, forgetTimeout)
+	id, err := c.storedTopicID(c.ctx, ref.name)
+	return err == nil && id != ref.id, err
+}
+
+// storedTopicID returns the id of a topic in the metadata store, or "" if it does not exist.
+func (c *Coordinator) storedTopicID(ctx context.Context, name string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
 	store, err := c.broker.Metadata(ctx)
 	if err != nil {
-		return false, err
+		return "", err
 	}
-	meta, err := catalog.Get(ctx, store, ref.name)
+	meta, err := catalog.Get(ctx, store, name)
 	if errors.Is(err, catalog.ErrUnknown) {
-		return true, nil
+		return "", nil
 	}
-	return err == nil && meta.ID != ref.id, err
+	return meta.ID, err
 }
 
 // DeletePositions removes the positions of a group in a topic that its members do not read. It is stored on return.
@@ -124,11 +136,18 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 	}
 	g.forgetPatternsLocked()
 	g.updateTopicsLocked(time.Now())
+	var removed []group.Position
+	for _, p := range positions {
+		if p.Topic == topic {
+			removed = append(removed, p.Position)
+		}
+	}
+	change := g.newCommitLocked(nil, removed)
 	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
 	g.changed = true
 	g.scheduleLocked(0) // it may expire now
 	stored := make(chan *errcode.Error, 1)
-	g.snapshotLocked(func(err *errcode.Error) { stored <- err })
+	g.snapshotLocked(g.trackLocked(change, func(err *errcode.Error) { stored <- err }))
 	g.mu.Unlock()
 	return <-stored
 }
@@ -136,6 +155,9 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 func (g *Group) forget(ref topicRef) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.meta.TopicID == ref.id { // the whole group is deleted, see checkStream
+		return
+	}
 	effects, _ := g.state.Step(time.Now(), group.Forget{Topic: ref.name, TopicID: ref.id}) // cannot fail
 	if len(effects) == 0 {
 		return
@@ -153,7 +175,7 @@ func (g *Group) forget(ref topicRef) {
 func (s *sharing) forgetLocked(ref topicRef) {
 	for _, p := range append([]*sharedPartition(nil), s.list...) {
 		if p.at.Topic == ref.name && p.topicID == ref.id {
-			s.removeLocked(p)
+			s.removeWithTopicLocked(p)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -47,14 +49,13 @@ type Group struct {
 	members  map[string]Member // those that are connected
 	sessions map[string]*session
 	patterns map[string][]string // of each member, also of those that have left last
-	storing  int                 // start positions that are being stored: members get no partitions meanwhile
-	unstored bool                // start positions could not be stored
 	timer    *time.Timer
 	next     time.Time // when timer fires; zero: it does not
 	idleFrom time.Time // when the last member left
 	deleted  bool
 	share    *sharing    // nil: members share partitions, and none was a queue subscription
 	kafka    *kafkaGroup // nil: none of Kafka's clients has used the group
+	writes
 	topicNews
 	starts
 	checkpointed
@@ -64,8 +65,8 @@ type Group struct {
 type session struct {
 	client            answer.Client
 	timeout           time.Duration
-	joined, committed time.Time             // committed is zero before the first commit
-	refusal           func() *errcode.Error // see Joiner; nil for a queue subscription
+	joined, committed time.Time                         // committed is zero before the first commit
+	refusal           func(isQueue bool) *errcode.Error // see Joiner; nil for a queue subscription
 }
 
 // checkpointed compares the group with its last checkpoint.
@@ -146,7 +147,7 @@ type Joiner struct {
 	answer.Client
 	User string // empty: there are no users
 	// Refusal returns an error if the client may not be a member. It is called with the group locked.
-	Refusal func() *errcode.Error
+	Refusal func(isQueue bool) *errcode.Error
 }
 
 // Join adds a client to a group, which is created if necessary. The client gets its first partitions after Start.
@@ -177,7 +178,7 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	case len(g.members) >= membersMax:
 		return nil, 0, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", name, len(g.members)), "use another group")
 	}
-	if err := from.Refusal(); err != nil { // Expel may have passed the group just now
+	if err := from.Refusal(g.isQueueLocked()); err != nil { // Expel may have passed the group just now
 		return nil, 0, err
 	}
 	if user := g.state.UserOf(r.Member); user != "" && from.User != "" && user != from.User {
@@ -201,17 +202,35 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	return &Membership{group: g, member: m, ID: r.Member}, g.state.Generation(), nil
 }
 
+// IsQueue reports whether a group serves a queue or consumer of the topic in its name.
+func (c *Coordinator) IsQueue(ctx context.Context, name string) (bool, *errcode.Error) {
+	g, err := c.lookup(ctx, name)
+	if err != nil {
+		return false, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.isQueueLocked(), nil
+}
+
+func (g *Group) isQueueLocked() bool {
+	pattern, _, scoped := strings.Cut(g.meta.Name, ":")
+	isOfPattern := func(p group.StoredPosition) bool { return address.Match(pattern, p.Topic) }
+	return scoped && (g.share != nil || g.set.Records.Explicit || slices.ContainsFunc(g.state.Positions(), isOfPattern))
+}
+
 // Expel ends the memberships of clients that have lost the permission since their Join. Kafka's members outlive their
 // connections, so refused decides about them by their user.
-func (c *Coordinator) Expel(refused func(user, group string) bool) {
+func (c *Coordinator) Expel(refused func(user, group string, isQueue bool) bool) {
 	for _, g := range c.all() {
 		g.mu.Lock()
+		isQueue := g.isQueueLocked()
 		if c.Runs() {
-			g.expelKafkaLocked(func(m *classic.Member) bool { return refused(m.User, g.meta.Name) })
+			g.expelKafkaLocked(func(m *classic.Member) bool { return refused(m.User, g.meta.Name, isQueue) })
 		}
 		for id, s := range g.sessions {
 			if m := g.members[id]; m != nil && s.refusal != nil && c.Runs() {
-				if err := s.refusal(); err != nil {
+				if err := s.refusal(isQueue); err != nil {
 					g.expelLocked(id, time.Now(), string(err.Code)+": "+err.What)
 					g.scheduleLocked(0)
 				}
@@ -324,12 +343,13 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 			g.runLocked(effects)
 		}
 	}
+	change := g.newCommitLocked(m, positions)
 	if _, err := g.state.Step(time.Now(), group.Commit{Member: m.ID, Generation: generation, Positions: positions}); err != nil {
 		done(g.state.Refusal(g.meta.Name, err))
 		return
 	}
 	g.sessions[m.ID].committed = time.Now()
-	g.saveLocked(group.Save{Positions: positions}, done)
+	g.saveLocked(group.Save{Positions: positions}, g.trackLocked(change, done))
 }
 
 // checkEnds returns an error if a position is beyond the end of its log. Otherwise it returns the start of each log

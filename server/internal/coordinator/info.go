@@ -3,6 +3,7 @@ package coordinator
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -34,7 +35,7 @@ func (c *Coordinator) List(ctx context.Context) (list []answer.Summary, _ *errco
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
-	all := c.all()
+	all := c.listed()
 	c.refreshLogs(ctx, all...)
 	for _, g := range all {
 		list = append(list, g.summary(ctx))
@@ -71,13 +72,23 @@ func (g *Group) summaryLocked() answer.Summary {
 		id := b.ID()
 		s.Broker, s.Home = &id, g.coordinator.address()
 	}
-	for _, p := range g.state.Positions() {
+	for _, p := range g.reportedLocked() {
 		lag, _ := g.partitionLag(p)
-		s.Partitions++
-		s.Lag, s.Skipped = s.Lag+lag.Lag, s.Skipped+lag.Skipped
+		if p.Next != answer.Unknown {
+			s.Partitions++
+		}
+		if lag.Lag == answer.Unknown {
+			s.UnknownPartitions++
+		}
+		s.Lag += max(lag.Lag, 0)
+		s.Skipped += lag.Skipped
 	}
 	if g.share != nil {
 		s.GivenUp = g.share.givenUp
+	}
+	if g.set.Records.DeadLetter != "" {
+		box := g.share.boxLocked()
+		s.LettersExpireEarly = box.ExpiresEarly() && box.Check(true) != nil
 	}
 	return s
 }
@@ -126,7 +137,7 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcod
 	}
 	c.refreshLogs(ctx, g)
 	g.mu.Lock()
-	positions := g.state.Positions()
+	positions := g.reportedLocked()
 	all := answer.Lag{Name: name, Partitions: make([]answer.PartitionLag, 0, len(positions))}
 	parts := make([]*commitlog.Partition, 0, len(positions))
 	for _, p := range positions {
@@ -140,15 +151,24 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcod
 	now := time.Now()
 	for i := range all.Partitions { // reads from disk
 		lag := &all.Partitions[i]
+		if lag.Lag == answer.Unknown {
+			lag.LagSeconds = answer.Unknown
+			all.UnknownPartitions++
+			continue
+		}
 		oldest, err := g.countFiltered(ctx, lag, parts[i])
 		if err != nil {
 			return all, cursor.ReadFailed(parts[i], err)
 		}
 		if lag.Lag > 0 && parts[i] != nil {
-			lag.LagSeconds = ageOf(ctx, parts[i], oldest, now).Seconds()
+			lag.LagSeconds = c.secondsWaited(ctx, parts[i], oldest, now)
 		}
 		all.Lag += lag.Lag
 		all.LagSeconds = max(all.LagSeconds, lag.LagSeconds)
+	}
+	lacksAge := func(p answer.PartitionLag) bool { return p.LagSeconds == answer.Unknown }
+	if all.LagSeconds == 0 && slices.ContainsFunc(all.Partitions, lacksAge) {
+		all.LagSeconds = answer.Unknown
 	}
 	return all, nil
 }
@@ -204,6 +224,9 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 	for _, g := range all {
 		g.mu.Lock()
 		positions := g.state.Positions()
+		if g.kafka.members() > 0 {
+			positions = g.reportedLocked()
+		}
 		g.mu.Unlock()
 		for _, p := range positions {
 			t := c.broker.Lookup([]byte(p.Topic))
@@ -213,6 +236,8 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 			seen[p.Partition] = true
 			if needsRefresh(t, p.ID) {
 				tasks.Go(func() error { c.refreshLog(ctx, t, p.ID); return nil })
+			} else if log, _ := t.Open(p.ID); log != nil && !log.NeedsRefresh() {
+				c.seenOf(log).note(log.HighWatermark(), time.Now())
 			}
 		}
 	}
@@ -223,12 +248,6 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
 	t := g.coordinator.broker.Lookup([]byte(p.Topic))
 	exists := t != nil && t.Meta.ID == p.TopicID && int32(p.ID) < t.Meta.Partitions
-	if exists {
-		if part, _ := t.Open(p.ID); part != nil {
-			g.resumeLocked(p.Partition, part)
-			p = g.state.Stored(p.Partition)
-		}
-	}
 	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: cmp.Or(g.state.Owner(p.Partition), g.kafka.owner(p.Partition)), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
@@ -240,7 +259,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	part, err := t.Open(p.ID)
-	if part == nil {
+	if part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.coordinator.seenOf(part).failed.Load() {
+		lag.Lag = answer.Unknown
 		lag.Error = errcode.StorageUnavailable
 		if err != nil {
 			lag.Error = err.Code
@@ -248,6 +268,12 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	lag.LogStart, lag.HighWatermark = part.Log().Stats().LogStart, part.HighWatermark()
+	if lag.Offset == answer.Unknown {
+		if lag.LogStart < lag.HighWatermark { // the client decides where it begins
+			lag.Lag = answer.Unknown
+		}
+		return lag, part
+	}
 	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
 	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)
@@ -260,13 +286,22 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	return lag, part
 }
 
-// ageOf returns the age of the record at an offset, or 0 if it cannot be read.
-func ageOf(ctx context.Context, p *commitlog.Partition, at record.Offset, now time.Time) time.Duration {
-	from := cursor.New(p, at)
-	defer from.Release()
-	var r record.Record
-	if _, ok, err := from.Record(ctx, p.HighWatermark(), &r); !ok || err != nil {
-		return 0
+// reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has none.
+func (g *Group) reportedLocked() []group.StoredPosition {
+	all := g.correctedLocked()
+	if g.kafka.members() == 0 {
+		return all
 	}
-	return max(now.Sub(time.UnixMilli(r.Timestamp)), 0)
+	missing := maps.Clone(g.kafka.owners)
+	for _, p := range all {
+		delete(missing, p.Partition)
+	}
+	for at := range missing {
+		t := g.coordinator.broker.Lookup([]byte(at.Topic))
+		if t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions && g.kafka.owner(at) != "" {
+			all = append(all, group.StoredPosition{Position: group.Position{Partition: at, Next: answer.Unknown}, TopicID: t.Meta.ID})
+		}
+	}
+	group.SortPositions(all)
+	return all
 }

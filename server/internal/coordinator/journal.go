@@ -136,13 +136,17 @@ func (j *journal) renew(ctx context.Context) error {
 	return err
 }
 
-// append stores an entry of a group after those before it. done is called once and must not block.
-func (j *journal) append(groupID string, e entry.Entry, done func(*errcode.Error)) {
-	j.coordinator.changes.Add(1)
-	j.enqueue(groupID, e, done)
+// store stores an entry after the earlier ones. done is called once, possibly before store returns, and must not block.
+func (g *Group) store(e entry.Entry, done func(*errcode.Error)) {
+	g.coordinator.changes.Add(1)
+	if g.meta.Volatile {
+		done(nil)
+		return
+	}
+	g.coordinator.journal.enqueue(g.meta.ID, e, done)
 }
 
-// enqueue works like append, but does not count as a change.
+// enqueue works like Group.store, but does not count as a change.
 func (j *journal) enqueue(groupID string, e entry.Entry, done func(*errcode.Error)) {
 	e.Version = entry.Version
 	value, err := json.Marshal(e)
@@ -203,6 +207,8 @@ func (j *journal) finish(q *queued, err *errcode.Error) {
 	switch {
 	case !open:
 		return
+	case err != nil && err.Code == errcode.StorageFull: // the log's advice is to trim its own topic
+		err = errcode.Wrap(err.Code, err, err.What, "add space, or trim a topic on that disk; trunkline doctor names the largest")
 	case err != nil:
 		j.coordinator.noteFailure(err)
 	case j.coordinator.ended() == ErrMoved: // the entry may depend on an earlier one that has failed
@@ -311,6 +317,9 @@ func (j *journal) snapshot() error {
 
 // snapshotLocked stores everything about the group.
 func (g *Group) snapshotLocked(done func(*errcode.Error)) {
+	for _, c := range g.commits {
+		c.inSnapshot = true
+	}
 	chunks, weight := make([][]entry.Position, 1), 0
 	for _, p := range g.state.Positions() {
 		if weight >= positionsPerEntry {
@@ -348,7 +357,7 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 			e.Part, e.Parts = part, parts
 		}
 		e.Positions = chunks[part-1]
-		g.coordinator.journal.append(g.meta.ID, e, one)
+		g.store(e, one)
 		e = entry.Entry{}
 	}
 }
@@ -367,7 +376,7 @@ func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
 			}
 		}
 	}
-	g.coordinator.journal.append(g.meta.ID, g.entryLocked(s.Positions, s.Members), done)
+	g.store(g.entryLocked(s.Positions, s.Members), done)
 }
 
 // holdLocked keeps partitions from being assigned until a change is stored. The caller passes the result to the

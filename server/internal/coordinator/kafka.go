@@ -110,7 +110,7 @@ func (g *Group) runKafkaLocked() {
 		g.coordinator.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", s.Record.Generation, "members", len(s.Record.Members), "protocol", "kafka")
 		e := g.entryLocked(nil, true)
 		e.Classic = k.saved
-		g.coordinator.journal.append(g.meta.ID, e, func(err *errcode.Error) {
+		g.store(e, func(err *errcode.Error) {
 			time.AfterFunc(0, func() { g.kafkaStored(s.Serial, err) }) // the journal must not wait for the group
 		})
 	}
@@ -284,7 +284,7 @@ func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaView, _ *errcod
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
-	for _, g := range c.all() {
+	for _, g := range c.listed() {
 		g.mu.Lock()
 		all = append(all, g.viewLocked())
 		g.mu.Unlock()

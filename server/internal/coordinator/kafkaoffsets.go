@@ -63,9 +63,15 @@ func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Err
 func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Error) {
 	var save group.Save
 	for _, p := range all {
-		g.takeElectionLocked(p.Partition) // the new position refers to the present log
+		save.Positions = append(save.Positions, p.Position)
+		g.followElectionLocked(p.Partition)
 		if log := g.openLog(p); log != nil {
 			g.resumeLocked(p.Partition, log)
+		}
+	}
+	change := g.newCommitLocked(nil, save.Positions)
+	for _, p := range all {
+		if log := g.openLog(p); log != nil {
 			start, old := log.Log().Stats().LogStart, g.state.Stored(p.Partition)
 			if old.Next < start && start <= p.Next {
 				p.Skipped = int64(start - old.Next)
@@ -73,9 +79,8 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 		}
 		delete(g.restored, p.Partition)
 		g.state.Put(p)
-		save.Positions = append(save.Positions, p.Position)
 	}
-	done := func(err *errcode.Error) { stored <- err }
+	done := g.trackLocked(change, func(err *errcode.Error) { stored <- err })
 	if !slices.ContainsFunc(all, func(p group.StoredPosition) bool { return p.Next < 0 }) {
 		g.saveLocked(save, done)
 		return
@@ -111,12 +116,17 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 		c.refreshLogs(ctx, g)
 		g.mu.Lock()
 	}
+	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
+}
+
+// correctedLocked works like confirmedLocked, but first moves the positions back whose records were lost.
+func (g *Group) correctedLocked() []group.StoredPosition {
 	for _, p := range g.state.Positions() {
 		if log := g.openLog(p); log != nil {
 			g.resumeLocked(p.Partition, log)
 		}
 	}
-	return g.state.Positions(), nil
+	return g.confirmedLocked()
 }
 
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to them.

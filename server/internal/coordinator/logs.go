@@ -20,9 +20,21 @@ import (
 
 // refreshLog opens a partition and brings its high watermark up to date. Requests for the partition report failures.
 func (c *Coordinator) refreshLog(ctx context.Context, t *broker.Topic, id partition.ID) {
-	if log, _ := t.Partition(id); log != nil && log.NeedsRefresh() && log.Refresh(ctx) == nil {
-		c.refreshed.Store(log.Name, true)
+	log, _ := t.Partition(id)
+	if log == nil {
+		return
 	}
+	seen := c.seenOf(log)
+	begin := time.Now()
+	if log.NeedsRefresh() {
+		fault := log.Refresh(ctx)
+		seen.failed.Store(fault != nil)
+		if fault != nil {
+			return
+		}
+		seen.refreshed.Store(true)
+	}
+	seen.note(log.HighWatermark(), begin)
 }
 
 // needsRefresh reports whether refreshLog has something to do.
@@ -56,7 +68,7 @@ func (c *Coordinator) refreshTopic(t *broker.Topic) {
 func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, certain bool) {
 	switch {
 	case log.NeedsRefresh():
-		_, certain = c.refreshed.Load(log.Name)
+		certain = c.seenOf(log).refreshed.Load()
 		return log.HighWatermark(), certain
 	case c.isReplicated(): // the groups may have run at another broker since the log was opened
 		return log.HighWatermark(), true

@@ -87,13 +87,20 @@ func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error)
 }
 
 func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
-	if s.volatile {
+	if s.group.meta.Volatile {
 		if done != nil {
 			s.group.coordinator.tasks.Go(func() { done(nil) }) // without the group's lock, as below
 		}
 		return
 	}
-	s.group.coordinator.journal.append(s.group.meta.ID, e, func(err *errcode.Error) {
+	parts := make([]*sharedPartition, len(e.Positions))
+	for i, p := range e.Positions {
+		parts[i] = s.parts[group.Partition{Topic: p.Topic, ID: p.Partition}]
+	}
+	s.group.store(e, func(err *errcode.Error) {
+		for i := 0; err == nil && i < len(parts); i++ {
+			parts[i].confirmed.Store(int64(e.Positions[i].Next))
+		}
 		if err != nil && s.group.coordinator.ended() != ErrMoved {
 			s.failed.Store(true)
 			s.signal()
@@ -164,10 +171,12 @@ func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
 }
 
 func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
-	return &sharedPartition{
+	p := &sharedPartition{
 		at: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
 		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
 	}
+	p.confirmed.Store(int64(from.Next))
+	return p
 }
 
 // moveLocked makes the group continue at the position that its state has for a partition.
@@ -259,7 +268,7 @@ func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
 			continue
 		}
 		if t := s.group.coordinator.broker.LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
-			s.removeLocked(p)
+			s.removeWithTopicLocked(p)
 		}
 	}
 }

@@ -74,7 +74,11 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 		return nil, false
 	}
 	g.resumeLocked(at, log) // the offsets of lost records are used again
+	replaced, isPending := g.replacedLocked()[at]
 	next, _ := g.state.Next(at)
+	if isPending {
+		next = min(next, replaced.Next)
+	}
 	if p := g.sharedLocked(t, at); p != nil {
 		if p.log == nil {
 			g.share.openLocked(p, log)
@@ -159,6 +163,9 @@ func (c *Coordinator) ReadersChange(ctx context.Context, topic string) *errcode.
 func (g *Group) topicsRead() (all []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.hasLostStreamLocked() {
+		return nil
+	}
 	for _, p := range g.state.Positions() {
 		all = append(all, p.Topic)
 	}

@@ -19,6 +19,11 @@ import (
 // Seek moves positions of a group and returns the old and new ones. It is stored when Seek returns. Relative
 // positions refer to nowMS.
 func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (answer.Moves, *errcode.Error) {
+	return c.seek(ctx, r, nowMS, false)
+}
+
+// seek works like Seek. With isNew, it sets the first positions of a group, and needs no storeAheadLocked.
+func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isNew bool) (answer.Moves, *errcode.Error) {
 	name := r.Name
 	moves := answer.Moves{Group: name, DryRun: r.DryRun, Moves: []answer.Move{}}
 	g, fault := c.find(ctx, name)
@@ -46,16 +51,17 @@ func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (an
 		g.mu.Unlock()
 		return moves, nil
 	}
-	if len(g.members)+g.kafka.members() > 0 && !r.Force {
-		defer g.mu.Unlock()
-		return moves, g.errActive()
+	if len(g.members)+g.state.Members()+g.kafka.members() > 0 && !r.Force {
+		fault = g.errActive()
+	} else if !isNew {
+		fault = g.storeAheadLocked(to, ids)
 	}
-	effects, err := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: r.Force})
-	if err != nil {
-		defer g.mu.Unlock()
-		return moves, g.errActive()
+	if fault != nil {
+		g.mu.Unlock()
+		return moves, fault
 	}
-	g.expelKafkaLocked(everyone) // they read positions only after they have joined
+	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
+	g.expelKafkaLocked(everyone)                                                                  // they read positions only after they have joined
 	if g.share != nil {
 		g.share.seekLocked(to)
 	}
@@ -68,11 +74,34 @@ func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (an
 		g.runLocked([]group.Effect{e})
 	}
 	g.mu.Unlock()
-	if fault := <-stored; fault != nil {
+	fault = <-stored
+	if fault != nil && !isNew {
+		fault = errcode.Wrap(errcode.StorageUnknown, fault, "the positions were moved, but a restart may undo that: "+fault.What, "try again")
+	}
+	if fault != nil {
 		return moves, fault
 	}
 	c.log.Info("positions of a consumer group were moved", "group", name, "partitions", len(to))
 	return moves, nil
+}
+
+// storeAheadLocked stores the positions of a seek before they take effect, because deliveries cannot be taken back. It
+// unlocks the group meanwhile. So other entries may follow, and the caller stores the positions again.
+func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string) *errcode.Error {
+	var e entry.Entry
+	for _, p := range to {
+		one := g.entryPosition(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic]})
+		one.Reset = true
+		if g.sharesRecords() && g.share.parts[p.Partition] != nil {
+			one.Moves = g.share.parts[p.Partition].moves + 1
+		}
+		e.Positions = append(e.Positions, one)
+	}
+	stored := make(chan *errcode.Error, 1)
+	g.store(e, func(err *errcode.Error) { stored <- err })
+	g.mu.Unlock()
+	defer g.mu.Lock()
+	return <-stored
 }
 
 // seekLocked makes the deliveries continue at new positions.
@@ -170,5 +199,5 @@ func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.state.Positions(), nil
+	return g.withoutPendingAcksLocked(g.confirmedLocked()), nil
 }

@@ -84,6 +84,7 @@ type sharedPartition struct {
 	stamp       int64                // generation in reply subjects
 	changed     bool                 // not stored
 	incomplete  bool                 // changes could not be stored: store everything
+	confirmed   atomic.Int64         // the position in the last entry that is stored
 	pausedUntil time.Time            // the log cannot be read, or the owner has asked for a pause
 	partitionOwner
 
@@ -195,7 +196,6 @@ type QueueRequest struct {
 	Pattern   string
 	Queue     string
 	MustExist bool // do not create the group
-	Volatile  bool // do not store the progress, because the group is not used after a restart of the server
 	// Existing has the ids of the topics that existed when the client subscribed. Others that match are read from their
 	// first record.
 	Existing []string
@@ -270,7 +270,6 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	if g.share == nil {
 		g.share, g.stale = newSharing(g), true
 	}
-	g.share.volatile = r.Volatile
 	m := g.share.addLocked(to)
 	first := len(g.members) == 0
 	if g.members == nil {
@@ -285,7 +284,7 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
-	m.confirming = (g.storing > 0 || g.unstored) && c.isReplicated()
+	m.confirming = (g.storing > 0 || g.unstored) && c.isReplicated() && !g.meta.Volatile
 	return m, nil
 }
 

@@ -60,7 +60,7 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if !created {
 		return errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
 	}
-	if _, err = c.Seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli()); err != nil {
+	if _, err = c.seek(ctx, request.Seek{Name: name, To: start}, time.Now().UnixMilli(), true); err != nil {
 		_ = c.Delete(context.WithoutCancel(ctx), name, true) // else it would begin elsewhere
 	}
 	return err
@@ -101,7 +101,12 @@ func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamCons
 	var all []StreamConsumer
 	for _, g := range c.all() {
 		if of, _, scoped := strings.Cut(g.meta.Name, ":"); scoped && (of == topic || topic == "") && g.sharesRecords() {
-			all = append(all, g.consumer())
+			switch err := g.checkStream(ctx); {
+			case err == nil:
+				all = append(all, g.consumer())
+			case err.Code != errcode.UnknownGroup && topic != "":
+				return nil, err
+			}
 		}
 	}
 	return all, nil

@@ -78,6 +78,10 @@ func (g *Group) tick() {
 	if g.storing > 0 {
 		return // the end of storing continues here
 	}
+	if g.awaitsCommitLocked() {
+		g.scheduleLocked(0)
+		return
+	}
 	if g.share != nil {
 		g.share.signal()
 		if g.share.consumer != "" {
@@ -147,13 +151,7 @@ func (g *Group) expireLocked(now time.Time) {
 		return !expires || g.meta.Transient && left > 0
 	}
 	c.tasks.Go(func() {
-		store, err := c.confirmedStore(c.ctx)
-		if err == nil {
-			if fault := g.delete(c.ctx, store, used); fault != nil { // not by name: that may be another group now
-				err = fault
-			}
-		}
-		if err != nil {
+		if err := g.delete(c.ctx, used); err != nil { // not by name: that may be another group now
 			c.log.Warn("inactive consumer group was not deleted; will retry", "group", name, "err", err)
 			g.mu.Lock()
 			defer g.mu.Unlock()
@@ -235,6 +233,9 @@ func (g *Group) readsLocked(name string) bool {
 	if name == g.set.Records.DeadLetter { // a pattern must not select the group's own dead letters
 		return false
 	}
+	if g.hasLostStreamLocked() {
+		return false
+	}
 	for _, patterns := range g.patterns {
 		if group.MatchesAny(patterns, name) {
 			return true
@@ -253,7 +254,7 @@ func (g *Group) updateTopicsLocked(now time.Time) {
 		for _, p := range patterns {
 			if address.HasWildcard(p) {
 				wildcard = true
-			} else if t := g.coordinator.broker.Lookup([]byte(p)); t != nil && !named[p] {
+			} else if t := g.coordinator.broker.Lookup([]byte(p)); t != nil && !named[p] && !g.hasLostStreamLocked() {
 				named[p] = true
 				found = append(found, t)
 			}
@@ -353,7 +354,7 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 			}
 			if !g.undecided[at] {
 				g.undecided[at] = true
-				g.coordinator.journal.append(g.meta.ID, entry.Entry{Undecided: g.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
+				g.store(entry.Entry{Undecided: g.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
 			}
 			g.noteTopicLocked(t.Meta.Name, startRetry)
 			continue

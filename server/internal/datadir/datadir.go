@@ -380,6 +380,13 @@ func (d *Dir) MarkUsers() error {
 	return err
 }
 
+// HasRaised reports whether Raise has reached a format.
+func (d *Dir) HasRaised(format int) bool {
+	d.marking.Lock()
+	defer d.marking.Unlock()
+	return d.lasting >= format
+}
+
 // Raise changes the format to FormatRemovals or a later one, unless it is higher.
 func (d *Dir) Raise(format int) error {
 	d.marking.Lock()

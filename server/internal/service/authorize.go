@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"strings"
 
@@ -129,19 +130,6 @@ func (c *Client) concealCollision(err *errcode.Error, name string) *errcode.Erro
 	return errcode.New(err.Code, fmt.Sprintf("the name or a subject of %s belongs to another topic", name), "choose another name, or other subjects")
 }
 
-// Owner returns the user whose rights apply at other brokers, and to what this one does later. It is empty while
-// there are no users.
-func (c *Client) Owner() string {
-	if c.svc.users.Load().IsEmpty() {
-		return ""
-	}
-	return c.User()
-}
-
-// ActingUser returns the user whose rights apply to what an Owner has set up. What is older than the first user has no
-// owner, and continues without limits.
-func ActingUser(owner string) string { return cmp.Or(owner, access.Local) }
-
 // written returns what a write to a topic's name reaches. Its records may carry any subject that the topic records.
 func written(name string, t *broker.Topic) []Resource {
 	all := []Resource{Topic(name)}
@@ -159,4 +147,29 @@ func groupAndTopics(name string) []Resource {
 		return []Resource{Topic(pattern), Group(name)}
 	}
 	return []Resource{Group(name)}
+}
+
+// memberNeeds returns what a member of a group consumes. A colon in the name means nothing unless a queue uses the group.
+func memberNeeds(name string, isQueue bool) []Resource {
+	if isQueue {
+		return groupAndTopics(name)
+	}
+	return []Resource{Group(name)}
+}
+
+// authorizeQueue checks the topic in the name of a group, if a queue or consumer of that topic uses the group. With
+// reserved, it also does for a group that does not exist: in our own protocol, such names are those of queues.
+func (c *Client) authorizeQueue(ctx context.Context, name string, reserved bool) *errcode.Error {
+	pattern, _, scoped := strings.Cut(name, ":")
+	if !scoped || c.May(Consume, Topic(pattern)) {
+		return nil
+	}
+	isQueue, err := c.coordinatorOf(name).IsQueue(ctx, name)
+	if err != nil && err.Code == errcode.UnknownGroup {
+		isQueue, err = reserved, nil
+	}
+	if !isQueue {
+		return err
+	}
+	return c.Authorize(Consume, Topic(pattern))
 }

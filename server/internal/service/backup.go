@@ -39,7 +39,7 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 	}
 	switch r.Word {
 	case "GROUP":
-		return c.svc.opt.Groups.Export(ctx, r.Group)
+		return c.exportGroup(ctx, r.Group)
 	case "TOPICS":
 		all, err := c.broker.BackupTopics(ctx, r.Cleaned)
 		return all, metadataError(err)
@@ -177,6 +177,9 @@ func (c *Client) restoreGroup(ctx context.Context, r *request.Restore) (result b
 		fault = group.CheckName(g.Name)
 	}
 	if fault == nil {
+		if g.Cluster != c.svc.ClusterID() {
+			translateOwners(&g, c.svc.users.Load().Adopt)
+		}
 		result, fault = c.svc.opt.Groups.Import(ctx, &g)
 		c.auditRestore(r, g.Name, fault)
 	}
@@ -242,6 +245,9 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 			if existing = newest.User(u.Name); existing != nil {
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
 			}
+			if u.ID != "" {
+				return u, c.broker.PrepareLevel7(userIDFeature)
+			}
 			return u, nil
 		})
 		switch {
@@ -249,14 +255,15 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 			result.Added++
 		case existing == nil:
 			return result, errcode.New(err.Code, fmt.Sprintf("user %s: %s", u.Name, err.What), err.Hint)
-		case !sameUser(existing, u):
+		case !sameUser(*existing, *u):
 			result.Kept = append(result.Kept, u.Name)
 		}
 	}
 	return result, nil
 }
 
-func sameUser(a, b *access.User) bool {
+func sameUser(a, b access.User) bool {
+	a.ID = b.ID
 	one, _ := json.Marshal(a) // texts and numbers: this cannot fail
 	other, _ := json.Marshal(b)
 	return bytes.Equal(one, other)

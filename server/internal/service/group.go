@@ -10,7 +10,9 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
 // Groups returns the groups that the client may describe.
@@ -78,10 +80,10 @@ func (c *Client) CreateGroup(ctx context.Context, r request.CreateGroup) *errcod
 	if err := c.Authorize(Create, Group(r.Name)); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.authorizeReading(r.Name), c.AuthorizeLetters(r.Name, r.Set.Records.DeadLetter)); err != nil {
+	if err := cmp.Or(c.authorizeReading(r.Name), c.AuthorizeNewLetters(r.Name, r.Set.Records.DeadLetter)); err != nil {
 		return err
 	}
-	return c.coordinatorOf(r.Name).Create(ctx, r.Name, c.Owner(), r.Set)
+	return c.coordinatorOf(r.Name).Create(ctx, r.Name, c.Reference(), r.Set)
 }
 
 // authorizeReading checks the topics in the name of a queue's group. The positions of such a group decide which records
@@ -100,9 +102,34 @@ func (c *Client) AuthorizeLetters(group, topic string) *errcode.Error {
 	return c.svc.checkLetters(c.Authorize, group, topic)
 }
 
-// letterRefusal returns the error for dead letters that the server may not store for an owner any more.
-func (s *Service) letterRefusal(owner, group, topic string) *errcode.Error {
-	return s.checkLetters(s.NewClient(ActingUser(owner), nil).refusal, group, topic)
+// AuthorizeNewLetters works like AuthorizeLetters for a new setting, which may raise the retention of the topic.
+func (c *Client) AuthorizeNewLetters(group, topic string) *errcode.Error {
+	if err := c.AuthorizeLetters(group, topic); err != nil || topic == "" {
+		return err
+	}
+	box := deadletter.Box{Broker: c.broker, Topic: topic}
+	pattern, _, _ := strings.Cut(group, ":")
+	for _, t := range c.broker.Topics() {
+		if address.Match(pattern, t.Meta.Name) {
+			box.Sources = append(box.Sources, t.Meta.Name)
+		}
+	}
+	if !box.ExpiresEarly() {
+		return nil
+	}
+	if err := c.Authorize(Alter, Topic(topic)); err != nil {
+		return errcode.New(err.Code, err.What+", whose retention.time is too short for dead_letter", "choose another topic, or "+err.Hint)
+	}
+	return nil
+}
+
+// letterRefusal implements roster.LetterCheck.
+func (s *Service) letterRefusal(owner, group, topic string, alters bool) *errcode.Error {
+	check := s.NewClient(s.ActingUser(owner), nil).refusal
+	if err := s.checkLetters(check, group, topic); err != nil || !alters {
+		return err
+	}
+	return check(Alter, Topic(topic))
 }
 
 func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, group, topic string) *errcode.Error {
@@ -127,7 +154,7 @@ func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 		return err
 	}
 	owner := "" // as before
-	err := cmp.Or(c.authorizeReading(r.Name), r.Settings.Apply(func(key, value string) *errcode.Error {
+	err := cmp.Or(c.authorizeQueue(ctx, r.Name, true), r.Settings.Apply(func(key, value string) *errcode.Error {
 		if key == "max_deliver" && value != "0" {
 			if value = c.impliedLetters(ctx, r.Name); value == "" {
 				return nil
@@ -135,8 +162,8 @@ func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 		} else if key != deadLetterKey {
 			return nil
 		}
-		owner = c.Owner()
-		return c.AuthorizeLetters(r.Name, value)
+		owner = c.Reference()
+		return c.AuthorizeNewLetters(r.Name, value)
 	}))
 	if err != nil {
 		return err

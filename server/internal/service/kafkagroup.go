@@ -50,11 +50,7 @@ func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errc
 
 // coordinating authorises a request and returns the coordinator of its group, or ErrMoved if another broker has that.
 func (c *Client) coordinating(ctx context.Context, action Action, name string) (*coordinator.Coordinator, *errcode.Error) {
-	needed := []Resource{Group(name)}
-	if action == Consume {
-		needed = groupAndTopics(name)
-	}
-	if err := cmp.Or(c.Authorize(action, needed...), group.CheckName(name)); err != nil {
+	if err := cmp.Or(c.Authorize(action, Group(name)), group.CheckName(name)); err != nil {
 		return nil, err
 	}
 	home, err := c.svc.opt.Groups.Find(ctx, name, false)
@@ -64,7 +60,10 @@ func (c *Client) coordinating(ctx context.Context, action Action, name string) (
 	if !c.leads(home) {
 		return nil, ErrMoved
 	}
-	return home.Current(), nil
+	if action == Consume {
+		err = c.authorizeQueue(ctx, name, false)
+	}
+	return home.Current(), err
 }
 
 func (c *Client) leads(home *Home) bool {
@@ -88,7 +87,7 @@ func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (cl
 	if err != nil {
 		return classic.Answer{}, err
 	}
-	j.User, j.Address, j.Client = c.Owner(), c.Address(), printable(j.Client)
+	j.User, j.Address, j.Client = c.Reference(), c.Address(), printable(j.Client)
 	id := datadir.RandomID()
 	j.FreshID = fmt.Sprintf("%s-%s-%s-%s-%s-%s", printable(cmp.Or(j.Instance, j.Client)), id[:8], id[8:12], id[12:16], id[16:20], id[20:])
 	if j.Type == classic.Consumer && len(j.Protocols) > 0 {
@@ -98,7 +97,7 @@ func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (cl
 		})
 	}
 	a, err := at.JoinKafka(ctx, name, j)
-	return a, cmp.Or(c.refusal(Consume, groupAndTopics(name)...), err) // the rules may have changed meanwhile
+	return a, cmp.Or(c.refusal(Consume, Group(name)), c.authorizeQueue(ctx, name, false), err) // the rules may have changed meanwhile
 }
 
 // SyncGroup returns a member's assignment. It waits for the leader until ctx ends.

@@ -46,18 +46,21 @@ var ErrMoved = coordinator.ErrMoved
 
 // Join makes the client a member of a group, and creates the group if necessary. Events follow after Membership.Start.
 func (c *Client) Join(ctx context.Context, r request.Join, from answer.Client, m Member) (*Membership, group.Generation, *errcode.Error) {
-	needed := joined(r.Group, r.Patterns)
-	if err := c.Authorize(Consume, needed...); err != nil {
+	if err := c.Authorize(Consume, joined(r, false)...); err != nil {
 		return nil, 0, err
 	}
-	who := coordinator.Joiner{Client: from, User: c.Owner(), Refusal: func() *errcode.Error { return c.refusal(Consume, needed...) }}
+	if err := c.authorizeQueue(ctx, r.Group, true); err != nil {
+		return nil, 0, err
+	}
+	refusal := func(isQueue bool) *errcode.Error { return c.refusal(Consume, joined(r, isQueue)...) }
+	who := coordinator.Joiner{Client: from, User: c.Reference(), Refusal: refusal}
 	return c.coordinatorOf(r.Group).Join(ctx, r, who, m)
 }
 
 // joined returns what a member consumes.
-func joined(name string, patterns []string) []Resource {
-	all := groupAndTopics(name)
-	for _, pattern := range patterns {
+func joined(r request.Join, isQueue bool) []Resource {
+	all := memberNeeds(r.Group, isQueue)
+	for _, pattern := range r.Patterns {
 		all = append(all, Topic(pattern))
 	}
 	return all

@@ -80,21 +80,21 @@ func (c *Client) ProducerID(args [][]byte) (string, *errcode.Error) {
 	if !c.May(Produce, Topic(access.InboxPrefix+">")) {
 		return "", access.ErrNoLogin
 	}
-	granted, err := sequence.GrantTo(c.Owner(), args, rand.Uint64()) // the generator is seeded by the operating system
+	granted, err := sequence.GrantTo(c.Reference(), args, rand.Uint64()) // the generator is seeded by the operating system
 	return granted, cmp.Or(err, c.broker.CheckIdempotence())
 }
 
 // NewProducerID returns an id as PRODUCERID does without arguments.
 func (c *Client) NewProducerID() (int64, *errcode.Error) {
 	_, err := c.ProducerID(nil)
-	return sequence.NewID(c.Owner(), rand.Uint64()), err
+	return sequence.NewID(c.Reference(), rand.Uint64()), err
 }
 
 // checkProducer refuses the producer id of another user. With it, a client could fence that producer, or make its
 // batches look like duplicates.
 func (c *Client) checkProducer(id int64) *errcode.Error {
 	if id != c.routes.producerID {
-		if err := sequence.CheckOwner(c.Owner(), id); err != nil {
+		if err := sequence.CheckOwner(c.Reference(), id); err != nil {
 			return err
 		}
 		c.routes.producerID = id

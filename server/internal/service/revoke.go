@@ -51,8 +51,8 @@ func (s *Service) SetAccess(users *access.Set) {
 	}
 	if s.opt.Groups != nil {
 		for _, home := range s.opt.Groups.Homes() {
-			home.Current().Expel(func(user, name string) bool {
-				return s.Refusal(ActingUser(user), Consume, groupAndTopics(name)...) != nil
+			home.Current().Expel(func(user, name string, isQueue bool) bool {
+				return s.Refusal(s.ActingUser(user), Consume, memberNeeds(name, isQueue)...) != nil
 			})
 		}
 	}

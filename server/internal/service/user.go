@@ -129,7 +129,7 @@ func (c *Client) PutUser(ctx context.Context, r request.PutUser) (d answer.User,
 		case r.Add && err == nil:
 			err = errcode.New(errcode.UserExists, fmt.Sprintf("user %s exists", r.Name), "change it with trunkline user passwd or alter, where --token makes a new token")
 		case r.Add:
-			u, err = &access.User{Name: r.Name}, c.checkFirstUser(users, r.Name)
+			u, err = c.newUser(users, r.Name)
 		}
 		if err != nil {
 			return nil, err

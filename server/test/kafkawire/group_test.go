@@ -104,6 +104,25 @@ func TestGroupChangesItsProtocolAndKeepsItsPositions(t *testing.T) {
 	}
 }
 
+func TestLagIsUnknownBeforeTheFirstCommit(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	do(t, s, "TOPIC CREATE orders")
+	fillTopic(t, s.Kafka, "orders", 1, 3)
+	poll(t, newMember(t, s.Kafka, "订单服务"), 3)
+	shell(t, s, "trunkline group lag 订单服务 | tr -s ' '", "订单服务: lag unknown…orders/0 … no commit yet 3 unknown")
+	shell(t, s, "trunkline doctor", "of 订单服务 has no commit yet in orders/0")
+	for path, want := range map[string]string{"/groups/订单服务": "no commit yet", "/v1/groups/订单服务/lag": `"offset":-1`, "/metrics": "group_lag_unknown_partitions{"} {
+		res, err := http.Get("http://" + s.HTTP + path)
+		must(t, err)
+		page, _ := io.ReadAll(res.Body)
+		must(t, res.Body.Close())
+		if !strings.Contains(string(page), want) || strings.Contains(string(page), "group_lag_records{") {
+			t.Errorf("%s lacks %s, or has a lag", path, want)
+		}
+	}
+}
+
 func TestMembersShareThePartitions(t *testing.T) {
 	t.Parallel()
 	s := start(t)

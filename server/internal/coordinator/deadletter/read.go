@@ -1,10 +1,12 @@
 package deadletter
 
 import (
-	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"math"
 	"slices"
+	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -36,83 +38,110 @@ func Open(ctx context.Context, b *broker.Broker, at group.Copy) (*commitlog.Part
 	return log, nil
 }
 
-// Strip makes a dead letter the record that it was made of.
-func Strip(r *record.Record) {
-	for i, h := range slices.Backward(r.Headers) {
-		if string(h.Key) == group.HeaderCause {
-			r.Headers = r.Headers[:i]
-			return
-		}
-	}
-}
+// Original is the state of the record that a letter was made of.
+type Original uint8
 
-// End is the offset up to which the dead letters of one partition were read. It is stored as JSON.
-type End struct {
-	Topic     string        `json:"topic"`
-	Partition partition.ID  `json:"partition"`
-	TopicID   string        `json:"id"`
-	Next      record.Offset `json:"next"`
-}
-
-// Ends has one End for each partition.
-type Ends []End
-
-// Next returns the offset from which the dead letters of a partition are read.
-func (all Ends) Next(topicID string, id partition.ID) record.Offset {
-	for _, e := range all {
-		if e.TopicID == topicID && e.Partition == id {
-			return e.Next
-		}
-	}
-	return 0
-}
+// The states of an original.
+const (
+	Present Original = iota
+	Deleted          // its offset has no record
+	Foreign          // it was in another log, so its offset means nothing
+)
 
 // Letter is a dead letter that was read.
 type Letter struct {
-	At      group.Copy
-	Source  group.Partition
-	Offset  record.Offset // in Source
-	Key     uint64        // hash of the key
-	Deleted bool          // Source does not have the record any more
+	At           group.Copy
+	Source       group.Partition
+	Offset       record.Offset // in Source
+	Key          uint64        // hash of the key
+	Record       Digest        // equal for the letters of one record
+	Original     Original
+	ComparedWith string // id of the topic to which Original refers; empty: there is none
+
+	id string // see Origin
 }
 
 // Scan collects the dead letters of a group.
 type Scan struct {
 	Box
 	Hash    func(*record.Record) uint64 // for Letter.Key
-	Ends    Ends
+	Ends    Ends                        // of the earlier redrives
 	Letters []Letter
+
+	reached Ends
 }
 
-// Read adds the dead letters after Ends to Letters, and moves Ends.
+// Read sets Letters to those that were not redriven.
 func (s *Scan) Read(ctx context.Context) *errcode.Error {
 	t := s.Broker.Lookup([]byte(s.Topic))
 	if t == nil {
 		return nil // it is created with the first dead letter
 	}
+	logs := make([]*commitlog.Partition, t.Meta.Partitions)
 	for id := range partition.ID(t.Meta.Partitions) {
-		p, fault := t.Partition(id)
-		if fault == nil {
-			fault = p.Refresh(ctx)
-		}
+		p, fault := refreshed(ctx, t, id)
 		if fault != nil {
 			return fault
 		}
-		end := End{s.Topic, id, t.Meta.ID, max(s.Ends.Next(t.Meta.ID, id), p.Log().Stats().LogStart)}
-		if fault := s.readPartition(ctx, p, &end); fault != nil {
+		logs[id] = p
+		end := s.Ends.find(t.Meta.ID, id)
+		next := max(end.Next, p.HighWatermark())
+		fault = s.each(ctx, t, p, slices.Clone(end.Waiting).Add(group.Range{From: end.Next, To: next}), s.add)
+		if fault != nil {
 			return fault
 		}
-		s.Ends = append(slices.DeleteFunc(s.Ends, func(e End) bool { return e.Topic == s.Topic && e.Partition == id }), end)
+		s.reached = append(s.reached, End{Topic: s.Topic, Partition: id, TopicID: t.Meta.ID, Next: next})
 	}
+	return s.dropCopies(ctx, t, logs)
+}
+
+func refreshed(ctx context.Context, t *broker.Topic, id partition.ID) (*commitlog.Partition, *errcode.Error) {
+	p, fault := t.Partition(id)
+	if fault != nil {
+		return nil, fault
+	}
+	return p, p.Refresh(ctx)
+}
+
+// dropCopies removes the letters that a client has copied from redriven ones, together with their signatures.
+func (s *Scan) dropCopies(ctx context.Context, t *broker.Topic, logs []*commitlog.Partition) *errcode.Error {
+	isCopy := make(map[string]bool) // by id
+	for _, l := range s.Letters {
+		if l.id != "" && l.At.Offset >= s.Ends.Next(t.Meta.ID, l.At.ID) {
+			isCopy[l.id] = false
+		}
+	}
+	if len(isCopy) == 0 {
+		return nil
+	}
+	mark := func(_ context.Context, _ *record.Record, _ group.Copy, origin Origin) *errcode.Error {
+		if _, ok := isCopy[origin.id]; ok {
+			isCopy[origin.id] = true
+		}
+		return nil
+	}
+	for _, p := range logs {
+		if fault := s.each(ctx, t, p, group.Ranges{{To: s.Ends.Next(t.Meta.ID, p.Name.ID)}}, mark); fault != nil {
+			return fault
+		}
+	}
+	s.Letters = slices.DeleteFunc(s.Letters, func(l Letter) bool { return isCopy[l.id] && l.At.Offset >= s.Ends.Next(t.Meta.ID, l.At.ID) })
 	return nil
 }
 
-func (s *Scan) readPartition(ctx context.Context, p *commitlog.Partition, end *End) *errcode.Error {
-	from := cursor.New(p, end.Next)
+// visitor gets a letter, which is valid during the call.
+type visitor func(context.Context, *record.Record, group.Copy, Origin) *errcode.Error
+
+// each visits the group's letters at some offsets.
+func (s *Scan) each(ctx context.Context, t *broker.Topic, p *commitlog.Partition, offsets group.Ranges, visit visitor) *errcode.Error {
+	if len(offsets) == 0 {
+		return nil
+	}
+	from := cursor.New(p, max(offsets[0].From, p.Log().LogStart()))
 	defer from.Release()
 	var rec record.Record
-	for last := p.HighWatermark(); ; {
-		off, ok, err := from.Record(ctx, last, &rec)
+	for end := min(offsets[len(offsets)-1].To, p.HighWatermark()); from.Offset() < end; {
+		off, ok, err := from.Record(ctx, p.HighWatermark(), &rec)
 		var damage *logdir.CorruptError
 		switch {
 		case errors.As(err, &damage):
@@ -121,67 +150,78 @@ func (s *Scan) readPartition(ctx context.Context, p *commitlog.Partition, end *E
 		case err != nil:
 			return cursor.ReadFailed(p, err)
 		case !ok:
-			end.Next = max(end.Next, last)
 			return nil
+		case !offsets.Contains(off) || lastHeader(&rec, group.HeaderGroup) != s.Group:
+			continue
 		}
-		at := group.Copy{Partition: group.Partition{Topic: end.Topic, ID: end.Partition}, TopicID: end.TopicID, Offset: off}
-		if fault := s.add(ctx, &rec, at); fault != nil {
+		origin, isLetter := Parse(t, p.Name.ID, off, &rec)
+		if !isLetter {
+			continue
+		}
+		at := group.Copy{Partition: group.Partition{Topic: s.Topic, ID: p.Name.ID}, TopicID: t.Meta.ID, Offset: off}
+		if fault := visit(ctx, &rec, at, origin); fault != nil {
 			return fault
 		}
 	}
+	return nil
 }
 
-// add adds a dead letter if it is the group's.
-func (s *Scan) add(ctx context.Context, rec *record.Record, at group.Copy) *errcode.Error {
-	if lastHeader(rec, group.HeaderGroup) != s.Group {
-		return nil
-	}
-	addr, err := address.Parse([]byte(lastHeader(rec, group.HeaderSource)))
+func (s *Scan) add(ctx context.Context, rec *record.Record, at group.Copy, origin Origin) (fault *errcode.Error) {
+	addr, err := address.Parse([]byte(origin.Address))
 	if err != nil || addr.Partition == partition.None || addr.Position.Kind != address.Offset {
 		return nil // not written by this server
 	}
-	l := Letter{At: at, Source: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Offset: record.Offset(addr.Position.N), Key: s.Hash(rec)}
-	exists, fault := s.exists(ctx, &l, rec)
-	l.Deleted = !exists
+	Strip(rec)
+	l := Letter{
+		At: at, Source: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Offset: record.Offset(addr.Position.N),
+		Key: s.Hash(rec), Original: Foreign, id: origin.id,
+	}
+	if t := s.Broker.Lookup(addr.Topic); t != nil {
+		l.ComparedWith = t.Meta.ID
+		if origin.MayBeOf(t, math.MinInt64) && int32(l.Source.ID) < t.Meta.Partitions {
+			l.Original, fault = compare(ctx, t, &l, rec)
+		}
+	}
+	if l.Original != Foreign {
+		origin.topicID = l.ComparedWith
+	}
+	l.Record = digest(sha256.New(), rec, origin.Address, origin.topicID, strconv.FormatInt(origin.timestamp, 10))
 	s.Letters = append(s.Letters, l)
 	return fault
 }
 
-// lastHeader returns the value of the last header with this name. Earlier ones are of other groups, if a dead letter
-// has failed, too.
-func lastHeader(rec *record.Record, name string) string {
-	for _, h := range slices.Backward(rec.Headers) {
-		if string(h.Key) == name {
-			return string(h.Value)
-		}
-	}
-	return ""
-}
-
-// exists reports whether the log still has the record of a dead letter, and not one of a newer topic with the same
-// name.
-func (s *Scan) exists(ctx context.Context, l *Letter, rec *record.Record) (bool, *errcode.Error) {
-	t := s.Broker.Lookup([]byte(l.Source.Topic))
-	if t == nil || int32(l.Source.ID) >= t.Meta.Partitions {
-		return false, nil
-	}
-	p, fault := t.Partition(l.Source.ID)
-	if fault != nil {
-		return false, fault
-	}
-	if err := p.Refresh(ctx); err != nil {
-		return false, err
-	}
-	if l.Offset < p.Log().Stats().LogStart || l.Offset >= p.HighWatermark() {
-		return false, nil
+// compare looks for the record of a letter at its offset. A restore or an unclean election can put another one there.
+func compare(ctx context.Context, t *broker.Topic, l *Letter, rec *record.Record) (Original, *errcode.Error) {
+	p, fault := refreshed(ctx, t, l.Source.ID)
+	switch {
+	case fault != nil || l.Offset >= p.HighWatermark():
+		return Foreign, fault
+	case l.Offset < p.Log().LogStart():
+		return Deleted, nil
 	}
 	from := cursor.New(p, l.Offset)
 	defer from.Release()
 	var original record.Record
 	off, ok, err := from.Record(ctx, p.HighWatermark(), &original)
 	var damage *logdir.CorruptError
-	if err != nil && !errors.As(err, &damage) && l.Offset >= p.Log().Stats().LogStart {
-		return false, cursor.ReadFailed(p, err)
+	switch {
+	case err != nil && !errors.As(err, &damage) && l.Offset >= p.Log().LogStart():
+		return Foreign, cursor.ReadFailed(p, err)
+	case err != nil || !ok || off != l.Offset:
+		return Deleted, nil
+	case digest(sha256.New(), &original) != digest(sha256.New(), rec):
+		return Foreign, nil
 	}
-	return err == nil && ok && off == l.Offset && bytes.Equal(original.Key, rec.Key) && bytes.Equal(original.Value, rec.Value), nil
+	return Present, nil
+}
+
+// Advance returns ends in which all letters of the scan count as redriven.
+func (s *Scan) Advance(ends Ends) Ends {
+	next := slices.Clone(ends)
+	for _, end := range s.reached {
+		end.Waiting = ends.find(end.TopicID, end.Partition).Waiting.Without(s.Ends.find(end.TopicID, end.Partition).Waiting)
+		next = slices.DeleteFunc(next, func(e End) bool { return e.Topic == end.Topic && e.Partition == end.Partition })
+		next = append(next, end)
+	}
+	return next
 }

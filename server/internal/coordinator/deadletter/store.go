@@ -24,15 +24,17 @@ type Box struct {
 	Group   string
 	Topic   string
 	Sources []string // topics that the group reads
-	// Check returns an error if the letters may not be stored. They wait then, and their records stay in flight.
-	Check func() *errcode.Error
+	// Check returns an error if the letters may not be stored. They wait then, and their records stay in flight. With
+	// alters, it also checks that the topic may be changed.
+	Check func(alters bool) *errcode.Error
 }
 
 // Failed is a record that a group has given up.
 type Failed struct {
 	group.Failure
-	Log  *commitlog.Partition
-	Copy *group.Copy // an earlier dead letter that is read instead; nil: the record is read from Log
+	Log        *commitlog.Partition
+	Copy       group.Copy // the earlier dead letter of a redriven record, or the zero value
+	IsCopyOnly bool       // the offset in Log must not be read
 }
 
 // storeTimeout limits one call of Store. It is long, because the next attempt may store the letters twice.
@@ -66,6 +68,8 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 		case fault := <-c:
 			if fault != nil {
 				errs[i] = fault
+			} else if b.Broker.LacksSeal(t) { // the level has risen, and the seal may begin before this letter
+				errs[i] = errUnsigned
 			}
 		case <-ctx.Done():
 			errs[i] = ctx.Err()
@@ -73,6 +77,8 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 	}
 	return errs
 }
+
+var errUnsigned = errors.New("the letter needs a signature now")
 
 // outcome gets the result of one write.
 type outcome chan *errcode.Error
@@ -83,11 +89,11 @@ func (c outcome) Resolved(o commitlog.Outcome) { c <- o.Err }
 // write writes a dead letter. The outcome is nil if the record does not exist any more.
 func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broker.Topic) (outcome, error) {
 	var r record.Record
-	if ok, err := b.read(ctx, from, f, &r); !ok {
+	origin, ok, err := b.read(ctx, from, f, &r)
+	if !ok {
 		return nil, err
 	}
-	source := address.AppendAddress(nil, f.Log.Name.Topic, f.Log.Name.ID, f.Offset)
-	r.Headers = append(r.Headers, f.Headers(string(source), b.Group)...)
+	wrap(t, &r, origin, f.Headers(origin.Address, b.Group))
 	id := t.Next()
 	if r.Key != nil {
 		var fault *errcode.Error
@@ -114,14 +120,26 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 }
 
 // read reads a record that was given up. It returns false without an error if the record does not exist any more.
-func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record.Record) (ok bool, err error) {
-	log, at := f.Log, f.Offset
-	if f.Copy != nil {
-		if log, err = Open(ctx, b.Broker, *f.Copy); log == nil {
-			return false, err
-		}
-		at = f.Copy.Offset
+func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record.Record) (origin Origin, ok bool, err error) {
+	if !f.IsCopyOnly {
+		ok, err = readAt(ctx, from, f.Log, f.Offset, r)
 	}
+	if ok || err != nil || f.Copy == (group.Copy{}) {
+		name := f.Log.Name
+		return Origin{Address: string(address.AppendAddress(nil, name.Topic, name.ID, f.Offset)), topicID: name.TopicID}, ok, err
+	}
+	log, err := Open(ctx, b.Broker, f.Copy)
+	if log != nil {
+		ok, err = readAt(ctx, from, log, f.Copy.Offset, r)
+	}
+	if ok {
+		origin = originOf(r)
+		Strip(r)
+	}
+	return origin, ok, err
+}
+
+func readAt(ctx context.Context, from *cursor.Cursor, log *commitlog.Partition, at record.Offset, r *record.Record) (bool, error) {
 	if from.Partition() != log || from.Offset() != at {
 		if from.Partition() != nil {
 			from.Release()
@@ -134,20 +152,21 @@ func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record
 		return false, nil
 	case err != nil:
 		return false, cursor.ReadFailed(log, err)
-	case f.Copy != nil:
-		Strip(r)
 	}
 	return true, nil
 }
 
 // ensure returns the topic, which it creates if necessary.
 func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
-	if err := b.Check(); err != nil {
+	if err := b.Check(false); err != nil {
+		return nil, err
+	}
+	if err := b.Broker.PrepareLetters(); err != nil {
 		return nil, err
 	}
 	if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
-		b.Keep(ctx)
-		return t, nil
+		b.raiseRetention(ctx)
+		return b.Broker.Seal(ctx, t)
 	}
 	set := setting.Defaults()
 	set.RetentionTime = b.retention(set.RetentionTime)
@@ -170,10 +189,23 @@ func (b Box) retention(d time.Duration) time.Duration {
 	return d
 }
 
-// Keep raises the topic's retention.time to that of the sources. It logs a failure.
-func (b Box) Keep(ctx context.Context) {
+// ExpiresEarly reports whether the topic exists, and has a shorter retention.time than a source.
+func (b Box) ExpiresEarly() bool {
 	t := b.Broker.Lookup([]byte(b.Topic))
-	if t == nil || b.retention(t.Set.RetentionTime) == t.Set.RetentionTime || b.Check() != nil {
+	return t != nil && b.retention(t.Set.RetentionTime) != t.Set.RetentionTime
+}
+
+// Keep prepares the topic for letters, if it exists.
+func (b Box) Keep(ctx context.Context) {
+	if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
+		_, _ = b.Broker.Seal(ctx, t) // Store retries, and reports a failure
+		b.raiseRetention(ctx)
+	}
+}
+
+// raiseRetention raises the topic's retention.time to that of the sources, if that is allowed. It logs a failure.
+func (b Box) raiseRetention(ctx context.Context) {
+	if !b.ExpiresEarly() || b.Check(true) != nil {
 		return
 	}
 	err := b.Broker.AlterTopic(ctx, b.Topic, broker.Alteration{Settings: func(s *setting.Topic) *errcode.Error {

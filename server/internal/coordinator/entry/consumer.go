@@ -16,6 +16,8 @@ type Consumer struct {
 		DeliverSubject string    `json:"deliver_subject"`
 		AckPolicy      string    `json:"ack_policy"`
 		PauseUntil     time.Time `json:"pause_until"`
+		Durable        string    `json:"durable_name"`
+		MemoryStorage  bool      `json:"mem_storage"`
 	} `json:"config"`
 }
 
@@ -24,3 +26,6 @@ func ParseConsumer(text []byte) (c Consumer) {
 	_ = json.Unmarshal(text, &c)
 	return c
 }
+
+// IsVolatile reports whether the consumer ends with the term of its coordinator.
+func (c Consumer) IsVolatile() bool { return c.Config.MemoryStorage && c.Config.Durable == "" }

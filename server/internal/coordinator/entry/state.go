@@ -94,6 +94,7 @@ func (s *State) change(e Entry) {
 		}
 		for _, off := range p.Uncopied {
 			delete(s.Copies[at], off)
+			delete(s.Retries[at], off)
 		}
 		s.Positions[at] = group.StoredPosition{Position: group.Position{Partition: at, Next: p.Next}, TopicID: p.TopicID, Skipped: p.Skipped, Note: p.Note}
 		s.Moves[at], s.Epochs[LogID{p.TopicID, p.Partition}] = p.Moves, p.Epoch

@@ -41,19 +41,21 @@ const (
 	askPrepareTrim   = "prepare_trim"
 	askExport        = "export"
 	askImport        = "import"
+	askLinks         = "links"
 )
 
 // reply has the results of all kinds of requests.
 type reply struct {
-	Term      uint64                 `json:"term"`
-	Changes   uint64                 `json:"changes,omitempty"`
-	Groups    []answer.Summary       `json:"groups,omitempty"`
-	Restored  []answer.RestoredGroup `json:"restored,omitempty"`
-	InService bool                   `json:"in_service,omitempty"` // there was nothing to restore
-	Positions []group.StoredPosition `json:"positions,omitempty"`
-	Readings  []coordinator.Reading  `json:"readings,omitempty"`
-	Exported  backup.Group           `json:"exported,omitzero"`
-	Imported  backup.RestoreGroup    `json:"imported,omitzero"`
+	Term       uint64                 `json:"term"`
+	Changes    uint64                 `json:"changes,omitempty"`
+	Groups     []answer.Summary       `json:"groups,omitempty"`
+	Restored   []answer.RestoredGroup `json:"restored,omitempty"`
+	InService  bool                   `json:"in_service,omitempty"` // there was nothing to restore
+	Positions  []group.StoredPosition `json:"positions,omitempty"`
+	Readings   []coordinator.Reading  `json:"readings,omitempty"`
+	Exported   backup.Group           `json:"exported,omitzero"`
+	Imported   backup.RestoreGroup    `json:"imported,omitzero"`
+	ReachesAll bool                   `json:"reaches_all,omitempty"`
 }
 
 // askTime limits a request to another broker on behalf of a client.
@@ -137,6 +139,8 @@ func (h *Home) serve(ctx context.Context, q request, remote bool) (got reply, fa
 		got.Exported, fault = c.Export(ctx, q.Name)
 	case askImport:
 		got.Imported, fault = c.Import(ctx, cmp.Or(q.Group, &backup.Group{}))
+	case askLinks:
+		got.ReachesAll = h.roster.broker.ReachesAll()
 	case askStamp:
 		got.Changes = c.Changes()
 	case askReadings, askPrepareTrim:

@@ -50,20 +50,21 @@ func New(o coordinator.Options) *Roster {
 		r.broker.ServeGroups(r.serveRemote)
 		r.tasks.Go(r.followLeaders)
 		r.tasks.Go(r.followSlots)
+		r.tasks.Go(r.followLinks)
 	}
 	return r
 }
 
 // LetterCheck works like Home.CheckLetters.
-type LetterCheck func(owner, group, topic string) *errcode.Error
+type LetterCheck func(owner, group, topic string, alters bool) *errcode.Error
 
 // SetLetterCheck lets the groups store the dead letters that check allows.
 func (r *Roster) SetLetterCheck(check LetterCheck) { r.letters.Store(&check) }
 
 // CheckLetters implements coordinator.Home.
-func (h *Home) CheckLetters(owner, group, topic string) *errcode.Error {
+func (h *Home) CheckLetters(owner, group, topic string, alters bool) *errcode.Error {
 	if check := h.roster.letters.Load(); check != nil {
-		return (*check)(owner, group, topic)
+		return (*check)(owner, group, topic, alters)
 	}
 	return errcode.New(errcode.StorageUnavailable, "the server is starting", "try again")
 }

@@ -54,11 +54,6 @@ func TestNextCoordinatorKeepsPausesAndRemovedJobs(t *testing.T) {
 		scenario.Must(t, err)
 		_, err = js.Publish(t.Context(), "w.b", nil)
 		scenario.Must(t, err)
-		// A finished job is removed only while the coordinators of all partitions of __groups run.
-		scenario.AwaitHealth(t, cluster)
-		for _, b := range brokers {
-			scenario.AwaitAnswer(t, b, "GROUP LIST", `"W:c"`)
-		}
 		scenario.Pass(t, js, c, "w.a")
 		scenario.Must(t, made.DeleteConsumer(t.Context(), "c"))
 		_, err = made.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "all", PauseUntil: new(time.Now().Add(time.Hour))})

@@ -258,9 +258,9 @@ func TestDeadLetterIsStoredBeforeTheRecordLeaves(t *testing.T) {
 		l.Send("GET dead.jobs\n")
 		for _, want := range []string{
 			"HMSG dead.jobs/0@0 …", "NATS/1.0", "Key: k", "A: b c", "Dead-Letter-Cause: the last member refused it (-NAK)", "Dead-Letter-Attempts: 1",
-			"Dead-Letter-Source: jobs/0@0", "Dead-Letter-Group: jobs:workers", "", "text",
+			"Dead-Letter-Source: jobs/0@0", "Dead-Letter-Group: jobs:workers", "Dead-Letter-Id: …", "", "text",
 			"HMSG dead.jobs/0@1 …", "NATS/1.0", "Dead-Letter-Cause: a member ended it (+TERM): no such job", "Dead-Letter-Attempts: 1",
-			"Dead-Letter-Source: jobs/0@1", "Dead-Letter-Group: jobs:workers", "", "other", "+OK dead.jobs/0@2",
+			"Dead-Letter-Source: jobs/0@1", "Dead-Letter-Group: jobs:workers", "Dead-Letter-Id: …", "", "other", "+OK dead.jobs/0@2",
 		} {
 			scenario.Expect(t, l, want)
 		}

@@ -105,6 +105,8 @@ func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, at record.Offse
 	}
 	err = s.Read(ctx, log, c.Offset, Filter{})
 	s.Loaded, s.Offset = s.Loaded && s.Offset == c.Offset, at
-	deadletter.Strip(&s.Record)
+	if s.Loaded {
+		deadletter.Strip(&s.Record)
+	}
 	return err
 }

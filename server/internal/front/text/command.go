@@ -56,7 +56,10 @@ func (s *Server) Administer(ctx context.Context, client *service.Client, local s
 func (s *Server) commandOf(words []string) (*line.Command, *errcode.Error) {
 	cmd := &line.Command{Verb: line.Lookup([]byte(words[0]))}
 	length := len(words[0])
-	for _, word := range words[1:] {
+	for i, word := range words[1:] {
+		if cmd.Verb == line.Group && i == 1 {
+			word = request.GroupName(word, words[1] == "CREATE")
+		}
 		if word == "" || strings.ContainsFunc(word, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
 			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is empty, or has a blank or a control character", request.Clip(word)), "write names and values without them")
 		}

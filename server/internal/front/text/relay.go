@@ -27,7 +27,7 @@ func groupOf(cmd *line.Command) (name string, creates bool) {
 	if len(args) == 0 {
 		return "", false
 	}
-	return string(args[0]), creates
+	return request.GroupName(string(args[0]), creates), creates
 }
 
 // locate returns the home of a group, or nil if any broker answers. The client's own broker chooses that of a new group.

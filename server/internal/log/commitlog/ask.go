@@ -32,6 +32,7 @@ type Action string
 
 // The actions.
 const (
+	AskAge    Action = "age" // of the segment with the first offset; in any topic
 	AskUsage  Action = "usage"
 	AskRecord Action = "record" // the message at the first offset
 	AskLast   Action = "last"   // the newest message of the subject
@@ -44,6 +45,7 @@ const (
 
 // Reply is the leader's answer to a Question.
 type Reply struct {
+	Age    *time.Duration `json:"age,omitempty"` // nil: the store has no segments
 	Usage  view.Usage     `json:"usage,omitzero"`
 	Offset record.Offset  `json:"offset,omitempty"`
 	Record *record.Record `json:"record,omitempty"` // nil: there is no such message
@@ -82,6 +84,12 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	if q.Action == AskPositions {
 		return p.answerPositions(ctx)
+	}
+	if q.Action == AskAge && len(q.Offsets) == 1 {
+		if files, ok := p.Log().(Source); ok {
+			return Reply{Age: new(files.AgeOf(q.Offsets[0]).First)}, nil
+		}
+		return Reply{}, nil
 	}
 	if p.set.Load().Limits == nil {
 		return Reply{}, p.viewFailed(errors.New("its leader does not have the new settings yet"), "try again")

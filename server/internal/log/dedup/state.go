@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
@@ -103,7 +104,7 @@ func eachID(b record.Batch, visit func(entry)) {
 	var r record.Record
 	it := record.NewIterator(b)
 	for off, ok := it.Next(&r); ok; off, ok = it.Next(&r) {
-		if id := IDOf(&r); id != (msgid.ID{}) {
+		if id := IDOf(&r); id != (msgid.ID{}) && !group.HasLetterTime(&r) { // a dead letter has an id of another topic
 			visit(entry{id, off, r.Timestamp})
 		}
 	}

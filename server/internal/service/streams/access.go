@@ -13,7 +13,7 @@ import (
 // authorizeChange checks a change of a consumer that exists. Its owner needs no more rights than for creating it, because
 // libraries change and delete their consumers themselves.
 func (s *Service) authorizeChange(c *service.Client, action service.Action, id consumerID, stored *storedConsumer) *Fault {
-	if stored.Owner != "" && stored.Owner == c.User() && c.May(service.Consume, service.Topic(id.topic)) && !c.IsDenied(action, id.group()) {
+	if stored.Owner != "" && stored.Owner == c.Reference() && c.May(service.Consume, service.Topic(id.topic)) && !c.IsDenied(action, id.group()) {
 		return nil
 	}
 	return id.authorize(c, action)
@@ -22,7 +22,10 @@ func (s *Service) authorizeChange(c *service.Client, action service.Action, id c
 // authorizeOutput checks where a consumer sends its messages and dead letters. letters is the topic that it has for these.
 func (s *Service) authorizeOutput(c *service.Client, id consumerID, cfg *ConsumerConfig, letters string) *Fault {
 	name := id.group().Name
-	err := c.AuthorizeLetters(name, cmp.Or(letters, s.groups.DeadLetterTopic(name, cfg.settings())))
+	err := c.AuthorizeLetters(name, letters)
+	if letters == "" {
+		err = c.AuthorizeNewLetters(name, s.groups.DeadLetterTopic(name, cfg.settings()))
+	}
 	if err != nil && letters != "" && !c.May(service.Describe, service.Topic(letters)) {
 		err = errcode.New(err.Code, fmt.Sprintf("user %s may not write to the topic for the dead letters of group %s", c.User(), name), "ask an administrator")
 	}
@@ -36,7 +39,7 @@ func (s *Service) authorizeOutput(c *service.Client, id consumerID, cfg *Consume
 // has lost its rights.
 func (s *Service) takesOver(c *service.Client, id consumerID, stored *storedConsumer) bool {
 	to := stored.Config.DeliverSubject
-	return to != "" && s.deliveryRefusal(service.ActingUser(stored.Owner), id, to) != nil && c.May(service.Alter, id.group())
+	return to != "" && s.deliveryRefusal(s.role.opt.Service.ActingUser(stored.Owner), id, to) != nil && c.May(service.Alter, id.group())
 }
 
 // deliveryRefusal returns an error if a user may not have the messages of a consumer sent to a subject.
@@ -87,7 +90,7 @@ func (c *courier) reviewLocked() {
 	if to == "" || c.over {
 		return
 	}
-	err := s.deliveryRefusal(service.ActingUser(c.push.owner), c.id, to)
+	err := s.deliveryRefusal(s.role.opt.Service.ActingUser(c.push.owner), c.id, to)
 	if err != nil && !c.push.refused {
 		c.push.bound = false
 		s.log.Warn("a push consumer pauses, because its owner lacks a permission", "stream", c.id.topic, "consumer", c.id.name, "err", err)

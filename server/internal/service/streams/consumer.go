@@ -176,7 +176,7 @@ func (s *Service) makeConsumer(ctx context.Context, client *service.Client, t *b
 	if fault != nil {
 		return fault
 	}
-	stored := storedConsumer{Created: time.Now().UTC(), Config: c, Owner: client.Owner()}
+	stored := storedConsumer{Created: time.Now().UTC(), Config: c, Owner: client.Reference()}
 	if first := start[0].Position.N; c.DeliverPolicy == deliverSequence && first < c.start().N {
 		stored.Skip = group.Range{From: record.Offset(first), To: record.Offset(c.start().N)}
 	}
@@ -246,6 +246,7 @@ func checkChange(before, c ConsumerConfig) *Fault {
 		{sameTime(before.StartTime, c.StartTime), "start time"}, {before.AckPolicy == c.AckPolicy, "ack policy"},
 		{(before.DeliverSubject == "") == (c.DeliverSubject == ""), "deliver subject"}, {before.FlowControl == c.FlowControl, "flow control"},
 		{before.MaxWaiting == c.MaxWaiting, "max waiting"}, {before.MemoryStorage == c.MemoryStorage, "storage type"},
+		{before.isVolatile() == c.isVolatile(), "durable name"},
 	} {
 		if !fixed.same {
 			return newFault(500, codeInvalidConsumer, fixed.what+" can not be updated")
@@ -270,7 +271,7 @@ func (s *Service) changeConsumer(ctx context.Context, client *service.Client, id
 	if fault := s.authorizeOutput(client, id, &c, old.Settings.Records.DeadLetter); fault != nil {
 		return fault
 	}
-	stored.Config, stored.Owner = c, client.Owner()
+	stored.Config, stored.Owner = c, client.Reference()
 	g := coordinator.StreamConsumer{Topic: id.topic, Name: c.Name, Settings: c.settings(), Config: stored.encode(), Owner: stored.Owner}
 	if err := s.groups.AlterConsumer(ctx, g); err != nil {
 		return faultOf(err)

@@ -318,7 +318,7 @@ type storedConsumer struct {
 	Created time.Time      `json:"created"`
 	Config  ConsumerConfig `json:"config"`
 	Skip    group.Range    `json:"skip,omitzero"`   // from the end of the log to a later opt_start_seq; package coordinator reads it
-	Owner   string         `json:"owner,omitempty"` // the user that has set Config; empty: there were no users
+	Owner   string         `json:"owner,omitempty"` // reference of the user that has set Config; empty: there were no users
 	// Ends has the end of each partition when a consumer with last_per_subject was created. Below it, the consumer gets only
 	// the last message of each subject. Package coordinator reads it.
 	Ends []record.Offset `json:"ends,omitempty"`

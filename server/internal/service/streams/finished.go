@@ -5,9 +5,12 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
@@ -153,4 +156,40 @@ func (q *queues) forget(b *broker.Broker) {
 		t := b.Lookup([]byte(p.Topic))
 		return t == nil || t.Meta.ID != p.TopicID
 	})
+}
+
+// sweepPatience is how long a change of a queue's readers waits for coordinators that are starting.
+const sweepPatience = 3 * time.Second
+
+// sweepPatiently works like applyLimits, but retries while finished jobs could be delivered again.
+func (s *Service) sweepPatiently(ctx context.Context, t *broker.Topic) (done bool) {
+	deadline := time.Now().Add(sweepPatience)
+	for !s.applyLimits(ctx, t) {
+		if !s.mayRepeatJobs(t) || time.Now().After(deadline) {
+			return false
+		}
+		if err := backoff.Sleep(ctx, coordinator.LeaderCheck); err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// mayRepeatJobs reports whether a work queue may still have jobs that only the progress of its consumers marks as finished.
+func (s *Service) mayRepeatJobs(t *broker.Topic) bool {
+	if t.Set.Stream.Config.Retention != retentionWork || s.broker.RetentionPaused() || !s.groups.Reads(t) {
+		return false
+	}
+	for id := range partition.ID(t.Meta.Partitions) {
+		log, _ := t.Open(id)
+		if log == nil {
+			return true
+		}
+		hasJobs := func(r group.Range) bool { return log.Removed().Live(max(r.From, log.Log().LogStart()), r.To) > 0 }
+		readings, certain := s.groups.Readings(t, log)
+		if !certain || slices.ContainsFunc(readings, func(r coordinator.Reading) bool { return slices.ContainsFunc(r.Done, hasJobs) }) {
+			return true
+		}
+	}
+	return false
 }

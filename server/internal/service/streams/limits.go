@@ -183,7 +183,15 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 // count for the limits.
 func (s *Service) ReadersChange(ctx context.Context, topic string) *errcode.Error {
 	t := s.broker.Lookup([]byte(topic))
-	if t == nil || !isQueue(t) || t.Set.IsExact() && s.applyLimits(ctx, t) || stored(t).Config.MaxMsgs <= 0 && t.Set.RetentionBytes < 0 {
+	if t == nil || !isQueue(t) {
+		return nil
+	}
+	swept := s.sweepPatiently(ctx, t)
+	if !swept && s.mayRepeatJobs(t) {
+		return errcode.New(errcode.StorageUnavailable, "the finished jobs of stream "+topic+" cannot be removed now, and would be delivered again",
+			"try again; trunkline doctor shows what is offline")
+	}
+	if t.Set.IsExact() && swept || stored(t).Config.MaxMsgs <= 0 && t.Set.RetentionBytes < 0 {
 		return nil
 	}
 	s.altering.Lock()

@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -238,15 +236,15 @@ func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Mess
 		from := cursor.New(p.log, p.start)
 		defer from.Release()
 		for r := new(record.Record); ; {
-			_, ok, err := from.Record(ctx, p.end, r)
+			at, ok, err := from.Record(ctx, p.end, r)
 			if err != nil {
 				return newest, faultOf(cursor.ReadFailed(p.log, err))
 			}
 			if !ok {
 				break
 			}
-			isSource := func(h record.Header) bool { return string(h.Key) == group.HeaderSource && bytes.Equal(h.Value, source) }
-			if slices.ContainsFunc(r.Headers, isSource) && r.Timestamp >= created { // and not of a deleted stream with the same name
+			origin, isLetter := deadletter.Parse(letters, p.log.Name.ID, at, r)
+			if isLetter && origin.Address == string(source) && origin.MayBeOf(t, created) {
 				deadletter.Strip(r)
 				r.Value = bytes.Clone(r.Value)
 				newest, found = messageOf(t, id, off, r), nil

@@ -324,20 +324,9 @@ func (s *Service) DeleteStream(ctx context.Context, client *service.Client, stre
 	if fault != nil {
 		return fault
 	}
-	consumers, err := s.groups.Consumers(ctx, t.Meta.Name)
-	if err == nil {
-		err = client.DeleteTopic(ctx, t.Meta.Name)
-	}
-	if err != nil {
+	if err := client.DeleteTopic(ctx, t.Meta.Name); err != nil {
 		return faultOf(err)
 	}
-	for _, c := range consumers {
-		if c.Config == nil {
-			continue
-		}
-		if fault := s.removeConsumer(ctx, consumerID{t.Meta.Name, c.Name}); fault != nil && fault != ErrNoConsumer {
-			s.log.Warn("a consumer of a deleted stream remains", "stream", stream, "consumer", c.Name, "err", fault.Description)
-		}
-	}
+	_ = s.groups.DeleteOrphans(ctx) // the coordinator retries, and hides them meanwhile
 	return nil
 }

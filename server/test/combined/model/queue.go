@@ -84,10 +84,13 @@ func (t *Topic) Redrive(letters []int, outcome Outcome, cause string) {
 	}
 }
 
-// DeleteWorkers notes that the workers have lost their positions, and with them their pending redrives. If their group
+// DeleteWorkers notes that the workers have lost their positions. Redriven records wait for the next redrive. If the group
 // is deleted too, a new one of its name may or may not get its dead letters.
 func (t *Topic) DeleteWorkers(withGroup bool) {
 	for _, e := range t.entries {
+		if e.job.state == redriven && !withGroup {
+			e.job.state = givenUp
+		}
 		if e.job.hasLetter && (withGroup || e.job.state != givenUp) {
 			e.job.state = unchecked
 		}

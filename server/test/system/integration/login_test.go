@@ -177,7 +177,7 @@ func TestUsersOutlastRestartsAndTheirLossAdmitsNoOne(t *testing.T) {
 	scenario.RequestLines(t, s.Dial(), "AUTH root root's hunter2", "-ERR NOT_AUTHENTICATED …") // the configuration still names it
 	logIn(t, s, "heir x")
 	identity, _ := os.ReadFile(filepath.Join(s.Data, "meta.properties"))
-	wantPart(t, string(identity), "format=3\n")
+	wantPart(t, string(identity), "format=7\n") // the second user has an id
 
 	s.Term()
 	if err := os.RemoveAll(filepath.Join(s.Data, "meta")); err != nil {

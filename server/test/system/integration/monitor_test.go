@@ -32,6 +32,7 @@ var metricNames = []string{
 	"trunkline_cleaner_passes_total", "trunkline_cleaner_read_bytes_total",
 	"trunkline_connections", "trunkline_connections_total", "trunkline_disk_free_bytes", "trunkline_disk_size_bytes",
 	"trunkline_failed_logins_total", "trunkline_group_given_up_records_total", "trunkline_group_lag_records", "trunkline_group_lag_seconds",
+	"trunkline_group_lag_unknown_partitions",
 	"trunkline_group_members", "trunkline_group_skipped_records_total", "trunkline_partitions", "trunkline_pending_bytes", "trunkline_plugin_restarts_total",
 	"trunkline_plugin_up", "trunkline_problems", "trunkline_ready", "trunkline_received_bytes_total", "trunkline_received_messages_total",
 	"trunkline_refused_requests_total", "trunkline_sent_bytes_total", "trunkline_sent_messages_total", "trunkline_slow_consumers_total", "trunkline_stored_bytes",

@@ -12,13 +12,15 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // functions are what templates may call.
 var functions = template.FuncMap{
 	"count": count, "size": size, "rate": rate, "seconds": seconds, "plural": plural, "list": list,
-	"age":   func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
+	"age": func(since time.Time) string { return seconds(time.Since(since).Seconds()) },
+	"lag": lagCount, "groupName": group.Display,
 	"topic": topicPath, "group": groupPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
 	"has": slices.Contains[[]int], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
@@ -35,7 +37,7 @@ var commands = strings.NewReplacer(
 var tones = map[string]string{
 	"ok": "ok", "online": "ok", "running": "ok", "ready": "ok", "active": "ok", "connected": "ok",
 	"note": "note", "copying": "note", "switching": "note", "starting": "note", "draining": "note",
-	"warn": "warn", "under-replicated": "warn", "behind": "warn", "absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn",
+	"warn": "warn", "under-replicated": "warn", "behind": "warn", "lag unknown": "warn", "absent": "warn", "stalled": "warn", "waiting": "warn", "full": "warn",
 	"fail": "fail", "offline": "fail", "down": "fail", "failed": "fail", "stuck": "fail", "damaged": "fail", "refuses records": "fail",
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -19,14 +20,27 @@ const (
 	agesTime = 2 * time.Second
 )
 
-func groupState(members int, lagSeconds float64) string {
+func groupState(members, unknownPartitions int, lagSeconds float64) string {
 	switch {
 	case members == 0:
 		return "no members"
 	case lagSeconds > behindSeconds:
 		return "behind"
+	case lagSeconds < 0 || unknownPartitions > 0:
+		return "lag unknown"
 	}
 	return "active"
+}
+
+// lagCount formats a lag that lacks some partitions.
+func lagCount(lag int64, unknownPartitions int) string {
+	switch {
+	case unknownPartitions == 0:
+		return count(lag)
+	case lag == 0:
+		return "unknown"
+	}
+	return "at least " + count(lag)
 }
 
 type groupRow struct {
@@ -40,20 +54,20 @@ func (v *visit) groups() *errcode.Error {
 	if err != nil {
 		return err
 	}
-	l := paginate(v.r.Form, all.Groups, func(g answer.Summary) string { return g.Name },
+	l := paginate(v.r.Form, all.Groups, func(g answer.Summary) string { return group.ToKafka(g.Name) + " " + g.Name },
 		orders[answer.Summary]{"lag": func(g answer.Summary) float64 { return float64(g.Lag) }})
 	ctx, cancel := context.WithTimeout(v.r.Context(), agesTime)
 	defer cancel()
 	var rows []groupRow
 	for _, g := range l.Rows {
 		age := 0.0
-		if g.Lag > 0 {
+		if g.Lag > 0 || g.UnknownPartitions > 0 {
 			age = -1
 			if lag, err := askUntil[answer.Lag](ctx, v, "GROUP", "LAG", g.Name); err == nil {
 				age = lag.LagSeconds
 			}
 		}
-		rows = append(rows, groupRow{g, groupState(g.Members, age), age})
+		rows = append(rows, groupRow{g, groupState(g.Members, g.UnknownPartitions, age), age})
 	}
 	return v.show(data{"List": l, "Rows": rows})
 }
@@ -65,15 +79,16 @@ func ofGroup(page func(*visit, answer.Group) *errcode.Error) handler {
 		if err != nil {
 			return err
 		}
-		v.set(data{"Title": g.Name, "Group": g, "Letters": g.Settings["dead_letter"], "MayAlter": v.client.May(service.Alter, service.Group(g.Name))})
+		v.set(data{"Title": group.Display(g.Name), "Group": g, "Letters": g.Settings["dead_letter"], "MayAlter": v.client.May(service.Alter, service.Group(g.Name))})
 		return page(v, g)
 	}
 }
 
 type member struct {
 	answer.MemberInfo
-	State string
-	Lag   int64 // of its partitions
+	State             string
+	Lag               int64 // of its partitions
+	UnknownPartitions int
 }
 
 // members returns the members of a group, those with the most lag first. A member is stuck if records wait for it, and
@@ -82,7 +97,9 @@ func members(g answer.Group, lag answer.Lag) (all []member) {
 	for _, info := range g.Details {
 		m, waited := member{MemberInfo: info, State: "active"}, 0.0
 		for _, p := range lag.Partitions {
-			if p.Member == m.ID {
+			if p.Member == m.ID && p.Lag < 0 {
+				m.UnknownPartitions++
+			} else if p.Member == m.ID {
 				m.Lag, waited = m.Lag+max(0, p.Lag), max(waited, p.LagSeconds)
 			} else if p.Member == "" && m.InFlight > 0 {
 				waited = max(waited, p.LagSeconds)
@@ -93,6 +110,10 @@ func members(g answer.Group, lag answer.Lag) (all []member) {
 			m.State = "absent"
 		case waited > behindSeconds && m.IdleSeconds > behindSeconds:
 			m.State = "stuck"
+		case waited > behindSeconds && m.IdleSeconds == 0: // unknown after a failover
+			m.State = "behind"
+		case m.UnknownPartitions > 0:
+			m.State = "lag unknown"
 		}
 		all = append(all, m)
 	}
@@ -108,7 +129,7 @@ func (v *visit) group(g answer.Group) *errcode.Error {
 	sortDown(lag.Partitions, func(p answer.PartitionLag) int64 { return p.Lag })
 	drawn := v.charts(service.Group(g.Name), lagSeries)
 	return v.show(data{
-		"State": groupState(g.Members, lag.LagSeconds), "Lag": lag, "Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),
+		"State": groupState(g.Members, g.UnknownPartitions, lag.LagSeconds), "Lag": lag, "Members": members(g, lag), "Charts": drawn, "Trend": trend(drawn.points),
 		"List": paginate(v.r.Form, lag.Partitions, nil, nil),
 	})
 }

@@ -116,6 +116,7 @@ var (
 	bridgeLag       = desc("bridge_lag_messages", "Messages that wait to be copied.", bridgeLabels...)
 	bridgeLooped    = desc("bridge_looped_total", "Messages that were not copied, because they had passed the bridge before.", bridgeLabels...)
 	bridgeDropped   = desc("bridge_dropped_total", "Messages of core subjects that were lost.", bridgeLabels...)
+	groupLagUnknown = desc("group_lag_unknown_partitions", "Partitions of the consumer group that are offline, or have records and no commit yet.", "group")
 	groupLagSeconds = desc("group_lag_seconds", "Age of the oldest record that the consumer group has not processed.", "group")
 )
 
@@ -248,13 +249,17 @@ func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string
 	}
 	for _, g := range list.Groups {
 		gauge(groupMembers, float64(g.Members), g.Name)
-		gauge(groupLag, float64(g.Lag), g.Name)
+		gauge(groupLagUnknown, float64(g.UnknownPartitions), g.Name)
 		counter(groupGivenUp, g.GivenUp, g.Name)
 		counter(groupSkipped, g.Skipped, g.Name)
+		if g.Lag == 0 && g.UnknownPartitions > 0 {
+			continue
+		}
+		gauge(groupLag, float64(g.Lag), g.Name)
 		seconds := 0.0
 		if g.Lag > 0 {
 			lag, err := c.client.Lag(ctx, g.Name)
-			if err != nil || ctx.Err() != nil {
+			if err != nil || ctx.Err() != nil || lag.LagSeconds < 0 {
 				continue // unknown, which is not 0
 			}
 			seconds = lag.LagSeconds

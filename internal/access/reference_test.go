@@ -1,0 +1,16 @@
+package access
+
+import (
+	"testing"
+)
+
+func TestReferenceEndsWithItsUser(t *testing.T) {
+	users := NewSet(&User{Name: "root"}, &User{Name: "app", ID: "app#2"})
+	elsewhere := NewSet(&User{Name: "root", ID: "root#3"}, &User{Name: "app"})
+	for reference, want := range map[string]string{"root": "root", "app#2": "app", "app#1": "app (removed)", "app": "app (removed)", Local: Local} {
+		restored := elsewhere.Resolve(elsewhere.Adopt(users.Export(reference)))
+		if got := users.Resolve(reference); got != want || restored != want {
+			t.Errorf("%s is %q, and after a restore %q, want %q", reference, got, restored, want)
+		}
+	}
+}

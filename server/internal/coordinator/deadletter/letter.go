@@ -1,0 +1,164 @@
+package deadletter
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"hash"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// A letter is its record with more headers, from group.HeaderCause to group.HeaderID. Clients can write such headers, too.
+// So the last one has a signature, made with the seal of the letter's topic.
+
+const (
+	// shieldPrefix precedes the name of a record's header that would act in the topic of its letter.
+	shieldPrefix = "Dead-Letter-Original-"
+	// headerKey has the record's key, or null, if the letter needs a key of its own.
+	headerKey = "Dead-Letter-Key"
+)
+
+// Origin describes the record that a letter was made of.
+type Origin struct {
+	Address string
+
+	topicID   string // empty in the letters of earlier versions
+	timestamp int64
+	id        string // the value of group.HeaderID
+}
+
+// MayBeOf reports whether the record may be of a topic, and not of an earlier one with its name. A restored topic has a
+// new id. Then, and without an id, the record must not be older than createdMS.
+func (o Origin) MayBeOf(t *broker.Topic, createdMS int64) bool {
+	return o.topicID == t.Meta.ID || (o.topicID == "" || t.Meta.Origin != "") && o.timestamp >= createdMS
+}
+
+// idFields is the number of fields in group.HeaderID.
+const idFields = 4
+
+func originOf(r *record.Record) Origin {
+	o := Origin{Address: lastHeader(r, group.HeaderSource), timestamp: r.Timestamp, id: string(group.LetterID(r))}
+	if fields := strings.SplitN(o.id, ".", idFields); len(fields) == idFields {
+		o.timestamp, _ = strconv.ParseInt(fields[0], 10, 64) // only a forged one is no number
+		o.topicID = fields[1]
+	}
+	return o
+}
+
+// Parse returns the origin of the record at an offset, and whether the server has stored it as a dead letter.
+func Parse(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record) (_ Origin, isLetter bool) {
+	o := originOf(r)
+	if seal := t.Meta.Seal; seal.Key == "" || off < seal.From[id] {
+		return o, o.Address != ""
+	}
+	last := strings.LastIndexByte(o.id, '.')
+	if last < 0 {
+		return o, false
+	}
+	unsigned := *r
+	unsigned.Headers = r.Headers[:len(r.Headers)-1]
+	return o, hmac.Equal([]byte(o.id), sign(t, &unsigned, o.id[:last]))
+}
+
+// sign returns the value of group.HeaderID that begins with some fields.
+func sign(t *broker.Topic, r *record.Record, fields string) []byte {
+	return fmt.Appendf(nil, "%s.%x", fields, digest(hmac.New(sha256.New, []byte(t.Meta.Seal.Key)), r, fields))
+}
+
+// Digest is a hash of a record.
+type Digest [16]byte
+
+// digest covers some texts, and a record without its timestamp.
+func digest(h hash.Hash, r *record.Record, texts ...string) Digest {
+	var length [8]byte
+	write := func(field []byte) {
+		binary.BigEndian.PutUint64(length[:], uint64(len(field)))
+		h.Write(length[:])
+		h.Write(field)
+	}
+	for _, text := range texts {
+		write([]byte(text))
+	}
+	write(r.Key)
+	write(r.Value)
+	for _, header := range r.Headers {
+		write(header.Key)
+		write(header.Value)
+	}
+	return Digest(h.Sum(nil))
+}
+
+// lastHeader returns the value of the last header with this name. Earlier ones belong to the record.
+func lastHeader(rec *record.Record, name string) string {
+	for _, h := range slices.Backward(rec.Headers) {
+		if string(h.Key) == name {
+			return string(h.Value)
+		}
+	}
+	return ""
+}
+
+// wrap makes a record a letter that removes and hides nothing in its topic.
+func wrap(t *broker.Topic, r *record.Record, origin Origin, added []record.Header) {
+	for i, h := range r.Headers {
+		if wouldAct(&t.Set, h) || bytes.HasPrefix(h.Key, []byte(shieldPrefix)) {
+			r.Headers[i].Key = append([]byte(shieldPrefix), h.Key...)
+		}
+	}
+	r.Headers = append(r.Headers, added...)
+	unique := datadir.RandomID()[:16]
+	if t.Set.IsCompacted() {
+		r.Headers = append(r.Headers, record.Header{Key: []byte(headerKey), Value: r.Key})
+		r.Key = []byte("dead-letter-" + unique)
+	}
+	if t.Set.Stream.Config.PerSubject > 0 {
+		r.Headers = append(r.Headers, record.Header{Key: []byte(jetstream.SubjectHeader), Value: []byte(t.Meta.Name + "." + unique)})
+	}
+	id := sign(t, r, fmt.Sprintf("%d.%s.%s", r.Timestamp, origin.topicID, unique))
+	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: id})
+}
+
+// wouldAct reports whether a header could remove or hide records in a topic.
+func wouldAct(set *setting.Topic, h record.Header) bool {
+	switch string(h.Key) {
+	case jetstream.RollupHeader:
+		return set.Stream.Config.Rollups
+	case jetstream.TTLHeader:
+		return set.Stream.Config.TTLs
+	case jetstream.IDHeader:
+		return set.AppendTime // otherwise see group.HasLetterTime
+	case jetstream.SubjectHeader:
+		return group.MatchesAny(set.Patterns(), h.Value)
+	}
+	return false
+}
+
+// Strip makes a dead letter the record that it was made of.
+func Strip(r *record.Record) {
+	isWrapped := group.LetterID(r) != nil
+	r.Timestamp = originOf(r).timestamp
+	for i, h := range slices.Backward(r.Headers) {
+		if string(h.Key) == headerKey {
+			r.Key = h.Value
+		}
+		if string(h.Key) == group.HeaderCause {
+			r.Headers = r.Headers[:i]
+			break
+		}
+	}
+	for i := 0; isWrapped && i < len(r.Headers); i++ {
+		r.Headers[i].Key = bytes.TrimPrefix(r.Headers[i].Key, []byte(shieldPrefix))
+	}
+}

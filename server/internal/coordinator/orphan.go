@@ -1,0 +1,80 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// A consumer of JetStream's API belongs to one topic, by its id. It is an orphan when that topic is deleted. Orphans are
+// deleted in the background, or by the first request that finds them. So no fault between the two deletions leaves one.
+
+// streamID returns the id of the topic in a consumer's name, or "" if this broker does not know one.
+func (c *Coordinator) streamID(name string) string {
+	topic, _, _ := strings.Cut(name, ":")
+	if t := c.broker.LookupStored([]byte(topic)); t != nil {
+		return t.Meta.ID
+	}
+	return ""
+}
+
+// inheritStreamLocked takes the id of a consumer's topic from its position. Earlier versions store it only there.
+func (g *Group) inheritStreamLocked() {
+	if g.meta.Consumer != nil {
+		topic, _, _ := strings.Cut(g.meta.Name, ":")
+		g.meta.TopicID = cmp.Or(g.state.Stored(group.Partition{Topic: topic}).TopicID, g.meta.TopicID, g.coordinator.streamID(g.meta.Name))
+	}
+}
+
+// hasLostStreamLocked reports whether the group is an orphan, as far as this broker knows the topics.
+func (g *Group) hasLostStreamLocked() bool {
+	return g.meta.Consumer != nil && (g.meta.TopicID == "" || g.meta.TopicID != g.coordinator.streamID(g.meta.Name))
+}
+
+// checkStream deletes an orphan, and then returns UNKNOWN_GROUP. It returns nil for other groups.
+func (g *Group) checkStream(ctx context.Context) *errcode.Error {
+	g.mu.Lock()
+	isLost := g.hasLostStreamLocked()
+	g.mu.Unlock()
+	if !isLost {
+		return nil
+	}
+	topic, _, _ := strings.Cut(g.meta.Name, ":")
+	id, err := g.coordinator.storedTopicID(ctx, topic) // this broker may lag
+	if err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	g.mu.Lock()
+	g.meta.TopicID = cmp.Or(g.meta.TopicID, id)
+	exists := id != "" && id == g.meta.TopicID
+	g.mu.Unlock()
+	if exists {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.coordinator.journal.timeout)
+	defer cancel()
+	return cmp.Or(g.delete(ctx, func() bool { return false }), errUnknown(g.meta.Name))
+}
+
+// DeleteOrphans deletes the consumers of deleted topics. It stops at the first failure.
+func (c *Coordinator) DeleteOrphans(ctx context.Context) *errcode.Error {
+	for _, g := range c.all() {
+		if err := g.checkStream(ctx); err != nil && err.Code != errcode.UnknownGroup {
+			return err
+		}
+	}
+	return nil
+}
+
+// listed returns the groups by name, without orphans.
+func (c *Coordinator) listed() []*Group {
+	return slices.DeleteFunc(c.all(), func(g *Group) bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.hasLostStreamLocked()
+	})
+}

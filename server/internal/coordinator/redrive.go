@@ -1,0 +1,210 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
+)
+
+// Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter
+// counts once. The change is stored when Redrive returns.
+func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (answer.Redriven, *errcode.Error) {
+	result := answer.Redriven{Group: name, DryRun: dryRun}
+	g, fault := c.find(ctx, name)
+	if fault != nil {
+		return result, fault
+	}
+	if !dryRun {
+		g.admin.Lock() // another request would read the same letters
+		defer g.admin.Unlock()
+	}
+	var scan deadletter.Scan
+	g.mu.Lock()
+	topic := g.set.Records.DeadLetter
+	had := topic == "" && g.share != nil && g.share.givenUp > 0
+	if topic != "" {
+		if g.state.HasBegun() { // a topic may have been created again just now
+			g.updateTopicsLocked(time.Now())
+		}
+		rules := g.set.Records.Rules
+		scan = deadletter.Scan{Box: g.share.boxLocked(), Ends: g.share.redriven, Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
+	}
+	g.mu.Unlock()
+	if had {
+		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s has no topic for dead letters now, but has given up records", name),
+			"if it had a topic then, set dead_letter=<that topic> with GROUP ALTER, and try again; otherwise move back to them with GROUP SEEK")
+	}
+	if topic == "" {
+		return result, errcode.New(errcode.BadSetting, fmt.Sprintf("group %s stores no dead letters", name), "set dead_letter=<topic> with GROUP ALTER before records fail")
+	}
+	if fault := scan.Read(ctx); fault != nil {
+		return result, fault
+	}
+	stored := make(chan *errcode.Error, 1)
+	run := redrive{sharing: g.share, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
+	run.apply(ctx, func(err *errcode.Error) { stored <- err })
+	if fault := <-stored; fault != nil || dryRun {
+		return result, fault
+	}
+	c.log.Info("a consumer group receives failed records again", "group", name, "records", result.Records, "deleted", result.Deleted)
+	return result, nil
+}
+
+// leaveTime is how long redrive waits for records to leave the group, because their dead letters were just stored.
+const leaveTime = time.Second
+
+// strayFeature names the state of dead letters that cannot be delivered at their own offsets.
+const strayFeature = "a redrive of the dead letters of a deleted topic"
+
+// redrive is one GROUP REDRIVE. Its methods that end in Locked need the group's lock.
+type redrive struct {
+	*sharing
+	scan   *deadletter.Scan
+	result *answer.Redriven
+	taken  map[group.Position]bool // offsets that earlier letters of the scan have got
+}
+
+// fate is what a redrive does with a letter.
+type fate uint8
+
+const (
+	ownOffset fate = iota
+	spareOffset
+	pendingAnyway // the group has not finished the original
+	leftWaiting   // until the next redrive
+	repeated      // an earlier letter has the same record
+)
+
+// apply makes the records of dead letters available again. done is called once, when this is stored.
+func (r *redrive) apply(ctx context.Context, done func(*errcode.Error)) {
+	g := r.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for begin := time.Now(); r.burying && time.Since(begin) < leaveTime && ctx.Err() == nil; {
+		g.mu.Unlock()
+		_ = backoff.Sleep(ctx, saveDelay) // the loop checks ctx
+		g.mu.Lock()
+	}
+	fates := r.planLocked()
+	if r.result.DryRun {
+		done(nil)
+		return
+	}
+	if slices.Contains(fates, spareOffset) {
+		g.mu.Unlock()
+		fault := g.coordinator.broker.PrepareLevel7(strayFeature)
+		g.mu.Lock()
+		if fault != nil {
+			done(fault)
+			return
+		}
+		fates = r.planLocked()
+	}
+	var waiting []group.Copy
+	for i, l := range r.scan.Letters {
+		p := r.targetLocked(&l)
+		switch fates[i] {
+		case ownOffset:
+			p.records.Redrive(l.Offset, l.Key, l.At, l.Original != deadletter.Present)
+		case spareOffset:
+			p.records.Redrive(p.records.Spare(l.At), l.Key, l.At, true)
+		case pendingAnyway:
+			p.records.SetCopy(l.Offset, l.At)
+		case leftWaiting:
+			waiting = append(waiting, l.At)
+			continue
+		case repeated:
+			continue
+		}
+		p.incomplete = true
+		r.changedLocked(p, time.Now())
+	}
+	r.redriven = r.scan.Advance(r.redriven).WithWaiting(waiting)
+	r.unsaved = true
+	r.saveLocked(func(err *errcode.Error) {
+		if err != nil {
+			err = errcode.Wrap(errcode.StorageUnknown, err, "the redrive has begun, but may not be stored: "+err.What, "try again")
+		}
+		done(err)
+	})
+	r.signal()
+}
+
+// planLocked returns the fate of each letter, and counts them in the result.
+func (r *redrive) planLocked() []fate {
+	clear(r.taken)
+	r.result.Records, r.result.Deleted = 0, 0
+	hasSpares := r.group.coordinator.broker.CheckLevel7(strayFeature) == nil
+	seen := make(map[deadletter.Digest]bool)
+	fates := make([]fate, len(r.scan.Letters))
+	for i, l := range r.scan.Letters {
+		if seen[l.Record] {
+			fates[i] = repeated
+			continue
+		}
+		seen[l.Record] = true
+		p := r.targetLocked(&l)
+		if p != nil {
+			fates[i] = r.fateLocked(p, &l)
+		}
+		switch {
+		case p == nil, fates[i] == spareOffset && !hasSpares:
+			fates[i] = leftWaiting
+			r.result.Deleted++
+		case fates[i] == ownOffset, fates[i] == spareOffset:
+			r.result.Records++
+		}
+	}
+	return fates
+}
+
+// targetLocked returns the partition that delivers a letter, or nil. A new topic may have fewer partitions.
+func (r *redrive) targetLocked(l *deadletter.Letter) *sharedPartition {
+	p := cmp.Or(r.parts[l.Source], r.parts[group.Partition{Topic: l.Source.Topic}])
+	if p == nil || p.topicID != l.ComparedWith {
+		return nil
+	}
+	return p
+}
+
+func (r *redrive) fateLocked(p *sharedPartition, l *deadletter.Letter) fate {
+	at := group.Position{Partition: p.at, Next: l.Offset}
+	if l.Original == deadletter.Foreign || p.at != l.Source || r.taken[at] {
+		return spareOffset
+	}
+	r.taken[at] = true
+	if p.records.IsGivenUp(l.Offset) {
+		return leftWaiting
+	}
+	if log := r.group.logOf(p); log != nil && l.Original == deadletter.Deleted { // the group may not have passed it, after a seek
+		p.records.Trim(log.Log().LogStart())
+		p.records.Remove(l.Offset)
+	}
+	switch {
+	case p.records.State(l.Offset) == group.Done:
+		return ownOffset
+	case l.Original == deadletter.Present:
+		return pendingAnyway
+	}
+	return spareOffset
+}
+
+// removeWithTopicLocked ends the use of a deleted partition. Its redriven records wait for the next redrive.
+func (s *sharing) removeWithTopicLocked(p *sharedPartition) {
+	s.removeLocked(p)
+	if copies := p.records.Copies(); len(copies) > 0 {
+		s.redriven = s.redriven.WithWaiting(slices.Collect(maps.Values(copies)))
+		s.unsaved = true
+		s.saveLocked(nil)
+	}
+}

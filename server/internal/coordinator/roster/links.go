@@ -1,0 +1,50 @@
+package roster
+
+import (
+	"context"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/backoff"
+)
+
+const (
+	// linksCheck is how often the connections to other brokers are checked. It also limits a question about theirs.
+	linksCheck = time.Second
+	// cutTime is how long a running broker may be unreachable before the groups move. A new connection takes less.
+	cutTime = 2 * time.Second
+)
+
+// followLinks moves the groups away while this broker cannot reach another one, until Close. A coordinator needs all
+// brokers: they lead the partitions that it reads, and pass on the requests of their clients.
+func (r *Roster) followLinks() {
+	complete := time.Now()
+	for backoff.Sleep(r.ctx, linksCheck) == nil {
+		if r.broker.ReachesAll() {
+			complete = time.Now()
+		}
+		if time.Since(complete) < cutTime {
+			continue
+		}
+		for _, h := range r.Homes() {
+			h.yield(r.ctx)
+		}
+	}
+}
+
+// yield hands the home over to a broker that reaches all others. If there is none, a move would gain nothing.
+func (h *Home) yield(ctx context.Context) {
+	b := h.roster.broker
+	view, _ := b.View()
+	for _, m := range view.Members {
+		if b.GroupsLeader(h.id) != b.ID() || m.ID == b.ID() || !m.Runs() {
+			continue
+		}
+		var got reply
+		limited, cancel := context.WithTimeout(ctx, linksCheck)
+		err := b.AskGroups(limited, m.ID, request{Kind: askLinks, Home: h.id}, &got)
+		cancel()
+		if err == nil && got.ReachesAll {
+			b.YieldGroups(ctx, h.id, m.ID)
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package simtest
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
+	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
+)
+
+func TestFullDiskShowsNoRefusedPosition(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		l := s.Line()
+		expectAnswer(t, l, "SEND t a", "+OK")
+		expectAnswer(t, l, "SEND t b", "+OK")
+		expectAnswer(t, l, "GROUP CREATE t:q share=records ack=explicit", "+OK")
+		expectAnswer(t, l, "JOIN g t", "+OK")
+		generation := strings.Fields(l.Read())[2]
+		s.FillDisk(0)
+		for strings.HasPrefix(l.Ask("COMMIT g "+generation+" t/0@0"), "+OK") { // uses up the allocated space
+		}
+		expectAnswer(t, l, "COMMIT g "+generation+" t/0@2", "STORAGE_FULL")
+		expectAnswer(t, l, "GROUP SEEK g t@1 force=true", "STORAGE_FULL")
+		expectAnswer(t, l, "LEAVE g", "+OK")
+		expectAnswer(t, l, "GROUP DELETE g topic=t", "STORAGE_FULL")
+		expectAnswer(t, l, "COMMITTED g", `"offset":0`)
+		expectAnswer(t, l, "GROUP LAG g", `"lag":2`)
+		expectAnswer(t, l, "BACKUP GROUP g", `"next":0`)
+
+		nc := scenario.DialNATS(t, s)
+		if _, err := nc.Request(callAPI(t, nc, "CONSUMER.MSG.NEXT.t.q", "1").Reply, nil, time.Second); err == nil {
+			t.Error("an acknowledgement is confirmed")
+		}
+		expectAnswer(t, l, "COMMITTED t:q", `"offset":0`)
+		callAPI(t, nc, "CONSUMER.CREATE.t.c", `{"stream_name":"t","config":{"name":"c","mem_storage":true}}`)
+		if m := callAPI(t, nc, "CONSUMER.MSG.NEXT.t.c", "1"); string(m.Data) != "a" {
+			t.Errorf("a consumer in memory got %q", m.Data)
+		}
+	})
+}
+
+func TestGroupsLeaveBrokerWithCutLink(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		scenario.Ask(t, c.Brokers[0], "GROUP CREATE g", "+OK")
+		scenario.AwaitHealth(t, c)
+		old := scenario.Coordinator(t, c.Brokers, "g")
+		others := c.Others(old)
+		c.Cut(old.ID, others[0].ID)
+		scenario.AwaitAnswer(t, others[0], "GROUP INFO g", fmt.Sprintf(`"broker":%d`, others[1].ID))
+	})
+}
+
+func TestLagIsUnknownWhileLeaderIsDown(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("t", "partitions=3 replicas=1")
+		scenario.Ask(t, c.Brokers[0], "GROUP CREATE t:g", "+OK")
+		scenario.AwaitHealth(t, c)
+		at := scenario.Coordinator(t, c.Brokers, "t:g")
+		c.Others(at)[0].Kill()
+		scenario.AwaitAnswer(t, at, "GROUP LAG t:g", `"lag":-1,"lag_seconds":-1`)
+		scenario.AwaitAnswer(t, at, "GROUP INFO t:g", `"unknown_partitions":1`)
+	})
+}

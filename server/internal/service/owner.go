@@ -1,0 +1,61 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+
+	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// Owner returns the user whose rights apply at other brokers. It is empty while there are no users.
+func (c *Client) Owner() string {
+	if c.svc.users.Load().IsEmpty() {
+		return ""
+	}
+	return c.User()
+}
+
+// Reference works like Owner for state that outlives the request. A later user of the same name has another one.
+func (c *Client) Reference() string { return c.svc.users.Load().Reference(c.Owner()) }
+
+// ActingUser returns the user whose rights apply to state with a Reference. What is older than the first user has no
+// owner, and continues without limits.
+func (s *Service) ActingUser(reference string) string {
+	return s.users.Load().Resolve(cmp.Or(reference, access.Local))
+}
+
+const userIDFeature = "a user with an id"
+
+// newUser returns a user that is about to be added. It gets no id while a broker of the cluster would drop that.
+func (c *Client) newUser(users *access.Set, name string) (*access.User, *errcode.Error) {
+	u := &access.User{Name: name}
+	if users.IsEmpty() || c.broker.CheckLevel7(userIDFeature) != nil {
+		return u, c.checkFirstUser(users, name)
+	}
+	u.ID = access.NewID(name, datadir.RandomID())
+	return u, c.broker.PrepareLevel7(userIDFeature)
+}
+
+// exportGroup returns a group for a backup.
+func (c *Client) exportGroup(ctx context.Context, name string) (backup.Group, *errcode.Error) {
+	g, err := c.svc.opt.Groups.Export(ctx, name)
+	g.Cluster = c.svc.ClusterID()
+	translateOwners(&g, c.svc.users.Load().Export)
+	return g, err
+}
+
+// translateOwners replaces the owner of a group, and the one that package streams has stored.
+func translateOwners(g *backup.Group, translate func(reference string) string) {
+	g.Owner = translate(g.Owner)
+	var fields map[string]json.RawMessage
+	var owner string
+	if json.Unmarshal(g.Consumer, &fields) != nil || json.Unmarshal(fields["owner"], &owner) != nil {
+		return
+	}
+	fields["owner"], _ = json.Marshal(translate(owner)) // texts and valid JSON: this cannot fail
+	g.Consumer, _ = json.Marshal(fields)
+}
