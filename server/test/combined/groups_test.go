@@ -3,6 +3,7 @@ package combined
 import (
 	"cmp"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/server/test/combined/model"
@@ -143,6 +144,9 @@ func nameForDeadLetters(c *call) error {
 	const settings = "share=records ack=explicit max_deliver=1000"
 	err := c.command("GROUP CREATE %s:guests %s dead_letter=%s", c.other.name, settings, c.topic.name)
 	if hasCode(err, "GROUP_EXISTS") {
+		return errNothingToDo
+	}
+	if hasCode(err, "NOT_ALLOWED") && !c.may(mayAlter) && strings.Contains(err.Error(), "retention.time is too short") {
 		return errNothingToDo
 	}
 	c.topic.ExposeRetention(c.may(mayAlter))

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -57,7 +58,7 @@ func (s *Server) commandOf(words []string) (*line.Command, *errcode.Error) {
 	cmd := &line.Command{Verb: line.Lookup([]byte(words[0]))}
 	length := len(words[0])
 	for i, word := range words[1:] {
-		if cmd.Verb == line.Group && i == 1 {
+		if cmd.Verb == line.Group && i == 1 && !strings.ContainsFunc(word, unicode.IsControl) {
 			word = request.GroupName(word, words[1] == "CREATE")
 		}
 		if word == "" || strings.ContainsFunc(word, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
