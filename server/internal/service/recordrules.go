@@ -76,12 +76,14 @@ func (c *Client) settleSubject(t *broker.Topic, r *record.Record) (added bool, _
 	subject := jetstream.Subject(r, "")
 	keepsLastValues := t.Set.IsCompacted() || t.Set.Stream.Config.PerSubject > 0
 	switch {
-	case recordsSubject(t, subject):
+	case bytes.Equal(r.Key, subject) && recordsSubject(t, subject):
 		return false, nil
 	case len(subject) > 0 && c.User() == access.Local: // an import keeps its subjects, like a source in JetStream
 		return false, nil
 	case keepsLastValues && recordsSubject(t, r.Key) && !address.HasWildcard(r.Key):
 		subject = r.Key
+	case recordsSubject(t, subject):
+		return false, nil
 	case isKeyValueBucket(t):
 		return false, errcode.New(errcode.KeyRequired, fmt.Sprintf("topic %s is a bucket, and the record names none of its keys", t.Meta.Name),
 			fmt.Sprintf("nothing was written; give it the key %sNAME, or publish to that subject", strings.TrimSuffix(t.Set.Subjects, ">")))

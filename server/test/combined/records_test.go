@@ -125,10 +125,10 @@ func (c *call) newDraft(index int) *draft {
 	case !c.topic.kind.subjects:
 	case w.bySubject || w.success == model.Queued:
 		d.Subject = c.topic.prefix + c.key
-	case strings.HasPrefix(d.copiedSubject, c.topic.prefix):
-		d.Subject = d.copiedSubject
 	case hasCleaner(c.topic.kind):
 		d.Subject = d.Key
+	case strings.HasPrefix(d.copiedSubject, c.topic.prefix):
+		d.Subject = d.copiedSubject
 	}
 	return d
 }

@@ -143,7 +143,7 @@ func TestWriteToTheTopicOfABucketChangesItsKey(t *testing.T) {
 		scenario.Publish(t, js, "$KV.b.x", "old")
 		scenario.Ask(t, b, "SEND KV_b#$KV.b.x new", "+OK")
 		wantLast(2)
-		numbered := packedBatch(t, withHeaders("$KV.b.x", "Nats-Subject", "$KV.other.x"))
+		numbered := packedBatch(t, withHeaders("$KV.b.x", "Nats-Subject", "$KV.b.other"))
 		numbered.SetProducer(7, 0, 0)
 		for range 2 {
 			wantProduced(t, k, kafkaconn.Produce("KV_b", 0, numbered), nil)
