@@ -28,7 +28,7 @@ type Import struct {
 	Producer  int64  `json:"producer"`
 	Stream    int64  `json:"stream"`    // creation time of the source, in Unix nanoseconds
 	Placement uint32 `json:"placement"` // checksum of all that decides the partition of a message
-	// Floor is the sequence of position 0. No message up to it needs to be stored.
+	// Floor is the sequence from which positions count. No message up to it needs to be stored.
 	Floor uint64 `json:"floor"`
 	// Unsure is the last sequence that may have been stored without a position of this producer.
 	Unsure uint64 `json:"unsure"`
@@ -41,8 +41,8 @@ type Import struct {
 // Export separates the records that an earlier version of the bridge may have handled from the later ones.
 type Export struct {
 	Ends []record.Offset `json:"ends,omitempty"` // of the partitions when this state was stored
-	// EarlierIDs is set if the records below Ends may have been published with the message ids of an earlier version.
-	EarlierIDs bool `json:"earlier_ids,omitempty"`
+	// EarlierEnd limits the records that an earlier version may have published: they are below it, and below Ends.
+	EarlierEnd record.Offset `json:"earlier_end,omitempty"`
 }
 
 // Change is the argument of BRIDGE STORE.

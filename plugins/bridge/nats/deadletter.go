@@ -48,7 +48,12 @@ func (b *Bridge) deadLetters(f *flow, client *trunkline.Client) *deadLetters {
 
 // write stores a message and counts it as given up. source says where it came from.
 func (d *deadLetters) write(ctx context.Context, m *trunkline.Message, source string, cause error) error {
-	if err := d.store(ctx, m, source, cause); err != nil {
+	return d.report(source, cause, d.store(ctx, m, source, cause))
+}
+
+// report counts a message as given up, unless storing it has failed with err.
+func (d *deadLetters) report(source string, cause, err error) error {
+	if err != nil {
 		return fmt.Errorf("%s cannot be copied: %v; store it in %s: %v", source, cause, d.topic, err) // not wrapped: this failure is not permanent
 	}
 	d.flow.givenUp.Add(1)
@@ -56,19 +61,32 @@ func (d *deadLetters) write(ctx context.Context, m *trunkline.Message, source st
 	return nil
 }
 
-func (d *deadLetters) store(ctx context.Context, m *trunkline.Message, source string, cause error) error {
+func (d *deadLetters) open(ctx context.Context) (*target, error) {
 	config := ownTopic()
 	config.Settings["message.bytes"] = strconv.Itoa(d.client.Info().MaxPayload)
-	to, err := openTopic(ctx, d.client, d.topic, config)
+	return openTopic(ctx, d.client, d.topic, config)
+}
+
+// prepare returns the records of a dead letter.
+func (d *deadLetters) prepare(ctx context.Context, m *trunkline.Message, source string, cause error) ([]*trunkline.Message, error) {
+	to, err := d.open(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	parts := split(m, []trunkline.Header{
 		{Name: headerCause, Value: fmt.Appendf(nil, "%.300s", cause)}, {Name: headerSource, Value: fmt.Appendf(nil, "%.300s", source)},
 		{Name: headerBridge, Value: []byte(d.bridge)},
 	}, to.bytesMax)
 	if parts == nil {
-		return fmt.Errorf("its message.bytes of %d leaves no room; raise it", to.bytesMax)
+		return nil, fmt.Errorf("its message.bytes of %d leaves no room; raise it", to.bytesMax)
+	}
+	return parts, nil
+}
+
+func (d *deadLetters) store(ctx context.Context, m *trunkline.Message, source string, cause error) error {
+	parts, err := d.prepare(ctx, m, source, cause)
+	if err != nil {
+		return err
 	}
 	if d.producer == nil {
 		if d.producer, err = d.client.NewProducer(); err != nil {
@@ -92,6 +110,11 @@ func split(m *trunkline.Message, added []trunkline.Header, bytesMax int) []*trun
 	if bytesBound(&whole)-len(m.Value) > bytesMax/2 {
 		block, _ := line.AppendHeaders(nil, toRecord(m), line.HeaderOptions{Library: true})
 		whole.Headers = append(added, trunkline.Header{Name: headerHeaderBytes, Value: strconv.AppendInt(nil, int64(len(block)), 10)})
+		path := headerOf(&trunkline.Record{Headers: m.Headers}, headerPath)
+		hop := path[strings.LastIndexByte(path, ' ')+1:]
+		if hop != "" && len(hop) < bytesMax/8 { // by this, the next session finds the letter
+			whole.Headers = append(whole.Headers, trunkline.Header{Name: headerPath, Value: []byte(hop)})
+		}
 		whole.Key, whole.Value = nil, append(block, m.Value...)
 	}
 	room := bytesMax - (bytesBound(&whole) - len(whole.Value)) - partHeaderBytes

@@ -73,13 +73,14 @@ type exportSession struct {
 	reassigned atomic.Bool // partitions were assigned since topics was cleared
 
 	// Used by the goroutine that publishes.
-	message   natsgo.Msg
-	buf       []byte
-	unflushed []int // slots of core messages that the NATS server has not confirmed
-	dead      *deadLetters
-	topics    map[string]*exported
-	polled    time.Time // when the present records had arrived
-	ttls      ttlStreams
+	message    natsgo.Msg
+	buf        []byte
+	unflushed  []int // slots of core messages that the NATS server has not confirmed
+	dead       *deadLetters
+	topics     map[string]*exported
+	polled     time.Time // when the present records had arrived
+	ttls       ttlStreams
+	duplicates duplicates
 }
 
 func (e *export) session(parent context.Context) error {
@@ -92,6 +93,7 @@ func (e *export) session(parent context.Context) error {
 		return err
 	}
 	defer s.nc.Close()
+	defer s.duplicates.close()
 	if err := e.lock.await(ctx, e.flow, fail); err != nil {
 		return err
 	}
@@ -218,9 +220,12 @@ func (s *exportSession) publish(ctx context.Context, r *trunkline.Record) error 
 	*slot = published{id: id, topic: r.Topic, partition: r.Partition, offset: r.Offset, bytes: len(r.Value)}
 	s.ring.publish()
 	outcome, known := s.outcomes[id]
+	isOpen := !known || errors.Is(outcome, errSuspect)
 	switch {
 	case id == "", errors.Is(outcome, errGivenUp):
 		slot.bytes, outcome = -1, nil
+	case isOpen && s.out.JetStream && s.topics[r.Topic].mayBePublished(r):
+		outcome = s.sendEarly(ctx, r)
 	case !known:
 		if outcome = s.sendAhead(i); outcome == nil {
 			return nil

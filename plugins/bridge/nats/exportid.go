@@ -44,11 +44,20 @@ func idTag(out *bridge.Export, earlier []bridge.Export) string {
 	return fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(out.Subject)))
 }
 
+// mayBePublished reports whether an earlier version may have published a record before the state was stored.
+func (t *exported) mayBePublished(r *trunkline.Record) bool {
+	return t.state != nil && r.Offset < t.state.EarlierEnd && t.isEarly(r)
+}
+
 // idOf returns the message id of a record. It names the export, because a stream that gets the record from two exports
 // would drop the second message. A record that an earlier version may have published keeps the id from then.
 func (s *exportSession) idOf(t *exported, r *trunkline.Record) string {
+	return s.formatID(t, r, t.state == nil || t.mayBePublished(r))
+}
+
+func (s *exportSession) formatID(t *exported, r *trunkline.Record, earlier bool) string {
 	s.buf = append(s.buf[:0], t.prefix...)
-	if t.state == nil || t.state.EarlierIDs && t.isEarly(r) {
+	if earlier {
 		s.buf = append(s.buf, s.idTag...)
 	} else {
 		s.buf = append(append(s.buf, '-'), s.states.name...)
@@ -66,14 +75,19 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 	if err != nil || !s.states.offered {
 		return err
 	}
-	var committed struct{ Partitions []struct{ Topic string } }
+	var committed struct {
+		Partitions []struct {
+			Topic  string
+			Offset trunkline.Offset
+		}
+	}
 	err = ask(ctx, s.client, "COMMITTED "+group, nil, &committed)
 	if err != nil && !errors.Is(err, trunkline.ErrNotFound) {
 		return fmt.Errorf("read the positions of group %s: %w", group, err)
 	}
-	wasRead := make(map[string]bool)
+	earlierEnds := make(map[string]trunkline.Offset)
 	for _, p := range committed.Partitions {
-		wasRead[p.Topic] = true
+		earlierEnds[p.Topic] = max(earlierEnds[p.Topic], p.Offset+uncommittedMax)
 	}
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -85,7 +99,7 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 		if t.Error != "" || !address.Match(s.out.Topic, t.Name) {
 			continue
 		}
-		_, err = s.ensureState(ctx, t.Name, wasRead[t.Name])
+		_, err = s.ensureState(ctx, t.Name, earlierEnds[t.Name])
 		if err != nil && !errors.Is(err, trunkline.ErrNotAllowed) { // the group gets no records of such a topic
 			return err
 		}
@@ -93,12 +107,15 @@ func (s *exportSession) prepareTopics(ctx context.Context) (err error) {
 	return nil
 }
 
-func (s *exportSession) ensureState(ctx context.Context, topic string, wasRead bool) (bridging.State, error) {
+func (s *exportSession) ensureState(ctx context.Context, topic string, earlierEnd trunkline.Offset) (bridging.State, error) {
 	state, err := s.states.load(ctx, topic)
 	if err != nil || state.Export != nil {
 		return state, err
 	}
-	return s.states.store(ctx, topic, &state, bridging.Flow{Export: &bridging.Export{EarlierIDs: wasRead && len(state.Clusters) == 0}})
+	if len(state.Clusters) > 0 { // a restored topic has another id
+		earlierEnd = 0
+	}
+	return s.states.store(ctx, topic, &state, bridging.Flow{Export: &bridging.Export{EarlierEnd: earlierEnd}})
 }
 
 // topic describes a topic, unless that was done since the last assignment.
@@ -123,7 +140,7 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 	}
 	var state bridging.State
 	if s.states.offered {
-		state, err = s.ensureState(ctx, name, false)
+		state, err = s.ensureState(ctx, name, 0)
 	}
 	if err != nil {
 		return nil, err

@@ -35,6 +35,7 @@ type topicEnd struct {
 	since       time.Time
 	stored      map[stamp]struct{} // milli is 0 if the records have the time of the server
 	newest      map[series]stamp
+	parts       map[letterPart]bool
 	first, last uint64 // lowest and highest sequence; 0: none
 	trimmed     bool   // a partition has lost its first records
 }
@@ -43,6 +44,13 @@ type topicEnd struct {
 type stamp struct {
 	sequence uint64
 	milli    int64
+}
+
+// letterPart identifies a record of a dead letter that is not its last one.
+type letterPart struct {
+	message    stamp
+	number     string // as in headerPart
+	valueBytes int
 }
 
 // series names messages that are stored in order. So one of them proves the earlier ones, even if it has replaced them.
@@ -80,7 +88,7 @@ func (p *past) since(ctx context.Context, d *destination, at time.Time) (*topicE
 	if end != nil && !at.Before(end.since) {
 		return end, nil
 	}
-	end = &topicEnd{since: time.UnixMilli(max(at.Add(-clockStep).UnixMilli(), 0)), stored: map[stamp]struct{}{}, newest: map[series]stamp{}}
+	end = &topicEnd{since: time.UnixMilli(max(at.Add(-clockStep).UnixMilli(), 0)), stored: map[stamp]struct{}{}, newest: map[series]stamp{}, parts: map[letterPart]bool{}}
 	err := p.read(ctx, d, end)
 	if err != nil && !errors.Is(err, trunkline.ErrNotFound) {
 		return nil, fmt.Errorf("read the end of topic %s: %w", d.topic, err)
@@ -118,10 +126,14 @@ func (p *past) note(d *destination, end *topicEnd, r *trunkline.Record) {
 	text, ok := strings.CutPrefix(placeOf(path, d.aliases...), p.stream+":")
 	n, err := strconv.ParseUint(text, 10, 64)
 	isLetter := d.plan == nil // its seal is that for another topic
-	if !ok || err != nil || n > d.Unsure || isIncomplete(r) || !isLetter && isCopy(r, path, d.appendTime) {
+	if !ok || err != nil || n > d.Unsure || !isLetter && isCopy(r, path, d.appendTime) {
 		return
 	}
 	found := stamp{n, r.Timestamp.UnixMilli()}
+	if isLetter && isIncomplete(r) {
+		end.parts[letterPart{found, headerOf(r, headerPart), len(r.Value)}] = true
+		return
+	}
 	if d.appendTime && found.milli < p.created.UnixMilli() {
 		return
 	}

@@ -6,10 +6,19 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	plan "github.com/trunkline-mq/trunkline/protocol/partition"
+)
+
+// The high bits of a position are the distance of its message from Import.Floor. The low ones are those of the message's
+// time in milliseconds. They reveal a stream that has used the sequence again, also when the record is gone.
+const (
+	timeBits    = 16
+	distanceMax = sequence.PositionMax >> timeBits
 )
 
 // destination is a topic to which a session imports a stream.
@@ -21,14 +30,20 @@ type destination struct {
 	plan       *plan.Evaluator
 	aliases    []string // of the bridge in the topic's records
 	appendTime bool
-	positions  []uint64 // by partition, counted from Floor; used by the writer
+	positions  []uint64 // by partition; used by the writer
 }
 
+func (d *destination) positionOf(sequence uint64, unixMilli int64) uint64 {
+	return (sequence-d.Floor)<<timeBits | uint64(uint16(unixMilli))
+}
+
+func (d *destination) sequenceAt(position uint64) uint64 { return d.Floor + position>>timeBits }
+
 // oldest returns the sequence up to which the topic had all its messages when it was opened.
-func (d *destination) oldest() uint64 { return d.Floor + slices.Min(d.state.Positions) }
+func (d *destination) oldest() uint64 { return d.sequenceAt(slices.Min(d.state.Positions)) }
 
 // newest returns the sequence of the last message that it had then.
-func (d *destination) newest() uint64 { return d.Floor + slices.Max(d.state.Positions) }
+func (d *destination) newest() uint64 { return d.sequenceAt(slices.Max(d.state.Positions)) }
 
 // destination returns an open topic with the positions of the import.
 func (s *streamSession) destination(ctx context.Context, topic string, to *target) (*destination, error) {
@@ -92,6 +107,21 @@ func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *t
 	return d.adopt(s.states.store(ctx, d.topic, &d.state, bridging.Flow{Import: &next}))
 }
 
+// raiseFloor begins new positions if the next message of a destination is too far from its floor.
+func (s *streamSession) raiseFloor(ctx context.Context, d *destination, m *source) error {
+	if d.Producer == 0 || m.sequence-d.Floor <= distanceMax {
+		return nil
+	}
+	err := s.writer.flush(ctx)
+	if err != nil {
+		return err
+	}
+	next := bridging.Import{Stream: d.Stream, Placement: d.Placement, Floor: m.sequence - 1, Unsure: d.Unsure, Restored: d.Restored}
+	err = d.adopt(s.states.store(ctx, d.topic, &d.state, bridging.Flow{Import: &next}))
+	d.positions = slices.Clone(d.state.Positions)
+	return err
+}
+
 // adopt takes the server's answer as the state of the destination.
 func (d *destination) adopt(state bridging.State, err error) error {
 	d.state = state
@@ -121,37 +151,60 @@ func (s *streamSession) continues(ctx context.Context, d *destination) (bool, er
 	if newest == d.Floor {
 		return true, nil
 	}
-	for m, err := range s.between(ctx, newest, newest) {
-		if err != nil {
-			return false, err
-		}
-		return s.matchesRecord(ctx, d, m)
+	m, err := s.lastUpTo(ctx, newest)
+	if err != nil || m == nil {
+		return true, err
 	}
-	return true, nil
+	position := slices.Max(d.state.Positions)
+	if m.sequence == newest && d.positionOf(newest, m.time.UnixMilli()) != position {
+		return false, nil
+	}
+	if m.sequence == newest && d.appendTime {
+		return true, nil
+	}
+	imported, err := s.timeAt(ctx, d, position)
+	return imported.IsZero() || m.time.UnixMilli() <= imported.UnixMilli(), err
 }
 
-// matchesRecord returns false if the newest record of the import has the sequence of m, but another time.
-func (s *streamSession) matchesRecord(ctx context.Context, d *destination, m *source) (bool, error) {
-	tail := fmt.Sprintf("%s/%d@-%d", d.topic, slices.Index(d.state.Positions, m.sequence-d.Floor), tailRecords)
+// lastUpTo returns the last message up to a sequence that the consumer has not delivered, or nil.
+func (s *streamSession) lastUpTo(ctx context.Context, last uint64) (found *source, _ error) {
+	delivered := s.consumer.Delivered.Stream
+	for count := uint64(1); found == nil && last > delivered; count *= 8 {
+		count = min(count, last-delivered)
+		for m, err := range s.between(ctx, last-count+1, last) {
+			if err != nil {
+				return nil, err
+			}
+			found = m
+		}
+		last -= count
+	}
+	return found, nil
+}
+
+// timeAt returns the latest time that the message at a partition's position can have; zero: its record is gone.
+func (s *streamSession) timeAt(ctx context.Context, d *destination, position uint64) (at time.Time, _ error) {
+	tail := fmt.Sprintf("%s/%d@-%d", d.topic, slices.Index(d.state.Positions, position), tailRecords)
 	c, err := s.client.NewConsumer(ctx, []string{tail}, trunkline.UntilLatest(), trunkline.ReuseRecords())
 	if err != nil {
-		return false, err
+		return at, err
 	}
 	defer c.Close()
-	place := fmt.Sprintf("%s:%d", m.stream, m.sequence)
-	matches := true
+	place := fmt.Sprintf("%s:%d", s.in.Stream, d.sequenceAt(position))
 	for r, err := range c.Records(ctx) {
 		if errors.Is(err, trunkline.ErrCorrupt) || errors.Is(err, trunkline.ErrOffsetOutOfRange) {
 			continue // these records are lost
 		}
 		if err != nil {
-			return false, err
+			return at, err
 		}
 		path := headerOf(r, headerPath)
-		digits := sealOf(path)
-		if len(digits) > sumBytes && placeOf(path, d.aliases...) == place && !isCopy(r, path, d.appendTime) {
-			matches = isSum(digits[2*sumBytes:], timeSum(m.time))
+		if placeOf(path, d.aliases...) == place && !isCopy(r, path, d.appendTime) {
+			at = r.Timestamp
 		}
 	}
-	return matches, nil
+	if d.appendTime && !at.IsZero() { // the clocks differ, so only the low bits are exact
+		at = at.Add(time.Duration(uint16(position)-uint16(at.UnixMilli())) * time.Millisecond)
+	}
+	return at, nil
 }

@@ -113,6 +113,7 @@ func (s *exportSession) request(ctx context.Context) error {
 			return err
 		}
 		if err := ackError(m); !errors.Is(err, errNoAck) {
+			s.duplicates.ack = m.Data
 			return err
 		}
 	}

@@ -157,7 +157,7 @@ func (s *streamSession) between(ctx context.Context, first, last uint64) iter.Se
 func (s *streamSession) betweenSingly(ctx context.Context, first, last uint64) iter.Seq2[*source, error] {
 	return func(yield func(*source, error) bool) {
 		for next := first; next <= last; {
-			m, err := s.get(ctx, next)
+			m, err := s.bridge.getMessage(ctx, s.nc, s.in.Stream, next, cmp.Or(s.consumer.Config.FilterSubject, ">"))
 			if err != nil {
 				yield(nil, err)
 				return
@@ -190,12 +190,12 @@ func (s *streamSession) store(ctx context.Context) error {
 	}
 }
 
-// get returns the first message from a sequence on that the consumer would deliver, or nil. It does not use GetMsg of
-// nats.go, which fails for a message with an unparsable header, and takes the header Status for an answer of the server.
-func (s *streamSession) get(ctx context.Context, sequence uint64) (*source, error) {
+// getMessage returns the message with a sequence, or nil. With a filter, it returns the first match from there on. It does
+// not use GetMsg of nats.go, which fails for an unparsable header, and takes the header Status for an answer of the server.
+func (b *Bridge) getMessage(ctx context.Context, nc *natsgo.Conn, stream string, sequence uint64, filter string) (*source, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	request, _ := json.Marshal(map[string]any{"seq": sequence, "next_by_subj": cmp.Or(s.consumer.Config.FilterSubject, ">")}) // cannot fail
+	request, _ := json.Marshal(map[string]any{"seq": sequence, "next_by_subj": filter}) // cannot fail
 	var answer struct {
 		Error   *jetstream.APIError `json:"error"`
 		Message struct {
@@ -206,7 +206,7 @@ func (s *streamSession) get(ctx context.Context, sequence uint64) (*source, erro
 			Time     time.Time `json:"time"`
 		} `json:"message"`
 	}
-	reply, err := s.nc.RequestWithContext(ctx, apiPrefix(&s.bridge.config)+"STREAM.MSG.GET."+s.in.Stream, request)
+	reply, err := nc.RequestWithContext(ctx, apiPrefix(&b.config)+"STREAM.MSG.GET."+stream, request)
 	if err == nil {
 		err = json.Unmarshal(reply.Data, &answer)
 	}
@@ -220,7 +220,7 @@ func (s *streamSession) get(ctx context.Context, sequence uint64) (*source, erro
 		err = fmt.Errorf("the answer has message %d", m.Sequence)
 	default:
 		header, _ := natsgo.DecodeHeadersMsg(m.Header) // as in a delivery, unparsable headers are left out
-		return &source{subject: m.Subject, header: header, data: m.Data, time: m.Time, stream: s.in.Stream, sequence: m.Sequence}, nil
+		return &source{subject: m.Subject, header: header, data: m.Data, time: m.Time, stream: stream, sequence: m.Sequence}, nil
 	}
-	return nil, fmt.Errorf("read message %d of stream %s: %w", sequence, s.in.Stream, err)
+	return nil, fmt.Errorf("read message %d of stream %s: %w", sequence, stream, err)
 }

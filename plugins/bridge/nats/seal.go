@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/hex"
 	"hash/crc32"
@@ -13,8 +14,8 @@ import (
 
 // Programs copy headers from one message to the next, and such a path must not keep the new message from a bridge. So
 // the last hop of a path follows a seal, "BRIDGE/#DIGITS", which binds the path to its message. The hex digits are the
-// checksum of the value, and after an import also that of the topic and the low bits of the timestamp. Earlier versions
-// take a seal for a hop.
+// checksum of the value, and after an import also recordSum and the low bits of the timestamp. Earlier versions take
+// a seal for a hop.
 const (
 	sealMark = "/#"
 	sumBytes = 8
@@ -40,6 +41,20 @@ func nameSum(name string) uint32 {
 	return sum
 }
 
+// recordSum covers the topic and key of a record, and those headers that neither the bridge nor the server changes.
+func recordSum(topic string, key []byte, headers []trunkline.Header) uint32 {
+	sum := crc32.Update(nameSum(topic), crc32.IEEETable, key)
+	for _, h := range headers {
+		if h.Name != headerPath && !strings.HasPrefix(h.Name, natsPrefix) {
+			sum += crc32.Update(nameSum(h.Name), crc32.IEEETable, h.Value)
+		}
+	}
+	return sum
+}
+
+// corePlace ends the path of a core message. It may be sent as HPUB, which rewrites headers, so its seal covers none.
+const corePlace = "/core"
+
 func timeSum(t time.Time) uint32 { return uint32(t.UnixMilli()) }
 
 // appendSeal appends the seal of an exported message, which is also the beginning of that of a record.
@@ -51,9 +66,13 @@ func appendSeal(dst []byte, self string, value []byte) []byte {
 func (r *recorder) seal(m *trunkline.Message, topic string) {
 	path := &m.Headers[len(m.Headers)-1]
 	last := len(path.Value) - r.hopBytes
+	headers := m.Headers
+	if bytes.HasSuffix(path.Value, []byte(corePlace)) {
+		headers = nil
+	}
 	start := len(r.buf)
 	r.buf = appendSeal(append(r.buf, path.Value[:last]...), r.self, m.Value)
-	r.buf = appendSum(appendSum(r.buf, nameSum(topic)), timeSum(m.Timestamp))
+	r.buf = appendSum(appendSum(r.buf, recordSum(topic, m.Key, headers)), timeSum(m.Timestamp))
 	r.buf = append(append(r.buf, ", "...), path.Value[last:]...)
 	path.Value = slices.Clip(r.buf[start:])
 }
@@ -95,5 +114,9 @@ func isCopy(r *trunkline.Record, path string, appendTime bool) bool {
 	case len(digits) == sumBytes:
 		return false
 	}
-	return !isSum(digits[sumBytes:2*sumBytes], nameSum(r.Topic)) || !appendTime && !isSum(digits[2*sumBytes:], timeSum(r.Timestamp))
+	headers := r.Headers
+	if strings.HasSuffix(path, corePlace) {
+		headers = nil
+	}
+	return !isSum(digits[sumBytes:2*sumBytes], recordSum(r.Topic, r.Key, headers)) || !appendTime && !isSum(digits[2*sumBytes:], timeSum(r.Timestamp))
 }

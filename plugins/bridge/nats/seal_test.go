@@ -31,7 +31,7 @@ func TestSealFitsOnlyItsRecord(t *testing.T) {
 		{"another time", "t", "v", at.Add(time.Second), false, true},
 		{"the server's time", "t", "v", at.Add(time.Second), true, false},
 	} {
-		if got := isCopy(&trunkline.Record{Topic: c.topic, Value: []byte(c.value), Timestamp: c.time}, path, c.appendTime); got != c.want {
+		if got := isCopy(&trunkline.Record{Topic: c.topic, Key: m.Key, Value: []byte(c.value), Timestamp: c.time}, path, c.appendTime); got != c.want {
 			t.Errorf("%s: got %v", c.name, got)
 		}
 	}
@@ -45,8 +45,9 @@ func TestExportKeepsTheIDsThatAnEarlierVersionMayHaveUsed(t *testing.T) {
 		want  string
 	}{
 		{"below level 7", nil, "t-ab/0@4"},
-		{"before the upgrade", &bridging.Export{Ends: []trunkline.Offset{5}, EarlierIDs: true}, "t-ab/0@4"},
-		{"after the upgrade", &bridging.Export{Ends: []trunkline.Offset{4}, EarlierIDs: true}, "t-ab-house-1/0@4"},
+		{"before the upgrade", &bridging.Export{Ends: []trunkline.Offset{5}, EarlierEnd: 9}, "t-ab/0@4"},
+		{"never in flight", &bridging.Export{Ends: []trunkline.Offset{5}, EarlierEnd: 4}, "t-ab-house-1/0@4"},
+		{"after the upgrade", &bridging.Export{Ends: []trunkline.Offset{4}, EarlierEnd: 9}, "t-ab-house-1/0@4"},
 		{"a new export", &bridging.Export{Ends: []trunkline.Offset{5}}, "t-ab-house-1/0@4"},
 	} {
 		if got := s.idOf(&exported{prefix: "t-ab", state: c.state}, &trunkline.Record{Offset: 4}); got != c.want {

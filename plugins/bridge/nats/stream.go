@@ -79,6 +79,7 @@ type reading struct {
 	targets  *targets      // guarded by mu
 	dead     *deadLetters  // guarded by mu
 
+	fence        *letterFence            // guarded by mu; nil before the first dead letter
 	destinations map[string]*destination // guarded by mu
 }
 
@@ -349,25 +350,12 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 	if err != nil || stored {
 		return false, err
 	}
+	err = s.raiseFloor(ctx, d, m)
+	if err != nil {
+		return false, err
+	}
 	s.ring.slots[slot].value.bytes = len(m.data)
 	return true, s.writer.add(ctx, r, entry{destination: d, slot: slot, sequence: m.sequence, bytesMax: to.bytesMax})
-}
-
-// giveUp stores a message as a dead letter, unless an earlier session has done so.
-func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Message, cause error) error {
-	letters := &destination{topic: s.dead.topic, aliases: []string{s.records.self}}
-	letters.Unsure = s.past.last
-	if d := s.destinations[s.records.topicOf(m)]; d != nil {
-		if m.sequence <= d.oldest() || m.again && !d.Restored {
-			return nil
-		}
-		letters.aliases = d.aliases
-	}
-	stored, err := s.past.contains(ctx, letters, m, r.Key)
-	if err != nil || stored {
-		return err
-	}
-	return s.dead.write(ctx, r, fmt.Sprintf("message %d of stream %s", m.sequence, m.stream), cause)
 }
 
 func (s *streamSession) isWorkQueue() bool {

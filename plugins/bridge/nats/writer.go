@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -31,7 +32,9 @@ type writer struct {
 	client *trunkline.Client
 	ring   *ring[delivered]
 	work   chan struct{} // one slot; wakes run
-	room   chan struct{} // one slot; wakes add
+	room   chan struct{} // one slot; wakes add and flush
+
+	unwritten atomic.Int64 // records in both rounds
 
 	mu      sync.Mutex
 	pending *round // guarded by mu
@@ -103,10 +106,23 @@ func (w *writer) add(ctx context.Context, m *trunkline.Message, e entry) error {
 		}
 		w.mu.Lock()
 	}
+	w.unwritten.Add(1)
 	w.pending.records.Append(&w.record)
 	w.pending.entries = append(w.pending.entries, e)
 	w.mu.Unlock()
 	signal(w.work)
+	return nil
+}
+
+// flush waits until all added records are stored. Its caller is that of add.
+func (w *writer) flush(ctx context.Context) error {
+	for w.unwritten.Load() > 0 {
+		select {
+		case <-w.room:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
 	return nil
 }
 
@@ -143,6 +159,8 @@ func (w *writer) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		w.unwritten.Add(-int64(len(r.entries)))
+		signal(w.room)
 		r.records.Reset(records)
 		r.entries = r.entries[:0]
 	}
@@ -216,7 +234,7 @@ func (w *writer) distribute(records record.Batch, entries []entry) map[lane][]*b
 	for _, e := range entries {
 		it.Next(&r)
 		d := e.destination
-		if e.sequence <= d.Floor+d.positions[e.partition] {
+		if e.sequence <= d.sequenceAt(d.positions[e.partition]) {
 			w.ring.slots[e.slot].value.bytes = -1
 			w.ring.finish(e.slot)
 			continue
@@ -236,7 +254,7 @@ func (w *writer) distribute(records record.Batch, entries []entry) map[lane][]*b
 		}
 		b.records.Append(&r)
 		b.slots = append(b.slots, e.slot)
-		b.position = e.sequence - d.Floor
+		b.position = d.positionOf(e.sequence, r.Timestamp)
 	}
 	return lanes
 }
@@ -279,9 +297,6 @@ func (w *writer) writeLane(ctx context.Context, to lane, batches []*batch) error
 	for _, b := range batches {
 		b.bytes = b.records.Finish(0, -1)
 		if d.Producer != 0 {
-			if b.position > sequence.PositionMax {
-				return fmt.Errorf("the stream has jumped from sequence %d to %d; give the import another consumer", d.Floor, d.Floor+b.position)
-			}
 			sequence.SetPosition(b.bytes, d.Producer, d.positions[to.partition], b.position)
 		}
 		err := ask(ctx, w.client, request, b.bytes, nil)

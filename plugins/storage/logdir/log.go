@@ -55,6 +55,8 @@ type OpenOptions struct {
 	// Reopened is called, with no lock held, when the log was opened again after a fence or a truncation. Readers may
 	// have got errors before, or may have read beyond the new end. May be nil.
 	Reopened func()
+	// CheckTrim is called like BeforeTrim, and before it. After an error, nothing is deleted. May be nil.
+	CheckTrim func(ctx context.Context, to record.Offset) error
 	// BeforeTrim is called, with no lock held, before the records below an offset are deleted. May be nil.
 	BeforeTrim func(ctx context.Context, to record.Offset)
 	// KeepAll reports whether retention is paused. May be nil.

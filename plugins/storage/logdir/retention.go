@@ -127,6 +127,12 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 	if to > l.End() {
 		return 0, fmt.Errorf("trim %s to %d, beyond its end: %w", l.part, to, storage.ErrOffsetOutOfRange)
 	}
+	if l.opt.CheckTrim != nil {
+		err := l.opt.CheckTrim(ctx, to)
+		if err != nil {
+			return 0, fmt.Errorf("trim %s: %w", l.part, err)
+		}
+	}
 	if l.opt.BeforeTrim != nil {
 		l.opt.BeforeTrim(ctx, to)
 		if ctx.Err() != nil { // a call that fails for this reason would replace the plugin

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -22,10 +23,11 @@ import (
 // BridgeState is the name of the feature in refusals below Level7.
 const BridgeState = "the state of a bridge"
 
-// These limit the flows in the metadata of a topic: all of them, and those of each ordinary user.
+// These limit the JSON of the flows in the metadata of a topic, which must fit into one node of ZooKeeper. Ordinary users
+// cannot take the room of the server's own bridges.
 const (
-	flowsMax     = 1000
-	userFlowsMax = 100
+	flowBytesMax     = 256 << 10 // of the administrators, and again of all other users together
+	userFlowBytesMax = 64 << 10
 )
 
 // StoreFlow stores the state of an import or export with its topic.
@@ -77,18 +79,32 @@ func changedFlows(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, err
 	}
 	if i >= 0 {
 		flows[i] = next
-		return flows, nil
+	} else {
+		flows = append(flows, next)
 	}
-	owned := 0
+	continuesImport := old.Import != nil && next.Import != nil
+	if !continuesImport && exceedsRoom(flows, c.Owner) {
+		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("topic %s has the state of too many imports and exports", meta.Name), "use another topic")
+	}
+	return flows, nil
+}
+
+// exceedsRoom reports whether flows exceed a limit that applies to an owner.
+func exceedsRoom(flows []bridging.Flow, owner string) bool {
+	var ownBytes, userBytes int
 	for _, f := range flows {
-		if f.Owner != "" && f.Owner == c.Owner {
-			owned++
+		text, _ := json.Marshal(f) // texts and numbers: this cannot fail
+		if f.Owner == owner {
+			ownBytes += len(text)
+		}
+		if f.Owner != "" {
+			userBytes += len(text)
 		}
 	}
-	if len(flows) >= flowsMax || owned >= userFlowsMax {
-		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("topic %s has the state of %d imports and exports", meta.Name, len(flows)), "use another topic")
+	if owner == "" {
+		return ownBytes > flowBytesMax
 	}
-	return append(flows, next), nil
+	return ownBytes > userFlowBytesMax || userBytes > flowBytesMax
 }
 
 // ImportPositions returns the committed positions of an import, by partition.

@@ -81,7 +81,7 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 	l, cut, err := keep.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return b.advanceEpoch(ctx, name) },
-		Reopened: reopened.tell, BeforeTrim: reopened.beforeTrim, KeepAll: b.RetentionPaused, Wait: o.wait,
+		Reopened: reopened.tell, CheckTrim: reopened.checkTrim, BeforeTrim: reopened.beforeTrim, KeepAll: b.RetentionPaused, Wait: o.wait,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -129,6 +129,13 @@ func (r *reopened) tell() {
 	if p := r.part.Load(); p != nil {
 		p.Reopened()
 	}
+}
+
+func (r *reopened) checkTrim(ctx context.Context, to record.Offset) error {
+	if p := r.part.Load(); p != nil {
+		return p.KeepPositions(ctx, r.log, to)
+	}
+	return nil
 }
 
 func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {

@@ -137,6 +137,7 @@ func (p *part) openLog(replace bool) error {
 	var l commitlog.Log
 	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
 		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened,
+		CheckTrim:  func(ctx context.Context, to record.Offset) error { return p.served.KeepPositions(ctx, l, to) },
 		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.KeepIDs(ctx, l, to) },
 	})
 	if err != nil {

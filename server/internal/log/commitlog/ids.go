@@ -193,9 +193,8 @@ func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, er
 	}
 }
 
-// KeepIDs saves the ids and import positions of the records of l below an offset, which are about to be deleted.
+// KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
 func (p *Partition) KeepIDs(ctx context.Context, l Log, to record.Offset) {
-	p.ids.KeepPositions(ctx, scanner{l}, to)
 	p.ids.KeepIDs(ctx, scanner{l}, to)
 }
 

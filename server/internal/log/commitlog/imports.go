@@ -68,3 +68,8 @@ func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
 	}
 	return reply, nil
 }
+
+// KeepPositions saves the import positions in the records of l below an offset. After an error, these must stay.
+func (p *Partition) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
+	return p.ids.KeepPositions(ctx, scanner{l}, to)
+}

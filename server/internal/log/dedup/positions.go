@@ -27,7 +27,8 @@ import (
 //	| crc | unused | producer id | base offset | position |
 //	+-----+--------+-------------+-------------+----------+
 //
-// The file is overwritten in place, which needs no free space. No entry spans two sectors.
+// The file is created early, padded with zeros, and overwritten in place. So a trim needs no free space. No entry spans
+// two sectors.
 const markBytes = 32
 
 // marksMax is the number of entries from which those of ended imports are replaced.
@@ -35,10 +36,11 @@ const marksMax = 128
 
 // trimmedMarks is the content of that file.
 type trimmedMarks struct {
-	mu      iolock.Mutex    // held while the file is read or written
-	loaded  bool            // guarded by mu
-	marks   []sequence.Mark // guarded by mu
-	unsaved atomic.Bool     // the last write has failed
+	mu       iolock.Mutex    // held while the file is read or written
+	loaded   bool            // guarded by mu
+	marks    []sequence.Mark // guarded by mu
+	unsaved  bool            // guarded by mu; the last write has failed
+	reserved atomic.Bool     // the file is known to exist
 }
 
 func (d Dir) positionsFile(p storage.Partition) string {
@@ -91,16 +93,18 @@ func (t *Tracker) loadMarksLocked() error {
 	return nil
 }
 
-// saveMarksLocked only logs a failure, because a trim must also work on a full disk. Expire and Save retry.
-func (t *Tracker) saveMarksLocked() {
+func (t *Tracker) saveMarksLocked() error {
 	if t.opt.Dir.Path == "" {
-		return
+		return nil
 	}
-	err := overwrite(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name), encodeMarks(t.positions.marks))
-	failedBefore := t.positions.unsaved.Swap(err != nil)
-	if err != nil && !failedBefore {
-		t.opt.Logger.Warn("positions of imports were not saved; will retry", "partition", t.opt.Name.Address(), "err", err)
+	content := make([]byte, max(len(t.positions.marks), marksMax)*markBytes)
+	copy(content, encodeMarks(t.positions.marks))
+	err := overwrite(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name), content)
+	t.positions.unsaved = err != nil
+	if err != nil {
+		return fmt.Errorf("save the positions of imports: %w", err)
 	}
+	return nil
 }
 
 func overwrite(fsys vfs.FS, file string, content []byte) error {
@@ -112,26 +116,36 @@ func overwrite(fsys vfs.FS, file string, content []byte) error {
 	return errors.Join(err, f.Truncate(int64(len(content))), f.Sync(), f.Close())
 }
 
-func (t *Tracker) retryMarks() {
-	if t.positions.unsaved.Load() {
-		t.positions.mu.Lock()
-		defer t.positions.mu.Unlock()
-		t.saveMarksLocked()
-	}
-}
-
-// KeepPositions saves the positions in the batches below an offset, which are about to be deleted.
-func (t *Tracker) KeepPositions(ctx context.Context, l Log, to record.Offset) {
-	if to <= l.Stats().LogStart {
+// reserveMarks creates the file if the topic has imports. After a failure, the next append retries.
+func (t *Tracker) reserveMarks() {
+	if t.opt.Dir.Path == "" || t.positions.reserved.Load() || !t.hasImports() {
 		return
 	}
+	t.positions.mu.Lock()
+	defer t.positions.mu.Unlock()
+	_, err := vfs.ReadFile(t.opt.Dir.FS, t.opt.Dir.positionsFile(t.opt.Name))
+	if errors.Is(err, fs.ErrNotExist) {
+		err = t.saveMarksLocked()
+	}
+	t.positions.reserved.Store(err == nil)
+}
+
+// KeepPositions saves the positions in the batches below an offset. After an error, these must not be deleted.
+func (t *Tracker) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
+	if to <= l.Stats().LogStart {
+		return nil
+	}
 	marks, err := t.marksBelow(ctx, l, to)
-	if len(marks) > 0 {
-		err = errors.Join(err, t.keepMarks(marks))
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
 	}
-	if err != nil && ctx.Err() == nil { // otherwise the trim fails
-		t.opt.Logger.Warn("positions of imports were not saved; after a restart, their last messages may be stored again", "partition", t.opt.Name.Address(), "err", err)
+	if err != nil { // a trim must be able to remove unreadable records
+		t.opt.Logger.Warn("positions of imports were not read; their last messages may be stored again", "partition", t.opt.Name.Address(), "err", err)
 	}
+	if len(marks) == 0 {
+		return nil
+	}
+	return t.keepMarks(marks)
 }
 
 // marksBelow returns marks that include the newest one of each import below an offset. It may lack an import with
@@ -167,7 +181,7 @@ func (t *Tracker) keepMarks(marks []sequence.Mark) error {
 	if err != nil {
 		return err
 	}
-	changed := kept.unsaved.Load()
+	changed := kept.unsaved
 	for _, m := range marks {
 		i := slices.IndexFunc(kept.marks, func(k sequence.Mark) bool { return k.Producer == m.Producer })
 		if i >= 0 && kept.marks[i].Base >= m.Base {
@@ -184,7 +198,7 @@ func (t *Tracker) keepMarks(marks []sequence.Mark) error {
 		changed = true
 	}
 	if changed {
-		t.saveMarksLocked()
+		return t.saveMarksLocked()
 	}
 	return nil
 }
@@ -223,7 +237,7 @@ func (t *Tracker) ImportPositions(positions []byte) error {
 	if len(marks) > 0 { // also if they are known: the file is deleted when a replica leaves its broker
 		t.positions.marks = marks
 		t.positions.loaded = true
-		t.saveMarksLocked()
+		return t.saveMarksLocked()
 	}
 	return nil
 }

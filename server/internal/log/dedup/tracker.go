@@ -172,6 +172,7 @@ func (t *Tracker) Drop() {
 		t.rebuild.cancel()
 	}
 	t.rebuild = nil
+	t.positions.reserved.Store(false)
 	t.state.Store(nil)
 	t.noIDs.Store(false)
 	t.due.Store(0)
@@ -226,6 +227,7 @@ const (
 
 // Appended adds the batches that were just appended to l. rolled is true if they begin a new segment.
 func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
+	t.reserveMarks()
 	s := t.usable(l.End())
 	switch {
 	case s == nil: // a follower needs the state to take over quickly, and every replica needs it for snapshots
@@ -252,7 +254,6 @@ func (t *Tracker) Appended(l Log, batches []byte, from Origin, rolled bool) {
 
 // Save writes a snapshot if the log has grown since the last one.
 func (t *Tracker) Save() {
-	t.retryMarks()
 	if s := t.state.Load(); s != nil {
 		t.save(s)
 	}
@@ -261,12 +262,11 @@ func (t *Tracker) Save() {
 // IsDue reports whether Expire has something to do.
 func (t *Tracker) IsDue() bool {
 	due := t.due.Load()
-	return due != 0 && time.Now().UnixNano() >= due || t.positions.unsaved.Load()
+	return due != 0 && time.Now().UnixNano() >= due
 }
 
 // Expire frees the memory of old ids and producers.
 func (t *Tracker) Expire() {
-	t.retryMarks()
 	s, now := t.state.Load(), time.Now()
 	if s == nil {
 		t.due.Store(0)

@@ -3,6 +3,7 @@ package simtest
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,4 +68,30 @@ func TestImportPositionOutlastsItsRecordsInAMovedReplica(t *testing.T) {
 			scenario.AwaitAnswer(t, from, "BRIDGE STATE t f", `"positions":[7]`)
 		})
 	}
+}
+
+func TestImportPositionOutlastsATrimOnAFullDisk(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		b := sim.StartServer(t)
+		scenario.Ask(t, b, "TOPIC CREATE t", "+OK")
+		scenario.Pipeline(t, b, "0", importRequest(beginImport(t, b), 0, 7))
+		free := b.FillDisk(0)
+		scenario.Ask(t, b, "TOPIC TRIM t/0@1", "+OK")
+		b.Kill()
+		free()
+		b.Start()
+		scenario.AwaitAnswer(t, b, "BRIDGE STATE t f", `"positions":[7]`)
+	})
+}
+
+func TestImportResumesWithoutTheMetadataStore(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := startTrouble(t, testcluster.Options{})
+		id := beginImport(t, c.Follower)
+		c.Stores[0].Kill()
+		<-time.After(2 * c.Options.Session)
+		scenario.Ask(t, c.Follower, strings.TrimSuffix(importRequest(id, 0, 7), "\r\n"), "+OK")
+		scenario.AwaitAnswer(t, c.Follower, "BRIDGE RESTORED f", `"topics":[]`)
+		scenario.AwaitAnswer(t, c.Follower, "BRIDGE STATE t f", `"positions":[7]`)
+	})
 }

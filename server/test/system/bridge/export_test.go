@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
 
 // produce writes records with the numbers [from, to) and two keys.
@@ -103,10 +105,36 @@ func TestExportCopiesARecordWithTheHeadersOfAnImportedOne(t *testing.T) {
 	h := prepare(t, "", "import: [{stream: IN, to: t}]\nexport: [{topic: t, subject: out, jetstream: true}]")
 	h.stream("IN", "in")
 	out := h.stream("OUT", "out")
-	h.publish("in", 0, 1)
+	_, err := h.js.PublishMsg(t.Context(), &nats.Msg{Subject: "in", Data: []byte("0"), Header: nats.Header{"A": {"\xff", ""}, "Timestamp": {"noon"}, "Key": {"k"}}})
+	scenario.Must(t, err)
 	c := h.run()
-	store(t, c, "t", &trunkline.Message{Value: []byte("reply"), Headers: h.read(c, "t", 1)[0].Headers})
-	wantStream(t, out, "reply")
+	r := h.read(c, "t", 1)[0]
+	store(t, c, "t", &trunkline.Message{Value: []byte("reply"), Headers: r.Headers},
+		&trunkline.Message{Key: []byte("other"), Value: r.Value, Timestamp: r.Timestamp, Headers: r.Headers},
+		&trunkline.Message{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Headers: append(r.Headers, trunkline.Header{Name: "Retry", Value: []byte("1")})})
+	wantStream(t, out, "reply", "0", "0")
+}
+
+func TestExportRepeatsAnEarlierIDOnlyIfAnotherBridgeHasUsedIt(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "import: [{subject: unused, to: t}]")
+	out := h.stream("OUT", "out")
+	c := h.run()
+	store(t, c, "t", keyed("k", "0"), keyed("k", "1"), keyed("k", "2"))
+	scenario.Must(t, c.CreateGroup(t.Context(), "g", nil))
+	t.Log(h.cli(t, "group seek g t/0@0 --force"))
+	info, err := c.TopicInfo(t.Context(), "t")
+	scenario.Must(t, err)
+	for offset, name := range []string{"house", "garden"} {
+		id := fmt.Sprintf("t-%.8s/0@%d", info.ID, offset)
+		path := fmt.Sprintf("%s-%.8s/%s", name, c.Info().Trunkline.Cluster, id)
+		_, err = h.js.PublishMsg(t.Context(), &nats.Msg{Subject: "out", Data: []byte(name), Header: nats.Header{"Nats-Msg-Id": {id}, "Trunkline-Path": {path}}})
+		scenario.Must(t, err)
+	}
+	h.trunkline.Term()
+	h.configure("export: [{topic: t, subject: out, jetstream: true, group: g}]")
+	h.trunkline.Restart()
+	wantStream(t, out, "house", "garden", "1", "2")
 }
 
 func TestExportPassesATTLOnWhereTheStreamAllowsIt(t *testing.T) {

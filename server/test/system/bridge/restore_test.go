@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"errors"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/testcluster"
@@ -85,11 +87,23 @@ func TestImportReportsWhatAWorkQueueLacksAfterARestore(t *testing.T) {
 
 func TestImportCopiesSequencesThatARestoredStreamUsesAgain(t *testing.T) {
 	t.Parallel()
+	t.Run("without the records", func(t *testing.T) { testRestoredStream(t, true) })
+	t.Run("without the message at the position", func(t *testing.T) { testRestoredStream(t, false) })
+}
+
+func testRestoredStream(t *testing.T, trimmed bool) {
+	t.Parallel()
 	h := prepare(t, "", "import: [{stream: S, to: t}]")
 	s := h.stream("S", "in")
 	empty := testcluster.Backup(t, h.nats.Dir())
 	h.publish("in", 0, 3)
 	h.read(h.run(), "t", 3)
+	first := 0
+	if trimmed {
+		first = 3
+		_, err := h.dial().Command(t.Context(), "TOPIC TRIM t/0@3", nil)
+		scenario.Must(t, err)
+	}
 	h.trunkline.Term()
 	h.nats.Kill()
 	testcluster.Restore(t, h.nats.Dir(), empty)
@@ -98,7 +112,59 @@ func TestImportCopiesSequencesThatARestoredStreamUsesAgain(t *testing.T) {
 		_, err := s.Info(t.Context())
 		return err == nil
 	})
-	h.publish("in", 3, 10)
+	h.publish("in", 3, 5)
+	if !trimmed {
+		h.publish("in", -1, 0)
+		scenario.Must(t, s.DeleteMsg(t.Context(), 3))
+	}
+	h.publish("in", 5, 10)
 	h.trunkline.Restart()
-	h.wantNumbers(h.dial(), "t", 0, 10)
+	h.wantNumbers(h.dial(), "t", first, 10)
+}
+
+func TestImportFollowsAJumpOfTheSequenceWithACalledPartitioner(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `import: [{stream: S, subject: "in.*.*", to: "{1}"}]`)
+	s, err := h.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"in.>"}})
+	scenario.Must(t, err)
+	c := h.run()
+	_, err = c.Command(t.Context(), "TOPIC CREATE t partitions=3 partitioner=jump", nil)
+	scenario.Must(t, err)
+	publish := func(from, to int) {
+		for i := from; i < to; i++ {
+			h.publish("in.t."+strconv.Itoa(i), i, i+1)
+		}
+		h.wantEachOnce(c, "t", to)
+	}
+	publish(0, 10)
+	scenario.Must(t, s.Purge(t.Context(), jetstream.WithPurgeSequence(1<<30+5)))
+	publish(10, 20)
+	h.trunkline.Term()
+	for name := range s.ConsumerNames(t.Context()).Name() {
+		scenario.Must(t, s.DeleteConsumer(t.Context(), name))
+	}
+	h.trunkline.Restart()
+	c = h.dial()
+	publish(20, 30)
+	if last := scenario.StreamState(t, s).LastSeq; last < 1<<30 {
+		t.Errorf("the stream ends at %d", last)
+	}
+}
+
+func TestImportStoresADeadLetterOnceAfterLostAcknowledgements(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, denying(`publish: {deny: "$JS.ACK.>"}`), login+`import: [{stream: S, subject: "in.*", to: "{1}"}]`)
+	h.stream("S", "in.*")
+	h.publish("in.__t", 0, 2)
+	c := h.run()
+	harness.Eventually(t, "the import has resumed", func() bool { return h.flow(c).Restarts > 1 })
+	h.wantNumbers(c, deadLetters, 0, 2)
+	info, err := c.TopicInfo(t.Context(), deadLetters)
+	scenario.Must(t, err)
+	stored, err := c.Command(t.Context(), "BACKUP READ "+info.ID+" 0 1", nil)
+	scenario.Must(t, err)
+	_, err = c.Command(t.Context(), "PRODUCE "+deadLetters+"/0", stored)
+	if end := info.Partitions[0].End; end != 2 || !errors.Is(err, errcode.Of(errcode.ProducerFenced)) {
+		t.Errorf("there are %d letters, and a delayed one gets %v", end, err)
+	}
 }
