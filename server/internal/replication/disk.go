@@ -7,7 +7,7 @@ import (
 )
 
 // A leader hands over if any write of its partition or of its data directory fails or hangs. It chooses a successor without
-// such trouble, so a partition stays where it is while all disks are full.
+// such trouble.
 
 const (
 	// slowWrite is the age of a pending write from which a replica is no better leader.
@@ -23,6 +23,23 @@ func (p *part) pendingWrite() time.Duration {
 // hasDiskTrouble reports whether a write has failed, or is pending for longer than a limit.
 func (p *part) hasDiskTrouble(limit time.Duration) bool {
 	return p.served.Writes().HasFailed() || p.m.opt.Data.Writes.HasFailed() || p.pendingWrite() > limit
+}
+
+// leaveDisk hands over because of a write. After failed writes it does so once in giveUpEvery, because followers write
+// less, and their disks may only seem to work.
+func (d *driver) leaveDisk(h handover) {
+	d.mu.Lock()
+	isRecent := time.Since(d.trouble.leftDisk) < giveUpEvery
+	d.mu.Unlock()
+	if isRecent && !h.force {
+		return
+	}
+	d.handOverIfBetter(h)
+	if !d.leads() {
+		d.mu.Lock()
+		d.trouble.leftDisk = time.Now()
+		d.mu.Unlock()
+	}
 }
 
 // handOverIfBetter is handOver to a replica whose disk works.

@@ -171,7 +171,12 @@ func (d *driver) receive(a answer) error {
 	case replyDiverged:
 		_, err = d.replica.Step(replica.Diverged{Fetch: f.fetch, Last: r.epoch, End: r.offset})
 	case replyRemovals:
-		if err = d.fetchRemovals(); err != nil {
+		if r.highWatermark > 0 { // see refuseOrPassStart
+			err = d.followStart(r.start)
+		} else {
+			err = d.fetchRemovals()
+		}
+		if err != nil {
 			// Otherwise a follower with a full disk could never store the removals, and so would not learn of a trim.
 			err = errors.Join(err, d.followStart(min(r.start, f.committed)))
 		}

@@ -39,6 +39,7 @@ type trouble struct {
 	handing   bool
 	refused   bool      // the log has refused an append since the last tick
 	gaveUp    time.Time // when the leader last handed over for that reason
+	leftDisk  time.Time // when it last handed over because of another write
 	repairing bool
 	damaged   []record.Offset             // where a repair has failed; at most damagedMax
 	reported  time.Time                   // when damage was logged last
@@ -113,7 +114,7 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 		if d.part.pendingWrite() > m.opt.stallMax() {
 			h = handover{reason: "its disk hangs", force: true}
 		}
-		d.spawn(func() { d.handOverIfBetter(h) })
+		d.spawn(func() { d.leaveDisk(h) })
 		return true
 	case now.Sub(l.balanced) > balanceAfter:
 		run = d.handOverIfBetter

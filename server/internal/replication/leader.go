@@ -128,7 +128,7 @@ func (d *driver) answer(f *fetch, onlyMarks bool) {
 			d.park(f)
 		}
 	default:
-		f.refuse(err)
+		d.refuseOrPassStart(f, err)
 	}
 }
 

@@ -229,6 +229,11 @@ func (d *driver) verify(a *assignment) bool {
 	}
 	if best.Epoch == a.Epoch { // otherwise a former leader can still make it truncate
 		next := replica.Incarnation{Broker: best.Broker, Number: best.Incarnation}
+		_, ready := a.Entry(next.Broker)
+		ready = ready || d.prepareHeir(next, a.Epoch)
+		if !ready {
+			return false
+		}
 		inSync := slices.DeleteFunc(slices.Clone(a.InSync), func(one replica.Incarnation) bool { return one.Broker == next.Broker })
 		p.log.Info("this broker hands the partition over", "to", next.Broker, "reason", "that replica has more records")
 		p.m.assignments.commit(d.ctx, p.change(a, a.WithInSync(append(inSync, next)).WithLeader(next), next))

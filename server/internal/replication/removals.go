@@ -33,6 +33,7 @@ type followerRemovals struct {
 	byBroker map[int32]removalsRequest
 	starts   map[int32]followerStart
 	startMin record.Offset // a follower with a lower start cannot join the in-sync set
+	heir     heir
 	changed  chan struct{} // closed at the next change; nil: no caller waits
 }
 

@@ -1,0 +1,52 @@
+package replication
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// After a crash, a longer replica from outside the in-sync set may get the leadership. No deletion has waited for that
+// replica. So the elected one first passes on its removals and its start, in the answers to fetches.
+
+// heir is such a replica.
+type heir struct {
+	replica replica.Incarnation
+	epoch   record.Epoch
+	since   time.Time
+}
+
+// heirTime limits the wait for an heir, because earlier versions do not take the start.
+const heirTime = 10 * time.Second
+
+// prepareHeir reports whether a replica from outside the in-sync set may lead now.
+func (d *driver) prepareHeir(next replica.Incarnation, epoch record.Epoch) bool {
+	if d.hasRemovals(next, epoch, d.storedRemovals()) && d.hasStart(next.Broker, epoch, d.trimmedTo()) {
+		return true
+	}
+	d.mu.Lock()
+	h := &d.removals.heir
+	if h.replica != next || h.epoch != epoch {
+		*h = heir{next, epoch, time.Now()}
+	}
+	overdue := time.Since(h.since) > heirTime
+	d.mu.Unlock()
+	if overdue {
+		d.part.log.Warn("the next leader has not confirmed the last deletions; their records may return", "leader", next.Broker)
+	}
+	return overdue
+}
+
+// refuseOrPassStart answers a fetch that the state machine has refused. An heir gets the start, as committed.
+func (d *driver) refuseOrPassStart(f *fetch, why error) {
+	d.mu.Lock()
+	h := d.removals.heir
+	d.mu.Unlock()
+	start := d.trimmedTo()
+	if h.replica != f.by() || h.epoch != f.Epoch || f.start >= start {
+		f.refuse(why)
+		return
+	}
+	f.from.Answer(reply{kind: replyRemovals, marks: marks{highWatermark: start, start: start}}.encode())
+}
