@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // activeUse tracks the users of the active file. Guarded by Log.mu.
@@ -19,6 +20,8 @@ type activeUse struct {
 	syncing    iolock.Mutex // a token, held during a sync; see Log.syncActive
 	rewriting  iolock.Mutex // a token, held during Replace and Mend
 	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
+
+	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk
 }
 
 func (l *Log) parked() bool {

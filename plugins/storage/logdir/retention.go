@@ -78,13 +78,16 @@ func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit
 // A log on disk keeps what Retention.Keeps says, and one in memory its newest batch.
 //
 // Segments that were written under a higher limit can be much longer than the rule allows now. Such a segment also stays
-// in memory. On a full disk it is deleted, because a lower limit is the operator's way to free space.
+// in memory. It is deleted only if the operator has lowered the limit on a full disk, to free space.
 func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 	const none = math.MaxInt64
 	full, inMemory := l.dir.Healthy() != nil, l.dir.pinned()
 	if r.Bytes < 0 || full && inMemory {
 		return none
 	}
+	l.mu.Lock()
+	mustFree := full && l.use.loweredAt == l.confirmed
+	l.mu.Unlock()
 	longest, _ := r.Segment(none, 0)
 	segments := l.Segments()
 	var left int64
@@ -96,12 +99,22 @@ func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 		if !r.Keeps(left) {
 			continue
 		}
-		predatesRule := (full || inMemory) && s.Bytes > longest && l.hasSeveralBatches(ctx, s)
+		predatesRule := (mustFree || inMemory) && s.Bytes > longest && l.hasSeveralBatches(ctx, s)
 		if inMemory && (left == 0 || predatesRule) || !inMemory && !predatesRule {
 			return s.Base
 		}
 	}
 	return none
+}
+
+// noteRetentionLocked notes whether the next rule lowers the size limit on a full disk.
+func (l *Log) noteRetentionLocked(next *Retention, full bool) {
+	if !full || next == nil || next.Bytes < 0 {
+		return
+	}
+	if old := l.set.Retention; old == nil || old.Bytes < 0 || next.Bytes < old.Bytes {
+		l.use.loweredAt = l.confirmed
+	}
 }
 
 func (l *Log) hasSeveralBatches(ctx context.Context, s SegmentInfo) bool {

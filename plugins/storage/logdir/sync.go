@@ -180,7 +180,9 @@ func writeback(f vfs.File, s ahead.Span) {
 // acknowledgement with "disk" includes all earlier records.
 func (l *Log) Alter(s Settings) error {
 	s = s.Bounded()
+	full := l.dir.Healthy() != nil
 	l.mu.Lock()
+	l.noteRetentionLocked(s.Retention, full)
 	was := l.set.Sync.Mode
 	l.set = s
 	l.mu.Unlock()

@@ -70,8 +70,9 @@ func (f floors) read(p storage.Partition) (record.Offset, error) {
 	return floor, nil
 }
 
-// lostFloor returns the milliseconds since 1970, which is above every offset that can have been used.
-func lostFloor() record.Offset { return record.Offset(time.Now().UnixMilli()) }
+// lostFloor returns the microseconds since 1970. That is above every used offset, also after an earlier loss, unless the
+// partition has averaged a million records per second since.
+func lostFloor() record.Offset { return record.Offset(time.Now().UnixMicro()) }
 
 // remove removes the floor if it is of that topic.
 func (f floors) remove(p storage.Partition) error {
