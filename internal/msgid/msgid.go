@@ -110,4 +110,7 @@ func (x *Index) Due() time.Time {
 	return x.parts[len(x.parts)-1].last.Add(x.Window)
 }
 
+// Floor returns an offset below which all ids are forgotten.
+func (x *Index) Floor() record.Offset { return x.floor }
+
 func (x *Index) table(id ID) *table { return &x.tables[id[0]%tables] }

@@ -18,7 +18,8 @@ const (
 type Builder struct {
 	buf   []byte
 	count int32
-	base  int64 // timestamp of the first record
+	fixed bool  // ResetAt has set base
+	base  int64 // see BaseTimestamp
 	max   int64
 
 	summed int    // bytes of buf whose records are in sum
@@ -34,12 +35,23 @@ func (b *Builder) Reset(buf []byte) {
 	b.buf = append(buf[:0], make([]byte, HeaderBytes)...)
 	b.count, b.base, b.max = 0, 0, 0
 	b.summed, b.sum = HeaderBytes, 0
+	b.fixed = false
+}
+
+// ResetAt is Reset for a batch with a given base timestamp. The records keep their own timestamps.
+func (b *Builder) ResetAt(buf []byte, timestamp int64) {
+	b.Reset(buf)
+	b.base = timestamp
+	b.fixed = true
 }
 
 // Append adds a record. It copies r's data.
 func (b *Builder) Append(r *Record) {
 	if b.count == 0 {
-		b.base, b.max = r.Timestamp, r.Timestamp
+		b.max = r.Timestamp
+		if !b.fixed {
+			b.base = r.Timestamp
+		}
 	}
 	b.max = max(b.max, r.Timestamp)
 	age, delta := r.Timestamp-b.base, int64(b.count)
@@ -75,7 +87,7 @@ func (b *Builder) Size() int { return len(b.buf) }
 // Count is the number of records so far.
 func (b *Builder) Count() int32 { return b.count }
 
-// BaseTimestamp is the time of the first record; 0 without records.
+// BaseTimestamp is the time given to ResetAt. Otherwise it is that of the first record, or 0 without records.
 func (b *Builder) BaseTimestamp() int64 { return b.base }
 
 // MaxTimestamp is the latest time of any record so far; 0 without records.

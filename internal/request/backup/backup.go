@@ -5,6 +5,8 @@ package backup
 import (
 	"encoding/json"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
@@ -70,7 +72,7 @@ type Log struct {
 	Removed Ranges `json:"removed,omitempty"`
 	// TTLsFrom: the records below it were written before the stream allowed a Nats-TTL. Only BACKUP LOG sets it.
 	TTLsFrom record.Offset `json:"ttls_from,omitempty"`
-	// Arrivals are in ascending order. Only BACKUP LOG sets them.
+	// Arrivals are in ascending order. Only BACKUP LOG sets them. Without any, they are unknown.
 	Arrivals []Arrival `json:"arrivals,omitempty"`
 }
 
@@ -172,6 +174,20 @@ type RestoreTopic struct {
 	Origin string `json:"origin"`
 	// Target is the id that an earlier BEGIN has returned. With it, a topic that was deleted is not created again.
 	Target string `json:"target,omitempty"`
+}
+
+// ArrivalsOf returns the arrivals of a partition. If the backup has none, any timestamp may be that of a client. The
+// messages then count from the time of the run, with which Origin ends, or else from now.
+func (r *RestoreTopic) ArrivalsOf(id partition.ID, now time.Time) []Arrival {
+	if len(r.Logs[id].Arrivals) > 0 {
+		return r.Logs[id].Arrivals
+	}
+	_, run, _ := strings.Cut(r.Origin, "@")
+	began, err := time.Parse(time.RFC3339Nano, run)
+	if err != nil || began.After(now) {
+		began = now
+	}
+	return []Arrival{{Time: began.UnixMilli()}}
 }
 
 // RestorePlan is the body of RESTORE CHECK and RESTORE USERS.

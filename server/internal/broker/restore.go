@@ -134,7 +134,7 @@ func (b *Broker) BeginRestore(ctx context.Context, r *backup.RestoreTopic, set s
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := t.present(ctx, id)
 		if fault == nil {
-			fault = p.RestoreArrivals(ctx, r.Logs[id].Arrivals)
+			fault = p.RestoreArrivals(ctx, r.ArrivalsOf(id, time.Now()))
 		}
 		if fault != nil {
 			return s, fault

@@ -1,7 +1,6 @@
 package commitlog
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -37,29 +36,29 @@ func (p *Partition) noteArrival(v *leaderView, g *writeGroup) {
 // segmentArrivalsMax keeps the note of a log with many segments small.
 const segmentArrivalsMax = 256
 
-// beginArrivals completes a note whose records were written without arrivals, by the times of the segments.
+// beginArrivals completes a note whose records were written without arrivals, by the times of the segments. Any
+// timestamp may be that of a client, so a record counts from the last write to its segment.
 func beginArrivals(note *view.Note, l Log, isNew bool) {
 	end := l.End()
 	note.Noted = view.Arrival{From: end, Time: time.Now().UnixMilli()}
 	files, hasFiles := l.(rewritable)
-	hasExpired := !isNew && (note.Rules.MaxAge > 0 || note.Rules.TTLs) // then the messages keep their times
+	hasExpired := !isNew && note.Rules.MaxAge > 0 // then an earlier version has noted the arrivals
 	if !hasFiles || hasExpired || l.LogStart() == end {
 		return
 	}
 	note.Arrivals = nil
-	var since int64
+	note.StampedTTLs = end
 	segments := slices.DeleteFunc(files.Segments(), func(s logdir.SegmentInfo) bool { return s.Base >= end })
 	for run := range slices.Chunk(segments, 1+len(segments)/segmentArrivalsMax) {
 		last := run[len(run)-1].Last.UnixMilli()
-		note.Arrivals = append(note.Arrivals, view.Arrival{From: run[0].Base, Since: cmp.Or(since, run[0].First.UnixMilli()), Time: last})
-		since = last
+		note.Arrivals = append(note.Arrivals, view.Arrival{From: run[0].Base, Since: last, Time: last})
 	}
 	note.Arrivals = append(note.Arrivals, view.Arrival{From: end})
 }
 
 // RestoreArrivals gives a stream that is being restored the arrivals of its backup. It precedes the records.
 func (p *Partition) RestoreArrivals(ctx context.Context, all []backup.Arrival) *errcode.Error {
-	if len(all) == 0 || p.Limits() == nil {
+	if p.Limits() == nil {
 		return nil
 	}
 	q := Question{Action: AskRemove}

@@ -48,6 +48,12 @@ func (p *Partition) describeNote(l *backup.Log) error {
 	case rules.TTLs:
 		l.TTLsFrom = end
 	}
+	if note.Noted.Time == 0 { // the arrivals are not complete yet
+		return err
+	}
+	if len(note.Arrivals) == 0 {
+		l.Arrivals = []backup.Arrival{{}} // all timestamps are right
+	}
 	for _, a := range note.Arrivals {
 		l.Arrivals = append(l.Arrivals, backup.Arrival(a))
 	}

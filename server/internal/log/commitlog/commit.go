@@ -148,9 +148,6 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.resolve(g, Outcome{Err: p.failure(err)})
 		return
 	}
-	if ids != nil && r.driver == nil && l.Durable() >= g.next { // followers note the arrival of ids themselves
-		p.ids.SaveArrival(g.buf, g.times.Oldest)
-	}
 	if g.reportOffsets(base); v != nil {
 		p.applyWritten(v, g)
 	}

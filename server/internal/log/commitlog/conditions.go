@@ -110,8 +110,12 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, v 
 		k.stream.accept(off)
 	}
 	p.last = k.prior
-	if removed > 0 {
-		g.removeRecords()
+	var arrival time.Time
+	if k.ids != nil && g.times.Oldest < k.now.Add(-min(k.ids.Window/16, time.Second)).UnixMilli() {
+		arrival = k.now
+	}
+	if removed > 0 || !arrival.IsZero() {
+		g.encodeAgain(arrival)
 	}
 	return k.ids
 }
@@ -187,12 +191,17 @@ func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 	return nil
 }
 
-// removeRecords encodes the group again without its removed records.
-func (g *writeGroup) removeRecords() {
+// encodeAgain encodes the group without its removed records. An arrival that is not zero becomes the base timestamp of
+// the batch. So every copy of the log shows how long the ids of records with old timestamps last.
+func (g *writeGroup) encodeAgain(arrival time.Time) {
 	old := g.batch.Finish(0, 0)
 	pooled := buffers.Get().(*[]byte)
 	g.buf = (*pooled)[:0]
-	g.batch.Reset(g.buf)
+	if arrival.IsZero() {
+		g.batch.Reset(g.buf)
+	} else {
+		g.batch.ResetAt(g.buf, arrival.UnixMilli())
+	}
 	var r record.Record
 	rest := g.conditions
 	for it, n := record.NewIterator(old), int32(0); ; n++ {

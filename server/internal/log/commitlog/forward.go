@@ -227,7 +227,7 @@ func (g *writeGroup) removeAnswered(each []Outcome) {
 			g.waiters[i].completion, g.conditions[i].removed = nil, true
 		}
 	}
-	g.removeRecords()
+	g.encodeAgain(time.Time{})
 	g.conditions = slices.DeleteFunc(g.conditions, func(c conditional) bool { return c.removed })
 	for i := range g.conditions {
 		g.conditions[i].record, g.conditions[i].waiter = int32(i), int32(i)

@@ -21,6 +21,7 @@ func (p *Partition) newTracker() *dedup.Tracker {
 	o := dedup.Options{
 		Name: p.Name, Timeout: p.opt.PublishTimeout, Logger: p.opt.Logger,
 		Window:  func() time.Duration { return p.set.Load().DuplicateWindow },
+		Watch:   p.watchWrite,
 		Imports: func() map[int64][]uint64 { return p.set.Load().Imports },
 	}
 	if p.opt.Durable == durableDisk { // other logs end with the process
@@ -140,6 +141,17 @@ func (p *Partition) resolveRepetitions(g *writeGroup, l Log, repeated []repetiti
 
 // scanner makes a Log a dedup.Log.
 type scanner struct{ Log }
+
+func (l scanner) WrittenSince(at time.Time) record.Offset {
+	if files, ok := l.Log.(rewritable); ok {
+		for _, s := range files.Segments() {
+			if !s.Last.Before(at) {
+				return s.Base
+			}
+		}
+	}
+	return l.End()
+}
 
 func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error {
 	for from < end {

@@ -116,10 +116,13 @@ func (t *Tracker) save(s *State) {
 	}
 	b, file := s.encode(), t.opt.Dir.file(t.opt.Name, s.slot)
 	s.unsaved, s.saved = 0, int64(len(b))
-	err := vfs.MakeDirsVolatile(t.opt.Dir.FS, filepath.Dir(file))
-	if err == nil {
-		err = vfs.WriteFile(t.opt.Dir.FS, file, b, vfs.Unsynced)
-	}
+	err := t.opt.Watch(func() error {
+		err := vfs.MakeDirsVolatile(t.opt.Dir.FS, filepath.Dir(file))
+		if err != nil {
+			return err
+		}
+		return vfs.WriteFile(t.opt.Dir.FS, file, b, vfs.Unsynced)
+	})
 	if err != nil {
 		_ = t.opt.Dir.FS.Remove(file) // the disk may be full
 		t.opt.Logger.Warn("snapshot of producers and ids was not saved; will retry", "partition", t.opt.Name.Address(), "err", err)

@@ -26,6 +26,8 @@ type Log interface {
 	Stats() logdir.Stats
 	// FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
 	FirstSince(ctx context.Context, ms int64) record.Offset
+	// WrittenSince returns the base of the first segment that was written at a time or later, or else End.
+	WrittenSince(at time.Time) record.Offset
 	// Scan calls visit for the batches with records in [from, end). It skips damaged and deleted ones.
 	Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error
 }
@@ -65,7 +67,7 @@ const (
 	Written Origin = iota
 	// Replicated batches were written by the leader a moment ago.
 	Replicated
-	// Old batches have an unknown age. Their ids count from the timestamps of the records.
+	// Old batches have an unknown age. Their ids count from the times that eachID finds.
 	Old
 )
 
@@ -96,16 +98,21 @@ func (s *State) apply(b record.Batch, from Origin, now time.Time) {
 	})
 }
 
-// eachID calls visit for the records of a batch that have an id.
+// eachID calls visit for the records of a batch that have an id. If their timestamps were old when they arrived, the
+// leader has made the arrival the base timestamp.
 func eachID(b record.Batch, visit func(entry)) {
 	if sequence.IsNumbered(b) || b.Codec() != record.CodecNone || !bytes.Contains(b, idHeader) {
 		return
+	}
+	arrival := b.BaseTimestamp()
+	if b.AppendTime() {
+		arrival = b.MaxTimestamp()
 	}
 	var r record.Record
 	it := record.NewIterator(b)
 	for off, ok := it.Next(&r); ok; off, ok = it.Next(&r) {
 		if id := IDOf(&r); id != (msgid.ID{}) && !group.HasLetterTime(&r) { // a dead letter has an id of another topic
-			visit(entry{id, off, r.Timestamp})
+			visit(entry{id, off, max(r.Timestamp, arrival)})
 		}
 	}
 }

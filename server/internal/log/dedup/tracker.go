@@ -19,6 +19,8 @@ type Options struct {
 	Window  func() time.Duration // returns how long ids are remembered; 0: not at all
 	Timeout time.Duration        // longest wait for the state
 	Logger  *slog.Logger
+	// Watch runs a write of a snapshot or of ids, and returns its error. May be nil.
+	Watch func(write func() error) error
 	// Imports returns a map with the producer ids of the topic's imports. May be nil.
 	Imports func() map[int64][]uint64
 }
@@ -33,6 +35,7 @@ type Tracker struct {
 	state     atomic.Pointer[State] // nil: to be rebuilt; changed with mu held
 	due       atomic.Int64          // when Expire has something to do, in Unix nanoseconds; 0: never
 	noIDs     atomic.Bool           // there is a state, and it has no ids
+	idsFrom   atomic.Int64          // no record below this offset has an id within the window
 	trimming  chan struct{}         // a token, held while the ids of trimmed records are written or used
 	untracked int64                 // bytes appended without a state; used by the owner
 	positions trimmedMarks
@@ -51,7 +54,12 @@ type rebuild struct {
 }
 
 // New returns a Tracker without a state.
-func New(o Options) *Tracker { return &Tracker{opt: o, trimming: make(chan struct{}, 1)} }
+func New(o Options) *Tracker {
+	if o.Watch == nil {
+		o.Watch = func(write func() error) error { return write() }
+	}
+	return &Tracker{opt: o, trimming: make(chan struct{}, 1)}
+}
 
 var (
 	errReading = errors.New("the log is still being read")
@@ -175,6 +183,7 @@ func (t *Tracker) Drop() {
 	t.positions.reserved.Store(false)
 	t.state.Store(nil)
 	t.noIDs.Store(false)
+	t.idsFrom.Store(0)
 	t.due.Store(0)
 }
 
@@ -287,6 +296,11 @@ func (t *Tracker) noteDue(s *State) {
 	}
 	t.due.Store(due)
 	t.noIDs.Store(s.IDs.Due().IsZero())
+	if t.noIDs.Load() {
+		t.idsFrom.Store(int64(s.end))
+	} else if floor := int64(s.IDs.Floor()); floor > t.idsFrom.Load() {
+		t.idsFrom.Store(floor)
+	}
 }
 
 // Stop ends all rebuilds and waits for them. An existing state remains usable.

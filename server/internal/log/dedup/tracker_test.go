@@ -44,6 +44,7 @@ func newReplica(t *testing.T) *replica {
 
 func (r *replica) End() record.Offset                              { return record.Offset(len(r.batches)) }
 func (r *replica) Stats() logdir.Stats                             { return logdir.Stats{Confirmed: r.End(), Bytes: r.bytes} }
+func (r *replica) WrittenSince(time.Time) record.Offset            { return 0 }
 func (r *replica) FirstSince(context.Context, int64) record.Offset { return r.End() }
 
 func (r *replica) Scan(_ context.Context, from, end record.Offset, visit func(record.Batch)) error {

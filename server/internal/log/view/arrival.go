@@ -39,8 +39,6 @@ const (
 	arrivalsExact = 64
 	// mergeShare: merging makes a record younger by at most this share of its age.
 	mergeShare = 16
-	// sinceSlack is how much too late Since may be. A store learns the time of a segment with a delay.
-	sinceSlack = 5000
 )
 
 // tolerance returns by how much a timestamp may differ from the clock. One Arrival lasts as long.
@@ -134,9 +132,9 @@ func (n *Note) writtenAt(off record.Offset, timestamp int64) int64 {
 	switch a := n.Arrivals[i]; {
 	case a.Since == 0:
 		return max(timestamp, a.Time)
-	case timestamp < a.Since-sinceSlack:
+	case timestamp < a.Since:
 		return a.Time
 	default:
-		return min(max(timestamp, a.Since), a.Time)
+		return min(timestamp, a.Time)
 	}
 }

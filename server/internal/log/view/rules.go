@@ -82,6 +82,8 @@ type Note struct {
 	// versions drop it.
 	Noted   Arrival  `json:"noted,omitzero"`
 	Markers [][]byte `json:"markers,omitempty"` // subjects whose markers may be missing; set by the caller
+	// StampedTTLs: below it, an earlier version has begun to count each Nats-TTL from its timestamp.
+	StampedTTLs record.Offset `json:"stamped_ttls,omitempty"`
 	// The headers of earlier records have no effect, because the rules did not allow them.
 	RollupsFrom record.Offset `json:"rollups_from,omitempty"`
 	TTLsFrom    record.Offset `json:"ttls_from,omitempty"`

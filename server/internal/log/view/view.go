@@ -97,6 +97,9 @@ func (v *View) describe(off record.Offset, r *record.Record) (entry, jetstream.S
 	rules := &v.note.Rules
 	m := jetstream.ReadStored(r, v.topic, jetstream.Allowed{Rollups: rules.Rollups && off >= v.note.RollupsFrom, TTLs: rules.TTLs && off >= v.note.TTLsFrom})
 	e := entry{offset: off, written: v.note.writtenAt(off, r.Timestamp), bytes: uint32(m.Size(rules.InMemory)), lasting: m.TTL == jetstream.Never, marker: m.Marker}
+	if m.TTL > 0 && off < min(v.note.StampedTTLs, v.note.Noted.From) {
+		e.written = min(e.written, r.Timestamp)
+	}
 	if off < v.note.Estimated {
 		e.bytes = uint32(v.note.SizeEach)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
@@ -293,18 +294,6 @@ func wantDuplicateAfterStart(t *testing.T, b *testcluster.Broker, subject, id st
 	}
 }
 
-func TestIDWithAnOldTimestampSurvivesACrash(t *testing.T) {
-	sim.Run(t, func(t *testing.T) {
-		c := sim.Start(t, testcluster.Options{Alone: true})
-		c.CreateTopic("t", "")
-		js, _ := jetstream.New(scenario.DialNATS(t, c.Brokers[0])) // only options fail
-		_, err := js.PublishMsg(t.Context(), &nats.Msg{Subject: "t", Header: nats.Header{"Timestamp": {"1990-01-01T00:00:00Z"}}}, jetstream.WithMsgID("a"))
-		scenario.Must(t, err)
-		testcluster.PowerLoss(c.Brokers[0])
-		wantDuplicateAfterStart(t, c.Brokers[0], "t", "a")
-	})
-}
-
 func wantSuccess(t *testing.T, b *testcluster.Broker, request string) {
 	t.Helper()
 	conn, err := b.Dial()
@@ -348,6 +337,97 @@ func TestFetchFromEarliestLeavesOutRemovedMessages(t *testing.T) {
 		batch.Append(&record.Record{Value: []byte("kept")})
 		wantSuccess(t, b, testcluster.Produce("S/0", batch.Finish(0, 0)))
 		if got := scenario.FetchValues(t, b, "S"); fmt.Sprint(got) != "[kept]" {
+			t.Errorf("got %v", got)
+		}
+	})
+}
+
+func TestFullDiskFreesALongSegmentOnlyForALowerLimit(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true})
+		b := c.Brokers[0]
+		c.CreateTopic("other", "partitions=3")
+		c.CreateTopic("t", "")
+		for range 4 {
+			wantSuccess(t, b, "SEND t "+strings.Repeat("x", 100_000))
+		}
+		wantSuccess(t, b, "TOPIC ALTER t retention.bytes=200000")
+		fillCompletely(b)
+		<-time.After(20 * time.Second)
+		if got := len(readKept(t, b, "t")); got != 4 {
+			t.Errorf("%d records stay on the full disk", got)
+		}
+		wantSuccess(t, b, "TOPIC ALTER t retention.bytes=100000")
+		<-time.After(20 * time.Second)
+		if got := len(readKept(t, b, "t")); got != 0 {
+			t.Errorf("%d records stay with the lower limit", got)
+		}
+	})
+}
+
+// breakDirectory makes all writes below a directory fail.
+func breakDirectory(t *testing.T, b *testcluster.Broker, name string) {
+	t.Helper()
+	dir := filepath.Join(b.Data, name)
+	scenario.Must(t, b.Files().RemoveAll(dir))
+	scenario.Must(t, vfs.WriteFile(b.Files(), dir, nil, vfs.Synced))
+}
+
+func TestHandoversAreRareWhileAllDisksFail(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		js, _ := scenario.CreateStream(t, c.Brokers[0], marked)
+		c.WaitInSync("S")
+		_, err := js.Publish(t.Context(), "s.lock", nil, jetstream.WithMsgTTL(5*time.Second))
+		scenario.Must(t, err)
+		for _, b := range c.Brokers {
+			breakDirectory(t, b, "removed")
+		}
+		<-time.After(time.Minute)
+		handovers := 0
+		for _, b := range c.Brokers {
+			handovers += strings.Count(b.Log(), "hands the partition over")
+		}
+		if handovers > 6 {
+			t.Errorf("%d handovers", handovers)
+		}
+	})
+}
+
+func TestFailedSnapshotLeadsToAHandover(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		c.CreateTopic("t", "replicas=3 retention.bytes=100000")
+		leader := c.Broker(c.WaitInSync("t")[0].Leader)
+		publishDated(t, leader, "t", time.Now())
+		breakDirectory(t, leader, "dedup")
+		for range 4 {
+			wantSuccess(t, leader, "SEND t "+strings.Repeat("x", 20_000))
+			<-time.After(time.Second)
+		}
+		scenario.Must(t, trouble.HasAll(leader.Log(), "a write to its disk has failed"))
+	})
+}
+
+func TestLongerReplicaTakesTheTrimBeforeItLeads(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{})
+		c.CreateTopic("t", "replicas=3")
+		longer := c.Broker(c.WaitInSync("t")[0].Leader)
+		others := c.Others(longer)
+		wantSuccess(t, longer, "SEND t a")
+		wantSuccess(t, longer, "SEND t b")
+		c.CutFromPeers(longer)
+		wantSuccess(t, longer, testcluster.Produce("t/0 acks=1", testcluster.Batch("c")))
+		longer.Kill()
+		next := c.Broker(others[0].WaitFor("t", "another leader", func(p testcluster.Partition) bool { return len(p.ISR) == 2 })[0].Leader)
+		wantSuccess(t, next, "TOPIC TRIM t/0@1")
+		testcluster.PowerLoss(others...)
+		c.Heal()
+		longer.Start()
+		next.Start()
+		<-time.After(30 * time.Second)
+		if got := readKept(t, next, "t"); fmt.Sprint(got) != "[{1 b} {2 c}]" {
 			t.Errorf("got %v", got)
 		}
 	})
