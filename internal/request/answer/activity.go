@@ -59,6 +59,8 @@ type Point struct {
 	Records float64   `json:"records"` // written per second
 	Bytes   float64   `json:"bytes"`   // written per second
 	Lag     int64     `json:"lag"`     // records
+
+	LagUnknown bool `json:"lag_unknown,omitempty"` // Lag lacks some partitions
 }
 
 // Connections lists the clients of all brokers, by broker and id.

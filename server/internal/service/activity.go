@@ -165,8 +165,9 @@ func (s *Service) recordHistory(ctx context.Context) {
 		}
 		groups = s.ownGroups(ctx, groups)
 		for _, g := range groups {
-			values[seriesOf(Group(g.Name))] = history.Value{Lag: g.Lag}
+			values[seriesOf(Group(g.Name))] = history.Value{Lag: g.Lag, LagUnknown: g.UnknownPartitions > 0}
 			total.Lag += g.Lag
+			total.LagUnknown = total.LagUnknown || g.UnknownPartitions > 0
 		}
 		values[seriesOf(Cluster())] = total
 		s.history.Add(now, values)

@@ -13,7 +13,7 @@ const (
 	Step = 10 * time.Second
 	// steps is the number of points that are kept.
 	steps = int64(time.Hour / Step)
-	// SeriesMax limits the memory to 12 MB. A series that is zero for an hour gives up its place.
+	// SeriesMax limits the memory to 18 MB. A series that is zero for an hour gives up its place.
 	SeriesMax = 2000
 )
 
@@ -22,6 +22,8 @@ type Value struct {
 	Records float32 `json:"r,omitempty"` // per second
 	Bytes   float32 `json:"b,omitempty"` // per second
 	Lag     int64   `json:"l,omitempty"`
+
+	LagUnknown bool `json:"u,omitempty"` // Lag lacks some partitions
 }
 
 // Store has the series of one broker by name. It is safe for concurrent use, and its zero value is empty.
@@ -115,6 +117,7 @@ func Sum(own Excerpt, others []Excerpt) answer.History {
 				p.Records += float64(e.Values[i].Records)
 				p.Bytes += float64(e.Values[i].Bytes)
 				p.Lag += e.Values[i].Lag
+				p.LagUnknown = p.LagUnknown || e.Values[i].LagUnknown
 			}
 		}
 		h.Points = append(h.Points, p)

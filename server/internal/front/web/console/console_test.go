@@ -80,8 +80,20 @@ func TestChartHasRoundAxes(t *testing.T) {
 	if got := fmt.Sprint(c.Y, c.X[0], len(c.Tips), " ", trend(points)); got != "[{100 0 B} {75 1 MiB} {50 2 MiB} {25 3 MiB} {0 4 MiB}] {0 −60 min} 60 ↗ +6" {
 		t.Error(got)
 	}
-	if c := recordSeries.draw(points[:2]); c.Line != "94.44,100 100,100 " {
-		t.Errorf("zeros are drawn as %s", c.Line)
+	if c := recordSeries.draw(points[:2]); c.Strokes[0].Line != "94.44,100 100,100 " {
+		t.Errorf("zeros are drawn as %s", c.Strokes[0].Line)
+	}
+}
+
+func TestChartLeavesGapForUnknownLag(t *testing.T) {
+	var points []answer.Point
+	for i, lag := range []int64{4, 4, 0, 0, 2, 2} {
+		points = append(points, answer.Point{Time: time.Unix(18*int64(i), 0), Lag: lag, LagUnknown: i >= 2})
+	}
+	c := lagSeries.draw(points)
+	want := "[{50,0 60,0  50,100 50,0 60,0 60,100 false} {90,50 100,50  90,100 90,50 100,50 100,100 true}]"
+	if fmt.Sprint(c.Strokes) != want || c.Now != "at least 2" || c.Tips[1].Text != "00:00:36 UTC: unknown" || trend(points) != "–" {
+		t.Errorf("got %+v", c)
 	}
 }
 
