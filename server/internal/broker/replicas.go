@@ -120,6 +120,7 @@ func (b *Broker) replicate(t *Topic) error {
 	return t.state.replicas.SetTopic(&replication.Topic{
 		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
 		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
+		IsUnfit: func() bool { return t.Meta.Name == GroupsTopic && !b.ReachesAll() },
 		Partition: func(id int) *commitlog.Partition {
 			if newest := t.Current(); id < len(newest.partitions) {
 				return newest.at(id)

@@ -31,6 +31,7 @@ type description struct {
 	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
 	IntactStart    bool          `json:"intact_start"` // see local.lostStart
 	DiskTrouble    bool          `json:"disk_trouble,omitempty"`
+	Unfit          bool          `json:"unfit,omitempty"` // see Topic.IsUnfit
 
 	commitlog.Origin
 	Cleaned record.Offset `json:"cleaned,omitempty"` // see commitlog.Progress
@@ -126,7 +127,10 @@ func (m *Manager) serveDescription(r *peer.Request) {
 	}
 	var text []byte
 	if d := m.driver(id); d != nil {
-		text, _ = json.Marshal(d.describe()) // numbers: this cannot fail
+		l := d.describe()
+		isUnfit := d.part.topic.Load().IsUnfit
+		l.Unfit = isUnfit != nil && isUnfit()
+		text, _ = json.Marshal(l) // numbers: this cannot fail
 	}
 	r.Answer(text)
 }

@@ -47,7 +47,7 @@ func (d *driver) handOverIfBetter(h handover) {
 	a := d.part.assignment.Load()
 	for l := range d.part.describe(d.ctx, a) {
 		one := replica.Incarnation{Broker: l.Broker, Number: l.Incarnation}
-		isWanted := h.to == one || h.to == replica.Incarnation{}
+		isWanted := h.to == one && !l.Unfit || h.to == replica.Incarnation{}
 		if isWanted && !l.DiskTrouble && d.successor(a, one) == one {
 			h.to = one
 			d.handOver(d.ctx, h)
