@@ -14,7 +14,7 @@ const (
 	HeaderAttempts = "Dead-Letter-Attempts"
 	HeaderSource   = "Dead-Letter-Source" // address of the record
 	HeaderGroup    = "Dead-Letter-Group"
-	// HeaderID is the last header. It has the record's timestamp, the id of its topic, a random text and a signature, with dots
+	// HeaderID is the last header. It has the record's timestamp, the id of its topic, an offset and a signature, with dots
 	// between them.
 	HeaderID = "Dead-Letter-Id"
 )

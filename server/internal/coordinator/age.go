@@ -83,9 +83,10 @@ func (c *Coordinator) secondsWaited(ctx context.Context, p *commitlog.Partition,
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
 	from := cursor.New(p, at)
-	defer from.Release()
+	from.Meter()
 	var r record.Record
 	off, ok, err := from.Record(ctx, p.HighWatermark(), &r)
+	from.Release()
 	if !ok || err != nil {
 		return answer.Unknown
 	}

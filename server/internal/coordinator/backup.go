@@ -74,16 +74,24 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 	return nil
 }
 
-// exportLocked returns a position with the acknowledgements that are not stored yet.
+// exportLocked returns a position with the acknowledgements that are about to be stored.
 func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 	e := g.entryPosition(stored)
-	if g.sharesRecords() {
-		if p := g.share.parts[stored.Partition]; p != nil && p.topicID == e.TopicID {
-			e.Next = p.records.Position()
-			e.Done, e.Copies = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), entry.CopiesOf(p.records.Copies())
-			e.Tried = entry.RetriesOf(p.records.Retries())
-		}
+	if g.share == nil {
+		return e
 	}
+	p := g.share.parts[stored.Partition]
+	if p == nil || p.topicID != e.TopicID {
+		return e
+	}
+	next, done := p.reportedLocked()
+	if !g.sharesRecords() {
+		e.Next = min(e.Next, next)
+		return e
+	}
+	e.Next, e.Done = next, entry.AppendRanges(nil, done, next)
+	e.Copies = entry.CopiesOf(p.records.Copies())
+	e.Tried = entry.RetriesOf(p.records.Retries())
 	return e
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
 // A commit changes the group's state at once, so that later commits and snapshots follow it. Readers get the earlier
@@ -145,7 +144,7 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 	}
 	for i, stored := range all {
 		if p := g.share.parts[stored.Partition]; p != nil {
-			all[i].Next = min(stored.Next, record.Offset(p.confirmed.Load()))
+			all[i].Next = min(stored.Next, p.stored.position())
 		}
 	}
 	return all

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -21,6 +23,9 @@ type deadLetter struct {
 
 // deadLetters is what a group does with records that were given up.
 type deadLetters struct {
+	// box is held while letters are stored or redriven, see deadletter.Box.Store.
+	box *semaphore.Weighted
+
 	letters  []deadLetter    // to be stored
 	burying  bool            // a goroutine stores them
 	failure  error           // of the last attempt to store them
@@ -93,8 +98,12 @@ const lettersPerRound = 1000
 func (s *sharing) bury() {
 	ctx := s.group.coordinator.ctx
 	for {
+		if err := s.box.Acquire(ctx, 1); err != nil {
+			return
+		}
 		all, failures, box := s.takeLetters()
 		if len(all) == 0 {
+			s.box.Release(1)
 			return
 		}
 		errs := box.Store(ctx, failures)
@@ -109,7 +118,9 @@ func (s *sharing) bury() {
 			s.letters, failed = append(s.letters, all[i]), err // the next ones may have less trouble
 		}
 		s.failure = failed
+		s.releaseReportsLocked() // before a redrive opens their records again
 		s.group.mu.Unlock()
+		s.box.Release(1)
 		if ctx.Err() != nil {
 			return
 		}
@@ -151,7 +162,7 @@ func (s *sharing) takeLetters() (all []deadLetter, failures []deadletter.Failed,
 
 func (s *sharing) boxLocked() deadletter.Box {
 	g := s.group
-	box := deadletter.Box{Broker: g.coordinator.broker, Logger: g.coordinator.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter}
+	box := deadletter.Box{Broker: g.coordinator.broker, Logger: g.coordinator.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: s.redriven}
 	owner := g.meta.Owner
 	box.Check = func(alters bool) *errcode.Error {
 		return g.coordinator.home.CheckLetters(owner, box.Group, box.Topic, alters)

@@ -184,8 +184,11 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	}
 	open, next, done := 0, oldest, group.Ranges(nil)
 	if p := g.share.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
-		open, next = p.records.Open(), max(p.records.Next(), oldest)
-		done = slices.Clone(p.records.DoneAbove()).From(next) // after a restart
+		if !p.stored.isRefused.Load() {
+			open, next = p.records.Open(), max(p.records.Next(), oldest)
+		}
+		_, done = p.reportedLocked()
+		done = slices.Clone(done).From(next) // after a restart
 	}
 	f := g.share.filter
 	g.mu.Unlock()
@@ -278,7 +281,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)
 	if g.share != nil && g.share.parts[p.Partition] != nil {
-		for _, r := range g.share.parts[p.Partition].records.DoneAbove() {
+		_, done := g.share.parts[p.Partition].reportedLocked()
+		for _, r := range done {
 			left -= removed.Live(max(r.From, from), r.To)
 		}
 	}

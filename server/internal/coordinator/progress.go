@@ -98,18 +98,26 @@ func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 		parts[i] = s.parts[group.Partition{Topic: p.Topic, ID: p.Partition}]
 	}
 	s.group.store(e, func(err *errcode.Error) {
-		for i := 0; err == nil && i < len(parts); i++ {
-			parts[i].confirmed.Store(int64(e.Positions[i].Next))
+		for i, p := range parts {
+			p.stored.note(&e.Positions[i], err == nil)
 		}
 		if err != nil && s.group.coordinator.ended() != ErrMoved {
 			s.failed.Store(true)
 			s.signal()
+			time.AfterFunc(0, s.scheduleRetry) // the journal must not wait for the group
 			s.group.coordinator.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
 		}
 		if done != nil {
 			done(err)
 		}
 	})
+}
+
+// scheduleRetry has refused progress stored again, also if all members have left.
+func (s *sharing) scheduleRetry() {
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	s.group.scheduleLocked(saveRetry)
 }
 
 // SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
@@ -171,12 +179,11 @@ func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
 }
 
 func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
-	p := &sharedPartition{
+	return &sharedPartition{
 		at: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
+		stored:  storedProgress{next: from.Next, done: slices.Clone(done)},
 		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
 	}
-	p.confirmed.Store(int64(from.Next))
-	return p
 }
 
 // moveLocked makes the group continue at the position that its state has for a partition.

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -25,8 +24,16 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (an
 		return result, fault
 	}
 	if !dryRun {
-		g.admin.Lock() // another request would read the same letters
+		g.admin.Lock() // the settings must stay
 		defer g.admin.Unlock()
+	}
+	if g.sharesRecords() {
+		limited, cancel := context.WithTimeout(ctx, boxWait)
+		defer cancel()
+		if err := g.share.box.Acquire(limited, 1); err != nil {
+			return result, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the dead letters of group %s are being stored or read", name), "try again")
+		}
+		defer g.share.box.Release(1)
 	}
 	var scan deadletter.Scan
 	g.mu.Lock()
@@ -37,7 +44,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (an
 			g.updateTopicsLocked(time.Now())
 		}
 		rules := g.set.Records.Rules
-		scan = deadletter.Scan{Box: g.share.boxLocked(), Ends: g.share.redriven, Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
+		scan = deadletter.Scan{Box: g.share.boxLocked(), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
 	}
 	g.mu.Unlock()
 	if had {
@@ -52,7 +59,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (an
 	}
 	stored := make(chan *errcode.Error, 1)
 	run := redrive{sharing: g.share, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
-	run.apply(ctx, func(err *errcode.Error) { stored <- err })
+	run.apply(func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
 		return result, fault
 	}
@@ -60,8 +67,8 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (an
 	return result, nil
 }
 
-// leaveTime is how long redrive waits for records to leave the group, because their dead letters were just stored.
-const leaveTime = time.Second
+// boxWait is how long a redrive waits for the dead letters that are being stored.
+const boxWait = 10 * time.Second
 
 // strayFeature names the state of dead letters that cannot be delivered at their own offsets.
 const strayFeature = "a redrive of the dead letters of a deleted topic"
@@ -86,15 +93,10 @@ const (
 )
 
 // apply makes the records of dead letters available again. done is called once, when this is stored.
-func (r *redrive) apply(ctx context.Context, done func(*errcode.Error)) {
+func (r *redrive) apply(done func(*errcode.Error)) {
 	g := r.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for begin := time.Now(); r.burying && time.Since(begin) < leaveTime && ctx.Err() == nil; {
-		g.mu.Unlock()
-		_ = backoff.Sleep(ctx, saveDelay) // the loop checks ctx
-		g.mu.Lock()
-	}
 	fates := r.planLocked()
 	if r.result.DryRun {
 		done(nil)

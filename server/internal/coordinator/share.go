@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -84,8 +86,8 @@ type sharedPartition struct {
 	stamp       int64                // generation in reply subjects
 	changed     bool                 // not stored
 	incomplete  bool                 // changes could not be stored: store everything
-	confirmed   atomic.Int64         // the position in the last entry that is stored
-	pausedUntil time.Time            // the log cannot be read, or the owner has asked for a pause
+	stored      storedProgress
+	pausedUntil time.Time // the log cannot be read, or the owner has asked for a pause
 	partitionOwner
 
 	fresh, again source.Source // used by the goroutine
@@ -178,6 +180,7 @@ func (m *Consumer) noteSent(p *sharedPartition, off record.Offset) {
 func newSharing(g *Group) *sharing {
 	s := &sharing{group: g, wake: make(chan struct{}, 1), consumers: make(map[group.Consumer]*Consumer), parts: make(map[group.Partition]*sharedPartition)}
 	s.streams, s.delays = make(map[string]string), make(map[entry.LogID]time.Time)
+	s.box = semaphore.NewWeighted(1)
 	s.apiConsumer = newAPIConsumer(&g.meta)
 	s.setMembers()
 	return s
@@ -557,7 +560,9 @@ func (s *sharing) infoLocked() *answer.RecordsInfo {
 // lagLocked sets the progress in one partition as it is now, which may not be stored yet.
 func (s *sharing) lagLocked(lag *answer.PartitionLag) {
 	if p := s.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
-		lag.Offset, lag.Skipped, lag.Done = p.records.Position(), p.skipped+p.records.Skipped(), p.records.DoneAbove().Count()
+		next, done := p.reportedLocked()
+		lag.Offset, lag.Done = next, done.Count()
+		lag.Skipped = p.skipped + p.records.Skipped()
 		lag.Lag = p.records.Revived()
 	}
 }

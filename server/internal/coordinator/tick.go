@@ -84,8 +84,8 @@ func (g *Group) tick() {
 	}
 	if g.share != nil {
 		g.share.signal()
-		if g.share.consumer != "" {
-			g.share.startLocked() // see updateAloneLocked
+		if g.share.consumer != "" || g.share.failed.Load() {
+			g.share.startLocked() // see updateAloneLocked and scheduleRetry
 		}
 	}
 	before := g.state.Generation()

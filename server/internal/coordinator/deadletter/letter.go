@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +23,10 @@ import (
 
 // A letter is its record with more headers, from group.HeaderCause to group.HeaderID. Clients can write such headers, too.
 // So the last one has a signature, made with the seal of the letter's topic.
+//
+// A client can also copy a letter with its signature. So the signature covers the partition and a floor: an offset that
+// is at most the letter's, and at least the End of all earlier redrives. The redrive that reads the letter moves the End
+// above its floor. Later redrives recognise the copies by that, also after the letter was deleted.
 
 const (
 	// shieldPrefix precedes the name of a record's header that would act in the topic of its letter.
@@ -36,7 +41,7 @@ type Origin struct {
 
 	topicID   string // empty in the letters of earlier versions
 	timestamp int64
-	id        string // the value of group.HeaderID
+	floor     record.Offset // of a signed letter; otherwise the highest offset
 }
 
 // MayBeOf reports whether the record may be of a topic, and not of an earlier one with its name. A restored topic has a
@@ -49,8 +54,8 @@ func (o Origin) MayBeOf(t *broker.Topic, createdMS int64) bool {
 const idFields = 4
 
 func originOf(r *record.Record) Origin {
-	o := Origin{Address: lastHeader(r, group.HeaderSource), timestamp: r.Timestamp, id: string(group.LetterID(r))}
-	if fields := strings.SplitN(o.id, ".", idFields); len(fields) == idFields {
+	o := Origin{Address: lastHeader(r, group.HeaderSource), timestamp: r.Timestamp, floor: math.MaxInt64}
+	if fields := strings.SplitN(string(group.LetterID(r)), ".", idFields); len(fields) == idFields {
 		o.timestamp, _ = strconv.ParseInt(fields[0], 10, 64) // only a forged one is no number
 		o.topicID = fields[1]
 	}
@@ -63,18 +68,22 @@ func Parse(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record
 	if seal := t.Meta.Seal; seal.Key == "" || off < seal.From[id] {
 		return o, o.Address != ""
 	}
-	last := strings.LastIndexByte(o.id, '.')
-	if last < 0 {
+	fields := strings.SplitN(string(group.LetterID(r)), ".", idFields)
+	if len(fields) < idFields {
 		return o, false
 	}
+	floor, _ := strconv.ParseInt(fields[2], 10, 64) // only a forged one is no number
+	o.floor = record.Offset(floor)
 	unsigned := *r
 	unsigned.Headers = r.Headers[:len(r.Headers)-1]
-	return o, hmac.Equal([]byte(o.id), sign(t, &unsigned, o.id[:last]))
+	return o, hmac.Equal(group.LetterID(r), sign(t, id, &unsigned, o))
 }
 
-// sign returns the value of group.HeaderID that begins with some fields.
-func sign(t *broker.Topic, r *record.Record, fields string) []byte {
-	return fmt.Appendf(nil, "%s.%x", fields, digest(hmac.New(sha256.New, []byte(t.Meta.Seal.Key)), r, fields))
+// sign returns the value of group.HeaderID for a letter in a partition.
+func sign(t *broker.Topic, id partition.ID, r *record.Record, o Origin) []byte {
+	fields := fmt.Sprintf("%d.%s.%d", o.timestamp, o.topicID, o.floor)
+	signature := digest(hmac.New(sha256.New, []byte(t.Meta.Seal.Key)), r, fields, strconv.Itoa(int(id)))
+	return fmt.Appendf(nil, "%s.%x", fields, signature)
 }
 
 // Digest is a hash of a record.
@@ -110,8 +119,8 @@ func lastHeader(rec *record.Record, name string) string {
 	return ""
 }
 
-// wrap makes a record a letter that removes and hides nothing in its topic.
-func wrap(t *broker.Topic, r *record.Record, origin Origin, added []record.Header) {
+// wrap makes a record an unsigned letter that removes and hides nothing in its topic.
+func wrap(t *broker.Topic, r *record.Record, added []record.Header) {
 	for i, h := range r.Headers {
 		if wouldAct(&t.Set, h) || bytes.HasPrefix(h.Key, []byte(shieldPrefix)) {
 			r.Headers[i].Key = append([]byte(shieldPrefix), h.Key...)
@@ -126,8 +135,6 @@ func wrap(t *broker.Topic, r *record.Record, origin Origin, added []record.Heade
 	if t.Set.Stream.Config.PerSubject > 0 {
 		r.Headers = append(r.Headers, record.Header{Key: []byte(jetstream.SubjectHeader), Value: []byte(t.Meta.Name + "." + unique)})
 	}
-	id := sign(t, r, fmt.Sprintf("%d.%s.%s", r.Timestamp, origin.topicID, unique))
-	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: id})
 }
 
 // wouldAct reports whether a header could remove or hide records in a topic.

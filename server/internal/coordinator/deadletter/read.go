@@ -57,18 +57,16 @@ type Letter struct {
 	Record       Digest        // equal for the letters of one record
 	Original     Original
 	ComparedWith string // id of the topic to which Original refers; empty: there is none
-
-	id string // see Origin
 }
 
 // Scan collects the dead letters of a group.
 type Scan struct {
 	Box
 	Hash    func(*record.Record) uint64 // for Letter.Key
-	Ends    Ends                        // of the earlier redrives
 	Letters []Letter
 
 	reached Ends
+	isFresh map[*commitlog.Partition]bool // logs that this scan has refreshed
 }
 
 // Read sets Letters to those that were not redriven.
@@ -77,68 +75,40 @@ func (s *Scan) Read(ctx context.Context) *errcode.Error {
 	if t == nil {
 		return nil // it is created with the first dead letter
 	}
-	logs := make([]*commitlog.Partition, t.Meta.Partitions)
+	s.isFresh = make(map[*commitlog.Partition]bool)
 	for id := range partition.ID(t.Meta.Partitions) {
-		p, fault := refreshed(ctx, t, id)
+		p, fault := s.refreshed(ctx, t, id)
 		if fault != nil {
 			return fault
 		}
-		logs[id] = p
 		end := s.Ends.find(t.Meta.ID, id)
 		next := max(end.Next, p.HighWatermark())
-		fault = s.each(ctx, t, p, slices.Clone(end.Waiting).Add(group.Range{From: end.Next, To: next}), s.add)
+		fault = s.collect(ctx, t, p, slices.Clone(end.Waiting).Add(group.Range{From: end.Next, To: next}))
 		if fault != nil {
 			return fault
 		}
 		s.reached = append(s.reached, End{Topic: s.Topic, Partition: id, TopicID: t.Meta.ID, Next: next})
 	}
-	return s.dropCopies(ctx, t, logs)
-}
-
-func refreshed(ctx context.Context, t *broker.Topic, id partition.ID) (*commitlog.Partition, *errcode.Error) {
-	p, fault := t.Partition(id)
-	if fault != nil {
-		return nil, fault
-	}
-	return p, p.Refresh(ctx)
-}
-
-// dropCopies removes the letters that a client has copied from redriven ones, together with their signatures.
-func (s *Scan) dropCopies(ctx context.Context, t *broker.Topic, logs []*commitlog.Partition) *errcode.Error {
-	isCopy := make(map[string]bool) // by id
-	for _, l := range s.Letters {
-		if l.id != "" && l.At.Offset >= s.Ends.Next(t.Meta.ID, l.At.ID) {
-			isCopy[l.id] = false
-		}
-	}
-	if len(isCopy) == 0 {
-		return nil
-	}
-	mark := func(_ context.Context, _ *record.Record, _ group.Copy, origin Origin) *errcode.Error {
-		if _, ok := isCopy[origin.id]; ok {
-			isCopy[origin.id] = true
-		}
-		return nil
-	}
-	for _, p := range logs {
-		if fault := s.each(ctx, t, p, group.Ranges{{To: s.Ends.Next(t.Meta.ID, p.Name.ID)}}, mark); fault != nil {
-			return fault
-		}
-	}
-	s.Letters = slices.DeleteFunc(s.Letters, func(l Letter) bool { return isCopy[l.id] && l.At.Offset >= s.Ends.Next(t.Meta.ID, l.At.ID) })
 	return nil
 }
 
-// visitor gets a letter, which is valid during the call.
-type visitor func(context.Context, *record.Record, group.Copy, Origin) *errcode.Error
+func (s *Scan) refreshed(ctx context.Context, t *broker.Topic, id partition.ID) (*commitlog.Partition, *errcode.Error) {
+	p, fault := t.Partition(id)
+	if fault != nil || s.isFresh[p] {
+		return p, fault
+	}
+	s.isFresh[p] = true
+	return p, p.Refresh(ctx)
+}
 
-// each visits the group's letters at some offsets.
-func (s *Scan) each(ctx context.Context, t *broker.Topic, p *commitlog.Partition, offsets group.Ranges, visit visitor) *errcode.Error {
+// collect adds the group's letters at some offsets.
+func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partition, offsets group.Ranges) *errcode.Error {
 	if len(offsets) == 0 {
 		return nil
 	}
 	from := cursor.New(p, max(offsets[0].From, p.Log().LogStart()))
 	defer from.Release()
+	redriven := s.Ends.Next(t.Meta.ID, p.Name.ID)
 	var rec record.Record
 	for end := min(offsets[len(offsets)-1].To, p.HighWatermark()); from.Offset() < end; {
 		off, ok, err := from.Record(ctx, p.HighWatermark(), &rec)
@@ -155,11 +125,12 @@ func (s *Scan) each(ctx context.Context, t *broker.Topic, p *commitlog.Partition
 			continue
 		}
 		origin, isLetter := Parse(t, p.Name.ID, off, &rec)
-		if !isLetter {
+		isCopy := origin.floor < redriven && redriven <= off
+		if !isLetter || isCopy {
 			continue
 		}
 		at := group.Copy{Partition: group.Partition{Topic: s.Topic, ID: p.Name.ID}, TopicID: t.Meta.ID, Offset: off}
-		if fault := visit(ctx, &rec, at, origin); fault != nil {
+		if fault := s.add(ctx, &rec, at, origin); fault != nil {
 			return fault
 		}
 	}
@@ -174,12 +145,12 @@ func (s *Scan) add(ctx context.Context, rec *record.Record, at group.Copy, origi
 	Strip(rec)
 	l := Letter{
 		At: at, Source: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Offset: record.Offset(addr.Position.N),
-		Key: s.Hash(rec), Original: Foreign, id: origin.id,
+		Key: s.Hash(rec), Original: Foreign,
 	}
 	if t := s.Broker.Lookup(addr.Topic); t != nil {
 		l.ComparedWith = t.Meta.ID
 		if origin.MayBeOf(t, math.MinInt64) && int32(l.Source.ID) < t.Meta.Partitions {
-			l.Original, fault = compare(ctx, t, &l, rec)
+			l.Original, fault = s.compare(ctx, t, &l, rec)
 		}
 	}
 	if l.Original != Foreign {
@@ -191,8 +162,8 @@ func (s *Scan) add(ctx context.Context, rec *record.Record, at group.Copy, origi
 }
 
 // compare looks for the record of a letter at its offset. A restore or an unclean election can put another one there.
-func compare(ctx context.Context, t *broker.Topic, l *Letter, rec *record.Record) (Original, *errcode.Error) {
-	p, fault := refreshed(ctx, t, l.Source.ID)
+func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, rec *record.Record) (Original, *errcode.Error) {
+	p, fault := s.refreshed(ctx, t, l.Source.ID)
 	switch {
 	case fault != nil || l.Offset >= p.HighWatermark():
 		return Foreign, fault

@@ -3,7 +3,9 @@ package deadletter
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -24,6 +26,7 @@ type Box struct {
 	Group   string
 	Topic   string
 	Sources []string // topics that the group reads
+	Ends    Ends     // of the earlier redrives
 	// Check returns an error if the letters may not be stored. They wait then, and their records stay in flight. With
 	// alters, it also checks that the topic may be changed.
 	Check func(alters bool) *errcode.Error
@@ -40,7 +43,8 @@ type Failed struct {
 // storeTimeout limits one call of Store. It is long, because the next attempt may store the letters twice.
 const storeTimeout = time.Minute
 
-// Store writes dead letters and returns when they are durable, with one result for each.
+// Store writes dead letters and returns when they are durable, with one result for each. No redrive of the group may
+// run between the reading of Ends and the return.
 func (b Box) Store(ctx context.Context, all []Failed) []error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -93,7 +97,7 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 	if !ok {
 		return nil, err
 	}
-	wrap(t, &r, origin, f.Headers(origin.Address, b.Group))
+	wrap(t, &r, f.Headers(origin.Address, b.Group))
 	id := t.Next()
 	if r.Key != nil {
 		var fault *errcode.Error
@@ -104,6 +108,12 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 	to, fault := t.Partition(id)
 	if fault != nil {
 		return nil, fault
+	}
+	origin.timestamp = r.Timestamp
+	origin.floor = max(to.HighWatermark(), b.Ends.Next(t.Meta.ID, id))
+	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: sign(t, id, &r, origin)})
+	if !fitsBatch(&r) {
+		return nil, fmt.Errorf("the letter of %s exceeds %d bytes; skip the record with GROUP SEEK", origin.Address, record.BatchBytesMax)
 	}
 	stored := make(outcome, 1)
 	fault = to.Publish(ctx.Done(), &r, stored)
@@ -117,6 +127,16 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 		return nil, fault
 	}
 	return stored, nil
+}
+
+// fitsBatch reports whether stores and replicas accept a batch with a record. Its source may have been compressed.
+func fitsBatch(r *record.Record) bool {
+	const framingBytesMax = 128
+	size := framingBytesMax + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += len(h.Key) + len(h.Value) + 2*binary.MaxVarintLen32
+	}
+	return size <= record.BatchBytesMax
 }
 
 // read reads a record that was given up. It returns false without an error if the record does not exist any more.

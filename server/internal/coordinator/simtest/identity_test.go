@@ -10,7 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
+	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 	"github.com/trunkline-mq/trunkline/server/test/harness/sim"
 )
@@ -42,7 +44,7 @@ func answerJob(t *testing.T, nc *nats.Conn, want, answer string) *nats.Msg {
 	t.Helper()
 	m := callAPI(t, nc, "CONSUMER.MSG.NEXT.jobs.workers", "1")
 	if string(m.Data) != want {
-		t.Fatalf("got job %q, want %q", m.Data, want)
+		t.Fatalf("got job %.80q, want %.80q", m.Data, want)
 	}
 	_, err := nc.Request(m.Reply, []byte(answer), harness.Patience)
 	scenario.Must(t, err)
@@ -102,7 +104,76 @@ func TestRedriveIgnoresLettersOfClients(t *testing.T) {
 		for _, value := range []string{"real", "fake"} {
 			expectAnswer(t, l, fmt.Sprintf("HPUB dead %d %d\r\n%s%s", len(block), len(block)+len(value), block, value), "+OK")
 		}
-		expectAnswer(t, l, "GROUP REDRIVE jobs:workers", `"records":0,`)
+		expectAnswer(t, l, "GROUP REDRIVE jobs:workers dry_run=true", `"records":0,`)
+		expectAnswer(t, l, "TOPIC TRIM dead/0@2", "+OK")
+		s.Kill()
+		s.Start()
+		expectAnswer(t, s.Line(), "GROUP REDRIVE jobs:workers", `"records":0,`)
+	})
+}
+
+func TestRedrivesBesideNewLettersMissNone(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, scenario.Options(3))
+		c.CreateTopic("dead", "partitions=3")
+		l := scenario.CreateJobs(t, c.Brokers[0], "dead_letter=dead")
+		nc := scenario.DialNATS(t, c.Brokers[0])
+		expectAnswer(t, l, "SEND jobs a", "+OK")
+		for i := range 20 {
+			scenario.Must(t, callAPI(t, nc, "CONSUMER.MSG.NEXT.jobs.workers", "1").Respond([]byte("+TERM")))
+			<-time.After(time.Duration(i) * 100 * time.Microsecond)
+			scenario.AwaitAnswer(t, c.Brokers[0], "GROUP REDRIVE jobs:workers", `"records":1,`)
+		}
+	})
+}
+
+func TestLargeRecordIsRedrivenFromItsLetter(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		options := scenario.Options(3)
+		options.Kafka = true
+		c := sim.Start(t, options)
+		l := scenario.CreateJobs(t, c.Brokers[0], "dead_letter=dead")
+		expectAnswer(t, l, "TOPIC ALTER jobs message.bytes=8388608", "+OK")
+		value := strings.Repeat("x", 5<<20)
+		var batch record.Builder
+		batch.Reset(nil)
+		batch.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Value: []byte(value)})
+		conn, err := c.DialContext(t.Context(), "tcp", c.Broker(c.WaitInSync("jobs")[0].Leader).Kafka)
+		scenario.Must(t, err)
+		if code := kafkaconn.Code(kafkaconn.New(t, conn).Ask(kafkaconn.Produce("jobs", 0, batch.Finish(0, 0)))); code != 0 {
+			t.Fatalf("got error %d", code)
+		}
+		nc := scenario.DialNATS(t, c.Brokers[0])
+		answerJob(t, nc, value, "+TERM")
+		expectAnswer(t, l, "TOPIC TRIM jobs/0@1", "+OK")
+		expectAnswer(t, l, "GROUP REDRIVE jobs:workers", `"records":1,`)
+		answerJob(t, nc, value, "+ACK")
+	})
+}
+
+// The first user has no id, like those of earlier versions.
+func TestUserWithoutIDLeavesNothingToItsName(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		login := func(name string) *harness.Line {
+			l := s.Line()
+			expectAnswer(t, l, "AUTH "+name+" x", "+OK")
+			return l
+		}
+		expectAnswer(t, scenario.CreateJobs(t, s, ""), "USER ADD old admin=true password=x", "old")
+		old := login("old")
+		expectAnswer(t, old, "USER ADD root admin=true password=x", "root")
+		expectAnswer(t, old, "GROUP ALTER jobs:workers dead_letter=dead", "+OK")
+		producer := strings.TrimPrefix(old.Ask("PRODUCERID"), "+OK ")
+		root := login("root")
+		expectAnswer(t, root, "BACKUP GROUP jobs:workers", `"owner":"old"`)
+		expectAnswer(t, root, "USER DELETE old", "+OK")
+		expectAnswer(t, root, "USER ADD old admin=true password=x", "old")
+		expectAnswer(t, root, "USER ALTER old password=x", "old")
+		expectAnswer(t, login("old"), "PRODUCERID "+producer, "NOT_ALLOWED")
+		expectAnswer(t, root, "BACKUP GROUP jobs:workers", `"owner":"old (removed)"`)
+		expectAnswer(t, root, "TOPIC CREATE dead retention.time=1h", "+OK")
+		expectAnswer(t, root, "GROUP LIST", `"letters_expire_early":true`)
 	})
 }
 

@@ -42,6 +42,39 @@ func TestFullDiskShowsNoRefusedPosition(t *testing.T) {
 	})
 }
 
+func TestRefusedAcknowledgementCountsWhenItIsStored(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		s := sim.StartServer(t)
+		l := scenario.CreateJobs(t, s, "")
+		nc := scenario.DialNATS(t, s)
+		sub, err := nc.QueueSubscribeSync("jobs", "workers")
+		scenario.Must(t, err)
+		var replies []string
+		for range 4 {
+			expectAnswer(t, l, "SEND jobs a", "+OK")
+			m, err := sub.NextMsg(time.Minute)
+			scenario.Must(t, err)
+			replies = append(replies, m.Reply)
+		}
+		scenario.Acknowledge(t, s, replies[1], "+ACK")
+		expectAnswer(t, l, "GROUP CREATE filler", "+OK")
+		free := s.FillDisk(0)
+		for strings.HasPrefix(l.Ask("GROUP SEEK filler jobs@0"), "DATA") { // uses up the allocated space
+			l.Read()
+		}
+		scenario.Must(t, nc.Publish(replies[0], nil))
+		scenario.Must(t, nc.Publish(replies[3], nil))
+		scenario.Must(t, sub.Unsubscribe())
+		<-time.After(time.Minute)
+		expectAnswer(t, l, "GROUP LAG jobs:workers", `"lag":3,`)
+		expectAnswer(t, l, "BACKUP GROUP jobs:workers", `"next":0,"done":[[1,2]]`)
+		free()
+		<-time.After(time.Minute)
+		expectAnswer(t, l, "GROUP LAG jobs:workers", `"lag":1,`)
+		expectAnswer(t, l, "COMMITTED jobs:workers", `"offset":2`)
+	})
+}
+
 func TestGroupsLeaveBrokerWithCutLink(t *testing.T) {
 	sim.Run(t, func(t *testing.T) {
 		c := sim.Start(t, scenario.Options(3))
@@ -51,6 +84,13 @@ func TestGroupsLeaveBrokerWithCutLink(t *testing.T) {
 		others := c.Others(old)
 		c.Cut(old.ID, others[0].ID)
 		scenario.AwaitAnswer(t, others[0], "GROUP INFO g", fmt.Sprintf(`"broker":%d`, others[1].ID))
+		for range 70 { // balancing must not give them back
+			<-time.After(time.Second)
+			expectAnswer(t, others[1].Line(), "GROUP INFO g", fmt.Sprintf(`"broker":%d`, others[1].ID))
+		}
+		c.Heal()
+		<-time.After(time.Minute)
+		scenario.AwaitAnswer(t, others[0], "GROUP INFO g", fmt.Sprintf(`"broker":%d`, old.ID))
 	})
 }
 

@@ -234,9 +234,12 @@ func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Mess
 	source := address.AppendAddress(nil, t.Meta.Name, id, off)
 	for _, p := range extents(ctx, letters) {
 		from := cursor.New(p.log, p.start)
-		defer from.Release()
+		from.Meter()
 		for r := new(record.Record); ; {
 			at, ok, err := from.Record(ctx, p.end, r)
+			if err != nil || !ok {
+				from.Release()
+			}
 			if err != nil {
 				return newest, faultOf(cursor.ReadFailed(p.log, err))
 			}
