@@ -2,9 +2,11 @@ package combined
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -40,10 +42,19 @@ func restore(c *call) error {
 		remove = deleteStream
 	}
 	c.replaceTopic(remove, func() {
-		c.insist(t, "restore the topic", func(c *call) error { return c.runCLI("restore", c.backupDir, "--topic", t.name) })
+		c.insist(t, "restore the topic", restoreTopic)
 		t.Restore(t.backup, c.action.name)
 	})
 	return nil
+}
+
+// restoreTopic follows the command's advice if a crash has emptied a memory topic during an earlier attempt.
+func restoreTopic(c *call) error {
+	err := c.runCLI("restore", c.backupDir, "--topic", c.topic.name)
+	if err != nil && c.topic.kind.name == "memory" && strings.Contains(err.Error(), "delete the topic, and restore it again") {
+		return errors.Join(err, deleteTopic(c))
+	}
+	return err
 }
 
 // restoreElsewhere replaces the cluster by a new one with the last backup.
