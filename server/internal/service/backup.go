@@ -42,6 +42,9 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 		return c.exportGroup(ctx, r.Group)
 	case "TOPICS":
 		all, err := c.broker.BackupTopics(ctx, r.Cleaned)
+		for i := range all.Topics {
+			translateFlowOwners(&all.Topics[i].Bridging, c.svc.users.Load().Export)
+		}
 		return all, metadataError(err)
 	case "LOG":
 		return c.broker.BackupLog(ctx, r.TopicID, r.Partition)
@@ -163,6 +166,7 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 	if fault != nil {
 		return s, fault
 	}
+	translateFlowOwners(&t.Bridging, c.svc.users.Load().Adopt) // without its position, an import would leave a gap
 	step := c.broker.BeginRestore
 	if r.Word == "END" {
 		step = c.broker.EndRestore

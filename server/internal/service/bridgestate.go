@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -18,7 +19,15 @@ func (c *Client) flowOwner() string {
 	if user == access.Local || c.svc.users.Load().IsAdmin(user) {
 		return ""
 	}
-	return user
+	return c.Reference()
+}
+
+// translateFlowOwners works like translateOwners for the imports and exports of a topic.
+func translateFlowOwners(t *bridging.Topic, translate func(reference string) string) {
+	t.Flows = slices.Clone(t.Flows)
+	for i := range t.Flows {
+		t.Flows[i].Owner = translate(t.Flows[i].Owner)
+	}
 }
 
 // FlowState returns what a topic keeps for an import or export of the client's user.
