@@ -50,6 +50,9 @@ func (t *Thinner) Thin(b record.Batch, keep func(record.Offset, *record.Record) 
 	return t.pack(b.Codec())
 }
 
+// SetAdmit works like the method of Reader.
+func (t *Thinner) SetAdmit(admit func(recordBytes int) error) { t.reader.SetAdmit(admit) }
+
 // Append appends the result of Thin to dst.
 func (t *Thinner) Append(dst []byte, b record.Batch, keep func(record.Offset, *record.Record) bool) ([]byte, error) {
 	thinned, err := t.Thin(b, keep)

@@ -2,6 +2,7 @@ package budget
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -112,6 +113,31 @@ func (r *Reservation) Wait(ctx context.Context, bytes int) error {
 // Admit returns a function that waits for the memory of a batch or record, and of two copies of it.
 func (r *Reservation) Admit(ctx context.Context) func(bytes int) error {
 	return func(bytes int) error { return r.Wait(ctx, 3*bytes) }
+}
+
+var errShort = errors.New("the reservation cannot grow now")
+
+// Run is for work whose need is known only while it runs. The work has base bytes, and calls cover with what it needs
+// beyond them. After an error from cover, it drops its buffers and returns that error. Run then waits and repeats it.
+func (r *Reservation) Run(ctx context.Context, base int, work func(cover func(bytes int) error) error) error {
+	wanted := base
+	cover := func(bytes int) error {
+		bytes = base + bytes/Step*Step
+		if r.Try(bytes) {
+			return nil
+		}
+		wanted = max(bytes, 2*wanted) // this limits the repetitions
+		return errShort
+	}
+	for {
+		err := r.Wait(ctx, wanted)
+		if err == nil {
+			err = work(cover)
+		}
+		if !errors.Is(err, errShort) {
+			return err
+		}
+	}
 }
 
 // IsHeld reports whether the reservation has bytes.

@@ -70,3 +70,19 @@ func TestIdleReadersKeepOnlyTheirPart(t *testing.T) {
 		t.Errorf("%d keep their memory", kept)
 	}
 }
+
+func TestRunRepeatsWorkThatHasFoundNoRoom(t *testing.T) {
+	b := New()
+	b.SetMax(64 << 20)
+	other := b.NewReservation(Read)
+	other.Try(32 << 20)
+	runs := 0
+	err := b.NewReservation(Read).Run(t.Context(), 0, func(cover func(int) error) error {
+		defer other.Release()
+		runs++
+		return cover(8 << 20)
+	})
+	if err != nil || runs != 2 {
+		t.Errorf("%v after %d runs, want success after 2", err, runs)
+	}
+}

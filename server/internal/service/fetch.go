@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -47,9 +48,13 @@ type Part struct {
 	isCut       bool   // the last read has left records out
 }
 
+// copiedBytesMax limits the batches of a Fetch that cannot be sent from a file, such as those of another broker.
+const copiedBytesMax = 8 << 20
+
 // Fetch resolves the names in a request. Relative positions refer to nowMS.
 func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
 	f := &Fetch{Fetch: r, Parts: make([]Part, len(r.Items)), nowMS: nowMS, client: c, access: c.svc.changes.count.Load()}
+	f.copiedMax = copiedBytesMax
 	for i := range r.Items {
 		var code errcode.Code
 		if f.Parts[i].topic, code = c.fetchFrom(&r.Items[i]); code != "" {
@@ -216,6 +221,10 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			p.fail(errcode.New(errcode.TopicDeleted, "", ""))
 		}
 		limit := f.Max - size
+		if room <= 0 && !f.led {
+			limit = 0
+			after = gatherAnswer
+		}
 		if p.Fault == "" && f.led {
 			if limit = min(limit, f.Items[i].Max); p.log.IsRemote() {
 				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
@@ -273,6 +282,7 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 		e, p.InMemory, err = p.log.DenseExtent(ctx, &p.off, end, limit)
 	} else {
 		e, err = p.log.Extent(ctx, p.off, end, limit)
+		_, p.InMemory = e.(*stream.Extent)
 	}
 	var damage *logdir.CorruptError
 	switch {

@@ -165,6 +165,7 @@ func readAt(ctx context.Context, from *cursor.Cursor, log *commitlog.Partition, 
 			from.Release()
 		}
 		*from = cursor.New(log, at)
+		from.Meter()
 	}
 	off, ok, err := from.Record(ctx, log.HighWatermark(), r)
 	switch {

@@ -59,7 +59,7 @@ func encodeParts(f *service.Fetch) (pieces []outbox.Piece) {
 			for _, n := range [...]int64{int64(p.HighWatermark), int64(p.LogStart), size} {
 				head = strconv.AppendInt(append(head, ' '), n, 10)
 			}
-			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.Batches})
+			pieces = append(pieces, outbox.Piece{Head: line.AppendEnd(head), Extent: p.Batches, InMemory: p.InMemory})
 		case p.Fault != "":
 			pieces = append(pieces, outbox.Piece{Head: fmt.Appendf(it.AppendName([]byte("PART ")), " %d %d %s\r\n", p.HighWatermark, p.LogStart, p.Fault)})
 		}

@@ -43,7 +43,7 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 			return e, copied, nil
 		}
 		if e.Release(); err == nil && thinned {
-			if b, err = p.withRecords(b, off); len(b) > 0 {
+			if b, err = p.withRecords(ctx, memory, b, off); len(b) > 0 {
 				return stream.ExtentOf(b), true, nil
 			}
 		}
@@ -63,9 +63,7 @@ func (p *Partition) mayBeThinned(off record.Offset) bool {
 }
 
 // withRecords removes the batches without a record from *off on, in place. Until it keeps one, it advances *off.
-func (p *Partition) withRecords(batches []byte, off *record.Offset) (kept []byte, _ error) {
-	var records codec.Reader
-	defer records.Close()
+func (p *Partition) withRecords(ctx context.Context, memory *budget.Reservation, batches []byte, off *record.Offset) (kept []byte, _ error) {
 	for kept = batches[:0]; len(batches) > 0; {
 		size, err := record.SizeOf(batches)
 		if err != nil || size > len(batches) {
@@ -78,12 +76,11 @@ func (p *Partition) withRecords(batches []byte, off *record.Offset) (kept []byte
 			if err := b.Check(); err != nil { // the client checks the others
 				return kept, &logdir.CorruptError{Partition: p.Name, Offset: *off, Err: err}
 			}
-			var r record.Record
-			records.Reset(b, record.BatchBytesMax)
-			for at, ok := records.Next(&r); ok && !keep; at, ok = records.Next(&r) {
-				keep = at >= *off
+			found, err := hasRecordFrom(ctx, memory, b, *off)
+			if err == budget.ErrFull {
+				return kept, ctx.Err()
 			}
-			keep = keep || records.Err() != nil
+			keep = found || err != nil
 		}
 		if keep {
 			kept = append(kept, b...)
@@ -92,6 +89,26 @@ func (p *Partition) withRecords(batches []byte, off *record.Offset) (kept []byte
 		}
 	}
 	return kept, nil
+}
+
+// hasRecordFrom reports whether a batch has a record at or after an offset.
+func hasRecordFrom(ctx context.Context, memory *budget.Reservation, b record.Batch, from record.Offset) (found bool, _ error) {
+	err := memory.Run(ctx, len(b)+codec.WindowBytes(b), func(cover func(int) error) error {
+		var records codec.Reader
+		defer records.Close()
+		records.SetAdmit(cover)
+		records.Reset(b, record.BatchBytesMax)
+		var r record.Record
+		for !found {
+			at, ok := records.Next(&r)
+			if !ok {
+				break
+			}
+			found = at >= from
+		}
+		return records.Err()
+	})
+	return found, err
 }
 
 // IsInLastSegment reports whether an extent from an offset can reach the end of the log.

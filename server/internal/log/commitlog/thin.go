@@ -43,7 +43,11 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 		}
 		read += len(b)
 		if !b.Control() && removed.Live(b.BaseOffset(), b.NextOffset()) <= int64(b.LastDelta()) {
-			if b, err = thinner.Thin(b, func(at record.Offset, _ *record.Record) bool { return !removed.Has(at) }); err != nil {
+			b, err = thinWithin(ctx, memory, &thinner, b, func(at record.Offset, _ *record.Record) bool { return !removed.Has(at) })
+			if err == budget.ErrFull {
+				break
+			}
+			if err != nil {
 				err = &logdir.CorruptError{Partition: p.Name, Offset: next, Err: err}
 				break
 			}
@@ -57,8 +61,34 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 			break
 		}
 	}
+	if err == budget.ErrFull { // clients retry after a timeout
+		err = ctx.Err()
+	}
 	if len(out) == 0 {
 		return nil, err
 	}
 	return stream.ExtentOf(out), nil // the next request reports an error
+}
+
+// thinWithin is Thinner.Thin with a reservation for all unpacked records and their copies.
+func thinWithin(ctx context.Context, memory *budget.Reservation, t *codec.Thinner, b record.Batch,
+	keep func(record.Offset, *record.Record) bool,
+) (record.Batch, error) {
+	if b.Codec() == record.CodecNone {
+		return t.Thin(b, keep)
+	}
+	var thinned record.Batch
+	err := memory.Run(ctx, 3*len(b)+codec.WindowBytes(b), func(cover func(int) error) (err error) {
+		unpacked := 0
+		t.SetAdmit(func(recordBytes int) error {
+			unpacked += recordBytes
+			return cover(3 * unpacked)
+		})
+		thinned, err = t.Thin(b, keep)
+		if err != nil {
+			t.Close()
+		}
+		return err
+	})
+	return thinned, err
 }

@@ -120,9 +120,24 @@ type scanner struct {
 
 // find returns a copy of the record at an offset, or nil.
 func (s *scanner) find(ctx context.Context, b record.Batch, off record.Offset) (*record.Record, error) {
-	if b.Codec() != record.CodecNone {
-		s.batch.SetAdmit(budget.FromContext(ctx).Admit(ctx))
+	if b.Codec() == record.CodecNone {
+		return s.scan(b, off)
 	}
+	var found *record.Record
+	err := budget.FromContext(ctx).Run(ctx, len(b)+codec.WindowBytes(b), func(cover func(int) error) (err error) {
+		s.batch.SetAdmit(func(recordBytes int) error { return cover(3 * recordBytes) })
+		found, err = s.scan(b, off)
+		if err != nil {
+			s.batch.Close()
+			s.record = record.Record{}
+		}
+		return err
+	})
+	return found, err
+}
+
+// scan is find without a wait for memory.
+func (s *scanner) scan(b record.Batch, off record.Offset) (*record.Record, error) {
 	for s.batch.Reset(b, record.BatchBytesMax); !b.Control(); {
 		at, ok := s.batch.Next(&s.record)
 		if !ok || at > off {

@@ -6,9 +6,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness/kafkaconn"
@@ -73,6 +75,43 @@ func TestStalledPartitionsQueueOnlyAPartOfTheBudget(t *testing.T) {
 		}
 		for id := range int32(12) {
 			wantProduced(t, k, kafkaconn.Produce("t", id, batch), nil)
+		}
+	})
+}
+
+func TestGetByTimeDoesNotWaitForItsOwnMemory(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true, Kafka: true, Config: smallBudget})
+		b := c.Brokers[0]
+		scenario.Ask(t, b, "TOPIC CREATE t partitions=2", "+OK")
+		large := record.Record{Timestamp: time.Now().UnixMilli(), Value: make([]byte, 600_000)}
+		for id := range int32(2) {
+			wantProduced(t, kafkaAt(t, c, b), kafkaconn.Produce("t", id, packedBatch(t, large)), nil)
+		}
+		m, err := scenario.DialNATS(t, b).Request("$JS.API.STREAM.MSG.GET.t", []byte(`{"start_time":"1999-01-01T00:00:00Z"}`), time.Second)
+		scenario.Must(t, err)
+		if len(m.Data) < len(large.Value) {
+			t.Errorf("got %s", m.Data)
+		}
+	})
+}
+
+func TestCompressedBatchWithARemovedRecordIsReadWithinASmallBudget(t *testing.T) {
+	sim.Run(t, func(t *testing.T) {
+		c := sim.Start(t, testcluster.Options{Alone: true, Kafka: true, Config: smallBudget})
+		b := c.Brokers[0]
+		_, s := scenario.CreateStream(t, b, bucketConfig)
+		large := withHeaders("$KV.b.x")
+		large.Value = make([]byte, 600_000)
+		wantProduced(t, kafkaAt(t, c, b), kafkaconn.Produce("KV_b", 0, packedBatch(t, large, large)), nil)
+		m, err := s.GetLastMsgForSubject(t.Context(), "$KV.b.x")
+		scenario.Must(t, err)
+		if m.Sequence != 2 || len(m.Data) != len(large.Value) {
+			t.Errorf("revision %d has %d bytes", m.Sequence, len(m.Data))
+		}
+		fetched := kafkaAt(t, c, b).Ask(kafkaconn.Fetch("KV_b", 0, 1)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		if fetched.ErrorCode != 0 || record.Batch(fetched.RecordBatches).Count() != 1 {
+			t.Errorf("the fetch has the code %d and %d bytes, want one record", fetched.ErrorCode, len(fetched.RecordBatches))
 		}
 	})
 }

@@ -207,12 +207,16 @@ func nextStored(ctx context.Context, p *commitlog.Partition, from record.Offset)
 // firstSince returns the first message of a subject or pattern from a time on.
 func (s *Service) firstSince(ctx context.Context, t *broker.Topic, subject string, at time.Time) (Message, *Fault) {
 	oldest, found := Message{}, ErrNoMessage
+	var starts []uint64 // all seeks come first, because one could wait for the memory that this request's read keeps
 	for _, p := range extents(ctx, t) {
 		off, err := cursor.Seek(ctx, p.log, since(at), address.Earliest, 0)
 		if err != nil {
 			return oldest, faultOf(err)
 		}
-		switch m, fault := s.following(ctx, t, subject, jetstream.Sequence(p.log.Name.ID, off)); {
+		starts = append(starts, jetstream.Sequence(p.log.Name.ID, off))
+	}
+	for _, seq := range starts {
+		switch m, fault := s.following(ctx, t, subject, seq); {
 		case fault == nil && (found != nil || m.Time.Before(oldest.Time)):
 			oldest, found = m, nil
 		case fault != nil && fault != ErrNoMessage:
@@ -234,7 +238,7 @@ func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Mess
 	source := address.AppendAddress(nil, t.Meta.Name, id, off)
 	for _, p := range extents(ctx, letters) {
 		from := cursor.New(p.log, p.start)
-		from.Meter()
+		from.MeterWith(budget.FromContext(ctx), 0)
 		for r := new(record.Record); ; {
 			at, ok, err := from.Record(ctx, p.end, r)
 			if err != nil || !ok {

@@ -12,8 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -186,5 +188,13 @@ func TestExpireFailsLaterRequestsOfTheChain(t *testing.T) {
 	}
 	if chain.Next().Holds() {
 		t.Error("the next request of the chain would be written")
+	}
+}
+
+func TestCopiedBatchesCountInTheBudget(t *testing.T) {
+	b := New(Options{Limit: 8 << 20, Budget: budget.New()})
+	b.Reserve(Request{}).Complete([]Piece{{Extent: stream.ExtentOf(make([]byte, 1<<20)), InMemory: true}}, nil)
+	if got := b.Counted(); got != 1<<20 {
+		t.Errorf("%d bytes are counted, want 1 MiB", got)
 	}
 }

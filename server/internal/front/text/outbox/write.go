@@ -149,8 +149,9 @@ func (b *Outbox) setSending(rest int) {
 
 // Piece is a part of a FETCH's answer: a line, and batches that go from the file to the socket without being read.
 type Piece struct {
-	Head   []byte
-	Extent commitlog.Extent // nil: the line is all
+	Head     []byte
+	Extent   commitlog.Extent // nil: the line is all
+	InMemory bool             // the batches were copied, so they count in the budget
 }
 
 // Release releases the extents of pieces that are not sent.
@@ -171,6 +172,14 @@ func (a *Answer) Complete(pieces []Piece, end []byte) {
 		Release(pieces)
 		pieces = nil
 	}
+	for _, p := range pieces {
+		if p.InMemory {
+			_, size := p.Extent.Place()
+			a.cost += int(size)
+			b.held += int(size)
+		}
+	}
+	b.countLocked()
 	a.pieces, a.literal, a.settled = pieces, append(a.literal, end...), true
 	b.ready.Signal()
 	b.freeLocked()
