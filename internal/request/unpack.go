@@ -3,6 +3,7 @@ package request
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"runtime"
 	"sync"
 
@@ -44,7 +45,19 @@ type batchReader struct {
 }
 
 // readers keeps the memory of the codecs from one batch to the next.
-var readers = sync.Pool{New: func() any { return new(batchReader) }}
+var readers = sync.Pool{New: func() any {
+	r := new(batchReader)
+	r.SetAdmit(admitRecord)
+	return r
+}}
+
+// admitRecord refuses a record that would need more memory than the largest batch, as one with a million headers does.
+func admitRecord(bytes int) error {
+	if bytes > record.BatchBytesMax {
+		return fmt.Errorf("%w: a record needs %d bytes with its headers", codec.ErrTooLarge, bytes)
+	}
+	return nil
+}
 
 // RewriteBatches returns a copy of checked batches with changed records. Each keeps its producer and its codec.
 func RewriteBatches(ctx context.Context, batches []byte, change func(*record.Record)) (changed []byte, _ *errcode.Error) {

@@ -3,6 +3,7 @@ package record
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 )
 
 // Iterator walks the records of an uncompressed batch. It trusts no length in it, so it is safe on any bytes; whether
@@ -86,6 +87,26 @@ func (it *Iterator) fail(why string) (Offset, bool) {
 	return 0, false
 }
 
+// HeaderMemory returns the bytes that the list of headers needs for the next record, which can be 24 times its size. It
+// returns 0 for a small or invalid record.
+func (it *Iterator) HeaderMemory() int {
+	const smallBytes, bytesPerHeader = 4 << 10, 48
+	b, _, _ := takeBytes(it.rest)
+	if len(b) <= smallBytes {
+		return 0
+	}
+	b = b[1:]
+	for range 2 { // age and offset delta
+		_, n := varint(b)
+		b = b[max(n, 0):]
+	}
+	for range 2 { // key and value
+		_, b, _ = takeBytes(b)
+	}
+	count, _ := varint(b)
+	return bytesPerHeader * int(min(max(count, 0), int64(len(b)/2)))
+}
+
 // take parses the fields of a record from b and returns its age and offset delta.
 func (r *Record) take(b []byte) (age int64, delta int32, ok bool) {
 	if len(b) == 0 {
@@ -146,6 +167,7 @@ func (r *Record) takeHeaders(b []byte) bool {
 		return false
 	}
 	b = b[n:]
+	r.Headers = slices.Grow(r.Headers, int(count))
 	for range count {
 		var h Header
 		var ok bool

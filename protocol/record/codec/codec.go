@@ -89,7 +89,8 @@ func (r *Reader) Reset(b record.Batch, recordMax int) {
 	r.in.Reset(&r.limited)
 }
 
-// SetAdmit makes the reader call admit before it unpacks a record, until Close. An error ends the batch, and Err wraps it.
+// SetAdmit makes the reader call admit before it unpacks a record or decodes many headers, until Close. An error ends the
+// batch, and Err wraps it.
 func (r *Reader) SetAdmit(admit func(recordBytes int) error) { r.admit = admit }
 
 // Packed reports whether the batch is compressed, so that reading takes time.
@@ -97,7 +98,7 @@ func (r *Reader) Packed() bool { return r.packed }
 
 // Err returns the error that ended reading early. It is nil at the end of the batch and before.
 func (r *Reader) Err() error {
-	if !r.packed {
+	if !r.packed && r.err == nil {
 		return r.plain.Err()
 	}
 	return r.err
@@ -113,6 +114,9 @@ func (r *Reader) Close() {
 // bytes in rec are valid until the next call of any method. Those of an uncompressed batch alias it.
 func (r *Reader) Next(rec *record.Record) (record.Offset, bool) {
 	if !r.packed {
+		if r.admit != nil && !r.admitHeaders(0) {
+			return 0, false
+		}
 		return r.plain.Next(rec)
 	}
 	if r.err != nil || r.finished {
@@ -131,6 +135,9 @@ func (r *Reader) Next(rec *record.Record) (record.Offset, bool) {
 		return r.fail(err)
 	}
 	r.plain.Reset(r.one)
+	if r.admit != nil && !r.admitHeaders(len(r.one)) {
+		return 0, false
+	}
 	o, ok := r.plain.Next(rec)
 	if !ok {
 		// The iterator's own words are about a batch of one.
@@ -143,6 +150,16 @@ func (r *Reader) Next(rec *record.Record) (record.Offset, bool) {
 	r.last = delta
 	r.index++
 	return o, true
+}
+
+// admitHeaders reports whether the next record may be decoded. It has so many unpacked bytes already.
+func (r *Reader) admitHeaders(unpacked int) bool {
+	if bytes := r.plain.HeaderMemory(); bytes > pieceBytes && r.err == nil {
+		if err := r.admit(unpacked + bytes); err != nil {
+			r.fail(err)
+		}
+	}
+	return r.err == nil
 }
 
 func (r *Reader) fail(err error) (record.Offset, bool) {

@@ -327,3 +327,26 @@ func BenchmarkReader(b *testing.B) {
 		})
 	}
 }
+
+func TestAdmitGetsTheMemoryOfManyHeaders(t *testing.T) {
+	var b record.Builder
+	b.Reset(nil)
+	b.Append(&record.Record{Key: []byte("k"), Headers: slices.Repeat([]record.Header{{Key: []byte{}}}, 10_000)})
+	plain := b.Finish(0, 0)
+	for _, c := range []record.Codec{record.CodecNone, record.CodecZstd} {
+		p, _ := NewPacker(c)
+		batch, _ := p.Pack(plain)
+		var r Reader
+		r.SetAdmit(func(bytes int) error {
+			if bytes >= 480_000 {
+				return io.ErrShortBuffer
+			}
+			return nil
+		})
+		r.Reset(batch, 1<<20)
+		var got record.Record
+		if _, ok := r.Next(&got); ok || got.Headers != nil || !errors.Is(r.Err(), io.ErrShortBuffer) {
+			t.Errorf("codec %d: %d headers, %v", c, len(got.Headers), r.Err())
+		}
+	}
+}

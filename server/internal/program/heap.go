@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -45,7 +46,7 @@ func trimHeap(ctx context.Context) {
 
 // limitHeap makes the collector keep the process near twice the budget of its clients, until ctx ends. By default, garbage
 // doubles all memory in use. The limit rises with other needs, such as large buckets. GOMEMLIMIT replaces it.
-func limitHeap(ctx context.Context, budgetBytes int) {
+func limitHeap(ctx context.Context, budgetBytes *atomic.Int64) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return
 	}
@@ -56,7 +57,7 @@ func limitHeap(ctx context.Context, budgetBytes int) {
 		for _, sample := range inUse {
 			sum += int64(sample.Value.Uint64())
 		}
-		debug.SetMemoryLimit(max(2*int64(budgetBytes), sum+sum/3) + heapBurst)
+		debug.SetMemoryLimit(max(2*budgetBytes.Load(), sum+sum/3) + heapBurst)
 		if backoff.Sleep(ctx, heapTick) != nil {
 			return
 		}

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
@@ -32,6 +33,7 @@ type program struct {
 	stderr io.Writer
 	hups   <-chan os.Signal // requests to read the configuration again
 	stops  chan os.Signal   // requests to end
+	budget atomic.Int64     // bytes for all clients; a reload changes it
 }
 
 // serve runs the server until a signal or a fault ends it.
@@ -81,7 +83,8 @@ func (p *program) handleSignals(s *server.Server) error {
 	ctx, stop := context.WithCancel(context.Background())
 	var task sync.WaitGroup
 	task.Go(func() { trimHeap(ctx) })
-	task.Go(func() { limitHeap(ctx, p.cfg.Limits.Budget()) })
+	p.budget.Store(int64(p.cfg.Limits.Budget()))
+	task.Go(func() { limitHeap(ctx, &p.budget) })
 	defer task.Wait()
 	defer stop()
 	for {
@@ -110,6 +113,7 @@ func (p *program) reload(s *server.Server) {
 	}
 	p.source.Accept(next)
 	p.level.Set(next.Config.Log.Level)
+	p.budget.Store(int64(next.Config.Limits.Budget()))
 	s.Reload(next)
 }
 

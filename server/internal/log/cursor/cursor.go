@@ -262,9 +262,7 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 		if err := c.meter.admitBatch(b); err != nil {
 			return err
 		}
-		if b.Codec() != record.CodecNone {
-			c.batch.SetAdmit(c.meter.admitRecord)
-		}
+		c.batch.SetAdmit(c.meter.admitRecord)
 	}
 	c.batch.Reset(b, int(codec.BatchLimit(len(b)))) // message.bytes bounds a batch as it is sent, and may have changed since
 	c.in = true

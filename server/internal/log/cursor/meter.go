@@ -16,6 +16,14 @@ type meter struct {
 	retained int  // bytes that the caller keeps of earlier records
 	batch    int  // bytes for the current batch and its codec
 	wanted   int  // bytes that were not available
+
+	admitRecord func(bytes int) error // made once, and not for each batch
+}
+
+func newMeter(memory *budget.Reservation, isOwn bool) *meter {
+	m := &meter{memory: memory, isOwn: isOwn}
+	m.admitRecord = func(bytes int) error { return m.cover(m.batch + 2*bytes) }
+	return m
 }
 
 // errShort ends a read that is repeated when meter.wanted is reserved.
@@ -30,7 +38,6 @@ func (m *meter) cover(bytes int) error {
 }
 
 func (m *meter) admitBuffer(bytes int) error { return m.cover(2 * bytes) }
-func (m *meter) admitRecord(bytes int) error { return m.cover(m.batch + 2*bytes) }
 
 func (m *meter) admitBatch(b record.Batch) error {
 	m.batch = 2*len(b) + codec.WindowBytes(b)
@@ -41,7 +48,7 @@ func (m *meter) admitBatch(b record.Batch) error {
 // depends on clients needs that. The caller must then call Release or Yield before it waits or reads another cursor.
 func (c *Cursor) Meter() {
 	if c.meter == nil {
-		c.meter = &meter{memory: c.part.Budget().NewReservation(budget.Read), isOwn: true}
+		c.meter = newMeter(c.part.Budget().NewReservation(budget.Read), true)
 	}
 }
 
@@ -49,7 +56,7 @@ func (c *Cursor) Meter() {
 // caller has retained. If these exceed budget.Free, Record returns budget.ErrFull instead of waiting.
 func (c *Cursor) MeterWith(memory *budget.Reservation, retained int) {
 	if c.meter == nil {
-		c.meter = new(meter)
+		c.meter = newMeter(memory, false)
 	}
 	c.meter.memory = memory
 	c.meter.retained = retained
