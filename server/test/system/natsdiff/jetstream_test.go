@@ -37,6 +37,7 @@ const (
 	noWait          = "requests that do not wait"
 	pendingLimit    = "limit of pending messages"
 	purgeBeyond     = "purge beyond the end"
+	directGets      = "direct gets"
 	otherAdvisories = "other advisories"
 )
 
@@ -60,7 +61,7 @@ func readDifferences(t *testing.T) map[string]bool {
 }
 
 func TestManualListsTheAcceptedDifferences(t *testing.T) {
-	known := append([]string{removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports, positions, noWait, pendingLimit, purgeBeyond, otherAdvisories}, untested...)
+	known := append([]string{removedMessages, changedFilter, failedMessages, redeliveryOrder, lateReports, positions, noWait, pendingLimit, purgeBeyond, otherAdvisories, directGets}, untested...)
 	slices.Sort(known)
 	if listed := slices.Sorted(maps.Keys(readDifferences(t))); !slices.Equal(listed, known) {
 		t.Errorf("manual: %q\ntest:   %q", listed, known)

@@ -151,7 +151,7 @@ func (r *run) get() {
 	r.both("DIRECT.GET", func(s *side) string {
 		m := s.request("$JS.API.DIRECT.GET."+r.stream, nil, encode(body))
 		delete(m.Header, "Nats-Time-Stamp")
-		if all := m.Header["Nats-Subject"]; len(all) > 1 { // see "direct gets" in docs/from-nats.md
+		if all := m.Header["Nats-Subject"]; len(all) > 1 && r.accepts[directGets] {
 			m.Header["Nats-Subject"] = all[len(all)-1:]
 		}
 		return fmt.Sprintf("%v %q", m.Header, m.Data)
