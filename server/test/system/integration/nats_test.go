@@ -105,7 +105,7 @@ func TestNATSClientSurvivesWhatIsNotOffered(t *testing.T) {
 	scenario.RequestLines(t, l, "TOPIC CREATE orders", "+OK orders")
 	heard := make(chan error, 10)
 	nc := connectNATS(t, s, nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { heard <- err }))
-	queue := strings.Repeat("w", 400) // too long for the name of a group
+	queue := strings.Repeat("w", 1100) // too long for the name of a group
 	if _, err := nc.QueueSubscribeSync("orders", queue); err != nil {
 		t.Fatal(err)
 	}
