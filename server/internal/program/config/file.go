@@ -50,8 +50,9 @@ func findFile(env []string) string {
 // fileReader takes the values of one file in.
 type fileReader struct {
 	*loader
-	path string
-	line map[string]int // of each key that was met
+	path   string
+	source []byte
+	line   map[string]int // of each key that was met
 }
 
 // readFile reads the values in a file. Unknown keys are faults, so that a misspelt setting is noticed. Each fault names
@@ -80,7 +81,7 @@ func (l *loader) readText(path string, text []byte) {
 			l.faults = slices.Insert(l.faults, faults, path+":"+cause) // it explains those behind it
 		}
 	}()
-	r := &fileReader{loader: l, path: path, line: map[string]int{}}
+	r := &fileReader{loader: l, path: path, source: text, line: map[string]int{}}
 	switch root := resolved(&document); {
 	case document.Kind == 0: // empty
 	case root.Kind == yaml.MappingNode:
@@ -205,8 +206,10 @@ func (l *loader) takesText(name string) bool {
 // text reads a value as it was typed, also if it looks like a number. A fault does not repeat it.
 func (r *fileReader) text(name string, line int, n *yaml.Node) {
 	isTagged := n.Style&yaml.TaggedStyle != 0 && n.Tag != "!!str"
-	if n.Kind != yaml.ScalarNode || isTagged {
-		r.faultAt(line, "%s is not one text; a value that begins with {, [ or ! needs quotes", name)
+	isSecret := (&key{name: name}).shown("x") == hidden
+	losesWord := isSecret && n.Anchor != "" && !bytes.Contains(r.source, []byte("*"+n.Anchor)) // to an anchor that nothing uses
+	if n.Kind != yaml.ScalarNode || isTagged || losesWord {
+		r.faultAt(line, "%s is not one text; a value that begins with {, [, & or ! needs quotes", name)
 		return
 	}
 	var number int64
