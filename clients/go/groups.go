@@ -256,7 +256,7 @@ func (c *Client) SeekGroup(ctx context.Context, name string, seek GroupSeek) (*G
 	}
 	a, _, err := c.askWhile(ctx, text, func(err error) bool { return isRepeatable(err) && !fault.IsUnknown(err) })
 	if err != nil {
-		return nil, fmt.Errorf("seek group %s: %w", name, err)
+		return nil, fmt.Errorf("seek group %.128s: %w", name, err)
 	}
 	moves := new(GroupMoves)
 	return moves, decode(text, a.Data, moves)

@@ -239,6 +239,9 @@ func (s *Set) Refusal(user string, action Action, on Resource) *errcode.Error {
 	if stream, ok := Advised(on); ok {
 		on = Topic(stream)
 	}
+	if on.Kind == "group" && !isGroupPattern(on.Name) {
+		on.Name = group.FromTyped(on.Name)
+	}
 	word := fmt.Sprintf("%.256s", on)
 	if strings.ContainsAny(word, "*>") { // for a shell
 		word = `"` + word + `"`

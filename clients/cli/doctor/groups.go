@@ -119,6 +119,9 @@ func (d *Report) losses(ctx context.Context, c *trunkline.Client, g *trunkline.G
 		d.Note("groups", "resume it with a NATS client: nats consumer resume", "%s is paused until %s", g.Name, until.Format(time.RFC3339))
 	}
 	switch topic := info.Settings["dead_letter"]; {
+	case strings.Contains(info.Records.DeadLetterError, "lacks the permission"):
+		d.Warn("groups", "give its owner the permission, or become the owner: trunkline group alter "+g.Name+" --set dead_letter="+topic,
+			"%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case info.Records.DeadLetterError != "":
 		d.Warn("groups", "see trunkline topic info "+topic+"; the failed records wait meanwhile", "%s cannot store dead letters: %s", g.Name, info.Records.DeadLetterError)
 	case g.GivenUp == 0:

@@ -190,6 +190,9 @@ func (a *app) describeGroup(ctx context.Context, c *trunkline.Client, args []str
 	fmt.Fprintf(a.out, "members: %d, partitions: %d, lag: %s%s%s\n", g.Members, g.Partitions, partialLag(words.Records, g.Lag, g.UnknownPartitions), oldest, state)
 	if r := g.Records; r != nil {
 		fmt.Fprintf(a.out, "records: %d in flight, %d delayed, %d given up, at most %d lost\n", r.InFlight, r.Delayed, r.GivenUp, r.Lost)
+		if r.DeadLetterError != "" {
+			fmt.Fprintf(a.out, "dead letters cannot be stored: %s\n", r.DeadLetterError)
+		}
 		if !r.PausedUntil.IsZero() {
 			fmt.Fprintf(a.out, "paused until %s\n", r.PausedUntil.Format(time.RFC3339))
 		}
@@ -245,7 +248,8 @@ func (a *app) redriveCommand() *cobra.Command {
 		}
 		fmt.Fprintf(a.out, text, done.Group, words.Records(int64(done.Records)))
 		if done.Deleted > 0 {
-			a.note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again", done.Deleted)
+			a.note("trunkline: records whose topic was deleted: %d; their dead letters wait until it exists again, "+
+				"and both you and the group's owner may consume the topic with the letters", done.Deleted)
 		}
 		return nil
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
@@ -77,10 +78,16 @@ func splitSeek(addresses []string) [][]string {
 // seekGroup moves positions. If one of several requests fails, the moves of the earlier ones are printed and can be undone.
 func (a *app) seekGroup(ctx context.Context, c *trunkline.Client, name string, seek trunkline.GroupSeek) error {
 	all := trunkline.GroupMoves{Group: name, DryRun: seek.DryRun, Moves: []trunkline.GroupMove{}}
+	seek.From = group.FromTyped(seek.From)
+	sent := name
+	if len(name)+len(seek.From) > seekBytes { // escapes have three times the length
+		sent = group.Display(name)
+		seek.From = group.Display(seek.From)
+	}
 	var failure error
 	for _, seek.To = range splitSeek(seek.To) {
 		var moves *trunkline.GroupMoves
-		if moves, failure = c.SeekGroup(ctx, name, seek); failure != nil {
+		if moves, failure = c.SeekGroup(ctx, sent, seek); failure != nil {
 			break
 		}
 		all.Moves = append(all.Moves, moves.Moves...)

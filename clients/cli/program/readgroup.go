@@ -70,9 +70,24 @@ const (
 	groupRecords = 1000
 )
 
+// existingName escapes a typed name, unless no such group exists. So a slip creates no group.
+func existingName(ctx context.Context, c *trunkline.Client, typed string) string {
+	name := group.FromTyped(typed)
+	if name == typed {
+		return name
+	}
+	ctx, cancel := context.WithTimeout(ctx, connectPatience)
+	defer cancel()
+	if _, err := c.GroupInfo(ctx, name); err != nil {
+		return typed
+	}
+	return name
+}
+
 func (a *app) subGroup(cmd *cobra.Command, g groupReading) error {
 	g.group = group.FromScript(g.group)
 	read := func(ctx context.Context, c *trunkline.Client, _ []string) error {
+		g.group = existingName(ctx, c, g.group)
 		if err := g.checkQueueTopic(ctx, c); err != nil {
 			return err
 		}

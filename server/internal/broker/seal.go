@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"slices"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -26,12 +29,31 @@ func (b *Broker) firstSeal(n *NewTopic) group.Seal {
 	return group.Seal{Key: datadir.RandomID()}
 }
 
-// LacksSeal reports whether Seal would change a topic.
-func (b *Broker) LacksSeal(t *Topic) bool { return t.Meta.Seal.Key == "" && b.signsLetters() }
+// lacksSeal reports whether Seal would change a topic.
+func (b *Broker) lacksSeal(t *Topic) bool { return t.Meta.Seal.Key == "" && b.signsLetters() }
+
+// levelTimeout is short, because dead letters must not depend on the metadata store.
+const levelTimeout = time.Second
+
+// MayHaveNewSeal reports whether a topic without a seal may have got one since it was looked up. It asks the metadata
+// store, because another broker may have seen the new level first.
+func (b *Broker) MayHaveNewSeal(ctx context.Context, t *Topic) bool {
+	if t.Meta.Seal.Key != "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
+	defer cancel()
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return b.signsLetters()
+	}
+	c, _ := catalog.ReadCluster(ctx, store) // after a failure, this broker's view decides
+	return c.Level >= Level7 || b.signsLetters()
+}
 
 // Seal gives a topic of an earlier version its seal, if the cluster's level allows that. It returns the changed topic.
 func (b *Broker) Seal(ctx context.Context, t *Topic) (*Topic, error) {
-	if !b.LacksSeal(t) {
+	if !b.lacksSeal(t) {
 		return t, nil
 	}
 	return b.sealFromEnd(ctx, t)
@@ -75,4 +97,23 @@ func (b *Broker) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
 	}
 	err := b.AlterTopic(ctx, t.Meta.Name, Alteration{seal: seal})
 	return t.Current(), err
+}
+
+// marksMax limits the metadata of a topic. The oldest marks are dropped.
+const marksMax = 256
+
+// StoreMarks adds the marks of one group to a topic's seal.
+func (b *Broker) StoreMarks(ctx context.Context, topic string, marks []group.Mark) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	return b.AlterTopic(ctx, topic, Alteration{marks: marks})
+}
+
+func withMarks(all, added []group.Mark) []group.Mark {
+	if len(added) == 0 {
+		return all
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(m group.Mark) bool { return m.Group == added[0].Group })
+	all = append(all, added...)
+	return all[max(len(all)-marksMax, 0):]
 }

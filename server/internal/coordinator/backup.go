@@ -90,7 +90,7 @@ func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 		return e
 	}
 	e.Next, e.Done = next, entry.AppendRanges(nil, done, next)
-	e.Copies = entry.CopiesOf(p.records.Copies())
+	e.Copies = entry.CopiesOf(p.reportedCopiesLocked())
 	e.Tried = entry.RetriesOf(p.records.Retries())
 	return e
 }

@@ -597,6 +597,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	g.deleted = true // no new members
 	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.checkpointParts}
 	g.mu.Unlock()
+	g.storeMarks(ctx)
 	if !meta.Volatile {
 		err = catalog.DeleteGroup(ctx, store, meta)
 	}

@@ -175,13 +175,14 @@ func (s *sharing) boxLocked() deadletter.Box {
 	return box
 }
 
-// keepLetters makes the retention of the group's dead letters follow that of their sources.
+// keepLetters makes the retention of the group's dead letters follow that of their sources, and its ends their topic.
 func (g *Group) keepLetters() {
 	g.mu.Lock()
 	if g.set.Records.DeadLetter == "" {
 		g.mu.Unlock()
 		return
 	}
+	g.share.followLettersLocked()
 	box := g.share.boxLocked()
 	g.mu.Unlock()
 	box.Keep(g.coordinator.ctx)

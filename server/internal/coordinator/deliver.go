@@ -367,6 +367,8 @@ func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
 		return false
 	case copied:
+		s.redriven = s.redriven.WithWaiting([]group.Copy{p.records.Copies()[at]}) // a restore may bring the letter back
+		s.unsaved = true
 		p.records.Skip(at)
 	case from == &p.again:
 		from.Release()

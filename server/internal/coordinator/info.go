@@ -186,6 +186,8 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	if p := g.share.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		if !p.stored.isRefused.Load() {
 			open, next = p.records.Open(), max(p.records.Next(), oldest)
+		} else {
+			open = int(p.revivedLocked())
 		}
 		_, done = p.reportedLocked()
 		done = slices.Clone(done).From(next) // after a restart

@@ -171,6 +171,7 @@ func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
 		p := s.newPartition(stored, from.Done[stored.Partition])
 		p.records.SetRetries(from.Retries[p.at])
 		p.records.SetCopies(from.Copies[p.at])
+		p.stored.copies = maps.Clone(from.Copies[p.at])
 		p.moves = from.Moves[p.at]
 		s.stampLocked(p)
 		s.parts[p.at] = p

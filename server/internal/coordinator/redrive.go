@@ -16,8 +16,9 @@ import (
 )
 
 // Redrive has a group receive the records again that it has given up and stored as dead letters. Each dead letter
-// counts once. The change is stored when Redrive returns.
-func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (answer.Redriven, *errcode.Error) {
+// counts once. The change is stored when Redrive returns. The letters of an earlier topic wait unless mayRead allows
+// the topic with the letters, for the group's owner.
+func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, mayRead func(owner, topic string) bool) (answer.Redriven, *errcode.Error) {
 	result := answer.Redriven{Group: name, DryRun: dryRun}
 	g, fault := c.find(ctx, name)
 	if fault != nil {
@@ -38,6 +39,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (an
 	var scan deadletter.Scan
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
+	owner := g.meta.Owner
 	had := topic == "" && g.share != nil && g.share.givenUp > 0
 	if topic != "" {
 		if g.state.HasBegun() { // a topic may have been created again just now
@@ -59,6 +61,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool) (an
 	}
 	stored := make(chan *errcode.Error, 1)
 	run := redrive{sharing: g.share, scan: &scan, result: &result, taken: make(map[group.Position]bool)}
+	run.mayInherit = mayRead(owner, topic)
 	run.apply(func(err *errcode.Error) { stored <- err })
 	if fault := <-stored; fault != nil || dryRun {
 		return result, fault
@@ -79,6 +82,8 @@ type redrive struct {
 	scan   *deadletter.Scan
 	result *answer.Redriven
 	taken  map[group.Position]bool // offsets that earlier letters of the scan have got
+
+	mayInherit bool // see deadletter.Letter.IsInherited
 }
 
 // fate is what a redrive does with a letter.
@@ -173,7 +178,7 @@ func (r *redrive) planLocked() []fate {
 // targetLocked returns the partition that delivers a letter, or nil. A new topic may have fewer partitions.
 func (r *redrive) targetLocked(l *deadletter.Letter) *sharedPartition {
 	p := cmp.Or(r.parts[l.Source], r.parts[group.Partition{Topic: l.Source.Topic}])
-	if p == nil || p.topicID != l.ComparedWith {
+	if p == nil || p.topicID != l.ComparedWith || l.IsInherited && !r.mayInherit {
 		return nil
 	}
 	return p
@@ -206,6 +211,53 @@ func (s *sharing) removeWithTopicLocked(p *sharedPartition) {
 	s.removeLocked(p)
 	if copies := p.records.Copies(); len(copies) > 0 {
 		s.redriven = s.redriven.WithWaiting(slices.Collect(maps.Values(copies)))
+		s.unsaved = true
+		s.saveLocked(nil)
+	}
+}
+
+// storeMarks keeps a new group of this name from redriving the letters that this one has finished.
+func (g *Group) storeMarks(ctx context.Context) {
+	g.mu.Lock()
+	if !g.sharesRecords() {
+		g.mu.Unlock()
+		return
+	}
+	box := g.share.boxLocked()
+	for _, p := range g.share.list {
+		box.Ends = box.Ends.WithWaiting(slices.Collect(maps.Values(p.records.Copies())))
+	}
+	g.mu.Unlock()
+	box.StoreMarks(ctx)
+}
+
+// followLettersLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that
+// have lost their only copy wait for a redrive after the restore.
+func (s *sharing) followLettersLocked() {
+	if len(s.redriven) == 0 {
+		return
+	}
+	box := s.boxLocked()
+	var lost []group.Copy
+	for _, p := range s.list {
+		for off, c := range p.records.Copies() {
+			t := box.Broker.Lookup([]byte(c.Topic))
+			if t != nil && t.Meta.ID == c.TopicID {
+				continue
+			}
+			start := off + 1 // if in doubt, the original is deleted
+			if log := s.group.logOf(p); log != nil {
+				start = log.Log().LogStart()
+			}
+			if _, isOnly := p.records.CopyOf(off, start); isOnly {
+				lost = append(lost, c)
+			}
+		}
+	}
+	box.Ends = box.Ends.WithWaiting(lost)
+	ends := box.EndsIn(box.Broker.Lookup([]byte(box.Topic)))
+	if !slices.EqualFunc(ends, s.redriven, func(a, b deadletter.End) bool { return slices.Equal(a.Waiting, b.Waiting) }) {
+		s.redriven = ends
 		s.unsaved = true
 		s.saveLocked(nil)
 	}

@@ -563,6 +563,6 @@ func (s *sharing) lagLocked(lag *answer.PartitionLag) {
 		next, done := p.reportedLocked()
 		lag.Offset, lag.Done = next, done.Count()
 		lag.Skipped = p.skipped + p.records.Skipped()
-		lag.Lag = p.records.Revived()
+		lag.Lag = p.revivedLocked()
 	}
 }

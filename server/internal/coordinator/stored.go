@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,9 +16,10 @@ import (
 type storedProgress struct {
 	isRefused atomic.Bool // the last entry was not stored
 
-	mu   sync.Mutex
-	next record.Offset
-	done group.Ranges // above next
+	mu     sync.Mutex
+	next   record.Offset
+	done   group.Ranges // above next
+	copies map[record.Offset]group.Copy
 }
 
 // note takes the outcome of an entry.
@@ -30,6 +32,10 @@ func (s *storedProgress) note(e *entry.Position, isStored bool) {
 	defer s.mu.Unlock()
 	if e.Reset {
 		s.done = s.done[:0]
+		s.copies = entry.CopiesIn(e.Copies)
+	}
+	for _, off := range e.Uncopied {
+		delete(s.copies, off)
 	}
 	for _, r := range e.Done {
 		s.done = s.done.Add(group.Range{From: r[0], To: r[1]})
@@ -68,4 +74,31 @@ func (p *sharedPartition) reportedLocked() (next record.Offset, done group.Range
 		next = min(next, refused[0].From)
 	}
 	return next, finished.Without(refused).From(next)
+}
+
+// reportedCopiesLocked works like reportedLocked for the redriven records that are not finished.
+func (p *sharedPartition) reportedCopiesLocked() map[record.Offset]group.Copy {
+	if !p.stored.isRefused.Load() {
+		return p.records.Copies()
+	}
+	p.stored.mu.Lock()
+	defer p.stored.mu.Unlock()
+	all := make(map[record.Offset]group.Copy)
+	maps.Copy(all, p.stored.copies)
+	maps.Copy(all, p.records.Copies())
+	return all
+}
+
+// revivedLocked counts the redriven records that are not finished, although reportedLocked includes them.
+func (p *sharedPartition) revivedLocked() (n int64) {
+	if !p.stored.isRefused.Load() {
+		return p.records.Revived()
+	}
+	next, done := p.reportedLocked()
+	for off := range p.reportedCopiesLocked() {
+		if off < next || done.Contains(off) || group.IsSpare(off) {
+			n++
+		}
+	}
+	return n
 }

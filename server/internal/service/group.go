@@ -163,7 +163,10 @@ func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 			return nil
 		}
 		owner = c.Reference()
-		return c.AuthorizeNewLetters(r.Name, value)
+		if err := c.AuthorizeNewLetters(r.Name, value); err != nil {
+			return err
+		}
+		return c.checkWaitingLetters(ctx, r.Name, value)
 	}))
 	if err != nil {
 		return err
@@ -226,7 +229,27 @@ func (c *Client) Redrive(ctx context.Context, r request.Redrive) (answer.Redrive
 	if err := c.authorizeReading(r.Name); err != nil {
 		return answer.Redriven{}, err
 	}
-	return c.coordinatorOf(r.Name).Redrive(ctx, r.Name, r.DryRun)
+	return c.coordinatorOf(r.Name).Redrive(ctx, r.Name, r.DryRun, c.mayReadLetters)
+}
+
+// mayReadLetters reports whether both the client and the owner of a group may read a topic.
+func (c *Client) mayReadLetters(owner, topic string) bool {
+	return c.May(Consume, Topic(topic)) && c.svc.Refusal(c.svc.ActingUser(owner), Consume, Topic(topic)) == nil
+}
+
+// checkWaitingLetters refuses another topic for dead letters while some wait, because a redrive reads only one topic.
+// A topic that cannot be read may be replaced.
+func (c *Client) checkWaitingLetters(ctx context.Context, name, topic string) *errcode.Error {
+	at := c.coordinatorOf(name)
+	if info, _ := at.Info(ctx, name); topic == "" || topic == info.Settings[deadLetterKey] { // the change reports a failure
+		return nil
+	}
+	left, err := at.Redrive(ctx, name, true, c.mayReadLetters)
+	if err != nil || left.Records+left.Deleted == 0 {
+		return nil
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("dead letters of group %.64s wait in its present topic: %d", name, left.Records+left.Deleted),
+		"deliver them first with GROUP REDRIVE; to leave them there, first set dead_letter= and max_deliver=-1")
 }
 
 // DeleteGroup deletes a group.

@@ -15,6 +15,7 @@ type End struct {
 	TopicID   string        `json:"id"`
 	Next      record.Offset `json:"next"`
 	Waiting   group.Ranges  `json:"waiting,omitempty"` // letters below Next that could not be delivered
+	Last      string        `json:"last,omitempty"`    // hash of the record before Next; empty: unknown
 }
 
 // Ends has one End for each partition. Its values are not changed in place.

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,9 +23,10 @@ import (
 // A letter is its record with more headers, from group.HeaderCause to group.HeaderID. Clients can write such headers, too.
 // So the last one has a signature, made with the seal of the letter's topic.
 //
-// A client can also copy a letter with its signature. So the signature covers the partition and a floor: an offset that
-// is at most the letter's, and at least the End of all earlier redrives. The redrive that reads the letter moves the End
+// A client can also copy a letter with its signature. So the signature covers the partition and a floor: the end of the
+// log, but at least the End of all earlier redrives. The redrive that reads the letter moves the End
 // above its floor. Later redrives recognise the copies by that, also after the letter was deleted.
+// They also recognise a new letter below the End, in a log that was restored or has lost its tail.
 
 const (
 	// shieldPrefix precedes the name of a record's header that would act in the topic of its letter.
@@ -41,7 +41,7 @@ type Origin struct {
 
 	topicID   string // empty in the letters of earlier versions
 	timestamp int64
-	floor     record.Offset // of a signed letter; otherwise the highest offset
+	floor     record.Offset // of a signed letter; otherwise its offset
 }
 
 // MayBeOf reports whether the record may be of a topic, and not of an earlier one with its name. A restored topic has a
@@ -54,7 +54,7 @@ func (o Origin) MayBeOf(t *broker.Topic, createdMS int64) bool {
 const idFields = 4
 
 func originOf(r *record.Record) Origin {
-	o := Origin{Address: lastHeader(r, group.HeaderSource), timestamp: r.Timestamp, floor: math.MaxInt64}
+	o := Origin{Address: lastHeader(r, group.HeaderSource), timestamp: r.Timestamp}
 	if fields := strings.SplitN(string(group.LetterID(r)), ".", idFields); len(fields) == idFields {
 		o.timestamp, _ = strconv.ParseInt(fields[0], 10, 64) // only a forged one is no number
 		o.topicID = fields[1]
@@ -65,9 +65,18 @@ func originOf(r *record.Record) Origin {
 // Parse returns the origin of the record at an offset, and whether the server has stored it as a dead letter.
 func Parse(t *broker.Topic, id partition.ID, off record.Offset, r *record.Record) (_ Origin, isLetter bool) {
 	o := originOf(r)
-	if seal := t.Meta.Seal; seal.Key == "" || off < seal.From[id] {
-		return o, o.Address != ""
+	seal := &t.Meta.Seal
+	if seal.Key != "" {
+		if signed, ok := verify(t, id, r, o); ok {
+			return signed, true
+		}
 	}
+	o.floor = off
+	return o, o.Address != "" && (seal.Key == "" || off < seal.From[id])
+}
+
+// verify returns the origin with its floor, and whether the signature is valid.
+func verify(t *broker.Topic, id partition.ID, r *record.Record, o Origin) (Origin, bool) {
 	fields := strings.SplitN(string(group.LetterID(r)), ".", idFields)
 	if len(fields) < idFields {
 		return o, false

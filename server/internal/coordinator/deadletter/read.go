@@ -3,6 +3,7 @@ package deadletter
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"math"
 	"slices"
@@ -57,6 +58,9 @@ type Letter struct {
 	Record       Digest        // equal for the letters of one record
 	Original     Original
 	ComparedWith string // id of the topic to which Original refers; empty: there is none
+	IsInherited  bool   // it is of an earlier topic with the name, which may have had other readers
+
+	floor record.Offset
 }
 
 // Scan collects the dead letters of a group.
@@ -65,8 +69,9 @@ type Scan struct {
 	Hash    func(*record.Record) uint64 // for Letter.Key
 	Letters []Letter
 
-	reached Ends
-	isFresh map[*commitlog.Partition]bool // logs that this scan has refreshed
+	reached  Ends
+	formerID string                        // of the topic, if it was restored
+	isFresh  map[*commitlog.Partition]bool // logs that this scan has refreshed
 }
 
 // Read sets Letters to those that were not redriven.
@@ -75,21 +80,60 @@ func (s *Scan) Read(ctx context.Context) *errcode.Error {
 	if t == nil {
 		return nil // it is created with the first dead letter
 	}
+	s.Ends = s.EndsIn(t)
+	s.formerID = formerID(t)
 	s.isFresh = make(map[*commitlog.Partition]bool)
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := s.refreshed(ctx, t, id)
 		if fault != nil {
 			return fault
 		}
-		end := s.Ends.find(t.Meta.ID, id)
-		next := max(end.Next, p.HighWatermark())
-		fault = s.collect(ctx, t, p, slices.Clone(end.Waiting).Add(group.Range{From: end.Next, To: next}))
+		fault = s.readPartition(ctx, t, p)
 		if fault != nil {
 			return fault
 		}
-		s.reached = append(s.reached, End{Topic: s.Topic, Partition: id, TopicID: t.Meta.ID, Next: next})
 	}
 	return nil
+}
+
+func (s *Scan) readPartition(ctx context.Context, t *broker.Topic, p *commitlog.Partition) *errcode.Error {
+	before := s.Ends.find(t.Meta.ID, p.Name.ID)
+	offsets := group.Range{To: p.HighWatermark()}
+	last := hashBefore(ctx, p, offsets.To)
+	if before.Last != "" && before.Last == hashBefore(ctx, p, before.Next) { // the log has lost nothing
+		offsets.From = before.Next
+	}
+	if len(before.Waiting) > 0 {
+		offsets.From = min(offsets.From, before.Waiting[0].From)
+	}
+	first := len(s.Letters)
+	if fault := s.collect(ctx, t, p, offsets); fault != nil {
+		return fault
+	}
+	end := End{Topic: s.Topic, Partition: p.Name.ID, TopicID: t.Meta.ID, Next: max(before.Next, offsets.To)}
+	for _, l := range s.Letters[first:] {
+		end.Next = max(end.Next, l.floor+1)
+	}
+	if end.Next == offsets.To {
+		end.Last = last
+	}
+	s.reached = append(s.reached, end)
+	return nil
+}
+
+// hashBefore returns a hash of the record before an offset, or "" if it cannot be read.
+func hashBefore(ctx context.Context, p *commitlog.Partition, next record.Offset) string {
+	if next <= p.Log().LogStart() || next > p.HighWatermark() {
+		return ""
+	}
+	var from cursor.Cursor
+	defer from.Release()
+	var r record.Record
+	if ok, _ := readAt(ctx, &from, p, next-1, &r); !ok { // the scan reports an error
+		return ""
+	}
+	sum := digest(sha256.New(), &r, strconv.FormatInt(r.Timestamp, 10))
+	return hex.EncodeToString(sum[:8])
 }
 
 func (s *Scan) refreshed(ctx context.Context, t *broker.Topic, id partition.ID) (*commitlog.Partition, *errcode.Error) {
@@ -102,15 +146,13 @@ func (s *Scan) refreshed(ctx context.Context, t *broker.Topic, id partition.ID) 
 }
 
 // collect adds the group's letters at some offsets.
-func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partition, offsets group.Ranges) *errcode.Error {
-	if len(offsets) == 0 {
-		return nil
-	}
-	from := cursor.New(p, max(offsets[0].From, p.Log().LogStart()))
+func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partition, offsets group.Range) *errcode.Error {
+	from := cursor.New(p, max(offsets.From, p.Log().LogStart()))
+	from.Meter()
 	defer from.Release()
-	redriven := s.Ends.Next(t.Meta.ID, p.Name.ID)
+	redriven := s.Ends.find(t.Meta.ID, p.Name.ID)
 	var rec record.Record
-	for end := min(offsets[len(offsets)-1].To, p.HighWatermark()); from.Offset() < end; {
+	for end := min(offsets.To, p.HighWatermark()); from.Offset() < end; {
 		off, ok, err := from.Record(ctx, p.HighWatermark(), &rec)
 		var damage *logdir.CorruptError
 		switch {
@@ -121,23 +163,24 @@ func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partit
 			return cursor.ReadFailed(p, err)
 		case !ok:
 			return nil
-		case !offsets.Contains(off) || lastHeader(&rec, group.HeaderGroup) != s.Group:
+		case off >= end || lastHeader(&rec, group.HeaderGroup) != s.Group:
 			continue
 		}
 		origin, isLetter := Parse(t, p.Name.ID, off, &rec)
-		isCopy := origin.floor < redriven && redriven <= off
-		if !isLetter || isCopy {
+		wasRedriven := origin.floor < redriven.Next && !redriven.Waiting.Contains(off)
+		if !isLetter || wasRedriven {
 			continue
 		}
 		at := group.Copy{Partition: group.Partition{Topic: s.Topic, ID: p.Name.ID}, TopicID: t.Meta.ID, Offset: off}
-		if fault := s.add(ctx, &rec, at, origin); fault != nil {
+		if fault := s.add(ctx, &from, &rec, at, origin); fault != nil {
 			return fault
 		}
 	}
 	return nil
 }
 
-func (s *Scan) add(ctx context.Context, rec *record.Record, at group.Copy, origin Origin) (fault *errcode.Error) {
+// add adds the letter that a cursor has just read.
+func (s *Scan) add(ctx context.Context, from *cursor.Cursor, rec *record.Record, at group.Copy, origin Origin) (fault *errcode.Error) {
 	addr, err := address.Parse([]byte(origin.Address))
 	if err != nil || addr.Partition == partition.None || addr.Position.Kind != address.Offset {
 		return nil // not written by this server
@@ -145,24 +188,32 @@ func (s *Scan) add(ctx context.Context, rec *record.Record, at group.Copy, origi
 	Strip(rec)
 	l := Letter{
 		At: at, Source: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Offset: record.Offset(addr.Position.N),
-		Key: s.Hash(rec), Original: Foreign,
+		Key: s.Hash(rec), Original: Foreign, floor: origin.floor,
 	}
+	content := digest(sha256.New(), rec)
+	*rec = record.Record{}
+	from.Yield() // compare may wait for memory
 	if t := s.Broker.Lookup(addr.Topic); t != nil {
 		l.ComparedWith = t.Meta.ID
 		if origin.MayBeOf(t, math.MinInt64) && int32(l.Source.ID) < t.Meta.Partitions {
-			l.Original, fault = s.compare(ctx, t, &l, rec)
+			l.Original, fault = s.compare(ctx, t, &l, content)
+		}
+		if origin.topicID == "" {
+			l.IsInherited = l.Original == Foreign
+		} else {
+			l.IsInherited = l.Original != Present && origin.topicID != t.Meta.ID && origin.topicID != formerID(t)
 		}
 	}
 	if l.Original != Foreign {
 		origin.topicID = l.ComparedWith
 	}
-	l.Record = digest(sha256.New(), rec, origin.Address, origin.topicID, strconv.FormatInt(origin.timestamp, 10))
+	l.Record = digest(sha256.New(), &record.Record{Value: content[:]}, origin.Address, origin.topicID, strconv.FormatInt(origin.timestamp, 10))
 	s.Letters = append(s.Letters, l)
 	return fault
 }
 
 // compare looks for the record of a letter at its offset. A restore or an unclean election can put another one there.
-func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, rec *record.Record) (Original, *errcode.Error) {
+func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, content Digest) (Original, *errcode.Error) {
 	p, fault := s.refreshed(ctx, t, l.Source.ID)
 	switch {
 	case fault != nil || l.Offset >= p.HighWatermark():
@@ -171,6 +222,7 @@ func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, rec *rec
 		return Deleted, nil
 	}
 	from := cursor.New(p, l.Offset)
+	from.Meter()
 	defer from.Release()
 	var original record.Record
 	off, ok, err := from.Record(ctx, p.HighWatermark(), &original)
@@ -180,7 +232,7 @@ func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, rec *rec
 		return Foreign, cursor.ReadFailed(p, err)
 	case err != nil || !ok || off != l.Offset:
 		return Deleted, nil
-	case digest(sha256.New(), &original) != digest(sha256.New(), rec):
+	case digest(sha256.New(), &original) != content:
 		return Foreign, nil
 	}
 	return Present, nil
@@ -191,7 +243,9 @@ func (s *Scan) Advance(ends Ends) Ends {
 	next := slices.Clone(ends)
 	for _, end := range s.reached {
 		end.Waiting = ends.find(end.TopicID, end.Partition).Waiting.Without(s.Ends.find(end.TopicID, end.Partition).Waiting)
-		next = slices.DeleteFunc(next, func(e End) bool { return e.Topic == end.Topic && e.Partition == end.Partition })
+		next = slices.DeleteFunc(next, func(e End) bool {
+			return e.Topic == end.Topic && e.Partition == end.Partition && e.TopicID != s.formerID
+		})
 		next = append(next, end)
 	}
 	return next

@@ -2,6 +2,7 @@
 package deadletter
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -56,6 +57,7 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 		}
 		return errs
 	}
+	b.Ends = b.EndsIn(t)
 	var from cursor.Cursor
 	stored := make([]outcome, len(all)) // nil: the letter was not written
 	for i := range all {
@@ -72,11 +74,14 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 		case fault := <-c:
 			if fault != nil {
 				errs[i] = fault
-			} else if b.Broker.LacksSeal(t) { // the level has risen, and the seal may begin before this letter
-				errs[i] = errUnsigned
 			}
 		case <-ctx.Done():
 			errs[i] = ctx.Err()
+		}
+	}
+	if b.Broker.MayHaveNewSeal(ctx, t) { // it may begin before these letters
+		for i := range errs {
+			errs[i] = cmp.Or(errs[i], errUnsigned)
 		}
 	}
 	return errs

@@ -126,7 +126,8 @@ func CopiesOf(copies map[record.Offset]group.Copy) (all []Copies) {
 	return all
 }
 
-func copiesIn(all []Copies) map[record.Offset]group.Copy {
+// CopiesIn is the inverse of CopiesOf.
+func CopiesIn(all []Copies) map[record.Offset]group.Copy {
 	copies := make(map[record.Offset]group.Copy)
 	for _, e := range all {
 		for _, pair := range e.Offsets {

@@ -90,7 +90,7 @@ func (s *State) change(e Entry) {
 		if p.Reset || s.Positions[at].TopicID != p.TopicID {
 			delete(s.Done, at)
 			delete(s.Retries, at)
-			s.Copies[at] = copiesIn(p.Copies)
+			s.Copies[at] = CopiesIn(p.Copies)
 		}
 		for _, off := range p.Uncopied {
 			delete(s.Copies[at], off)

@@ -131,6 +131,7 @@ func (s search) Newest(context.Context, int64) (record.Offset, error) { return s
 func (j *jobs) each(ctx context.Context, from record.Offset, read bool, visit func(off record.Offset, bytes int64) bool) error {
 	open, cur := j.search(), cursor.New(j.log, from)
 	defer cur.Release()
+	cur.Meter()
 	cur.Select(open)
 	var r record.Record
 	for ok := true; ; from++ {

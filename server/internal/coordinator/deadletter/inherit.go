@@ -1,0 +1,65 @@
+package deadletter
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+)
+
+// formerID returns the id that a restored topic has in its backup, or "".
+func formerID(t *broker.Topic) string {
+	id, _, _ := strings.Cut(t.Meta.Origin, "@")
+	return id
+}
+
+func (b Box) groupHash() string {
+	sum := sha256.Sum256([]byte(b.Group))
+	return hex.EncodeToString(sum[:12])
+}
+
+// EndsIn returns Ends with those that the group inherits in a topic, which may be nil. They are from before the topic's
+// restore, or from a deleted group of this name. That needs a seal, because only floors identify the later letters.
+func (b Box) EndsIn(t *broker.Topic) Ends {
+	if t == nil || t.Meta.Seal.Key == "" {
+		return b.Ends
+	}
+	all := slices.Clip(b.Ends)
+	inherit := func(e End) {
+		if all.find(t.Meta.ID, e.Partition).TopicID == "" {
+			all = append(all, End{Topic: t.Meta.Name, TopicID: t.Meta.ID, Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
+		}
+	}
+	for _, e := range b.Ends {
+		if e.TopicID == formerID(t) {
+			inherit(e)
+		}
+	}
+	name := b.groupHash()
+	for _, m := range t.Meta.Seal.Marks {
+		if m.Group == name {
+			inherit(End{Partition: m.Partition, Next: m.Next, Waiting: m.Waiting})
+		}
+	}
+	return all
+}
+
+// StoreMarks stores Ends with their topics, before the group is deleted. It logs a failure.
+func (b Box) StoreMarks(ctx context.Context) {
+	marks := make(map[string][]group.Mark)
+	for _, e := range b.Ends {
+		t := b.Broker.Lookup([]byte(e.Topic))
+		if t != nil && t.Meta.ID == e.TopicID && t.Meta.Seal.Key != "" && e.Next > 0 {
+			marks[e.Topic] = append(marks[e.Topic], group.Mark{Group: b.groupHash(), Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
+		}
+	}
+	for topic, all := range marks {
+		if err := b.Broker.StoreMarks(ctx, topic, all); err != nil {
+			b.Logger.Warn("a new group of this name may redrive finished dead letters", "group", b.Group, "topic", topic, "err", err)
+		}
+	}
+}
