@@ -86,6 +86,7 @@ func TestParseFaults(t *testing.T) {
 		{"unknown key", group(m{"imports": []any{}}), "unknown key imports; did you mean import?"},
 		{"unknown key far from all", group(m{"xyzzy": 1}), "there are creds, dead_letter"},
 		{"key with its value", group(m{"password:secret": ""}), "unknown key password:…;"},
+		{"rest of a password", []any{m{"password": "a", "secret": nil}}, "a text with a comma in quotes"},
 		{"bad name", group(m{"name": "My House"}), "a name has 1 to 24"},
 		{"no nats", group(m{"nats": nil}), "nats is missing"},
 		{"bad URL hides its password", group(m{"nats": "http://u:secret@n"}), "nats is not a URL"},
@@ -144,5 +145,20 @@ func TestStatusIsThatOfTheWorstFlow(t *testing.T) {
 	s := Status{Flows: []Flow{{State: StateRunning}, {State: StateWaiting, From: "a", To: "b", Error: "away"}, {State: StateStarting}}}
 	if s.Sum(); s.State != StateWaiting || s.Error != "a → b: away" {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestCheckFilesRepeatsNoSecret(t *testing.T) {
+	secret := strings.Repeat("X", 56)
+	for _, text := range []string{"SU" + secret, "-----BEGIN NATS USER JWT----- " + secret, "eyJ" + secret + ".a.b"} {
+		for _, c := range []Config{{NKey: text}, {Creds: text}, {TLS: &TLS{Key: text}}} {
+			if err := c.CheckFiles(); err == nil || strings.Contains(err.Error(), "XX") {
+				t.Errorf("%s: %v", text, err)
+			}
+		}
+	}
+	named := Config{NKey: "/keys/UASU" + secret[:52] + ".nk"}
+	if err := named.CheckFiles(); err != nil {
+		t.Error(err)
 	}
 }

@@ -117,6 +117,10 @@ func decodeGroup(value any, into reflect.Value) error {
 	known := slices.Sorted(maps.Keys(fields))
 	for _, key := range slices.Sorted(maps.Keys(group)) {
 		i, ok := fields[strings.ToLower(key)]
+		name, _, _ := strings.Cut(strings.ToLower(key), ":")
+		if !ok && group[key] == nil && !slices.Contains(known, name) { // it may be the rest of a password
+			return &PathError{[]string{key}, errors.New("unknown key without a value; remove it, or write a text with a comma in quotes")}
+		}
 		if !ok {
 			hint := "there are " + strings.Join(known, ", ")
 			if near := typo.Nearest(strings.ToLower(key), known, max(len(key)/3, 1)); near != "" {

@@ -58,6 +58,14 @@ type State struct {
 	TopicID   string   `json:"topic_id"`
 	Clusters  []string `json:"clusters,omitempty"`
 	Positions []uint64 `json:"positions,omitempty"` // of an import, by partition; they are committed
+	// Others are the imports of other users with the same name, stream and placement.
+	Others []Progress `json:"others,omitempty"`
+}
+
+// Progress is how far an import has copied its stream.
+type Progress struct {
+	Floor     uint64   `json:"floor"`
+	Positions []uint64 `json:"positions"`
 }
 
 // Restored is the result of BRIDGE RESTORED.

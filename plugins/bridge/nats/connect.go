@@ -71,6 +71,10 @@ func (b *Bridge) dialNATS(ctx context.Context, purpose string, more ...natsgo.Op
 
 // natsOptions returns the options of all connections of a bridge to NATS.
 func natsOptions(c *bridge.Config, purpose string) ([]natsgo.Option, error) {
+	err := c.CheckFiles()
+	if err != nil {
+		return nil, err
+	}
 	all := []natsgo.Option{
 		natsgo.Name("trunkline bridge " + c.Name + ": " + purpose), natsgo.Timeout(callTimeout),
 		natsgo.PingInterval(pingInterval), natsgo.MaxPingsOutstanding(2),

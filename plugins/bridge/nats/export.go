@@ -95,7 +95,7 @@ func (e *export) session(parent context.Context) error {
 	defer s.nc.Close()
 	defer s.duplicates.close()
 	if err := e.lock.await(ctx, e.flow, fail); err != nil {
-		return err
+		return withCause(ctx, err)
 	}
 	defer e.lock.release()
 	if s.client, err = e.bridge.dialTrunkline(ctx); err != nil {
@@ -106,10 +106,10 @@ func (e *export) session(parent context.Context) error {
 	s.self = e.bridge.config.Name + "-" + serverID(s.client)
 	err = s.prepareTopics(ctx)
 	if err != nil {
-		return err
+		return withCause(ctx, err)
 	}
 	if err := s.join(ctx); err != nil {
-		return err
+		return withCause(ctx, err)
 	}
 	defer func() { _ = s.group.Close() }() // positions were committed, or are committed by the next session
 	if e.out.JetStream {
@@ -126,6 +126,9 @@ func (e *export) session(parent context.Context) error {
 	tasks.Go(func() { s.watchLag(ctx) })
 	fail(s.commitAll(ctx))
 	tasks.Wait()
+	if errors.Is(refusal, context.Canceled) {
+		refusal = withCause(ctx, refusal)
+	}
 	return errors.Join(cmp.Or(refusal, context.Cause(ctx)), s.end()) // the publisher's error names the record
 }
 

@@ -75,6 +75,15 @@ func (f *flow) run(ctx context.Context, session func(context.Context) error) {
 	}
 }
 
+// withCause returns why the context of a session has ended, if err is only a consequence of that. Otherwise it returns err.
+func withCause(ctx context.Context, err error) error {
+	cause := context.Cause(ctx)
+	if cause == nil || errors.Is(err, cause) {
+		return err
+	}
+	return cause
+}
+
 // fail records why a session has ended. Only a new reason is logged.
 func (f *flow) fail(err error) {
 	f.mu.Lock()

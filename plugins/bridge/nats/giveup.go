@@ -10,35 +10,75 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// letterFence is the position of an import in the topic for dead letters. A session reads it before it searches that
-// topic, so its writes fail if another session has added a letter since. The position alone would not do, because a
-// letter can have several batches.
+// letterFence has the positions of an import in the topic for dead letters. A session reads them before it searches that
+// topic, so its writes fail if another session has added a record since. A letter can have several records: the last one
+// has the position of its message, and another producer counts the earlier ones.
 type letterFence struct {
-	producer int64  // 0: the server keeps no positions
-	position uint64 // at least the sequence of every letter
-	unsure   uint64 // newest message for which another session can have stored a letter
+	parts, ends bridging.State // Import is nil if the server keeps no positions
+	unsure      uint64         // newest message for which another session can have stored a record
+	done        []span         // messages that need no further letter, even if theirs was trimmed
 }
 
-func (s *streamSession) openFence(ctx context.Context) (*letterFence, error) {
+// Suffixes of the flows of a letterFence.
+const (
+	partsFlow = "-parts"
+	endsFlow  = "-failed"
+)
+
+func (s *streamSession) openFence(ctx context.Context, m *source) (*letterFence, error) {
+	f := &letterFence{unsure: s.past.last}
 	if !s.states.offered {
-		return &letterFence{unsure: s.past.last}, nil
+		return f, nil
 	}
 	_, err := s.dead.open(ctx)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		f.parts, err = s.loadLetters(ctx, partsFlow, m)
 	}
-	letters := &states{client: s.client, name: s.states.name + "-failed"}
-	state, err := letters.load(ctx, s.dead.topic)
-	if err == nil && state.Import == nil {
-		state, err = letters.store(ctx, s.dead.topic, &state, bridging.Flow{Import: &bridging.Import{}})
+	if err == nil {
+		f.ends, err = s.loadLetters(ctx, endsFlow, m)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(state.Positions) == 0 {
-		return nil, errReplaced(s.dead.topic)
+	f.unsure = max(f.unsure, f.parts.Positions[0], f.newest())
+	former := &destination{state: f.ends}
+	err = s.inherit(ctx, former)
+	if err != nil {
+		return nil, err
 	}
-	return &letterFence{producer: state.Producer(), position: state.Positions[0], unsure: max(s.past.last, state.Positions[0])}, nil
+	for _, found := range former.inherited[0] {
+		f.done = append(f.done, span{found.first, min(found.next, f.ends.Import.Unsure+1)})
+	}
+	own, err := s.covered(ctx, f.ends.Import.Floor, f.ends.Positions[0])
+	f.done = append(f.done, own)
+	return f, err
+}
+
+// newest returns the sequence of the last complete letter.
+func (f *letterFence) newest() uint64 { return f.ends.Import.Floor + f.ends.Positions[0]>>timeBits }
+
+func (s *streamSession) letterStates(suffix string) *states {
+	return &states{client: s.client, name: s.states.name + suffix}
+}
+
+// loadLetters returns a flow of a letterFence for the present stream.
+func (s *streamSession) loadLetters(ctx context.Context, suffix string, m *source) (bridging.State, error) {
+	state, err := s.letterStates(suffix).load(ctx, s.dead.topic)
+	isUsable := state.Import != nil && state.Import.Stream == s.past.created.UnixNano() && len(state.Positions) > 0
+	if err != nil || isUsable {
+		return state, err
+	}
+	return s.beginLetters(ctx, suffix, &state, m)
+}
+
+// beginLetters replaces a flow of a letterFence by one that begins with a message.
+func (s *streamSession) beginLetters(ctx context.Context, suffix string, old *bridging.State, m *source) (bridging.State, error) {
+	next := bridging.Import{Stream: s.past.created.UnixNano(), Floor: m.sequence - 1, Unsure: s.past.last}
+	state, err := s.letterStates(suffix).store(ctx, s.dead.topic, old, bridging.Flow{Import: &next})
+	if err == nil && len(state.Positions) == 0 {
+		err = errReplaced(s.dead.topic)
+	}
+	return state, err
 }
 
 // giveUp stores a message as a dead letter, unless another session has done so.
@@ -52,14 +92,22 @@ func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Mess
 	}
 	origin := fmt.Sprintf("message %d of stream %s", m.sequence, m.stream)
 	if s.fence == nil {
-		s.fence, err = s.openFence(ctx)
+		s.fence, err = s.openFence(ctx, m)
 	}
 	if err != nil {
 		return s.dead.report(origin, cause, err)
 	}
+	wasInFlight := !m.again && m.sequence <= s.consumer.Delivered.Stream
+	if wasInFlight && covers(s.fence.done, m.sequence) {
+		return nil
+	}
 	letters.Unsure = s.fence.unsure
-	stored, err := s.past.contains(ctx, letters, m, r.Key)
+	stored, err := s.past.contains(ctx, letters, m, r)
 	if err != nil || stored {
+		return err
+	}
+	err = s.writer.flush(ctx) // the letter's position also covers the earlier messages
+	if err != nil {
 		return err
 	}
 	parts, err := s.dead.prepare(ctx, r, origin, cause)
@@ -83,15 +131,36 @@ func (s *streamSession) writeLetter(ctx context.Context, m *source, parts []*tru
 		builder.Reset(nil)
 		builder.Append(r)
 		b := builder.Finish(0, -1)
-		next := max(s.fence.position+1, min(m.sequence, sequence.PositionMax/2))
-		if s.fence.producer != 0 {
-			sequence.SetPosition(b, s.fence.producer, s.fence.position, next)
+		err := s.advanceFence(ctx, b, m, i == len(parts)-1)
+		if err == nil {
+			err = ask(ctx, s.client, "PRODUCE "+s.dead.topic+"/0", b, nil)
 		}
-		err := ask(ctx, s.client, "PRODUCE "+s.dead.topic+"/0", b, nil)
 		if err != nil {
 			return err
 		}
-		s.fence.position = next
 	}
+	return nil
+}
+
+// advanceFence gives a batch of a message's letter the next position. The session must end unless the batch is stored.
+func (s *streamSession) advanceFence(ctx context.Context, b record.Batch, m *source, isLast bool) (err error) {
+	if !s.states.offered {
+		return nil
+	}
+	state := &s.fence.parts
+	next := max(state.Positions[0]+1, min(m.sequence, sequence.PositionMax/2))
+	if isLast {
+		state = &s.fence.ends
+		if m.sequence <= s.fence.newest() || m.sequence-state.Import.Floor > distanceMax {
+			*state, err = s.beginLetters(ctx, endsFlow, state, m)
+		}
+		if err != nil {
+			return err
+		}
+		letters := destination{Import: *state.Import}
+		next = letters.positionOf(m.sequence, m.time.UnixMilli())
+	}
+	sequence.SetPosition(b, state.Producer(), state.Positions[0], next)
+	state.Positions[0] = next
 	return nil
 }

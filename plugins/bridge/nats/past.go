@@ -56,8 +56,8 @@ type letterPart struct {
 // series names messages that are stored in order. So one of them proves the earlier ones, even if it has replaced them.
 type series struct{ subject, key string }
 
-// contains reports whether a topic has had a message, whose record has a key.
-func (p *past) contains(ctx context.Context, d *destination, m *source, key []byte) (bool, error) {
+// contains reports whether a topic has had a message, whose record is r.
+func (p *past) contains(ctx context.Context, d *destination, m *source, r *trunkline.Message) (bool, error) {
 	if m.sequence > d.Unsure {
 		return false, nil
 	}
@@ -72,7 +72,7 @@ func (p *past) contains(ctx context.Context, d *destination, m *source, key []by
 		earliest -= clockStep.Milliseconds()
 	}
 	_, found := end.stored[own]
-	later := end.newest[series{m.subject, string(key)}]
+	later := end.newest[series{string(subjectOf(r).Value), string(r.Key)}]
 	isOrdered := d.plan != nil && (d.plan.Plan().Keyed() || d.plan.Plan().Partitions == 1)
 	wasTrimmed := end.trimmed && end.since.Unix() == 0 && m.sequence < end.first
 	if found {

@@ -30,7 +30,8 @@ type destination struct {
 	plan       *plan.Evaluator
 	aliases    []string // of the bridge in the topic's records
 	appendTime bool
-	positions  []uint64 // by partition; used by the writer
+	positions  []uint64           // by partition; used by the writer
+	inherited  map[plan.ID][]span // stored while the bridge had other users
 }
 
 func (d *destination) positionOf(sequence uint64, unixMilli int64) uint64 {
@@ -62,6 +63,9 @@ func (s *streamSession) destination(ctx context.Context, topic string, to *targe
 	d.state.Positions = make([]uint64, to.plan.Partitions)
 	if s.states.offered {
 		err = s.loadPositions(ctx, d, to)
+	}
+	if err == nil {
+		err = s.inherit(ctx, d)
 	}
 	if err != nil {
 		return nil, err

@@ -32,7 +32,7 @@ func (s *streamSession) refill(ctx context.Context, topics []string, floor uint6
 			from = min(from, d.newest())
 		}
 		if from < floor { // the bridge may have run as another user meanwhile
-			d.Unsure = max(d.Unsure, floor)
+			d.Unsure = max(d.Unsure, s.consumer.Delivered.Stream)
 		}
 	}
 	gap, err := s.findGap(ctx, restored)

@@ -94,7 +94,7 @@ func (s *streamImport) session(parent context.Context) error {
 	}
 	defer run.nc.Close()
 	if err := s.lock.await(ctx, s.flow, run.abort); err != nil {
-		return err
+		return withCause(ctx, err)
 	}
 	defer s.lock.release()
 	if run.client, err = s.bridge.dialTrunkline(ctx, trunkline.WithDialer(run.links.dial), trunkline.WithoutRetry()); err != nil {
@@ -109,7 +109,7 @@ func (s *streamImport) session(parent context.Context) error {
 		run.abort(run.writer.run(writing))
 		stop()
 	})
-	err = run.copy(ctx)
+	err = withCause(ctx, run.copy(ctx))
 	fail(err) // a message that is being handled may wait for the server
 	run.end(writing)
 	stop()
@@ -325,9 +325,7 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 		return false, nil
 	}
 	topic := s.records.topicOf(m)
-	r := s.records.convert(m)
-	s.records.seal(r, topic)
-	to, err := s.targets.admit(ctx, topic, r)
+	r, to, err := s.records.prepare(ctx, s.targets, topic, m)
 	if isPermanent(err) {
 		return false, s.giveUp(ctx, m, r, err)
 	}
@@ -343,7 +341,7 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 	case m.sequence <= d.Floor || hasReturned(m, d.aliases...):
 		return false, nil
 	}
-	stored, err := s.past.contains(ctx, d, m, r.Key)
+	stored, err := s.past.contains(ctx, d, m, r)
 	if err == nil {
 		err = s.lock.check()
 	}

@@ -71,7 +71,7 @@ func (in *subjectImport) session(parent context.Context) error {
 	}
 	defer nc.Close()
 	if err := in.lock.await(ctx, in.flow, func(error) { signal(s.unlock) }); err != nil {
-		return err
+		return withCause(ctx, err)
 	}
 	defer in.lock.release()
 	copying, stop := context.WithCancel(context.WithoutCancel(ctx)) // messages that have arrived are copied after the end of ctx
@@ -202,9 +202,9 @@ func (s *subjectSession) copy(ctx context.Context, in *source) {
 
 // submit passes a message to the producer, or stores it as a dead letter.
 func (s *subjectSession) submit(ctx context.Context, m *source) error {
-	topic, r, bytes := s.records.topicOf(m), s.records.convert(m), len(m.data)
-	s.records.seal(r, topic)
-	_, err := s.targets.admit(ctx, topic, r)
+	topic := s.records.topicOf(m)
+	bytes := len(m.data)
+	r, _, err := s.records.prepare(ctx, s.targets, topic, m)
 	if err == nil {
 		err = produce(ctx, s.producer, topic, r, func(_ trunkline.Ack, err error) {
 			if err != nil {

@@ -25,6 +25,7 @@ type target struct {
 	appendTime  bool // records get the time of the server
 	plan        plan.Plan
 	partitioner string
+	bucket      string // result of bucketPrefix
 }
 
 // openTopic describes a topic, and creates it if it does not exist. It returns a permanentError if no topic can have
@@ -59,6 +60,7 @@ func openTopic(ctx context.Context, c *trunkline.Client, name string, config tru
 	}
 	to := &target{bytesMax: c.Info().MaxPayload, singly: t.Plan.Kind == plan.KindCalled, appendTime: t.Settings["timestamps"] == "append"}
 	to.plan = plan.Plan{Version: t.Plan.Version, Kind: t.Plan.Kind, Partitions: t.Plan.Partitions}
+	to.bucket = bucketPrefix(name, t.Settings["subjects"])
 	to.partitioner, _ = t.Settings["partitioner"].(string)
 	if text, ok := t.Settings["message.bytes"].(json.Number); ok {
 		if n, err := text.Int64(); err == nil {

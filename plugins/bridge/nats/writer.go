@@ -234,7 +234,7 @@ func (w *writer) distribute(records record.Batch, entries []entry) map[lane][]*b
 	for _, e := range entries {
 		it.Next(&r)
 		d := e.destination
-		if e.sequence <= d.sequenceAt(d.positions[e.partition]) {
+		if d.has(e.partition, e.sequence) {
 			w.ring.slots[e.slot].value.bytes = -1
 			w.ring.finish(e.slot)
 			continue

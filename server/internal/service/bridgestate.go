@@ -43,7 +43,26 @@ func (c *Client) FlowState(ctx context.Context, r request.FlowState) (bridging.S
 	}
 	var err error
 	state.Positions, err = t.ImportPositions(ctx, state.Import.Producer)
+	if err == nil {
+		state.Others, err = progressOfOthers(ctx, t, state.Flow)
+	}
 	return state, metadataError(err)
+}
+
+// progressOfOthers returns how far an import has come while its bridge had other users.
+func progressOfOthers(ctx context.Context, t *broker.Topic, own bridging.Flow) (all []bridging.Progress, _ error) {
+	for _, f := range t.Meta.Bridging.Flows {
+		isOther := f.Import != nil && f.Name == own.Name && f.Owner != own.Owner
+		if !isOther || f.Import.Stream != own.Import.Stream || f.Import.Placement != own.Import.Placement {
+			continue
+		}
+		positions, err := t.ImportPositions(ctx, f.Import.Producer)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, bridging.Progress{Floor: f.Import.Floor, Positions: positions})
+	}
+	return all, nil
 }
 
 // StoreFlow changes that state, and returns the new one.

@@ -96,21 +96,41 @@ func (c *Client) settleSubject(t *broker.Topic, r *record.Record) (added bool, _
 	return true, nil
 }
 
+// settleImported works like settleSubject for the import of a stream, which keeps each subject that its user may publish to.
+func (c *Client) settleImported(t *broker.Topic, r *record.Record) (added bool, _ *errcode.Error) {
+	users := c.svc.users.Load()
+	if !t.IsRecording() || c.User() == access.Local || users.IsEmpty() || users.IsAdmin(c.User()) {
+		return false, nil
+	}
+	subject := jetstream.Subject(r, "")
+	switch config := &t.Set.Stream.Config; {
+	case recordsSubject(t, subject):
+		return false, nil
+	case !jetstream.IsSubject(subject) || !address.ValidSubject(subject):
+	case config.PerSubject > 0 || config.Rollups: // under one subject, the records would replace each other
+		return false, c.Authorize(Produce, Topic(string(subject)))
+	case c.May(Produce, Topic(string(subject))):
+		return false, nil
+	}
+	return c.settleSubject(t, r)
+}
+
 func isKeyValueBucket(t *broker.Topic) bool {
 	return strings.HasPrefix(t.Meta.Name, "KV_") && strings.HasPrefix(t.Set.Subjects, "$KV.") && t.Set.Stream.Config.PerSubject > 0
 }
 
 // admitBatches checks batches for a topic, and returns them as they are to be written.
 func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.Batch, rules request.BatchRules) (b commitlog.Batches, err *errcode.Error) {
+	isImport := len(sent) >= record.HeaderBytes && sequence.IsNumbered(sent) && sequence.IsImport(sent.ProducerID())
+	settle := (*Client).settleSubject
+	if isImport {
+		settle = (*Client).settleImported
+	}
 	needsSubjects := false
 	if t.IsRecording() || t.Set.IsCompacted() || t.Set.LimitsTimestamps() {
 		nowMS := time.Now().UnixMilli()
-		isImport := len(sent) >= record.HeaderBytes && sequence.IsNumbered(sent) && sequence.IsImport(sent.ProducerID())
 		rules.Record = func(r *record.Record) *errcode.Error {
-			if isImport { // it keeps its subjects, also if the bridge runs alone
-				return c.checkRecord(t, r, nowMS)
-			}
-			added, err := c.settleSubject(t, r)
+			added, err := settle(c, t, r)
 			needsSubjects = needsSubjects || added
 			return cmp.Or(err, c.checkRecord(t, r, nowMS))
 		}
@@ -126,8 +146,11 @@ func (c *Client) admitBatches(ctx context.Context, t *broker.Topic, sent record.
 	b.Bytes = sent
 	if needsSubjects {
 		b.Bytes, err = request.RewriteBatches(ctx, sent, func(r *record.Record) {
-			_, _ = c.settleSubject(t, r) // the record has passed
+			_, _ = settle(c, t, r) // the record has passed
 		})
+	}
+	if needsSubjects && isImport && err == nil {
+		record.Batch(b.Bytes).SetBase(sent.BaseOffset()) // the position that the batch continues
 	}
 	return b, err
 }

@@ -82,7 +82,7 @@ func withoutSecrets(value any) any {
 		for key, one := range v {
 			text, isText := one.(string)
 			switch {
-			case slices.Contains(secrets(), strings.ToLower(key)):
+			case slices.Contains(secrets(), strings.ToLower(key)), isText && bridge.IsFileContent(text):
 				group[key] = hidden
 			case (strings.EqualFold(key, "nats") || strings.EqualFold(key, "server")) && isText && bridge.Redacted(text) != text:
 				group[key] = hidden

@@ -167,4 +167,11 @@ func TestImportStoresADeadLetterOnceAfterLostAcknowledgements(t *testing.T) {
 	if end := info.Partitions[0].End; end != 2 || !errors.Is(err, errcode.Of(errcode.ProducerFenced)) {
 		t.Errorf("there are %d letters, and a delayed one gets %v", end, err)
 	}
+	h.command(c, "TOPIC TRIM "+deadLetters+"/0@2")
+	givenUp := h.flow(c).GivenUp
+	before := h.flow(c).Restarts
+	harness.Eventually(t, "the import has resumed again", func() bool { return h.flow(c).Restarts > before+1 })
+	if f := h.flow(c); f.GivenUp != givenUp {
+		t.Errorf("after the trim: %+v", f)
+	}
 }
