@@ -94,6 +94,9 @@ func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *t
 	sameStream := d.Producer != 0 && d.Stream == next.Stream
 	if sameStream && d.newest() > s.consumer.Delivered.Stream {
 		sameStream, err = s.continues(ctx, d)
+		if err == nil && !sameStream {
+			next.Floor, err = s.lastInCommon(ctx, d, next.Floor)
+		}
 	}
 	if err != nil || sameStream && d.Placement == next.Placement {
 		return err
@@ -168,6 +171,32 @@ func (s *streamSession) continues(ctx context.Context, d *destination) (bool, er
 	}
 	imported, err := s.timeAt(ctx, d, position)
 	return imported.IsZero() || m.time.UnixMilli() <= imported.UnixMilli(), err
+}
+
+// lastInCommon returns a sequence, at least floor, up to which a destination has had the messages of a stream that has
+// gone back. One record with the sequence and time of a message proves that the stream has kept all earlier ones.
+func (s *streamSession) lastInCommon(ctx context.Context, d *destination, floor uint64) (uint64, error) {
+	first := max(floor, s.settled.Load()) + 1
+	last := min(d.newest(), s.past.last)
+	if d.appendTime || first > min(last, d.oldest()) {
+		return floor, nil
+	}
+	searched := *d
+	searched.Unsure = last
+	defer delete(s.past.topics, d.topic) // the next search has another Unsure
+	for m, err := range s.between(ctx, first, last) {
+		if err != nil {
+			return 0, err
+		}
+		end, err := s.past.since(ctx, &searched, m.time)
+		if err != nil {
+			return 0, err
+		}
+		if _, found := end.stored[stamp{m.sequence, m.time.UnixMilli()}]; found {
+			floor = min(m.sequence, d.oldest())
+		}
+	}
+	return floor, nil
 }
 
 // lastUpTo returns the last message up to a sequence that the consumer has not delivered, or nil.

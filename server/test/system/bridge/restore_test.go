@@ -122,6 +122,29 @@ func testRestoredStream(t *testing.T, trimmed bool) {
 	h.wantNumbers(h.dial(), "t", first, 10)
 }
 
+func TestImportRepeatsNoTrimmedMessageOfARestoredStream(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", "import: [{stream: S, to: t}]")
+	s := h.stream("S", "in.*")
+	h.publish("in.a", 0, 2)
+	h.publish("in.b", 2, 3)
+	saved := testcluster.Backup(t, h.nats.Dir())
+	h.publish("in.c", 3, 5)
+	h.read(h.run(), "t", 5)
+	h.command(h.dial(), "TOPIC TRIM t/0@2")
+	h.trunkline.Term()
+	h.nats.Kill()
+	testcluster.Restore(t, h.nats.Dir(), saved)
+	h.nats.Restart()
+	harness.Eventually(t, "NATS is back", func() bool {
+		_, err := s.Info(t.Context())
+		return err == nil
+	})
+	h.publish("in.c", 5, 8)
+	h.trunkline.Restart()
+	h.wantNumbers(h.dial(), "t", 2, 8)
+}
+
 func TestImportFollowsAJumpOfTheSequenceWithACalledPartitioner(t *testing.T) {
 	t.Parallel()
 	h := prepare(t, "", `import: [{stream: S, subject: "in.*.*", to: "{1}"}]`)
