@@ -300,7 +300,7 @@ func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *sour
 		if c := p.copyLocked(at); c != nil {
 			s.group.mu.Unlock()
 			defer s.group.mu.Lock()
-			return from.ReadCopy(ctx, s.group.coordinator.broker, at, c)
+			return from.ReadCopy(ctx, s.group.coordinator.broker, s.group.meta.Name, at, c)
 		}
 		if filter.Text != "" {
 			return s.readAgainLocked(ctx, p, at)

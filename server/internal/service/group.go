@@ -249,7 +249,7 @@ func (c *Client) checkWaitingLetters(ctx context.Context, name, topic string) *e
 		return nil
 	}
 	return errcode.New(errcode.BadSetting, fmt.Sprintf("dead letters of group %.64s wait in its present topic: %d", name, left.Records+left.Deleted),
-		"deliver them first with GROUP REDRIVE; to leave them there, first set dead_letter= and max_deliver=-1")
+		"deliver them first with GROUP REDRIVE, or leave them there by first setting dead_letter= and max_deliver=-1")
 }
 
 // DeleteGroup deletes a group.

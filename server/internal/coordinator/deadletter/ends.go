@@ -16,6 +16,7 @@ type End struct {
 	Next      record.Offset `json:"next"`
 	Waiting   group.Ranges  `json:"waiting,omitempty"` // letters below Next that could not be delivered
 	Last      string        `json:"last,omitempty"`    // hash of the record before Next; empty: unknown
+	Origin    string        `json:"origin,omitempty"`  // of a restored topic
 }
 
 // Ends has one End for each partition. Its values are not changed in place.

@@ -31,11 +31,12 @@ func (b Box) EndsIn(t *broker.Topic) Ends {
 	all := slices.Clip(b.Ends)
 	inherit := func(e End) {
 		if all.find(t.Meta.ID, e.Partition).TopicID == "" {
-			all = append(all, End{Topic: t.Meta.Name, TopicID: t.Meta.ID, Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
+			all = append(all, End{Topic: t.Meta.Name, TopicID: t.Meta.ID, Origin: t.Meta.Origin, Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
 		}
 	}
-	for _, e := range b.Ends {
-		if e.TopicID == formerID(t) {
+	for _, e := range slices.Backward(b.Ends) { // the newest first
+		isSameBackup := e.Origin != "" && e.Origin == t.Meta.Origin
+		if isSameBackup || e.TopicID == formerID(t) {
 			inherit(e)
 		}
 	}

@@ -39,6 +39,17 @@ func Open(ctx context.Context, b *broker.Broker, at group.Copy) (*commitlog.Part
 	return log, nil
 }
 
+// IsLetterOf reports whether the record at a letter's place is a letter of a group. A log that has lost its tail may have
+// any record there.
+func IsLetterOf(b *broker.Broker, name string, at group.Copy, r *record.Record) bool {
+	t := b.Lookup([]byte(at.Topic))
+	if t == nil || lastHeader(r, group.HeaderGroup) != name {
+		return false
+	}
+	_, isLetter := Parse(t, at.ID, at.Offset, r)
+	return isLetter
+}
+
 // Original is the state of the record that a letter was made of.
 type Original uint8
 
@@ -110,7 +121,7 @@ func (s *Scan) readPartition(ctx context.Context, t *broker.Topic, p *commitlog.
 	if fault := s.collect(ctx, t, p, offsets); fault != nil {
 		return fault
 	}
-	end := End{Topic: s.Topic, Partition: p.Name.ID, TopicID: t.Meta.ID, Next: max(before.Next, offsets.To)}
+	end := End{Topic: s.Topic, Partition: p.Name.ID, TopicID: t.Meta.ID, Origin: t.Meta.Origin, Next: max(before.Next, offsets.To)}
 	for _, l := range s.Letters[first:] {
 		end.Next = max(end.Next, l.floor+1)
 	}

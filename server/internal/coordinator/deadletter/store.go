@@ -157,6 +157,7 @@ func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record
 	if log != nil {
 		ok, err = readAt(ctx, from, log, f.Copy.Offset, r)
 	}
+	ok = ok && IsLetterOf(b.Broker, b.Group, f.Copy, r)
 	if ok {
 		origin = originOf(r)
 		Strip(r)

@@ -97,14 +97,15 @@ func (s *Source) count(log *commitlog.Partition, end record.Offset) {
 }
 
 // ReadCopy reads the record at an offset from its dead letter. Without an error, Loaded is false if that was deleted.
-func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, at record.Offset, c *group.Copy) error {
+func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, groupName string, at record.Offset, c *group.Copy) error {
 	s.Loaded = false
 	log, err := deadletter.Open(ctx, b, *c)
 	if log == nil {
 		return err
 	}
 	err = s.Read(ctx, log, c.Offset, Filter{})
-	s.Loaded, s.Offset = s.Loaded && s.Offset == c.Offset, at
+	s.Loaded = s.Loaded && s.Offset == c.Offset && deadletter.IsLetterOf(b, groupName, *c, &s.Record)
+	s.Offset = at
 	if s.Loaded {
 		deadletter.Strip(&s.Record)
 	}

@@ -41,4 +41,13 @@ func TestRedriveTakesOnlyNewLettersOfRestoredTopic(t *testing.T) {
 	failOnce("c")
 	failOnce("d")
 	s.run("trunkline group redrive jobs:w", 0, "receives 0 records")
+
+	dir = filepath.Join(t.TempDir(), "second")
+	s.run("trunkline pub jobs e", 0)
+	answer("e", "+TERM")
+	s.run("trunkline backup "+dir, 0)
+	again := "trunkline topic rm dead --yes && trunkline restore --topic dead " + dir + " && trunkline group redrive jobs:w"
+	s.run(again, 0, "receives 1 record again")
+	answer("e", "+ACK")
+	s.run(again, 0, "receives 0 records")
 }
