@@ -126,9 +126,17 @@ func resolved(n *yaml.Node) *yaml.Node {
 
 // group reads the keys of a mapping. Its nesting is bounded by that of the keys there are.
 func (r *fileReader) group(prefix string, n *yaml.Node) {
+	secret := "" // the last key with a secret in a {…} mapping, where a comma ends a value
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		name, value := prefix+keyName(n.Content[i]), resolved(n.Content[i+1])
 		line := n.Content[i].Line
+		if secret != "" && !r.known(name) && !r.isGroup(name) {
+			r.faultAt(line, "an unknown key follows %s; if it is a part of the value, put the value in quotes", secret)
+			return
+		}
+		if n.Style&yaml.FlowStyle != 0 && isSecretKey(name) {
+			secret = name
+		}
 		if first, twice := r.line[name]; twice && !r.known(name) && r.isGroup(name) {
 			r.faultAt(line, "%s is there twice, first in line %d; put its keys together", name, first)
 			continue
@@ -140,6 +148,8 @@ func (r *fileReader) group(prefix string, n *yaml.Node) {
 		r.key(name, line, value)
 	}
 }
+
+func isSecretKey(name string) bool { return (&key{name: name}).shown("x") == hidden }
 
 // keyName leaves out a value that has become part of its key for lack of a blank, because it may be a secret.
 func keyName(n *yaml.Node) string {
@@ -206,8 +216,7 @@ func (l *loader) takesText(name string) bool {
 // text reads a value as it was typed, also if it looks like a number. A fault does not repeat it.
 func (r *fileReader) text(name string, line int, n *yaml.Node) {
 	isTagged := n.Style&yaml.TaggedStyle != 0 && n.Tag != "!!str"
-	isSecret := (&key{name: name}).shown("x") == hidden
-	losesWord := isSecret && n.Anchor != "" && !bytes.Contains(r.source, []byte("*"+n.Anchor)) // to an anchor that nothing uses
+	losesWord := isSecretKey(name) && n.Anchor != "" && !bytes.Contains(r.source, []byte("*"+n.Anchor)) // to an anchor that nothing uses
 	if n.Kind != yaml.ScalarNode || isTagged || losesWord {
 		r.faultAt(line, "%s is not one text; a value that begins with {, [, & or ! needs quotes", name)
 		return

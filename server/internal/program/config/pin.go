@@ -34,7 +34,7 @@ type Pin struct {
 }
 
 // errLayout means that a file is valid, but an edit would change more or less than one plugin's entry.
-var errLayout = errors.New("anchors, keys with dots or a second document prevent the edit; leave out --write-config, and add the lines by hand")
+var errLayout = errors.New("anchors or keys with dots prevent the edit; leave out --write-config, and add the lines by hand")
 
 // Enter returns the text of the file at path with the entry. It keeps the other keys and the comments.
 func (p Pin) Enter(path string) ([]byte, error) {

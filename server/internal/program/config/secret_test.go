@@ -19,7 +19,7 @@ func TestFaultsRepeatNoSecret(t *testing.T) {
 	for _, text := range []string{
 		"auth: {admin_password: {hunter2}}", "auth: {admin_password: !!int hunter2}", "auth: {admin_password:hunter2}",
 		"auth: {admin: root, admin_password: !hunter2 x}", "etcd: {password: *hunter2}", "zookeeper: {digest: [hunter2]}",
-		"auth: {admin: root, admin_password: &hunter2 x}",
+		"auth: {admin: root, admin_password: &hunter2 x}", "auth: {admin_password: a,hunter2}", "etcd: {password: a,hunter2: b}",
 		"etcd: {servers: ['http://root:hunter2@host:1']}", "etcd: {servers: ['root:hunter2@host:1']}",
 	} {
 		if _, err := load(t, text, nil, nil); err == nil || strings.Contains(err.Error(), "hunter2") {
