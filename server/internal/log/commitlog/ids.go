@@ -143,11 +143,13 @@ func (p *Partition) resolveRepetitions(g *writeGroup, l Log, repeated []repetiti
 type scanner struct{ Log }
 
 func (l scanner) WrittenSince(at time.Time) record.Offset {
-	if files, ok := l.Log.(rewritable); ok {
-		for _, s := range files.Segments() {
-			if !s.Last.Before(at) {
-				return s.Base
-			}
+	files, ok := l.Log.(rewritable)
+	if !ok { // such a store keeps no times
+		return l.Stats().LogStart
+	}
+	for _, s := range files.Segments() {
+		if !s.Last.Before(at) {
+			return s.Base
 		}
 	}
 	return l.End()

@@ -26,7 +26,7 @@ type Log interface {
 	Stats() logdir.Stats
 	// FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
 	FirstSince(ctx context.Context, ms int64) record.Offset
-	// WrittenSince returns the base of the first segment that was written at a time or later, or else End.
+	// WrittenSince returns an offset below which all records were written before a time.
 	WrittenSince(at time.Time) record.Offset
 	// Scan calls visit for the batches with records in [from, end). It skips damaged and deleted ones.
 	Scan(ctx context.Context, from, end record.Offset, visit func(record.Batch)) error
@@ -163,7 +163,9 @@ func withoutSnapshot(ctx context.Context, l Log, window time.Duration) *State {
 	}
 	s.end += record.Offset(float64(stats.Confirmed-stats.LogStart) * (1 - tailBytes/float64(stats.Bytes)))
 	if window > 0 {
-		s.end = min(s.end, l.FirstSince(ctx, time.Now().Add(-window).UnixMilli()))
+		since := time.Now().Add(-window)
+		recent := min(l.WrittenSince(since), l.FirstSince(ctx, since.UnixMilli()))
+		s.end = min(s.end, max(recent, stats.LogStart))
 	}
 	return s
 }

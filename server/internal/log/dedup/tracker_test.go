@@ -25,9 +25,10 @@ type replica struct {
 	*Tracker
 	t        *testing.T
 	batches  []record.Batch
-	producer int64 // also part of the ids
-	bytes    int64 // reported size
-	read     int   // batches that were scanned
+	producer int64         // also part of the ids
+	bytes    int64         // reported size
+	read     int           // batches that were scanned
+	recent   record.Offset // the first record that was written within the window
 	fail     error
 	gate     chan struct{} // if not nil, a scan waits for it before it returns
 }
@@ -44,7 +45,7 @@ func newReplica(t *testing.T) *replica {
 
 func (r *replica) End() record.Offset                              { return record.Offset(len(r.batches)) }
 func (r *replica) Stats() logdir.Stats                             { return logdir.Stats{Confirmed: r.End(), Bytes: r.bytes} }
-func (r *replica) WrittenSince(time.Time) record.Offset            { return 0 }
+func (r *replica) WrittenSince(time.Time) record.Offset            { return r.recent }
 func (r *replica) FirstSince(context.Context, int64) record.Offset { return r.End() }
 
 func (r *replica) Scan(_ context.Context, from, end record.Offset, visit func(record.Batch)) error {
@@ -157,12 +158,16 @@ func TestRebuildBeginsAtNewestMatchingSnapshot(t *testing.T) {
 }
 
 func TestLargeLogWithoutSnapshotIsReadInPart(t *testing.T) {
-	r := newReplica(t)
-	r.grow(80)
-	r.Drop()
-	r.bytes = 4 * tailBytes
-	if r.current(); r.read != 20 {
-		t.Errorf("%d of 80 batches were read", r.read)
+	for recent, want := range map[record.Offset]int{80: 20, 30: 50} {
+		r := newReplica(t)
+		r.grow(80)
+		r.Drop()
+		r.bytes = 4 * tailBytes
+		r.recent = recent
+		r.current()
+		if r.read != want {
+			t.Errorf("with recent writes from %d on, %d of 80 batches were read, want %d", recent, r.read, want)
+		}
 	}
 }
 
