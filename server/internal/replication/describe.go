@@ -31,7 +31,8 @@ type description struct {
 	PriorEpoch     record.Epoch  `json:"prior_epoch"`  // of the record before LastEpochStart
 	IntactStart    bool          `json:"intact_start"` // see local.lostStart
 	DiskTrouble    bool          `json:"disk_trouble,omitempty"`
-	Unfit          bool          `json:"unfit,omitempty"` // see Topic.IsUnfit
+	Unfit          bool          `json:"unfit,omitempty"`       // see Topic.IsUnfit
+	TakesStart     bool          `json:"takes_start,omitempty"` // also from a replica that does not lead yet
 
 	commitlog.Origin
 	Cleaned record.Offset `json:"cleaned,omitempty"` // see commitlog.Progress
@@ -113,6 +114,7 @@ func (d *driver) describe() (l description) {
 			LastEpoch: m.LastEpoch(), LastEpochStart: m.LastEpochStart(), PriorEpoch: m.EpochAt(m.LastEpochStart() - 1),
 		}
 	})
+	l.TakesStart = true
 	l.DiskTrouble = d.part.hasDiskTrouble(slowWrite)
 	progress := d.replica.Progress()
 	l.Origin, l.Cleaned = progress.Origin(), progress.Cleaned

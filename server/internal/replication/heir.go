@@ -17,11 +17,11 @@ type heir struct {
 	since   time.Time
 }
 
-// heirTime limits the wait for an heir, because earlier versions do not take the start.
+// heirTime limits the wait for an heir of an earlier version, which does not take the start.
 const heirTime = 10 * time.Second
 
 // prepareHeir reports whether a replica from outside the in-sync set may lead now.
-func (d *driver) prepareHeir(next replica.Incarnation, epoch record.Epoch) bool {
+func (d *driver) prepareHeir(next replica.Incarnation, epoch record.Epoch, takesStart bool) bool {
 	if d.hasRemovals(next, epoch, d.storedRemovals()) && d.hasStart(next.Broker, epoch, d.trimmedTo()) {
 		return true
 	}
@@ -31,11 +31,19 @@ func (d *driver) prepareHeir(next replica.Incarnation, epoch record.Epoch) bool 
 		*h = heir{next, epoch, time.Now()}
 	}
 	overdue := time.Since(h.since) > heirTime
-	d.mu.Unlock()
-	if overdue {
-		d.part.log.Warn("the next leader has not confirmed the last deletions; their records may return", "leader", next.Broker)
+	if overdue && takesStart {
+		h.since = time.Now()
 	}
-	return overdue
+	d.mu.Unlock()
+	if !overdue {
+		return false
+	}
+	if takesStart {
+		d.part.log.Warn("the next leader has not confirmed the last deletions", "leader", next.Broker, "do", "check its disk, or stop it")
+		return false
+	}
+	d.part.log.Warn("the next leader is too old to confirm the last deletions; their records may return", "leader", next.Broker)
+	return true
 }
 
 // refuseOrPassStart answers a fetch that the state machine has refused. An heir gets the start, as committed.
