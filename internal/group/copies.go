@@ -12,6 +12,8 @@ type Copy struct {
 	Partition
 	TopicID string
 	Offset  record.Offset
+	// Floor is the signed floor of the letter if that is above Offset, or 0. It tells apart the letters that had one offset.
+	Floor record.Offset
 }
 
 // redriven has the dead letters of the records that are delivered again. Such a record outlives its original: it stays

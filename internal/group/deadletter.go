@@ -48,9 +48,8 @@ func HasLetterTime(r *record.Record) bool {
 type Seal struct {
 	Key string `json:"key"` // secret; empty: all records with the headers count as letters
 	// From has the end of each partition when an existing topic got the seal. Earlier letters need no signature.
-	From map[partition.ID]record.Offset `json:"from,omitempty"`
-	// Marks has the oldest one first.
-	Marks []Mark `json:"marks,omitempty"`
+	From  map[partition.ID]record.Offset `json:"from,omitempty"`
+	Marks []Mark                         `json:"marks,omitempty"`
 }
 
 // Mark is how far a deleted group had redriven the letters of a partition. A new group of its name continues there.

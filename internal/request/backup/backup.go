@@ -155,6 +155,7 @@ type Position struct {
 type Copies struct {
 	Place
 	Offsets [][2]record.Offset `json:"offsets"`
+	Floor   record.Offset      `json:"floor,omitempty"` // see group.Copy
 }
 
 // Cut removes what concerns the offsets from end on.

@@ -116,16 +116,16 @@ func (b *Broker) Trim(ctx context.Context, p *commitlog.Partition, off record.Of
 type Alteration struct {
 	// Settings changes the settings in place, or returns why it cannot. nil: no change.
 	Settings    func(s *setting.Topic) *errcode.Error
-	seal        group.Seal   // ignored if the topic has another key
-	marks       []group.Mark // replace those of their group
-	Partitioner string       // empty: no change
-	Partitions  int32        // 0: no change
+	seal        group.Seal // ignored if the topic has another key
+	Partitioner string     // empty: no change
+	Partitions  int32      // 0: no change
 	// AcceptReorder allows keys to move to other partitions, where their new records are not ordered with earlier ones.
 	AcceptReorder bool
 	Stream        json.RawMessage // replaces that of catalog.Topic; nil: no change
 	DryRun        bool            // the change is only checked
 
-	flow *bridging.Change // see StoreFlow; nil: no change
+	flow  *bridging.Change                // see StoreFlow; nil: no change
+	marks func([]group.Mark) []group.Mark // see StoreMarks; nil: no change
 }
 
 // AlterTopic changes a topic. On return the change is durable and applies to all later publishes; pending publishes do
@@ -208,7 +208,9 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		if m.Seal.Key == "" || m.Seal.Key == a.seal.Key {
 			m.Seal.Key, m.Seal.From = a.seal.Key, a.seal.From
 		}
-		m.Seal.Marks = withMarks(m.Seal.Marks, a.marks)
+		if a.marks != nil {
+			m.Seal.Marks = a.marks(m.Seal.Marks)
+		}
 		if m.Settings, m.Plan = set.Text(), next.Plan; next.movesKeys {
 			m.Reference = next.reference
 		}

@@ -50,6 +50,8 @@ type Cluster interface {
 	Replicas() *replication.Manager
 	// Copies returns the keeper of this broker's copy of the metadata.
 	Copies() *metacopy.Keeper
+	// StoredSecret returns the random secret in the metadata, which never changes. Without one it returns Secret.
+	StoredSecret() []byte
 	// Ask has another broker carry out a command, see Broker.Carry. result is nil or a pointer.
 	Ask(ctx context.Context, broker int32, c Command, result any) error
 }

@@ -1,17 +1,18 @@
 package broker
 
 import (
-	"cmp"
 	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -32,23 +33,18 @@ func (b *Broker) firstSeal(n *NewTopic) group.Seal {
 // lacksSeal reports whether Seal would change a topic.
 func (b *Broker) lacksSeal(t *Topic) bool { return t.Meta.Seal.Key == "" && b.signsLetters() }
 
-// levelTimeout is short, because dead letters must not depend on the metadata store.
-const levelTimeout = time.Second
-
-// MayHaveNewSeal reports whether a topic without a seal may have got one since it was looked up. It asks the metadata
-// store, because another broker may have seen the new level first.
-func (b *Broker) MayHaveNewSeal(ctx context.Context, t *Topic) bool {
-	if t.Meta.Seal.Key != "" {
-		return false
+// SealKey returns the key of a topic's seal, or the key that it will get. So a letter stays valid if another broker
+// sees the new level first, and seals the topic meanwhile. A single server seals a topic before it signs.
+func (b *Broker) SealKey(t *Topic) string {
+	switch {
+	case t.Meta.Seal.Key != "":
+		return t.Meta.Seal.Key
+	case !b.InCluster():
+		return datadir.RandomID()
 	}
-	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
-	defer cancel()
-	store, err := b.Metadata(ctx)
-	if err != nil {
-		return b.signsLetters()
-	}
-	c, _ := catalog.ReadCluster(ctx, store) // after a failure, this broker's view decides
-	return c.Level >= Level7 || b.signsLetters()
+	mac := hmac.New(sha256.New, b.opt.Cluster.StoredSecret())
+	mac.Write([]byte("seal of topic " + t.Meta.ID))
+	return hex.EncodeToString(mac.Sum(nil))
 }
 
 // Seal gives a topic of an earlier version its seal, if the cluster's level allows that. It returns the changed topic.
@@ -81,7 +77,7 @@ func (b *Broker) AcceptEarlierLetters(ctx context.Context, topic string) error {
 func (b *Broker) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	seal := group.Seal{Key: cmp.Or(t.Meta.Seal.Key, datadir.RandomID()), From: make(map[partition.ID]record.Offset)}
+	seal := group.Seal{Key: b.SealKey(t), From: make(map[partition.ID]record.Offset)}
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := t.Partition(id)
 		if fault == nil {
@@ -99,21 +95,49 @@ func (b *Broker) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
 	return t.Current(), err
 }
 
-// marksMax limits the metadata of a topic. The oldest marks are dropped.
-const marksMax = 256
+// marksBytesMax leaves half of a metadata value to the rest of the topic. It is enough for about 4,000 marks.
+const marksBytesMax = 256 << 10
 
-// StoreMarks adds the marks of one group to a topic's seal.
-func (b *Broker) StoreMarks(ctx context.Context, topic string, marks []group.Mark) error {
+// StoreMarks replaces the marks of one group in a topic's seal. It does nothing below Level7. If the seal is full, it
+// drops the marks whose letters are deleted. It returns LIMIT_EXCEEDED if that is not enough.
+func (b *Broker) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	return b.AlterTopic(ctx, topic, Alteration{marks: marks})
+	t, err := b.Seal(ctx, t)
+	if err != nil || t.Meta.Seal.Key == "" {
+		return err
+	}
+	var starts map[partition.ID]record.Offset
+	change := func(all []group.Mark) []group.Mark {
+		all = slices.DeleteFunc(slices.Clone(all), func(m group.Mark) bool { return m.Group == marks[0].Group })
+		return slices.DeleteFunc(append(all, marks...), func(m group.Mark) bool { return m.Next <= starts[m.Partition] })
+	}
+	if !fitsSeal(change(t.Meta.Seal.Marks)) {
+		starts = readLogStarts(ctx, t)
+	}
+	if !fitsSeal(change(t.Meta.Seal.Marks)) {
+		return errcode.New(errcode.LimitExceeded, "the group's topic for dead letters stores the progress of too many deleted groups",
+			"remove its old letters with TOPIC TRIM, then try again")
+	}
+	return b.AlterTopic(ctx, t.Meta.Name, Alteration{marks: change})
 }
 
-func withMarks(all, added []group.Mark) []group.Mark {
-	if len(added) == 0 {
-		return all
+func fitsSeal(marks []group.Mark) bool {
+	text, _ := json.Marshal(marks) // texts and numbers: this cannot fail
+	return len(text) <= marksBytesMax
+}
+
+// readLogStarts leaves out the partitions that are offline.
+func readLogStarts(ctx context.Context, t *Topic) map[partition.ID]record.Offset {
+	starts := make(map[partition.ID]record.Offset)
+	for id := range partition.ID(t.Meta.Partitions) {
+		p, fault := t.Partition(id)
+		if fault == nil {
+			fault = p.Refresh(ctx)
+		}
+		if fault == nil {
+			starts[id] = p.Log().LogStart()
+		}
 	}
-	all = slices.DeleteFunc(slices.Clone(all), func(m group.Mark) bool { return m.Group == added[0].Group })
-	all = append(all, added...)
-	return all[max(len(all)-marksMax, 0):]
+	return starts
 }

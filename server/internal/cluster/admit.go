@@ -19,9 +19,10 @@ var ErrRefused = errors.New("the data directory does not fit the cluster")
 
 // admission is the state of Admit, which does not change afterwards.
 type admission struct {
-	secrets  [][]byte           // the current one first
-	recovery *metacopy.Recovery // nil: it is not permitted
-	waiting  time.Time          // since when Admit waits for the end of a predecessor
+	secrets      [][]byte           // the current one first
+	storedSecret []byte             // from the metadata; may be nil
+	recovery     *metacopy.Recovery // nil: it is not permitted
+	waiting      time.Time          // since when Admit waits for the end of a predecessor
 }
 
 // Admit makes the data directory that of a broker in the cluster that owns a metadata store, before the broker serves
@@ -50,6 +51,7 @@ func (n *Node) Admit(ctx context.Context, s metadata.Store) error {
 		}
 	}
 	n.secrets = n.opt.Secrets.list(c.Secret)
+	n.storedSecret = c.Secret
 	n.setLevel(c.Level)
 	me, err := n.enter(ctx, s, c.ID, restored)
 	if err == nil && restored {

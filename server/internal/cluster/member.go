@@ -109,6 +109,14 @@ func (n *Node) Announce(ctx context.Context) {
 // Secret implements broker.Cluster.
 func (n *Node) Secret() []byte { return n.secrets[0] }
 
+// StoredSecret implements broker.Cluster.
+func (n *Node) StoredSecret() []byte {
+	if n.storedSecret == nil {
+		return n.Secret()
+	}
+	return n.storedSecret
+}
+
 // updateEntry stores in the broker's entry whether its disk is nearly full, and which plugins it has.
 func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {
 	next := *entry

@@ -597,7 +597,10 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	g.deleted = true // no new members
 	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.checkpointParts}
 	g.mu.Unlock()
-	g.storeMarks(ctx)
+	if err := g.storeMarks(ctx); err != nil {
+		g.afterDelete(err)
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
 	if !meta.Volatile {
 		err = catalog.DeleteGroup(ctx, store, meta)
 	}

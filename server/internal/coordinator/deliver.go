@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -363,6 +364,8 @@ func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.
 		} else {
 			p.records.Pass(max(from.Cursor.Offset(), at+1), true)
 		}
+	case copied && errors.Is(err, deadletter.ErrReplaced): // the later letter has a redrive of its own
+		p.records.Skip(at)
 	case err != nil:
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
 		return false

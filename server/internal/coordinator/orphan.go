@@ -60,14 +60,19 @@ func (g *Group) checkStream(ctx context.Context) *errcode.Error {
 	return cmp.Or(g.delete(ctx, func() bool { return false }), errUnknown(g.meta.Name))
 }
 
-// DeleteOrphans deletes the consumers of deleted topics. It stops at the first failure.
-func (c *Coordinator) DeleteOrphans(ctx context.Context) *errcode.Error {
+// DeleteOrphans deletes the consumers of deleted topics. It stops at the first failure of the metadata store.
+func (c *Coordinator) DeleteOrphans(ctx context.Context) (failure *errcode.Error) {
 	for _, g := range c.all() {
-		if err := g.checkStream(ctx); err != nil && err.Code != errcode.UnknownGroup {
-			return err
+		err := g.checkStream(ctx)
+		if err == nil || err.Code == errcode.UnknownGroup {
+			continue
+		}
+		failure = err
+		if err.Code == errcode.MetadataUnavailable {
+			break
 		}
 	}
-	return nil
+	return failure
 }
 
 // listed returns the groups by name, without orphans.

@@ -217,18 +217,18 @@ func (s *sharing) removeWithTopicLocked(p *sharedPartition) {
 }
 
 // storeMarks keeps a new group of this name from redriving the letters that this one has finished.
-func (g *Group) storeMarks(ctx context.Context) {
+func (g *Group) storeMarks(ctx context.Context) error {
 	g.mu.Lock()
 	if !g.sharesRecords() {
 		g.mu.Unlock()
-		return
+		return nil
 	}
 	box := g.share.boxLocked()
 	for _, p := range g.share.list {
 		box.Ends = box.Ends.WithWaiting(slices.Collect(maps.Values(p.records.Copies())))
 	}
 	g.mu.Unlock()
-	box.StoreMarks(ctx)
+	return box.StoreMarks(ctx)
 }
 
 // followLettersLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that

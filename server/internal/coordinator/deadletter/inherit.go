@@ -49,18 +49,24 @@ func (b Box) EndsIn(t *broker.Topic) Ends {
 	return all
 }
 
-// StoreMarks stores Ends with their topics, before the group is deleted. It logs a failure.
-func (b Box) StoreMarks(ctx context.Context) {
-	marks := make(map[string][]group.Mark)
+// StoreMarks stores Ends with their topics, before the group is deleted.
+func (b Box) StoreMarks(ctx context.Context) error {
+	type topic struct{ name, id string }
+	marks := make(map[topic][]group.Mark)
 	for _, e := range b.Ends {
-		t := b.Broker.Lookup([]byte(e.Topic))
-		if t != nil && t.Meta.ID == e.TopicID && t.Meta.Seal.Key != "" && e.Next > 0 {
-			marks[e.Topic] = append(marks[e.Topic], group.Mark{Group: b.groupHash(), Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
+		if e.Next > 0 {
+			key := topic{e.Topic, e.TopicID}
+			marks[key] = append(marks[key], group.Mark{Group: b.groupHash(), Partition: e.Partition, Next: e.Next, Waiting: e.Waiting})
 		}
 	}
-	for topic, all := range marks {
-		if err := b.Broker.StoreMarks(ctx, topic, all); err != nil {
-			b.Logger.Warn("a new group of this name may redrive finished dead letters", "group", b.Group, "topic", topic, "err", err)
+	for key, all := range marks {
+		t := b.Broker.Lookup([]byte(key.name))
+		if t == nil || t.Meta.ID != key.id {
+			continue
+		}
+		if err := b.Broker.StoreMarks(ctx, t, all); err != nil {
+			return err
 		}
 	}
+	return nil
 }

@@ -47,7 +47,16 @@ type Origin struct {
 // MayBeOf reports whether the record may be of a topic, and not of an earlier one with its name. A restored topic has a
 // new id. Then, and without an id, the record must not be older than createdMS.
 func (o Origin) MayBeOf(t *broker.Topic, createdMS int64) bool {
-	return o.topicID == t.Meta.ID || (o.topicID == "" || t.Meta.Origin != "") && o.timestamp >= createdMS
+	if o.topicID == "" {
+		return predatesSeals(t) && o.timestamp >= createdMS
+	}
+	return o.topicID == t.Meta.ID || t.Meta.Origin != "" && o.timestamp >= createdMS
+}
+
+// predatesSeals reports whether a topic was created without a seal. A letter without an id belongs to the topic that had
+// the name at the upgrade, so never to a later one.
+func predatesSeals(t *broker.Topic) bool {
+	return t.Meta.Seal.Key == "" || len(t.Meta.Seal.From) > 0
 }
 
 // idFields is the number of fields in group.HeaderID.
@@ -85,13 +94,13 @@ func verify(t *broker.Topic, id partition.ID, r *record.Record, o Origin) (Origi
 	o.floor = record.Offset(floor)
 	unsigned := *r
 	unsigned.Headers = r.Headers[:len(r.Headers)-1]
-	return o, hmac.Equal(group.LetterID(r), sign(t, id, &unsigned, o))
+	return o, hmac.Equal(group.LetterID(r), sign(t.Meta.Seal.Key, id, &unsigned, o))
 }
 
 // sign returns the value of group.HeaderID for a letter in a partition.
-func sign(t *broker.Topic, id partition.ID, r *record.Record, o Origin) []byte {
+func sign(key string, id partition.ID, r *record.Record, o Origin) []byte {
 	fields := fmt.Sprintf("%d.%s.%d", o.timestamp, o.topicID, o.floor)
-	signature := digest(hmac.New(sha256.New, []byte(t.Meta.Seal.Key)), r, fields, strconv.Itoa(int(id)))
+	signature := digest(hmac.New(sha256.New, []byte(key)), r, fields, strconv.Itoa(int(id)))
 	return fmt.Appendf(nil, "%s.%x", fields, signature)
 }
 

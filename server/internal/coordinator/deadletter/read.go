@@ -39,15 +39,27 @@ func Open(ctx context.Context, b *broker.Broker, at group.Copy) (*commitlog.Part
 	return log, nil
 }
 
-// IsLetterOf reports whether the record at a letter's place is a letter of a group. A log that has lost its tail may have
+// Errors of CheckCopy.
+var (
+	ErrReplaced = errors.New("a later dead letter has the offset of a lost one")
+	errNoLetter = errors.New("the record is no dead letter of the group")
+)
+
+// CheckCopy returns an error unless the record at a letter's place is that letter. A log that has lost its tail may have
 // any record there.
-func IsLetterOf(b *broker.Broker, name string, at group.Copy, r *record.Record) bool {
+func CheckCopy(b *broker.Broker, groupName string, at group.Copy, r *record.Record) error {
 	t := b.Lookup([]byte(at.Topic))
-	if t == nil || lastHeader(r, group.HeaderGroup) != name {
-		return false
+	if t == nil || lastHeader(r, group.HeaderGroup) != groupName {
+		return errNoLetter
 	}
-	_, isLetter := Parse(t, at.ID, at.Offset, r)
-	return isLetter
+	origin, isLetter := Parse(t, at.ID, at.Offset, r)
+	switch {
+	case !isLetter:
+		return errNoLetter
+	case origin.floor > max(at.Offset, at.Floor):
+		return ErrReplaced
+	}
+	return nil
 }
 
 // Original is the state of the record that a letter was made of.
@@ -70,8 +82,6 @@ type Letter struct {
 	Original     Original
 	ComparedWith string // id of the topic to which Original refers; empty: there is none
 	IsInherited  bool   // it is of an earlier topic with the name, which may have had other readers
-
-	floor record.Offset
 }
 
 // Scan collects the dead letters of a group.
@@ -123,7 +133,7 @@ func (s *Scan) readPartition(ctx context.Context, t *broker.Topic, p *commitlog.
 	}
 	end := End{Topic: s.Topic, Partition: p.Name.ID, TopicID: t.Meta.ID, Origin: t.Meta.Origin, Next: max(before.Next, offsets.To)}
 	for _, l := range s.Letters[first:] {
-		end.Next = max(end.Next, l.floor+1)
+		end.Next = max(end.Next, l.At.Floor+1)
 	}
 	if end.Next == offsets.To {
 		end.Last = last
@@ -183,6 +193,9 @@ func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partit
 			continue
 		}
 		at := group.Copy{Partition: group.Partition{Topic: s.Topic, ID: p.Name.ID}, TopicID: t.Meta.ID, Offset: off}
+		if origin.floor > off {
+			at.Floor = origin.floor
+		}
 		if fault := s.add(ctx, &from, &rec, at, origin); fault != nil {
 			return fault
 		}
@@ -199,18 +212,19 @@ func (s *Scan) add(ctx context.Context, from *cursor.Cursor, rec *record.Record,
 	Strip(rec)
 	l := Letter{
 		At: at, Source: group.Partition{Topic: string(addr.Topic), ID: addr.Partition}, Offset: record.Offset(addr.Position.N),
-		Key: s.Hash(rec), Original: Foreign, floor: origin.floor,
+		Key: s.Hash(rec), Original: Foreign,
 	}
 	content := digest(sha256.New(), rec)
 	*rec = record.Record{}
 	from.Yield() // compare may wait for memory
 	if t := s.Broker.Lookup(addr.Topic); t != nil {
 		l.ComparedWith = t.Meta.ID
-		if origin.MayBeOf(t, math.MinInt64) && int32(l.Source.ID) < t.Meta.Partitions {
+		mayBePresent := origin.topicID == "" || origin.MayBeOf(t, math.MinInt64)
+		if mayBePresent && int32(l.Source.ID) < t.Meta.Partitions {
 			l.Original, fault = s.compare(ctx, t, &l, content)
 		}
 		if origin.topicID == "" {
-			l.IsInherited = l.Original == Foreign
+			l.IsInherited = l.Original == Foreign || l.Original == Deleted && !predatesSeals(t)
 		} else {
 			l.IsInherited = l.Original != Present && origin.topicID != t.Meta.ID && origin.topicID != formerID(t)
 		}

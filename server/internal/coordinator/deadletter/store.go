@@ -2,7 +2,6 @@
 package deadletter
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -79,15 +78,8 @@ func (b Box) Store(ctx context.Context, all []Failed) []error {
 			errs[i] = ctx.Err()
 		}
 	}
-	if b.Broker.MayHaveNewSeal(ctx, t) { // it may begin before these letters
-		for i := range errs {
-			errs[i] = cmp.Or(errs[i], errUnsigned)
-		}
-	}
 	return errs
 }
-
-var errUnsigned = errors.New("the letter needs a signature now")
 
 // outcome gets the result of one write.
 type outcome chan *errcode.Error
@@ -116,7 +108,7 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 	}
 	origin.timestamp = r.Timestamp
 	origin.floor = max(to.HighWatermark(), b.Ends.Next(t.Meta.ID, id))
-	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: sign(t, id, &r, origin)})
+	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: sign(b.Broker.SealKey(t), id, &r, origin)})
 	if !fitsBatch(&r) {
 		return nil, fmt.Errorf("the letter of %s exceeds %d bytes; skip the record with GROUP SEEK", origin.Address, record.BatchBytesMax)
 	}
@@ -157,7 +149,7 @@ func (b Box) read(ctx context.Context, from *cursor.Cursor, f *Failed, r *record
 	if log != nil {
 		ok, err = readAt(ctx, from, log, f.Copy.Offset, r)
 	}
-	ok = ok && IsLetterOf(b.Broker, b.Group, f.Copy, r)
+	ok = ok && CheckCopy(b.Broker, b.Group, f.Copy, r) == nil
 	if ok {
 		origin = originOf(r)
 		Strip(r)

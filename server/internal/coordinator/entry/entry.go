@@ -75,7 +75,8 @@ type Position struct {
 type Copies struct {
 	Place
 	TopicID string             `json:"id"`
-	Offsets [][2]record.Offset `json:"offsets"` // of a record and of its dead letter
+	Offsets [][2]record.Offset `json:"offsets"`         // of a record and of its dead letter
+	Floor   record.Offset      `json:"floor,omitempty"` // see group.Copy
 }
 
 // Retry is a record that was delivered and is not done: its offset, its deliveries, the end of its delay in
@@ -117,9 +118,9 @@ func RetriesOf(retries map[record.Offset]group.Retry) []Retry {
 // CopiesOf encodes the result of Records.Copies.
 func CopiesOf(copies map[record.Offset]group.Copy) (all []Copies) {
 	for off, c := range copies {
-		i := slices.IndexFunc(all, func(e Copies) bool { return e.TopicID == c.TopicID && e.Partition == c.ID })
+		i := slices.IndexFunc(all, func(e Copies) bool { return e.TopicID == c.TopicID && e.Partition == c.ID && e.Floor == c.Floor })
 		if i < 0 {
-			i, all = len(all), append(all, Copies{Place: Place{c.Topic, c.ID}, TopicID: c.TopicID})
+			i, all = len(all), append(all, Copies{Place: Place{c.Topic, c.ID}, TopicID: c.TopicID, Floor: c.Floor})
 		}
 		all[i].Offsets = append(all[i].Offsets, [2]record.Offset{off, c.Offset})
 	}
@@ -131,7 +132,7 @@ func CopiesIn(all []Copies) map[record.Offset]group.Copy {
 	copies := make(map[record.Offset]group.Copy)
 	for _, e := range all {
 		for _, pair := range e.Offsets {
-			copies[pair[0]] = group.Copy{Partition: group.Partition{Topic: e.Topic, ID: e.Partition}, TopicID: e.TopicID, Offset: pair[1]}
+			copies[pair[0]] = group.Copy{Partition: group.Partition{Topic: e.Topic, ID: e.Partition}, TopicID: e.TopicID, Offset: pair[1], Floor: e.Floor}
 		}
 	}
 	return copies

@@ -3,6 +3,7 @@ package source
 
 import (
 	"context"
+	"errors"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -97,6 +98,7 @@ func (s *Source) count(log *commitlog.Partition, end record.Offset) {
 }
 
 // ReadCopy reads the record at an offset from its dead letter. Without an error, Loaded is false if that was deleted.
+// The error may be deadletter.ErrReplaced.
 func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, groupName string, at record.Offset, c *group.Copy) error {
 	s.Loaded = false
 	log, err := deadletter.Open(ctx, b, *c)
@@ -104,8 +106,16 @@ func (s *Source) ReadCopy(ctx context.Context, b *broker.Broker, groupName strin
 		return err
 	}
 	err = s.Read(ctx, log, c.Offset, Filter{})
-	s.Loaded = s.Loaded && s.Offset == c.Offset && deadletter.IsLetterOf(b, groupName, *c, &s.Record)
+	s.Loaded = s.Loaded && s.Offset == c.Offset
 	s.Offset = at
+	if !s.Loaded {
+		return err
+	}
+	mismatch := deadletter.CheckCopy(b, groupName, *c, &s.Record)
+	s.Loaded = mismatch == nil
+	if errors.Is(mismatch, deadletter.ErrReplaced) {
+		return mismatch
+	}
 	if s.Loaded {
 		deadletter.Strip(&s.Record)
 	}
