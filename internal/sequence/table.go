@@ -32,12 +32,16 @@ type batch struct {
 // span identifies a batch among those of its producer.
 type span struct {
 	first   Number
-	records int32
+	records int32 // of an import: 1 + the high bits of Position.Milli
 	epoch   int16
 }
 
 func spanOf(b record.Batch) span {
-	return span{first: Number(b.BaseSequence()), records: b.LastDelta() + 1, epoch: b.ProducerEpoch()}
+	s := span{first: Number(b.BaseSequence()), records: b.LastDelta() + 1, epoch: b.ProducerEpoch()}
+	if IsImport(b.ProducerID()) {
+		s.records = int32(b.ProducerID()&highMask) + 1
+	}
+	return s
 }
 
 func (p *producer) push(b batch) {
@@ -117,7 +121,7 @@ func checkOrder(id int64, last, s span) *errcode.Error {
 
 // Add remembers a numbered batch of the log. Offsets ascend from call to call.
 func (t *Table) Add(b record.Batch, now time.Time) {
-	t.add(b.ProducerID(), batch{spanOf(b), b.BaseOffset()}, now)
+	t.add(ProducerOf(b), batch{spanOf(b), b.BaseOffset()}, now)
 }
 
 func (t *Table) add(id int64, b batch, now time.Time) {

@@ -11,6 +11,7 @@ import (
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -189,7 +190,7 @@ func (b *backingUp) confirm(ctx context.Context, r *run) error {
 			if id >= len(now[t.ID]) || now[t.ID][id].Epoch != l.Epoch {
 				return fmt.Errorf("%s/%d may have lost records: %w", t.Name, id, errChanged)
 			}
-			if !maps.EqualFunc(l.Imports, imports, func(uint64, []uint64) bool { return true }) {
+			if !maps.EqualFunc(l.Imports, imports, func(sequence.Position, []sequence.Position) bool { return true }) {
 				return fmt.Errorf("an import into %s has begun: %w", t.Name, errChanged)
 			}
 			if now[t.ID][id].Cleaned && !l.Cleaned {

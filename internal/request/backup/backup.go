@@ -10,6 +10,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -65,7 +66,7 @@ type Log struct {
 	// Epoch is the last leader epoch at whose beginning the log may have lost records that readers had seen.
 	Epoch record.Epoch `json:"epoch"`
 	// Imports has the positions of imports at End, by producer id.
-	Imports map[int64]uint64 `json:"imports,omitempty"`
+	Imports map[int64]sequence.Position `json:"imports,omitempty"`
 	// Cleaned is true if records can leave the middle of the log. Copy it with BACKUP LOG and BACKUP READ.
 	Cleaned bool `json:"cleaned,omitempty"`
 	// Removed has the messages of a stream that readers do not get. Only BACKUP LOG sets it.

@@ -5,6 +5,7 @@ package bridging
 import (
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -30,12 +31,15 @@ type Import struct {
 	Placement uint32 `json:"placement"` // checksum of all that decides the partition of a message
 	// Floor is the sequence from which positions count. No message up to it needs to be stored.
 	Floor uint64 `json:"floor"`
+	// FloorMilli is a Unix time that no message up to Floor exceeds.
+	FloorMilli int64 `json:"floor_ms"`
 	// Unsure is the last sequence that may have been stored without a position of this producer.
 	Unsure uint64 `json:"unsure"`
 	// Restored is set by a restore, until the import has fetched the messages that the backup lacks.
 	Restored bool `json:"restored,omitempty"`
-	// Initial has the positions of the backup, by partition. Each counts until the producer writes to its partition.
-	Initial []uint64 `json:"initial,omitempty"`
+	// Initial has the positions of the backup, or those that remain after the stream has gone back. Each counts until
+	// the producer writes to its partition.
+	Initial []sequence.Position `json:"initial,omitempty"`
 }
 
 // Export separates the records that an earlier version of the bridge may have handled from the later ones.
@@ -55,17 +59,23 @@ type Change struct {
 // State is the result of BRIDGE STATE and BRIDGE STORE. Without a stored flow, Import and Export are nil.
 type State struct {
 	Flow
-	TopicID   string   `json:"topic_id"`
-	Clusters  []string `json:"clusters,omitempty"`
-	Positions []uint64 `json:"positions,omitempty"` // of an import, by partition; they are committed
+	TopicID   string              `json:"topic_id"`
+	Clusters  []string            `json:"clusters,omitempty"`
+	Positions []sequence.Position `json:"positions,omitempty"` // of an import, by partition; they are committed
 	// Others are the imports of other users with the same name, stream and placement.
 	Others []Progress `json:"others,omitempty"`
 }
 
 // Progress is how far an import has copied its stream.
 type Progress struct {
-	Floor     uint64   `json:"floor"`
-	Positions []uint64 `json:"positions"`
+	Floor      uint64              `json:"floor"`
+	FloorMilli int64               `json:"floor_ms"`
+	Positions  []sequence.Position `json:"positions"`
+}
+
+// Progress returns that of a State with an import.
+func (s *State) Progress() Progress {
+	return Progress{Floor: s.Import.Floor, FloorMilli: s.Import.FloorMilli, Positions: s.Positions}
 }
 
 // Restored is the result of BRIDGE RESTORED.
@@ -91,13 +101,13 @@ func (f *Flow) Producer() int64 {
 }
 
 // Imports returns the initial positions of all imports by their producers, or nil if there is no import.
-func (t *Topic) Imports() (all map[int64][]uint64) {
+func (t *Topic) Imports() (all map[int64][]sequence.Position) {
 	for _, f := range t.Flows {
 		if f.Import == nil {
 			continue
 		}
 		if all == nil {
-			all = make(map[int64][]uint64)
+			all = make(map[int64][]sequence.Position)
 		}
 		all[f.Import.Producer] = f.Import.Initial
 	}

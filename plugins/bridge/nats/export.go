@@ -78,7 +78,6 @@ type exportSession struct {
 	unflushed  []int // slots of core messages that the NATS server has not confirmed
 	dead       *deadLetters
 	topics     map[string]*exported
-	polled     time.Time // when the present records had arrived
 	ttls       ttlStreams
 	duplicates duplicates
 }
@@ -179,7 +178,6 @@ func (s *exportSession) publishAll(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		s.polled = time.Now()
 		for i := range records {
 			if err := s.publish(ctx, &records[i]); err != nil {
 				return err
@@ -290,10 +288,7 @@ func (s *exportSession) convert(ctx context.Context, r *trunkline.Record) (strin
 	if err != nil {
 		return "", err
 	}
-	path, err := s.pathOf(ctx, t, r)
-	if err != nil {
-		return "", err
-	}
+	path := t.pathOf(r)
 	if path != "" && slices.ContainsFunc(t.aliases, func(name string) bool { return hasPassed(path, name) }) {
 		s.flow.looped.Add(1)
 		return "", nil

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
@@ -22,11 +21,9 @@ const idBytes = 8
 // exported is a topic that a session exports.
 type exported struct {
 	// prefix begins its message ids. It contains the topic's id, because another topic of that name has the same offsets.
-	prefix     string
-	state      *bridging.Export // nil: the server keeps none
-	aliases    []string         // of the bridge in the topic's records
-	appendTime bool
-	described  time.Time
+	prefix  string
+	state   *bridging.Export // nil: the server keeps none
+	aliases []string         // of the bridge in the topic's records
 }
 
 // isEarly reports whether an earlier version of the bridge may have imported or exported a record.
@@ -127,7 +124,7 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 	if t := s.topics[name]; t != nil {
 		return t, nil
 	}
-	t := &exported{described: time.Now()}
+	t := new(exported)
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	m, err := s.client.Metadata(limited, name)
@@ -148,28 +145,16 @@ func (s *exportSession) topic(ctx context.Context, name string) (*exported, erro
 	t.prefix = name + "-" + id[:min(len(id), idBytes)]
 	t.state = state.Export
 	t.aliases = s.bridge.aliases(s.self, state.Clusters)
-	t.appendTime = m.Topics[0].Settings["timestamps"] == "append"
 	s.topics[name] = t
 	return t, nil
 }
 
 // pathOf returns the path of a record, or "" if a client has copied it from another one.
-func (s *exportSession) pathOf(ctx context.Context, t *exported, r *trunkline.Record) (string, error) {
+func (t *exported) pathOf(r *trunkline.Record) string {
 	path := headerOf(r, headerPath)
-	switch {
-	case path == "" || isCopy(r, path, true):
-		return "", nil
-	case sealOf(path) == "" && placeOf(path, t.aliases...) != "" && !t.isEarly(r): // this version seals its records
-		return "", nil
-	case !isCopy(r, path, t.appendTime):
-		return path, nil
-	case t.described.After(s.polled):
-		return "", nil
+	lacksSeal := sealOf(path) == "" && placeOf(path, t.aliases...) != "" && !t.isEarly(r) // this version seals its records
+	if lacksSeal || isCopy(r, path) {
+		return ""
 	}
-	delete(s.topics, r.Topic) // only the timestamp differs, and the topic may set it by now
-	t, err := s.topic(ctx, r.Topic)
-	if err != nil || !t.appendTime {
-		return "", err
-	}
-	return path, nil
+	return path
 }

@@ -16,7 +16,7 @@ import (
 type letterFence struct {
 	parts, ends bridging.State // Import is nil if the server keeps no positions
 	unsure      uint64         // newest message for which another session can have stored a record
-	done        []span         // messages that need no further letter, even if theirs was trimmed
+	done        uint64         // the messages up to this sequence need no further letter, even if theirs was trimmed
 }
 
 // Suffixes of the flows of a letterFence.
@@ -40,22 +40,15 @@ func (s *streamSession) openFence(ctx context.Context, m *source) (*letterFence,
 	if err != nil {
 		return nil, err
 	}
-	f.unsure = max(f.unsure, f.parts.Positions[0], f.newest())
-	former := &destination{state: f.ends}
-	err = s.inherit(ctx, former)
+	f.unsure = max(f.unsure, newestOf(f.parts.Progress()).sequence, newestOf(f.ends.Progress()).sequence)
+	inherited, err := s.inherited(ctx, &f.ends, m.sequence-1)
 	if err != nil {
 		return nil, err
 	}
-	for _, found := range former.inherited[0] {
-		f.done = append(f.done, span{found.first, min(found.next, f.ends.Import.Unsure+1)})
-	}
-	own, err := s.covered(ctx, f.ends.Import.Floor, f.ends.Positions[0])
-	f.done = append(f.done, own)
+	own, err := s.lastInCommon(ctx, f.ends.Progress(), m.sequence-1)
+	f.done = max(own.sequence, inherited[0])
 	return f, err
 }
-
-// newest returns the sequence of the last complete letter.
-func (f *letterFence) newest() uint64 { return f.ends.Import.Floor + f.ends.Positions[0]>>timeBits }
 
 func (s *streamSession) letterStates(suffix string) *states {
 	return &states{client: s.client, name: s.states.name + suffix}
@@ -73,7 +66,7 @@ func (s *streamSession) loadLetters(ctx context.Context, suffix string, m *sourc
 
 // beginLetters replaces a flow of a letterFence by one that begins with a message.
 func (s *streamSession) beginLetters(ctx context.Context, suffix string, old *bridging.State, m *source) (bridging.State, error) {
-	next := bridging.Import{Stream: s.past.created.UnixNano(), Floor: m.sequence - 1, Unsure: s.past.last}
+	next := bridging.Import{Stream: s.past.created.UnixNano(), Floor: m.sequence - 1, FloorMilli: m.time.UnixMilli(), Unsure: s.past.last}
 	state, err := s.letterStates(suffix).store(ctx, s.dead.topic, old, bridging.Flow{Import: &next})
 	if err == nil && len(state.Positions) == 0 {
 		err = errReplaced(s.dead.topic)
@@ -90,6 +83,10 @@ func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Mess
 		}
 		letters.aliases = d.aliases
 	}
+	err = s.writer.flush(ctx) // the letter's position also covers the earlier messages
+	if err != nil {
+		return err
+	}
 	origin := fmt.Sprintf("message %d of stream %s", m.sequence, m.stream)
 	if s.fence == nil {
 		s.fence, err = s.openFence(ctx, m)
@@ -97,17 +94,12 @@ func (s *streamSession) giveUp(ctx context.Context, m *source, r *trunkline.Mess
 	if err != nil {
 		return s.dead.report(origin, cause, err)
 	}
-	wasInFlight := !m.again && m.sequence <= s.consumer.Delivered.Stream
-	if wasInFlight && covers(s.fence.done, m.sequence) {
+	if !m.again && m.sequence <= s.fence.done { // one that is read again may have had a record in place of a letter
 		return nil
 	}
 	letters.Unsure = s.fence.unsure
 	stored, err := s.past.contains(ctx, letters, m, r)
 	if err != nil || stored {
-		return err
-	}
-	err = s.writer.flush(ctx) // the letter's position also covers the earlier messages
-	if err != nil {
 		return err
 	}
 	parts, err := s.dead.prepare(ctx, r, origin, cause)
@@ -147,19 +139,20 @@ func (s *streamSession) advanceFence(ctx context.Context, b record.Batch, m *sou
 	if !s.states.offered {
 		return nil
 	}
-	state := &s.fence.parts
-	next := max(state.Positions[0]+1, min(m.sequence, sequence.PositionMax/2))
-	if isLast {
-		state = &s.fence.ends
-		if m.sequence <= s.fence.newest() || m.sequence-state.Import.Floor > distanceMax {
-			*state, err = s.beginLetters(ctx, endsFlow, state, m)
-		}
-		if err != nil {
-			return err
-		}
-		letters := destination{Import: *state.Import}
-		next = letters.positionOf(m.sequence, m.time.UnixMilli())
+	state, suffix := &s.fence.ends, endsFlow
+	at := stamp{m.sequence, m.time.UnixMilli()}
+	if !isLast || m.sequence <= s.fence.done {
+		state, suffix = &s.fence.parts, partsFlow
+		at.sequence = max(at.sequence, newestOf(state.Progress()).sequence+1)
 	}
+	if at.sequence <= newestOf(state.Progress()).sequence || at.sequence-state.Import.Floor > sequence.CountMax {
+		at.sequence = m.sequence
+		*state, err = s.beginLetters(ctx, suffix, state, m)
+	}
+	if err != nil {
+		return err
+	}
+	next := positionOf(at, state.Import.Floor)
 	sequence.SetPosition(b, state.Producer(), state.Positions[0], next)
 	state.Positions[0] = next
 	return nil

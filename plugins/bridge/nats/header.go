@@ -12,6 +12,7 @@ import (
 	natsgo "github.com/nats-io/nats.go"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -20,7 +21,7 @@ import (
 // Headers that a bridge adds.
 const (
 	// headerPath lists the bridges that a message has passed, and where it was before each: "BRIDGE/PLACE, …".
-	headerPath    = "Trunkline-Path"
+	headerPath    = bridging.PathHeader
 	headerSubject = jetstream.SubjectHeader
 	headerID      = jetstream.IDHeader
 )

@@ -126,7 +126,7 @@ func (p *past) note(d *destination, end *topicEnd, r *trunkline.Record) {
 	text, ok := strings.CutPrefix(placeOf(path, d.aliases...), p.stream+":")
 	n, err := strconv.ParseUint(text, 10, 64)
 	isLetter := d.plan == nil // its seal is that for another topic
-	if !ok || err != nil || n > d.Unsure || !isLetter && isCopy(r, path, d.appendTime) {
+	if !ok || err != nil || n > d.Unsure || !isLetter && isCopy(r, path) {
 		return
 	}
 	found := stamp{n, r.Timestamp.UnixMilli()}

@@ -121,7 +121,7 @@ func (s *streamSession) between(ctx context.Context, first, last uint64) iter.Se
 			return
 		}
 		defer func() { _ = s.stream.DeleteConsumer(ctx, c.CachedInfo().Name) }() // it ends by itself otherwise
-		size := uint64(resumeBatch)
+		size := min(resumeBatch, last-first+1)
 		if limit := c.CachedInfo().Config.MaxRequestBatch; limit > 0 {
 			size = min(size, uint64(limit))
 		}

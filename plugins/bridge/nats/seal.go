@@ -7,15 +7,15 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
-	"time"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 )
 
 // Programs copy headers from one message to the next, and such a path must not keep the new message from a bridge. So
 // the last hop of a path follows a seal, "BRIDGE/#DIGITS", which binds the path to its message. The hex digits are the
-// checksum of the value, and after an import also recordSum and the low bits of the timestamp. Earlier versions take
-// a seal for a hop.
+// checksum of the value, and after an import also recordSum and the record's address, which the leader fills in.
+// Earlier versions take a seal for a hop.
 const (
 	sealMark = "/#"
 	sumBytes = 8
@@ -55,8 +55,6 @@ func recordSum(topic string, key []byte, headers []trunkline.Header) uint32 {
 // corePlace ends the path of a core message. It may be sent as HPUB, which rewrites headers, so its seal covers none.
 const corePlace = "/core"
 
-func timeSum(t time.Time) uint32 { return uint32(t.UnixMilli()) }
-
 // appendSeal appends the seal of an exported message, which is also the beginning of that of a record.
 func appendSeal(dst []byte, self string, value []byte) []byte {
 	return appendSum(append(append(dst, self...), sealMark...), crc32.ChecksumIEEE(value))
@@ -72,7 +70,7 @@ func (r *recorder) seal(m *trunkline.Message, topic string) {
 	}
 	start := len(r.buf)
 	r.buf = appendSeal(append(r.buf, path.Value[:last]...), r.self, m.Value)
-	r.buf = appendSum(appendSum(r.buf, recordSum(topic, m.Key, headers)), timeSum(m.Timestamp))
+	r.buf = append(appendSum(r.buf, recordSum(topic, m.Key, headers)), bridging.Blank...)
 	r.buf = append(append(r.buf, ", "...), path.Value[last:]...)
 	path.Value = slices.Clip(r.buf[start:])
 }
@@ -81,7 +79,7 @@ func (r *recorder) seal(m *trunkline.Message, topic string) {
 func sealOf(path string) string {
 	before := path[:max(strings.LastIndex(path, ", "), 0)]
 	_, digits, _ := strings.Cut(before[strings.LastIndexByte(before, ' ')+1:], sealMark)
-	if len(digits) != sumBytes && len(digits) != 3*sumBytes {
+	if len(digits) != sumBytes && len(digits) != 2*sumBytes+len(bridging.Blank) {
 		return ""
 	}
 	return digits
@@ -102,9 +100,8 @@ func hasReturned(m *source, aliases ...string) bool {
 	return path != "" && slices.ContainsFunc(aliases, func(name string) bool { return hasPassed(path, name) })
 }
 
-// isCopy reports whether the seal in a record's path was made for another record. appendTime says that the server may
-// have replaced the timestamp.
-func isCopy(r *trunkline.Record, path string, appendTime bool) bool {
+// isCopy reports whether the seal in a record's path was made for another record.
+func isCopy(r *trunkline.Record, path string) bool {
 	digits := sealOf(path)
 	switch {
 	case digits == "":
@@ -118,5 +115,11 @@ func isCopy(r *trunkline.Record, path string, appendTime bool) bool {
 	if strings.HasSuffix(path, corePlace) {
 		headers = nil
 	}
-	return !isSum(digits[sumBytes:2*sumBytes], recordSum(r.Topic, r.Key, headers)) || !appendTime && !isSum(digits[2*sumBytes:], timeSum(r.Timestamp))
+	return !isSum(digits[sumBytes:2*sumBytes], recordSum(r.Topic, r.Key, headers)) || !isAddressOf(digits[2*sumBytes:], r)
+}
+
+// isAddressOf also accepts the blank that a leader of an earlier version leaves.
+func isAddressOf(digits string, r *trunkline.Record) bool {
+	var b [len(bridging.Blank)]byte
+	return digits == bridging.Blank || digits == string(bridging.AppendAddress(b[:0], r.Partition, r.Offset))
 }

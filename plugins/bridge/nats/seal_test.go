@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -20,18 +21,22 @@ func TestSealFitsOnlyItsRecord(t *testing.T) {
 	if placeOf(path, "house-1") != "S:7" || !hasPassed(path, "garden-1") {
 		t.Errorf("the path is %s", path)
 	}
+	filled := strings.Replace(path, bridging.Blank, string(bridging.AppendAddress(nil, 1, 5)), 1)
 	for _, c := range []struct {
-		name, topic, value string
-		time               time.Time
-		appendTime, want   bool
+		name, topic, value, path string
+		partition                trunkline.PartitionID
+		offset                   trunkline.Offset
+		want                     bool
 	}{
-		{"the record", "t", "v", at, false, false},
-		{"another value", "t", "w", at, false, true},
-		{"another topic", "u", "v", at, false, true},
-		{"another time", "t", "v", at.Add(time.Second), false, true},
-		{"the server's time", "t", "v", at.Add(time.Second), true, false},
+		{"the record", "t", "v", filled, 1, 5, false},
+		{"another value", "t", "w", filled, 1, 5, true},
+		{"another topic", "u", "v", filled, 1, 5, true},
+		{"another partition", "t", "v", filled, 0, 5, true},
+		{"another offset", "t", "v", filled, 1, 6, true},
+		{"a leader of an earlier version", "t", "v", path, 1, 5, false},
 	} {
-		if got := isCopy(&trunkline.Record{Topic: c.topic, Key: m.Key, Value: []byte(c.value), Timestamp: c.time}, path, c.appendTime); got != c.want {
+		r := &trunkline.Record{Topic: c.topic, Partition: c.partition, Offset: c.offset, Key: m.Key, Value: []byte(c.value)}
+		if got := isCopy(r, c.path); got != c.want {
 			t.Errorf("%s: got %v", c.name, got)
 		}
 	}

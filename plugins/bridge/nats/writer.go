@@ -68,7 +68,7 @@ type batch struct {
 	records  record.Builder
 	bytes    record.Batch // memory of records
 	slots    []int
-	position uint64 // after the batch
+	position sequence.Position // after the batch
 }
 
 // lane is a partition of a destination.
@@ -254,7 +254,7 @@ func (w *writer) distribute(records record.Batch, entries []entry) map[lane][]*b
 		}
 		b.records.Append(&r)
 		b.slots = append(b.slots, e.slot)
-		b.position = d.positionOf(e.sequence, r.Timestamp)
+		b.position = positionOf(stamp{e.sequence, r.Timestamp}, d.Floor)
 	}
 	return lanes
 }

@@ -74,19 +74,31 @@ func changedFlows(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, err
 		next.Import.Restored = false
 	default:
 		next.Import = new(*c.Import)
-		next.Import.Producer = sequence.NewImportID(rand.Uint64())
-		next.Import.Initial = nil
+		next.Import.Producer = newImportID(flows)
 	}
 	if i >= 0 {
 		flows[i] = next
 	} else {
 		flows = append(flows, next)
 	}
+	if next.Import != nil && next.Producer() != old.Producer() && exceedsRoom(flows, c.Owner) {
+		next.Import.Initial = nil // the bridge then searches the records
+	}
 	continuesImport := old.Import != nil && next.Import != nil
 	if !continuesImport && exceedsRoom(flows, c.Owner) {
 		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("topic %s has the state of too many imports and exports", meta.Name), "use another topic")
 	}
 	return flows, nil
+}
+
+// newImportID returns a producer id that none of the flows has.
+func newImportID(flows []bridging.Flow) int64 {
+	for {
+		id := sequence.NewImportID(rand.Uint64())
+		if !slices.ContainsFunc(flows, func(f bridging.Flow) bool { return f.Producer() == id }) {
+			return id
+		}
+	}
 }
 
 // exceedsRoom reports whether flows exceed a limit that applies to an owner.
@@ -108,8 +120,8 @@ func exceedsRoom(flows []bridging.Flow, owner string) bool {
 }
 
 // ImportPositions returns the committed positions of an import, by partition.
-func (t *Topic) ImportPositions(ctx context.Context, producer int64) ([]uint64, error) {
-	positions := make([]uint64, t.Meta.Partitions)
+func (t *Topic) ImportPositions(ctx context.Context, producer int64) ([]sequence.Position, error) {
+	positions := make([]sequence.Position, t.Meta.Partitions)
 	var tasks errgroup.Group
 	tasks.SetLimit(refreshAtOnce)
 	for id := range positions {
@@ -157,11 +169,11 @@ func restoredBridging(from *backup.Topic) bridging.Topic {
 		if f.Import != nil {
 			f.Import = new(*f.Import)
 			f.Import.Restored = true
-			f.Import.Initial = make([]uint64, len(from.Logs))
+			f.Import.Initial = make([]sequence.Position, len(from.Logs))
 			for id, l := range from.Logs {
 				f.Import.Initial[id] = l.Imports[f.Import.Producer]
 			}
-			f.Import.Producer = sequence.NewImportID(rand.Uint64()) // this fences the sessions from before the restore
+			f.Import.Producer = newImportID(slices.Concat(from.Bridging.Flows, state.Flows)) // this fences the sessions from before the restore
 		}
 		state.Flows = append(state.Flows, f)
 	}

@@ -60,7 +60,7 @@ func progressOfOthers(ctx context.Context, t *broker.Topic, own bridging.Flow) (
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, bridging.Progress{Floor: f.Import.Floor, Positions: positions})
+		all = append(all, bridging.Progress{Floor: f.Import.Floor, FloorMilli: f.Import.FloorMilli, Positions: positions})
 	}
 	return all, nil
 }

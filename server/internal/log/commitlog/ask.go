@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -50,7 +51,7 @@ type Reply struct {
 	Offset record.Offset  `json:"offset,omitempty"`
 	Record *record.Record `json:"record,omitempty"` // nil: there is no such message
 
-	Positions map[int64]uint64 `json:"positions,omitempty"` // by producer id
+	Positions map[int64]sequence.Position `json:"positions,omitempty"` // by producer id
 }
 
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.

@@ -10,8 +10,10 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
@@ -201,7 +203,7 @@ func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error 
 	// The deadline applies to the wait for a plugin, if the log has to roll, and not to the disk.
 	ctx := &Deadline{Parent: context.Background(), Limit: p.opt.PublishTimeout}
 	defer ctx.Cancel()
-	out := g.setOffsets(g.base, epoch, p.set.Load().AppendTime)
+	out := g.setOffsets(p.Name.ID, g.base, epoch, p.set.Load().AppendTime)
 	out.Written = r.written
 	begin := time.Now()
 	err := r.append(ctx, out, dedup.Written)
@@ -238,7 +240,7 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 
 // setOffsets completes the batches of g. It sets the offsets from base on, the leader epoch and, if appendTime is true,
 // the current time.
-func (g *writeGroup) setOffsets(base record.Offset, epoch record.Epoch, appendTime bool) logdir.Group {
+func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch record.Epoch, appendTime bool) logdir.Group {
 	if !g.whole {
 		g.buf = g.batch.Finish(base, epoch)
 	}
@@ -247,6 +249,9 @@ func (g *writeGroup) setOffsets(base record.Offset, epoch record.Epoch, appendTi
 	now := time.Now().UnixMilli()
 	for b := range g.batches {
 		b.SetBase(out.Next)
+		if b.Epoch() != record.KeepOffsets { // a restore changes no record
+			bridging.FillBlanks(b, id)
+		}
 		b.SetEpoch(epoch)
 		if appendTime {
 			b.SetAppendTime(now)

@@ -22,7 +22,7 @@ func (p *Partition) newTracker() *dedup.Tracker {
 		Name: p.Name, Timeout: p.opt.PublishTimeout, Logger: p.opt.Logger,
 		Window:  func() time.Duration { return p.set.Load().DuplicateWindow },
 		Watch:   p.watchWrite,
-		Imports: func() map[int64][]uint64 { return p.set.Load().Imports },
+		Imports: func() map[int64][]sequence.Position { return p.set.Load().Imports },
 	}
 	if p.opt.Durable == durableDisk { // other logs end with the process
 		o.Dir = p.opt.Snapshots

@@ -11,9 +11,9 @@ import (
 
 // admitImport decides about the batch of an import.
 func (p *Partition) admitImport(producers *sequence.Table, b record.Batch) sequence.Verdict {
-	initial, ok := p.set.Load().Imports[b.ProducerID()]
+	initial, ok := p.set.Load().Imports[sequence.ProducerOf(b)]
 	if !ok {
-		return sequence.Verdict{Err: UnknownImport(p.Name.Topic, b.ProducerID())}
+		return sequence.Verdict{Err: UnknownImport(p.Name.Topic, sequence.ProducerOf(b))}
 	}
 	return producers.AdmitImport(b, p.initialPosition(initial))
 }
@@ -23,9 +23,9 @@ func UnknownImport(topic string, producer int64) *errcode.Error {
 	return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d is none of your imports into topic %s", producer, topic), "BRIDGE STATE shows the present one")
 }
 
-func (p *Partition) initialPosition(byPartition []uint64) uint64 {
+func (p *Partition) initialPosition(byPartition []sequence.Position) sequence.Position {
 	if int(p.Name.ID) >= len(byPartition) {
-		return 0
+		return sequence.Position{}
 	}
 	return byPartition[p.Name.ID]
 }
@@ -62,7 +62,7 @@ func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
 	if err != nil {
 		return Reply{}, err
 	}
-	reply := Reply{Offset: l.End(), Positions: make(map[int64]uint64)}
+	reply := Reply{Offset: l.End(), Positions: make(map[int64]sequence.Position)}
 	for id, initial := range p.set.Load().Imports {
 		reply.Positions[id] = state.Producers.Position(id, p.initialPosition(initial))
 	}

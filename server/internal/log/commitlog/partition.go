@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -60,7 +61,7 @@ type Settings struct {
 	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
 	Limits *view.Rules
 	// Imports has the initial positions of the topic's imports, by producer id and partition. It is not changed.
-	Imports map[int64][]uint64
+	Imports map[int64][]sequence.Position
 	// HasStoredRemovals is set if every replica with records must have the file of its removals.
 	HasStoredRemovals bool
 	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.

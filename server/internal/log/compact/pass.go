@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 )
@@ -274,7 +275,7 @@ func (p *Pass) copyKept(ctx context.Context, g []Segment, keep rule, w io.Writer
 		} else if b, err = p.thinner.Thin(b, keep.keeps); err != nil {
 			return err
 		}
-		oldest, remembered := p.Producers.Oldest[b.ProducerID()]
+		oldest, remembered := p.Producers.Oldest[sequence.ProducerOf(b)]
 		switch {
 		case b.ProducerID() >= 0 && b.BaseOffset() >= p.Producers.End, remembered && b.BaseOffset() >= oldest:
 			// After a restart, the sequence numbers are taken from these headers.

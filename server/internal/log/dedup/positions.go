@@ -24,7 +24,7 @@ import (
 //
 //	0     4        8             16            24
 //	+-----+--------+-------------+-------------+----------+
-//	| crc | unused | producer id | base offset | position |
+//	| crc | count  | producer id | base offset | time     |
 //	+-----+--------+-------------+-------------+----------+
 //
 // The file is created early, padded with zeros, and overwritten in place. So a trim needs no free space. No entry spans
@@ -52,9 +52,10 @@ func encodeMarks(marks []sequence.Mark) []byte {
 	all := make([]byte, len(marks)*markBytes)
 	for i, m := range marks {
 		b := all[i*markBytes:][:markBytes]
+		be.PutUint32(b[4:], uint32(m.Position.Count))
 		be.PutUint64(b[8:], uint64(m.Producer))
 		be.PutUint64(b[16:], uint64(m.Base))
-		be.PutUint64(b[24:], m.Position)
+		be.PutUint64(b[24:], uint64(m.Position.Milli))
 		be.PutUint32(b, checksum(b))
 	}
 	return all
@@ -64,7 +65,8 @@ func encodeMarks(marks []sequence.Mark) []byte {
 func decodeMarks(b []byte) (marks []sequence.Mark) {
 	for be := binary.BigEndian; len(b) >= markBytes; b = b[markBytes:] {
 		if be.Uint32(b) == checksum(b[:markBytes]) {
-			marks = append(marks, sequence.Mark{Producer: int64(be.Uint64(b[8:])), Base: record.Offset(be.Uint64(b[16:])), Position: be.Uint64(b[24:])})
+			position := sequence.Position{Count: uint64(be.Uint32(b[4:])), Milli: int64(be.Uint64(b[24:]))}
+			marks = append(marks, sequence.Mark{Producer: int64(be.Uint64(b[8:])), Base: record.Offset(be.Uint64(b[16:])), Position: position})
 		}
 	}
 	return marks

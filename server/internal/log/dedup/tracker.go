@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -22,7 +23,7 @@ type Options struct {
 	// Watch runs a write of a snapshot or of ids, and returns its error. May be nil.
 	Watch func(write func() error) error
 	// Imports returns a map with the producer ids of the topic's imports. May be nil.
-	Imports func() map[int64][]uint64
+	Imports func() map[int64][]sequence.Position
 }
 
 // Tracker keeps the State of one replica up to date. It rebuilds the state in the background when it is first needed,

@@ -29,7 +29,7 @@ func importRequest(producer int64, from, to uint64) string {
 	builder.Reset(nil)
 	builder.Append(&record.Record{Timestamp: time.Now().UnixMilli(), Key: []byte("k"), Value: []byte("imported")})
 	b := builder.Finish(0, -1)
-	sequence.SetPosition(b, producer, from, to)
+	sequence.SetPosition(b, producer, sequence.Position{Count: from}, sequence.Position{Count: to, Milli: 1800000000123})
 	return fmt.Sprintf("PRODUCE t/0 %d\r\n%s\r\n", len(b), b)
 }
 
@@ -41,11 +41,11 @@ func TestLeaderAcceptsOnlyTheBatchThatContinuesAnImport(t *testing.T) {
 		other := c.Others(leader)[0]
 		id := beginImport(t, other)
 		scenario.Pipeline(t, other, "0 PRODUCER_FENCED PRODUCER_FENCED 1",
-			importRequest(id, 0, 3), importRequest(id, 0, 4), importRequest(id, 5, 6), importRequest(id, 3, 1<<40))
+			importRequest(id, 0, 3), importRequest(id, 0, 4), importRequest(id, 5, 6), importRequest(id, 3, 1<<28))
 		leader.Kill()
-		scenario.AwaitAnswer(t, other, "BRIDGE STATE t f", fmt.Sprintf(`"positions":[%d]`, 1<<40))
+		scenario.AwaitAnswer(t, other, "BRIDGE STATE t f", fmt.Sprintf(`"positions":[{"n":%d,"ms":1800000000123}]`, 1<<28))
 		next := beginImport(t, other)
-		scenario.Pipeline(t, other, "PRODUCER_FENCED 2", importRequest(id, 1<<40, 1<<41), importRequest(next, 0, 1))
+		scenario.Pipeline(t, other, "PRODUCER_FENCED 2", importRequest(id, 1<<28, 1<<29), importRequest(next, 0, 1))
 	})
 }
 
@@ -65,7 +65,7 @@ func TestImportPositionOutlastsItsRecordsInAMovedReplica(t *testing.T) {
 			sim.LoseAllUnsynced(c)
 			testcluster.PowerLoss(to)
 			to.Start()
-			scenario.AwaitAnswer(t, from, "BRIDGE STATE t f", `"positions":[7]`)
+			scenario.AwaitAnswer(t, from, "BRIDGE STATE t f", `"positions":[{"n":7,"ms":1800000000123}]`)
 		})
 	}
 }
@@ -80,7 +80,7 @@ func TestImportPositionOutlastsATrimOnAFullDisk(t *testing.T) {
 		b.Kill()
 		free()
 		b.Start()
-		scenario.AwaitAnswer(t, b, "BRIDGE STATE t f", `"positions":[7]`)
+		scenario.AwaitAnswer(t, b, "BRIDGE STATE t f", `"positions":[{"n":7,"ms":1800000000123}]`)
 	})
 }
 
@@ -92,6 +92,6 @@ func TestImportResumesWithoutTheMetadataStore(t *testing.T) {
 		<-time.After(2 * c.Options.Session)
 		scenario.Ask(t, c.Follower, strings.TrimSuffix(importRequest(id, 0, 7), "\r\n"), "+OK")
 		scenario.AwaitAnswer(t, c.Follower, "BRIDGE RESTORED f", `"topics":[]`)
-		scenario.AwaitAnswer(t, c.Follower, "BRIDGE STATE t f", `"positions":[7]`)
+		scenario.AwaitAnswer(t, c.Follower, "BRIDGE STATE t f", `"positions":[{"n":7,"ms":1800000000123}]`)
 	})
 }

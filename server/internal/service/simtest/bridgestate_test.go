@@ -22,7 +22,7 @@ func TestUserThatIsAddedAgainBeginsItsOwnImport(t *testing.T) {
 			wantAnswer(t, root, "USER ADD anna password=x", "anna")
 			wantAnswer(t, root, "ACL ADD anna produce topic:t", "")
 			anna := loggedIn(t, b, "anna x")
-			wantAnswer(t, anna, begin, `"positions":[0]`)
+			wantAnswer(t, anna, begin, `"positions":[{}]`)
 			wantAnswer(t, anna, begin, "PRODUCER_FENCED")
 			wantAnswer(t, root, "USER DELETE anna", "+OK")
 		}

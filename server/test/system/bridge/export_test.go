@@ -115,6 +115,28 @@ func TestExportCopiesARecordWithTheHeadersOfAnImportedOne(t *testing.T) {
 	wantStream(t, out, "reply", "0", "0")
 }
 
+func TestExportCopiesAnExactCopyOfAnImportedRecord(t *testing.T) {
+	t.Parallel()
+	h := prepare(t, "", `import: [{stream: IN, to: t.stream}, {subject: "core.*", to: "t.{1}"}]
+export: [{topic: "t.*", subject: "out.{topic}", jetstream: true}]`)
+	h.stream("IN", "in")
+	c := h.run()
+	h.command(c, "TOPIC CREATE t.batch timestamps=append", "TOPIC CREATE t.single partitions=3 partitioner=jump")
+	harness.Eventually(t, "the bridge has subscribed", func() bool {
+		b, err := c.BridgeInfo(t.Context(), "house")
+		return err == nil && len(b.Flows) == 3 && b.Flows[1].State == "running"
+	})
+	for name, subject := range map[string]string{"stream": "in", "batch": "core.batch", "single": "core.single"} {
+		out := h.stream(name, "out.t."+name)
+		for _, value := range []string{"0", "1", "2"} {
+			scenario.Must(t, h.js.Conn().Publish(subject, []byte(value)))
+		}
+		r := h.read(c, "t."+name, 3)[2]
+		store(t, c, r.Topic, &trunkline.Message{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Headers: r.Headers})
+		wantStream(t, out, "2")
+	}
+}
+
 func TestExportRepeatsAnEarlierIDOnlyIfAnotherBridgeHasUsedIt(t *testing.T) {
 	t.Parallel()
 	h := prepare(t, "", "import: [{subject: unused, to: t}]")

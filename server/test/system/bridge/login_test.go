@@ -25,7 +25,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	natsbridge "github.com/trunkline-mq/trunkline/plugins/bridge/nats"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 	"github.com/trunkline-mq/trunkline/server/test/harness/scenario"
 )
@@ -200,7 +199,7 @@ func TestBridgeOfARestrictedUserKeepsItsPositionToItself(t *testing.T) {
 	scenario.Must(t, err)
 	stored, err := root.Command(t.Context(), "BACKUP READ "+info.ID+" 0 2", nil)
 	scenario.Must(t, err)
-	sequence.SetPosition(stored, record.Batch(stored).ProducerID(), 3, 100)
+	sequence.SetPosition(stored, sequence.ProducerOf(stored), sequence.Position{Count: 3}, sequence.Position{Count: 100})
 	_, err = root.Command(t.Context(), "PRODUCE t/0", stored)
 	if !errors.Is(err, errcode.Of(errcode.ProducerFenced)) {
 		t.Errorf("the batch of another user gets %v", err)

@@ -87,11 +87,12 @@ func TestImportReportsWhatAWorkQueueLacksAfterARestore(t *testing.T) {
 
 func TestImportCopiesSequencesThatARestoredStreamUsesAgain(t *testing.T) {
 	t.Parallel()
-	t.Run("without the records", func(t *testing.T) { testRestoredStream(t, true) })
-	t.Run("without the message at the position", func(t *testing.T) { testRestoredStream(t, false) })
+	t.Run("without the records", func(t *testing.T) { testRestoredStream(t, true, false) })
+	t.Run("without the message at the position", func(t *testing.T) { testRestoredStream(t, false, true) })
+	t.Run("without both", func(t *testing.T) { testRestoredStream(t, true, true) })
 }
 
-func testRestoredStream(t *testing.T, trimmed bool) {
+func testRestoredStream(t *testing.T, trimmed, deleted bool) {
 	t.Parallel()
 	h := prepare(t, "", "import: [{stream: S, to: t}]")
 	s := h.stream("S", "in")
@@ -113,7 +114,7 @@ func testRestoredStream(t *testing.T, trimmed bool) {
 		return err == nil
 	})
 	h.publish("in", 3, 5)
-	if !trimmed {
+	if deleted {
 		h.publish("in", -1, 0)
 		scenario.Must(t, s.DeleteMsg(t.Context(), 3))
 	}
@@ -124,14 +125,18 @@ func testRestoredStream(t *testing.T, trimmed bool) {
 
 func TestImportRepeatsNoTrimmedMessageOfARestoredStream(t *testing.T) {
 	t.Parallel()
-	h := prepare(t, "", "import: [{stream: S, to: t}]")
+	h := prepare(t, "", "import: [{subject: unused, to: other}]")
+	h.command(h.run(), "TOPIC CREATE t partitions=3") // two stay without a position
+	h.trunkline.Term()
+	h.configure("import: [{stream: S, to: t, key: k}]")
 	s := h.stream("S", "in.*")
 	h.publish("in.a", 0, 2)
 	h.publish("in.b", 2, 3)
 	saved := testcluster.Backup(t, h.nats.Dir())
 	h.publish("in.c", 3, 5)
-	h.read(h.run(), "t", 5)
-	h.command(h.dial(), "TOPIC TRIM t/0@2")
+	h.trunkline.Restart()
+	used := h.read(h.dial(), "t", 5)[0].Partition
+	h.command(h.dial(), "TOPIC TRIM t/"+strconv.Itoa(int(used))+"@5")
 	h.trunkline.Term()
 	h.nats.Kill()
 	testcluster.Restore(t, h.nats.Dir(), saved)
@@ -142,7 +147,7 @@ func TestImportRepeatsNoTrimmedMessageOfARestoredStream(t *testing.T) {
 	})
 	h.publish("in.c", 5, 8)
 	h.trunkline.Restart()
-	h.wantNumbers(h.dial(), "t", 2, 8)
+	h.wantNumbers(h.dial(), "t", 5, 8)
 }
 
 func TestImportFollowsAJumpOfTheSequenceWithACalledPartitioner(t *testing.T) {

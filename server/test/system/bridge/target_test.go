@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -117,17 +118,23 @@ func TestImportKeepsOnlySubjectsThatItsUserMayPublishTo(t *testing.T) {
 
 func TestImportRepeatsNoRemovedMessageAsAnotherUser(t *testing.T) {
 	t.Parallel()
-	h := prepare(t, "", "")
-	s := h.stream("S", "in")
-	h.publish("in", 0, 3)
-	root, _ := h.runSecured(t)
-	in := bridge.Import{Stream: "S", To: "t", Consumer: "c"}
-	first := h.importAs(t, "root", in)
-	h.wantNumbers(root, "t", 0, 3)
-	scenario.Must(t, first.Close())
-	scenario.Must(t, s.DeleteConsumer(t.Context(), "c")) // with its acknowledgements
-	h.command(root, "TOPIC TRIM t/0@3")
-	h.publish("in", 3, 5)
-	h.importAs(t, "u", in)
-	h.wantNumbers(root, "t", 3, 5)
+	for name, row := range map[string]struct{ subject, topic string }{"records": {"in.t", "t"}, "dead letters": {"in.__t", "bridge.alone.failed"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := prepare(t, "", "")
+			s := h.stream("S", "in.*")
+			root, _ := h.runSecured(t)
+			h.command(root, "ACL ADD u produce,consume topic:bridge.alone.failed")
+			for i, user := range []string{"root", "root", "u", "root"} {
+				next := 3*i + 3
+				h.publish(row.subject, next-3, next)
+				b := h.importAs(t, user, bridge.Import{Stream: "S", Subject: "in.*", To: "{1}", Consumer: "c"})
+				h.wantNumbers(root, row.topic, next-3, next)
+				scenario.Must(t, b.Close())
+				scenario.Must(t, s.DeleteConsumer(t.Context(), "c")) // with its acknowledgements
+				scenario.Must(t, s.DeleteMsg(t.Context(), uint64(next)))
+				h.command(root, fmt.Sprintf("TOPIC TRIM %s/0@%d", row.topic, next))
+			}
+		})
+	}
 }

@@ -1,0 +1,71 @@
+package nats
+
+import (
+	"context"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/request/bridging"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+)
+
+// followRollback reports whether the stream has gone back from the positions of a destination. Then it changes next, so
+// that the new positions cover the messages that the stream has kept.
+func (s *streamSession) followRollback(ctx context.Context, d *destination, next *bridging.Import) (bool, error) {
+	after := s.settled.Load()
+	if d.Restored {
+		after = 0
+	}
+	if d.newest() <= after {
+		return false, nil
+	}
+	common, err := s.lastInCommon(ctx, d.state.Progress(), after)
+	if err != nil || common.sequence == d.newest() {
+		return false, err
+	}
+	if d.appendTime { // a search would take an old record for the new message with its sequence
+		next.Unsure = common.sequence
+	}
+	if common.sequence == 0 {
+		return true, nil
+	}
+	differs, err := s.differsFromRecord(ctx, d, common)
+	if err != nil || differs {
+		return true, err
+	}
+	next.Floor = max(next.Floor, after, min(common.sequence, d.oldest()))
+	if d.Placement != next.Placement || common.sequence <= next.Floor {
+		return true, nil
+	}
+	next.Initial = make([]sequence.Position, len(d.state.Positions))
+	for id, p := range d.state.Positions {
+		switch last := d.sequenceAt(p); {
+		case last > common.sequence:
+			next.Initial[id] = sequence.Position{Count: common.sequence - next.Floor, Milli: common.milli}
+		case last > next.Floor:
+			next.Initial[id] = sequence.Position{Count: last - next.Floor, Milli: p.Milli}
+		}
+	}
+	return true, nil
+}
+
+// differsFromRecord reports whether a destination has the sequence of a message only with another time. Then the clock
+// has gone back with the stream, and only the records show which messages are old.
+func (s *streamSession) differsFromRecord(ctx context.Context, d *destination, m stamp) (differs bool, _ error) {
+	if d.appendTime {
+		return false, nil
+	}
+	searched := *d
+	searched.Unsure = m.sequence
+	defer delete(s.past.topics, d.topic) // the next search has another Unsure
+	end, err := s.past.since(ctx, &searched, time.UnixMilli(m.milli))
+	if err != nil {
+		return false, err
+	}
+	for stored := range end.stored {
+		if stored == m {
+			return false, nil
+		}
+		differs = differs || stored.sequence == m.sequence
+	}
+	return differs, nil
+}
