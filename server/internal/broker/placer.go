@@ -5,11 +5,11 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/placement"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
 // placer chooses the brokers of new partitions.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/placement"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
 func TestPlacerAssignsNewPartitions(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // narrow is a store with the lowest limit, less the guard that package metacopy adds.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // IsReplicated reports whether the partition has or had several replicas. Otherwise its leader has never changed, and an

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/placement"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
 // View implements broker.Cluster.

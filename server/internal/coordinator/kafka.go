@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/classic"
 )
 
 // This file runs the members that use Kafka's protocol. They share the positions with those of package group, but a

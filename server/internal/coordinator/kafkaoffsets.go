@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/classic"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 

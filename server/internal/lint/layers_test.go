@@ -88,12 +88,10 @@ var layers = map[string][]string{
 	"internal/access":           {"protocol"},
 	"internal/backoff":          {},
 	"internal/buildinfo":        {},
-	"internal/classic":          {"protocol"},
 	"internal/group":            {"protocol"},
 	"internal/iolock":           {},
 	"internal/sequence":         {"protocol"},
 	"internal/msgid":            {"protocol"},
-	"internal/placement":        {},
 	"internal/patience":         {},
 	"internal/recordjson":       {"protocol"},
 	"internal/reopen":           {},
@@ -101,7 +99,6 @@ var layers = map[string][]string{
 	"internal/request/backup":   {"protocol"},
 	"internal/request/bridging": {"protocol"},
 	"internal/request/answer":   {"protocol"},
-	"internal/replica":          {"protocol"},
 	"internal/testcert":         {},
 	"internal/testenv":          {},
 	"internal/setting":          {"protocol"},
@@ -165,12 +162,12 @@ var layers = map[string][]string{
 // serverFolders are the folders of server/internal, from the top layer to the lowest. A package may import its own folder,
 // those after it, the contracts of plugins and the protocol.
 var serverFolders = []string{
-	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "peer", "live", "datadir", "transport", "budget", "taskset", "lint",
+	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classic", "peer", "live", "datadir", "transport", "budget", "taskset", "lint",
 }
 
 // frontMay is what front ends may import of the server. The packages after the service only have the types of its handles:
 // with them, nothing can be found by its name.
-var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor", "transport", "budget"}
+var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor", "replica", "classic", "transport", "budget"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {

@@ -3,9 +3,9 @@ package replication
 import (
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	report "github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // Behind lists the followers that lack records, in the partitions that this broker leads.

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // description describes an open replica. It is the answer to peer.KindReplica, whose body is a catalog.PartID. Both are

@@ -3,8 +3,8 @@ package replication
 import (
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // logOf describes a log whose records have these epochs.

@@ -3,7 +3,7 @@ package replication
 import (
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // A leader hands over if any write of its partition or of its data directory fails or hangs. It chooses a successor without

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // driver runs the replica of one incarnation on one open log. It implements commitlog.Driver.

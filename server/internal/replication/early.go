@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // suspects are the brokers whose processes seem to have died. See replica.Suspicion.

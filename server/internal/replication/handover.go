@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // resign ends the leadership of this broker at once, because its replica does not lead. If again is true, the broker

@@ -3,8 +3,8 @@ package replication
 import (
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // After a crash, a longer replica from outside the in-sync set may get the leadership. No deletion has waited for that

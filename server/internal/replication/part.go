@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // part is a replicated partition. The broker may have a replica of it, or only forward its requests.

@@ -3,8 +3,8 @@ package replication
 import (
 	"context"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // A follower stores the leader's log start when an answer brings it, and confirms that with its next request.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // Lag names the followers of a partition that are behind, although they are in the ISR. It cannot shrink below min.insync.

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/internal/placement"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
 const (

@@ -10,12 +10,12 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/placement"
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/placement"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // survey is the cluster at one time, and the changes that are planned for it. Only Balancer.survey does I/O.

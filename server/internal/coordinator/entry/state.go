@@ -5,10 +5,10 @@ import (
 	"maps"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/classic"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/classic"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 

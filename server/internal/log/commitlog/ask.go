@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -17,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/point"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // Question is a request about the messages of a stream with limits, which only the leader can answer. It travels as JSON.

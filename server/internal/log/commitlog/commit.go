@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/msgid"
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // buffers is shared by all partitions, so that idle ones hold no memory and busy ones get large buffers.

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // Errors of Partition.Own.

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // Refresh makes the high watermark include everything that was acknowledged before the call, at any broker. It asks the

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/replica"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
 // Replica connects the log of this broker with the state machine of package replica. It carries out the effects on the
