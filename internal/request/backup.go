@@ -5,12 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
-	"strconv"
-	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -28,50 +25,6 @@ type Backup struct {
 	From      record.Offset
 }
 
-// ParseBackup parses BACKUP.
-func ParseBackup(cmd *line.Command) (r Backup, err *errcode.Error) {
-	c := subcommand{verb: cmd.Verb}
-	for i, arg := range cmd.Args {
-		if i == 0 {
-			c.word = strings.ToUpper(Clip(string(arg)))
-		} else {
-			c.args = append(c.args, string(arg))
-		}
-	}
-	switch r.Word = c.word; r.Word {
-	case "LIST":
-		err = c.noArgs()
-	case "TOPICS":
-		if r.Cleaned = len(c.args) == 1 && c.args[0] == "cleaned"; !r.Cleaned {
-			err = c.noArgs()
-		}
-	case "LOG", "READ":
-		err = r.parseLog(c)
-	case "GROUP":
-		r.Group, err = c.name()
-	default:
-		err = c.unknown()
-	}
-	return r, err
-}
-
-func (r *Backup) parseLog(c subcommand) *errcode.Error {
-	usage, args := "<topic id> <partition> <offset>", c.args
-	if r.Word == "LOG" {
-		usage, args = "<topic id> <partition>", append(args, "0")
-	}
-	if len(args) != 3 {
-		return c.miscounted(usage)
-	}
-	id, badID := strconv.ParseUint(args[1], 10, 31)
-	from, badOffset := strconv.ParseUint(args[2], 10, 63)
-	if badID != nil || badOffset != nil {
-		return errcode.New(errcode.BadArgs, "a partition or an offset is no number", "use BACKUP "+r.Word+" "+usage)
-	}
-	r.TopicID, r.Partition, r.From = args[0], partition.ID(id), record.Offset(from)
-	return nil
-}
-
 // RestoreBytesMax limits the body of a RESTORE with its parts. The largest batch must fit.
 const RestoreBytesMax = record.BatchBytesMax + 1<<20
 
@@ -80,19 +33,6 @@ type Restore struct {
 	Word string
 	Held int // bytes of the body that PART has sent
 	Body []byte
-}
-
-// ParseRestore parses RESTORE.
-func ParseRestore(cmd *line.Command) (Restore, *errcode.Error) {
-	r := Restore{Word: strings.ToUpper(Clip(string(cmd.Args[0]))), Body: cmd.Payload}
-	held, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
-	if err != nil {
-		return r, badArgs(cmd.Verb, "%q is no number of bytes", Clip(string(cmd.Args[1])))
-	}
-	if r.Held = int(held); r.Held > RestoreBytesMax-len(r.Body) {
-		return r, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the body of RESTORE exceeds %d bytes", RestoreBytesMax), "restore fewer topics at a time")
-	}
-	return r, nil
 }
 
 // Decode parses a body that is JSON.

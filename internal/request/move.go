@@ -1,13 +1,10 @@
 package request
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/trunkline-mq/trunkline/protocol/address"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -43,53 +40,6 @@ type Move struct {
 type RestartCheck struct {
 	Broker       int32
 	AllowOffline bool // partitions that never have a copy to spare do not count
-}
-
-// moveUsage has the arguments of each request.
-var moveUsage = map[MoveAction]string{
-	ListMoves:       "[<broker>|<topic>/<partition>]",
-	CancelMoves:     "[<broker>|<topic>/<partition>] [dry_run=true]",
-	Rebalance:       "[dry_run=true]",
-	Drain:           "<broker> [fewer_racks=true] [dry_run=true]",
-	Undrain:         "<broker> [dry_run=true]",
-	MoveOne:         "<topic>/<partition> to=<broker>,… [dry_run=true]",
-	Remove:          "<broker> [dry_run=true]",
-	"RESTART-CHECK": "<broker> [allow_offline=true]",
-}
-
-// parseMove accepts the arguments that moveUsage names.
-func (c subcommand) parseMove() (any, *errcode.Error) {
-	r := Move{Action: MoveAction(c.word), Broker: AnyBroker}
-	usage, named, allowOffline := moveUsage[r.Action], false, false
-	flags := map[string]*bool{"dry_run": &r.DryRun, "fewer_racks": &r.FewerRacks, "allow_offline": &allowOffline}
-	for _, arg := range c.args {
-		key, value, isOption := strings.Cut(arg, "=")
-		ok := false
-		switch {
-		case isOption && flags[key] != nil && strings.Contains(usage, key+"="):
-			*flags[key], ok = value == "true", value == "true" || value == "false"
-		case isOption && key == "to" && r.Action == MoveOne:
-			r.To, ok = ParseBrokers(value)
-		case isOption || named:
-		case strings.Contains(arg, "/") && strings.Contains(usage, "<topic>"):
-			r.Topic, r.Partition, ok = address.CutPartition(arg)
-		case strings.Contains(usage, "<broker>") && r.Action != MoveOne:
-			ids, _ := ParseBrokers(arg)
-			if ok = len(ids) == 1; ok {
-				r.Broker = ids[0]
-			}
-		}
-		if named = named || !isOption; !ok {
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s does not take %q", c, Clip(arg)), "use "+c.String()+" "+usage)
-		}
-	}
-	if usage[0] == '<' && !named || r.Action == MoveOne && r.To == nil {
-		return nil, c.miscounted(usage)
-	}
-	if r.Action == "RESTART-CHECK" {
-		return RestartCheck{r.Broker, allowOffline}, nil
-	}
-	return r, nil
 }
 
 // ParseBrokers parses different ids of brokers, separated by commas.

@@ -1,7 +1,5 @@
-// Package request parses the arguments of the text protocol's verbs into typed requests, and checks record batches. The
-// server and tlfake share it, so that both refuse the same input with the same errors. It has no I/O.
-//
-// A request may refer to the memory of its command.
+// Package request has the requests of clients as types, whatever their protocol is. It checks their values and their
+// record batches. The server and tlfake share it. It has no I/O.
 package request
 
 import (
@@ -11,7 +9,6 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // Clip limits how much of a client's input is repeated in an error.
@@ -21,19 +18,6 @@ func Clip[T string | []byte](s T) T { return s[:min(len(s), 64)] }
 func UnknownTopic[T string | []byte](name T) *errcode.Error {
 	return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", Clip(name)),
 		"create it with TOPIC CREATE, or look with TOPIC LIST")
-}
-
-// badArgs returns an error that names the usage of a verb.
-func badArgs(verb line.Verb, format string, args ...any) *errcode.Error {
-	return errcode.New(errcode.BadArgs, fmt.Sprintf(format, args...), "use "+verb.Usage())
-}
-
-// Count checks that a command has from least to most arguments.
-func Count(cmd *line.Command, least, most int) *errcode.Error {
-	if n := len(cmd.Args); n < least || n > most {
-		return badArgs(cmd.Verb, "%s has %d arguments", cmd.Verb, n)
-	}
-	return nil
 }
 
 // ReadAddress parses an address to read from. If literal is true, the field is only a name.

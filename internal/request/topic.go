@@ -64,43 +64,6 @@ func (all Settings) Apply(set func(key, value string) *errcode.Error) *errcode.E
 	return nil
 }
 
-func (c subcommand) parseTopic() (any, *errcode.Error) {
-	switch c.word {
-	case "CREATE":
-		if len(c.args) == 0 {
-			return nil, errcode.New(errcode.BadArgs, "TOPIC CREATE names no topic", "use TOPIC CREATE <name> [partitions=N]")
-		}
-		return ParseCreateTopic(c.args[0], c.args[1:])
-	case "LIST":
-		return ListTopics{}, c.noArgs()
-	case "INFO":
-		name, err := c.name()
-		return TopicInfo{name}, err
-	case "ALTER":
-		if len(c.args) < 2 {
-			return nil, c.miscounted("<name> key=value…")
-		}
-		return ParseAlterTopic(c.args[0], c.args[1:])
-	case "TRIM":
-		const usage = "<topic>/<partition>@<position>"
-		if len(c.args) != 1 {
-			return nil, c.miscounted(usage)
-		}
-		to, err := ReadAddress([]byte(c.args[0]), false)
-		if err == nil && (to.Partition == partition.None || to.Position.Kind == address.None) {
-			err = errcode.New(errcode.BadAddress, "TOPIC TRIM names no partition or no position", "use TOPIC TRIM "+usage)
-		}
-		return TrimTopic{to}, err
-	case "COMPACT":
-		name, err := c.name()
-		return CompactTopic{name}, err
-	case "DELETE":
-		name, err := c.name()
-		return DeleteTopic{name}, err
-	}
-	return nil, c.unknown()
-}
-
 // ParseCreateTopic parses the settings of a new topic. Each is written as key=value.
 func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Error) {
 	r := CreateTopic{Name: name, Set: setting.Defaults()}

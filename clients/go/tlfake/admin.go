@@ -3,6 +3,7 @@ package tlfake
 import (
 	"encoding/json"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -11,7 +12,7 @@ import (
 
 // admin handles the verbs that show or change topics, groups, brokers and bridges.
 func (c *conn) admin(cmd *line.Command) {
-	r, err := request.ParseAdmin(cmd)
+	r, err := command.ParseAdmin(cmd)
 	var result any
 	if err == nil {
 		result, err = c.carryOut(r)

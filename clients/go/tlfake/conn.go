@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -39,7 +39,7 @@ type conn struct {
 	heard  atomic.Int64      // time of the last input, in milliseconds
 
 	// Guarded by the server's lock.
-	opt       request.Options
+	opt       command.Options
 	connected bool // a CONNECT was received
 	subs      map[string]*sub
 	groups    map[string]string // member ids in the groups that the connection has joined
@@ -59,7 +59,7 @@ type spread struct {
 func newConn(b *broker, s *Server, nc net.Conn) *conn {
 	return &conn{
 		server: s, broker: b, nc: nc, id: s.nextID, parser: line.NewParser(line.Limits{ControlLine: controlLine, Payload: s.opt.maxPayload}),
-		stop: make(chan struct{}), opt: request.DefaultOptions(), subs: make(map[string]*sub), chains: make(map[string]*chain),
+		stop: make(chan struct{}), opt: command.DefaultOptions(), subs: make(map[string]*sub), chains: make(map[string]*chain),
 		output: output{wake: make(chan struct{}, 1)},
 	}
 }
@@ -103,7 +103,7 @@ func (c *conn) greet() {
 		ServerID: "tlfake", ServerName: "tlfake", Host: host, Port: number, MaxPayload: c.server.opt.maxPayload, ClientID: c.id, ClientIP: peer, URLs: urls,
 		Trunkline: answer.Extension{Version: "tlfake", Broker: c.broker.id, Cluster: "tlfake"},
 	}
-	c.say(func(dst []byte) []byte { return answer.AppendInfo(dst, info) })
+	c.say(func(dst []byte) []byte { return command.AppendInfo(dst, info) })
 }
 
 // read handles commands until the connection ends. It returns the error that has ended it, or nil.
@@ -233,7 +233,7 @@ func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
 	if of := c.chainOf(cmd); of != nil {
 		of.broken = true
 	}
-	c.say(func(dst []byte) []byte { return answer.AppendRefusal(dst, &c.opt, cmd, e) })
+	c.say(func(dst []byte) []byte { return command.AppendRefusal(dst, &c.opt, cmd, e) })
 }
 
 // ok answers a NATS verb that has worked, if the connection is verbose.
@@ -244,7 +244,7 @@ func (c *conn) ok() {
 }
 
 func (c *conn) connect(cmd *line.Command) {
-	ask, err := request.ParseConnect(cmd.Args)
+	ask, err := command.ParseConnect(cmd.Args)
 	if err != nil {
 		c.fail(cmd, err)
 		return
@@ -257,7 +257,7 @@ func (c *conn) connect(cmd *line.Command) {
 }
 
 func (c *conn) help(cmd *line.Command) {
-	text, err := request.Help(cmd)
+	text, err := command.Help(cmd)
 	if err != nil {
 		c.fail(cmd, err)
 		return

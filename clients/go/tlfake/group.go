@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -159,7 +159,7 @@ func (g *consumers) step(e group.Event) error {
 			}
 		case group.Revoke:
 			if c := g.members[e.Member]; c != nil {
-				c.send(func(dst []byte) []byte { return answer.AppendRevoke(dst, g.name, e.Generation, e.Partitions) })
+				c.send(func(dst []byte) []byte { return command.AppendRevoke(dst, g.name, e.Generation, e.Partitions) })
 			}
 		case group.Fence:
 			g.drop(e.Member, e.Reason)
@@ -181,7 +181,7 @@ func (g *consumers) drop(id, reason string) {
 		s.leaveQueue(false) // its records go to other members
 		s.conn.endSub(string(s.sid))
 	} else if c := g.members[id]; c != nil {
-		c.send(func(dst []byte) []byte { return answer.AppendFence(dst, g.name, reason) })
+		c.send(func(dst []byte) []byte { return command.AppendFence(dst, g.name, reason) })
 		g.remove(id)
 	}
 }
@@ -203,7 +203,7 @@ func (c *conn) assign(g *consumers, e group.Assign) {
 			_, _ = g.state.Step(time.Now(), group.Trim{Position: e.Positions[i]})
 		}
 	}
-	c.send(func(dst []byte) []byte { return answer.AppendAssign(dst, g.name, e.Generation, e.Positions) })
+	c.send(func(dst []byte) []byte { return command.AppendAssign(dst, g.name, e.Generation, e.Positions) })
 }
 
 // leaveGroups ends the memberships of a connection that has ended.
@@ -247,7 +247,7 @@ func (s *Server) ensureGroupLocked(name string, set group.Settings) (g *consumer
 
 // join handles JOIN.
 func (c *conn) join(cmd *line.Command) (string, *errcode.Error) {
-	r, err := request.ParseJoin(cmd)
+	r, err := command.ParseJoin(cmd)
 	if err = cmp.Or(err, r.Check()); err != nil {
 		return "", err
 	}
@@ -293,7 +293,7 @@ func (c *conn) membership(name []byte) (*consumers, string, *errcode.Error) {
 
 // leave handles LEAVE.
 func (c *conn) leave(cmd *line.Command) (string, *errcode.Error) {
-	if err := request.Count(cmd, 1, 1); err != nil {
+	if err := command.Count(cmd, 1, 1); err != nil {
 		return "", err
 	}
 	g, id, err := c.membership(cmd.Args[0])
@@ -307,14 +307,14 @@ func (c *conn) leave(cmd *line.Command) (string, *errcode.Error) {
 
 // accept handles ACCEPT.
 func (c *conn) accept(cmd *line.Command) (string, *errcode.Error) {
-	if err := request.Count(cmd, 2, 2); err != nil {
+	if err := command.Count(cmd, 2, 2); err != nil {
 		return "", err
 	}
 	g, id, err := c.membership(cmd.Args[0])
 	if err != nil {
 		return "", err
 	}
-	generation, err := request.ParseGeneration(cmd.Args[1])
+	generation, err := command.ParseGeneration(cmd.Args[1])
 	if err == nil {
 		_ = g.step(group.Accept{Member: id, Generation: generation}) // cannot fail for a member
 	}
@@ -323,18 +323,18 @@ func (c *conn) accept(cmd *line.Command) (string, *errcode.Error) {
 
 // commit handles COMMIT.
 func (c *conn) commit(cmd *line.Command) (string, *errcode.Error) {
-	if err := request.Count(cmd, 3, math.MaxInt); err != nil {
+	if err := command.Count(cmd, 3, math.MaxInt); err != nil {
 		return "", err
 	}
 	g, id, err := c.membership(cmd.Args[0])
 	if err != nil {
 		return "", err
 	}
-	generation, err := request.ParseGeneration(cmd.Args[1])
+	generation, err := command.ParseGeneration(cmd.Args[1])
 	if err != nil {
 		return "", err
 	}
-	all, err := request.ParsePositions(cmd.Args[2:])
+	all, err := command.ParsePositions(cmd.Args[2:])
 	if err != nil {
 		return "", err
 	}

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -42,9 +42,9 @@ func (c *conn) acknowledge(l *log, o record.Offset) {
 }
 
 func (c *conn) publishRecord(cmd *line.Command) (_ *log, _ record.Offset, live bool, _ *errcode.Error) {
-	a, err := request.PublishAddress(cmd, c.opt.Literal)
-	reply := request.ReplyTo(cmd)
-	if err = cmp.Or(err, request.CheckReplyTo(reply, &c.opt)); err != nil {
+	a, err := command.PublishAddress(cmd, c.opt.Literal)
+	reply := command.ReplyTo(cmd)
+	if err = cmp.Or(err, command.CheckReplyTo(reply, &c.opt)); err != nil {
 		return nil, 0, false, err
 	}
 	if live, err = c.isLive(cmd, &a, reply); live || err != nil {
@@ -58,7 +58,7 @@ func (c *conn) publishRecord(cmd *line.Command) (_ *log, _ record.Offset, live b
 		r.Value = []byte{}
 	}
 	if cmd.Verb == line.HPub {
-		if err := request.ParseHeaders(cmd.Header, &a, &r, c.opt.Library); err != nil {
+		if err := command.ParseHeaders(cmd.Header, &a, &r, c.opt.Library); err != nil {
 			return nil, 0, false, err
 		}
 	}
@@ -179,8 +179,8 @@ func (c *conn) choose(t *topic, a *address.Address, r *record.Record, id msgid.I
 
 // publishLive answers a publish to a live subject and delivers the message.
 func (c *conn) publishLive(cmd *line.Command, subject, reply []byte) *errcode.Error {
-	if !request.IsSubject(subject) {
-		return request.ErrNoSubject
+	if !command.IsSubject(subject) {
+		return command.ErrNoSubject
 	}
 	c.ok() // the answer must be sent before messages that this publish delivers to the same connection
 	c.deliverLive(cmd, subject, reply)
@@ -204,7 +204,7 @@ func (c *conn) deliverLive(cmd *line.Command, subject, reply []byte) {
 				other.endSub(string(s.sid))
 			}
 			other.send(func(dst []byte) []byte {
-				f := answer.Framer{Opt: other.opt, SID: s.sid}
+				f := command.Framer{Opt: other.opt, SID: s.sid}
 				return f.AppendLive(dst, line.Head{Subject: subject, Reply: reply}, cmd.Header, cmd.Payload)
 			})
 		}
@@ -237,7 +237,7 @@ func (c *conn) chainOf(cmd *line.Command) *chain {
 	if cmd.Verb != line.Produce || len(cmd.Args) == 0 {
 		return nil
 	}
-	r, _ := request.ParseProduce(cmd) // a refused request belongs to its chain, too
+	r, _ := command.ParseProduce(cmd) // a refused request belongs to its chain, too
 	if r.Chain < 0 {
 		return nil
 	}
@@ -250,7 +250,7 @@ func (c *conn) chainOf(cmd *line.Command) *chain {
 }
 
 func (c *conn) produceBatches(cmd *line.Command) (_ *log, _ record.Offset, acked bool, _ *errcode.Error) {
-	r, err := request.ParseProduce(cmd)
+	r, err := command.ParseProduce(cmd)
 	if err != nil {
 		return nil, 0, false, err
 	}

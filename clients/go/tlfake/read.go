@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -26,12 +27,12 @@ type spot struct {
 
 // frame appends one record as MSG or HMSG.
 func (c *conn) frame(dst, sid []byte, at spot, r *record.Record) []byte {
-	f := answer.Framer{Opt: c.opt, SID: sid, Reply: at.reply}
-	return f.Append(dst, answer.Place{Topic: at.log.topic.name, Partition: at.log.id, Offset: at.offset}, r)
+	f := command.Framer{Opt: c.opt, SID: sid, Reply: at.reply}
+	return f.Append(dst, command.Place{Topic: at.log.topic.name, Partition: at.log.id, Offset: at.offset}, r)
 }
 
 func (c *conn) get(cmd *line.Command) (string, *errcode.Error) {
-	ask, err := request.ParseGet(cmd, c.opt.Literal)
+	ask, err := command.ParseGet(cmd, c.opt.Literal)
 	if err != nil {
 		return "", err
 	}
@@ -182,7 +183,7 @@ func (c *conn) subscribe(cmd *line.Command) {
 }
 
 func (c *conn) newSub(cmd *line.Command) (*sub, *errcode.Error) {
-	r, err := request.ParseSub(cmd, c.opt.Literal)
+	r, err := command.ParseSub(cmd, c.opt.Literal)
 	if err != nil {
 		return nil, err
 	}
@@ -309,7 +310,7 @@ func (c *conn) endSub(sid string) {
 }
 
 func (c *conn) unsubscribe(cmd *line.Command) {
-	r, err := request.ParseUnsub(cmd)
+	r, err := command.ParseUnsub(cmd)
 	if err == nil && r.Seen != nil { // after this error, clients end the connection, which releases their records
 		err = errcode.New(errcode.BadArgs, "this server does not offer seen=", "it is a fake one, for tests")
 	}
@@ -337,7 +338,7 @@ type poll struct {
 
 // fetch handles FETCH. It waits on a separate goroutine, so that the reader can receive the command that ends the wait.
 func (c *conn) fetch(cmd *line.Command) {
-	r, err := request.ParseFetch(cmd)
+	r, err := command.ParseFetch(cmd)
 	if err != nil {
 		c.fail(cmd, err)
 		return

@@ -1,12 +1,5 @@
 package answer
 
-import (
-	"encoding/json"
-	"runtime"
-
-	"github.com/trunkline-mq/trunkline/protocol/line"
-)
-
 // NATSLevel is the NATS server version that INFO reports. Client libraries use it to decide which features they may
 // use.
 const NATSLevel = "2.12.0"
@@ -45,11 +38,4 @@ type Extension struct {
 	Broker   int    `json:"broker"`
 	Cluster  string `json:"cluster"`
 	HTTP     string `json:"http,omitempty"` // address of the health endpoints
-}
-
-// AppendInfo encodes INFO. It sets the fields that are the same for all servers.
-func AppendInfo(dst []byte, info Info) []byte {
-	info.Version, info.Proto, info.Go, info.Headers, info.Trunkline.Protocol = NATSLevel, 1, runtime.Version(), true, Protocol
-	text, _ := json.Marshal(info) // cannot fail for fields of these types
-	return line.AppendEnd(append(append(dst, "INFO "...), text...))
 }

@@ -88,6 +88,7 @@ var layers = map[string][]string{
 	"internal/access":           {"protocol"},
 	"internal/backoff":          {},
 	"internal/buildinfo":        {},
+	"internal/command":          {"protocol"},
 	"internal/group":            {"protocol"},
 	"internal/iolock":           {},
 	"internal/sequence":         {"protocol"},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -20,7 +21,7 @@ func (c *conn) handleAdmin(cmd *line.Command) {
 	if cmd.Verb != line.Cluster && cmd.Verb != line.Plugin && cmd.Verb != line.Bridge && !c.box.WaitAnswered(c.stop) {
 		return
 	}
-	r, err := request.ParseAdmin(cmd)
+	r, err := command.ParseAdmin(cmd)
 	var result any
 	if err == nil {
 		result, err = c.srv.administer(c.ctx, caller{c.client, c.pub.message.NowMS, c.nc.LocalAddr().String()}, r)
@@ -36,7 +37,7 @@ type caller struct {
 	local  string // HOST:PORT at which it reaches the port for clients
 }
 
-// administer carries out a request of request.ParseAdmin. For the result, see reply.
+// administer carries out a request of command.ParseAdmin. For the result, see reply.
 func (s *Server) administer(ctx context.Context, by caller, r any) (any, *errcode.Error) {
 	client, now := by.client, by.nowMS
 	switch r := r.(type) {
@@ -132,7 +133,7 @@ func (s *Server) administer(ctx context.Context, by caller, r any) (any, *errcod
 	panic(fmt.Sprintf("request %T has no handler", r))
 }
 
-// onlyShows reports whether a request of request.ParseAdmin never changes anything.
+// onlyShows reports whether a request of command.ParseAdmin never changes anything.
 func onlyShows(r any) bool {
 	switch r.(type) {
 	case request.ListTopics, request.TopicInfo, request.Metadata, request.Offsets, request.ListGroups, request.GroupInfo, request.GroupLag, request.Committed,
@@ -162,7 +163,7 @@ func audit(client *service.Client, cmd *line.Command, r any, err *errcode.Error)
 
 // handleHelp answers HELP and HELP <verb>.
 func (c *conn) handleHelp(cmd *line.Command) {
-	text, err := request.Help(cmd)
+	text, err := command.Help(cmd)
 	if err != nil {
 		c.fail(cmd, err)
 		return

@@ -3,7 +3,7 @@ package text
 import (
 	"encoding/json"
 
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -11,7 +11,7 @@ import (
 
 // fail answers a command that was refused.
 func (c *conn) fail(cmd *line.Command, e *errcode.Error) {
-	c.box.Answer(func(dst []byte) []byte { return answer.AppendRefusal(dst, &c.opt, cmd, e) })
+	c.box.Answer(func(dst []byte) []byte { return command.AppendRefusal(dst, &c.opt, cmd, e) })
 }
 
 // ok answers a verb of NATS that succeeded. Without verbose there is no answer.

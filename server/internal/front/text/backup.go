@@ -1,7 +1,7 @@
 package text
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -11,7 +11,7 @@ func (c *conn) handleBackup(cmd *line.Command) {
 	if !c.box.WaitAnswered(c.stop) {
 		return
 	}
-	r, err := request.ParseBackup(cmd)
+	r, err := command.ParseBackup(cmd)
 	var result any
 	if err == nil {
 		result, err = c.client.Backup(c.ctx, r)
@@ -25,7 +25,7 @@ func (c *conn) handleBackup(cmd *line.Command) {
 
 // handleRestore carries out a step of a restore.
 func (c *conn) handleRestore(cmd *line.Command) {
-	r, err := request.ParseRestore(cmd)
+	r, err := command.ParseRestore(cmd)
 	var result any
 	if err == nil {
 		result, err = c.client.Restore(c.ctx, r)

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -19,7 +20,7 @@ import (
 // relayAttempts is how often Administer looks for the broker of a group. Each attempt waits through a failover.
 const relayAttempts = 3
 
-// Administer carries out a command of request.ParseAdmin for a client of another front end, as for a connection: at the
+// Administer carries out a command of command.ParseAdmin for a client of another front end, as for a connection: at the
 // broker that runs its group, and with a line in the audit log. local is where that client would reach the port for
 // clients. The result is the text after +OK, a type of package answer, or its JSON as a json.RawMessage.
 func (s *Server) Administer(ctx context.Context, client *service.Client, local string, words []string) (any, *errcode.Error) {
@@ -27,7 +28,7 @@ func (s *Server) Administer(ctx context.Context, client *service.Client, local s
 	if err != nil {
 		return nil, err
 	}
-	r, err := request.ParseAdmin(cmd)
+	r, err := command.ParseAdmin(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -83,6 +84,6 @@ func (v visitor) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
 }
 
 func (v visitor) Connect() []byte {
-	text, _ := json.Marshal(request.Connect{Relay: true, Address: v.client.Address(), RelayUser: v.client.User()}) // texts and numbers: this cannot fail
+	text, _ := json.Marshal(command.Connect{Relay: true, Address: v.client.Address(), RelayUser: v.client.User()}) // texts and numbers: this cannot fail
 	return text
 }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
@@ -29,7 +29,7 @@ type conn struct {
 	log    *slog.Logger
 	parser *line.Parser
 	box    *outbox.Outbox
-	opt    request.Options
+	opt    command.Options
 	pub    publisher
 
 	lifetime
@@ -68,7 +68,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
 		srv: s, nc: nc,
 		parser: line.NewParser(s.opt.Limits),
-		opt:    request.DefaultOptions(),
+		opt:    command.DefaultOptions(),
 	}
 	c.client, c.seen.id, c.seen.start = s.opt.Service.NewClient("", c), s.opt.Registry.NextID(), time.Now()
 	c.client.SetAddress(nc.RemoteAddr().String())

@@ -1,13 +1,13 @@
 package text
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 func (c *conn) handleConnect(cmd *line.Command) {
-	ask, err := request.ParseConnect(cmd.Args)
+	ask, err := command.ParseConnect(cmd.Args)
 	if other := c.checkSameUser(cmd); err == nil {
 		err = other
 	}

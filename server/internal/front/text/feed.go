@@ -3,7 +3,7 @@ package text
 import (
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/echo"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -63,8 +63,8 @@ func (f *feed) Deliver(cur *cursor.Cursor) bool {
 	}
 }
 
-func placeOf(p *commitlog.Partition, off record.Offset) answer.Place {
-	return answer.Place{Topic: p.Name.Topic, Partition: p.Name.ID, Offset: off}
+func placeOf(p *commitlog.Partition, off record.Offset) command.Place {
+	return command.Place{Topic: p.Name.Topic, Partition: p.Name.ID, Offset: off}
 }
 
 // send sends one record, or skips it if the feed hides it. It returns false if the subscription has ended.

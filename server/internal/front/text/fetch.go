@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -18,7 +18,7 @@ const fetchBytes, fetchItemBytes = 4 << 10, 256
 // handleFetch starts a FETCH. A separate goroutine answers it, so that the reader can receive the next command, which
 // ends a long poll.
 func (c *conn) handleFetch(cmd *line.Command) {
-	r, err := request.ParseFetch(cmd)
+	r, err := command.ParseFetch(cmd)
 	if err != nil {
 		c.fail(cmd, err)
 		return

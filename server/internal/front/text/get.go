@@ -1,8 +1,7 @@
 package text
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -24,7 +23,7 @@ func (c *conn) handleGet(cmd *line.Command) {
 }
 
 func (c *conn) get(cmd *line.Command) (next string, _ *errcode.Error) {
-	r, err := request.ParseGet(cmd, c.opt.Literal)
+	r, err := command.ParseGet(cmd, c.opt.Literal)
 	if err != nil {
 		return "", err
 	}
@@ -32,7 +31,7 @@ func (c *conn) get(cmd *line.Command) (next string, _ *errcode.Error) {
 	if err != nil {
 		return "", err
 	}
-	f := answer.Framer{Opt: c.opt, SID: getSID}
+	f := command.Framer{Opt: c.opt, SID: getSID}
 	for i := range cursors {
 		n, err := c.deliverSome(&f, &cursors[i], r.Count)
 		if err != nil {
@@ -49,7 +48,7 @@ func (c *conn) get(cmd *line.Command) (next string, _ *errcode.Error) {
 }
 
 // deliverSome sends up to count records below the current high watermark. It returns the number of sent records.
-func (c *conn) deliverSome(f *answer.Framer, cur *cursor.Cursor, count int) (int, *errcode.Error) {
+func (c *conn) deliverSome(f *command.Framer, cur *cursor.Cursor, count int) (int, *errcode.Error) {
 	end := cur.Partition().HighWatermark()
 	cur.Meter()
 	defer cur.Release()

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -32,7 +33,7 @@ func (c *conn) handleJoin(cmd *line.Command) {
 	if !c.box.WaitAnswered(c.stop) { // the events must follow the answer
 		return
 	}
-	r, err := request.ParseJoin(cmd)
+	r, err := command.ParseJoin(cmd)
 	name := r.Group
 	if old := c.groups.joined[name]; err == nil && old != nil && !old.HasMoved() {
 		err = errcode.New(errcode.BadArgs, "this connection has joined group "+name, "send LEAVE first, or join on another connection")
@@ -72,7 +73,7 @@ const clientNameMax = 200
 // membership returns the connection's membership in the group that a command names first. The command must have from
 // least to most arguments.
 func (c *conn) membership(cmd *line.Command, least, most int) (*service.Membership, *errcode.Error) {
-	if err := request.Count(cmd, least, most); err != nil {
+	if err := command.Count(cmd, least, most); err != nil {
 		return nil, err
 	}
 	name := cmd.Args[0]
@@ -100,7 +101,7 @@ func (c *conn) handleAccept(cmd *line.Command) {
 	m, err := c.membership(cmd, 2, 2)
 	generation := group.Generation(0)
 	if err == nil {
-		generation, err = request.ParseGeneration(cmd.Args[1])
+		generation, err = command.ParseGeneration(cmd.Args[1])
 	}
 	if err == nil {
 		err = m.Accept(generation)
@@ -115,10 +116,10 @@ func (c *conn) handleCommit(cmd *line.Command) {
 	var positions []group.Position
 	m, err := c.membership(cmd, 3, math.MaxInt)
 	if err == nil {
-		generation, err = request.ParseGeneration(cmd.Args[1])
+		generation, err = command.ParseGeneration(cmd.Args[1])
 	}
 	if err == nil {
-		positions, err = request.ParsePositions(cmd.Args[2:])
+		positions, err = command.ParsePositions(cmd.Args[2:])
 	}
 	if err != nil {
 		c.fail(cmd, err)
@@ -145,17 +146,17 @@ type member struct {
 
 // Assign implements service.Member.
 func (m member) Assign(name string, generation group.Generation, positions []group.Position) {
-	m.conn.box.Send(func(dst []byte) []byte { return answer.AppendAssign(dst, name, generation, positions) })
+	m.conn.box.Send(func(dst []byte) []byte { return command.AppendAssign(dst, name, generation, positions) })
 }
 
 // Revoke implements service.Member.
 func (m member) Revoke(name string, generation group.Generation, partitions []group.Partition) {
-	m.conn.box.Send(func(dst []byte) []byte { return answer.AppendRevoke(dst, name, generation, partitions) })
+	m.conn.box.Send(func(dst []byte) []byte { return command.AppendRevoke(dst, name, generation, partitions) })
 }
 
 // Fence implements service.Member.
 func (m member) Fence(name, reason string) {
-	m.conn.box.Send(func(dst []byte) []byte { return answer.AppendFence(dst, name, reason) })
+	m.conn.box.Send(func(dst []byte) []byte { return command.AppendFence(dst, name, reason) })
 }
 
 // Moved implements service.Member.

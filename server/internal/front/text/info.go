@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -67,7 +68,7 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	host, number := c.srv.reached(c.nc.LocalAddr().String())
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
 	offersTLS, requiresTLS := c.tlsOffer() != nil, c.srv.opt.TLS.IsRequired()
-	return answer.AppendInfo(dst, answer.Info{
+	return command.AppendInfo(dst, answer.Info{
 		ServerID: id.ServerID, ServerName: id.Name, Host: host, Port: number, MaxPayload: c.srv.opt.Limits.Payload, JetStream: true,
 		ClientID: c.seen.id, ClientIP: peer, URLs: urls, Connected: reason == connected, LameDuck: reason == leaving,
 		TLSRequired: offersTLS && requiresTLS, TLSAvailable: offersTLS && !requiresTLS,

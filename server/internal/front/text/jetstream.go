@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -51,7 +51,7 @@ func (c *conn) publishJetStream(cmd *line.Command, subject []byte) (taken bool, 
 	c.flushAcks()
 	if c.prepareRequest(cmd, route, subject) {
 		c.ok()
-		r := &jsapi.Request{Client: c.client, Subject: string(subject), Reply: request.ReplyTo(cmd), Payload: cmd.Payload, From: c.box}
+		r := &jsapi.Request{Client: c.client, Subject: string(subject), Reply: command.ReplyTo(cmd), Payload: cmd.Payload, From: c.box}
 		if s := &c.live.replies; jsapi.IsGet(subject) && !c.opt.Verbose {
 			s.message = live.Message{From: s, Batch: s.batch()}
 			r.Answer = &s.message
@@ -89,7 +89,7 @@ func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []by
 	name, creates := jsapi.GroupsOf(subject)
 	home, err := c.client.Locate(c.ctx, name, creates)
 	var at service.Remote
-	elsewhere, reply := false, request.ReplyTo(cmd)
+	elsewhere, reply := false, command.ReplyTo(cmd)
 	if home != nil {
 		if at, elsewhere, err = home.Elsewhere(c.ctx); (elsewhere || err != nil) && len(reply) > 0 && jsapi.IsNext(subject) {
 			c.groups.pulls.Note(subject, reply, home)
@@ -140,7 +140,7 @@ type heldAcks struct {
 
 // accepts reports whether a message is one more of these acknowledgements. h may be nil.
 func (h *heldAcks) accepts(cmd *line.Command, subject []byte) bool {
-	if h == nil || len(h.names) == 0 || !jsapi.IsPlainAck(request.ReplyTo(cmd), cmd.Payload) {
+	if h == nil || len(h.names) == 0 || !jsapi.IsPlainAck(command.ReplyTo(cmd), cmd.Payload) {
 		return false
 	}
 	numbers, ok := bytes.CutPrefix(subject, h.names)
@@ -181,7 +181,7 @@ func (c *conn) groupsAway(subject, reply []byte, err *errcode.Error) {
 // addAck handles a plain acknowledgement for the same group as the last one, which this broker runs. It returns false
 // for all others.
 func (c *conn) addAck(cmd *line.Command, route service.Route, subject []byte) bool {
-	if !jsapi.IsPlainAck(request.ReplyTo(cmd), cmd.Payload) {
+	if !jsapi.IsPlainAck(command.ReplyTo(cmd), cmd.Payload) {
 		return false
 	}
 	added, hasSubscribers := c.client.AddAck(subject)
@@ -197,7 +197,7 @@ func (c *conn) addAck(cmd *line.Command, route service.Route, subject []byte) bo
 // acknowledge handles a publish to the reply subject of a record that a group has delivered. It returns false if the
 // subject is another one. An acknowledgement with a reply subject is answered there when it is stored.
 func (c *conn) acknowledge(cmd *line.Command, route service.Route, subject []byte) (taken bool, _ *errcode.Error) {
-	reply := request.ReplyTo(cmd)
+	reply := command.ReplyTo(cmd)
 	c.flushAcks()
 	c.awaitAnswersBeforeNak(cmd)
 	a, next, err := c.srv.opt.JetStream.ParseAck(c.ctx, c.client, &jetstream.Message{Subject: subject, Reply: reply, Payload: cmd.Payload})

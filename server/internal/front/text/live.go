@@ -3,7 +3,7 @@ package text
 import (
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
@@ -97,9 +97,9 @@ func (s *livePublisher) SlowDown(r live.Receiver) { s.slow = r }
 // error.
 func (c *conn) publishLive(cmd *line.Command, route service.Route, subject []byte) *errcode.Error {
 	c.pub.run = nil
-	if !request.IsSubject(subject) {
+	if !command.IsSubject(subject) {
 		if !c.opt.Library {
-			return request.ErrNoSubject
+			return command.ErrNoSubject
 		}
 		if c.opt.Pedantic {
 			c.box.Answer(func(dst []byte) []byte { return line.AppendNATSErr(dst, natslib.InvalidPublishSubject) })
@@ -115,7 +115,7 @@ func (c *conn) publishLive(cmd *line.Command, route service.Route, subject []byt
 // liveMessage returns a publish as a message for subscribers. It is valid until the next call.
 func (c *conn) liveMessage(cmd *line.Command, subject []byte) *live.Message {
 	s := &c.live.livePublisher
-	s.message = live.Message{Subject: subject, Reply: request.ReplyTo(cmd), Header: cmd.Header, Payload: cmd.Payload, From: s, Batch: s.batch()}
+	s.message = live.Message{Subject: subject, Reply: command.ReplyTo(cmd), Header: cmd.Header, Payload: cmd.Payload, From: s, Batch: s.batch()}
 	return &s.message
 }
 

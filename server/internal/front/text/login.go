@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/service/gate"
@@ -123,7 +123,7 @@ func (c *conn) awaitLogin() error {
 // logIn begins the session of a client whose first command is cmd.
 func (c *conn) logIn(cmd *line.Command) error {
 	if cmd.Verb == line.Connect {
-		ask, err := request.ParseConnect(cmd.Args)
+		ask, err := command.ParseConnect(cmd.Args)
 		if err != nil && c.needsLogin() {
 			return errcode.New(errcode.NotAuthenticated, err.What, err.Hint)
 		}
@@ -145,9 +145,9 @@ func (c *conn) logIn(cmd *line.Command) error {
 func (c *conn) proof(cmd *line.Command) (p access.Proof) {
 	switch cmd.Verb {
 	case line.Connect:
-		p = request.ParseProof(cmd.Args)
+		p = command.ParseProof(cmd.Args)
 	case line.Auth:
-		p = request.ParseAuth(cmd)
+		p = command.ParseAuth(cmd)
 	}
 	if nc, ok := c.nc.(interface{ ConnectionState() tls.ConnectionState }); ok {
 		if chains := nc.ConnectionState().VerifiedChains; len(chains) > 0 {

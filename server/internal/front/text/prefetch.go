@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
@@ -189,7 +189,7 @@ func keyAhead(cmd *line.Command, literal bool) (topic, key []byte) {
 	if cmd.Err != nil {
 		return nil, nil
 	}
-	addr, err := request.PublishAddress(cmd, literal)
+	addr, err := command.PublishAddress(cmd, literal)
 	switch {
 	case err != nil:
 		return nil, nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -16,7 +17,7 @@ import (
 
 // handleProduce writes whole record batches to a partition.
 func (c *conn) handleProduce(cmd *line.Command) {
-	r, flaw := request.ParseProduce(cmd)
+	r, flaw := command.ParseProduce(cmd)
 	if r.IsPart || r.Held > 0 {
 		defer func() { c.box.SetParts(c.client.Held()) }()
 	}
@@ -38,7 +39,7 @@ func (c *conn) handleProduce(cmd *line.Command) {
 
 // handleLocate returns the partitions of keys.
 func (c *conn) handleLocate(cmd *line.Command) {
-	r, err := request.ParseLocate(cmd)
+	r, err := command.ParseLocate(cmd)
 	var found any
 	if err == nil {
 		found, err = c.client.LocateKeys(c.ctx, &r)

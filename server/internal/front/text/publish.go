@@ -3,7 +3,7 @@ package text
 import (
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
@@ -45,12 +45,12 @@ func (c *conn) handlePublish(cmd *line.Command) {
 }
 
 func (c *conn) publish(cmd *line.Command) *errcode.Error {
-	addr, err := request.PublishAddress(cmd, c.opt.Literal)
+	addr, err := command.PublishAddress(cmd, c.opt.Literal)
 	if err != nil {
 		return err
 	}
-	reply, isSend := request.ReplyTo(cmd), cmd.Verb == line.Send
-	if err := request.CheckReplyTo(reply, &c.opt); err != nil {
+	reply, isSend := command.ReplyTo(cmd), cmd.Verb == line.Send
+	if err := command.CheckReplyTo(reply, &c.opt); err != nil {
 		return err
 	}
 	if len(reply) > 0 {
@@ -109,7 +109,7 @@ func (c *conn) publishRecord(cmd *line.Command, route service.Route, addr *addre
 		rec.Value = []byte{}
 	}
 	if cmd.Verb == line.HPub && len(cmd.Header) > 0 { // some libraries send an empty header block for a message without headers
-		if err := request.ParseHeaders(cmd.Header, addr, rec, c.opt.Library); err != nil {
+		if err := command.ParseHeaders(cmd.Header, addr, rec, c.opt.Library); err != nil {
 			return service.Refusal(err)
 		}
 	}
@@ -134,7 +134,7 @@ const runRecordsMax = 4 << 10
 // answer. A record with a reply subject or with conditions is a run of its own.
 func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 	p := &c.pub
-	at := outbox.Request{Partition: to.Log, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: request.ReplyTo(cmd)}
+	at := outbox.Request{Partition: to.Log, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: command.ReplyTo(cmd)}
 	alone := len(at.Reply) > 0 || to.IsConditional()
 	if !alone && p.run != nil && p.runPart == to.Log && p.runReport == at.Report && p.runVerb == at.Verb && p.runRecords < runRecordsMax &&
 		to.Log.Extend(&p.message.Record, p.run) {

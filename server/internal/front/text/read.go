@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
@@ -54,7 +54,7 @@ func (c *conn) awaitConnect(refusal *errcode.Error) error {
 		case ok && c.isPeer(&cmd): // the limit is for clients
 			return nil
 		case ok && cmd.Verb == line.Connect:
-			if ask, err := request.ParseConnect(cmd.Args); err == nil {
+			if ask, err := command.ParseConnect(cmd.Args); err == nil {
 				c.opt = ask.Options()
 				c.seen.client.Store(&ask) // the end of a relay needs it
 			}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -99,7 +100,7 @@ func (c *conn) Dial(ctx context.Context, to relay.Target) (net.Conn, error) {
 
 // Connect implements relay.Owner.
 func (c *conn) Connect() []byte {
-	ask := request.Connect{}
+	ask := command.Connect{}
 	if known := c.seen.client.Load(); known != nil {
 		ask = *known
 	}

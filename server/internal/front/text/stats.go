@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/server/internal/front/registry"
 )
 
@@ -12,7 +12,7 @@ import (
 type seen struct {
 	id     uint64
 	start  time.Time
-	client atomic.Pointer[request.Connect] // the newest CONNECT; nil before the first
+	client atomic.Pointer[command.Connect] // the newest CONNECT; nil before the first
 	// Counts of the input, see Traffic. The reader updates them once per read from the socket.
 	messages, content, bytes atomic.Int64
 }

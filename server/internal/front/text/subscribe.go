@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -34,7 +34,7 @@ type subscription struct {
 	core  *service.Subscription
 	queue *queueMember // nil: no queue group
 	out   outbox.Stream
-	f     answer.Framer // its buffers are used with the outbox locked
+	f     command.Framer // its buffers are used with the outbox locked
 }
 
 // handleSub starts a subscription. Topics that exist are read from now on, or from the address's position; those that
@@ -78,14 +78,14 @@ func (c *conn) refuseSub(cmd *line.Command, limit int) {
 
 func (c *conn) newSubscription(cmd *line.Command) (_ *subscription, err *errcode.Error) {
 	s := &subscription{conn: c}
-	s.Sub, err = request.ParseSub(cmd, c.opt.Literal)
-	if err != nil && errors.Is(err, request.ErrBadSubject) && s.Queue == "" && !c.opt.Library && c.client.HasTopic(s.From.Topic) { // it has an empty token
+	s.Sub, err = command.ParseSub(cmd, c.opt.Literal)
+	if err != nil && errors.Is(err, command.ErrBadSubject) && s.Queue == "" && !c.opt.Library && c.client.HasTopic(s.From.Topic) { // it has an empty token
 		err = nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	s.out, s.f = c.box.NewStream(s), answer.Framer{Opt: c.opt, SID: s.SID}
+	s.out, s.f = c.box.NewStream(s), command.Framer{Opt: c.opt, SID: s.SID}
 	if s.Queue != "" {
 		s.queue = &queueMember{sub: s}
 		if c.opt.Relay {
@@ -175,7 +175,7 @@ func (l *subscriptions) endAll() {
 // immediately. Others first deliver the records published so far, so the answer to the client's next request comes after
 // these records. A NATS library relies on that when it drains a subscription with PING.
 func (c *conn) handleUnsub(cmd *line.Command) {
-	r, err := request.ParseUnsub(cmd)
+	r, err := command.ParseUnsub(cmd)
 	sub, _ := c.subs.find(r.SID)
 	if err == nil && r.Seen != nil && sub != nil && sub.queue != nil {
 		err = sub.queue.stop(r.Seen)

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/command"
 	"github.com/trunkline-mq/trunkline/internal/recordjson"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -107,7 +108,7 @@ func (l *Log) prepare(m Message) (address.Address, *service.Message, *errcode.Er
 	}
 	if block != nil {
 		block = fmt.Appendf(nil, "NATS/1.0\r\n%s\r\n", block)
-		err = request.ParseHeaders(block, &addr, &msg.Record, false)
+		err = command.ParseHeaders(block, &addr, &msg.Record, false)
 	}
 	if len(block)+len(m.Value) > l.PayloadMax {
 		err = l.TooLarge()

@@ -1,10 +1,9 @@
-package answer
+package command
 
 import (
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -15,7 +14,7 @@ import (
 
 // Framer encodes records and live messages as MSG and HMSG frames for one subscription or GET.
 type Framer struct {
-	Opt   request.Options
+	Opt   Options
 	SID   []byte
 	Reply []byte // for the acknowledgement of the next record; empty: none
 
@@ -58,7 +57,7 @@ func (f *Framer) AppendLive(dst []byte, head line.Head, header, payload []byte) 
 
 // AppendRefusal encodes the answer to a command that was refused. Without verbose, the verbs of NATS have no answers, so
 // the error is sent as -ERR ASYNC. NATS libraries get the error texts of NATS.
-func AppendRefusal(dst []byte, o *request.Options, cmd *line.Command, e *errcode.Error) []byte {
+func AppendRefusal(dst []byte, o *Options, cmd *line.Command, e *errcode.Error) []byte {
 	switch cmd.Verb {
 	case line.Pub, line.HPub, line.Sub, line.Unsub, line.Connect, line.Ping, line.Pong:
 		if o.Library && !o.Relay {

@@ -1,4 +1,4 @@
-package request
+package command
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -86,7 +87,7 @@ func FuzzBatches(f *testing.F) {
 		if size, err := record.SizeOf(payload); mend && err == nil && size <= len(payload) && size >= record.HeaderBytes {
 			binary.BigEndian.PutUint32(payload[17:], crc32.Checksum(payload[21:size], crc32.MakeTable(crc32.Castagnoli)))
 		}
-		n, fault := CheckBatches(payload, 1<<20)
+		n, fault := request.CheckBatches(payload, 1<<20)
 		if fault != nil {
 			wellTold(t, fault)
 			return

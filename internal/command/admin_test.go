@@ -1,10 +1,11 @@
-package request
+package command
 
 import (
 	"bytes"
 	"reflect"
 	"testing"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
@@ -16,15 +17,15 @@ func parse(text string) (any, *errcode.Error) {
 
 func TestParseAdminReturnsTypedRequests(t *testing.T) {
 	for text, want := range map[string]any{
-		"TOPIC list":                            ListTopics{},
-		"TOPIC ALTER a partitions=2 sync=never": AlterTopic{Name: "a", Partitions: 2, Settings: Settings{{"sync", "never"}}},
-		"COMMITTED g":                           Committed{Name: "g"},
-		"GROUP DELETE g topic=a":                DeletePositions{"g", "a"},
-		"GROUP DELETE g force=true":             DeleteGroup{"g", true},
-		"GROUP SEEK g from=h dry_run=true":      Seek{Name: "g", From: "h", DryRun: true},
-		"PLUGIN RELOAD Storage/filelog":         ReloadPlugin{Plugin{"storage", "filelog"}, AnyBroker},
-		"PLUGIN INFO storage/filelog broker=2":  PluginInfo{Plugin{"storage", "filelog"}, 2},
-		"PLUGIN LIST broker=0":                  ListPlugins{0},
+		"TOPIC list":                            request.ListTopics{},
+		"TOPIC ALTER a partitions=2 sync=never": request.AlterTopic{Name: "a", Partitions: 2, Settings: request.Settings{{Key: "sync", Value: "never"}}},
+		"COMMITTED g":                           request.Committed{Name: "g"},
+		"GROUP DELETE g topic=a":                request.DeletePositions{Name: "g", Topic: "a"},
+		"GROUP DELETE g force=true":             request.DeleteGroup{Name: "g", Force: true},
+		"GROUP SEEK g from=h dry_run=true":      request.Seek{Name: "g", From: "h", DryRun: true},
+		"PLUGIN RELOAD Storage/filelog":         request.ReloadPlugin{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: request.AnyBroker},
+		"PLUGIN INFO storage/filelog broker=2":  request.PluginInfo{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: 2},
+		"PLUGIN LIST broker=0":                  request.ListPlugins{Broker: 0},
 	} {
 		if got, err := parse(text); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %#v, %v", text, got, err)

@@ -1,4 +1,4 @@
-package request
+package command
 
 import (
 	"cmp"
@@ -7,40 +7,11 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
-
-// Requests that show or change brokers, plugins and bridges.
-type (
-	// ClusterInfo asks for the brokers, and for the partitions that lack replicas.
-	ClusterInfo struct{}
-	// ListClients asks for the connections of all brokers.
-	ListClients struct{}
-	// Elect gives a partition a leader that is not in sync.
-	Elect struct{ address.Election }
-	// Confirm lets retention continue after a recovery of the metadata.
-	Confirm struct{}
-	// ListPlugins asks for all plugins of a broker, which may be AnyBroker.
-	ListPlugins struct{ Broker int32 }
-	// PluginInfo asks for one of them.
-	PluginInfo struct {
-		Plugin
-		Broker int32
-	}
-	// ReloadPlugin replaces the process of a plugin.
-	ReloadPlugin PluginInfo
-	// ListBridges asks for all bridges.
-	ListBridges struct{}
-	// BridgeInfo asks for one bridge.
-	BridgeInfo struct{ Name string }
-)
-
-// Plugin names a plugin.
-type Plugin struct{ Kind, Name string }
-
-func (p Plugin) String() string { return p.Kind + "/" + p.Name }
 
 // ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, USER, ACL, CLUSTER, PLUGIN and BRIDGE. It returns one of
 // the requests in admin.go, bridge.go, move.go, topic.go, group.go and user.go.
@@ -51,20 +22,20 @@ func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
 	}
 	switch cmd.Verb {
 	case line.Metadata:
-		return Metadata{args}, nil
+		return request.Metadata{Topics: args}, nil
 	case line.Offsets:
 		if err := Count(cmd, 1, 1); err != nil {
 			return nil, err
 		}
-		at, err := ReadAddress(cmd.Args[0], false)
-		return Offsets{at}, err
+		at, err := request.ReadAddress(cmd.Args[0], false)
+		return request.Offsets{At: at}, err
 	case line.Committed:
 		args = append(args, "", "")
-		return Committed{GroupName(args[0], false), args[1]}, Count(cmd, 1, 2)
+		return request.Committed{Name: request.GroupName(args[0], false), Topic: args[1]}, Count(cmd, 1, 2)
 	}
 	c := subcommand{verb: cmd.Verb}
 	if len(args) > 0 {
-		c.word, c.args = strings.ToUpper(Clip(args[0])), args[1:]
+		c.word, c.args = strings.ToUpper(request.Clip(args[0])), args[1:]
 	}
 	switch cmd.Verb {
 	case line.Topic:
@@ -117,62 +88,62 @@ func (c subcommand) name() (string, *errcode.Error) {
 func (c subcommand) parseServer() (any, *errcode.Error) {
 	switch c.String() {
 	case "CLUSTER INFO":
-		return ClusterInfo{}, c.noArgs()
+		return request.ClusterInfo{}, c.noArgs()
 	case "CLUSTER CLIENTS":
-		return ListClients{}, c.noArgs()
+		return request.ListClients{}, c.noArgs()
 	case "CLUSTER ELECT":
 		e, err := address.ParseElection(c.args)
-		return Elect{e}, err
+		return request.Elect{Election: e}, err
 	case "CLUSTER CONFIRM":
-		return Confirm{}, c.noArgs()
+		return request.Confirm{}, c.noArgs()
 	case "CLUSTER MOVES", "CLUSTER CANCEL", "CLUSTER REBALANCE", "CLUSTER DRAIN", "CLUSTER UNDRAIN", "CLUSTER MOVE", "CLUSTER REMOVE", "CLUSTER RESTART-CHECK":
 		return c.parseMove()
 	case "PLUGIN LIST":
 		broker, err := c.cutBroker()
-		return ListPlugins{broker}, cmp.Or(err, c.noArgs())
+		return request.ListPlugins{Broker: broker}, cmp.Or(err, c.noArgs())
 	case "PLUGIN INFO":
 		return c.plugin()
 	case "PLUGIN RELOAD":
 		p, err := c.plugin()
-		return ReloadPlugin(p), err
+		return request.ReloadPlugin(p), err
 	case "BRIDGE LIST":
-		return ListBridges{}, c.noArgs()
+		return request.ListBridges{}, c.noArgs()
 	case "BRIDGE STATE":
 		return c.parseFlowState()
 	case "BRIDGE STORE":
 		return c.parseStoreFlow()
 	case "BRIDGE RESTORED":
 		name, err := c.name()
-		return RestoredTopics{name}, err
+		return request.RestoredTopics{Name: name}, err
 	case "BRIDGE INFO":
 		name, err := c.name()
-		return BridgeInfo{name}, err
+		return request.BridgeInfo{Name: name}, err
 	}
 	return nil, c.unknown()
 }
 
 // plugin parses <kind>/<name> [broker=<id>].
-func (c subcommand) plugin() (PluginInfo, *errcode.Error) {
+func (c subcommand) plugin() (request.PluginInfo, *errcode.Error) {
 	broker, err := c.cutBroker()
 	if len(c.args) == 1 {
 		if kind, name, ok := strings.Cut(c.args[0], "/"); ok && kind != "" && name != "" {
-			return PluginInfo{Plugin{strings.ToLower(kind), name}, broker}, err
+			return request.PluginInfo{Plugin: request.Plugin{Kind: strings.ToLower(kind), Name: name}, Broker: broker}, err
 		}
 	}
-	return PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin", fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
+	return request.PluginInfo{}, errcode.New(errcode.BadArgs, c.String()+" names no plugin", fmt.Sprintf("use %s <kind>/<name>, as in %s partitioner/murmur2", c, c))
 }
 
 // cutBroker removes an argument broker=<id>. Without one it returns AnyBroker.
 func (c *subcommand) cutBroker() (int32, *errcode.Error) {
 	at := slices.IndexFunc(c.args, func(arg string) bool { return strings.HasPrefix(arg, "broker=") })
 	if at < 0 {
-		return AnyBroker, nil
+		return request.AnyBroker, nil
 	}
 	text := strings.TrimPrefix(c.args[at], "broker=")
 	c.args = slices.Delete(c.args, at, at+1)
 	id, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no id of a broker", Clip(text)), "CLUSTER INFO shows the brokers")
+		return request.AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no id of a broker", request.Clip(text)), "CLUSTER INFO shows the brokers")
 	}
 	return int32(id), nil
 }

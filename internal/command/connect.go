@@ -1,10 +1,11 @@
-package request
+package command
 
 import (
 	"encoding/json"
 	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/natslib"
 )
@@ -45,7 +46,7 @@ func ParseProof(args [][]byte) access.Proof {
 func ParseConnect(args [][]byte) (ask Connect, _ *errcode.Error) {
 	if len(args) > 0 {
 		if err := json.Unmarshal(args[0], &ask); err != nil {
-			return ask, errcode.New(errcode.BadJSON, "CONNECT's JSON cannot be read: "+JSONFault(err), `send CONNECT {} or CONNECT {"verbose":false}`)
+			return ask, errcode.New(errcode.BadJSON, "CONNECT's JSON cannot be read: "+request.JSONFault(err), `send CONNECT {} or CONNECT {"verbose":false}`)
 		}
 	}
 	switch {

@@ -1,0 +1,70 @@
+package command
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// ParseBackup parses BACKUP.
+func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
+	c := subcommand{verb: cmd.Verb}
+	for i, arg := range cmd.Args {
+		if i == 0 {
+			c.word = strings.ToUpper(request.Clip(string(arg)))
+		} else {
+			c.args = append(c.args, string(arg))
+		}
+	}
+	switch r.Word = c.word; r.Word {
+	case "LIST":
+		err = c.noArgs()
+	case "TOPICS":
+		if r.Cleaned = len(c.args) == 1 && c.args[0] == "cleaned"; !r.Cleaned {
+			err = c.noArgs()
+		}
+	case "LOG", "READ":
+		err = parseBackupLog(&r, c)
+	case "GROUP":
+		r.Group, err = c.name()
+	default:
+		err = c.unknown()
+	}
+	return r, err
+}
+
+func parseBackupLog(r *request.Backup, c subcommand) *errcode.Error {
+	usage, args := "<topic id> <partition> <offset>", c.args
+	if r.Word == "LOG" {
+		usage, args = "<topic id> <partition>", append(args, "0")
+	}
+	if len(args) != 3 {
+		return c.miscounted(usage)
+	}
+	id, badID := strconv.ParseUint(args[1], 10, 31)
+	from, badOffset := strconv.ParseUint(args[2], 10, 63)
+	if badID != nil || badOffset != nil {
+		return errcode.New(errcode.BadArgs, "a partition or an offset is no number", "use BACKUP "+r.Word+" "+usage)
+	}
+	r.TopicID, r.Partition, r.From = args[0], partition.ID(id), record.Offset(from)
+	return nil
+}
+
+// ParseRestore parses RESTORE.
+func ParseRestore(cmd *line.Command) (request.Restore, *errcode.Error) {
+	r := request.Restore{Word: strings.ToUpper(request.Clip(string(cmd.Args[0]))), Body: cmd.Payload}
+	held, err := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
+	if err != nil {
+		return r, badArgs(cmd.Verb, "%q is no number of bytes", request.Clip(string(cmd.Args[1])))
+	}
+	if r.Held = int(held); r.Held > request.RestoreBytesMax-len(r.Body) {
+		return r, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the body of RESTORE exceeds %d bytes", request.RestoreBytesMax), "restore fewer topics at a time")
+	}
+	return r, nil
+}

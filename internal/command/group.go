@@ -1,0 +1,105 @@
+package command
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+func (c subcommand) parseGroup() (any, *errcode.Error) {
+	if len(c.args) > 0 {
+		c.args[0] = request.GroupName(c.args[0], c.word == "CREATE")
+	}
+	switch c.word {
+	case "LIST":
+		return request.ListGroups{}, c.noArgs()
+	case "INFO":
+		name, err := c.name()
+		return request.GroupInfo{Name: name}, err
+	case "LAG":
+		name, err := c.name()
+		return request.GroupLag{Name: name}, err
+	case "CREATE", "ALTER":
+		return c.parseGroupSettings()
+	case "RESTORE":
+		return request.RestoreGroups{}, c.noArgs()
+	case "SEEK":
+		return parseSeek(c.args)
+	case "REDRIVE":
+		name, dryRun, err := c.nameAndOption("dry_run=true")
+		return request.Redrive{Name: name, DryRun: dryRun}, err
+	case "DELETE":
+		if len(c.args) == 2 && strings.HasPrefix(c.args[1], "topic=") {
+			return request.DeletePositions{Name: c.args[0], Topic: c.args[1][len("topic="):]}, nil
+		}
+		name, force, err := c.nameAndOption("force=true")
+		return request.DeleteGroup{Name: name, Force: force}, err
+	}
+	return nil, c.unknown()
+}
+
+// parseGroupSettings parses GROUP CREATE and ALTER.
+func (c subcommand) parseGroupSettings() (any, *errcode.Error) {
+	if len(c.args) == 0 || c.word == "ALTER" && len(c.args) == 1 {
+		return nil, c.miscounted("<name> key=value…")
+	}
+	var all request.Settings
+	for _, arg := range c.args[1:] {
+		key, value, ok := strings.Cut(arg, "=")
+		if !ok {
+			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no setting", request.Clip(arg)), "write key=value, such as start=latest")
+		}
+		all = append(all, request.Setting{Key: key, Value: value})
+	}
+	if c.word == "ALTER" {
+		return request.AlterGroup{Name: c.args[0], Settings: all}, nil
+	}
+	set := group.DefaultSettings()
+	err := all.Apply(set.Set)
+	return request.CreateGroup{Name: c.args[0], Set: set}, err
+}
+
+// nameAndOption parses a name that one option may follow.
+func (c subcommand) nameAndOption(option string) (name string, isSet bool, _ *errcode.Error) {
+	usage := "<name> [" + option + "]"
+	switch n := len(c.args); {
+	case n == 1 || n == 2 && c.args[1] == option:
+		return c.args[0], n == 2, nil
+	case n == 2:
+		return "", false, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is not known", request.Clip(c.args[1])), "use "+c.String()+" "+usage)
+	}
+	return "", false, c.miscounted(usage)
+}
+
+func parseSeek(args []string) (r request.Seek, _ *errcode.Error) {
+	const usage = "use GROUP SEEK <name> <topic>[/p]@<position>… [dry_run=true] [force=true], or from=<group> in place of addresses"
+	for i, arg := range args {
+		switch {
+		case i == 0:
+			r.Name = arg
+		case arg == "dry_run=true":
+			r.DryRun = true
+		case arg == "force=true":
+			r.Force = true
+		case strings.HasPrefix(arg, "from="):
+			r.From = group.FromTyped(arg[len("from="):])
+		default:
+			addr, err := request.ReadAddress([]byte(arg), false)
+			if err != nil {
+				return r, err
+			}
+			if addr.Position.Kind == address.None {
+				return r, errcode.New(errcode.BadAddress, fmt.Sprintf("%q has no position", request.Clip(arg)), usage)
+			}
+			r.To = append(r.To, addr)
+		}
+	}
+	if (r.From == "") == (len(r.To) == 0) {
+		return r, errcode.New(errcode.BadArgs, "GROUP SEEK needs addresses or from=<group>", usage)
+	}
+	return r, nil
+}

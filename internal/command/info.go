@@ -1,0 +1,16 @@
+package command
+
+import (
+	"encoding/json"
+	"runtime"
+
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/line"
+)
+
+// AppendInfo encodes INFO. It sets the fields that are the same for all servers.
+func AppendInfo(dst []byte, info answer.Info) []byte {
+	info.Version, info.Proto, info.Go, info.Headers, info.Trunkline.Protocol = answer.NATSLevel, 1, runtime.Version(), true, answer.Protocol
+	text, _ := json.Marshal(info) // cannot fail for fields of these types
+	return line.AppendEnd(append(append(dst, "INFO "...), text...))
+}
