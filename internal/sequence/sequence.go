@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -92,7 +91,7 @@ func GrantTo(user string, args [][]byte, random uint64) (string, *errcode.Error)
 			return fmt.Sprintf("%d %d", id, epoch+1), CheckOwner(user, int64(id))
 		}
 	}
-	return "", errcode.New(errcode.BadArgs, "PRODUCERID takes no argument, or a producer id and its epoch from 0 to 32767", "use "+line.ProducerID.Usage())
+	return "", errcode.New(errcode.BadArgs, "PRODUCERID takes no argument, or a producer id and its epoch from 0 to 32767", "use PRODUCERID [<id> <epoch>]")
 }
 
 // Validate checks the producer's fields in a batch from a client. alone is true if the request has no other batch.

@@ -1,7 +1,7 @@
 package jetstream
 
 import (
-	"github.com/trunkline-mq/trunkline/protocol/line"
+	"github.com/trunkline-mq/trunkline/protocol/internal/headerblock"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -17,9 +17,9 @@ func AppendPublished(dst []byte, topic string, r *record.Record) (subject, heade
 
 // AppendHeaders is AppendPublished for a record without a subject: SubjectHeader is an ordinary header there.
 func AppendHeaders(dst []byte, r *record.Record) []byte {
-	if !line.NeedsHeaders(r) {
+	if !headerblock.NeedsHeaders(r) {
 		return dst[:0]
 	}
-	header, _ := line.AppendHeaders(dst[:0], r, line.HeaderOptions{Library: true, Untrimmed: true})
+	header, _ := headerblock.AppendHeaders(dst[:0], r, headerblock.HeaderOptions{Library: true, Untrimmed: true})
 	return header
 }

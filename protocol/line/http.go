@@ -49,7 +49,7 @@ func isHTTPTarget(field []byte) bool {
 // of a request whose first one was not recognised.
 func isHTTPHeader(line []byte) bool {
 	name, after, found := bytes.Cut(line, []byte{':'})
-	return found && isToken(bytes.Trim(name, " \t")) && !bytes.HasPrefix(after, []byte("//"))
+	return found && IsHeaderName(bytes.Trim(name, " \t")) && !bytes.HasPrefix(after, []byte("//"))
 }
 
 func errHTTP(what string) error {

@@ -1,4 +1,4 @@
-package line
+package headerblock
 
 import (
 	"bytes"
@@ -9,9 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 
-// ParseLibraryHeaders is ParseHeaders for a block of a NATS library, which may use the names of a record's fields for something
-// else. A field that can be read is set; it is no error if one cannot. A header that AppendHeaders would not write again from
-// the fields is kept in r.Headers as well, for other libraries. With hasKey, r has its key already.
+// ParseLibraryHeaders implements line.ParseLibraryHeaders.
 func ParseLibraryHeaders(block []byte, r *record.Record, hasKey bool) error {
 	_, err := parseHeaders(block, r, HeaderFields{Key: hasKey}, true)
 	return err
