@@ -1,10 +1,10 @@
 package command
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -13,9 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, USER, ACL, CLUSTER, PLUGIN and BRIDGE. It returns one of
-// the requests in admin.go, bridge.go, move.go, topic.go, group.go and user.go.
-func ParseAdmin(cmd *line.Command) (any, *errcode.Error) {
+// ParseAdmin parses TOPIC, METADATA, OFFSETS, GROUP, COMMITTED, USER, ACL, CLUSTER, PLUGIN and BRIDGE.
+func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 	args := make([]string, len(cmd.Args))
 	for i, arg := range cmd.Args {
 		args[i] = string(arg)
@@ -85,7 +84,7 @@ func (c subcommand) name() (string, *errcode.Error) {
 }
 
 // parseServer parses CLUSTER, PLUGIN and BRIDGE.
-func (c subcommand) parseServer() (any, *errcode.Error) {
+func (c subcommand) parseServer() (request.Admin, *errcode.Error) {
 	switch c.String() {
 	case "CLUSTER INFO":
 		return request.ClusterInfo{}, c.noArgs()
@@ -105,7 +104,7 @@ func (c subcommand) parseServer() (any, *errcode.Error) {
 		return c.plugin()
 	case "PLUGIN RELOAD":
 		p, err := c.plugin()
-		return request.ReloadPlugin(p), err
+		return request.ReloadPlugin{Plugin: p.Plugin, Broker: p.Broker}, err
 	case "BRIDGE LIST":
 		return request.ListBridges{}, c.noArgs()
 	case "BRIDGE STATE":
@@ -141,9 +140,18 @@ func (c *subcommand) cutBroker() (int32, *errcode.Error) {
 	}
 	text := strings.TrimPrefix(c.args[at], "broker=")
 	c.args = slices.Delete(c.args, at, at+1)
-	id, err := strconv.ParseUint(text, 10, 31)
-	if err != nil {
-		return request.AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no id of a broker", request.Clip(text)), "CLUSTER INFO shows the brokers")
+	return request.ParseBroker(text)
+}
+
+// Redacted returns the text of a command without its passwords.
+func Redacted(cmd *line.Command) string {
+	words := []string{cmd.Verb.String()}
+	for _, arg := range cmd.Args {
+		password, isPassword := bytes.CutPrefix(arg, []byte("password="))
+		if isPassword && len(password) > 0 {
+			arg = []byte("password=(hidden)")
+		}
+		words = append(words, string(arg))
 	}
-	return int32(id), nil
+	return strings.Join(words, " ")
 }

@@ -3,6 +3,8 @@ package command
 import (
 	"bytes"
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -10,22 +12,21 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
-func parse(text string) (any, *errcode.Error) {
+func parse(text string) (request.Admin, *errcode.Error) {
 	words := bytes.Fields([]byte(text))
 	return ParseAdmin(&line.Command{Verb: line.Lookup(words[0]), Args: words[1:]})
 }
 
 func TestParseAdminReturnsTypedRequests(t *testing.T) {
 	for text, want := range map[string]any{
-		"TOPIC list":                            request.ListTopics{},
-		"TOPIC ALTER a partitions=2 sync=never": request.AlterTopic{Name: "a", Partitions: 2, Settings: request.Settings{{Key: "sync", Value: "never"}}},
-		"COMMITTED g":                           request.Committed{Name: "g"},
-		"GROUP DELETE g topic=a":                request.DeletePositions{Name: "g", Topic: "a"},
-		"GROUP DELETE g force=true":             request.DeleteGroup{Name: "g", Force: true},
-		"GROUP SEEK g from=h dry_run=true":      request.Seek{Name: "g", From: "h", DryRun: true},
-		"PLUGIN RELOAD Storage/filelog":         request.ReloadPlugin{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: request.AnyBroker},
-		"PLUGIN INFO storage/filelog broker=2":  request.PluginInfo{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: 2},
-		"PLUGIN LIST broker=0":                  request.ListPlugins{Broker: 0},
+		"TOPIC list":                           request.ListTopics{},
+		"COMMITTED g":                          request.Committed{Name: "g"},
+		"GROUP DELETE g topic=a":               request.DeletePositions{Name: "g", Topic: "a"},
+		"GROUP DELETE g force=true":            request.DeleteGroup{Name: "g", Force: true},
+		"GROUP SEEK g from=h dry_run=true":     request.Seek{Name: "g", From: "h", DryRun: true},
+		"PLUGIN RELOAD Storage/filelog":        request.ReloadPlugin{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: request.AnyBroker},
+		"PLUGIN INFO storage/filelog broker=2": request.PluginInfo{Plugin: request.Plugin{Kind: "storage", Name: "filelog"}, Broker: 2},
+		"PLUGIN LIST broker=0":                 request.ListPlugins{Broker: 0},
 	} {
 		if got, err := parse(text); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %#v, %v", text, got, err)
@@ -56,5 +57,29 @@ func TestParseAdminRefusesBadArguments(t *testing.T) {
 			t.Fatalf("%s: got %v, want %s", text, err, want)
 		}
 		wellTold(t, err)
+	}
+}
+
+func TestParseAdminSeparatesPartitionsFromSettings(t *testing.T) {
+	got, _ := parse("TOPIC ALTER a partitions=2 sync=never")
+	r := got.(request.AlterTopic)
+	if r.Partitions != 2 || !slices.Equal(r.Settings, request.Settings{{Key: "sync", Value: "never"}}) {
+		t.Errorf("got %+v", r)
+	}
+}
+
+// Another broker parses the words of a forwarded request.
+func TestWordsOfARequestAreItsCommand(t *testing.T) {
+	for _, text := range []string{
+		"TOPIC CREATE a partitions=2 sync=never", "TOPIC ALTER a partitions=3 accept_reorder=true", "TOPIC TRIM a/1@5", "TOPIC COMPACT a", "TOPIC DELETE a",
+		"GROUP LIST", "GROUP INFO g", "GROUP LAG g", "COMMITTED g", "COMMITTED g a", "GROUP CREATE g start=latest", "GROUP ALTER g start=latest",
+		"GROUP SEEK g a@1h b/2@-3 c@2026-01-02T03:04:05.006Z dry_run=true force=true", "GROUP SEEK g from=h", "GROUP REDRIVE g dry_run=true",
+		"GROUP DELETE g force=true", "GROUP DELETE g topic=a", "GROUP RESTORE",
+		"CLUSTER DRAIN 0 dry_run=true fewer_racks=true", "CLUSTER MOVE a/1 to=2,3", "CLUSTER REBALANCE",
+	} {
+		r, err := parse(text)
+		if got := strings.Join(request.Words(r), " "); err != nil || got != text {
+			t.Errorf("%s: got %q, %v", text, got, err)
+		}
 	}
 }

@@ -6,11 +6,10 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-func (c subcommand) parseGroup() (any, *errcode.Error) {
+func (c subcommand) parseGroup() (request.Admin, *errcode.Error) {
 	if len(c.args) > 0 {
 		c.args[0] = request.GroupName(c.args[0], c.word == "CREATE")
 	}
@@ -43,24 +42,14 @@ func (c subcommand) parseGroup() (any, *errcode.Error) {
 }
 
 // parseGroupSettings parses GROUP CREATE and ALTER.
-func (c subcommand) parseGroupSettings() (any, *errcode.Error) {
+func (c subcommand) parseGroupSettings() (request.Admin, *errcode.Error) {
 	if len(c.args) == 0 || c.word == "ALTER" && len(c.args) == 1 {
 		return nil, c.miscounted("<name> key=value…")
 	}
-	var all request.Settings
-	for _, arg := range c.args[1:] {
-		key, value, ok := strings.Cut(arg, "=")
-		if !ok {
-			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no setting", request.Clip(arg)), "write key=value, such as start=latest")
-		}
-		all = append(all, request.Setting{Key: key, Value: value})
-	}
 	if c.word == "ALTER" {
-		return request.AlterGroup{Name: c.args[0], Settings: all}, nil
+		return request.ParseAlterGroup(c.args[0], c.args[1:])
 	}
-	set := group.DefaultSettings()
-	err := all.Apply(set.Set)
-	return request.CreateGroup{Name: c.args[0], Set: set}, err
+	return request.ParseCreateGroup(c.args[0], c.args[1:])
 }
 
 // nameAndOption parses a name that one option may follow.
@@ -88,14 +77,9 @@ func parseSeek(args []string) (r request.Seek, _ *errcode.Error) {
 		case strings.HasPrefix(arg, "from="):
 			r.From = group.FromTyped(arg[len("from="):])
 		default:
-			addr, err := request.ReadAddress([]byte(arg), false)
-			if err != nil {
+			if err := r.AddAddresses([]string{arg}, usage); err != nil {
 				return r, err
 			}
-			if addr.Position.Kind == address.None {
-				return r, errcode.New(errcode.BadAddress, fmt.Sprintf("%q has no position", request.Clip(arg)), usage)
-			}
-			r.To = append(r.To, addr)
 		}
 	}
 	if (r.From == "") == (len(r.To) == 0) {

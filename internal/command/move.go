@@ -22,7 +22,7 @@ var moveUsage = map[request.MoveAction]string{
 }
 
 // parseMove accepts the arguments that moveUsage names.
-func (c subcommand) parseMove() (any, *errcode.Error) {
+func (c subcommand) parseMove() (request.Admin, *errcode.Error) {
 	r := request.Move{Action: request.MoveAction(c.word), Broker: request.AnyBroker}
 	usage, named, allowOffline := moveUsage[r.Action], false, false
 	flags := map[string]*bool{"dry_run": &r.DryRun, "fewer_racks": &r.FewerRacks, "allow_offline": &allowOffline}

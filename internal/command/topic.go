@@ -7,7 +7,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-func (c subcommand) parseTopic() (any, *errcode.Error) {
+func (c subcommand) parseTopic() (request.Admin, *errcode.Error) {
 	switch c.word {
 	case "CREATE":
 		if len(c.args) == 0 {

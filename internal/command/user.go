@@ -27,7 +27,7 @@ func ParseAuth(cmd *line.Command) access.Proof {
 	return access.Proof{Token: string(text)}
 }
 
-func (c subcommand) parseUser() (any, *errcode.Error) {
+func (c subcommand) parseUser() (request.Admin, *errcode.Error) {
 	switch c.word {
 	case "LIST":
 		return request.ListUsers{}, c.noArgs()
@@ -89,7 +89,7 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 // rateMin is the lowest quota in bytes per second. Below it, a client could not even keep its connection alive.
 const rateMin = 1 << 10
 
-func (c subcommand) parseACL() (any, *errcode.Error) {
+func (c subcommand) parseACL() (request.Admin, *errcode.Error) {
 	usage, deny := "<user> <action>[,<action>…] <resource> [deny=true]", false
 	switch c.word {
 	case "LIST":

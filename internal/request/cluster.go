@@ -1,32 +1,55 @@
 package request
 
 import (
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 )
 
 // Requests that show or change brokers, plugins and bridges.
 type (
 	// ClusterInfo asks for the brokers, and for the partitions that lack replicas.
-	ClusterInfo struct{}
+	ClusterInfo struct {
+		Returns[answer.Cluster]
+	}
 	// ListClients asks for the connections of all brokers.
-	ListClients struct{}
+	ListClients struct {
+		Returns[answer.Connections]
+	}
 	// Elect gives a partition a leader that is not in sync.
-	Elect struct{ address.Election }
+	Elect struct {
+		Returns[answer.Election]
+		address.Election
+	}
 	// Confirm lets retention continue after a recovery of the metadata.
-	Confirm struct{}
+	Confirm struct {
+		Returns[answer.Confirmation]
+	}
 	// ListPlugins asks for all plugins of a broker, which may be AnyBroker.
-	ListPlugins struct{ Broker int32 }
+	ListPlugins struct {
+		Returns[answer.Plugins]
+		Broker int32
+	}
 	// PluginInfo asks for one of them.
 	PluginInfo struct {
+		Returns[answer.Plugin]
 		Plugin
 		Broker int32
 	}
 	// ReloadPlugin replaces the process of a plugin.
-	ReloadPlugin PluginInfo
+	ReloadPlugin struct {
+		Returns[Name]
+		Plugin
+		Broker int32
+	}
 	// ListBridges asks for all bridges.
-	ListBridges struct{}
+	ListBridges struct {
+		Returns[answer.Bridges]
+	}
 	// BridgeInfo asks for one bridge.
-	BridgeInfo struct{ Name string }
+	BridgeInfo struct {
+		Returns[answer.Bridge]
+		Name string
+	}
 )
 
 // Plugin names a plugin.

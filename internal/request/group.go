@@ -1,48 +1,76 @@
 package request
 
 import (
+	"fmt"
+	"strings"
+
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Requests that show or change consumer groups.
 type (
 	// ListGroups asks for all groups.
-	ListGroups struct{}
+	ListGroups struct {
+		Returns[answer.Groups]
+	}
 	// GroupInfo asks for the settings and members of a group.
-	GroupInfo struct{ Name string }
+	GroupInfo struct {
+		Returns[answer.Group]
+		Name string
+	}
 	// GroupLag asks how far a group is behind.
-	GroupLag struct{ Name string }
+	GroupLag struct {
+		Returns[answer.Lag]
+		Name string
+	}
 	// Committed asks for the positions of a group, in one topic or else in all.
-	Committed struct{ Name, Topic string }
+	Committed struct {
+		Returns[answer.Positions]
+		Name, Topic string
+	}
 	// CreateGroup creates a group.
 	CreateGroup struct {
+		Returns[Name]
 		Name string
 		Set  group.Settings
+
+		written Settings // what has changed Set from the defaults
 	}
 	// AlterGroup changes the settings of a group.
 	AlterGroup struct {
+		Returns[Name]
 		Name     string
 		Settings Settings
 	}
 	// Redrive makes a group receive its dead letters again.
 	Redrive struct {
+		Returns[answer.Redriven]
 		Name   string
 		DryRun bool
 	}
 	// DeleteGroup deletes a group.
 	DeleteGroup struct {
+		Returns[Name]
 		Name  string
 		Force bool // although it has members
 	}
 	// DeletePositions deletes the positions of a group in one topic.
-	DeletePositions struct{ Name, Topic string }
+	DeletePositions struct {
+		Returns[Name]
+		Name, Topic string
+	}
 	// RestoreGroups replaces the unreadable state of all groups by its copy in the metadata.
-	RestoreGroups struct{}
+	RestoreGroups struct {
+		Returns[answer.Restored]
+	}
 )
 
 // Seek is a request to move positions of a group.
 type Seek struct {
+	Returns[answer.Moves]
 	Name   string
 	To     []address.Address // each with a position, and a partition or all of the topic
 	From   string            // a group whose positions are taken; empty: none
@@ -56,4 +84,43 @@ func GroupName(text string, creates bool) string {
 		return group.FromScript(text)
 	}
 	return group.FromTyped(text)
+}
+
+// ParseAlterGroup parses changes of a group. Each is written as key=value.
+func ParseAlterGroup(name string, settings []string) (AlterGroup, *errcode.Error) {
+	r := AlterGroup{Name: GroupName(name, false)}
+	for _, text := range settings {
+		key, value, ok := strings.Cut(text, "=")
+		if !ok {
+			return r, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no setting", Clip(text)), "write key=value, such as start=latest")
+		}
+		r.Settings = append(r.Settings, Setting{key, value})
+	}
+	return r, nil
+}
+
+// ParseCreateGroup parses the settings of a new group. Each is written as key=value.
+func ParseCreateGroup(name string, settings []string) (CreateGroup, *errcode.Error) {
+	changes, err := ParseAlterGroup(name, settings)
+	if err != nil {
+		return CreateGroup{}, err
+	}
+	r := CreateGroup{Name: GroupName(name, true), Set: group.DefaultSettings(), written: changes.Settings}
+	err = r.written.Apply(r.Set.Set)
+	return r, err
+}
+
+// AddAddresses parses addresses with positions, and adds them to To. hint says how to write one.
+func (r *Seek) AddAddresses(texts []string, hint string) *errcode.Error {
+	for _, text := range texts {
+		addr, err := ReadAddress([]byte(text), false)
+		if err != nil {
+			return err
+		}
+		if addr.Position.Kind == address.None {
+			return errcode.New(errcode.BadAddress, fmt.Sprintf("%q has no position", Clip(text)), hint)
+		}
+		r.To = append(r.To, addr)
+	}
+	return nil
 }

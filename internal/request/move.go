@@ -1,10 +1,13 @@
 package request
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
@@ -27,6 +30,7 @@ const AnyBroker int32 = -1
 
 // Move shows or changes the moves of replicas: those of one broker, of one partition, or all.
 type Move struct {
+	Returns[answer.ReplicaMoves]
 	Action     MoveAction
 	Broker     int32
 	Topic      string // empty: the request names no partition
@@ -38,6 +42,7 @@ type Move struct {
 
 // RestartCheck asks whether a broker may stop now.
 type RestartCheck struct {
+	Returns[answer.RestartCheck]
 	Broker       int32
 	AllowOffline bool // partitions that never have a copy to spare do not count
 }
@@ -52,4 +57,13 @@ func ParseBrokers(text string) (ids []int32, ok bool) {
 		ids = append(ids, int32(id))
 	}
 	return ids, true
+}
+
+// ParseBroker parses the id of a broker.
+func ParseBroker(text string) (int32, *errcode.Error) {
+	id, err := strconv.ParseUint(text, 10, 31)
+	if err != nil {
+		return AnyBroker, errcode.New(errcode.BadArgs, fmt.Sprintf("%q is no id of a broker", Clip(text)), "CLUSTER INFO shows the brokers")
+	}
+	return int32(id), nil
 }

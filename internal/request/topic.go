@@ -1,10 +1,12 @@
 package request
 
 import (
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -14,38 +16,67 @@ import (
 // Requests that show or change topics.
 type (
 	// ListTopics asks for all topics.
-	ListTopics struct{}
+	ListTopics struct {
+		Returns[answer.Topics]
+	}
 	// TopicInfo asks for one topic.
-	TopicInfo struct{ Name string }
+	TopicInfo struct {
+		Returns[answer.Topic]
+		Name string
+	}
 	// Metadata asks for the brokers, and for the partitions of the named topics or else of all.
-	Metadata struct{ Topics []string }
+	Metadata struct {
+		Returns[answer.Metadata]
+		Topics []string
+	}
 	// Offsets asks for the offsets of a position, by default the end.
-	Offsets struct{ At address.Address }
+	Offsets struct {
+		Returns[answer.Offsets]
+		At address.Address
+	}
 	// TrimTopic deletes the records of a partition before a position.
-	TrimTopic struct{ To address.Address }
+	TrimTopic struct {
+		Returns[address.Address]
+		To address.Address
+	}
 	// CompactTopic starts the cleaner for a topic.
-	CompactTopic struct{ Name string }
+	CompactTopic struct {
+		Returns[Name]
+		Name string
+	}
 	// DeleteTopic deletes a topic and its records.
-	DeleteTopic struct{ Name string }
+	DeleteTopic struct {
+		Returns[Name]
+		Name string
+		ID   string // that the topic must have; empty: any
+	}
 )
 
 // CreateTopic is a request to create a topic.
 type CreateTopic struct {
+	Returns[Name]
 	Name        string
 	Partitions  int32  // 0: the server's default
 	Partitioner string // empty: the default
 	Storage     string // empty: the default
 	Adopt       bool   // take over the directories of a Kafka topic
 	Set         setting.Topic
+	Stream      json.RawMessage // its configuration in JetStream's API; may be nil
+
+	written []string // the settings as the client has written them
 }
 
 // AlterTopic is a request to change a topic.
 type AlterTopic struct {
+	Returns[Name]
 	Name          string
 	Partitions    int32  // 0: no change
 	Partitioner   string // empty: no change
 	AcceptReorder bool   // keys may move to other partitions
 	Settings      Settings
+	Stream        json.RawMessage // replaces its configuration in JetStream's API; nil: no change
+
+	written []string // the changes as the client has written them
 }
 
 // Settings are changes of a topic or a group, in the order in which they apply.
@@ -66,7 +97,7 @@ func (all Settings) Apply(set func(key, value string) *errcode.Error) *errcode.E
 
 // ParseCreateTopic parses the settings of a new topic. Each is written as key=value.
 func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Error) {
-	r := CreateTopic{Name: name, Set: setting.Defaults()}
+	r := CreateTopic{Name: name, Set: setting.Defaults(), written: settings}
 	if err := address.ValidTopic(name); err != nil {
 		return r, errcode.From(err, errcode.BadName)
 	}
@@ -78,13 +109,16 @@ func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Err
 		case key == "partitions":
 			r.Partitions, err = partitionCount(value)
 		case key == "partitioner":
-			r.Partitioner, err = value, checkPlugin(key, value)
+			r.Partitioner = value
+			err = checkPlugin(key, value)
 		case key == "storage":
-			r.Storage, err = value, checkPlugin(key, value)
+			r.Storage = value
+			err = checkPlugin(key, value)
 		case key == "adopt":
 			r.Adopt, err = parseFlag(key, value)
 		default:
-			hasRetention, err = hasRetention || key == "retention.time", r.Set.Set(key, value)
+			hasRetention = hasRetention || key == "retention.time"
+			err = r.Set.Set(key, value)
 		}
 		if err != nil {
 			return r, err
@@ -98,7 +132,7 @@ func ParseCreateTopic(name string, settings []string) (CreateTopic, *errcode.Err
 
 // ParseAlterTopic parses changes of a topic. Each is written as key=value.
 func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error) {
-	r := AlterTopic{Name: name}
+	r := AlterTopic{Name: name, written: settings}
 	for _, text := range settings {
 		key, value, err := cutSetting(text)
 		switch {
@@ -106,7 +140,8 @@ func ParseAlterTopic(name string, settings []string) (AlterTopic, *errcode.Error
 		case key == "partitions":
 			r.Partitions, err = partitionCount(value)
 		case key == "partitioner":
-			r.Partitioner, err = value, checkPlugin(key, value)
+			r.Partitioner = value
+			err = checkPlugin(key, value)
 		case key == "accept_reorder":
 			r.AcceptReorder, err = parseFlag(key, value)
 		case key == "adopt" || key == "storage":

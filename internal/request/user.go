@@ -2,26 +2,40 @@ package request
 
 import (
 	"github.com/trunkline-mq/trunkline/internal/access"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 )
 
 // Requests that show or change users and their rules.
 type (
 	// ListUsers asks for all users.
-	ListUsers struct{}
+	ListUsers struct {
+		Returns[[]answer.User]
+	}
 	// UserInfo asks for one user. An empty name means the client's own.
-	UserInfo struct{ Name string }
+	UserInfo struct {
+		Returns[answer.User]
+		Name string
+	}
 	// DeleteUser deletes a user and its rules.
-	DeleteUser struct{ Name string }
+	DeleteUser struct {
+		Returns[Name]
+		Name string
+	}
 	// ListRules asks for the rules of a user. An empty name means all.
-	ListRules struct{ User string }
+	ListRules struct {
+		Returns[[]answer.Rule]
+		User string
+	}
 	// ChangeRules adds or deletes rules.
 	ChangeRules struct {
+		Returns[Name]
 		User   string
 		Rules  []access.Rule
 		Delete bool
 	}
 	// TestRule asks whether a user may do something.
 	TestRule struct {
+		Returns[answer.Decision]
 		User   string
 		Action access.Action
 		On     access.Resource
@@ -30,6 +44,7 @@ type (
 
 // PutUser adds a user, or changes one. nil leaves a field as it is, and an empty text removes a credential.
 type PutUser struct {
+	Returns[answer.User]
 	Name string
 	Add  bool
 

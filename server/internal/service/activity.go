@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -97,11 +98,8 @@ func (c *Client) describableActivity(a answer.Activity) answer.Activity {
 	return a
 }
 
-// Connections lists the clients of all brokers.
-func (c *Client) Connections(ctx context.Context) (answer.Connections, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return answer.Connections{}, err
-	}
+// listClients lists the clients of all brokers.
+func (c *Client) listClients(ctx context.Context, _ request.ListClients) (answer.Connections, *errcode.Error) {
 	lists, unanswered := survey[[]answer.Connection](ctx, c.svc, question{About: aboutConnections})
 	all := append(c.svc.opt.Connections(), slices.Concat(lists...)...)
 	slices.SortFunc(all, func(a, b answer.Connection) int {

@@ -52,7 +52,7 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 		return c.broker.BackupRead(ctx, r.TopicID, r.Partition, r.From)
 	}
 	list, err := c.backupList(ctx)
-	c.Audit("BACKUP LIST", cmp.Or(metadataError(err), &errcode.Error{}).Code)
+	c.audit("BACKUP LIST", metadataError(err))
 	return list, metadataError(err)
 }
 
@@ -191,7 +191,7 @@ func (c *Client) restoreGroup(ctx context.Context, r *request.Restore) (result b
 }
 
 func (c *Client) auditRestore(r *request.Restore, what string, fault *errcode.Error) {
-	c.Audit("RESTORE "+r.Word+" "+request.Clip(what), cmp.Or(fault, &errcode.Error{}).Code)
+	c.audit("RESTORE "+r.Word+" "+request.Clip(what), fault)
 }
 
 // restoredUsers parses the users of a backup, and applies the rules for a first user. Administrators with a login come

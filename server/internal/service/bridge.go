@@ -13,11 +13,11 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 
-// Bridges returns all bridges in the order of the configuration.
-func (c *Client) Bridges(ctx context.Context) (answer.Bridges, *errcode.Error) {
+// listBridges returns all bridges in the order of the configuration.
+func (c *Client) listBridges(ctx context.Context, _ request.ListBridges) (answer.Bridges, *errcode.Error) {
 	list := answer.Bridges{Bridges: []answer.Bridge{}}
-	if err := c.Authorize(Describe, Cluster()); err != nil || c.svc.opt.Bridges == nil {
-		return list, err
+	if c.svc.opt.Bridges == nil {
+		return list, nil
 	}
 	for _, b := range c.svc.opt.Bridges(ctx) {
 		list.Bridges = append(list.Bridges, describeBridge(b))
@@ -25,15 +25,14 @@ func (c *Client) Bridges(ctx context.Context) (answer.Bridges, *errcode.Error) {
 	return list, nil
 }
 
-// Bridge returns one bridge.
-func (c *Client) Bridge(ctx context.Context, name string) (answer.Bridge, *errcode.Error) {
-	list, err := c.Bridges(ctx)
+func (c *Client) bridgeInfo(ctx context.Context, r request.BridgeInfo) (answer.Bridge, *errcode.Error) {
+	list, err := c.listBridges(ctx, request.ListBridges{})
 	for _, b := range list.Bridges {
-		if b.Name == name {
+		if b.Name == r.Name {
 			return b, nil
 		}
 	}
-	return answer.Bridge{}, cmp.Or(err, errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(name)), "BRIDGE LIST shows what there is"))
+	return answer.Bridge{}, cmp.Or(err, errcode.New(errcode.UnknownBridge, fmt.Sprintf("there is no bridge %s", request.Clip(r.Name)), "BRIDGE LIST shows what there is"))
 }
 
 func describeBridge(b bridge.Status) answer.Bridge {

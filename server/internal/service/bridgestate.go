@@ -30,8 +30,8 @@ func translateFlowOwners(t *bridging.Topic, translate func(reference string) str
 	}
 }
 
-// FlowState returns what a topic keeps for an import or export of the client's user.
-func (c *Client) FlowState(ctx context.Context, r request.FlowState) (bridging.State, *errcode.Error) {
+// flowState returns what a topic keeps for an import or export of the client's user.
+func (c *Client) flowState(ctx context.Context, r request.FlowState) (bridging.State, *errcode.Error) {
 	t, fault := c.topic(Describe, r.Topic)
 	if fault != nil {
 		return bridging.State{}, fault
@@ -65,8 +65,8 @@ func progressOfOthers(ctx context.Context, t *broker.Topic, own bridging.Flow) (
 	return all, nil
 }
 
-// StoreFlow changes that state, and returns the new one.
-func (c *Client) StoreFlow(ctx context.Context, r request.StoreFlow) (bridging.State, *errcode.Error) {
+// storeFlow changes that state, and returns the new one.
+func (c *Client) storeFlow(ctx context.Context, r request.StoreFlow) (bridging.State, *errcode.Error) {
 	action := Produce
 	if r.Export != nil {
 		action = Consume
@@ -80,15 +80,15 @@ func (c *Client) StoreFlow(ctx context.Context, r request.StoreFlow) (bridging.S
 	if err != nil {
 		return bridging.State{}, metadataError(err)
 	}
-	return c.FlowState(ctx, request.FlowState{Topic: r.Topic, Name: r.Name})
+	return c.flowState(ctx, request.FlowState{Topic: r.Topic, Name: r.Name})
 }
 
-// RestoredTopics returns the topics that an import of the client's user has to complete after a restore.
-func (c *Client) RestoredTopics(name string) (bridging.Restored, *errcode.Error) {
+// restoredTopics returns the topics that an import of the client's user has to complete after a restore.
+func (c *Client) restoredTopics(_ context.Context, r request.RestoredTopics) (bridging.Restored, *errcode.Error) {
 	list := bridging.Restored{Topics: []string{}}
 	owner := c.flowOwner()
 	for _, t := range c.broker.Topics() {
-		f, _ := t.Meta.Bridging.Find(owner, name)
+		f, _ := t.Meta.Bridging.Find(owner, r.Name)
 		if f.Import != nil && f.Import.Restored && c.May(Describe, Topic(t.Meta.Name)) {
 			list.Topics = append(list.Topics, t.Meta.Name)
 		}

@@ -2,6 +2,8 @@ package service
 
 import (
 	"cmp"
+	"net"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -18,6 +20,7 @@ type Client struct {
 	user       atomic.Pointer[string] // empty: anonymous
 	address    atomic.Pointer[string] // for the audit log; may be nil
 	byPassword atomic.Bool            // it has logged in with the user's password
+	local      string                 // see SetLocalAddress
 	hooks      Hooks                  // may be nil
 
 	dialect  Dialect
@@ -61,6 +64,16 @@ func (c *Client) Address() string { return *cmp.Or(c.address.Load(), new("")) }
 
 // SetAddress says where the client is.
 func (c *Client) SetAddress(address string) { c.address.Store(&address) }
+
+// SetLocalAddress says where the client reaches this broker's port for clients. Call it before the first request.
+func (c *Client) SetLocalAddress(address string) { c.local = address }
+
+// BrokerAddress returns the address of this broker to report to the client.
+func (c *Client) BrokerAddress() (host string, port int) {
+	host, digits, _ := net.SplitHostPort(cmp.Or(c.svc.opt.Advertise, c.local)) // of a listener, or checked with the configuration
+	port, _ = strconv.Atoi(digits)
+	return host, port
+}
 
 // SetLogin makes later requests those of a user.
 func (c *Client) SetLogin(as gate.Login) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -37,11 +38,8 @@ func splitAddress(address string) (host string, port int) {
 // listedMax limits each list of partitions.
 const listedMax = 1000
 
-// ClusterInfo describes the cluster as this broker sees it. The client reaches this broker at host and port.
-func (c *Client) ClusterInfo(ctx context.Context, host string, port int) (answer.Cluster, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return answer.Cluster{}, err
-	}
+func (c *Client) clusterInfo(ctx context.Context, _ request.ClusterInfo) (answer.Cluster, *errcode.Error) {
+	host, port := c.BrokerAddress()
 	return c.svc.describeCluster(ctx, host, port), nil
 }
 

@@ -9,11 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
-// Elect gives a partition a leader that is not in sync.
-func (c *Client) Elect(ctx context.Context, r request.Elect) (answer.Election, *errcode.Error) {
-	if err := c.Authorize(Alter, Cluster()); err != nil {
-		return answer.Election{}, err
-	}
+// elect gives a partition a leader that is not in sync.
+func (c *Client) elect(ctx context.Context, r request.Elect) (answer.Election, *errcode.Error) {
 	t, fault := c.broker.LookupGroups(), (*errcode.Error)(nil)
 	if t == nil || r.Topic != broker.GroupsTopic {
 		t, fault = c.topic(Alter, r.Topic)
@@ -37,11 +34,8 @@ func (c *Client) Elect(ctx context.Context, r request.Elect) (answer.Election, *
 	}, nil
 }
 
-// Confirm lets retention continue after a recovery of the metadata.
-func (c *Client) Confirm(ctx context.Context) (answer.Confirmation, *errcode.Error) {
-	if err := c.Authorize(Alter, Cluster()); err != nil {
-		return answer.Confirmation{}, err
-	}
+// confirm lets retention continue after a recovery of the metadata.
+func (c *Client) confirm(ctx context.Context, _ request.Confirm) (answer.Confirmation, *errcode.Error) {
 	wasPaused, err := c.broker.Confirm(ctx)
 	return answer.Confirmation{WasPaused: wasPaused}, metadataError(err)
 }

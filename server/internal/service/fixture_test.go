@@ -148,7 +148,7 @@ func (w *world) createTopic(name string, settings ...string) {
 	w.Helper()
 	r, err := request.ParseCreateTopic(name, settings)
 	w.must(err)
-	w.must(w.client.CreateTopic(w.Context(), r, nil))
+	w.must(w.change(r))
 }
 
 func (w *world) address(text string) *address.Address {
@@ -301,4 +301,9 @@ func (w *world) ack(c *service.Client, reply string, kind jetstream.AckKind) *er
 		return err
 	}
 	return <-stored
+}
+
+func (w *world) change(r request.Admin) *errcode.Error {
+	_, err := w.client.Administer(w.Context(), service.Call{Request: r})
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -15,12 +16,12 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
-// Groups returns the groups that the client may describe.
-func (c *Client) Groups(ctx context.Context) (answer.Groups, *errcode.Error) {
+// listGroups returns the groups that the client may describe.
+func (c *Client) listGroups(ctx context.Context, _ request.ListGroups) (answer.Groups, *errcode.Error) {
 	return c.describable(c.svc.opt.Groups.List(ctx))
 }
 
-// OwnGroups works like Groups for those that this broker runs.
+// OwnGroups returns the groups that this broker runs and the client may describe.
 func (c *Client) OwnGroups(ctx context.Context) (answer.Groups, *errcode.Error) {
 	return c.describable(c.svc.opt.Groups.ListOwn(ctx))
 }
@@ -29,12 +30,9 @@ func (c *Client) describable(all []answer.Summary, err *errcode.Error) (answer.G
 	return answer.Groups{Groups: slices.DeleteFunc(all, func(g answer.Summary) bool { return !c.May(Describe, Group(g.Name)) })}, err
 }
 
-// Group returns the settings and members of a group.
-func (c *Client) Group(ctx context.Context, name string) (answer.Group, *errcode.Error) {
-	if err := c.Authorize(Describe, Group(name)); err != nil {
-		return answer.Group{}, err
-	}
-	info, err := c.coordinatorOf(name).Info(ctx, name)
+// groupInfo returns the settings and members of a group.
+func (c *Client) groupInfo(ctx context.Context, r request.GroupInfo) (answer.Group, *errcode.Error) {
+	info, err := c.coordinatorOf(r.Name).Info(ctx, r.Name)
 	c.concealTopics(info.Details)
 	if topic := info.Settings[deadLetterKey]; topic != "" && c.isHidden(topic) {
 		info.Settings[deadLetterKey] = hiddenName
@@ -54,32 +52,22 @@ func (c *Client) concealTopics(members []answer.MemberInfo) {
 	}
 }
 
-// Lag returns how far a group is behind.
-func (c *Client) Lag(ctx context.Context, name string) (answer.Lag, *errcode.Error) {
-	if err := c.Authorize(Describe, Group(name)); err != nil {
-		return answer.Lag{}, err
-	}
-	lag, err := c.coordinatorOf(name).Lag(ctx, name)
+// groupLag returns how far a group is behind.
+func (c *Client) groupLag(ctx context.Context, r request.GroupLag) (answer.Lag, *errcode.Error) {
+	lag, err := c.coordinatorOf(r.Name).Lag(ctx, r.Name)
 	c.concealTopics(lag.Members)
 	lag.Partitions = slices.DeleteFunc(lag.Partitions, func(p answer.PartitionLag) bool { return c.isHidden(p.Topic) })
 	return lag, err
 }
 
-// Committed returns the positions of a group.
-func (c *Client) Committed(ctx context.Context, r request.Committed) (answer.Positions, *errcode.Error) {
-	if err := c.Authorize(Describe, Group(r.Name)); err != nil {
-		return answer.Positions{}, err
-	}
+// committed returns the positions of a group.
+func (c *Client) committed(ctx context.Context, r request.Committed) (answer.Positions, *errcode.Error) {
 	all, err := c.coordinatorOf(r.Name).Positions(ctx, r.Name, r.Topic)
 	all.Partitions = slices.DeleteFunc(all.Partitions, func(p answer.PartitionPosition) bool { return c.isHidden(p.Topic) })
 	return all, err
 }
 
-// CreateGroup creates a group.
-func (c *Client) CreateGroup(ctx context.Context, r request.CreateGroup) *errcode.Error {
-	if err := c.Authorize(Create, Group(r.Name)); err != nil {
-		return err
-	}
+func (c *Client) createGroup(ctx context.Context, r request.CreateGroup) *errcode.Error {
 	if err := cmp.Or(c.authorizeReading(r.Name), c.AuthorizeNewLetters(r.Name, r.Set.Records.DeadLetter)); err != nil {
 		return err
 	}
@@ -148,11 +136,7 @@ func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, g
 	return err
 }
 
-// AlterGroup changes the settings of a group.
-func (c *Client) AlterGroup(ctx context.Context, r request.AlterGroup) *errcode.Error {
-	if err := c.Authorize(Alter, Group(r.Name)); err != nil {
-		return err
-	}
+func (c *Client) alterGroup(ctx context.Context, r request.AlterGroup) *errcode.Error {
 	owner := "" // as before
 	err := cmp.Or(c.authorizeQueue(ctx, r.Name, true), r.Settings.Apply(func(key, value string) *errcode.Error {
 		if key == "max_deliver" && value != "0" {
@@ -189,17 +173,17 @@ func (c *Client) impliedLetters(ctx context.Context, name string) string {
 	return topic
 }
 
-// Seek moves positions of a group. Relative positions refer to nowMS.
-func (c *Client) Seek(ctx context.Context, r request.Seek, nowMS int64) (answer.Moves, *errcode.Error) {
-	err := c.Authorize(Alter, Group(r.Name))
-	for i := 0; i < len(r.To) && err == nil; i++ { // a work queue deletes the records that are skipped
-		err = c.Authorize(Consume, Topic(string(r.To[i].Topic)))
+func (c *Client) seek(ctx context.Context, r request.Seek) (answer.Moves, *errcode.Error) {
+	nowMS := time.Now().UnixMilli()
+	for _, to := range r.To { // a work queue deletes the records that are skipped
+		if err := c.Authorize(Consume, Topic(string(to.Topic))); err != nil {
+			return answer.Moves{}, err
+		}
 	}
-	if err == nil && r.From != "" {
-		err = c.authorizeCopy(ctx, r, nowMS)
-	}
-	if err != nil {
-		return answer.Moves{}, err
+	if r.From != "" {
+		if err := c.authorizeCopy(ctx, r, nowMS); err != nil {
+			return answer.Moves{}, err
+		}
 	}
 	return c.coordinatorOf(r.Name).Seek(ctx, r, nowMS)
 }
@@ -221,11 +205,8 @@ func (c *Client) authorizeCopy(ctx context.Context, r request.Seek, nowMS int64)
 	return err
 }
 
-// Redrive makes a group receive its dead letters again.
-func (c *Client) Redrive(ctx context.Context, r request.Redrive) (answer.Redriven, *errcode.Error) {
-	if err := c.Authorize(Alter, Group(r.Name)); err != nil {
-		return answer.Redriven{}, err
-	}
+// redrive makes a group receive its dead letters again.
+func (c *Client) redrive(ctx context.Context, r request.Redrive) (answer.Redriven, *errcode.Error) {
 	if err := c.authorizeReading(r.Name); err != nil {
 		return answer.Redriven{}, err
 	}
@@ -252,30 +233,20 @@ func (c *Client) checkWaitingLetters(ctx context.Context, name, topic string) *e
 		"deliver them first with GROUP REDRIVE, or leave them there by first setting dead_letter= and max_deliver=-1")
 }
 
-// DeleteGroup deletes a group.
-func (c *Client) DeleteGroup(ctx context.Context, r request.DeleteGroup) *errcode.Error {
-	if err := c.Authorize(Delete, Group(r.Name)); err != nil {
-		return err
-	}
+func (c *Client) deleteGroup(ctx context.Context, r request.DeleteGroup) *errcode.Error {
 	return c.coordinatorOf(r.Name).Delete(ctx, r.Name, r.Force)
 }
 
-// DeletePositions deletes the positions of a group in one topic.
-func (c *Client) DeletePositions(ctx context.Context, r request.DeletePositions) *errcode.Error {
-	if err := c.Authorize(Alter, Group(r.Name)); err != nil {
-		return err
-	}
+// deletePositions deletes the positions of a group in one topic.
+func (c *Client) deletePositions(ctx context.Context, r request.DeletePositions) *errcode.Error {
 	if err := c.Authorize(Consume, Topic(r.Topic)); err != nil {
 		return err
 	}
 	return c.coordinatorOf(r.Name).DeletePositions(ctx, r.Name, r.Topic)
 }
 
-// RestoreGroups replaces the unreadable state of groups by its copy in the metadata.
-func (c *Client) RestoreGroups(ctx context.Context) (answer.Restored, *errcode.Error) {
-	if err := c.Authorize(Alter, Cluster()); err != nil {
-		return answer.Restored{}, err
-	}
+// restoreGroups replaces the unreadable state of groups by its copy in the metadata.
+func (c *Client) restoreGroups(ctx context.Context, _ request.RestoreGroups) (answer.Restored, *errcode.Error) {
 	all, err := c.svc.opt.Groups.Restore(ctx)
 	return answer.Restored{Groups: all}, err
 }

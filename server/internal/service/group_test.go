@@ -63,7 +63,7 @@ func (m *member) commit(in *service.Membership, topic string, id partition.ID, n
 
 func (w *world) lag(name string) int64 {
 	w.Helper()
-	lag, err := w.client.Lag(w.Context(), name)
+	lag, err := service.Do(w.Context(), w.client, request.GroupLag{Name: name})
 	w.must(err)
 	return lag.Lag
 }
@@ -98,20 +98,20 @@ func TestGroupWithMembersIsMovedOrDeletedOnlyByForce(t *testing.T) {
 	m, in := w.join("billing", "orders")
 	m.expect("ASSIGN orders/0@0")
 	seek := request.Seek{Name: "billing", To: []address.Address{*w.address("orders@2")}}
-	_, err := w.client.Seek(t.Context(), seek, 0)
+	_, err := service.Do(t.Context(), w.client, seek)
 	w.refuses(err, errcode.GroupActive)
-	w.refuses(w.client.DeleteGroup(t.Context(), request.DeleteGroup{Name: "billing"}), errcode.GroupActive)
+	w.refuses(w.change(request.DeleteGroup{Name: "billing"}), errcode.GroupActive)
 
 	w.must(in.Leave())
-	moves, err := w.client.Seek(t.Context(), seek, 0)
+	moves, err := service.Do(t.Context(), w.client, seek)
 	if w.must(err); len(moves.Moves) != 1 || moves.Moves[0].To != 2 || w.lag("billing") != 1 {
 		t.Errorf("%+v", moves)
 	}
 	m, _ = w.join("billing", "orders")
 	m.expect("ASSIGN orders/0@2")
-	w.must(w.client.DeleteGroup(t.Context(), request.DeleteGroup{Name: "billing", Force: true}))
+	w.must(w.change(request.DeleteGroup{Name: "billing", Force: true}))
 	m.expect("FENCE")
-	_, err = w.client.Group(t.Context(), "billing")
+	_, err = service.Do(t.Context(), w.client, request.GroupInfo{Name: "billing"})
 	w.refuses(err, errcode.UnknownGroup)
 }
 
@@ -133,7 +133,7 @@ func (w *world) work(topic, queue string, settings ...request.Setting) (worker, 
 	w.Helper()
 	set := group.QueueSettings()
 	w.must(append(request.Settings{{Key: "start", Value: "earliest"}, {Key: "ack", Value: "explicit"}}, settings...).Apply(set.Set))
-	if err := w.client.CreateGroup(w.Context(), request.CreateGroup{Name: group.QueueName(topic, queue), Set: set}); err != nil && err.Code != errcode.GroupExists {
+	if err := w.change(request.CreateGroup{Name: group.QueueName(topic, queue), Set: set}); err != nil && err.Code != errcode.GroupExists {
 		w.Fatal(err)
 	}
 	k := worker{w.newInbox()}
@@ -170,7 +170,7 @@ func TestRecordThatFailsTooOftenIsADeadLetterUntilItIsRedriven(t *testing.T) {
 	w.subscribe("failed@earliest").expect("bad")
 	w.eventually("the record is given up", func() bool { return w.lag("mails:senders") == 0 })
 	for _, want := range []int{1, 0} { // each dead letter counts once
-		done, err := w.client.Redrive(t.Context(), request.Redrive{Name: "mails:senders"})
+		done, err := service.Do(t.Context(), w.client, request.Redrive{Name: "mails:senders"})
 		if w.must(err); done.Records != want {
 			t.Errorf("got %+v, want %d records", done, want)
 		}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -15,11 +16,8 @@ import (
 // BrokerID returns the id of this broker.
 func (s *Service) BrokerID() int32 { return int32(s.opt.BrokerID) }
 
-// BrokerConfigs describes this broker under Kafka's names, for tools that look for defaults and features there.
-func (c *Client) BrokerConfigs() (all []setting.KafkaConfig, _ *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return nil, err
-	}
+// brokerConfigs describes this broker under Kafka's names, for tools that look for defaults and features there.
+func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []setting.KafkaConfig, _ *errcode.Error) {
 	view, _ := c.broker.View()
 	topic, rack := setting.Defaults(), ""
 	topic.Replicas = broker.DefaultReplicas(len(slices.DeleteFunc(slices.Clone(view.Members), func(m broker.Member) bool { return m.Draining })))
@@ -75,11 +73,8 @@ type StoredReplica struct {
 	Bytes     int64
 }
 
-// LogDir returns this broker's replicas of the topics that the client may describe, ordered by topic and partition.
-func (c *Client) LogDir() (LogDir, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return LogDir{}, err
-	}
+// describeLogDir returns this broker's replicas of the topics that the client may describe, ordered by topic and partition.
+func (c *Client) describeLogDir(_ context.Context, _ DescribeLogDir) (LogDir, *errcode.Error) {
 	d := LogDir{Path: c.logDir()}
 	d.Free, d.Size = c.broker.Data().Disk()
 	for _, t := range c.visibleTopics() {

@@ -9,7 +9,6 @@ import (
 	"unicode"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -238,10 +237,10 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 	return all, nil
 }
 
-// DeleteOffsets removes the positions that it does not give an Err. GROUP_ACTIVE means that members read the topic.
-func (c *Client) DeleteOffsets(ctx context.Context, name string, all []Offset) (_ classic.Code, err *errcode.Error) {
-	defer func() { c.Audit("OffsetDelete "+request.Clip(name), cmp.Or(err, &errcode.Error{}).Code) }()
-	at, err := c.coordinating(ctx, Alter, name)
+// deleteOffsets removes the positions that it does not give an Err. GROUP_ACTIVE means that members read the topic.
+func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic.Code, *errcode.Error) {
+	all := r.Offsets
+	at, err := c.coordinating(ctx, Alter, r.Name)
 	if err != nil {
 		return classic.OK, err
 	}
@@ -251,10 +250,10 @@ func (c *Client) DeleteOffsets(ctx context.Context, name string, all []Offset) (
 			parts = append(parts, all[i].Partition)
 		}
 	}
-	kept, code, err := at.DeleteKafkaPositions(ctx, name, parts)
+	kept, code, err := at.DeleteKafkaPositions(ctx, r.Name, parts)
 	for i, o := range all {
 		if o.Err == nil && kept[o.Topic] {
-			all[i].Err = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, o.Topic), "stop it first")
+			all[i].Err = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", r.Name, o.Topic), "stop it first")
 		}
 	}
 	return code, err
@@ -294,12 +293,11 @@ func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaView
 	return v, err
 }
 
-// DeleteKafkaGroup deletes a group without members.
-func (c *Client) DeleteKafkaGroup(ctx context.Context, name string) (err *errcode.Error) {
-	defer func() { c.Audit("GROUP DELETE "+request.Clip(name), cmp.Or(err, &errcode.Error{}).Code) }()
-	at, err := c.coordinating(ctx, Delete, name)
+// deleteKafkaGroup deletes a group without members.
+func (c *Client) deleteKafkaGroup(ctx context.Context, r DeleteKafkaGroup) *errcode.Error {
+	at, err := c.coordinating(ctx, Delete, r.Name)
 	if err != nil {
 		return err
 	}
-	return at.Delete(ctx, name, false)
+	return at.Delete(ctx, r.Name, false)
 }

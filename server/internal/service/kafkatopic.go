@@ -25,57 +25,43 @@ var (
 	ErrCompacted      = errors.New("topic is only compacted")
 )
 
-// KafkaTopic is a topic as Kafka's clients create it.
-type KafkaTopic struct {
-	Name       string
-	Partitions int32     // -1: the default
-	Replicas   int       // -1: the default
-	Assignment [][]int32 // the brokers of each partition; may be empty
-	Configs    []setting.KafkaChange
-}
-
-// CreatedTopic describes a new topic.
-type CreatedTopic struct {
-	ID         string // empty after a dry run
-	Partitions int32
-	Set        setting.Topic
-}
-
-// CreateKafkaTopic creates a topic. A dry run only checks the request.
-func (c *Client) CreateKafkaTopic(ctx context.Context, r KafkaTopic, dryRun bool) (made CreatedTopic, err *errcode.Error) {
-	if err := c.Authorize(Create, Topic(r.Name)); err != nil {
-		return made, err
+// createKafkaTopic translates the request for addTopic.
+func (c *Client) createKafkaTopic(ctx context.Context, r CreateKafkaTopic) (CreatedTopic, *errcode.Error) {
+	err := cmp.Or(c.checkAssignment(r.Assignment), r.checkCounts(), metadataError(address.ValidTopic(r.Name)))
+	if err != nil {
+		return CreatedTopic{}, err
 	}
-	if !dryRun {
-		defer func() { c.auditKafka("CreateTopics", r.Name, r.Configs, err) }()
-	}
-	n := broker.NewTopic{Set: setting.Defaults()}
-	if r.Partitions != -1 {
-		n.Partitions, err = r.Partitions, checkPartitionCount(r.Partitions, 1)
-	}
+	topic := broker.NewTopic{Partitions: max(r.Partitions, 0), Set: setting.Defaults()}
 	if r.Replicas != -1 {
-		if n.Set.Replicas = r.Replicas; r.Replicas < 1 || r.Replicas > setting.ReplicasMax {
-			err = errcode.Wrap(errcode.BadSetting, ErrReplicaCount, fmt.Sprintf("a topic cannot have %d replicas", r.Replicas), "choose "+topicsetting.Range("replicas"))
-		}
+		topic.Set.Replicas = r.Replicas
 	}
-	if err := cmp.Or(c.checkAssignment(r.Assignment), err, metadataError(address.ValidTopic(r.Name)), c.checkNewName(r.Name)); err != nil {
-		return made, err
+	// The configurations depend on the number of replicas, which a dry run chooses.
+	planned, err := c.addTopic(ctx, r.Name, topic, true)
+	if err != nil {
+		return CreatedTopic{}, withCause(err, ErrReplicaCount)
 	}
-	// The configurations depend on the number of replicas, which the first check chooses.
-	if err = metadataError(c.broker.CheckTopic(ctx, r.Name, &n)); err != nil && err.Code == errcode.BadSetting {
-		err = errcode.Wrap(err.Code, ErrReplicaCount, err.What, err.Hint)
+	if err := planned.Set.ChangeKafka(r.Configs, true); err != nil {
+		return CreatedTopic{}, err
 	}
-	if err = cmp.Or(err, n.Set.ChangeKafka(r.Configs, true), c.check(&n.Set, nil)); err != nil {
-		return made, c.concealCollision(err, r.Name)
+	return c.addTopic(ctx, r.Name, broker.NewTopic{Partitions: planned.Partitions, Set: planned.Set}, r.DryRun)
+}
+
+// withCause adds a cause to a BAD_SETTING. It returns other errors and nil unchanged.
+func withCause(err *errcode.Error, cause error) *errcode.Error {
+	if err == nil || err.Code != errcode.BadSetting {
+		return err
 	}
-	if dryRun {
-		return CreatedTopic{"", n.Partitions, n.Set}, c.concealCollision(metadataError(c.broker.CheckTopic(ctx, r.Name, &n)), r.Name)
+	return errcode.Wrap(err.Code, cause, err.What, err.Hint)
+}
+
+func (r *CreateKafkaTopic) checkCounts() *errcode.Error {
+	if r.Replicas != -1 && (r.Replicas < 1 || r.Replicas > setting.ReplicasMax) {
+		return errcode.Wrap(errcode.BadSetting, ErrReplicaCount, fmt.Sprintf("a topic cannot have %d replicas", r.Replicas), "choose "+topicsetting.Range("replicas"))
 	}
-	t, failure := c.broker.CreateTopic(ctx, r.Name, n)
-	if failure != nil {
-		return made, c.concealCollision(errcode.From(failure, errcode.StorageUnavailable), r.Name)
+	if r.Partitions == -1 {
+		return nil
 	}
-	return CreatedTopic{t.Meta.ID, t.Meta.Partitions, t.Set}, nil
+	return checkPartitionCount(r.Partitions, 1)
 }
 
 func checkPartitionCount(n, least int32) *errcode.Error {
@@ -99,65 +85,37 @@ func (c *Client) checkAssignment(brokers [][]int32) *errcode.Error {
 	return nil
 }
 
-func (c *Client) auditKafka(verb, what string, changes []setting.KafkaChange, err *errcode.Error) {
-	text := verb + " " + what[:min(len(what), 2*address.TopicBytesMax)]
-	for _, change := range changes[:min(len(changes), auditedChangesMax)] {
-		text += " " + change.String()
-	}
-	c.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
-}
-
-// auditedChangesMax is more than the number of configurations.
-const auditedChangesMax = 50
-
-// DeleteKafkaTopic deletes a topic. If id is not empty, the topic must have it.
-func (c *Client) DeleteKafkaTopic(ctx context.Context, name, id string) *errcode.Error {
-	err := c.Authorize(Delete, Topic(name))
-	if err == nil {
-		err = metadataError(c.broker.DeleteTopicWithID(ctx, name, id))
-		c.auditKafka("DeleteTopics", name, nil, err)
-	}
-	return err
-}
-
-// AddPartitions raises the number of partitions of a topic, which moves keys as it does in Kafka. The assignment is
-// that of the new ones.
-func (c *Client) AddPartitions(ctx context.Context, r KafkaTopic, dryRun bool) *errcode.Error {
-	t, err := c.topic(Alter, r.Name)
+func (c *Client) addPartitions(ctx context.Context, r AddPartitions) *errcode.Error {
+	t, err := c.existingTopic(r.Name)
 	if err != nil {
 		return err
 	}
 	err = cmp.Or(checkPartitionCount(r.Partitions, t.Meta.Partitions+1), c.checkAssignment(r.Assignment))
-	if n := int32(len(r.Assignment)); err == nil && n > 0 && n != r.Partitions-t.Meta.Partitions {
-		err = errcode.Wrap(errcode.BadSetting, ErrAssignment, fmt.Sprintf("the assignment has %d of %d new partitions", n, r.Partitions-t.Meta.Partitions), "leave it out")
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		err = metadataError(c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, AcceptReorder: true, DryRun: dryRun}))
-		if err != nil && err.Code == errcode.BadSetting {
-			err = errcode.Wrap(err.Code, ErrPartitionCount, err.What, err.Hint)
-		}
+	added := int(r.Partitions - t.Meta.Partitions)
+	if n := len(r.Assignment); n > 0 && n != added {
+		return errcode.Wrap(errcode.BadSetting, ErrAssignment, fmt.Sprintf("the assignment has %d of %d new partitions", n, added), "leave it out")
 	}
-	if !dryRun {
-		c.auditKafka("CreatePartitions", fmt.Sprint(r.Name, " ", r.Partitions), nil, err)
-	}
-	return err
+	failure := c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Partitions: r.Partitions, AcceptReorder: true, DryRun: r.DryRun})
+	return withCause(metadataError(failure), ErrPartitionCount)
 }
 
-// DeleteRecords deletes the records of a partition below an offset, or all for -1. It returns the start of the log.
-func (c *Client) DeleteRecords(ctx context.Context, name string, id partition.ID, below record.Offset) (_ record.Offset, err *errcode.Error) {
-	t, err := c.topic(Delete, name)
+func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Offset, *errcode.Error) {
+	t, err := c.existingTopic(r.Name)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { c.auditKafka("DeleteRecords", fmt.Sprintf("%s/%d@%d", name, id, below), nil, err) }()
-	p, err := t.Partition(id)
+	p, err := t.Partition(r.Partition)
 	if err != nil {
 		return 0, err
 	}
 	if t.Set.Cleanup == setting.CleanupCompact {
-		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted, fmt.Sprintf("topic %s keeps the newest record of each key", name), "add delete to its cleanup.policy")
+		return 0, errcode.Wrap(errcode.BadSetting, ErrCompacted, fmt.Sprintf("topic %s keeps the newest record of each key", r.Name), "add delete to its cleanup.policy")
 	}
 	end, err := cursor.Seek(ctx, p, address.Position{}, address.Latest, 0)
+	below := r.Below
 	if below == -1 {
 		below = end
 	}
@@ -173,11 +131,10 @@ func (c *Client) DeleteRecords(ctx context.Context, name string, id partition.ID
 	return start, metadataError(failure)
 }
 
-// TopicConfigs returns the settings of a topic under Kafka's names.
-func (c *Client) TopicConfigs(name string) ([]setting.KafkaConfig, *errcode.Error) {
-	t, err := c.topic(Describe, name)
+func (c *Client) topicConfigs(_ context.Context, r TopicConfigs) ([]setting.KafkaConfig, *errcode.Error) {
+	t, err := c.existingTopic(r.Name)
 	if err != nil && err.Code == errcode.UnknownTopic {
-		err = cmp.Or(metadataError(address.ValidTopic(name)), err)
+		err = cmp.Or(metadataError(address.ValidTopic(r.Name)), err)
 	}
 	if err != nil {
 		return nil, err
@@ -185,26 +142,10 @@ func (c *Client) TopicConfigs(name string) ([]setting.KafkaConfig, *errcode.Erro
 	return t.Set.KafkaConfigs(), nil
 }
 
-// ConfigChange changes the configurations of a topic. See setting.Topic.ChangeKafka.
-type ConfigChange struct {
-	Topic           string
-	Changes         []setting.KafkaChange
-	Replace, DryRun bool
-}
-
-// AlterConfigs applies all changes of a topic, or none.
-func (c *Client) AlterConfigs(ctx context.Context, r ConfigChange) *errcode.Error {
-	if _, err := c.topic(Alter, r.Topic); err != nil {
+func (c *Client) alterConfigs(ctx context.Context, r AlterConfigs) *errcode.Error {
+	if _, err := c.existingTopic(r.Name); err != nil {
 		return err
 	}
-	change := c.checked(r.Topic, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace) })
-	err := metadataError(c.broker.AlterTopic(ctx, r.Topic, broker.Alteration{Settings: change, DryRun: r.DryRun}))
-	switch {
-	case r.DryRun:
-	case r.Replace:
-		c.auditKafka("AlterConfigs", r.Topic, r.Changes, err)
-	default:
-		c.auditKafka("IncrementalAlterConfigs", r.Topic, r.Changes, err)
-	}
-	return err
+	change := c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return t.ChangeKafka(r.Changes, r.Replace) })
+	return metadataError(c.broker.AlterTopic(ctx, r.Name, broker.Alteration{Settings: change, DryRun: r.DryRun}))
 }

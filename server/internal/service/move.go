@@ -9,15 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
-// Move shows or changes the moves of replicas.
-func (c *Client) Move(ctx context.Context, r request.Move) (answer.ReplicaMoves, *errcode.Error) {
-	action := Alter
-	if r.Action == request.ListMoves {
-		action = Describe
-	}
-	if err := c.Authorize(action, Cluster()); err != nil {
-		return answer.ReplicaMoves{}, err
-	}
+// move shows or changes the moves of replicas.
+func (c *Client) move(ctx context.Context, r request.Move) (answer.ReplicaMoves, *errcode.Error) {
 	if c.svc.opt.Balancer != nil {
 		moves, err := c.svc.opt.Balancer.Do(ctx, r)
 		return moves, metadataError(err)
@@ -28,11 +21,8 @@ func (c *Client) Move(ctx context.Context, r request.Move) (answer.ReplicaMoves,
 	return answer.ReplicaMoves{}, errcode.New(errcode.NotSupported, "this server has no cluster, so there is no other broker to move replicas to", "see docs/cluster.md")
 }
 
-// RestartCheck says whether a broker may stop now. request.AnyBroker stands for this one.
-func (c *Client) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return answer.RestartCheck{}, err
-	}
+// restartCheck says whether a broker may stop now. request.AnyBroker stands for this one.
+func (c *Client) restartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, *errcode.Error) {
 	self := int32(c.svc.opt.BrokerID)
 	if r.Broker == request.AnyBroker {
 		r.Broker = self

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -18,10 +19,10 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
 )
 
-// Offsets resolves the position in addr, by default the end, in its partition or in all. For a
-// recorded subject, they are offsets in the topic that records it. nowMS is the time to which
-// relative positions refer, in milliseconds since the epoch.
-func (c *Client) Offsets(ctx context.Context, addr *address.Address, nowMS int64) (answer.Offsets, *errcode.Error) {
+// offsets resolves a position in one partition or in all. For a recorded subject, they are offsets in its topic.
+func (c *Client) offsets(ctx context.Context, r request.Offsets) (answer.Offsets, *errcode.Error) {
+	addr := &r.At
+	nowMS := time.Now().UnixMilli()
 	source, err := c.source(Describe, addr.Topic)
 	if err != nil {
 		return answer.Offsets{}, err
@@ -72,24 +73,24 @@ func resolve(ctx context.Context, from source, p *commitlog.Partition, pos addre
 	return o
 }
 
-// TrimTopic deletes the records of a partition below the position in addr, and returns the new start of its log. The
-// address must have both. Relative positions refer to nowMS.
-func (c *Client) TrimTopic(ctx context.Context, addr *address.Address, nowMS int64) (record.Offset, *errcode.Error) {
-	t, fault := c.topic(Delete, string(addr.Topic))
+// trimTopic returns the new start of the log.
+func (c *Client) trimTopic(ctx context.Context, r request.TrimTopic) (address.Address, *errcode.Error) {
+	t, fault := c.existingTopic(string(r.To.Topic))
 	if fault != nil {
-		return 0, fault
+		return address.Address{}, fault
 	}
-	p, fault := t.Partition(addr.Partition)
+	p, fault := t.Partition(r.To.Partition)
 	if fault != nil {
-		return 0, fault
+		return address.Address{}, fault
 	}
-	to, fault := cursor.Seek(ctx, p, addr.Position, address.Latest, nowMS)
+	to, fault := cursor.Seek(ctx, p, r.To.Position, address.Latest, time.Now().UnixMilli())
 	if fault != nil {
-		return 0, fault
+		return address.Address{}, fault
 	}
 	start, err := c.broker.Trim(ctx, p, to)
 	if err != nil {
-		return 0, errcode.From(err, errcode.StorageUnavailable)
+		return address.Address{}, errcode.From(err, errcode.StorageUnavailable)
 	}
-	return start, nil
+	r.To.Position = address.Position{Kind: address.Offset, N: int64(start)}
+	return r.To, nil
 }

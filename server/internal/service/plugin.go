@@ -10,11 +10,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 )
 
-// Plugins returns all plugins of a broker.
-func (c *Client) Plugins(ctx context.Context, r request.ListPlugins) (answer.Plugins, *errcode.Error) {
-	if err := c.Authorize(Describe, Cluster()); err != nil {
-		return answer.Plugins{}, err
-	}
+// listPlugins returns all plugins of a broker.
+func (c *Client) listPlugins(ctx context.Context, r request.ListPlugins) (answer.Plugins, *errcode.Error) {
 	all, err := c.broker.PluginsOf(ctx, r.Broker)
 	if err != nil {
 		return answer.Plugins{}, errcode.From(err, errcode.BrokerAway)
@@ -30,9 +27,8 @@ func (c *Client) PluginStates() ([]pluginpool.Plugin, *errcode.Error) {
 	return c.broker.PluginStates(), nil
 }
 
-// Plugin returns one plugin.
-func (c *Client) Plugin(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
-	list, err := c.Plugins(ctx, request.ListPlugins{Broker: r.Broker})
+func (c *Client) pluginInfo(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
+	list, err := c.listPlugins(ctx, request.ListPlugins{Broker: r.Broker})
 	if err != nil {
 		return answer.Plugin{}, err
 	}
@@ -42,11 +38,8 @@ func (c *Client) Plugin(ctx context.Context, r request.PluginInfo) (answer.Plugi
 	return answer.Plugin{}, pluginpool.Unknown(r.Kind, r.Name)
 }
 
-// ReloadPlugin replaces the process of a plugin. It returns when the new one is ready.
-func (c *Client) ReloadPlugin(ctx context.Context, r request.ReloadPlugin) *errcode.Error {
-	if err := c.Authorize(Alter, Cluster()); err != nil {
-		return err
-	}
+// reloadPlugin replaces the process of a plugin. It returns when the new one is ready.
+func (c *Client) reloadPlugin(ctx context.Context, r request.ReloadPlugin) *errcode.Error {
 	if err := c.broker.ReloadPlugin(ctx, r.Broker, r.Plugin); err != nil {
 		return errcode.From(err, errcode.PluginNotReplaced)
 	}

@@ -90,11 +90,11 @@ func TestRefusedRequestsCreateNoTopic(t *testing.T) {
 	w.refuses(w.tryPublish(mayOnlyProduce, "d", "x").Err, errcode.NotAllowed)
 	for name, settings := range map[string][]string{"live.e": nil, "g": {"subjects=live.g"}} {
 		r, err := request.ParseCreateTopic(name, settings)
-		if w.must(err); w.client.CreateTopic(t.Context(), r, nil) == nil {
+		if w.must(err); w.change(r) == nil {
 			t.Errorf("%s was created with %s", name, settings)
 		}
 	}
-	if all := w.client.Topics().Topics; len(all) > 0 {
+	if all := w.client.TopicNames(); len(all) > 0 {
 		t.Errorf("there are the topics %+v", all)
 	}
 }
@@ -133,7 +133,7 @@ func TestSubscriptionFollowsTopicsThatAreCreatedAndDeleted(t *testing.T) {
 	in.expect("first")
 	w.publish("shop.old", "after")
 	in.expect("after")
-	w.must(w.client.DeleteTopic(t.Context(), "shop.new"))
+	w.must(w.change(request.DeleteTopic{Name: "shop.new"}))
 	in.expect(string(errcode.TopicDeleted))
 	w.publish("shop.new", "again")
 	in.expect("again")

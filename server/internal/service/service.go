@@ -2,8 +2,9 @@
 // groups and brokers. It serves every protocol. A front end parses a request, calls a method of Client, and encodes the
 // result or the *errcode.Error.
 //
-// Each method of Client passes the names in its request to Authorize. Methods for records return a handle, such as a
-// Route, a cursor or a membership, so that no check runs per record. Package streams has the rules of JetStream.
+// Administration has one entry, Client.Administer. Each other method of Client passes the names in its request to
+// Authorize. Methods for records return a handle, such as a Route, a cursor or a membership, so that no check runs per
+// record. Package streams has the rules of JetStream.
 package service
 
 import (
@@ -34,19 +35,22 @@ import (
 
 // Options are what a Service works with.
 type Options struct {
-	Broker       *broker.Broker
-	Balancer     *balance.Balancer // nil: there is no cluster
-	Groups       *roster.Roster    // nil: clients only publish and subscribe
-	Subjects     *subjectindex.Set // finds the records of recorded subjects
-	Router       *live.Router      // delivers messages on live subjects
-	BrokerID     int
-	Cluster      string
-	Kafka        string                                // HOST:PORT for Kafka's clients; empty: there is none
-	LiveSubjects []string                              // patterns of subjects that are never topics
-	Bridges      func(context.Context) []bridge.Status // nil: there are none
-	Connections  func() []answer.Connection            // of this broker; never nil
-	Doctor       func(ctx context.Context, user string) []answer.Finding
-	Logger       *slog.Logger
+	Broker          *broker.Broker
+	Balancer        *balance.Balancer // nil: there is no cluster
+	Groups          *roster.Roster    // nil: clients only publish and subscribe
+	Subjects        *subjectindex.Set // finds the records of recorded subjects
+	Router          *live.Router      // delivers messages on live subjects
+	BrokerID        int
+	Cluster         string
+	Advertise       string                                // HOST:PORT for clients; empty: the address to which each has connected
+	Forwarder       Forwarder                             // not used without a cluster
+	RequestBytesMax int                                   // of the words of an administrative request; 0: no limit
+	Kafka           string                                // HOST:PORT for Kafka's clients; empty: there is none
+	LiveSubjects    []string                              // patterns of subjects that are never topics
+	Bridges         func(context.Context) []bridge.Status // nil: there are none
+	Connections     func() []answer.Connection            // of this broker; never nil
+	Doctor          func(ctx context.Context, user string) []answer.Finding
+	Logger          *slog.Logger
 }
 
 // Tuning holds the options that can change while the server runs.

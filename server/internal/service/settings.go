@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,27 +15,41 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 )
 
-// CreateTopic creates a topic. stream is the configuration that JetStream's API has got for it, or nil.
-func (c *Client) CreateTopic(ctx context.Context, r request.CreateTopic, stream json.RawMessage) *errcode.Error {
-	if err := c.Authorize(Create, Topic(r.Name)); err != nil {
-		return err
-	}
+func (c *Client) createTopic(ctx context.Context, r request.CreateTopic) *errcode.Error {
 	if r.Adopt { // the directories may be those of any topic
 		if err := c.Authorize(Alter, Cluster()); err != nil {
 			return err
 		}
 	}
-	if err := c.checkNewName(r.Name); err != nil {
-		return err
+	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Adopt: r.Adopt, Stream: r.Stream}
+	_, err := c.addTopic(ctx, r.Name, topic, false)
+	return err
+}
+
+// CreatedTopic describes a new topic.
+type CreatedTopic struct {
+	ID         string // empty after a dry run
+	Partitions int32
+	Set        setting.Topic
+}
+
+// addTopic checks and creates a topic, for the requests of all protocols. A dry run also chooses its defaults.
+func (c *Client) addTopic(ctx context.Context, name string, topic broker.NewTopic, dryRun bool) (CreatedTopic, *errcode.Error) {
+	if err := c.checkNewName(name); err != nil {
+		return CreatedTopic{}, err
 	}
-	if err := c.check(&r.Set, nil); err != nil {
-		return err
+	if err := c.check(&topic.Set, nil); err != nil {
+		return CreatedTopic{}, err
 	}
-	topic := broker.NewTopic{Partitions: r.Partitions, Partitioner: r.Partitioner, Storage: r.Storage, Set: r.Set, Adopt: r.Adopt, Stream: stream}
-	if _, err := c.broker.CreateTopic(ctx, r.Name, topic); err != nil {
-		return c.concealCollision(errcode.From(err, errcode.StorageUnavailable), r.Name)
+	if dryRun {
+		err := c.broker.CheckTopic(ctx, name, &topic)
+		return CreatedTopic{Partitions: topic.Partitions, Set: topic.Set}, c.concealCollision(metadataError(err), name)
 	}
-	return nil
+	t, err := c.broker.CreateTopic(ctx, name, topic)
+	if err != nil {
+		return CreatedTopic{}, c.concealCollision(errcode.From(err, errcode.StorageUnavailable), name)
+	}
+	return CreatedTopic{t.Meta.ID, t.Meta.Partitions, t.Set}, nil
 }
 
 // check refuses settings that this server's configuration contradicts. The client must be allowed to consume the
@@ -63,15 +76,8 @@ func (c *Client) check(t *setting.Topic, recorded []string) *errcode.Error {
 	return nil
 }
 
-// AlterTopic changes a topic. stream replaces what JetStream's API has stored with it, unless it is nil.
-func (c *Client) AlterTopic(ctx context.Context, r request.AlterTopic, stream json.RawMessage) *errcode.Error {
-	if r.Name == broker.GroupsTopic {
-		return c.alterGroupsTopic(ctx, r)
-	}
-	if err := c.Authorize(Alter, Topic(r.Name)); err != nil {
-		return err
-	}
-	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: stream}
+func (c *Client) alterTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
+	change := broker.Alteration{Partitions: r.Partitions, Partitioner: r.Partitioner, AcceptReorder: r.AcceptReorder, Stream: r.Stream}
 	if len(r.Settings) > 0 {
 		change.Settings = c.checked(r.Name, func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) })
 	}
@@ -95,9 +101,6 @@ func IsLower[T ~int64](limit, before T) bool { return limit > 0 && (before <= 0 
 
 // alterGroupsTopic changes min.insync, so that consumer groups can continue after brokers are lost.
 func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *errcode.Error {
-	if err := c.Authorize(Alter, Cluster()); err != nil {
-		return err
-	}
 	isOther := func(s request.Setting) bool { return s.Key != "min.insync" }
 	if r.Partitions != 0 || r.Partitioner != "" || r.AcceptReorder || len(r.Settings) == 0 || slices.ContainsFunc(r.Settings, isOther) {
 		return errcode.New(errcode.BadSetting, "only min.insync can be set for "+broker.GroupsTopic, "leave the other settings out")
@@ -106,21 +109,17 @@ func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *er
 	return metadataError(c.broker.AlterGroupsTopic(ctx, change))
 }
 
-// CompactTopic starts a pass of the cleaner over all replicas of a topic. It removes only what the settings allow.
-func (c *Client) CompactTopic(ctx context.Context, name string) *errcode.Error {
-	t, err := c.topic(Alter, name)
+// compactTopic starts a pass of the cleaner over all replicas of a topic. It removes only what the settings allow.
+func (c *Client) compactTopic(ctx context.Context, r request.CompactTopic) *errcode.Error {
+	t, err := c.existingTopic(r.Name)
 	if err != nil {
 		return err
 	}
 	return c.broker.Compact(ctx, t)
 }
 
-// DeleteTopic deletes a topic and its records.
-func (c *Client) DeleteTopic(ctx context.Context, name string) *errcode.Error {
-	if err := c.Authorize(Delete, Topic(name)); err != nil {
-		return err
-	}
-	return metadataError(c.broker.DeleteTopic(ctx, name))
+func (c *Client) deleteTopic(ctx context.Context, r request.DeleteTopic) *errcode.Error {
+	return metadataError(c.broker.DeleteTopicWithID(ctx, r.Name, r.ID))
 }
 
 // metadataError returns the error for a change of the metadata, or nil for nil.

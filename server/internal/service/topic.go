@@ -21,8 +21,8 @@ import (
 // listWait is how long a list waits for partitions that are not open yet after a start.
 const listWait = 5 * time.Second
 
-// Topics returns the topics that the client may describe.
-func (c *Client) Topics() answer.Topics {
+// listTopics returns the topics that the client may describe.
+func (c *Client) listTopics(_ context.Context, _ request.ListTopics) (answer.Topics, *errcode.Error) {
 	topics := c.visibleTopics()
 	list := answer.Topics{Topics: make([]answer.Topic, 0, len(topics))}
 	failed := refresh(topics...)
@@ -34,7 +34,7 @@ func (c *Client) Topics() answer.Topics {
 		}
 		list.Topics = append(list.Topics, c.svc.describe(t, failed, look))
 	}
-	return list
+	return list, nil
 }
 
 // TopicNames returns the sorted names of the topics that the client may describe. It asks no other broker.
@@ -45,9 +45,8 @@ func (c *Client) TopicNames() (names []string) {
 	return names
 }
 
-// Topic returns one topic.
-func (c *Client) Topic(name string) (answer.Topic, *errcode.Error) {
-	t, err := c.topic(Describe, name)
+func (c *Client) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic, *errcode.Error) {
+	t, err := c.existingTopic(r.Name)
 	if err != nil {
 		return answer.Topic{}, err
 	}
@@ -59,22 +58,21 @@ func (c *Client) Topic(name string) (answer.Topic, *errcode.Error) {
 	return d, nil
 }
 
-// Metadata returns the named topics, or all without a name. The client reaches this broker at host and port.
-func (c *Client) Metadata(host string, port int, names []string) answer.Metadata {
-	m := answer.Metadata{Cluster: c.svc.opt.Cluster, Brokers: c.svc.brokers(host, port), Topics: []any{}}
-	if len(names) == 0 {
+func (c *Client) metadata(_ context.Context, r request.Metadata) (answer.Metadata, *errcode.Error) {
+	m := answer.Metadata{Cluster: c.svc.opt.Cluster, Brokers: c.svc.brokers(c.BrokerAddress()), Topics: []any{}}
+	if len(r.Topics) == 0 {
 		for _, t := range c.visibleTopics() {
 			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
 		}
 	}
-	for _, name := range names {
+	for _, name := range r.Topics {
 		if t, err := c.topic(Describe, name); err == nil {
 			m.Topics = append(m.Topics, c.svc.describe(t, nil, t.Open))
 		} else {
 			m.Topics = append(m.Topics, answer.MissingTopic{Name: name, Error: err.Code})
 		}
 	}
-	return m
+	return m, nil
 }
 
 // topic returns a topic on which the client may act.
@@ -82,6 +80,11 @@ func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Erro
 	if err := c.Authorize(action, Topic(name)); err != nil {
 		return nil, err
 	}
+	return c.existingTopic(name)
+}
+
+// existingTopic returns a topic whose name is authorised already.
+func (c *Client) existingTopic(name string) (*broker.Topic, *errcode.Error) {
 	if t := c.broker.Lookup([]byte(name)); t != nil {
 		return t, nil
 	}
@@ -130,8 +133,8 @@ func ints(ids []int32) []int {
 	return all
 }
 
-// describe describes t. look finds its partitions: Partition of t opens them if necessary, Open does not. With
-// the result of refresh, the description has the extents of the logs.
+// describe returns the description of a topic. look is t.Partition, which opens a partition if necessary, or t.Open,
+// which does not. If failed is not nil, the description includes the offsets and sizes of the logs.
 func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(partition.ID) (*commitlog.Partition, *errcode.Error)) answer.Topic {
 	extents := failed != nil
 	d := answer.Topic{

@@ -29,14 +29,6 @@ func (s *Service) applyUsers() {
 	s.SetAccess(users)
 }
 
-// Audit records an administrative request, once there are users. The text must have no secret. failure is empty after a
-// success.
-func (c *Client) Audit(request string, failure errcode.Code) {
-	if c.svc.gate.HasUsers() && failure != errcode.NotAllowed { // that is recorded as a refusal
-		c.svc.gate.Changed(c.User(), c.Address(), request, failure)
-	}
-}
-
 // refuse records a refusal, and returns it.
 func (c *Client) refuse(err *errcode.Error) *errcode.Error {
 	c.svc.gate.Refused(c.User(), c.Address(), err)
@@ -55,8 +47,8 @@ func (c *Client) needAdmin(users *access.Set, self string) *errcode.Error {
 	}
 }
 
-// Users lists the users.
-func (c *Client) Users() ([]answer.User, *errcode.Error) {
+// listUsers lists the users.
+func (c *Client) listUsers(_ context.Context, _ request.ListUsers) ([]answer.User, *errcode.Error) {
 	users, all := c.svc.users.Load(), []answer.User{}
 	if err := c.needAdmin(users, ""); err != nil {
 		return nil, err
@@ -67,8 +59,9 @@ func (c *Client) Users() ([]answer.User, *errcode.Error) {
 	return all, nil
 }
 
-// UserInfo describes a user, by default the client's own.
-func (c *Client) UserInfo(name string) (answer.User, *errcode.Error) {
+// userInfo describes a user, by default the client's own.
+func (c *Client) userInfo(_ context.Context, r request.UserInfo) (answer.User, *errcode.Error) {
+	name := r.Name
 	users := c.svc.users.Load()
 	switch {
 	case name == "" && users.IsEmpty():
@@ -116,9 +109,9 @@ func (c *Client) changeUser(ctx context.Context, name, self string, change func(
 	})
 }
 
-// PutUser adds or changes a user. A user that has logged in with its password may replace it; a stolen token must not
+// putUser adds or changes a user. A user that has logged in with its password may replace it; a stolen token must not
 // lead to one.
-func (c *Client) PutUser(ctx context.Context, r request.PutUser) (d answer.User, _ *errcode.Error) {
+func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.User, _ *errcode.Error) {
 	self := ""
 	if r == (request.PutUser{Name: c.User(), Password: r.Password}) && c.byPassword.Load() && r.Password != nil && *r.Password != "" {
 		self = r.Name
@@ -184,10 +177,10 @@ func setIfGiven[T any](field, value *T) {
 	}
 }
 
-// DeleteUser deletes a user and its rules.
-func (c *Client) DeleteUser(ctx context.Context, name string) *errcode.Error {
-	return c.changeUser(ctx, name, "", func(users *access.Set) (*access.User, *errcode.Error) {
-		_, err := users.Copy(name)
+// deleteUser deletes a user and its rules.
+func (c *Client) deleteUser(ctx context.Context, r request.DeleteUser) *errcode.Error {
+	return c.changeUser(ctx, r.Name, "", func(users *access.Set) (*access.User, *errcode.Error) {
+		_, err := users.Copy(r.Name)
 		return nil, err
 	})
 }
@@ -209,9 +202,9 @@ func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *err
 	return err
 }
 
-// ChangeRules adds or deletes rules. Adding a rule twice changes nothing, but deleting one that does not exist is an
+// changeRules adds or deletes rules. Adding a rule twice changes nothing, but deleting one that does not exist is an
 // error, because the access that it should end would remain.
-func (c *Client) ChangeRules(ctx context.Context, r request.ChangeRules) *errcode.Error {
+func (c *Client) changeRules(ctx context.Context, r request.ChangeRules) *errcode.Error {
 	return c.changeUser(ctx, r.User, "", func(users *access.Set) (*access.User, *errcode.Error) {
 		u, err := users.Copy(r.User)
 		if err != nil {
@@ -233,15 +226,15 @@ func (c *Client) ChangeRules(ctx context.Context, r request.ChangeRules) *errcod
 	})
 }
 
-// Rules lists the rules of a user, or of all if the name is empty.
-func (c *Client) Rules(name string) ([]answer.Rule, *errcode.Error) {
+// listRules lists the rules of a user, or of all if the name is empty.
+func (c *Client) listRules(_ context.Context, r request.ListRules) ([]answer.Rule, *errcode.Error) {
 	users, all := c.svc.users.Load(), []answer.Rule{}
-	if _, err := c.visibleUser(users, name); err != nil && (name != "" || err.Code != errcode.UnknownUser) {
+	if _, err := c.visibleUser(users, r.User); err != nil && (r.User != "" || err.Code != errcode.UnknownUser) {
 		return nil, err
 	}
 	for _, u := range users.Users() {
 		for _, rule := range u.Rules {
-			if name == "" || name == u.Name {
+			if r.User == "" || r.User == u.Name {
 				all = append(all, describeRule(u.Name, rule))
 			}
 		}
@@ -253,8 +246,8 @@ func describeRule(user string, r access.Rule) answer.Rule {
 	return answer.Rule{User: user, Action: string(r.Action), Resource: r.On.String(), Deny: r.Deny}
 }
 
-// TestRule says whether a user may do something, and why.
-func (c *Client) TestRule(r request.TestRule) (answer.Decision, *errcode.Error) {
+// testRule says whether a user may do something, and why.
+func (c *Client) testRule(_ context.Context, r request.TestRule) (answer.Decision, *errcode.Error) {
 	users := c.svc.users.Load()
 	if _, err := c.visibleUser(users, r.User); err != nil {
 		return answer.Decision{}, err

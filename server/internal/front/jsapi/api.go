@@ -6,13 +6,11 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
-	"net/http"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
@@ -184,26 +182,19 @@ func (s *API) dispatch(ctx context.Context, r *Request) *answer {
 	if len(rest) < h.names {
 		return &answer{kind: h.kind, Error: streams.ErrBadRequest}
 	}
-	body, err := h.run(call{r, s, s.streams.For(stream), rest}, ctx)
-	switch h.kind {
-	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete", "consumer_create", "consumer_delete", "consumer_pause":
-		r.Client.Audit(r.Subject, outcome(err))
-	}
+	body, err := h.handle(ctx, call{r, s, s.streams.For(stream), rest})
 	if err == nil && body == nil {
 		return nil
 	}
 	return &answer{kind: h.kind, Error: err, Body: body}
 }
 
-// outcome returns the result of a request for the audit log.
-func outcome(f *streams.Fault) errcode.Code {
-	switch {
-	case f == nil:
-		return ""
-	case f.Code == http.StatusForbidden:
-		return errcode.NotAllowed
+func (h handler) handle(ctx context.Context, c call) (any, *streams.Fault) {
+	switch h.kind {
+	case "stream_create", "stream_update", "stream_delete", "stream_purge", "stream_msg_delete", "consumer_create", "consumer_delete", "consumer_pause":
+		return streams.Change(c.Client, c.Subject, func() (any, *streams.Fault) { return h.run(c, ctx) })
 	}
-	return errcode.Code(strconv.Itoa(f.ErrCode))
+	return h.run(c, ctx)
 }
 
 // call is a request in progress.

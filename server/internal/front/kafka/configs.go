@@ -30,20 +30,20 @@ type configResource struct {
 	name string
 }
 
-func (c *conn) describeConfigs(_ context.Context, r *kmsg.DescribeConfigsRequest) kmsg.Response {
+func (c *conn) describeConfigs(ctx context.Context, r *kmsg.DescribeConfigsRequest) kmsg.Response {
 	res := kmsg.NewPtrDescribeConfigsResponse()
 	seen := make(map[configResource]bool) // so that a small request cannot have a huge response
 	for _, asked := range r.Resources {
-		of := configResource{asked.ResourceType, asked.ResourceName}
-		if seen[of] {
+		resource := configResource{asked.ResourceType, asked.ResourceName}
+		if seen[resource] {
 			continue
 		}
-		seen[of] = true
-		all, err := c.configsOf(of)
-		one := kmsg.DescribeConfigsResponseResource{ResourceType: of.kind, ResourceName: of.name, ErrorCode: code(err), ErrorMessage: message(err)}
+		seen[resource] = true
+		all, err := c.configsOf(ctx, resource)
+		one := kmsg.DescribeConfigsResponseResource{ResourceType: resource.kind, ResourceName: resource.name, ErrorCode: code(err), ErrorMessage: message(err)}
 		for _, k := range all {
 			if len(asked.ConfigNames) == 0 || slices.Contains(asked.ConfigNames, k.Name) {
-				one.Configs = append(one.Configs, describeConfig(r, k, of.kind))
+				one.Configs = append(one.Configs, describeConfig(r, k, resource.kind))
 			}
 		}
 		res.Resources = append(res.Resources, one)
@@ -51,19 +51,19 @@ func (c *conn) describeConfigs(_ context.Context, r *kmsg.DescribeConfigsRequest
 	return res
 }
 
-func (c *conn) configsOf(of configResource) ([]setting.KafkaConfig, *errcode.Error) {
-	if of.kind == kmsg.ConfigResourceTypeTopic {
-		return c.client.TopicConfigs(of.name)
+func (c *conn) configsOf(ctx context.Context, resource configResource) ([]setting.KafkaConfig, *errcode.Error) {
+	if resource.kind == kmsg.ConfigResourceTypeTopic {
+		return service.Do(ctx, c.client, service.TopicConfigs{Name: resource.name})
 	}
-	if of.kind != kmsg.ConfigResourceTypeBroker {
+	if resource.kind != kmsg.ConfigResourceTypeBroker {
 		return nil, errcode.New(errcode.NotSupported, "only topics and brokers have configurations here", "")
 	}
-	all, err := c.client.BrokerConfigs()
+	all, err := service.Do(ctx, c.client, service.BrokerConfigs{})
 	switch self := fmt.Sprint(c.srv.opt.Service.BrokerID()); {
-	case err != nil, of.name == "": // no name stands for the dynamic defaults of all brokers
+	case err != nil, resource.name == "": // no name stands for the dynamic defaults of all brokers
 		return nil, ofCluster(err)
-	case of.name != self:
-		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("this is broker %s, not %.20q", self, of.name), "ask that broker")
+	case resource.name != self:
+		return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("this is broker %s, not %.20q", self, resource.name), "ask that broker")
 	}
 	return all, nil
 }
@@ -98,18 +98,18 @@ func describeConfig(r *kmsg.DescribeConfigsRequest, k setting.KafkaConfig, kind 
 
 func (c *conn) alterConfigs(ctx context.Context, r *kmsg.AlterConfigsRequest) kmsg.Response {
 	res := kmsg.NewPtrAlterConfigsResponse()
-	for of, err := range once(ctx, r.Resources, func(r *kmsg.AlterConfigsRequestResource) configResource {
+	for resource, err := range once(ctx, r.Resources, func(r *kmsg.AlterConfigsRequestResource) configResource {
 		return configResource{r.ResourceType, r.ResourceName}
 	}) {
-		all := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: of.ResourceType, ResourceName: of.ResourceName}
-		for _, k := range of.Configs {
+		all := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
+		for _, k := range resource.Configs {
 			all.Configs = append(all.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: k.Name, Value: k.Value})
 		}
 		if err == nil {
-			err = c.alter(ctx, &all, service.ConfigChange{Replace: true, DryRun: r.ValidateOnly})
+			err = c.alter(ctx, &all, service.AlterConfigs{Replace: true, DryRun: r.ValidateOnly})
 		}
 		res.Resources = append(res.Resources, kmsg.AlterConfigsResponseResource{
-			ResourceType: of.ResourceType, ResourceName: of.ResourceName, ErrorCode: code(err), ErrorMessage: message(err),
+			ResourceType: resource.ResourceType, ResourceName: resource.ResourceName, ErrorCode: code(err), ErrorMessage: message(err),
 		})
 	}
 	return res
@@ -117,32 +117,37 @@ func (c *conn) alterConfigs(ctx context.Context, r *kmsg.AlterConfigsRequest) km
 
 func (c *conn) incrementalAlterConfigs(ctx context.Context, r *kmsg.IncrementalAlterConfigsRequest) kmsg.Response {
 	res := kmsg.NewPtrIncrementalAlterConfigsResponse()
-	for of, err := range once(ctx, r.Resources, func(r *kmsg.IncrementalAlterConfigsRequestResource) configResource {
+	for resource, err := range once(ctx, r.Resources, func(r *kmsg.IncrementalAlterConfigsRequestResource) configResource {
 		return configResource{r.ResourceType, r.ResourceName}
 	}) {
 		if err == nil {
-			err = c.alter(ctx, of, service.ConfigChange{DryRun: r.ValidateOnly})
+			err = c.alter(ctx, resource, service.AlterConfigs{DryRun: r.ValidateOnly})
 		}
 		res.Resources = append(res.Resources, kmsg.IncrementalAlterConfigsResponseResource{
-			ResourceType: of.ResourceType, ResourceName: of.ResourceName, ErrorCode: code(err), ErrorMessage: message(err),
+			ResourceType: resource.ResourceType, ResourceName: resource.ResourceName, ErrorCode: code(err), ErrorMessage: message(err),
 		})
 	}
 	return res
 }
 
 // alter adds the changes of a resource to ask, and applies them.
-func (c *conn) alter(ctx context.Context, of *kmsg.IncrementalAlterConfigsRequestResource, ask service.ConfigChange) *errcode.Error {
-	if of.ResourceType != kmsg.ConfigResourceTypeTopic {
+func (c *conn) alter(ctx context.Context, resource *kmsg.IncrementalAlterConfigsRequestResource, ask service.AlterConfigs) *errcode.Error {
+	if resource.ResourceType != kmsg.ConfigResourceTypeTopic {
 		return errcode.New(errcode.NotSupported, "only the configurations of topics can be changed here", "change those of a broker in its file")
 	}
 	seen := make(map[string]bool)
-	for _, k := range of.Configs {
+	for _, k := range resource.Configs {
 		change := setting.KafkaChange{Op: setting.KafkaOp(k.Op), Name: k.Name, Value: *cmp.Or(k.Value, new(""))}
 		if seen[k.Name] || change.Op < setting.KafkaSet || change.Op > setting.KafkaSubtract || k.Value == nil && change.Op != setting.KafkaDelete {
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("the change of %.64q is repeated, is of an unknown kind, or has no value", k.Name), "")
 		}
 		seen[k.Name], ask.Changes = true, append(ask.Changes, change)
 	}
-	ask.Topic = of.ResourceName
-	return c.client.AlterConfigs(ctx, ask)
+	ask.Name = resource.ResourceName
+	verb := "IncrementalAlterConfigs"
+	if ask.Replace {
+		verb = "AlterConfigs"
+	}
+	_, err := service.DoAs(ctx, c.client, auditText(verb, ask.Name, ask.Changes), ask)
+	return err
 }

@@ -10,8 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/classic"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // groupType is Kafka's name for groups whose clients assign the work.
@@ -70,7 +72,8 @@ func (c *conn) describeGroups(ctx context.Context, r *kmsg.DescribeGroupsRequest
 func (c *conn) deleteGroups(ctx context.Context, r *kmsg.DeleteGroupsRequest) kmsg.Response {
 	res := kmsg.NewPtrDeleteGroupsResponse()
 	for _, id := range r.Groups {
-		err := c.client.DeleteKafkaGroup(ctx, group.FromKafka(id))
+		name := group.FromKafka(id)
+		_, err := service.DoAs(ctx, c.client, "GROUP DELETE "+request.Clip(name), service.DeleteKafkaGroup{Name: name})
 		res.Groups = append(res.Groups, kmsg.DeleteGroupsResponseGroup{Group: id, ErrorCode: c.groupCode(classic.OK, err, kerr.GroupIDNotFound)})
 	}
 	return res

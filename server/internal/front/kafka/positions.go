@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -138,7 +139,8 @@ func (c *conn) offsetDelete(ctx context.Context, r *kmsg.OffsetDeleteRequest) km
 			all = append(all, service.Offset{Position: group.Position{Partition: place(t.Topic, p.Partition)}})
 		}
 	}
-	outcome, err := c.client.DeleteOffsets(ctx, group.FromKafka(r.Group), all)
+	name := group.FromKafka(r.Group)
+	outcome, err := service.DoAs(ctx, c.client, "OffsetDelete "+request.Clip(name), service.DeleteOffsets{Name: name, Offsets: all})
 	res := &kmsg.OffsetDeleteResponse{ErrorCode: c.groupCode(outcome, err, kerr.GroupIDNotFound)}
 	if res.ErrorCode != 0 {
 		return res

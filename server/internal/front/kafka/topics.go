@@ -10,7 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -47,14 +49,28 @@ func overdue(ctx context.Context) *errcode.Error {
 	return nil
 }
 
+// auditText returns the service.Call.Text of a change, with a limited length.
+func auditText(verb, what string, changes []setting.KafkaChange) string {
+	text := verb + " " + what[:min(len(what), 2*address.TopicBytesMax)]
+	for _, change := range changes[:min(len(changes), auditedChangesMax)] {
+		text += " " + change.String()
+	}
+	return text
+}
+
+// auditedChangesMax is more than the number of configurations.
+const auditedChangesMax = 50
+
 func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) kmsg.Response {
 	res := kmsg.NewPtrCreateTopicsResponse()
 	described := 0
 	for t, err := range once(ctx, r.Topics, func(t *kmsg.CreateTopicsRequestTopic) string { return t.Topic }) {
 		var made service.CreatedTopic
 		ask, invalid := newTopic(t)
-		if err = cmp.Or(err, invalid); err == nil {
-			made, err = c.client.CreateKafkaTopic(ctx, ask, r.ValidateOnly)
+		ask.DryRun = r.ValidateOnly
+		err = cmp.Or(err, invalid)
+		if err == nil {
+			made, err = service.DoAs(ctx, c.client, auditText("CreateTopics", ask.Name, ask.Configs), ask)
 		}
 		one := kmsg.NewCreateTopicsResponseTopic()
 		if one.Topic, one.ErrorCode, one.ErrorMessage = t.Topic, code(err), message(err); err == nil {
@@ -80,8 +96,8 @@ func createdConfigs(t *setting.Topic) (all []kmsg.CreateTopicsResponseTopicConfi
 	return all
 }
 
-func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.KafkaTopic, *errcode.Error) {
-	ask := service.KafkaTopic{Name: t.Topic, Partitions: t.NumPartitions, Replicas: int(t.ReplicationFactor)}
+func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.CreateKafkaTopic, *errcode.Error) {
+	ask := service.CreateKafkaTopic{Name: t.Topic, Partitions: t.NumPartitions, Replicas: int(t.ReplicationFactor)}
 	for _, k := range t.Configs {
 		if k.Value == nil {
 			return ask, errcode.New(errcode.BadSetting, fmt.Sprintf("the configuration %.64q has no value", k.Name), "leave it out")
@@ -123,10 +139,11 @@ func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) km
 			var name string
 			id := hex.EncodeToString(t.TopicID[:])
 			if name, err = c.client.TopicName(id); err == nil {
-				one.Topic, err = &name, c.client.DeleteKafkaTopic(ctx, name, id)
+				one.Topic = &name
+				err = c.deleteTopic(ctx, name, id)
 			}
 		default:
-			err = c.client.DeleteKafkaTopic(ctx, *t.Topic, "")
+			err = c.deleteTopic(ctx, *t.Topic, "")
 		}
 		if one.ErrorCode, one.ErrorMessage = code(err), message(err); hasID && one.ErrorCode == kerr.UnknownTopicOrPartition.Code {
 			one.ErrorCode = kerr.UnknownTopicID.Code
@@ -136,15 +153,20 @@ func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) km
 	return res
 }
 
+func (c *conn) deleteTopic(ctx context.Context, name, id string) *errcode.Error {
+	_, err := service.DoAs(ctx, c.client, auditText("DeleteTopics", name, nil), request.DeleteTopic{Name: name, ID: id})
+	return err
+}
+
 func (c *conn) createPartitions(ctx context.Context, r *kmsg.CreatePartitionsRequest) kmsg.Response {
 	res := kmsg.NewPtrCreatePartitionsResponse()
 	for t, err := range once(ctx, r.Topics, func(t *kmsg.CreatePartitionsRequestTopic) string { return t.Topic }) {
-		ask := service.KafkaTopic{Name: t.Topic, Partitions: t.Count}
+		ask := service.AddPartitions{Name: t.Topic, Partitions: t.Count, DryRun: r.ValidateOnly}
 		for _, a := range t.Assignment {
 			ask.Assignment = append(ask.Assignment, a.Replicas)
 		}
 		if err == nil {
-			err = c.client.AddPartitions(ctx, ask, r.ValidateOnly)
+			_, err = service.DoAs(ctx, c.client, auditText("CreatePartitions", fmt.Sprint(t.Topic, " ", t.Count), nil), ask)
 		}
 		res.Topics = append(res.Topics, kmsg.CreatePartitionsResponseTopic{Topic: t.Topic, ErrorCode: code(err), ErrorMessage: message(err)})
 	}
@@ -158,7 +180,9 @@ func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) 
 		for _, p := range t.Partitions {
 			start, err := record.Offset(0), overdue(ctx)
 			if err == nil {
-				start, err = c.client.DeleteRecords(ctx, t.Topic, partition.ID(p.Partition), record.Offset(p.Offset))
+				text := auditText("DeleteRecords", fmt.Sprintf("%s/%d@%d", t.Topic, p.Partition, p.Offset), nil)
+				ask := service.DeleteRecords{Name: t.Topic, Partition: partition.ID(p.Partition), Below: record.Offset(p.Offset)}
+				start, err = service.DoAs(ctx, c.client, text, ask)
 			}
 			if err != nil {
 				start = -1
@@ -170,9 +194,9 @@ func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) 
 	return res
 }
 
-func (c *conn) describeLogDirs(_ context.Context, r *kmsg.DescribeLogDirsRequest) kmsg.Response {
+func (c *conn) describeLogDirs(ctx context.Context, r *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	res := kmsg.NewPtrDescribeLogDirsResponse()
-	d, err := c.client.LogDir()
+	d, err := service.Do(ctx, c.client, service.DescribeLogDir{})
 	if res.ErrorCode = code(ofCluster(err)); err != nil {
 		return res
 	}

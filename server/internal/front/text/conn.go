@@ -70,7 +70,10 @@ func newConn(s *Server, nc net.Conn) *conn {
 		parser: line.NewParser(s.opt.Limits),
 		opt:    command.DefaultOptions(),
 	}
-	c.client, c.seen.id, c.seen.start = s.opt.Service.NewClient("", c), s.opt.Registry.NextID(), time.Now()
+	c.client = s.opt.Service.NewClient("", c)
+	c.client.SetLocalAddress(nc.LocalAddr().String())
+	c.seen.id = s.opt.Registry.NextID()
+	c.seen.start = time.Now()
 	c.client.SetAddress(nc.RemoteAddr().String())
 	c.login.nonce = newNonce(s.gate)
 	c.log = s.opt.Logger.With("client", nc.RemoteAddr().String())

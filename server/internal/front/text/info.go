@@ -1,10 +1,8 @@
 package text
 
 import (
-	"cmp"
 	"errors"
 	"net"
-	"strconv"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/command"
@@ -65,7 +63,7 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 	if c.srv.opt.Peers != nil {
 		urls = c.srv.opt.Service.Addresses(reason != leaving)
 	}
-	host, number := c.srv.reached(c.nc.LocalAddr().String())
+	host, number := c.client.BrokerAddress()
 	peer, _, _ := net.SplitHostPort(c.nc.RemoteAddr().String())
 	offersTLS, requiresTLS := c.tlsOffer() != nil, c.srv.opt.TLS.IsRequired()
 	return command.AppendInfo(dst, answer.Info{
@@ -75,14 +73,6 @@ func (c *conn) appendInfoOf(dst []byte, reason infoReason) []byte {
 		AuthRequired: c.needsLogin(), Nonce: c.login.nonce,
 		Trunkline: answer.Extension{Version: id.Version, Broker: id.Broker, Cluster: id.Cluster, HTTP: id.HTTP},
 	})
-}
-
-// reached returns the address to report to clients: the advertised one, or else local, to which the client has connected.
-func (s *Server) reached(local string) (host string, port int) {
-	at := cmp.Or(s.opt.Identity.Advertise, local)
-	host, text, _ := net.SplitHostPort(at) // cannot fail: the address is that of a listener, or was checked with the configuration
-	port, _ = strconv.Atoi(text)
-	return host, port
 }
 
 // BrokersChanged sends a new INFO to the clients that expect one.

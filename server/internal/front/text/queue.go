@@ -46,7 +46,8 @@ func (q *queueMember) join(patient bool) *errcode.Error {
 	q.joining.Lock()
 	defer q.joining.Unlock()
 	s := q.sub
-	home, err := locate(s.conn.ctx, s.conn.client, group.QueueName(string(s.From.Topic), s.Queue), !s.f.Opt.Relay)
+	name := group.QueueName(string(s.From.Topic), s.Queue)
+	home, err := s.conn.client.Locate(s.conn.ctx, name, !s.f.Opt.Relay && group.CheckName(name) == nil)
 	if err != nil {
 		return err
 	}

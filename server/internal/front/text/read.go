@@ -141,7 +141,7 @@ func (c *conn) handle(cmd *line.Command) {
 		return
 	}
 	switch cmd.Verb {
-	case line.Join, line.Accept, line.Leave, line.Commit, line.Committed, line.Group:
+	case line.Join, line.Accept, line.Leave, line.Commit:
 		if c.relayed(cmd) {
 			return
 		}

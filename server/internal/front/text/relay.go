@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/command"
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
@@ -17,60 +16,32 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// groupOf returns the group that a command names, and whether the command may create it. The name is empty if the command
-// is about all groups, or is incomplete.
-func groupOf(cmd *line.Command) (name string, creates bool) {
-	args := cmd.Args
-	creates = cmd.Verb == line.Join
-	if cmd.Verb == line.Group && len(args) > 0 {
-		args, creates = args[1:], bytes.EqualFold(args[0], []byte("CREATE"))
-	}
-	if len(args) == 0 {
-		return "", false
-	}
-	return request.GroupName(string(args[0]), creates), creates
-}
-
-// locate returns the home of a group, or nil if any broker answers. The client's own broker chooses that of a new group.
-func locate(ctx context.Context, client *service.Client, name string, creates bool) (*service.Home, *errcode.Error) {
-	return client.Locate(ctx, name, creates && group.CheckName(name) == nil)
-}
-
-// remoteHome returns the home of the group that a command names, and its broker. The home is nil if this broker answers.
-func remoteHome(ctx context.Context, client *service.Client, cmd *line.Command, isRelay bool) (*service.Home, relay.Target, *errcode.Error) {
-	name, creates := groupOf(cmd)
-	home, err := locate(ctx, client, name, creates && !isRelay)
-	if home == nil {
-		return nil, relay.Target{}, err
-	}
-	if cmd.Verb == line.Join || cmd.Verb == line.Group || cmd.Verb == line.Committed { // other verbs need a membership, which ends in a failover
-		home.AwaitLeader(ctx)
-	}
-	at, elsewhere, err := home.Elsewhere(ctx)
-	if !elsewhere {
-		home = nil
-	}
-	return home, relay.Target(at), err
-}
-
-// relayed passes a command about a group on to the broker that runs it. It returns false if that is this one.
+// relayed passes a member's command on to the broker that runs its group. It returns false if that is this one.
 func (c *conn) relayed(cmd *line.Command) bool {
-	home, at, err := remoteHome(c.ctx, c.client, cmd, c.opt.Relay)
+	joins := cmd.Verb == line.Join
+	route := service.GroupRoute{Creates: joins && !c.opt.Relay, NoWait: !joins} // a membership ends in a failover
+	if len(cmd.Args) > 0 {
+		route.Group = request.GroupName(string(cmd.Args[0]), joins)
+	}
+	to, err := c.client.FindGroupBroker(c.ctx, route)
 	switch {
-	case err == nil && home == nil:
+	case err != nil:
+	case to == nil:
 		return false
-	case err == nil && c.opt.Relay:
+	case c.opt.Relay:
 		err = service.ErrMoved
-	case err == nil:
-		if !c.box.WaitAnswered(c.stop) {
-			return true
-		}
-		err = c.groups.elsewhere.At(home.ID()).Do(c.ctx, at, cmd)
+	case c.box.WaitAnswered(c.stop):
+		err = c.relayTo(to, cmd)
 	}
 	if err != nil {
 		c.fail(cmd, err)
 	}
 	return true
+}
+
+// relayTo sends a command to another broker, and puts the answer into the outbox.
+func (c *conn) relayTo(to *service.GroupBroker, cmd *line.Command) *errcode.Error {
+	return c.groups.elsewhere.At(to.Partition).Do(c.ctx, relay.Target(to.Remote), cmd)
 }
 
 // dropRelay ends the connection of another broker that acts for a client, because the groups are not here. That broker

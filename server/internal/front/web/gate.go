@@ -2,7 +2,6 @@ package web
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -19,15 +18,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
-// Commands carries out the administrative commands of the text protocol; see text.Server.
-type Commands interface {
-	Administer(ctx context.Context, client *service.Client, local string, words []string) (any, *errcode.Error)
-}
-
 // GateOptions configure a Gate.
 type GateOptions struct {
 	Service  *service.Service
-	Commands Commands
 	Records  *records.Log
 	Listener net.Addr // of the port for clients
 	Open     bool     // without users, requests of other machines are admitted too
@@ -94,6 +87,7 @@ func (g *Gate) serve(w http.ResponseWriter, r *http.Request, h Handler) *errcode
 		return errRemote
 	}
 	client.SetLogin(as)
+	client.SetLocalAddress(g.clientAddress(r))
 	if x.session, err = g.Service.Gate().Open(as, false, x.end); err != nil {
 		g.Service.Gate().Refused(as.User, r.RemoteAddr, err)
 		return err
@@ -198,24 +192,6 @@ func Ended(r *http.Request, err *errcode.Error) *errcode.Error {
 		return why
 	}
 	return err
-}
-
-// Do carries out an administrative command of the text protocol, such as "GROUP", "LAG", name. It works at any broker,
-// and a change gets a line in the audit log. Each word may be a client's input. T is the command's type in package
-// answer, string for a command that answers +OK, or any.
-func Do[T any](g *Gate, r *http.Request, client *service.Client, words ...string) (result T, _ *errcode.Error) {
-	got, err := g.Commands.Administer(r.Context(), client, g.clientAddress(r), words)
-	if err != nil {
-		return result, err
-	}
-	if typed, ok := got.(T); ok {
-		return typed, nil
-	}
-	text, _ := got.(json.RawMessage)
-	if err := json.Unmarshal(text, &result); err != nil {
-		return result, errcode.Wrap(errcode.NotSupported, err, "the answer of another broker cannot be read", "run the same version on all brokers")
-	}
-	return result, nil
 }
 
 // clientAddress returns where the sender of a request reaches the port for clients.

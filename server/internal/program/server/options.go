@@ -111,6 +111,7 @@ func connections(cfg config.Config, log *slog.Logger) int {
 
 func serviceOptions(cfg config.Config, b *broker.Broker, links *bridges, data *datadir.Dir) service.Options {
 	return service.Options{
+		Advertise: cfg.Advertise, RequestBytesMax: cfg.Limits.ControlLine,
 		Broker: b, BrokerID: data.BrokerID, Cluster: data.ClusterID, LiveSubjects: cfg.Topics.LiveSubjects,
 		Bridges: links.status, Logger: links.log,
 	}

@@ -121,12 +121,13 @@ func (s *Server) startLayers(identity text.Identity) error {
 	services := serviceOptions(s.cfg, s.broker, s.bridges, s.data)
 	if s.node != nil {
 		front.Peers = s.node
+		services.Forwarder = text.Forwarder{Peers: s.node}
 		services.Balancer = s.node.Balancer(s.broker)
 	}
 	s.layers = newLayers(s.cfg, s.data, services, front)
 	s.stopLater(s.layers.close)
 	s.gate = web.NewGate(web.GateOptions{
-		Service: s.service, Commands: s.clients, Listener: ports.Clients.Addr(), Open: s.cfg.Auth.OpenHTTP,
+		Service: s.service, Listener: ports.Clients.Addr(), Open: s.cfg.Auth.OpenHTTP,
 		Records: &records.Log{PayloadMax: s.cfg.Limits.Payload, PublishTimeout: s.cfg.Limits.PublishTimeout},
 	})
 	return nil

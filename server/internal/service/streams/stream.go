@@ -152,7 +152,8 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 		err = s.home.Claim(ctx, catalog.StreamGroups(c.Name))
 	}
 	if err == nil {
-		err = client.CreateTopic(ctx, r, stream.encode())
+		r.Stream = stream.encode()
+		_, err = service.DoStep(ctx, client, r)
 	}
 	t, fault = s.topic(c.Name)
 	switch {
@@ -207,7 +208,8 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		err = s.home.Claim(ctx, catalog.StreamGroups(c.Name))
 	}
 	if err == nil {
-		err = client.AlterTopic(ctx, r, next.encode())
+		r.Stream = next.encode()
+		_, err = service.DoStep(ctx, client, r)
 	}
 	if err != nil {
 		return info, streamFault(err)
@@ -324,7 +326,7 @@ func (s *Service) DeleteStream(ctx context.Context, client *service.Client, stre
 	if fault != nil {
 		return fault
 	}
-	if err := client.DeleteTopic(ctx, t.Meta.Name); err != nil {
+	if _, err := service.DoStep(ctx, client, request.DeleteTopic{Name: t.Meta.Name}); err != nil {
 		return faultOf(err)
 	}
 	_ = s.groups.DeleteOrphans(ctx) // the coordinator retries, and hides them meanwhile

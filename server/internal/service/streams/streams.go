@@ -16,6 +16,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -213,7 +214,7 @@ func (s *Service) Usage(ctx context.Context, c *service.Client) (u Usage, _ *Fau
 			u.Bytes += p.bytes
 		}
 	}
-	all, err := c.Groups(ctx)
+	all, err := service.DoStep(ctx, c, request.ListGroups{})
 	for _, g := range all.Groups {
 		if strings.Contains(g.Name, ":") {
 			u.Consumers++

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // Reply is the answer to a Call.
@@ -17,7 +16,7 @@ type Reply struct {
 }
 
 // Call sends one command on a connection of its own. After an error, sent says whether the command may have arrived.
-func Call(ctx context.Context, to Target, d Dialer, cmd *line.Command) (_ Reply, sent bool, _ error) {
+func Call(ctx context.Context, to Target, d Dialer, words []string) (_ Reply, sent bool, _ error) {
 	r, err := Dial(ctx, to, d, ignoring{})
 	if err != nil {
 		return Reply{}, false, err
@@ -26,7 +25,7 @@ func Call(ctx context.Context, to Target, d Dialer, cmd *line.Command) (_ Reply,
 	defer cancel()
 	var reply Reply
 	done := make(chan struct{})
-	r.Ask(commandText(cmd), func(frame []byte, failure error) {
+	r.Ask([]byte(strings.Join(words, " ")+"\r\n"), func(frame []byte, failure error) {
 		if err = failure; err == nil {
 			reply = replyIn(frame)
 		}
@@ -41,11 +40,6 @@ func Call(ctx context.Context, to Target, d Dialer, cmd *line.Command) (_ Reply,
 		err = errSilent
 	}
 	return reply, true, err
-}
-
-func commandText(cmd *line.Command) []byte {
-	text := append([]byte(cmd.Verb.String()+" "), bytes.Join(cmd.Args, []byte(" "))...)
-	return append(text, "\r\n"...)
 }
 
 // replyIn decodes a frame of appendFrame.
@@ -65,6 +59,9 @@ func replyIn(frame []byte) Reply {
 type ignoring struct{}
 
 func (ignoring) Record(string, []byte) {}
-func (ignoring) Event([]byte)          {}
-func (ignoring) Ping()                 {}
-func (ignoring) Ended(error)           {}
+
+func (ignoring) Event([]byte) {}
+
+func (ignoring) Ping() {}
+
+func (ignoring) Ended(error) {}

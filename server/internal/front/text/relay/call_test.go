@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 
 // piped is a Dialer whose connection exists already.
@@ -48,7 +47,7 @@ func TestCallReportsWhetherTheCommandWasSent(t *testing.T) {
 					_, _ = io.WriteString(theirs, tt.answers[i])
 				}
 			})
-			got, sent, err := Call(t.Context(), Target{}, piped{ours}, &line.Command{Verb: line.Group, Args: [][]byte{[]byte("LIST")}})
+			got, sent, err := Call(t.Context(), Target{}, piped{ours}, []string{"GROUP", "LIST"})
 			if !reflect.DeepEqual(got, tt.want) || sent != tt.sent || (err != nil) != tt.lost {
 				t.Errorf("%s: got %+v, %v, %v", tt.name, got, sent, err)
 			}

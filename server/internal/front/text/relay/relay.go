@@ -5,8 +5,8 @@
 // Each client that uses groups has a Relay of its own for each home of these. So a client that reads slowly delays no
 // other, its records wait in the log, and a change of one coordinator does not end its memberships at others.
 //
-// A Relay sends the JSON of the client's CONNECT once, before all commands. It is the place for the client's user,
-// which does not exist yet.
+// A Relay sends the JSON of the client's CONNECT once, before all commands. That JSON names the client's user,
+// whose permissions the other broker applies.
 package relay
 
 import (

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -371,4 +372,9 @@ func (s *Session) Close(byClient bool) {
 		s.askLast(r, "SUB gone=true")
 	}
 	r.Close()
+}
+
+func commandText(cmd *line.Command) []byte {
+	text := append([]byte(cmd.Verb.String()+" "), bytes.Join(cmd.Args, []byte(" "))...)
+	return append(text, "\r\n"...)
 }

@@ -1,14 +1,18 @@
 package api
 
 import (
+	"cmp"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"unicode"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 // named is the answer to a change that has no other result.
@@ -16,82 +20,122 @@ type named struct {
 	Name string `json:"name"`
 }
 
-// run carries out a command with the request's flags, and answers with its result.
-func (c *call) run(words ...string) *errcode.Error {
-	for _, name := range flagNames {
-		if c.flag(name) {
-			words = append(words, name+"=true")
-		}
-	}
-	result, err := web.Do[any](c.gate, c.r, c.client, words...)
+// run carries out a request, and answers with its result.
+func (c *call) run(r request.Admin) *errcode.Error {
+	result, err := c.client.Administer(c.r.Context(), service.Call{Request: r})
 	if err != nil {
 		return err
 	}
-	if name, ok := result.(string); ok {
+	if name, ok := result.(request.Name); ok {
 		result = named{name}
 	}
 	web.WriteJSON(c.w, http.StatusOK, result)
 	return nil
 }
 
-// command returns a route for a command in which {name} stands for that part of the path.
-func command(pattern string) func(*call) *errcode.Error {
-	return func(c *call) *errcode.Error {
-		words := strings.Fields(pattern)
-		for i, word := range words {
-			if word[0] == '{' {
-				words[i] = c.r.PathValue(strings.Trim(word, "{}"))
-			}
-		}
-		return c.run(words...)
-	}
+// always returns the route of a request without parameters.
+func always(r request.Admin) func(*call) *errcode.Error {
+	return func(c *call) *errcode.Error { return c.run(r) }
 }
 
-// create returns the route for TOPIC CREATE or GROUP CREATE.
-func create(verb string) func(*call) *errcode.Error {
-	example := map[string]string{"TOPIC": `{"name":"orders","settings":{"partitions":3}}`, "GROUP": `{"name":"billing","settings":{"start":"latest"}}`}[verb]
-	return func(c *call) *errcode.Error {
-		var body struct {
-			Name     string   `json:"name"`
-			Settings settings `json:"settings"`
-		}
-		if err := c.decode(&body, example); err != nil {
-			return err
-		}
-		if body.Name == "" {
-			return errcode.New(errcode.BadArgs, "the body has no name", "send JSON such as "+example)
-		}
-		if _, err := web.Do[string](c.gate, c.r, c.client, append([]string{verb, "CREATE", body.Name}, body.Settings...)...); err != nil {
-			return err
-		}
-		c.w.Header().Set("Location", c.r.URL.Path+"/"+url.PathEscape(body.Name))
-		web.WriteJSON(c.w, http.StatusCreated, named{body.Name})
-		return nil
+func (c *call) topic() string { return c.r.PathValue("topic") }
+
+// group leaves a name with control characters as it is, so that the service refuses it.
+func (c *call) group() string {
+	name := c.r.PathValue("group")
+	if strings.ContainsFunc(name, unicode.IsControl) {
+		return name
 	}
+	return request.GroupName(name, false)
 }
 
-// alter returns the route for TOPIC ALTER or GROUP ALTER.
-func alter(verb, pathName string) func(*call) *errcode.Error {
-	example := map[string]string{"TOPIC": `{"settings":{"retention.time":"1d"}}`, "GROUP": `{"settings":{"start":"latest"}}`}[verb]
-	return func(c *call) *errcode.Error {
-		var body struct {
-			Settings settings `json:"settings"`
-		}
-		if err := c.decode(&body, example); err != nil {
-			return err
-		}
-		if len(body.Settings) == 0 {
-			return errcode.New(errcode.BadArgs, "the body has no settings", "send JSON such as "+example)
-		}
-		return c.run(append([]string{verb, "ALTER", c.r.PathValue(pathName)}, body.Settings...)...)
+func topicInfo(c *call) *errcode.Error {
+	if err := request.CheckWords(c.topic()); err != nil {
+		return err
 	}
+	return c.run(request.TopicInfo{Name: c.topic()})
+}
+
+func compactTopic(c *call) *errcode.Error { return c.run(request.CompactTopic{Name: c.topic()}) }
+
+func deleteTopic(c *call) *errcode.Error { return c.run(request.DeleteTopic{Name: c.topic()}) }
+
+func groupInfo(c *call) *errcode.Error { return c.run(request.GroupInfo{Name: c.group()}) }
+
+func groupLag(c *call) *errcode.Error { return c.run(request.GroupLag{Name: c.group()}) }
+
+func deleteGroup(c *call) *errcode.Error {
+	return c.run(request.DeleteGroup{Name: c.group(), Force: c.flag("force")})
+}
+
+func redrive(c *call) *errcode.Error {
+	return c.run(request.Redrive{Name: c.group(), DryRun: c.flag("dry_run")})
+}
+
+func createTopic(c *call) *errcode.Error {
+	return create(c, request.ParseCreateTopic, `{"name":"orders","settings":{"partitions":3}}`)
+}
+
+func createGroup(c *call) *errcode.Error {
+	return create(c, request.ParseCreateGroup, `{"name":"billing","settings":{"start":"latest"}}`)
+}
+
+func alterTopic(c *call) *errcode.Error {
+	return alter(c, c.topic(), request.ParseAlterTopic, `{"settings":{"retention.time":"1d"}}`)
+}
+
+func alterGroup(c *call) *errcode.Error {
+	return alter(c, c.group(), request.ParseAlterGroup, `{"settings":{"start":"latest"}}`)
+}
+
+// parser makes a request from a name and from settings of the form key=value.
+type parser[R request.Admin] func(name string, settings []string) (R, *errcode.Error)
+
+func create[R request.Admin](c *call, parse parser[R], example string) *errcode.Error {
+	var body struct {
+		Name     string   `json:"name"`
+		Settings settings `json:"settings"`
+	}
+	if err := c.decode(&body, example); err != nil {
+		return err
+	}
+	if body.Name == "" {
+		return errcode.New(errcode.BadArgs, "the body has no name", "send JSON such as "+example)
+	}
+	r, invalid := parse(body.Name, body.Settings)
+	if invalid != nil {
+		return cmp.Or(request.CheckWords(body.Name), request.CheckWords(body.Settings...), invalid)
+	}
+	if _, err := c.client.Administer(c.r.Context(), service.Call{Request: r}); err != nil {
+		return err
+	}
+	c.w.Header().Set("Location", c.r.URL.Path+"/"+url.PathEscape(body.Name))
+	web.WriteJSON(c.w, http.StatusCreated, named{body.Name})
+	return nil
+}
+
+func alter[R request.Admin](c *call, name string, parse parser[R], example string) *errcode.Error {
+	var body struct {
+		Settings settings `json:"settings"`
+	}
+	if err := c.decode(&body, example); err != nil {
+		return err
+	}
+	if len(body.Settings) == 0 {
+		return errcode.New(errcode.BadArgs, "the body has no settings", "send JSON such as "+example)
+	}
+	r, invalid := parse(name, body.Settings)
+	if err := cmp.Or(request.CheckWords(name), request.CheckWords(body.Settings...), invalid); err != nil {
+		return err
+	}
+	return c.run(r)
 }
 
 // address returns the topic with the partition, and with the position in a parameter, if the request has them.
-func (c *call) address(position string) (string, *errcode.Error) {
-	text := c.r.PathValue("topic")
+func (c *call) address(position string) (address.Address, *errcode.Error) {
+	text := c.topic()
 	if strings.ContainsAny(text, "/@#") {
-		return "", errcode.From(address.ValidTopic(text), errcode.BadName)
+		return address.Address{}, errcode.From(address.ValidTopic(text), errcode.BadName)
 	}
 	id, err := c.partition()
 	if id != nil {
@@ -100,7 +144,8 @@ func (c *call) address(position string) (string, *errcode.Error) {
 	if c.query.Has(position) {
 		text += "@" + strings.ReplaceAll(strings.TrimPrefix(c.query.Get(position), "@"), " ", "+") // the + of a time zone
 	}
-	return text, err
+	at, invalid := request.ReadAddress([]byte(text), false)
+	return at, cmp.Or(err, request.CheckWords(text), invalid)
 }
 
 func offsets(c *call) *errcode.Error {
@@ -108,7 +153,7 @@ func offsets(c *call) *errcode.Error {
 	if err != nil {
 		return err
 	}
-	return c.run("OFFSETS", at)
+	return c.run(request.Offsets{At: at})
 }
 
 func trim(c *call) *errcode.Error {
@@ -116,13 +161,13 @@ func trim(c *call) *errcode.Error {
 		return errcode.New(errcode.BadArgs, "a trim needs a partition and a position", "add parameters such as ?partition=0&before=17")
 	}
 	to, err := c.address("before")
-	if err == nil {
-		to, err = web.Do[string](c.gate, c.r, c.client, "TOPIC", "TRIM", to)
-	}
 	if err != nil {
 		return err
 	}
-	start, _ := address.Parse([]byte(to)) // this broker has written it
+	start, err := service.Do(c.r.Context(), c.client, request.TrimTopic{To: to})
+	if err != nil {
+		return err
+	}
 	web.WriteJSON(c.w, http.StatusOK, map[string]any{"topic": string(start.Topic), "partition": start.Partition, "log_start": start.Position.N})
 	return nil
 }
@@ -139,22 +184,43 @@ func seek(c *call) *errcode.Error {
 	if (body.From == "") == (len(body.To) == 0) {
 		return errcode.New(errcode.BadArgs, "a seek needs either to or from", "send JSON such as "+example)
 	}
-	words := []string{"GROUP", "SEEK", c.r.PathValue("group")}
-	for _, to := range body.To {
-		if !strings.Contains(to, "@") { // the command would take force=true for an option
-			return errcode.New(errcode.BadAddress, "an address in to has no position", "send JSON such as "+example)
-		}
-		words = append(words, to)
-	}
+	r := request.Seek{Name: c.group(), DryRun: c.flag("dry_run"), Force: c.flag("force")}
 	if body.From != "" {
-		words = append(words, "from="+body.From)
+		r.From = request.GroupName(body.From, false)
 	}
-	return c.run(words...)
+	invalid := r.AddAddresses(body.To, "send JSON such as "+example)
+	if err := cmp.Or(request.CheckWords(body.To...), invalid); err != nil {
+		return err
+	}
+	return c.run(r)
+}
+
+// move returns the route of an action on the moves of replicas.
+func move(action request.MoveAction) func(*call) *errcode.Error {
+	return func(c *call) *errcode.Error {
+		broker, err := c.broker()
+		if err != nil {
+			return err
+		}
+		return c.run(request.Move{Action: action, Broker: broker, DryRun: c.flag("dry_run"), FewerRacks: c.flag("fewer_racks")})
+	}
 }
 
 func plugins(c *call) *errcode.Error {
-	if c.query.Has("broker") {
-		return c.run("PLUGIN", "LIST", "broker="+c.query.Get("broker"))
+	broker, err := c.broker()
+	if err != nil {
+		return err
 	}
-	return c.run("PLUGIN", "LIST")
+	return c.run(request.ListPlugins{Broker: broker})
+}
+
+// broker returns the broker in the path or the query, or request.AnyBroker.
+func (c *call) broker() (int32, *errcode.Error) {
+	if c.query.Has("broker") {
+		return request.ParseBroker(c.query.Get("broker"))
+	}
+	if text := c.r.PathValue("broker"); text != "" {
+		return request.ParseBroker(text)
+	}
+	return request.AnyBroker, nil
 }

@@ -1,4 +1,4 @@
-// Package api is the HTTP API below /v1. A route translates its request into a command of the text protocol, or calls
+// Package api is the HTTP API below /v1. A route translates its request for service.Client.Administer, or calls
 // package records, so it has no rules of its own. openapi.yaml describes the routes, and docs/http.md explains them.
 package api
 
@@ -34,33 +34,33 @@ var routes = []route{
 	{"POST", "/v1/topics/{topic}/records", "key partition id header", true, publish},
 	{"GET", "/v1/topics/{topic}/records", "from partition limit key text follow", false, read},
 
-	{"GET", "/v1/topics", "", false, command("TOPIC LIST")},
-	{"POST", "/v1/topics", "", true, create("TOPIC")},
-	{"GET", "/v1/topics/{topic}", "", false, command("TOPIC INFO {topic}")},
-	{"PATCH", "/v1/topics/{topic}", "", true, alter("TOPIC", "topic")},
-	{"DELETE", "/v1/topics/{topic}", "", false, command("TOPIC DELETE {topic}")},
+	{"GET", "/v1/topics", "", false, always(request.ListTopics{})},
+	{"POST", "/v1/topics", "", true, createTopic},
+	{"GET", "/v1/topics/{topic}", "", false, topicInfo},
+	{"PATCH", "/v1/topics/{topic}", "", true, alterTopic},
+	{"DELETE", "/v1/topics/{topic}", "", false, deleteTopic},
 	{"GET", "/v1/topics/{topic}/offsets", "partition at", false, offsets},
 	{"POST", "/v1/topics/{topic}/trim", "partition before", false, trim},
-	{"POST", "/v1/topics/{topic}/compact", "", false, command("TOPIC COMPACT {topic}")},
+	{"POST", "/v1/topics/{topic}/compact", "", false, compactTopic},
 
-	{"GET", "/v1/groups", "", false, command("GROUP LIST")},
-	{"POST", "/v1/groups", "", true, create("GROUP")},
-	{"GET", "/v1/groups/{group}", "", false, command("GROUP INFO {group}")},
-	{"PATCH", "/v1/groups/{group}", "", true, alter("GROUP", "group")},
-	{"DELETE", "/v1/groups/{group}", "force", false, command("GROUP DELETE {group}")},
-	{"GET", "/v1/groups/{group}/lag", "", false, command("GROUP LAG {group}")},
+	{"GET", "/v1/groups", "", false, always(request.ListGroups{})},
+	{"POST", "/v1/groups", "", true, createGroup},
+	{"GET", "/v1/groups/{group}", "", false, groupInfo},
+	{"PATCH", "/v1/groups/{group}", "", true, alterGroup},
+	{"DELETE", "/v1/groups/{group}", "force", false, deleteGroup},
+	{"GET", "/v1/groups/{group}/lag", "", false, groupLag},
 	{"POST", "/v1/groups/{group}/seek", "dry_run force", true, seek},
-	{"POST", "/v1/groups/{group}/redrive", "dry_run", false, command("GROUP REDRIVE {group}")},
+	{"POST", "/v1/groups/{group}/redrive", "dry_run", false, redrive},
 
-	{"GET", "/v1/cluster", "", false, command("CLUSTER INFO")},
-	{"GET", "/v1/cluster/moves", "", false, command("CLUSTER MOVES")},
-	{"DELETE", "/v1/cluster/moves", "dry_run", false, command("CLUSTER CANCEL")},
-	{"POST", "/v1/cluster/rebalance", "dry_run", false, command("CLUSTER REBALANCE")},
-	{"POST", "/v1/cluster/brokers/{broker}/drain", "dry_run fewer_racks", false, command("CLUSTER DRAIN {broker}")},
-	{"POST", "/v1/cluster/brokers/{broker}/undrain", "dry_run", false, command("CLUSTER UNDRAIN {broker}")},
+	{"GET", "/v1/cluster", "", false, always(request.ClusterInfo{})},
+	{"GET", "/v1/cluster/moves", "", false, move(request.ListMoves)},
+	{"DELETE", "/v1/cluster/moves", "dry_run", false, move(request.CancelMoves)},
+	{"POST", "/v1/cluster/rebalance", "dry_run", false, move(request.Rebalance)},
+	{"POST", "/v1/cluster/brokers/{broker}/drain", "dry_run fewer_racks", false, move(request.Drain)},
+	{"POST", "/v1/cluster/brokers/{broker}/undrain", "dry_run", false, move(request.Undrain)},
 	{"GET", "/v1/cluster/plugins", "broker", false, plugins},
-	{"GET", "/v1/cluster/bridges", "", false, command("BRIDGE LIST")},
-	{"GET", "/v1/cluster/connections", "", false, command("CLUSTER CLIENTS")},
+	{"GET", "/v1/cluster/bridges", "", false, always(request.ListBridges{})},
+	{"GET", "/v1/cluster/connections", "", false, always(request.ListClients{})},
 }
 
 // New returns the handler for all paths below /v1.

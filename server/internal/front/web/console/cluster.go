@@ -34,7 +34,7 @@ type trouble struct {
 }
 
 func (v *visit) brokers() *errcode.Error {
-	cluster, err := ask[answer.Cluster](v, "CLUSTER", "INFO")
+	cluster, err := ask(v, request.ClusterInfo{})
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func troubles(c answer.Cluster, lags []answer.ReplicaLag) (all []trouble) {
 }
 
 func (v *visit) moves() *errcode.Error {
-	moves, err := ask[answer.ReplicaMoves](v, "CLUSTER", "MOVES")
+	moves, err := ask(v, request.Move{Action: request.ListMoves, Broker: request.AnyBroker})
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (v *visit) moves() *errcode.Error {
 }
 
 func (v *visit) plugins() *errcode.Error {
-	cluster, err := ask[answer.Cluster](v, "CLUSTER", "INFO")
+	cluster, err := ask(v, request.ClusterInfo{})
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (v *visit) plugins() *errcode.Error {
 	var asks sync.WaitGroup
 	for i, b := range cluster.Brokers {
 		asks.Go(func() {
-			found, err := v.client.Plugins(v.r.Context(), request.ListPlugins{Broker: int32(b.ID)})
+			found, err := ask(v, request.ListPlugins{Broker: int32(b.ID)})
 			all[i] = data{"ID": b.ID, "Plugins": found.Plugins, "Err": err}
 		})
 	}
@@ -102,7 +102,7 @@ func (v *visit) plugins() *errcode.Error {
 }
 
 func (v *visit) bridges() *errcode.Error {
-	all, err := v.client.Bridges(v.r.Context())
+	all, err := ask(v, request.ListBridges{})
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (v *visit) bridges() *errcode.Error {
 }
 
 func (v *visit) connections() *errcode.Error {
-	all, err := v.client.Connections(v.r.Context())
+	all, err := ask(v, request.ListClients{})
 	if err != nil {
 		return err
 	}
@@ -124,10 +124,10 @@ func (v *visit) connections() *errcode.Error {
 
 // users shows all users to an administrator, and to other users their own entry.
 func (v *visit) users() *errcode.Error {
-	own, err := v.client.UserInfo("")
+	own, err := ask(v, request.UserInfo{})
 	all, isOwn := []answer.User{own}, v.client.User() != "" && !own.Admin
 	if !isOwn {
-		all, err = v.client.Users()
+		all, err = ask(v, request.ListUsers{})
 	}
 	if err != nil {
 		return err
@@ -136,11 +136,11 @@ func (v *visit) users() *errcode.Error {
 }
 
 func (v *visit) user() *errcode.Error {
-	info, err := v.client.UserInfo(v.r.PathValue("name"))
+	info, err := ask(v, request.UserInfo{Name: v.r.PathValue("name")})
 	if err != nil {
 		return err
 	}
-	rules, err := v.client.Rules(info.Name)
+	rules, err := ask(v, request.ListRules{User: info.Name})
 	if err != nil {
 		return err
 	}

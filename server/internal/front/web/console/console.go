@@ -8,7 +8,6 @@ package console
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"embed"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -253,11 +253,7 @@ func statusOf(err *errcode.Error) int {
 	return cmp.Or(row.HTTP, http.StatusInternalServerError)
 }
 
-// ask carries out a command of the text protocol; see web.Do.
-func ask[T any](v *visit, words ...string) (T, *errcode.Error) {
-	return askUntil[T](v.r.Context(), v, words...)
-}
-
-func askUntil[T any](ctx context.Context, v *visit, words ...string) (T, *errcode.Error) {
-	return web.Do[T](v.gate, v.r.WithContext(ctx), v.client, words...)
+// ask carries out an administrative request as the user of a visit.
+func ask[A any](v *visit, r request.Answered[A]) (A, *errcode.Error) {
+	return service.Do(v.r.Context(), v.client, r)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -50,7 +51,7 @@ type groupRow struct {
 }
 
 func (v *visit) groups() *errcode.Error {
-	all, err := ask[answer.Groups](v, "GROUP", "LIST")
+	all, err := ask(v, request.ListGroups{})
 	if err != nil {
 		return err
 	}
@@ -63,7 +64,7 @@ func (v *visit) groups() *errcode.Error {
 		age := 0.0
 		if g.Lag > 0 || g.UnknownPartitions > 0 {
 			age = -1
-			if lag, err := askUntil[answer.Lag](ctx, v, "GROUP", "LAG", g.Name); err == nil {
+			if lag, err := service.Do(ctx, v.client, request.GroupLag{Name: g.Name}); err == nil {
 				age = lag.LagSeconds
 			}
 		}
@@ -75,7 +76,7 @@ func (v *visit) groups() *errcode.Error {
 // ofGroup returns a page about the group in the URL.
 func ofGroup(page func(*visit, answer.Group) *errcode.Error) handler {
 	return func(v *visit) *errcode.Error {
-		g, err := ask[answer.Group](v, "GROUP", "INFO", v.r.PathValue("name"))
+		g, err := ask(v, request.GroupInfo{Name: request.GroupName(v.r.PathValue("name"), false)})
 		if err != nil {
 			return err
 		}
@@ -122,7 +123,7 @@ func members(g answer.Group, lag answer.Lag) (all []member) {
 }
 
 func (v *visit) group(g answer.Group) *errcode.Error {
-	lag, err := ask[answer.Lag](v, "GROUP", "LAG", g.Name)
+	lag, err := ask(v, request.GroupLag{Name: g.Name})
 	if err != nil {
 		return err
 	}
@@ -142,7 +143,7 @@ func (v *visit) letters(g answer.Group) *errcode.Error {
 	if topic == "" {
 		return v.show(nil)
 	}
-	t, err := v.client.Topic(topic)
+	t, err := ask(v, request.TopicInfo{Name: topic})
 	switch {
 	case err != nil && err.Code == errcode.UnknownTopic: // the first dead letter creates it
 		return v.show(nil)
@@ -154,11 +155,7 @@ func (v *visit) letters(g answer.Group) *errcode.Error {
 }
 
 func (v *visit) redrive(g answer.Group) *errcode.Error {
-	words := []string{"GROUP", "REDRIVE", g.Name}
-	if !v.isPost() {
-		words = append(words, "dry_run=true")
-	}
-	preview, err := ask[answer.Redriven](v, words...)
+	preview, err := ask(v, request.Redrive{Name: g.Name, DryRun: !v.isPost()})
 	if err != nil || v.isPost() {
 		return v.finish(err, groupPath(g.Name)+"?done=redrive")
 	}
@@ -167,7 +164,7 @@ func (v *visit) redrive(g answer.Group) *errcode.Error {
 
 // seek shows a preview. Its confirmation applies the offsets that were shown, also if the position was a relative time.
 func (v *visit) seek(g answer.Group) *errcode.Error {
-	positions, err := ask[answer.Positions](v, "COMMITTED", g.Name)
+	positions, err := ask(v, request.Committed{Name: g.Name})
 	if err != nil {
 		return err
 	}
@@ -197,16 +194,20 @@ func (v *visit) seek(g answer.Group) *errcode.Error {
 			return v.finish(nil, groupPath(g.Name)+"?done=seek")
 		}
 	}
-	preview, err := ask[answer.Moves](v, "GROUP", "SEEK", g.Name, to.String(), "dry_run=true", "force=true")
+	preview, err := ask(v, request.Seek{Name: g.Name, To: []address.Address{to}, DryRun: true, Force: true})
 	return v.show(data{"Moves": preview.Moves, "Err": cmp.Or(failure, err)})
 }
 
 func (v *visit) move(group string, addresses []string) *errcode.Error {
-	words := append([]string{"GROUP", "SEEK", group}, addresses...)
-	if v.r.PostForm.Has("force") {
-		words = append(words, "force=true")
+	const hint = "open the preview again"
+	if len(addresses) == 0 {
+		return errcode.New(errcode.BadArgs, "the form has no positions", hint)
 	}
-	_, err := ask[any](v, words...)
+	r := request.Seek{Name: group, Force: v.r.PostForm.Has("force")}
+	if err := r.AddAddresses(addresses, hint); err != nil {
+		return err
+	}
+	_, err := ask(v, r)
 	return err
 }
 

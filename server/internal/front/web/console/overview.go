@@ -3,6 +3,7 @@ package console
 import (
 	"slices"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
@@ -20,12 +21,12 @@ func (v *visit) overview() *errcode.Error {
 	}
 	sortDown(topics, func(t topicRow) int64 { return t.Bytes })
 	sortDown(topics, func(t topicRow) float64 { return t.Rate })
-	groups, groupsErr := ask[answer.Groups](v, "GROUP", "LIST")
+	groups, groupsErr := ask(v, request.ListGroups{})
 	sortDown(groups.Groups, func(g answer.Summary) int64 { return g.Lag })
 	var cluster answer.Cluster
 	var drawn charts
 	if v.client.May(service.Describe, service.Cluster()) {
-		cluster, _ = ask[answer.Cluster](v, "CLUSTER", "INFO") // the findings have the error
+		cluster, _ = ask(v, request.ClusterInfo{}) // the findings have the error
 		drawn = v.charts(service.Cluster(), recordSeries, byteSeries, lagSeries)
 	}
 	return v.show(data{

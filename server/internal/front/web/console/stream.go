@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
+	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
 type streamKind int
@@ -89,7 +91,7 @@ func (s *stream) tail() (update, *errcode.Error) {
 	var arrived, skipped int64
 	for isFirst := true; !hadSession || s.sessions.has(s.r); isFirst = false {
 		begin := time.Now()
-		t, err := s.client.Topic(s.r.PathValue("name"))
+		t, err := service.Do(s.r.Context(), s.client, request.TopicInfo{Name: s.r.PathValue("name")})
 		if err != nil {
 			return update{}, err
 		}

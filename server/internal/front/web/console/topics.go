@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
@@ -80,7 +81,11 @@ func (v *visit) topics() *errcode.Error {
 	})
 	var rows []topicRow
 	for _, row := range l.Rows {
-		if t, exists := v.client.Metadata("", 0, []string{row.Name}).Topics[0].(answer.Topic); exists {
+		found, err := ask(v, request.Metadata{Topics: []string{row.Name}})
+		if err != nil {
+			return err
+		}
+		if t, exists := found.Topics[0].(answer.Topic); exists {
 			rows = append(rows, topicRow{t, row.TopicActivity})
 		}
 	}
@@ -90,7 +95,7 @@ func (v *visit) topics() *errcode.Error {
 // ofTopic returns a page about the topic in the URL.
 func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 	return func(v *visit) *errcode.Error {
-		info, err := v.client.Topic(v.r.PathValue("name"))
+		info, err := ask(v, request.TopicInfo{Name: v.r.PathValue("name")})
 		if err != nil {
 			return err
 		}
@@ -166,7 +171,10 @@ func (v *visit) create() *errcode.Error {
 	}
 	_, settings := edited(all)
 	name := strings.TrimSpace(v.r.Form.Get("name"))
-	_, err := ask[any](v, append([]string{"TOPIC", "CREATE", name}, settings...)...)
+	r, err := request.ParseCreateTopic(name, settings)
+	if err == nil {
+		_, err = ask(v, r)
+	}
 	return v.finish(err, topicPath(name)+"?done=create")
 }
 
@@ -184,7 +192,10 @@ func (v *visit) alter(t topicRow) *errcode.Error {
 	if v.r.PostForm.Has("accept_reorder") {
 		settings = append(settings, "accept_reorder=true")
 	}
-	_, err := ask[any](v, append([]string{"TOPIC", "ALTER", t.Name}, settings...)...)
+	r, err := request.ParseAlterTopic(t.Name, settings)
+	if err == nil {
+		_, err = ask(v, r)
+	}
 	return v.finish(err, topicPath(t.Name)+"/settings?done=alter")
 }
 
@@ -195,6 +206,6 @@ func (v *visit) delete(t topicRow) *errcode.Error {
 	case v.r.PostForm.Get("confirm") != t.Name:
 		return v.show(data{"Err": errcode.New(errcode.BadArgs, "that is not the name of this topic", "type "+t.Name)})
 	}
-	_, err := ask[any](v, "TOPIC", "DELETE", t.Name)
+	_, err := ask(v, request.DeleteTopic{Name: t.Name})
 	return v.finish(err, "/topics?done=delete")
 }

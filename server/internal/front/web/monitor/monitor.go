@@ -68,7 +68,7 @@ func (s Source) restartz(w http.ResponseWriter, r *http.Request, client *service
 		return
 	}
 	q := request.RestartCheck{Broker: request.AnyBroker, AllowOffline: allowOffline}
-	switch check, err := client.RestartCheck(r.Context(), q); {
+	switch check, err := service.Do(r.Context(), client, q); {
 	case err != nil:
 		http.Error(w, err.Text(), http.StatusServiceUnavailable)
 	case !check.Safe:

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/bridge"
 	"github.com/trunkline-mq/trunkline/plugins/host"
@@ -187,7 +188,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	var brokers []answer.ClusterBroker
 	if status.InCluster {
-		now, _ := c.client.ClusterInfo(context.Background(), "", 0) // it has a time limit of its own
+		now, _ := service.Do(context.Background(), c.client, request.ClusterInfo{}) // it has a time limit of its own
 		gauge(metadataUp, number(now.MetadataError == ""))
 		gauge(underReplicated, float64(now.Counts.UnderReplicated))
 		gauge(belowMinInSync, float64(now.Counts.BelowMinInSync))
@@ -209,7 +210,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		counter(pluginRestarts, int64(p.Restarts), p.Kind, p.Name)
 	}
 	c.collectGroups(gauge, counter)
-	bridges, _ := c.client.Bridges(context.Background()) // it has a time limit of its own
+	bridges, _ := service.Do(context.Background(), c.client, request.ListBridges{}) // it has a time limit of its own
 	for _, b := range bridges.Bridges {
 		for _, f := range b.Flows {
 			labels := []string{b.Name, f.Direction, f.From, f.To}
@@ -258,7 +259,7 @@ func (c collector) collectGroups(gauge func(*prometheus.Desc, float64, ...string
 		gauge(groupLag, float64(g.Lag), g.Name)
 		seconds := 0.0
 		if g.Lag > 0 {
-			lag, err := c.client.Lag(ctx, g.Name)
+			lag, err := service.DoStep(ctx, c.client, request.GroupLag{Name: g.Name})
 			if err != nil || ctx.Err() != nil || lag.LagSeconds < 0 {
 				continue // unknown, which is not 0
 			}

@@ -1,0 +1,111 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+)
+
+// Call is an administrative request with what its front end adds.
+type Call struct {
+	Request request.Admin
+	// Text is the request in the client's protocol, without secrets, for the audit log. Empty: request.Words.
+	Text string
+	// Forwarder replaces Options.Forwarder for a client that has its own connections to other brokers.
+	Forwarder Forwarder
+	// IsForwarded is true if another broker has sent the request. It is not forwarded again.
+	IsForwarded bool
+}
+
+// Administer is the entry for the administrative requests of all protocols. It routes a request about a group to the
+// broker that runs the group. That broker authorises the request, carries it out, and audits a change.
+//
+// The answer has the type that the request declares, unless a Forwarder has returned it. operations.go lists the requests.
+func (c *Client) Administer(ctx context.Context, call Call) (any, *errcode.Error) {
+	op := c.operationOf(call.Request)
+	if call.Text == "" {
+		words := request.Words(call.Request)
+		if err := c.svc.checkWords(words); err != nil {
+			return nil, err
+		}
+		call.Text = strings.Join(words, " ")
+	}
+	if op.route != nil {
+		if remote := c.forward(ctx, call, op); remote != nil {
+			return remote.Answer, remote.Err
+		}
+	}
+	result, err := c.run(ctx, op)
+	if op.isChange {
+		c.audit(cmp.Or(call.Text, fmt.Sprintf("%T", call.Request)), err)
+	}
+	return result, err
+}
+
+// Do calls Administer, and returns the answer with its type.
+func Do[A any](ctx context.Context, c *Client, r request.Answered[A]) (A, *errcode.Error) {
+	return DoAs(ctx, c, "", r)
+}
+
+// DoAs works like Do, and sets Call.Text.
+func DoAs[A any](ctx context.Context, c *Client, text string, r request.Answered[A]) (A, *errcode.Error) {
+	return typed[A](c.Administer(ctx, Call{Request: r, Text: text}))
+}
+
+// DoStep authorises a request and carries it out on this broker. It is for a step of a larger request, which is routed
+// and audited as a whole.
+func DoStep[A any](ctx context.Context, c *Client, r request.Answered[A]) (A, *errcode.Error) {
+	return typed[A](c.run(ctx, c.operationOf(r)))
+}
+
+func (c *Client) run(ctx context.Context, op operation) (any, *errcode.Error) {
+	if op.needs != checkedByHandler {
+		if err := c.Authorize(op.needs.action, op.needs.resource); err != nil {
+			return nil, err
+		}
+	}
+	return op.handle(ctx)
+}
+
+// typed converts an answer of this broker, or decodes that of another one.
+func typed[A any](result any, fault *errcode.Error) (A, *errcode.Error) {
+	value, isLocal := result.(A)
+	if isLocal || fault != nil {
+		return value, fault
+	}
+	text, _ := result.(json.RawMessage)
+	if err := json.Unmarshal(text, &value); err != nil {
+		return value, errcode.Wrap(errcode.NotSupported, err, "the answer of another broker cannot be read", "run the same version on all brokers")
+	}
+	return value, nil
+}
+
+// checkWords refuses a request that could not be forwarded, so that all brokers give the same answer.
+func (s *Service) checkWords(words []string) *errcode.Error {
+	if err := request.CheckWords(words...); err != nil {
+		return err
+	}
+	limit := s.opt.RequestBytesMax
+	if limit > 0 && len(strings.Join(words, " ")) > limit {
+		return errcode.New(errcode.LineTooLong, fmt.Sprintf("the names and values of the request have more than %d bytes", limit), "split the request, or raise limits.control_line")
+	}
+	return nil
+}
+
+// audit calls Audit with the code of err, which may be nil.
+func (c *Client) audit(text string, err *errcode.Error) {
+	c.Audit(text, cmp.Or(err, &errcode.Error{}).Code)
+}
+
+// Audit records an administrative request, once there are users. The text must have no secret. failure is empty after a
+// success.
+func (c *Client) Audit(request string, failure errcode.Code) {
+	if c.svc.gate.HasUsers() && failure != errcode.NotAllowed { // that is recorded as a refusal
+		c.svc.gate.Changed(c.User(), c.Address(), request, failure)
+	}
+}

@@ -1,0 +1,69 @@
+package service
+
+import (
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/classic"
+)
+
+// The administrative requests that only Kafka's protocol has. A dry run only checks the request.
+type (
+	// CreateKafkaTopic creates a topic from Kafka's configurations.
+	CreateKafkaTopic struct {
+		request.Returns[CreatedTopic]
+		Name       string
+		Partitions int32     // -1: the default
+		Replicas   int       // -1: the default
+		Assignment [][]int32 // the brokers of each partition; may be empty
+		Configs    []setting.KafkaChange
+		DryRun     bool
+	}
+	// AddPartitions raises the number of partitions of a topic, which moves keys as it does in Kafka.
+	AddPartitions struct {
+		request.Returns[request.Name]
+		Name       string
+		Partitions int32     // afterwards
+		Assignment [][]int32 // the brokers of each new partition; may be empty
+		DryRun     bool
+	}
+	// AlterConfigs applies all changes to a topic, or none. See setting.Topic.ChangeKafka.
+	AlterConfigs struct {
+		request.Returns[request.Name]
+		Name            string
+		Changes         []setting.KafkaChange
+		Replace, DryRun bool
+	}
+	// TopicConfigs asks for the settings of a topic under Kafka's names.
+	TopicConfigs struct {
+		request.Returns[[]setting.KafkaConfig]
+		Name string
+	}
+	// DeleteRecords deletes the records of a partition below an offset. The answer is the start of the log.
+	DeleteRecords struct {
+		request.Returns[record.Offset]
+		Name      string
+		Partition partition.ID
+		Below     record.Offset // -1: all
+	}
+	// BrokerConfigs asks for the settings of this broker under Kafka's names.
+	BrokerConfigs struct {
+		request.Returns[[]setting.KafkaConfig]
+	}
+	// DescribeLogDir asks for this broker's replicas.
+	DescribeLogDir struct {
+		request.Returns[LogDir]
+	}
+	// DeleteKafkaGroup deletes a group without members that this broker runs.
+	DeleteKafkaGroup struct {
+		request.Returns[request.Name]
+		Name string
+	}
+	// DeleteOffsets removes positions of a group that this broker runs.
+	DeleteOffsets struct {
+		request.Returns[classic.Code]
+		Name    string
+		Offsets []Offset // each one that stays gets an Err
+	}
+)
