@@ -73,7 +73,7 @@ func (h calledHost) StoredKeys(ctx context.Context, topic string) (keys []called
 			ok = false
 			continue
 		}
-		end := p.HighWatermark()
+		end := p.ReadBound()
 		from := cursor.New(p, max(p.Log().Stats().LogStart, end-storedPerPartition))
 		for r := (record.Record{}); ; {
 			_, more, err := from.Record(ctx, end, &r)

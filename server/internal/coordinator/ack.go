@@ -306,7 +306,7 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 		attempt = p.records.Attempts(off)
 	}
 	earlier := false
-	if s.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.HighWatermark() {
+	if s.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.ReadBound() {
 		earlier = p.records.AckBelow(off, a.Of.Run != s.group.coordinator.run)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier
@@ -326,7 +326,7 @@ func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, n
 	if a.Of.Run == s.group.coordinator.run && p.records.Attempts(off) == 0 {
 		return false // it was not delivered: the acknowledgement is for a group or topic of the same name that was deleted
 	}
-	return p.log != nil && (off < p.log.HighWatermark() || group.IsSpare(off)) && p.records.Ack(off)
+	return p.log != nil && (off < p.log.ReadBound() || group.IsSpare(off)) && p.records.Ack(off)
 }
 
 // stampLocked makes acknowledgements of earlier deliveries void, if the group was moved or the topic created again.

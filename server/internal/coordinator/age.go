@@ -85,7 +85,7 @@ func (c *Coordinator) secondsWaited(ctx context.Context, p *commitlog.Partition,
 	from := cursor.New(p, at)
 	from.Meter()
 	var r record.Record
-	off, ok, err := from.Record(ctx, p.HighWatermark(), &r)
+	off, ok, err := from.Record(ctx, p.ReadBound(), &r)
 	from.Release()
 	if !ok || err != nil {
 		return answer.Unknown

@@ -105,7 +105,7 @@ func (s *sharing) nextLocked(p *sharedPartition) (from *source.Source, at record
 		return from, at, ok
 	}
 	if at >= s.skip.From && at < s.skip.To {
-		p.records.Pass(min(s.skip.To, p.log.HighWatermark()), false)
+		p.records.Pass(min(s.skip.To, p.log.ReadBound()), false)
 		return s.nextLocked(p)
 	}
 	return from, at, !s.isFullLocked()

@@ -239,7 +239,7 @@ func (p *sharedPartition) nextLocked() (from *source.Source, at record.Offset, o
 		return &p.fresh, p.fresh.Offset, true
 	}
 	at = p.records.Next()
-	return &p.fresh, at, p.log.HighWatermark() > at && !p.records.Full()
+	return &p.fresh, at, p.log.ReadBound() > at && !p.records.Full()
 }
 
 // deliver sends records of one partition while members have room, up to a limit.

@@ -34,7 +34,7 @@ func (c *Coordinator) refreshLog(ctx context.Context, t *broker.Topic, id partit
 		}
 		seen.refreshed.Store(true)
 	}
-	seen.note(log.HighWatermark(), begin)
+	seen.note(log.ReadBound(), begin)
 }
 
 // needsRefresh reports whether refreshLog has something to do.
@@ -69,9 +69,9 @@ func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, ce
 	switch {
 	case log.NeedsRefresh():
 		certain = c.seenOf(log).refreshed.Load()
-		return log.HighWatermark(), certain
+		return log.ReadBound(), certain
 	case c.isReplicated(): // the groups may have run at another broker since the log was opened
-		return log.HighWatermark(), true
+		return log.ReadBound(), true
 	}
 	return log.Opened(), true
 }

@@ -365,7 +365,7 @@ func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 		case g.undecided[at]: // the group has begun before the partition was opened
 			start[id] = p.Opened()
 		default:
-			start[id] = p.HighWatermark()
+			start[id] = p.ReadBound()
 		}
 		delete(g.undecided, at)
 	}

@@ -275,7 +275,7 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 		return 0, errcode.New(errcode.OffsetOutOfRange, "", "")
 	}
 	p.isCut = false
-	end := p.log.HighWatermark()
+	end := p.log.ReadBound()
 	var e commitlog.Extent
 	var err error
 	if dense {

@@ -113,12 +113,12 @@ func (l Led) Refresh(ctx context.Context) *errcode.Error {
 
 // Start returns the first offset for readers.
 func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
-	return cursor.SeekBelow(ctx, l.Log, address.Position{Kind: address.Earliest}, l.Log.HighWatermark(), 0)
+	return cursor.SeekBelow(ctx, l.Log, address.Position{Kind: address.Earliest}, l.Log.ReadBound(), 0)
 }
 
 // FirstSince returns the offset and the time of the first record that is not older than ms, or twice -1.
 func (l Led) FirstSince(ctx context.Context, ms int64) (record.Offset, int64, *errcode.Error) {
-	return cursor.FirstSince(ctx, l.Log, ms, l.Log.HighWatermark())
+	return cursor.FirstSince(ctx, l.Log, ms, l.Log.ReadBound())
 }
 
 // Youngest works like FirstSince for the largest time in the log.

@@ -59,7 +59,7 @@ func resolve(ctx context.Context, from source, p *commitlog.Partition, pos addre
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
-	_, ok, readErr := cur.Record(ctx, p.HighWatermark(), &r)
+	_, ok, readErr := cur.Record(ctx, p.ReadBound(), &r)
 	var damage *logdir.CorruptError
 	switch {
 	case errors.As(readErr, &damage):

@@ -27,7 +27,7 @@ func Open(ctx context.Context, b *broker.Broker, at group.Copy) (*commitlog.Part
 		return nil, nil
 	}
 	log, fault := t.Partition(at.ID)
-	if fault == nil && at.Offset >= log.HighWatermark() {
+	if fault == nil && at.Offset >= log.ReadBound() {
 		fault = log.Refresh(ctx)
 	}
 	switch {
@@ -119,7 +119,7 @@ func (s *Scan) Read(ctx context.Context) *errcode.Error {
 
 func (s *Scan) readPartition(ctx context.Context, t *broker.Topic, p *commitlog.Partition) *errcode.Error {
 	before := s.Ends.find(t.Meta.ID, p.Name.ID)
-	offsets := group.Range{To: p.HighWatermark()}
+	offsets := group.Range{To: p.ReadBound()}
 	last := hashBefore(ctx, p, offsets.To)
 	if before.Last != "" && before.Last == hashBefore(ctx, p, before.Next) { // the log has lost nothing
 		offsets.From = before.Next
@@ -144,7 +144,7 @@ func (s *Scan) readPartition(ctx context.Context, t *broker.Topic, p *commitlog.
 
 // hashBefore returns a hash of the record before an offset, or "" if it cannot be read.
 func hashBefore(ctx context.Context, p *commitlog.Partition, next record.Offset) string {
-	if next <= p.Log().LogStart() || next > p.HighWatermark() {
+	if next <= p.Log().LogStart() || next > p.ReadBound() {
 		return ""
 	}
 	var from cursor.Cursor
@@ -173,8 +173,8 @@ func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partit
 	defer from.Release()
 	redriven := s.Ends.find(t.Meta.ID, p.Name.ID)
 	var rec record.Record
-	for end := min(offsets.To, p.HighWatermark()); from.Offset() < end; {
-		off, ok, err := from.Record(ctx, p.HighWatermark(), &rec)
+	for end := min(offsets.To, p.ReadBound()); from.Offset() < end; {
+		off, ok, err := from.Record(ctx, p.ReadBound(), &rec)
 		var damage *logdir.CorruptError
 		switch {
 		case errors.As(err, &damage):
@@ -241,7 +241,7 @@ func (s *Scan) add(ctx context.Context, from *cursor.Cursor, rec *record.Record,
 func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, content Digest) (Original, *errcode.Error) {
 	p, fault := s.refreshed(ctx, t, l.Source.ID)
 	switch {
-	case fault != nil || l.Offset >= p.HighWatermark():
+	case fault != nil || l.Offset >= p.ReadBound():
 		return Foreign, fault
 	case l.Offset < p.Log().LogStart():
 		return Deleted, nil
@@ -250,7 +250,7 @@ func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, content 
 	from.Meter()
 	defer from.Release()
 	var original record.Record
-	off, ok, err := from.Record(ctx, p.HighWatermark(), &original)
+	off, ok, err := from.Record(ctx, p.ReadBound(), &original)
 	var damage *logdir.CorruptError
 	switch {
 	case err != nil && !errors.As(err, &damage) && l.Offset >= p.Log().LogStart():

@@ -165,7 +165,7 @@ func readAt(ctx context.Context, from *cursor.Cursor, log *commitlog.Partition, 
 		*from = cursor.New(log, at)
 		from.Meter()
 	}
-	off, ok, err := from.Record(ctx, log.HighWatermark(), r)
+	off, ok, err := from.Record(ctx, log.ReadBound(), r)
 	switch {
 	case log.Log().Stats().LogStart > at, err == nil && (!ok || off != at):
 		return false, nil

@@ -54,15 +54,15 @@ func (f *Filter) Count(ctx context.Context, log *commitlog.Partition, from recor
 // First returns the offset of the first record that is neither deleted nor removed, or the high watermark.
 func First(log *commitlog.Partition) record.Offset {
 	start := log.Log().Stats().LogStart
-	return max(start, min(log.Removed().Next(start), log.HighWatermark()))
+	return max(start, min(log.Removed().Next(start), log.ReadBound()))
 }
 
 // Pending returns the number of records from an offset on.
 func Pending(log *commitlog.Partition, from record.Offset) int64 {
 	for {
-		end := log.HighWatermark()
+		end := log.ReadBound()
 		// A record that is replaced leaves the count when the high watermark passes its successor.
-		if n := log.Removed().Live(from, end); n > 0 || end == log.HighWatermark() {
+		if n := log.Removed().Live(from, end); n > 0 || end == log.ReadBound() {
 			return n
 		}
 	}

@@ -57,7 +57,7 @@ func (s *Source) Read(ctx context.Context, log *commitlog.Partition, at record.O
 		}
 	}
 	s.Allowed = false
-	end := log.HighWatermark()
+	end := log.ReadBound()
 	var err error
 	s.Offset, s.Loaded, err = s.Cursor.Record(ctx, end, &s.Record)
 	if s.Loaded && s.Selected != nil {
@@ -73,7 +73,7 @@ func (s *Source) ReadBuffered(log *commitlog.Partition, at record.Offset, f Filt
 	if f.Text != "" || s.Filter != "" || s.Cursor.Partition() != log || s.Cursor.Offset() != at {
 		return false
 	}
-	end := log.HighWatermark()
+	end := log.ReadBound()
 	off, ok := s.Cursor.Buffered(end, &s.Record)
 	if ok {
 		s.Offset, s.Loaded, s.Allowed = off, true, false

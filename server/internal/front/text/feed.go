@@ -38,7 +38,7 @@ func (f *feed) Close() { f.own.Close() }
 
 // Deliver implements service.Feed.
 func (f *feed) Deliver(cur *cursor.Cursor) bool {
-	s, end := f.of, cur.Partition().HighWatermark()
+	s, end := f.of, cur.Partition().ReadBound()
 	cur.Meter()
 	defer cur.Yield()
 	var r record.Record
@@ -54,7 +54,7 @@ func (f *feed) Deliver(cur *cursor.Cursor) bool {
 		case err != nil && !s.core.Skip(s.conn.ctx, cur, err):
 			return true
 		case err != nil:
-			end = cur.Partition().HighWatermark() // the log may have been truncated
+			end = cur.Partition().ReadBound() // the log may have been truncated
 		case !ok:
 			return true
 		case !f.send(cur, off, &r):

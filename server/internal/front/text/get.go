@@ -49,7 +49,7 @@ func (c *conn) get(cmd *line.Command) (next string, _ *errcode.Error) {
 
 // deliverSome sends up to count records below the current high watermark. It returns the number of sent records.
 func (c *conn) deliverSome(f *command.Framer, cur *cursor.Cursor, count int) (int, *errcode.Error) {
-	end := cur.Partition().HighWatermark()
+	end := cur.Partition().ReadBound()
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record

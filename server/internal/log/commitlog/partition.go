@@ -141,7 +141,12 @@ func newPartition(name storage.Partition, r route, o Options) *Partition {
 	return p
 }
 
-// HighWatermark returns the end of the visible records. It falls only when Truncations increases.
+// ReadBound returns the end of the records that readers may see. It is at most the high watermark, and falls only when
+// Truncations increases. Every reader takes its end from here, so this is the one place to hold committed records back.
+func (p *Partition) ReadBound() record.Offset { return p.HighWatermark() }
+
+// HighWatermark returns the end of the committed records: those that all in-sync replicas have. It is for replication,
+// for checks of offsets, and for reports. Readers use ReadBound. It falls only when Truncations increases.
 func (p *Partition) HighWatermark() record.Offset { return record.Offset(p.hw.Load()) }
 
 // Opened returns the end of the log when its leader began to serve it.

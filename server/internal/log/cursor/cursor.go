@@ -87,7 +87,7 @@ func (c *Cursor) Record(ctx context.Context, end record.Offset, r *record.Record
 		if err := c.handleTruncation(n); err != nil {
 			return 0, false, err
 		}
-		end = min(end, c.part.HighWatermark())
+		end = min(end, c.part.ReadBound())
 	}
 	if c.filter != nil {
 		return c.selected(ctx, end, r)
@@ -299,7 +299,7 @@ func Seek(ctx context.Context, p *commitlog.Partition, pos address.Position, non
 	if err := p.Refresh(ctx); err != nil {
 		return 0, err
 	}
-	return SeekBelow(ctx, p, pos, p.HighWatermark(), nowMS)
+	return SeekBelow(ctx, p, pos, p.ReadBound(), nowMS)
 }
 
 // SeekBelow resolves a position as it was when the partition ended at end.

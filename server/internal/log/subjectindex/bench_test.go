@@ -131,7 +131,7 @@ func readSubject(b *testing.B, x *Index, subject string, want int64) {
 	cur.Select(r)
 	var rec record.Record
 	for found := int64(0); ; found++ {
-		_, ok, err := cur.Record(b.Context(), x.part.HighWatermark(), &rec)
+		_, ok, err := cur.Record(b.Context(), x.part.ReadBound(), &rec)
 		if err != nil || !ok && found != want {
 			b.Fatalf("%d records, %v, want %d", found, err, want)
 		}

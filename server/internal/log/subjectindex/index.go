@@ -74,7 +74,7 @@ const (
 // look is called from time to time. It indexes new records if the index is followed, removes files of deleted records,
 // and releases the memory of an index that is not used.
 func (x *Index) look(ctx context.Context) error {
-	end := x.part.HighWatermark()
+	end := x.part.ReadBound()
 	busy := end-x.known >= busyRecords && end-x.indexed < behindMax
 	x.known = end
 	if x.followed && end != x.indexed && !busy {
@@ -151,7 +151,7 @@ func (x *Index) file(base record.Offset) indexFile { return indexFile{x.set.fs, 
 func (x *Index) newest() (t *tail, complete bool) {
 	truncations, cleaned := x.truncations.Load(), x.cleaned.Load() // before tail, because refresh stores them after tail
 	t = x.tail.Load()
-	return t, t != nil && truncations == x.part.Truncations() && cleaned == x.cleanedNow() && t.read() >= x.part.HighWatermark()
+	return t, t != nil && truncations == x.part.Truncations() && cleaned == x.cleanedNow() && t.read() >= x.part.ReadBound()
 }
 
 // cleanedNow returns how far this broker has compacted the log by keys. With an error of the cleaner's state, or without
@@ -313,7 +313,7 @@ func (x *Index) removeWrong(bases ...record.Offset) {
 // may return early; then refresh must be called.
 func (x *Index) read(ctx context.Context, t *tail) error {
 	var r record.Record
-	end := x.part.HighWatermark()
+	end := x.part.ReadBound()
 	for !t.full() {
 		off, ok, err := t.log.Record(ctx, end, &r)
 		switch {
@@ -408,7 +408,7 @@ func (x *Index) open(ctx context.Context) (*tail, error) {
 	if err != nil {
 		return nil, err
 	}
-	start, end := x.start(), x.part.HighWatermark()
+	start, end := x.start(), x.part.ReadBound()
 	x.oldest = x.rangeOf(start).base
 	var last *header
 	var wrong []record.Offset

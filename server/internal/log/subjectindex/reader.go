@@ -95,7 +95,7 @@ func (r *Reader) Count(ctx context.Context, from record.Offset) (int64, error) {
 		n, err := r.count(ctx, from)
 		switch {
 		case errors.Is(err, errMoved):
-		case n == 0 && err == nil && r.live.added != added && r.recent.next < r.index.part.HighWatermark():
+		case n == 0 && err == nil && r.live.added != added && r.recent.next < r.index.part.ReadBound():
 			added = r.live.added // a record that is not indexed yet may have replaced the last one
 		default:
 			return int64(n), err

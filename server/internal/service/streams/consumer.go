@@ -186,7 +186,7 @@ func (s *Service) makeConsumer(ctx context.Context, client *service.Client, t *b
 			if err != nil {
 				return faultOf(err)
 			}
-			stored.Ends = append(stored.Ends, p.HighWatermark())
+			stored.Ends = append(stored.Ends, p.ReadBound())
 		}
 	}
 	g := coordinator.StreamConsumer{Topic: t.Meta.Name, Name: c.Name, Settings: c.settings(), Config: stored.encode(), Owner: stored.Owner}
@@ -218,7 +218,7 @@ func (s *Service) startOf(ctx context.Context, t *broker.Topic, c *ConsumerConfi
 		at := c.start()
 		switch {
 		case at.Kind == address.Offset:
-			at.N = min(max(at.N, int64(source.First(p))), int64(p.HighWatermark()))
+			at.N = min(max(at.N, int64(source.First(p))), int64(p.ReadBound()))
 		case at.Kind == address.LastN && len(c.filters()) > 0:
 			at = address.Position{Kind: address.Latest}
 			for _, f := range c.filters() {

@@ -92,8 +92,8 @@ func (s *Service) limitState(t *broker.Topic) string {
 	empty := true
 	for id := range partition.ID(t.Meta.Partitions) {
 		if p, _ := t.Open(id); p != nil {
-			state = strconv.AppendInt(append(state, ' '), int64(p.HighWatermark()), 36)
-			empty = empty && p.HighWatermark() == p.Log().Stats().LogStart
+			state = strconv.AppendInt(append(state, ' '), int64(p.ReadBound()), 36)
+			empty = empty && p.ReadBound() == p.Log().Stats().LogStart
 		}
 	}
 	if !empty && isQueue(t) {

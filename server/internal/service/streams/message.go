@@ -78,19 +78,19 @@ func (s *Service) read(ctx context.Context, t *broker.Topic, id partition.ID, of
 	case t.Set.IsExact():
 		return ask(ctx, t, p, commitlog.Question{Action: commitlog.AskRecord, Offsets: []record.Offset{off}})
 	}
-	if off >= p.HighWatermark() {
+	if off >= p.ReadBound() {
 		if err := p.Refresh(ctx); err != nil {
 			return Message{}, faultOf(err)
 		}
 	}
-	if off >= p.HighWatermark() {
+	if off >= p.ReadBound() {
 		return Message{}, ErrNoMessage
 	}
 	from := cursor.New(p, off)
 	from.MeterWith(budget.FromContext(ctx), 0)
 	defer from.Release()
 	var r record.Record
-	at, ok, fail := from.Record(ctx, p.HighWatermark(), &r)
+	at, ok, fail := from.Record(ctx, p.ReadBound(), &r)
 	if fail != nil && p.Log().Stats().LogStart <= off {
 		return Message{}, faultOf(cursor.ReadFailed(p, fail))
 	}
@@ -197,7 +197,7 @@ func nextStored(ctx context.Context, p *commitlog.Partition, from record.Offset)
 	records := cursor.New(p, from)
 	records.MeterWith(budget.FromContext(ctx), 0)
 	defer records.Release()
-	off, ok, _ := records.Record(ctx, p.HighWatermark(), new(record.Record))
+	off, ok, _ := records.Record(ctx, p.ReadBound(), new(record.Record))
 	if !ok {
 		return max(from, records.Offset())
 	}

@@ -68,7 +68,7 @@ func (s *Service) usage(ctx context.Context, t *broker.Topic, p *extent) view.Us
 	defer cancel()
 	if t.Set.IsExact() && p.log.Down() == nil {
 		if reply, err := p.log.Ask(ctx, commitlog.Question{Action: commitlog.AskUsage}); err == nil {
-			p.start, p.end = p.log.Log().LogStart(), p.log.HighWatermark()
+			p.start, p.end = p.log.Log().LogStart(), p.log.ReadBound()
 			return reply.Usage
 		}
 	} else if len(t.Meta.Stream) > 0 && p.bytes <= talliedBytesMax {
@@ -133,7 +133,7 @@ func timeAt(ctx context.Context, p *commitlog.Partition, off record.Offset) time
 	from.Meter()
 	defer from.Release()
 	var r record.Record
-	if _, ok, err := from.Record(ctx, p.HighWatermark(), &r); !ok || err != nil {
+	if _, ok, err := from.Record(ctx, p.ReadBound(), &r); !ok || err != nil {
 		return time.Time{}
 	}
 	return timeOf(r.Timestamp)

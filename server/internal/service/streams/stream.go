@@ -69,7 +69,7 @@ func extents(ctx context.Context, t *broker.Topic) []extent {
 	for id := range partition.ID(t.Meta.Partitions) {
 		if p, _ := t.Partition(id); p != nil {
 			stats := p.Log().Stats()
-			all = append(all, extent{p, stats.LogStart, p.HighWatermark(), stats.Bytes})
+			all = append(all, extent{p, stats.LogStart, p.ReadBound(), stats.Bytes})
 		}
 	}
 	return all
@@ -85,7 +85,7 @@ func present(ctx context.Context, t *broker.Topic) (all []extent, _ *Fault) {
 		if err != nil {
 			return nil, faultOf(err)
 		}
-		all = append(all, extent{log: p, start: p.Log().LogStart(), end: p.HighWatermark()})
+		all = append(all, extent{log: p, start: p.Log().LogStart(), end: p.ReadBound()})
 	}
 	return all, nil
 }

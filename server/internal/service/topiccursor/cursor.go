@@ -69,7 +69,7 @@ func Find(ctx context.Context, t *broker.Topic, s Start) (*Cursor, *errcode.Erro
 			err = p.Refresh(ctx)
 		}
 		if p != nil {
-			a.end, a.truncations = p.HighWatermark(), p.Truncations()
+			a.end, a.truncations = p.ReadBound(), p.Truncations()
 		}
 		if err == nil {
 			err = c.addCursor(ctx, p, a)
@@ -165,7 +165,7 @@ func (c *Cursor) Partitions() []*commitlog.Partition {
 // Behind reports whether there are records to read, or a log was truncated.
 func (c *Cursor) Behind() bool {
 	for i := range c.Cursors {
-		if one := &c.Cursors[i]; one.Offset() != one.Partition().HighWatermark() {
+		if one := &c.Cursors[i]; one.Offset() != one.Partition().ReadBound() {
 			return true
 		}
 	}

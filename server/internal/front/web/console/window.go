@@ -103,7 +103,7 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 	}
 	p, at := opened[0].Partition(), opened[0].Offset()
 	opened[0].Release()
-	e.start, e.end = p.Log().Stats().LogStart, p.HighWatermark()
+	e.start, e.end = p.Log().Stats().LogStart, p.ReadBound()
 	if s.at != nil {
 		at = max(e.start, min(s.at[s.Partition], e.end))
 	}

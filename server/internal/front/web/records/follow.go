@@ -138,7 +138,7 @@ func (f *follower) deliver(ctx context.Context, cur *cursor.Cursor) bool {
 		cur.Advance(max(f.at[id], cur.Offset()))
 	}
 	r := Record{Topic: p.Name.Topic, Partition: p.Name.ID}
-	for end := p.HighWatermark(); ; {
+	for end := p.ReadBound(); ; {
 		off, ok, err := cur.Record(ctx, end, &r.Record)
 		switch {
 		case ctx.Err() != nil:
@@ -148,7 +148,7 @@ func (f *follower) deliver(ctx context.Context, cur *cursor.Cursor) bool {
 				return false
 			}
 		case err != nil && f.sub.Skip(ctx, cur, err):
-			end = p.HighWatermark() // the log may have been truncated
+			end = p.ReadBound() // the log may have been truncated
 		case err != nil || !ok:
 			f.at[r.Partition] = cur.Offset()
 			return true

@@ -130,8 +130,8 @@ func open(ctx context.Context, client *service.Client, q *Query, fallback string
 		cur, p := &all[i], all[i].Partition()
 		switch off, named := at[p.Name.ID]; {
 		case !named:
-		case off > p.HighWatermark():
-			return nil, nil, address.Position{Kind: address.Offset, N: int64(off)}.OutOfRange(p.Address(), cur.Offset(), p.HighWatermark())
+		case off > p.ReadBound():
+			return nil, nil, address.Position{Kind: address.Offset, N: int64(off)}.OutOfRange(p.Address(), cur.Offset(), p.ReadBound())
 		case off < cur.Offset():
 			deleted += cur.Offset() - off
 		default:
@@ -177,7 +177,7 @@ func (l *Log) Read(ctx context.Context, client *service.Client, q Query) (Page, 
 	}
 	s := scan{Query: q, page: Page{Records: []*Record{}, Warnings: warnings}, cursors: cursors, begin: time.Now(), last: time.Now()}
 	for i := range cursors {
-		s.ends = append(s.ends, cursors[i].Partition().HighWatermark())
+		s.ends = append(s.ends, cursors[i].Partition().ReadBound())
 	}
 	for i := range cursors {
 		err := s.readPartition(ctx, &cursors[i], s.ends[i])
