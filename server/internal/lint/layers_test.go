@@ -12,7 +12,7 @@ const (
 	ruleLayer   = "a package imports what its row allows"
 	ruleRow     = "a package has a row in the table of layers"
 	ruleModule  = "a module stays in the packages that are meant to know it"
-	ruleService = "front ends reach topics and groups only through the service, which knows no text protocol"
+	ruleService = "front ends reach topics and groups only through the service"
 	rulePure    = "protocol is pure"
 )
 
@@ -85,30 +85,30 @@ var layers = map[string][]string{
 	"plugins/sdk/examples/journal": {"plugins", "protocol"},
 	"plugins/sdk/plugintest":       {"plugins", "protocol"},
 
-	// Every package may import these.
-	"internal/access":           {"protocol"},
+	// Packages outside of internal may import these without an entry in their row; see also frontMayShared and knows.
+	"internal/access":           {"protocol", "internal/group", "internal/typo"},
 	"internal/backoff":          {},
 	"internal/buildinfo":        {},
-	"internal/command":          {"protocol"},
+	"internal/command":          {"protocol", "internal/access", "internal/group", "internal/request"},
 	"internal/group":            {"protocol"},
 	"internal/iolock":           {},
 	"internal/sequence":         {"protocol"},
 	"internal/msgid":            {"protocol"},
 	"internal/patience":         {},
 	"internal/recordjson":       {"protocol"},
-	"internal/reopen":           {},
-	"internal/request":          {"protocol"},
-	"internal/request/backup":   {"protocol"},
+	"internal/reopen":           {"internal/backoff"},
+	"internal/request":          {"protocol", "internal/access", "internal/group", "internal/request/answer", "internal/request/backup", "internal/request/bridging", "internal/sequence", "internal/setting"},
+	"internal/request/backup":   {"protocol", "internal/group", "internal/request/bridging"},
 	"internal/request/bridging": {"protocol"},
-	"internal/request/answer":   {"protocol"},
+	"internal/request/answer":   {"protocol", "internal/group"},
 	"internal/testcert":         {},
 	"internal/testenv":          {},
 	"internal/setting":          {"protocol"},
 	"internal/tlsconf":          {},
 	"internal/typo":             {},
-	"internal/vfs":              {},
-	"internal/vfs/crashfs":      {},
-	"internal/vfs/faultfs":      {},
+	"internal/vfs":              {"internal/backoff"},
+	"internal/vfs/crashfs":      {"internal/vfs"},
+	"internal/vfs/faultfs":      {"internal/vfs"},
 
 	"clients/internal/scripted":    {},
 	"clients/go":                   {"protocol", "clients/internal", "clients/go/internal"},
@@ -167,9 +167,9 @@ var serverFolders = []string{
 	"program", "front", "service", "coordinator", "cluster", "broker", "replication", "log", "catalog", "placement", "replica", "classic", "peer", "live", "datadir", "transport", "budget", "taskset", "lint",
 }
 
-// frontMay is what front ends may import of the server. The packages after the service only have the types of its handles:
-// with them, nothing can be found by its name.
-var frontMay = []string{"front", "service", "live", "log/commitlog", "log/cursor", "replica", "classic", "transport", "budget"}
+// frontMay is what front ends may import of the server. They see the log only through service/handle. Package classic has
+// the messages of Kafka's groups.
+var frontMay = []string{"front", "service", "live", "classic", "transport", "budget"}
 
 // rowOf returns what a package may import.
 func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
@@ -188,13 +188,26 @@ func rowOf(pkg string, layers map[string][]string) (row []string, ok bool) {
 	return append(row, "plugins", "protocol"), true
 }
 
+func rowAllows(row []string, pkg, imported string) bool {
+	isShared := below(imported, "internal") && !below(pkg, "internal")
+	return isShared || belowAny(imported, row)
+}
+
+// frontMayShared is what front ends may import of the root's internal: requests, names and helpers without state.
+var frontMayShared = []string{"access", "backoff", "command", "group", "iolock", "recordjson", "request", "sequence", "setting", "tlsconf"}
+
 // bypassesService reports whether an import breaks the division between the front ends and the service.
 func bypassesService(pkg, imported string) bool {
-	if inServer, ok := strings.CutPrefix(imported, "server/internal/"); ok && below(pkg, "server/internal/front") {
-		return !slices.ContainsFunc(frontMay, func(may string) bool { return below(inServer, may) })
+	if !below(pkg, "server/internal/front") {
+		return false
 	}
-	return below(pkg, "server/internal/front") && (below(imported, "plugins/storage") || below(imported, "plugins/metadata")) ||
-		below(pkg, "server/internal/service") && (imported == "protocol/line" || imported == "protocol/natslib")
+	if name, ok := strings.CutPrefix(imported, "server/internal/"); ok {
+		return !belowAny(name, frontMay)
+	}
+	if name, ok := strings.CutPrefix(imported, "internal/"); ok {
+		return !belowAny(name, frontMayShared)
+	}
+	return belowAny(imported, []string{"plugins/storage", "plugins/metadata"})
 }
 
 // composers are the packages that put the implementations of plugins together.
@@ -278,7 +291,7 @@ func imports(files []*source, layers map[string][]string) []finding {
 				report(ruleLayer, s.path, "it imports %s, which other authors cannot", ours)
 			case isOurs && bypassesService(s.pkg, ours):
 				report(ruleService, s.path, "it imports %s", ours)
-			case isOurs && ok && ours != s.pkg && !below(ours, "internal") && !slices.ContainsFunc(row, func(r string) bool { return below(ours, r) }):
+			case isOurs && ok && !rowAllows(row, s.pkg, ours):
 				report(ruleLayer, s.path, "it imports %s", ours)
 			case isOurs && !slices.Contains(composers, s.pkg) && !s.test && slices.Contains(implementations, ours):
 				report(ruleLayer, s.path, "it imports the implementation %s", ours)
@@ -333,3 +346,7 @@ func mayKnow(pkg, name string) bool {
 
 // below reports whether a path is dir or lies in it.
 func below(name, dir string) bool { return name == dir || strings.HasPrefix(name, dir+"/") }
+
+func belowAny(name string, dirs []string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return below(name, dir) })
+}

@@ -2,6 +2,7 @@ package lint
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -44,7 +45,14 @@ func TestRulesFindWhatTheyLookFor(t *testing.T) {
 		{"upwards in the server", "server/internal/broker/a.go", "package broker\nimport _ \"" + module + "server/internal/service\"\n", ruleLayer},
 		{"front end to the broker", "server/internal/front/web/a.go", "package web\nimport _ \"" + module + "server/internal/broker\"\n", ruleService},
 		{"front end to the groups", "server/internal/front/jsapi/a.go", "package jsapi\nimport _ \"" + module + "server/internal/coordinator\"\n", ruleService},
-		{"text in the service", "server/internal/service/a.go", "package service\nimport _ \"" + module + "protocol/line\"\n", ruleService},
+		{"text in the service", "server/internal/service/a.go", "package service\nimport _ \"" + module + "protocol/line\"\n", ruleText},
+		{"text in the broker", "server/internal/broker/a.go", "package p\nimport _ \"" + module + "protocol/line\"\n", ruleText},
+		{"front end to the log", "server/internal/front/text/a.go", "package p\nimport _ \"" + module + "server/internal/log/commitlog\"\n", ruleService},
+		{"front end to the disk", "server/internal/front/text/a.go", "package p\nimport _ \"" + module + "internal/vfs\"\n", ruleService},
+		{"server to the CLI", "server/internal/program/a.go", "package p\nimport _ \"" + module + "clients/cli/format\"\n", ruleLayer},
+		{"upwards in the shared code", "internal/request/a.go", "package p\nimport _ \"" + module + "internal/command\"\n", ruleLayer},
+		{"shared with nobody", "internal/p/a.go", doc, ruleShared},
+		{"reader at the high watermark", "server/internal/front/text/a.go", doc + "var end = p.HighWatermark()\n", ruleBound},
 		{"upwards in a test", "plugins/host/a_test.go", "package host\nimport _ \"" + module + "server/internal/conn\"\n", ruleLayer},
 		{"client to server in a test", "clients/go/a_test.go", "package trunkline\nimport _ \"" + module + "server/internal/conn\"\n", ruleLayer},
 		{"protocol to plugin in a test", "protocol/record/a_test.go", "package record\nimport _ \"" + module + "plugins/storage\"\n", ruleLayer},
@@ -59,7 +67,7 @@ func TestRulesFindWhatTheyLookFor(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			files := []*source{parse(t, test.file, []byte(test.text))}
 			found := append(append(sizes(files), words(files)...), imports(files, layers)...)
-			found = append(found, language(files, nil)...)
+			found = slices.Concat(found, language(files, nil), dependencies(files), bounds(files))
 			for _, f := range found {
 				if f.rule == test.want {
 					return

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service/waitlist"
 )
@@ -21,7 +22,7 @@ import (
 type Feed interface {
 	// Deliver sends the committed records of one partition, and returns false if the subscription has ended. It passes an
 	// error of the cursor to Subscription.Skip.
-	Deliver(cur *cursor.Cursor) bool
+	Deliver(cur *handle.Cursor) bool
 	// Stop makes Deliver return false before it reads another record. Another goroutine calls it.
 	Stop()
 	// Close is called once, when no more records follow.
@@ -180,7 +181,7 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 			}
 		}
 		for i := range r.Cursors {
-			if !f.to.Deliver(&r.Cursors[i]) {
+			if !f.to.Deliver(handle.OfCursor(&r.Cursors[i])) {
 				return feedOver
 			}
 		}
@@ -222,7 +223,8 @@ const offlinePause = time.Second
 
 // Skip reports a read error and moves the cursor past the unreadable data. It returns false if it cannot move it;
 // the next call of Deliver then retries.
-func (s *Subscription) Skip(ctx context.Context, cur *cursor.Cursor, err error) bool {
+func (s *Subscription) Skip(ctx context.Context, failed *handle.Cursor, err error) bool {
+	cur := (*cursor.Cursor)(failed)
 	s.to.Report(cursor.ReadFailed(cur.Partition(), err))
 	var damage *logdir.CorruptError
 	var truncated *commitlog.TruncatedError

@@ -162,12 +162,12 @@ func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) 
 	at := At{it.Topic, it.Partition, it.Epoch}
 	l, err := c.lead(ctx, p.topic, at)
 	if err == nil {
-		p.log, p.truncations, p.off = l.Log, l.Log.Truncations(), record.Offset(it.Position.N)
-		p.HighWatermark, p.LogStart = l.Log.HighWatermark(), l.Log.Log().LogStart() // gather may end before this part
-		if l.Log.AwaitReadable(ctx, -1) != nil {
+		p.log, p.truncations, p.off = l.log, l.log.Truncations(), record.Offset(it.Position.N)
+		p.HighWatermark, p.LogStart = l.log.HighWatermark(), l.log.Log().LogStart() // gather may end before this part
+		if l.log.AwaitReadable(ctx, -1) != nil {
 			err = errNotLeader(at)
-		} else if p.off > l.Log.HighWatermark() || p.off < l.Log.Log().LogStart() {
-			if err = l.Refresh(ctx); err == nil && (p.off > l.Log.Log().End() || p.off < l.Log.Log().LogStart()) {
+		} else if p.off > l.log.HighWatermark() || p.off < l.log.Log().LogStart() {
+			if err = l.Refresh(ctx); err == nil && (p.off > l.log.Log().End() || p.off < l.log.Log().LogStart()) {
 				err = errcode.New(errcode.OffsetOutOfRange, "", "")
 			}
 		}

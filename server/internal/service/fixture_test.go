@@ -28,11 +28,11 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/program"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 	"github.com/trunkline-mq/trunkline/server/internal/service/streams"
 )
 
@@ -206,9 +206,9 @@ func (w *world) read(from string) string {
 	return strings.Join(values, " ")
 }
 
-func (w *world) each(cur *cursor.Cursor, visit func(value string)) {
+func (w *world) each(cur *handle.Cursor, visit func(value string)) {
 	for r := new(record.Record); ; visit(string(r.Value)) {
-		if _, ok, _ := cur.Record(context.Background(), cur.Partition().HighWatermark(), r); !ok {
+		if _, ok, _ := cur.Record(context.Background(), cur.Partition().ReadBound(), r); !ok {
 			return
 		}
 	}
@@ -287,7 +287,7 @@ type feed struct{ *inbox }
 func (f feed) Stop()  {}
 func (f feed) Close() {}
 
-func (f feed) Deliver(cur *cursor.Cursor) bool {
+func (f feed) Deliver(cur *handle.Cursor) bool {
 	f.each(cur, func(value string) { f.events <- event{text: value} })
 	return true
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // At names a partition for a client that sends its requests to the leader itself.
@@ -36,7 +37,7 @@ var (
 
 // Led is the handle for a partition that this broker leads.
 type Led struct {
-	Log   *commitlog.Partition
+	log   *commitlog.Partition
 	Epoch record.Epoch
 	Since record.Epoch // see commitlog.Fenced
 
@@ -65,18 +66,18 @@ func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *
 			return l, errNotLeader(at)
 		}
 	}
-	if l.Log, err = t.Partition(at.Partition); err != nil {
+	if l.log, err = t.Partition(at.Partition); err != nil {
 		return l, err
 	}
 	l.client, l.topic, l.Epoch = c, t, c.svc.placementOf(t, at.Partition).Epoch
-	if l.Log.IsReplicated() && !l.Log.LeadsIn(l.Epoch) {
+	if l.log.IsReplicated() && !l.log.LeadsIn(l.Epoch) {
 		ctx, cancel := context.WithTimeout(ctx, leaderWait)
 		defer cancel()
-		if l.Log.AwaitLeading(ctx, l.Epoch) != nil {
+		if l.log.AwaitLeading(ctx, l.Epoch) != nil {
 			return l, errNotLeader(at)
 		}
 	}
-	leadership := l.Log.Leadership()
+	leadership := l.log.Leadership()
 	switch l.Since = leadership.Since; {
 	case !leadership.Leads:
 		err = errNotLeader(at)
@@ -92,9 +93,17 @@ func errNotLeader(at At) *errcode.Error {
 	return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader, fmt.Sprintf("this broker does not lead %s/%d", at.Topic, at.Partition), "ask its leader")
 }
 
+// Partition describes the partition.
+func (l Led) Partition() *handle.Partition { return handle.OfPartition(l.log) }
+
+// Produce queues the result of Admit. done gets the outcome, unless Produce returns an error.
+func (l Led) Produce(stop <-chan struct{}, b handle.Batches, done handle.Fenced) *errcode.Error {
+	return l.log.Produce(stop, b, done)
+}
+
 // Admit checks a batch, and returns it as it is to be written. It also opens a compressed one, because a consumer of
 // Kafka cannot continue after a batch that it cannot read.
-func (l Led) Admit(ctx context.Context, b record.Batch) (commitlog.Batches, *errcode.Error) {
+func (l Led) Admit(ctx context.Context, b record.Batch) (handle.Batches, *errcode.Error) {
 	return l.client.admitBatches(ctx, l.topic, b, request.BatchRules{BytesMax: l.topic.Set.KafkaBatchBytes(), OpensAll: true})
 }
 
@@ -102,23 +111,23 @@ func (l Led) Admit(ctx context.Context, b record.Batch) (commitlog.Batches, *err
 func (l Led) Refresh(ctx context.Context) *errcode.Error {
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
-	if l.Log.RefreshLeader(ctx) != nil { // a leader that its followers do not confirm
-		return errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.Log.Name.ID})
+	if l.log.RefreshLeader(ctx) != nil { // a leader that its followers do not confirm
+		return errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.log.Name.ID})
 	}
-	if down := l.Log.Log().Stats().Down; down != nil {
-		return cursor.ReadFailed(l.Log, down)
+	if down := l.log.Log().Stats().Down; down != nil {
+		return cursor.ReadFailed(l.log, down)
 	}
 	return nil
 }
 
 // Start returns the first offset for readers.
 func (l Led) Start(ctx context.Context) (record.Offset, *errcode.Error) {
-	return cursor.SeekBelow(ctx, l.Log, address.Position{Kind: address.Earliest}, l.Log.ReadBound(), 0)
+	return cursor.SeekBelow(ctx, l.log, address.Position{Kind: address.Earliest}, l.log.ReadBound(), 0)
 }
 
 // FirstSince returns the offset and the time of the first record that is not older than ms, or twice -1.
 func (l Led) FirstSince(ctx context.Context, ms int64) (record.Offset, int64, *errcode.Error) {
-	return cursor.FirstSince(ctx, l.Log, ms, l.Log.ReadBound())
+	return cursor.FirstSince(ctx, l.log, ms, l.log.ReadBound())
 }
 
 // Youngest works like FirstSince for the largest time in the log.
@@ -138,7 +147,7 @@ func (l Led) Youngest(ctx context.Context) (off record.Offset, ms int64, err *er
 
 // epochs returns where the leader epochs with records begin. A store need not keep that list.
 func (l Led) epochs(ctx context.Context) ([]logdir.EpochStart, error) {
-	if log, ok := l.Log.Log().(commitlog.Copy); ok {
+	if log, ok := l.log.Log().(commitlog.Copy); ok {
 		if all, err := log.Epochs(ctx); !errors.Is(err, logdir.ErrNotReplicated) {
 			return all, err
 		}
@@ -161,14 +170,14 @@ func (l Led) EpochOf(ctx context.Context, off record.Offset) record.Epoch {
 // EndOf returns the end of the records that were written up to a leader epoch, and the epoch of the last of them. With
 // it, a client finds out whether records that it has read were replaced. It returns twice -1 for an impossible epoch.
 func (l Led) EndOf(ctx context.Context, asked record.Epoch) (record.Epoch, record.Offset, *errcode.Error) {
-	log := l.Log.Log()
+	log := l.log.Log()
 	epoch, end := asked, log.End() // before the list, which then has the epochs of all these records
 	all, err := l.epochs(ctx)
 	switch {
 	case err != nil:
-		return -1, -1, cursor.ReadFailed(l.Log, err)
-	case l.Log.IsRemote() || l.Log.Leadership().Since != l.Since:
-		return -1, -1, errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.Log.Name.ID})
+		return -1, -1, cursor.ReadFailed(l.log, err)
+	case l.log.IsRemote() || l.log.Leadership().Since != l.Since:
+		return -1, -1, errNotLeader(At{Topic: l.topic.Meta.Name, Partition: l.log.Name.ID})
 	case asked < 0 || asked > l.Epoch:
 		return -1, -1, nil
 	case asked == l.Epoch:

@@ -14,15 +14,16 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // Accept is called once for batches that are about to be queued at a partition. It returns the receiver of their
 // outcome, and the owner of their memory if the partition may keep it, or else nil.
-type Accept func(to *commitlog.Partition) (commitlog.Completion, commitlog.Owner)
+type Accept func(to *handle.Partition) (handle.Completion, handle.Owner)
 
 // Produce queues record batches at their partition, and creates a missing topic. It either returns an error or calls
 // accept. link may be the zero value.
-func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog.Link, accept Accept) (err *errcode.Error) {
+func (c *Client) Produce(ctx context.Context, r *request.Produce, link handle.Link, accept Accept) (err *errcode.Error) {
 	if r.Held > 0 {
 		r.Batches, err = c.joinParts(r.Held, r.Batches)
 		if err != nil {
@@ -43,7 +44,7 @@ func (c *Client) Produce(ctx context.Context, r *request.Produce, link commitlog
 	if err != nil {
 		return err
 	}
-	done, owner := accept(to)
+	done, owner := accept(handle.OfPartition(to))
 	batches.Owner = owner
 	batches.Link = link
 	batches.LeaderOnly = r.LeaderOnly

@@ -13,6 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // Message is one record that a client publishes.
@@ -41,21 +42,28 @@ type placement struct {
 
 // Target is the partition that accepts a message. It is valid until the client's next message.
 type Target struct {
-	Log        *commitlog.Partition
+	Partition  *handle.Partition
 	conditions *commitlog.Conditions // nil: there are none
 }
 
 // IsConditional reports whether the record may be a duplicate or fail an expectation, unlike its neighbours.
 func (t Target) IsConditional() bool { return t.conditions != nil }
 
+func (t Target) log() *commitlog.Partition { return (*commitlog.Partition)(t.Partition) }
+
+// Extend adds a record to the earlier ones of done, so that they share an outcome. It returns false if it is too late for that.
+func (t Target) Extend(m *Message, done handle.Completion) bool {
+	return t.log().Extend(&m.Record, done)
+}
+
 // Publish queues a message at its partition, and reports whether it was queued. In both cases done gets the outcome. A
 // wait for room ends when stop is closed.
-func (t Target) Publish(stop <-chan struct{}, m *Message, done commitlog.Completion) bool {
+func (t Target) Publish(stop <-chan struct{}, m *Message, done handle.Completion) bool {
 	var err *errcode.Error
 	if t.conditions != nil {
-		err = t.Log.PublishIf(stop, &m.Record, *t.conditions, done)
+		err = t.log().PublishIf(stop, &m.Record, *t.conditions, done)
 	} else {
-		err = t.Log.Publish(stop, &m.Record, done)
+		err = t.log().Publish(stop, &m.Record, done)
 	}
 	if err != nil {
 		done.Resolved(commitlog.Outcome{N: 1, Err: err})
@@ -90,7 +98,9 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 		id, err = r.client.choose(ctx, t, m, to.conditions)
 	}
 	if err == nil {
-		to.Log, err = t.Partition(id)
+		var p *commitlog.Partition
+		p, err = t.Partition(id)
+		to.Partition = handle.OfPartition(p)
 	}
 	return to, Refusal(err)
 }

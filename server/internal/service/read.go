@@ -11,12 +11,13 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
 )
 
 // Read returns a cursor for each partition that an address selects, in ascending order. Without a position they begin at
 // the first record. Relative positions refer to nowMS.
-func (c *Client) Read(ctx context.Context, addr *address.Address, nowMS int64) (all []cursor.Cursor, _ *errcode.Error) {
+func (c *Client) Read(ctx context.Context, addr *address.Address, nowMS int64) (all []handle.Cursor, _ *errcode.Error) {
 	from, err := c.source(Consume, addr.Topic)
 	if err != nil && err.Code == errcode.UnknownTopic && (address.IsLive(addr.Topic, c.svc.opt.LiveSubjects) || !address.IsPlain(addr.Topic)) {
 		err = errcode.New(errcode.NotSupported, fmt.Sprintf("%q is a live subject: nothing of it is stored", request.Clip(addr.Topic)),
@@ -34,7 +35,7 @@ func (c *Client) Read(ctx context.Context, addr *address.Address, nowMS int64) (
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, cur)
+		all = append(all, handle.Cursor(cur))
 	}
 	return all, nil
 }

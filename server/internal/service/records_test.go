@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 func batchOf(values ...string) []byte {
@@ -24,7 +25,7 @@ func batchOf(values ...string) []byte {
 
 func (w *world) produce(topic string, batches []byte) commitlog.Outcome {
 	done := make(outcomes, 1)
-	accept := func(*commitlog.Partition) (commitlog.Completion, commitlog.Owner) { return done, nil }
+	accept := func(*handle.Partition) (commitlog.Completion, commitlog.Owner) { return done, nil }
 	if err := w.client.Produce(w.Context(), &request.Produce{Topic: []byte(topic), Batches: batches, Plan: -1}, commitlog.Link{}, accept); err != nil {
 		return commitlog.Outcome{Err: err}
 	}

@@ -11,9 +11,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/replica"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // causes decide before the code of an error does, because STORAGE_UNAVAILABLE has several.
@@ -21,9 +20,9 @@ var causes = []struct {
 	err   error
 	kafka *kerr.Error
 }{
-	{commitlog.ErrNotLeader, kerr.NotLeaderForPartition},
-	{replica.ErrNoLease, kerr.NotLeaderForPartition},
-	{replica.ErrTooFewInSync, kerr.NotEnoughReplicas},
+	{handle.ErrNotLeader, kerr.NotLeaderForPartition},
+	{handle.ErrNoLease, kerr.NotLeaderForPartition},
+	{handle.ErrTooFewInSync, kerr.NotEnoughReplicas},
 	{service.ErrOldEpoch, kerr.FencedLeaderEpoch},
 	{service.ErrNewEpoch, kerr.UnknownLeaderEpoch},
 	{service.ErrPartitionCount, kerr.InvalidPartitions},

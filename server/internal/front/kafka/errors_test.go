@@ -6,13 +6,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // A client may take every other code as "not written", and then give new numbers to a batch that the log has.
 func TestUnknownOutcomesAreTimeouts(t *testing.T) {
 	for _, row := range errcode.Table {
-		err := errcode.Wrap(row.Code, commitlog.ErrNotLeader, "", "")
+		err := errcode.Wrap(row.Code, handle.ErrNotLeader, "", "")
 		if got := code(err); row.Outcome == errcode.Unknown && row.Code != errcode.SequenceUnknown && got != kerr.RequestTimedOut.Code {
 			t.Errorf("%s is %v", row.Code, kerr.ErrorForCode(got))
 		}

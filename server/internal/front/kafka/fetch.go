@@ -15,8 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/kafka/wire"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 const (
@@ -106,7 +106,7 @@ func (c *conn) sendFetched(k *call, f *service.Fetch) {
 	c.out.buf = append(c.out.buf, e.bytes[sent:]...)
 }
 
-func (c *conn) sendBatches(e commitlog.Extent) error {
+func (c *conn) sendBatches(e handle.Extent) error {
 	_, size := e.Place()
 	if from := len(c.out.buf); size <= copyBytesMax && from < bufferKeep {
 		c.out.buf = slices.Grow(c.out.buf, int(size))[:from+int(size)]

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // memory counts the bytes of a connection's requests and answers.
@@ -48,7 +48,7 @@ func signal(c chan<- struct{}) {
 }
 
 // lend counts the bytes of a stalled partition's queue, or returns nil if there is no room.
-func (m *memory) lend(bytes, limit int) commitlog.Owner {
+func (m *memory) lend(bytes, limit int) handle.Owner {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.lent+bytes > limit || !m.share.Of.Borrow(bytes) {
@@ -63,7 +63,7 @@ type loan struct {
 	bytes int
 }
 
-// Free implements commitlog.Owner.
+// Free implements handle.Owner.
 func (l loan) Free() {
 	l.of.mu.Lock()
 	defer l.of.mu.Unlock()
@@ -103,7 +103,7 @@ func (f *frame) leave(b *budget.Budget) {
 	f.Free()
 }
 
-// Free implements commitlog.Owner.
+// Free implements handle.Owner.
 func (f *frame) Free() {
 	if f.users.Add(-1) > 0 {
 		return

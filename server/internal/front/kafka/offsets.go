@@ -62,7 +62,7 @@ func (c *conn) findOffset(ctx context.Context, at service.At, ms int64, out *kms
 	var off record.Offset
 	switch ms {
 	case latest:
-		out.Offset, out.LeaderEpoch = int64(led.Log.ReadBound()), int32(led.Epoch)
+		out.Offset, out.LeaderEpoch = int64(led.Partition().ReadBound()), int32(led.Epoch)
 		return nil
 	case earliest:
 		off, err = led.Start(ctx)

@@ -16,8 +16,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // produced is a Produce whose batches were passed to their partitions.
@@ -29,7 +29,7 @@ type produced struct {
 	deadline time.Time
 }
 
-// outcome receives the result of one batch. It implements commitlog.Fenced, so the batch is never forwarded: an error
+// outcome receives the result of one batch. It implements handle.Fenced, so the batch is never forwarded: an error
 // makes the client find the leader.
 type outcome struct {
 	conn    *conn
@@ -41,20 +41,20 @@ type outcome struct {
 	isFirst bool            // no earlier batch of run is open
 
 	known  atomic.Bool // the next two are set
-	result commitlog.Outcome
+	result handle.Outcome
 	code   int16
 }
 
-// LeaderEpoch implements commitlog.Fenced.
+// LeaderEpoch implements handle.Fenced.
 func (o *outcome) LeaderEpoch() record.Epoch { return o.to.Since }
 
-// Lend implements commitlog.Lender.
-func (o *outcome) Lend(bytes int) commitlog.Owner {
+// Lend implements handle.Lender.
+func (o *outcome) Lend(bytes int) handle.Owner {
 	return o.conn.memory.lend(bytes, o.conn.tuned.Pending)
 }
 
-// Resolved implements commitlog.Completion.
-func (o *outcome) Resolved(result commitlog.Outcome) {
+// Resolved implements handle.Completion.
+func (o *outcome) Resolved(result handle.Outcome) {
 	o.result, o.code = result, cmp.Or(o.code, code(result.Err))
 	if result.Err == nil && o.run != nil {
 		o.run.close(o.number, o.next)
@@ -86,7 +86,7 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 			o := &next[0]
 			o.conn, o.of, next = c, p, next[1:]
 			if err := c.produceBatch(ctx, t.Topic, &part, o, in); err != nil {
-				o.Resolved(commitlog.Outcome{Err: err})
+				o.Resolved(handle.Outcome{Err: err})
 			}
 		}
 	}
@@ -119,7 +119,7 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	c.seen.content.Add(int64(len(b)))
 	in.users.Add(1)
 	batches.Owner, batches.Held = in, cap(in.bytes)
-	return o.to.Log.Produce(ctx.Done(), batches, o)
+	return o.to.Produce(ctx.Done(), batches, o)
 }
 
 // refusalOf applies the rules of the protocol itself.
@@ -193,7 +193,7 @@ func (o *outcome) describe(p *kmsg.ProduceResponseTopicPartition) {
 			p.ErrorRecords = append(p.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{RelativeOffset: f.Index, ErrorMessage: &f.Err.What})
 		}
 	default:
-		p.BaseOffset, p.LogStartOffset, p.LogAppendTime = int64(o.result.Base), int64(o.to.Log.Log().LogStart()), cmp.Or(o.result.AppendTime, -1)
+		p.BaseOffset, p.LogStartOffset, p.LogAppendTime = int64(o.result.Base), int64(o.to.Partition().LogStart()), cmp.Or(o.result.AppendTime, -1)
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // A partition forgets a producer in the middle of its requests if the topic is deleted and created again.
@@ -23,7 +23,7 @@ func TestABatchAfterTheLastWrittenOneMayBeTheFirst(t *testing.T) {
 	}
 	written := send(0, 0, true)
 	send(0, 1, false)
-	written.Resolved(commitlog.Outcome{})
+	written.Resolved(handle.Outcome{})
 	send(0, 2, false)
 	send(0, 1, true)
 	send(0, 2, false)

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // acceptRetry is the pause after an accept that failed because the process has too many open files.
@@ -118,7 +118,7 @@ var copyBuffers = sync.Pool{New: func() any { return new([64 << 10]byte) }}
 
 // SendExtent lets the kernel send the bytes if the connection is Direct. Otherwise it copies them. After an error the
 // peer may have a part, so the connection must end.
-func (s Sender) SendExtent(e commitlog.Extent) error {
+func (s Sender) SendExtent(e handle.Extent) error {
 	if direct, ok := s.Direct(); ok {
 		return e.SendTo(direct, s.extend)
 	}

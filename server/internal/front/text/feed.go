@@ -7,9 +7,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/echo"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // feed sends the records of one topic to a subscription.
@@ -37,7 +36,7 @@ func (f *feed) Stop() { f.stopped.Store(true) }
 func (f *feed) Close() { f.own.Close() }
 
 // Deliver implements service.Feed.
-func (f *feed) Deliver(cur *cursor.Cursor) bool {
+func (f *feed) Deliver(cur *handle.Cursor) bool {
 	s, end := f.of, cur.Partition().ReadBound()
 	cur.Meter()
 	defer cur.Yield()
@@ -63,12 +62,12 @@ func (f *feed) Deliver(cur *cursor.Cursor) bool {
 	}
 }
 
-func placeOf(p *commitlog.Partition, off record.Offset) command.Place {
+func placeOf(p *handle.Partition, off record.Offset) command.Place {
 	return command.Place{Topic: p.Name.Topic, Partition: p.Name.ID, Offset: off}
 }
 
 // send sends one record, or skips it if the feed hides it. It returns false if the subscription has ended.
-func (f *feed) send(cur *cursor.Cursor, off record.Offset, r *record.Record) bool {
+func (f *feed) send(cur *handle.Cursor, off record.Offset, r *record.Record) bool {
 	s := f.of
 	if f.own.Hides(cur.Partition().Name.ID, off) {
 		return !isClosed(s.core.Done())

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // memoryLog is a log in memory. Each batch has one record.
@@ -90,12 +91,12 @@ func TestFeedContinuesWhileTheReaderIsPaused(t *testing.T) {
 	const records = 1 << 14 // as many ranges as the filter permits
 	c, _, f, p := newTestFeed(t, &memoryLog{end: 2*records + 2})
 	for i := range records + 1 { // each own record is followed by another's
-		c.subs.echo.Hide(p, record.Offset(2*i), 1)
+		c.subs.echo.Hide(handle.OfPartition(p), record.Offset(2*i), 1)
 	}
 	if room(c.box) {
 		t.Fatal("the reader is not paused")
 	}
-	cur := cursor.New(p, 0)
+	cur := handle.Cursor(cursor.New(p, 0))
 	done := make(chan bool, 1)
 	go func() { done <- f.Deliver(&cur) }()
 	select {
@@ -112,16 +113,16 @@ func TestFeedContinuesWhileTheReaderIsPaused(t *testing.T) {
 
 // Many readers may wait for their clients, and a batch can have megabytes.
 func TestStalledReadersReleaseTheirBatch(t *testing.T) {
-	for name, read := range map[string]func(*conn, *subscription, *feed, *cursor.Cursor) bool{
-		"SUB": func(_ *conn, _ *subscription, f *feed, cur *cursor.Cursor) bool { return f.Deliver(cur) },
-		"GET": func(c *conn, s *subscription, _ *feed, cur *cursor.Cursor) bool {
+	for name, read := range map[string]func(*conn, *subscription, *feed, *handle.Cursor) bool{
+		"SUB": func(_ *conn, _ *subscription, f *feed, cur *handle.Cursor) bool { return f.Deliver(cur) },
+		"GET": func(c *conn, s *subscription, _ *feed, cur *handle.Cursor) bool {
 			_, err := c.deliverSome(&s.f, cur, 100)
 			return err == nil
 		},
 	} {
 		log := &memoryLog{end: 100, value: make([]byte, 64<<10)}
 		c, sub, f, p := newTestFeed(t, log)
-		cur := cursor.New(p, 0)
+		cur := handle.Cursor(cursor.New(p, 0))
 		done := make(chan bool, 1)
 		go func() { done <- read(c, sub, f, &cur) }()
 		held := func() bool {
@@ -143,17 +144,17 @@ func TestStalledReadersReleaseTheirBatch(t *testing.T) {
 }
 
 // outcomes gets the outcome of another connection's publish.
-type outcomes chan commitlog.Outcome
+type outcomes chan handle.Outcome
 
-func (s outcomes) Resolved(o commitlog.Outcome) { s <- o }
+func (s outcomes) Resolved(o handle.Outcome) { s <- o }
 
 // The truncated records were the connection's own. Other connections have published the records that have their offsets now.
 func TestFeedSendsRecordsThatReplaceTruncatedOwnOnes(t *testing.T) {
 	log := &memoryLog{end: 10}
 	c, _, f, p := newTestFeed(t, log)
-	cur := cursor.New(p, 3)
-	c.subs.echo.Hide(p, 2, 2)
-	c.subs.echo.Hide(p, 5, 5) // 7 to 9 of these are going to be lost
+	cur := handle.Cursor(cursor.New(p, 3))
+	c.subs.echo.Hide(handle.OfPartition(p), 2, 2)
+	c.subs.echo.Hide(handle.OfPartition(p), 5, 5) // 7 to 9 of these are going to be lost
 	log.end = 7
 	p.Reopened()
 	for range 4 {
@@ -165,7 +166,7 @@ func TestFeedSendsRecordsThatReplaceTruncatedOwnOnes(t *testing.T) {
 			t.Fatal(o.Err)
 		}
 	}
-	c.subs.echo.Hide(p, 11, 1)
+	c.subs.echo.Hide(handle.OfPartition(p), 11, 1)
 	log.end = 12
 	p.Reopened()
 	if !f.Deliver(&cur) {

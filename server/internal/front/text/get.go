@@ -6,7 +6,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // getSID is the sid in the frames of a GET, which has no subscription.
@@ -48,7 +48,7 @@ func (c *conn) get(cmd *line.Command) (next string, _ *errcode.Error) {
 }
 
 // deliverSome sends up to count records below the current high watermark. It returns the number of sent records.
-func (c *conn) deliverSome(f *command.Framer, cur *cursor.Cursor, count int) (int, *errcode.Error) {
+func (c *conn) deliverSome(f *command.Framer, cur *handle.Cursor, count int) (int, *errcode.Error) {
 	end := cur.Partition().ReadBound()
 	cur.Meter()
 	defer cur.Release()
@@ -59,7 +59,7 @@ func (c *conn) deliverSome(f *command.Framer, cur *cursor.Cursor, count int) (in
 		}
 		off, ok, err := cur.Record(c.ctx, end, &r)
 		if err != nil {
-			return n, cursor.ReadFailed(cur.Partition(), err)
+			return n, cur.ReadFailed(err)
 		}
 		if !ok {
 			return n, nil
@@ -72,7 +72,7 @@ func (c *conn) deliverSome(f *command.Framer, cur *cursor.Cursor, count int) (in
 // waitFeedRoom blocks until more data from the log may be sent. It returns false when the connection is dead or stop is
 // closed. The caller reads records with cur into r. Before it waits, waitFeedRoom releases the memory of cur and r.
 // Each refers to a whole batch, and many cursors may wait at the same time.
-func (c *conn) waitFeedRoom(stop <-chan struct{}, cur *cursor.Cursor, r *record.Record) bool {
+func (c *conn) waitFeedRoom(stop <-chan struct{}, cur *handle.Cursor, r *record.Record) bool {
 	if c.box.HasFeedRoom() {
 		return true
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // hungLog is a log whose appends do not return before gate is closed.
@@ -50,7 +51,7 @@ func TestPublishOnAHungDiskAnswersEachSend(t *testing.T) {
 	})
 	for i := range 5 {
 		c.pub.message.Record = record.Record{Value: []byte("v")}
-		c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, service.Target{Log: p})
+		c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, service.Target{Partition: handle.OfPartition(p)})
 		if i == 0 {
 			<-log.begun
 		}
@@ -82,7 +83,7 @@ func TestReaderSendsEarlierLiveMessagesBeforeItWaitsForAHungDisk(t *testing.T) {
 			c.live.FlushLater(subscriber)
 			for range 5 {
 				c.pub.message.Record = record.Record{Value: make([]byte, 700<<10)}
-				c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, service.Target{Log: p})
+				c.queueRecord(&line.Command{Verb: line.Send, Args: [][]byte{[]byte("t")}}, service.Target{Partition: handle.OfPartition(p)})
 			}
 		})
 		if <-time.After(time.Second); subscriber.flushes.Load() != 1 {

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // handleProduce writes whole record batches to a partition.
@@ -27,7 +27,7 @@ func (c *conn) handleProduce(cmd *line.Command) {
 	}
 	link, err := c.nextInChain(cmd.Args[0], r.Chain)
 	if err = cmp.Or(err, flaw); err == nil {
-		err = c.client.Produce(c.ctx, &r, link, func(to *commitlog.Partition) (commitlog.Completion, commitlog.Owner) {
+		err = c.client.Produce(c.ctx, &r, link, func(to *handle.Partition) (handle.Completion, handle.Owner) {
 			return c.awaitProduce(&r, to, link), c.takeBody(cmd)
 		})
 	}
@@ -54,7 +54,7 @@ func (c *conn) handleProducerID(cmd *line.Command) {
 }
 
 // awaitProduce returns the receiver for the outcome of a PRODUCE. It answers one with acks=0 at once.
-func (c *conn) awaitProduce(r *request.Produce, to *commitlog.Partition, link commitlog.Link) commitlog.Completion {
+func (c *conn) awaitProduce(r *request.Produce, to *handle.Partition, link handle.Link) handle.Completion {
 	due := c.due(cmp.Or(r.Timeout, c.srv.opt.Publish))
 	if !r.Unacked {
 		return c.box.Reserve(outbox.Request{Partition: to, Once: true, Verb: line.Produce, Due: due, Own: !c.opt.Echo, Link: link})
@@ -67,8 +67,8 @@ func (c *conn) awaitProduce(r *request.Produce, to *commitlog.Partition, link co
 }
 
 // takeBody returns the memory of a large payload, which its partition may keep, or nil.
-func (c *conn) takeBody(cmd *line.Command) commitlog.Owner {
-	if len(cmd.Payload) >= commitlog.KeepBytesLeast {
+func (c *conn) takeBody(cmd *line.Command) handle.Owner {
+	if len(cmd.Payload) >= handle.KeepBytesLeast {
 		if body := c.parser.TakeBody(); body != nil { // an interface that holds a nil *Body is not nil
 			return body
 		}
@@ -79,7 +79,7 @@ func (c *conn) takeBody(cmd *line.Command) commitlog.Owner {
 // unacked receives the outcome of a PRODUCE with acks=0. The client was answered before, so a failure is only logged.
 type unacked struct {
 	c   *conn
-	to  *commitlog.Partition
+	to  *handle.Partition
 	own bool
 	outbox.Unanswered
 }
@@ -91,11 +91,11 @@ func (u unacked) OffsetsAssigned(base record.Offset, n int32) {
 	}
 }
 
-// WantsOffsets implements commitlog.EarlyObserver.
+// WantsOffsets implements handle.EarlyObserver.
 func (u unacked) WantsOffsets() bool { return u.own }
 
 // Resolved logs a failure and releases requests that wait for the outcome.
-func (u unacked) Resolved(o commitlog.Outcome) {
+func (u unacked) Resolved(o handle.Outcome) {
 	if o.Err != nil {
 		u.c.log.Debug("unacknowledged PRODUCE failed", "partition", u.to.Name.Address(), "err", o.Err)
 	}
@@ -111,7 +111,7 @@ const chainBytesMax = address.TopicBytesMax + len("/2147483647")
 // chain connects the PRODUCE requests to one address that have the same chain number.
 type chain struct {
 	number int64
-	commitlog.Chain
+	handle.Chain
 }
 
 // nextInChain returns the link of the next PRODUCE to address in its chain. A new number starts a new chain.
@@ -119,16 +119,16 @@ type chain struct {
 // Chains keep the order of a client that has several requests in flight for one partition. Otherwise, the request after
 // a refused one would be written, and the repeated request would follow it. Refusing all requests after a failure was
 // rejected, because it would affect clients that use no chains.
-func (c *conn) nextInChain(address []byte, number int64) (commitlog.Link, *errcode.Error) {
+func (c *conn) nextInChain(address []byte, number int64) (handle.Link, *errcode.Error) {
 	if number < 0 || len(address) > chainBytesMax {
-		return commitlog.Link{}, nil
+		return handle.Link{}, nil
 	}
 	of := c.pub.chains[string(address)]
 	if of == nil && len(c.pub.chains) >= chainsMax {
 		c.box.WaitAnswered(c.stop) // afterwards, all requests of unbroken chains are written, so these chains can be forgotten
 		maps.DeleteFunc(c.pub.chains, func(_ string, of *chain) bool { return !of.Broken() })
 		if len(c.pub.chains) >= chainsMax {
-			return commitlog.Link{}, errcode.New(errcode.LimitExceeded, fmt.Sprintf("%d chains of this connection are broken", chainsMax), "connect again")
+			return handle.Link{}, errcode.New(errcode.LimitExceeded, fmt.Sprintf("%d chains of this connection are broken", chainsMax), "connect again")
 		}
 	}
 	if of == nil || of.number != number {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // Otherwise a client could fill the connection's memory with control lines.
@@ -26,7 +26,7 @@ func TestNextInChainIgnoresInvalidAddresses(t *testing.T) {
 // An unbroken chain without requests in flight is equivalent to a new one. Broken chains must stay.
 func TestNextInChainDropsUnbrokenChainsAtTheLimit(t *testing.T) {
 	c := conn{box: outbox.New(outbox.Options{Limit: 1 << 20}), lifetime: lifetime{stop: make(chan struct{})}}
-	begin := func(i int) (commitlog.Link, *errcode.Error) { return c.nextInChain(fmt.Appendf(nil, "t/%d", i), 1) }
+	begin := func(i int) (handle.Link, *errcode.Error) { return c.nextInChain(fmt.Appendf(nil, "t/%d", i), 1) }
 	for i := range chainsMax + 1 {
 		l, err := begin(i)
 		if err != nil {

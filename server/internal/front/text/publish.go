@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/jsapi"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // publisher holds what a connection remembers between publishes.
@@ -21,7 +21,7 @@ type publisher struct {
 	message service.Message // the newest; its NowMS and Read are those of the last read from the socket
 
 	run       *outbox.Answer // the newest answer, if it can also answer the next publish; otherwise nil
-	runPart   *commitlog.Partition
+	runPart   *handle.Partition
 	runReport outbox.Report
 	runVerb   line.Verb
 
@@ -134,10 +134,10 @@ const runRecordsMax = 4 << 10
 // answer. A record with a reply subject or with conditions is a run of its own.
 func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 	p := &c.pub
-	at := outbox.Request{Partition: to.Log, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: command.ReplyTo(cmd)}
+	at := outbox.Request{Partition: to.Partition, Report: c.reportFor(cmd), Verb: cmd.Verb, Due: c.due(c.srv.opt.Publish), Own: !c.opt.Echo, Reply: command.ReplyTo(cmd)}
 	alone := len(at.Reply) > 0 || to.IsConditional()
-	if !alone && p.run != nil && p.runPart == to.Log && p.runReport == at.Report && p.runVerb == at.Verb && p.runRecords < runRecordsMax &&
-		to.Log.Extend(&p.message.Record, p.run) {
+	if !alone && p.run != nil && p.runPart == to.Partition && p.runReport == at.Report && p.runVerb == at.Verb && p.runRecords < runRecordsMax &&
+		to.Extend(&p.message, p.run) {
 		p.runRecords++
 		if !p.run.Join() { // the run timed out meanwhile, so the record times out too
 			c.box.Reserve(at).TimeOut()
@@ -145,7 +145,7 @@ func (c *conn) queueRecord(cmd *line.Command, to service.Target) {
 		}
 		return
 	}
-	p.run, p.runPart, p.runReport, p.runVerb, p.runRecords = c.box.Reserve(at), to.Log, at.Report, at.Verb, 1
+	p.run, p.runPart, p.runReport, p.runVerb, p.runRecords = c.box.Reserve(at), to.Partition, at.Report, at.Verb, 1
 	if !to.Publish(c.stop, &p.message, p.run) || alone {
 		p.run = nil
 	}

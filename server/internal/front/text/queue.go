@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/relay"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // queueMember is a queue subscription as its group sees it. It joins the group when a topic matches the subscription.
@@ -219,7 +220,7 @@ func (q *queueMember) Send(d *service.Delivery) service.SendResult {
 	switch s.out.TrySend(func(dst []byte) []byte {
 		q.queued++
 		s.f.Reply = d.Reply
-		return s.f.Append(dst, placeOf(d.Log, d.Offset), d.Record)
+		return s.f.Append(dst, placeOf(handle.OfPartition(d.Log), d.Offset), d.Record)
 	}) {
 	case outbox.Queued:
 		return service.Sent

@@ -2,7 +2,7 @@
 // CONNECT {"echo":false}.
 //
 // NATS libraries expect this option to apply to every subject, topics included. A record does not name its publisher, so
-// the partition reports the offsets before readers can see them (commitlog.OffsetObserver). Rejected: a mark in the record,
+// the partition reports the offsets before readers can see them (handle.EarlyObserver). Rejected: a mark in the record,
 // which would be stored for ever and could be forged; and comparing payloads.
 package echo
 
@@ -12,7 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // spansMax is the largest number of ranges that a reader remembers. Adjacent ranges are merged, so only a reader that
@@ -80,7 +80,7 @@ func (r *Reader) Close() {
 }
 
 // Hide adds the n records from base on, which the connection has published. Call it before readers can see them.
-func (f *Filter) Hide(p *commitlog.Partition, base record.Offset, n int32) {
+func (f *Filter) Hide(p *handle.Partition, base record.Offset, n int32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	to, truncations := base+record.Offset(n), p.Truncations()
@@ -98,7 +98,7 @@ func (f *Filter) Hide(p *commitlog.Partition, base record.Offset, n int32) {
 
 // Truncate drops ranges beyond the end of a log that became shorter, because new records reuse the offsets. Call it
 // before Hides after each read.
-func (r *Reader) Truncate(p *commitlog.Partition) {
+func (r *Reader) Truncate(p *handle.Partition) {
 	if r == nil {
 		return
 	}

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // pauser counts the pauses that were not resumed.
@@ -18,7 +18,7 @@ func TestFilterPausesWhileAReaderIsFarBehind(t *testing.T) {
 	var paused pauser
 	f := Filter{Pauser: &paused}
 	r := f.NewReader("one")
-	p := &commitlog.Partition{}
+	p := &handle.Partition{}
 	p.Name.TopicID = "one"
 	for i := range spansMax { // each own record is followed by another's
 		f.Hide(p, record.Offset(2*i), 1)

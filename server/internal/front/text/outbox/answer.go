@@ -7,10 +7,10 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
-// Answer is the place of one request, or of a run of publishes, in the order of answers. It is the commitlog.Completion
+// Answer is the place of one request, or of a run of publishes, in the order of answers. It is the handle.Completion
 // of the run.
 type Answer struct {
 	box *Outbox
@@ -22,25 +22,25 @@ type Answer struct {
 	settled bool
 	literal []byte  // the answer to a request other than a publish
 	pieces  []Piece // batches that a FETCH returns, sent before literal
-	outcome commitlog.Outcome
+	outcome handle.Outcome
 
 	// records counts the records of a run. It is closed if they have no outcome in time.
 	records atomic.Int64
 }
 
-var _ commitlog.EarlyObserver = (*Answer)(nil)
+var _ handle.EarlyObserver = (*Answer)(nil)
 
 // Request describes a request whose answer is not known yet.
 type Request struct {
-	Partition *commitlog.Partition // gets the records of a publish; nil: not a publish
-	Report    Report               // what the client learns of the outcome
+	Partition *handle.Partition // gets the records of a publish; nil: not a publish
+	Report    Report            // what the client learns of the outcome
 	Verb      line.Verb
-	Once      bool           // one answer for the whole run, as for PRODUCE
-	Own       bool           // Options.Own gets the offsets
-	Reply     []byte         // reply subject for a JetStream acknowledgement; empty: none
-	Link      commitlog.Link // place in a chain of PRODUCEs
-	Due       int64          // milliseconds since the epoch at which waiting for the outcome ends; 0: never
-	Memory    int            // bytes that the waiting request uses in addition to this
+	Once      bool        // one answer for the whole run, as for PRODUCE
+	Own       bool        // Options.Own gets the offsets
+	Reply     []byte      // reply subject for a JetStream acknowledgement; empty: none
+	Link      handle.Link // place in a chain of PRODUCEs
+	Due       int64       // milliseconds since the epoch at which waiting for the outcome ends; 0: never
+	Memory    int         // bytes that the waiting request uses in addition to this
 }
 
 const (
@@ -131,11 +131,11 @@ func (a *Answer) OffsetsAssigned(base record.Offset, n int32) {
 	}
 }
 
-// WantsOffsets implements commitlog.EarlyObserver.
+// WantsOffsets implements handle.EarlyObserver.
 func (a *Answer) WantsOffsets() bool { return a.req.Own }
 
 // Resolved sets the outcome of a run of publishes.
-func (a *Answer) Resolved(o commitlog.Outcome) {
+func (a *Answer) Resolved(o handle.Outcome) {
 	b := a.box
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -161,7 +161,7 @@ func (a *Answer) TimeOut() {
 func (a *Answer) timeOutLocked() {
 	a.closeLocked()
 	if a.req.Link.IsRefused() {
-		a.outcome.Err = commitlog.Broken(a.req.Partition.Address())
+		a.outcome.Err = handle.Broken(a.req.Partition.Address())
 	}
 	a.box.settleLocked(a)
 }
@@ -170,7 +170,7 @@ func (a *Answer) timeOutLocked() {
 func (a *Answer) closeLocked() {
 	a.req.Link.Break() // break the chain before the client gets the error, so that no later publish of the chain is acknowledged
 	n := a.records.Add(recordsClosed) - recordsClosed
-	a.outcome = commitlog.Outcome{N: int(n), Err: request.NoOutcome(a.req.Partition.Address())}
+	a.outcome = handle.Outcome{N: int(n), Err: request.NoOutcome(a.req.Partition.Address())}
 }
 
 // Expire answers the publishes that are due at nowMS and have no outcome. Call it several times a second: it also
@@ -209,7 +209,7 @@ type Ack struct {
 	Reply     []byte
 	Topic     string
 	Partition partition.ID
-	Outcome   commitlog.Outcome
+	Outcome   handle.Outcome
 }
 
 // queueAckLocked queues the acknowledgement of a settled publish for the writer and reuses earlier buffers.

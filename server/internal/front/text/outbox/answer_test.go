@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // talk runs an outbox over a real connection and returns the peer's end.
@@ -48,7 +48,7 @@ func talk(t *testing.T, limit int) (*Outbox, *bufio.Reader) {
 }
 
 func reservePublish(b *Outbox, due int64) *Answer {
-	part := &commitlog.Partition{}
+	part := &handle.Partition{}
 	part.Name.Topic = "t"
 	return b.Reserve(Request{Partition: part, Verb: line.Pub, Due: due})
 }
@@ -65,8 +65,8 @@ func TestAnswersAreSentInTheOrderOfRequests(t *testing.T) {
 	b, peer := talk(t, 1<<20)
 	first, second := reservePublish(b, 0), reservePublish(b, 0)
 	b.Answer(func(dst []byte) []byte { return append(dst, "PONG\r\n"...) })
-	second.Resolved(commitlog.Outcome{Base: 7, N: 2, Durability: "disk"})
-	first.Resolved(commitlog.Outcome{Base: 3, N: 1, Durability: "disk"})
+	second.Resolved(handle.Outcome{Base: 7, N: 2, Durability: "disk"})
+	first.Resolved(handle.Outcome{Base: 3, N: 1, Durability: "disk"})
 	for _, want := range []string{"+OK t/0@3 disk", "+OK t/0@7 disk", "+OK t/0@8 disk", "PONG"} {
 		expect(t, peer, want)
 	}
@@ -83,13 +83,13 @@ func TestExpireAnswersEachLatePublishOnce(t *testing.T) {
 	if late.Join() {
 		t.Error("a record joined a run that was answered")
 	}
-	other.Resolved(commitlog.Outcome{Base: 5, N: 1, Durability: "disk"})
-	late.Resolved(commitlog.Outcome{Base: 1, N: 2, Durability: "disk"}) // ignored, because it is too late
+	other.Resolved(handle.Outcome{Base: 5, N: 1, Durability: "disk"})
+	late.Resolved(handle.Outcome{Base: 1, N: 2, Durability: "disk"}) // ignored, because it is too late
 	third := reservePublish(b, 0)
 	if third == late {
 		t.Error("an answer without an outcome is reused")
 	}
-	third.Resolved(commitlog.Outcome{Base: 9, N: 1, Durability: "disk"})
+	third.Resolved(handle.Outcome{Base: 9, N: 1, Durability: "disk"})
 	for _, want := range []string{"-ERR TIMEOUT '", "-ERR TIMEOUT '", "+OK t/0@5 disk", "+OK t/0@9 disk"} {
 		expect(t, peer, want)
 	}
@@ -149,12 +149,12 @@ func TestCompleteReleasesAllPiecesAfterAFailure(t *testing.T) {
 
 func TestSettledDoesNotAllocatePerRecord(t *testing.T) {
 	b := New(Options{Limit: 64 << 20})
-	part := &commitlog.Partition{}
+	part := &handle.Partition{}
 	part.Name.Topic = "orders"
 	var base record.Offset
 	round := func() {
 		a := b.Reserve(Request{Partition: part, Verb: line.Pub})
-		a.Resolved(commitlog.Outcome{Base: base, N: 1000, Durability: "disk"})
+		a.Resolved(handle.Outcome{Base: base, N: 1000, Durability: "disk"})
 		base += 1000
 		b.mu.Lock()
 		b.collectLocked()
@@ -172,16 +172,16 @@ func TestSettledDoesNotAllocatePerRecord(t *testing.T) {
 // The later requests fail too if they were written together with the one that timed out.
 func TestExpireFailsLaterRequestsOfTheChain(t *testing.T) {
 	b, peer := talk(t, 1<<20)
-	part := &commitlog.Partition{}
+	part := &handle.Partition{}
 	part.Name.Topic = "t"
-	var chain commitlog.Chain
+	var chain handle.Chain
 	var answers []*Answer
 	for i := range 3 {
 		answers = append(answers, b.Reserve(Request{Partition: part, Once: true, Verb: line.Produce, Due: []int64{0, 1000, 2000}[i], Link: chain.Next()}))
 	}
 	b.Expire(1000)
 	for i, a := range answers {
-		a.Resolved(commitlog.Outcome{Base: record.Offset(i), N: 1, Durability: "disk"})
+		a.Resolved(handle.Outcome{Base: record.Offset(i), N: 1, Durability: "disk"})
 	}
 	for _, want := range []string{"+OK t/0@0 disk", "-ERR TIMEOUT", "-ERR TIMEOUT"} {
 		expect(t, peer, want)

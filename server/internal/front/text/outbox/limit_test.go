@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // room reports whether WaitRoom returns at once.
@@ -26,7 +26,7 @@ func TestWaitRoomLimitsTheBytesOfAllRequests(t *testing.T) {
 			return nil, len(long)
 		},
 		"reply subjects": func(b *Outbox) (*Answer, int) {
-			part := &commitlog.Partition{}
+			part := &handle.Partition{}
 			part.Name.Topic = "t"
 			return b.Reserve(Request{Partition: part, Report: ReportNone, Verb: line.Pub, Reply: []byte(long)}), len(long)
 		},
@@ -51,12 +51,12 @@ func TestWaitRoomLimitsTheBytesOfAllRequests(t *testing.T) {
 			if held < limit/2 {
 				t.Errorf("there is no room with %d bytes waiting, of a limit of %d", held, limit)
 			}
-			blocked.Resolved(commitlog.Outcome{N: 1, Durability: "disk"})
+			blocked.Resolved(handle.Outcome{N: 1, Durability: "disk"})
 			for i, a := range places {
 				if a.req.Partition == nil {
 					a.Complete(nil, []byte("+OK\r\n"))
 				} else {
-					a.Resolved(commitlog.Outcome{Base: 1, N: 1, Durability: fmt.Sprint(i)})
+					a.Resolved(handle.Outcome{Base: 1, N: 1, Durability: fmt.Sprint(i)})
 				}
 			}
 			b.mu.Lock()
@@ -92,7 +92,7 @@ func TestWaitRoomAcceptsOneLargeRequest(t *testing.T) {
 // One burst must not increase the memory of a connection for ever.
 func TestCollectKeepsOnlySmallAnswersForReuse(t *testing.T) {
 	b := New(Options{Limit: 64 << 20})
-	part := &commitlog.Partition{}
+	part := &handle.Partition{}
 	part.Name.Topic = "t"
 	var all []*Answer
 	for range 3 * spareMax {
@@ -100,7 +100,7 @@ func TestCollectKeepsOnlySmallAnswersForReuse(t *testing.T) {
 		b.Answer(func(dst []byte) []byte { return append(dst, make([]byte, 1000)...) })
 	}
 	for _, a := range all {
-		a.Resolved(commitlog.Outcome{N: 1})
+		a.Resolved(handle.Outcome{N: 1})
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

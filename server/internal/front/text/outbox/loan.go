@@ -1,17 +1,17 @@
 package outbox
 
-import "github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+import "github.com/trunkline-mq/trunkline/server/internal/service/handle"
 
-var _, _ commitlog.Lender = (*Answer)(nil), Unanswered{}
+var _, _ handle.Lender = (*Answer)(nil), Unanswered{}
 
 // Loans leave Options.Limit/keptPart for the requests to other partitions.
 const keptPart = 16
 
-// Lend implements commitlog.Lender.
-func (a *Answer) Lend(bytes int) commitlog.Owner { return a.box.lend(bytes) }
+// Lend implements handle.Lender.
+func (a *Answer) Lend(bytes int) handle.Owner { return a.box.lend(bytes) }
 
-// Lend implements commitlog.Lender.
-func (u Unanswered) Lend(bytes int) commitlog.Owner { return u.box.lend(bytes) }
+// Lend implements handle.Lender.
+func (u Unanswered) Lend(bytes int) handle.Owner { return u.box.lend(bytes) }
 
 // loan is a part of the connection's limit that a stalled partition uses. It lasts as long as the records are in
 // memory, also after a timeout or the end of the connection.
@@ -20,7 +20,7 @@ type loan struct {
 	bytes int
 }
 
-func (b *Outbox) lend(bytes int) commitlog.Owner {
+func (b *Outbox) lend(bytes int) handle.Owner {
 	if b.opt.Stalled != nil {
 		b.opt.Stalled()
 	}

@@ -1,6 +1,6 @@
 package outbox
 
-import "github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+import "github.com/trunkline-mq/trunkline/server/internal/service/handle"
 
 // order holds the requests that are not answered, oldest first. Final answers leave it at the head.
 //
@@ -11,7 +11,7 @@ type order struct {
 	queue      int // answers between head and tail
 
 	// newest has the last publish with a reply subject of each partition, until its acknowledgement is queued.
-	newest map[*commitlog.Partition]*Answer
+	newest map[*handle.Partition]*Answer
 	// early has the settled publishes whose acknowledgement is the next one of their partition.
 	early []*Answer
 }
@@ -53,7 +53,7 @@ func (o *order) orderAck(a *Answer) {
 	if before := o.newest[a.req.Partition]; before != nil {
 		before.nextAck, a.ackWaits = a, true
 	} else if o.newest == nil {
-		o.newest = make(map[*commitlog.Partition]*Answer)
+		o.newest = make(map[*handle.Partition]*Answer)
 	}
 	o.newest[a.req.Partition] = a
 }

@@ -6,22 +6,22 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
-func partitionOf(topic string) *commitlog.Partition {
-	p := &commitlog.Partition{}
+func partitionOf(topic string) *handle.Partition {
+	p := &handle.Partition{}
 	p.Name.Topic = topic
 	return p
 }
 
-func reserveReply(b *Outbox, p *commitlog.Partition, reply string) *Answer {
+func reserveReply(b *Outbox, p *handle.Partition, reply string) *Answer {
 	return b.Reserve(Request{Partition: p, Report: ReportNone, Verb: line.Pub, Reply: []byte(reply)})
 }
 
 func queuePong(b *Outbox) { b.Answer(func(dst []byte) []byte { return append(dst, "PONG\r\n"...) }) }
 
-var written = commitlog.Outcome{N: 1, Durability: "disk"}
+var written = handle.Outcome{N: 1, Durability: "disk"}
 
 // expectDue takes the place of the writer, and checks the text and the reply subjects that are due.
 func expectDue(t *testing.T, b *Outbox, text string, replies ...string) {
@@ -54,7 +54,7 @@ func TestAcksKeepTheirOrderOnlyWithinAPartition(t *testing.T) {
 	s1, f1, s2, f2 := reserveReply(b, slow, "s1"), reserveReply(b, fast, "f1"), reserveReply(b, slow, "s2"), reserveReply(b, fast, "f2")
 	queuePong(b)
 	f3 := reserveReply(b, fast, "f3")
-	s2.Resolved(commitlog.Outcome{N: 1, Err: errcode.New(errcode.ExpectationFailed, "", "")})
+	s2.Resolved(handle.Outcome{N: 1, Err: errcode.New(errcode.ExpectationFailed, "", "")})
 	f2.Resolved(written)
 	expectDue(t, b, "")
 	f1.Resolved(written)
@@ -70,7 +70,7 @@ func TestFinalAnswersWaitWhileTheirAcksLeave(t *testing.T) {
 	b, fast := New(Options{Limit: 1 << 20}), partitionOf("fast")
 	slow := reservePublish(b, 0)
 	b.Reserve(Request{Partition: fast, Verb: line.Pub, Reply: []byte("f")}).Resolved(written)
-	b.Reserve(Request{Partition: fast, Verb: line.Pub, Report: ReportErrors}).Resolved(commitlog.Outcome{N: 1, Err: errcode.New(errcode.TooLarge, "a", "b")})
+	b.Reserve(Request{Partition: fast, Verb: line.Pub, Report: ReportErrors}).Resolved(handle.Outcome{N: 1, Err: errcode.New(errcode.TooLarge, "a", "b")})
 	expectDue(t, b, "", "f")
 	slow.Resolved(written)
 	expectDue(t, b, "+OK t/0@0 disk\r\n+OK fast/0@0 disk\r\n-ERR ASYNC TOO_LARGE 'PUB fast/0: a; b'\r\n")
@@ -104,7 +104,7 @@ func TestTimeoutReleasesLaterAcksOfThePartition(t *testing.T) {
 
 func TestAcksOfManyPartitionsDoNotAllocatePerRecord(t *testing.T) {
 	b := New(Options{Limit: 8 << 20, Acknowledge: func([]Ack) {}})
-	parts, answers, reply := make([]commitlog.Partition, 48), make([]*Answer, 480), []byte("_INBOX.a.b")
+	parts, answers, reply := make([]handle.Partition, 48), make([]*Answer, 480), []byte("_INBOX.a.b")
 	round := func() {
 		for i := range answers {
 			answers[i] = b.Reserve(Request{Partition: &parts[i%len(parts)], Report: ReportNone, Reply: reply})

@@ -13,7 +13,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // Options configure an Outbox.
@@ -25,7 +25,7 @@ type Options struct {
 	// Acknowledge publishes acknowledgements to their reply subjects. The writer's goroutine calls it.
 	Acknowledge func(acks []Ack)
 	// Own gets the offsets of the records of every Request with Own set, before readers can see them.
-	Own func(p *commitlog.Partition, base record.Offset, n int32)
+	Own func(p *handle.Partition, base record.Offset, n int32)
 	// Stalled is called in the goroutine of a publish that asks for a loan, and may have to wait without one. It may be nil.
 	Stalled func()
 	// Pacer slows the output down; nil: nothing does.
@@ -264,7 +264,7 @@ func (b *Outbox) WaitAnswered(stop <-chan struct{}) bool {
 // encode function.
 func (b *Outbox) WaitTopics(stop <-chan struct{}, concerns func(topic string) bool) bool {
 	return b.wait(stop, nil, func() bool {
-		var other *commitlog.Partition // the last one that is not concerned
+		var other *handle.Partition // the last one that is not concerned
 		for a := b.head; a != nil; a = a.next {
 			switch p := a.req.Partition; {
 			case p == nil && !a.settled, p != nil && p != other && concerns(p.Name.Topic):

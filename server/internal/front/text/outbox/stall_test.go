@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // hungLog is an empty log whose appends do not return before gate is closed.
@@ -48,7 +49,7 @@ func TestLoansCoverTheMemoryOfTimedOutPublishes(t *testing.T) {
 		defer close(log.gate)
 		r, before := record.Record{Value: make([]byte, 100)}, 0
 		for {
-			a := b.Reserve(Request{Partition: p, Report: ReportNone})
+			a := b.Reserve(Request{Partition: handle.OfPartition(p), Report: ReportNone})
 			if p.Publish(nil, &r, a) != nil {
 				break
 			}

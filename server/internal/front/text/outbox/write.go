@@ -6,7 +6,7 @@ import (
 	"syscall"
 
 	"github.com/trunkline-mq/trunkline/server/internal/front/socket"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // bufferKeep is the largest buffer that an idle connection keeps.
@@ -150,8 +150,8 @@ func (b *Outbox) setSending(rest int) {
 // Piece is a part of a FETCH's answer: a line, and batches that go from the file to the socket without being read.
 type Piece struct {
 	Head     []byte
-	Extent   commitlog.Extent // nil: the line is all
-	InMemory bool             // the batches were copied, so they count in the budget
+	Extent   handle.Extent // nil: the line is all
+	InMemory bool          // the batches were copied, so they count in the budget
 }
 
 // Release releases the extents of pieces that are not sent.

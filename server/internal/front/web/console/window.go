@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/web/records"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
 const (
@@ -103,7 +102,7 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 	}
 	p, at := opened[0].Partition(), opened[0].Offset()
 	opened[0].Release()
-	e.start, e.end = p.Log().Stats().LogStart, p.ReadBound()
+	e.start, e.end = p.LogStart(), p.ReadBound()
 	if s.at != nil {
 		at = max(e.start, min(s.at[s.Partition], e.end))
 	}
@@ -111,14 +110,14 @@ func (v *visit) readPartition(ctx context.Context, s span, n int) (rows []row, e
 	if s.isBackward {
 		e.lo, e.hi = min(at, max(e.start, s.floor[s.Partition], at-record.Offset(n))), at
 	}
-	cur := cursor.New(p, e.lo)
+	cur := opened[0].At(e.lo)
 	cur.Meter()
 	defer cur.Release()
 	var r record.Record
 	for order := int64(0); len(rows) < n; {
 		off, ok, err := cur.Record(ctx, e.hi, &r)
 		if err != nil {
-			return nil, e, cursor.ReadFailed(p, err)
+			return nil, e, cur.ReadFailed(err)
 		}
 		if !ok {
 			return rows, e, nil

@@ -13,8 +13,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 const (
@@ -53,7 +53,7 @@ func (l *Log) Follow(ctx context.Context, client *service.Client, q Query, send 
 	ctx, cancel := context.WithCancelCause(ctx)
 	f := &follower{
 		query: q, send: send, at: positionsOf(cursors), begun: make(map[partition.ID]bool), cancel: cancel, stopped: ctx.Done(),
-		turns: make(chan *cursor.Cursor), turnOver: make(chan bool), warnings: make(chan *errcode.Error, warningsMax),
+		turns: make(chan *handle.Cursor), turnOver: make(chan bool), warnings: make(chan *errcode.Error, warningsMax),
 	}
 	f.spawn = func(task func(context.Context)) { f.tasks.Go(func() { task(ctx) }) }
 	defer f.tasks.Wait()
@@ -90,7 +90,7 @@ type follower struct {
 	stopped  <-chan struct{}
 	spawn    func(func(context.Context))
 	tasks    sync.WaitGroup
-	turns    chan *cursor.Cursor
+	turns    chan *handle.Cursor
 	turnOver chan bool           // true: the stream continues
 	warnings chan *errcode.Error // further ones are dropped while the receiver is slow
 }
@@ -131,7 +131,7 @@ func (f *follower) flush() bool {
 }
 
 // deliver sends the committed records of a partition, and reports whether the stream continues.
-func (f *follower) deliver(ctx context.Context, cur *cursor.Cursor) bool {
+func (f *follower) deliver(ctx context.Context, cur *handle.Cursor) bool {
 	p := cur.Partition()
 	if id := p.Name.ID; !f.begun[id] {
 		f.begun[id] = true
@@ -204,7 +204,7 @@ func (f *follower) NewFeed(string) service.Feed { return feed{f} }
 
 type feed struct{ of *follower }
 
-func (f feed) Deliver(cur *cursor.Cursor) bool {
+func (f feed) Deliver(cur *handle.Cursor) bool {
 	select {
 	case f.of.turns <- cur:
 		return <-f.of.turnOver

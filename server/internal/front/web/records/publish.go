@@ -16,8 +16,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/live"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // Log reaches the records of all topics. It is safe for concurrent use.
@@ -68,15 +68,15 @@ func (l *Log) Publish(ctx context.Context, client *service.Client, m Message) (R
 	if refusal != nil {
 		return Receipt{}, refusal.Err
 	}
-	done := make(commitlog.Outcomes, 1)
+	done := make(handle.Outcomes, 1)
 	if !to.Publish(ctx.Done(), msg, done) {
 		return Receipt{}, (<-done).Err
 	}
 	select {
 	case o := <-done:
-		return Receipt{to.Log.Name.Topic, to.Log.Name.ID, o.Base, o.Durability, o.Duplicate}, o.Err
+		return Receipt{to.Partition.Name.Topic, to.Partition.Name.ID, o.Base, o.Durability, o.Duplicate}, o.Err
 	case <-ctx.Done():
-		return Receipt{}, request.NoOutcome(to.Log.Address())
+		return Receipt{}, request.NoOutcome(to.Partition.Address())
 	}
 }
 

@@ -18,8 +18,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
-	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
+	"github.com/trunkline-mq/trunkline/server/internal/service/handle"
 )
 
 // The limits of one Read.
@@ -107,7 +107,7 @@ func ParseFrom(text string) (address.Position, Positions, *errcode.Error) {
 
 // open returns the cursors of a query, and a warning if records at its offsets were deleted. A partition that the offsets
 // do not name is new, and begins at its first record.
-func open(ctx context.Context, client *service.Client, q *Query, fallback string) (_ []cursor.Cursor, warnings []*errcode.Error, err *errcode.Error) {
+func open(ctx context.Context, client *service.Client, q *Query, fallback string) (_ []handle.Cursor, warnings []*errcode.Error, err *errcode.Error) {
 	addr, err := addressOf(q.Topic, q.Partition)
 	var at Positions
 	if err == nil {
@@ -159,7 +159,7 @@ func endedOr(ctx context.Context, err *errcode.Error) *errcode.Error {
 type scan struct {
 	Query
 	page        Page
-	cursors     []cursor.Cursor
+	cursors     []handle.Cursor
 	ends        []record.Offset // of the cursors, at the time of the request
 	kept, seen  int             // bytes
 	begin, last time.Time       // of the scan, and of its last report
@@ -198,7 +198,7 @@ func (s *scan) isFull() bool {
 		s.page.Scanned > 0 && time.Since(s.begin) >= ScanTimeMax
 }
 
-func (s *scan) readPartition(ctx context.Context, cur *cursor.Cursor, end record.Offset) *errcode.Error {
+func (s *scan) readPartition(ctx context.Context, cur *handle.Cursor, end record.Offset) *errcode.Error {
 	defer cur.Release()
 	var r record.Record
 	memory := budget.FromContext(ctx)
@@ -206,7 +206,7 @@ func (s *scan) readPartition(ctx context.Context, cur *cursor.Cursor, end record
 		cur.MeterWith(memory, s.kept)
 		off, ok, err := cur.Record(ctx, end, &r)
 		if err = cmp.Or(ctx.Err(), err); err != nil {
-			fault := cursor.ReadFailed(p, err)
+			fault := cur.ReadFailed(err)
 			if fault.Code != errcode.Corrupt {
 				return fault
 			}
@@ -241,7 +241,7 @@ func (s *scan) result() Page {
 	return page
 }
 
-func positionsOf(cursors []cursor.Cursor) Positions {
+func positionsOf(cursors []handle.Cursor) Positions {
 	at := make(Positions, len(cursors))
 	for i := range cursors {
 		at[cursors[i].Partition().Name.ID] = cursors[i].Offset()
