@@ -30,7 +30,7 @@ func (c *Client) Administer(ctx context.Context, call Call) (any, *errcode.Error
 	op := c.operationOf(call.Request)
 	if call.Text == "" {
 		words := request.Words(call.Request)
-		if err := c.svc.checkWords(words); err != nil {
+		if err := c.svc.CheckWords(words...); err != nil {
 			return nil, err
 		}
 		call.Text = strings.Join(words, " ")
@@ -85,8 +85,8 @@ func typed[A any](result any, fault *errcode.Error) (A, *errcode.Error) {
 	return value, nil
 }
 
-// checkWords refuses a request that could not be forwarded, so that all brokers give the same answer.
-func (s *Service) checkWords(words []string) *errcode.Error {
+// CheckWords refuses a request that could not be forwarded, so that all brokers give the same answer.
+func (s *Service) CheckWords(words ...string) *errcode.Error {
 	if err := request.CheckWords(words...); err != nil {
 		return err
 	}

@@ -162,6 +162,7 @@ func TestPanicOfATaskEndsItsConnection(t *testing.T) {
 // quietConn is a connection that receives nothing.
 type quietConn struct{ net.Conn }
 
+func (quietConn) LocalAddr() net.Addr  { return &net.TCPAddr{} }
 func (quietConn) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 func (quietConn) Close() error         { return nil }
 

@@ -50,7 +50,7 @@ func (c *call) group() string {
 }
 
 func topicInfo(c *call) *errcode.Error {
-	if err := request.CheckWords(c.topic()); err != nil {
+	if err := c.gate.Service.CheckWords(c.topic()); err != nil {
 		return err
 	}
 	return c.run(request.TopicInfo{Name: c.topic()})
@@ -104,7 +104,7 @@ func create[R request.Admin](c *call, parse parser[R], example string) *errcode.
 	}
 	r, invalid := parse(body.Name, body.Settings)
 	if invalid != nil {
-		return cmp.Or(request.CheckWords(body.Name), request.CheckWords(body.Settings...), invalid)
+		return cmp.Or(c.gate.Service.CheckWords(body.Name), c.gate.Service.CheckWords(body.Settings...), invalid)
 	}
 	if _, err := c.client.Administer(c.r.Context(), service.Call{Request: r}); err != nil {
 		return err
@@ -125,7 +125,7 @@ func alter[R request.Admin](c *call, name string, parse parser[R], example strin
 		return errcode.New(errcode.BadArgs, "the body has no settings", "send JSON such as "+example)
 	}
 	r, invalid := parse(name, body.Settings)
-	if err := cmp.Or(request.CheckWords(name), request.CheckWords(body.Settings...), invalid); err != nil {
+	if err := cmp.Or(c.gate.Service.CheckWords(name), c.gate.Service.CheckWords(body.Settings...), invalid); err != nil {
 		return err
 	}
 	return c.run(r)
@@ -145,7 +145,7 @@ func (c *call) address(position string) (address.Address, *errcode.Error) {
 		text += "@" + strings.ReplaceAll(strings.TrimPrefix(c.query.Get(position), "@"), " ", "+") // the + of a time zone
 	}
 	at, invalid := request.ReadAddress([]byte(text), false)
-	return at, cmp.Or(err, request.CheckWords(text), invalid)
+	return at, cmp.Or(err, c.gate.Service.CheckWords(text), invalid)
 }
 
 func offsets(c *call) *errcode.Error {
@@ -189,7 +189,7 @@ func seek(c *call) *errcode.Error {
 		r.From = request.GroupName(body.From, false)
 	}
 	invalid := r.AddAddresses(body.To, "send JSON such as "+example)
-	if err := cmp.Or(request.CheckWords(body.To...), invalid); err != nil {
+	if err := cmp.Or(c.gate.Service.CheckWords(body.To...), invalid); err != nil {
 		return err
 	}
 	return c.run(r)
