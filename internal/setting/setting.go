@@ -1,5 +1,11 @@
 // Package setting defines the settings of a topic: allowed values, defaults, and their text in the protocol and in the
 // metadata. It has no I/O.
+//
+// # Kafka's configurations
+//
+// One table maps them to settings (internal/setting/kafkakeys.go), and only the settings have an effect. The setting
+// kafka also stores the values as clients gave them, because tools compare what they read back. An entry counts while
+// its setting agrees with it, so TOPIC ALTER needs no rule for it.
 package setting
 
 import (

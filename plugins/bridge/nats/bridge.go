@@ -1,18 +1,3 @@
-// Package nats copies messages between NATS servers and topics, in both directions. It is a client of both sides.
-//
-// Each import and export is a flow, and works in sessions. A session has its own connections, and ends with the first
-// failure. The next session finds out what the previous one has copied, in the same way as after a crash. So there is
-// one way to recover, and no library repeats messages in another order.
-//
-//   - Import of a stream: each batch has the position of its last message, and the partition's leader accepts only the
-//     batch that continues its position. A session skips what the positions cover. So every message is stored once and
-//     in order.
-//   - Import of core subjects: messages wait in memory while a server is away, up to a limit.
-//   - Export: a consumer group stores the positions. They are committed after the NATS server has acknowledged the
-//     messages. JetStream drops repeated messages by their id.
-//
-// In a cluster, a session holds the lock of its flow, so brokers with the same configuration take turns. A message that
-// can never be copied becomes a dead letter, and the session continues.
 package nats
 
 import (

@@ -1,12 +1,3 @@
-// Package logdir is the core's side of storage plugins that work with files. It receives open files from the plugin,
-// writes, syncs and reads them, and keeps them when the plugin restarts. Records never pass through the plugin.
-//
-// A Dir is one log directory, and a Log is one partition in it. The Dir detects a failed disk with its canary, and
-// stops all writes after a failure (fence). It also limits concurrent syncs and open files. The package checks sizes,
-// inodes and batch headers before it uses a plugin's answer. It starts no process: the caller passes the plugin's
-// client to Dir.Attach.
-//
-// plugins/storage/CONTRACT.md describes the rules between the core and the plugin.
 package logdir
 
 import (

@@ -1,8 +1,3 @@
-// Package broker is one broker: it owns the plugins, the topics and their partitions. Connections look up topics here
-// to publish and to read.
-//
-// Start starts everything and Close stops it in reverse order. Changes to topics (create, delete, alter, reconcile)
-// happen one at a time; look-ups never wait for them.
 package broker
 
 import (

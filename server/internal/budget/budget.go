@@ -6,6 +6,12 @@
 //   - Partitions count their queues, because these outlive requests and connections.
 //
 // A nil Budget has no limit.
+//
+// # One budget for memory
+//
+// Connections and partitions report what they hold to budget.Budget. Whatever is about to allocate much takes a
+// budget.Reservation first: a Kafka request, an HTTP request, or a cursor (cursor/meter.go). A cursor without room
+// drops its buffers, waits, and reads the batch again. So nothing waits while it has a reservation.
 package budget
 
 import (

@@ -11,6 +11,13 @@
 // /parts/<topic id>/<partition> says which brokers have a partition; epoch and leader there count, and not the epochs of
 // the topic. /marks/<generation>-<directory id> counts the changes that a broker has seen, and
 // /objections/<directory id> says that it has seen newer ones. /recovery/<session> exists while it waits for a recovery.
+//
+// # A metadata store has limits
+//
+// A plugin never splits a transaction. If it describes a limit of operations, the core forms smaller ones, each with
+// all its guards (limit.go); the guard of the mark takes one operation. Changes of different assignments are
+// then sent concurrently. The plugin's warnings become problems in reportProblems. The etcd plugin uses one member at a
+// time (etcd/link.go), and compacts etcd's history (etcd/tend.go).
 package catalog
 
 import (

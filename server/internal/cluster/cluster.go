@@ -4,6 +4,14 @@
 //
 // The metadata decide which broker leads a partition; brokers never push decisions to each other. What is asked of
 // another broker only saves the wait until it has seen a change there.
+//
+// # A cluster
+//
+// cluster.Node.Admit joins the cluster that owns the metadata store, before the broker serves anything.
+// broker/placer.go asks the planner for the brokers of new partitions, and broker/follow.go applies what other brokers
+// change. A partition with another leader is a commitlog.Partition like others, but its log is a remote.Log. It sends
+// groups of records to the leader and reads from there. remote.Server is the leader's side. interest does the same for
+// live messages. Commands about a consumer group go through a relay to the broker that runs it.
 package cluster
 
 import (

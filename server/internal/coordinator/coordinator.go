@@ -1,7 +1,3 @@
-// Package coordinator runs consumer groups. It feeds package group with events from clients, topics and time, passes
-// assignments on to members, and keeps positions in a partition of the internal topic __groups.
-//
-// A group without members costs a few hundred bytes: it has no goroutine and no timer.
 package coordinator
 
 import (

@@ -30,13 +30,19 @@ func TestLanguage(t *testing.T) {
 	judge(t, []string{ruleLanguage, ruleWidth, ruleCited}, append(language(tree(t), pages), prose(pages)...))
 }
 
-// The pages for contributors name a source file by the end of its path.
+// The pages for contributors and the package comments name a source file by the end of its path.
 func TestSourceFilesOnThePagesExist(t *testing.T) {
 	pages, files := markdown(t), tree(t)
-	for _, page := range []string{"server/ARCHITECTURE.md", "CONTRIBUTING.md"} {
-		for _, m := range regexp.MustCompile("`([a-z_/]+\\.go)`").FindAllStringSubmatch(pages[page], -1) {
-			if !slices.ContainsFunc(files, func(s *source) bool { return strings.HasSuffix("/"+s.path, "/"+m[1]) }) {
-				t.Errorf("%s names %s, which does not exist", page, m[1])
+	texts := map[string]string{"ARCHITECTURE.md": pages["server/ARCHITECTURE.md"], "CONTRIBUTING.md": pages["CONTRIBUTING.md"]}
+	for _, s := range files {
+		texts[s.path] = s.ast.Doc.Text()
+	}
+	sourceFile := regexp.MustCompile(`[a-z][a-z0-9_/]*\.go\b`)
+	for place, text := range texts {
+		for _, name := range sourceFile.FindAllString(text, -1) {
+			isLibrary := name == "nats.go"
+			if !isLibrary && !slices.ContainsFunc(files, func(s *source) bool { return strings.HasSuffix("/"+s.path, "/"+name) }) {
+				t.Errorf("%s names %s, which does not exist", place, name)
 			}
 		}
 	}

@@ -4,6 +4,12 @@
 // Subscribers receive the messages and must not block. A Router has its own lock. Publishers cache their lookups and
 // take the lock only after subscriptions have changed. Subjects are not validated here; a subject with an empty token
 // has no subscribers. The package has no I/O and starts no goroutines.
+//
+// # Live messages
+//
+// service/route.go finds that the subject is no topic, and passes the message to live.Router, which writes it into the
+// outbox of every matching subscription. Clients cache these lookups, so that no lock of the broker is needed.
+// service/watch.go connects subscriptions to topics that are created later.
 package live
 
 import (

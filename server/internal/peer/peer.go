@@ -4,6 +4,17 @@
 // A connection starts as text on the client port, so that brokers need no other port: both sides start TLS if they
 // have it, and prove that they know the cluster's secret, see handshake.go. Then it carries messages, see message.go.
 // What the messages mean is up to the callers.
+//
+// # Brokers trust each other
+//
+// Links and relays begin with the handshake in handshake.go, in plain text on the client port. It starts TLS if
+// both sides have it; then the dialer proves the secret, and only then the listener. A relay returns to front/text as a
+// connection that may name its client. Below level 4, a broker uses the earlier handshake (released.go) and relays
+// without one, but only with brokers that know no other (cluster/trust.go).
+//
+// # Terms
+//
+//   - link: the connection on which a broker sends its requests to another one
 package peer
 
 import (

@@ -1,8 +1,3 @@
-// Package replication keeps the copies of partitions equal. Package replica has the rules, and package commitlog writes
-// the log. This package does the rest: it follows the assignments in the metadata store, opens and checks the logs of
-// this broker, fetches records from leaders, answers followers, elects leaders, and repairs damage.
-//
-// It leaves partitions with a single replica alone until they move, or their topic asks for more.
 package replication
 
 import (

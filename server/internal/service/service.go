@@ -1,10 +1,3 @@
-// Package service has the rules for what clients do: publish, read, subscribe, join groups, and show or change topics,
-// groups and brokers. It serves every protocol. A front end parses a request, calls a method of Client, and encodes the
-// result or the *errcode.Error.
-//
-// Administration has one entry, Client.Administer. Each other method of Client passes the names in its request to
-// Authorize. Methods for records return a handle, such as a Route, a cursor or a membership, so that no check runs per
-// record. Package streams has the rules of JetStream.
 package service
 
 import (

@@ -1,5 +1,10 @@
 // Package transport gives the connections of a server TLS: those of clients, of HTTP, and between brokers. It holds the
 // certificates, which can be replaced while the server runs.
+//
+// # TLS
+//
+// A transport.Conn begins in plain text and changes to TLS, before or after INFO (front/text/tls.go). Below TLS it
+// continues writes that time out with progress, because a tls.Conn cannot. With TLS, FETCH copies its batches.
 package transport
 
 import (

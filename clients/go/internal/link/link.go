@@ -1,4 +1,12 @@
 // Package link is a connection to a server on which requests are answered in order. A Session replaces it when it ends.
+//
+// # The Go client in a cluster
+//
+// METADATA names the leader of each partition. A Producer has one link per leader (leader.go), and a Consumer one
+// goroutine with a connection per leader (fetch/leader.go). If a leader cannot be reached, its requests go to another
+// broker that the client knows, which forwards them. A partition changes its link only when all its requests have an
+// answer (producer/route.go), so batches keep their order. While requests fail or are overdue, the client makes surveys
+// of METADATA, and the highest leader epoch wins (survey.go).
 package link
 
 import (

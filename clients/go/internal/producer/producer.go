@@ -1,4 +1,8 @@
 // Package producer collects records into batches, assigns them to partitions and delivers them in order.
+//
+// # Order
+//
+// Several requests per partition are in flight. They form a chain, and the server writes none after one that failed.
 package producer
 
 import (

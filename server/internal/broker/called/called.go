@@ -1,9 +1,3 @@
-// Package called places the keys of topics with a called partitioner, so that a key's partition depends neither on the
-// broker nor on a restart.
-//
-// A topic stores the digests of a file and a configuration: its reference. Each broker keeps a sample of placed keys
-// with their partitions in its data directory, and exchanges it with the others. Every process of the plugin must match
-// the sample. One with other digests is also checked by a broker that has the reference's, as long as there is one.
 package called
 
 import (

@@ -2,6 +2,17 @@
 // partitioners. The defaults run from the start; others start when a topic needs them first.
 //
 // A plugin that crashes is restarted. Callers either wait for it or get the reason why it does not run.
+//
+// # Stores
+//
+// Each topic names its store. store.go keeps one engine per store in use: the core's side of it. Partitions see only
+// the interface commitlog.Log.
+//   - filelog gives the core descriptors of segment files, for logdir.Dir. When its process dies: appends and reads
+//     continue, a roll waits.
+//   - memory gives the core descriptors of files in memory, for logdir.Dir. When its process dies: the same; the core
+//     returns all files to the next process.
+//   - archive gives the core sockets for appends and reads, for stream.Dir. When its process dies: publishes wait, and
+//     the group in flight is sent again.
 package pluginpool
 
 import (

@@ -2,6 +2,10 @@
 // rules, and the leaders carry the moves out. The controller plans by itself, and any broker for a command.
 //
 // All planners compute the same function and store by compare-and-set, so they need no lock.
+//
+// # Terms
+//
+//   - hold: the pause of automatic balancing after an operator has moved a partition or cancelled moves
 package balance
 
 import (

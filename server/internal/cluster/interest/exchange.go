@@ -1,13 +1,3 @@
-// Package interest delivers live messages to subscribers on every broker.
-//
-// Each broker sends its interest to all others: the patterns and queue groups for which it has subscriptions. The
-// others add it to their routers, which forward each message at most once to each broker with interest in it. A message
-// that was forwarded reaches only the subscribers of the receiving broker, so it never comes back.
-//
-// Broker B sends its interest to broker A on the connection that A has dialled. A forwards messages to B on the same
-// connection, so the interest is valid exactly as long as A can forward. B also sends each change on the connection
-// that B has dialled, where its forwarded messages go. Without that, a request could arrive before the interest in its
-// answer, and the answer would be lost. Changes are numbered, and the first copy of each counts.
 package interest
 
 import (

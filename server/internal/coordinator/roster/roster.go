@@ -1,6 +1,17 @@
 // Package roster finds the broker that runs a consumer group. Each partition of __groups is the home of some groups, and
 // its leader runs them. The package keeps this broker's coordinators, one for each home, and carries the requests that
 // concern the groups of other homes.
+//
+// # Groups are spread
+//
+// Each partition of __groups is the home of some groups, and its leader runs them. The controller adds partitions as
+// brokers join (broker/groups.go). A group's name is hashed to a slot, which all consumers of one stream share. The
+// slot's home is stored once, by compare-and-set (catalog/home.go), so every broker caches it (slots.go).
+// Requests about other homes, such as GROUP LIST, are in ask.go.
+//
+// # Lock order
+//
+//   - streams.Role.mu, Roster.adding and Home.mu → Roster.mu and broker.Broker.mu
 package roster
 
 import (

@@ -2,6 +2,15 @@
 //
 // Each connection has a reader and a writer. The reader passes the batches of a Produce to their partitions and
 // continues, so that requests share a sync. The writer answers in order, and carries out all other requests.
+//
+// # Kafka's protocol
+//
+// Its clients choose the partition and go to the leader, so nothing is forwarded (service/led.go). kafka/wire walks
+// each request by its layout before kmsg decodes it, because that library trusts counts. The reader of a connection
+// queues batches and continues. The writer answers in order, and runs all other requests. Compressed batches are opened
+// before they are written. A producer that a partition does not know may begin with any sequence number, unless an
+// earlier batch on its connection is not written (sequence.go). Fetch uses sendfile, except where a log may have
+// empty batches. These stall several libraries, so commitlog/dense.go copies the others.
 package kafka
 
 import (

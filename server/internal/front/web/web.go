@@ -3,6 +3,11 @@
 //
 // Any web page can have a browser send requests here. Requests of other origins that could change something are refused, and
 // answers are marked so that a browser does not hand them to pages of other origins.
+//
+// # HTTP requests
+//
+// web.Gate admits each request of the console and the API, and opens a session for it. A lost login or a shutdown ends
+// its context, and exchange.go applies deadlines and quota.
 package web
 
 import (

@@ -1,4 +1,13 @@
 // Package cleaner runs the passes of package compact over the replicas of this broker, one at a time.
+//
+// # The cleaner
+//
+// Each broker cleans its own replicas, one at a time (log/cleaner). log/compact decides when a pass is due, and which
+// records stay. A pass maps the hash of each new key to its newest offset, and then rewrites the sealed segments from
+// the oldest on. Offsets never change: batches lose records, and empty batches fill the holes. The headers that dedup
+// needs stay, and so does the last record. A tombstone goes in a later pass than the older records of its key, and only
+// when all replicas have made that pass. For a stream, the rule is its set of removed offsets. compact/space.go starts
+// passes earlier as the disk fills, and skips the rewrites that do not fit.
 package cleaner
 
 import (

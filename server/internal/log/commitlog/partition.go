@@ -1,14 +1,3 @@
-// Package commitlog runs one partition of a topic. It collects the records of many connections into batches, writes one
-// group at a time to the log, reports the outcomes in order, and wakes readers when the high watermark moves.
-//
-// Each partition has one writer goroutine, from Open to Close. There is no delay to collect more records: a group
-// contains what has arrived while the previous one was synced.
-//
-// Writing and completing are two steps. Written groups are in flight until package replica reports that they are
-// committed. With a single replica that is the case as soon as they are synced.
-//
-// A Partition stays the same object when its leader changes. Its route says whether groups are written here or
-// forwarded.
 package commitlog
 
 import (

@@ -9,6 +9,12 @@
 //
 // One goroutine of the Set indexes the partitions that were given to Follow. The others are indexed by the first request
 // that needs them.
+//
+// # Records of one subject
+//
+// subjectindex reads the logs of topics that record subjects, soon after the records are written. Its files below index
+// say which records have a subject. Each covers 262,144 offsets. Searches leave removed records out, and counts
+// intersect bitmaps (removal.Tally). A log that was compacted by keys is indexed again.
 package subjectindex
 
 import (

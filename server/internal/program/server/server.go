@@ -1,7 +1,5 @@
 //go:build linux
 
-// Package server connects the layers of the core to one broker. It takes from its caller all that leads outside: ports,
-// dialer, file system and plugins. Signals and flags belong to package program, so one process can run several servers.
 package server
 
 import (

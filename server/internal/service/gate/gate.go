@@ -1,5 +1,13 @@
 // Package gate keeps the logins at one broker. It checks credentials, ends logins that are no longer valid,
 // keeps the quotas of users, and writes the audit log. It serves every protocol.
+//
+// # Logins
+//
+// front/text/login.go reads a connection's first command, and gate.Gate checks its credentials against a snapshot of
+// the users (internal/access). Each broker watches the users in the metadata store (broker/users.go). A new snapshot
+// ends the sessions whose credential has gone. A session also has the quota of its user: the reader and the writer wait
+// for it, and meanwhile count as a sign of life, also at relays (front/text/quota.go). Bridges and --data use a Unix
+// socket in the private directory of the plugins' sockets (launch/process.go).
 package gate
 
 import (

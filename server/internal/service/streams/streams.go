@@ -1,8 +1,3 @@
-// Package streams has the rules of JetStream, so that programs for it work with topics. A stream is a topic that records
-// subjects, and a consumer is a consumer group that shares records. What topics and groups cannot do is refused with
-// JetStream's own errors.
-//
-// It is a part of the service: each method takes a service.Client, which authorises the topic and the group.
 package streams
 
 import (

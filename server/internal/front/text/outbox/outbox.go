@@ -4,6 +4,13 @@
 //
 // The encode functions that its methods take append to the buffer that is sent next. They run with the outbox locked, one
 // at a time, so they must not block or call the outbox.
+//
+// # Order and limits
+//
+// Each connection has one queue for its answers, limited in bytes. Acknowledgements on reply subjects keep only the
+// order of their partition (order.go). A stalled partition queues further write groups on a loan from these limits
+// (commitlog/stall.go), so the connection's reader continues. One that is only busy makes the reader wait. Consecutive
+// records for one partition share one place in the order.
 package outbox
 
 import (

@@ -3,6 +3,12 @@
 //
 // A handler fills the data of a template in the folder pages. The script in static only refreshes parts of a page, and
 // shows streams of records.
+//
+// # The console
+//
+// front/web/console renders its pages on the server, as the user that web.Gate has admitted. Its cookie stands for a
+// gate.Login, so a changed credential ends it. A live tail has no subscription: once a second it reads the last records
+// of each partition (stream.go), so its cost does not depend on the topic's rate.
 package console
 
 import (

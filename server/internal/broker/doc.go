@@ -1,0 +1,65 @@
+// Package broker is one broker: it owns the plugins, the topics and their partitions. Connections look up topics here
+// to publish and to read.
+//
+// Start starts everything and Close stops it in reverse order. Changes to topics (create, delete, alter, reconcile)
+// happen one at a time; look-ups never wait for them.
+//
+// # A partition cannot be opened
+//
+// The others are not affected. reopen.go retries partitions that were never open; logdir/reopen.go and
+// stream/reopen.go retry the others, after 1 s to 30 s. TOPIC INFO shows the reason.
+//
+// # Start
+//
+// The core locks the data directory, starts the plugins, reads the topics and accepts clients. Then it opens partitions
+// in the background, first those that a request needs (lazy.go). reconcile.go makes the served topics
+// match the metadata, at the start and after the metadata plugin was replaced.
+//
+// # Backups
+//
+// clients/cli/backupcmd reads groups, then the ends of the logs (backup.go), then batches with FETCH. A restore
+// creates ordinary topics that Broker.Lookup hides (restore.go). Their stored settings have the key restoring,
+// which earlier versions refuse, so no level or format is needed. Batches take the path of PRODUCE, and the leader
+// checks their offsets (record.KeepOffsets). Empty batches and a trim move a log to its start. Groups get their
+// positions before the topics are served (coordinator/backup.go). Logs that the cleaner may change are read with their
+// removed messages, and checked against its progress afterwards (backupcmd/cleaned.go).
+//
+// # What authorises a deletion
+//
+// A missing file, key or topic is never an order to delete. Each place that removes records needs a stored decision:
+//   - the start of a log, by age or size (retention.go, streams/limits.go): the settings of the topic; not while
+//     a recovery is unconfirmed
+//   - the start of a log, on request (service/offsets.go, streams/stream.go): TOPIC TRIM or a purge; the log stores its
+//     new start first
+//   - finished records of work queues and interest streams (streams/limits.go, finished.go): the acknowledgements of
+//     all groups, which Coordinator.PrepareTrim stores first in every home; on a full disk, those in memory
+//   - replaced records and old tombstones (log/compact/pass.go): the setting cleanup, and a committed later record with
+//     the key; not while a recovery is unconfirmed
+//   - messages of an exact stream (commitlog/keeper.go, streams/remove.go): its stored rules, or a request that the
+//     replica has stored in removed
+//   - the bytes of removed messages (log/compact/pass.go): the removals that this replica has stored
+//   - old entries of __groups (coordinator/journal.go): a committed snapshot of the home's groups after them
+//   - the start of a follower's log (replication/follower.go): the start that the leader has stored by a trim, never
+//     its first file
+//   - the end of a follower's log (commitlog/replica.go): a leader with a later epoch in the metadata; committed
+//     records only after an unclean election
+//   - the end of a log after a crash (filelog/cut.go): none is needed: only what a crash explains, and the bytes are
+//     saved beside the log
+//   - a damaged log, to quarantine (filelog/open.go): none is needed: it is moved, and only the operator deletes it
+//   - a replica's log, to fetch it again (replication/open.go): its withdrawal in the metadata, while another replica
+//     is in sync
+//   - a replica's log, after a move (replication/move.go): its removal in the assignment, and in the broker's copy of
+//     the metadata
+//   - the logs of a topic (delete.go): a tombstone with the topic's id in the metadata
+//   - the logs of an unfinished creation or growth (create.go, make.go, grow.go): the topic's state in the
+//     metadata, in which they never took a record
+//   - a log of __groups (trunkline group restore): the operator's command
+//
+// # Lock order
+//
+//   - Broker.changes, held during a change of topics → Broker.mu or reopener.mu, never both
+//
+// # Terms
+//
+//   - maker: the broker that creates a topic or adds partitions to it; others continue its work only when it has ended
+package broker

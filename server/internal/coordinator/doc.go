@@ -1,0 +1,49 @@
+// Package coordinator runs consumer groups. It feeds package group with events from clients, topics and time, passes
+// assignments on to members, and keeps positions in a partition of the internal topic __groups.
+//
+// A group without members costs a few hundred bytes: it has no goroutine and no timer.
+//
+// # Consumer groups
+//
+// service/member.go passes JOIN to coordinator.Coordinator. Each group is a state machine in internal/group, which
+// decides the owners of partitions. tick.go gives it topics and time, and sends its events to members.
+// Changes are entries of the internal topic __groups (journal.go). Readers get a commit only when it is
+// stored (commit.go). A broker that cannot reach another one hands its groups to one that can
+// (roster/links.go).
+//
+// # Groups of Kafka's clients
+//
+// Their members assign the partitions themselves, so server/internal/classic is a second state machine.
+// kafka.go runs it under the lock of the same group, and stores the assignments before it answers. Both
+// kinds of members share the positions (kafkaoffsets.go), but exclude each other. These memberships outlive
+// connections, so service/kafkagroup.go authorises each request. Nothing is relayed: clients find the broker.
+//
+// # Groups that share records
+//
+// front/text/queue.go makes a queue subscription a member with Client.JoinQueue. One goroutine per group with members
+// reads the log and writes each record into the outbox of a member with room (deliver.go). group.Records
+// holds the state of each record, and group.Consumers chooses the member. The outbox reports which records the socket
+// has accepted (outbox/receipt.go). With share=partitions the member is always the owner of the partition
+// (owner.go). group/pace.go adapts the window of a member to its speed, and group/suspects.go decides
+// whether a crash or timeout is the failure of a record.
+//
+// # References use ids
+//
+// A consumer ends with the id of its topic (orphan.go), and ownership with the id of its user
+// (access/reference.go). A dead letter has the id of its source. It is signed with the seal of its own topic, a secret
+// in the metadata and in backups (deadletter/letter.go). If its offset belongs to another record now, a redrive gives
+// it a spare offset (redrive.go). A deleted group leaves marks in the seal, from which a new group of its
+// name continues to redrive (deadletter/inherit.go).
+//
+// # A coordinator changes
+//
+// A coordinator.Coordinator and its streams.Service last for one term (term.go). The term ends with the
+// leadership of their home, or when the replicas do not confirm an entry. roster.Home then replaces the coordinator,
+// whose members join again. Other brokers close their relays to that home when the leader changes. The leader epoch
+// fences entries; changes of the metadata and trims follow Coordinator.Confirm.
+//
+// # Lock order
+//
+//   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
+//     Group.mu → journal.queueMu or outbox.Outbox.mu
+package coordinator

@@ -1,0 +1,52 @@
+// Package commitlog runs one partition of a topic. It collects the records of many connections into batches, writes one
+// group at a time to the log, reports the outcomes in order, and wakes readers when the high watermark moves.
+//
+// Each partition has one writer goroutine, from Open to Close. There is no delay to collect more records: a group
+// contains what has arrived while the previous one was synced.
+//
+// Writing and completing are two steps. Written groups are in flight until package replica reports that they are
+// committed. With a single replica that is the case as soon as they are synced.
+//
+// A Partition stays the same object when its leader changes. Its route says whether groups are written here or
+// forwarded.
+//
+// # The writer
+//
+// Before it writes a group, the writer checks the conditions of records (conditions.go): duplicates by id,
+// and JetStream's expectations. ids.go checks the sequence numbers of idempotent producers. Each replica has
+// a dedup.Tracker with the recent ids and batches, which sees every append and saves a snapshot at each roll. After a
+// start or a truncation, it rebuilds them from the newest snapshot that matches the log, and the batches after it.
+//
+// # Large batches are not copied
+//
+// A group writes those from 512 KiB on from the memory of their requests (parts.go). It copies them if the
+// partition would keep more than 32 MiB of requests, as a stalled one would.
+//
+// # Records leave the middle of a stream
+//
+// The leader's view.View gets each written record and decides what the limits remove. Readers see these offsets in
+// Partition.Removed together with the high watermark (removed.go). Other brokers get a copy with each answer
+// of the leader. Every two seconds the keeper stores the set with the rules and the end of the log
+// (keeper.go), so a later leader finds the newer removals again by a replay. A deletion or a change of the
+// rules does not follow from the log. It is stored before the next record, and followers store it before their fetches
+// count (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
+// (ask.go). log/point reads one record with one small read. A record in the log for each removal was
+// rejected, because sequences would differ from JetStream's. The stored note also has the markers that are not written
+// yet, and the times of arrival where timestamps differ from the clock (view/arrival.go). A batch with message ids and
+// old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
+//
+// # Lock order
+//
+//   - Partition.mu, for the pending group → truncations.mu → logdir.Log.mu or stream.Log.mu
+//   - Partition.turn, held during changes of the log → cleaning.saving → inFlight.mu, which guards the state machine →
+//     replication.driver.mu, ids.mu, truncations.mu or watchers.mu
+//   - logdir.activeUse.rewriting → Partition.turn → leaderView.mu, truncations.mu or removal.Store.turn →
+//     removal.Set.mu
+//   - watchers.mu → remote.Log.mu → peer.Mesh.mu
+//
+// # Terms
+//
+//   - exact stream: a stream whose records can leave the middle of its log
+//   - loan: a part of a connection's memory limit that a stalled partition uses for a write group
+//   - numbered batch: a batch with the id, epoch and sequence number of an idempotent producer
+package commitlog

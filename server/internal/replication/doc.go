@@ -1,0 +1,84 @@
+// Package replication keeps the copies of partitions equal. Package replica has the rules, and package commitlog writes
+// the log. This package does the rest: it follows the assignments in the metadata store, opens and checks the logs of
+// this broker, fetches records from leaders, answers followers, elects leaders, and repairs damage.
+//
+// It leaves partitions with a single replica alone until they move, or their topic asks for more.
+//
+// # Replication
+//
+// server/internal/replica has the rules, commitlog.Replica applies them to the log and to publishers, and replication
+// does the rest. Followers use a second connection of package peer, with one pending request per partition
+// (follower.go). The leader keeps it until there are records, and sends them from memory between its write
+// and its sync, so that all disks sync at the same time (leader.go). The next request is the acknowledgement. Followers
+// copy the leader's segment boundaries and log start. For the gaps of an adopted log the leader sends empty batches
+// (record.Gap), so a gap in a copy is always damage.
+//
+// # A trim is replicated
+//
+// The leader trims first, which frees a full disk, and answers when the requests of all in-sync followers show the new
+// start (start.go). Others need that start to join.
+//
+// # A disk fails beside the appends
+//
+// datadir.Writes watches the other writes of each partition, and those of the data directory. If one fails or hangs,
+// the leader hands over to a replica without such trouble (disk.go). Readers wait only briefly for the
+// writer (commitlog/disk.go), and users take effect before they are marked on disk.
+//
+// # Replicas are cleaned
+//
+// Each replica cleans its own log with logdir.Log.Replace, so their files differ. It removes tombstones only below the
+// offset to which all replicas have cleaned, in sync or not; it asks them for that (cleaned.go). With
+// batches from a cleaned log, the leader sends how far that is cleaned. A follower fetches its log again if it could
+// keep a key whose tombstone is gone, or if an unclean election takes the records that replaced its older ones
+// (commitlog/progress.go). A repair of a cleaned segment writes a new file.
+//
+// # A leader changes
+//
+// The controller replaces dead leaders (election.go); a living one hands over (handover.go). Every broker
+// watches the assignments and changes the route of its commitlog.Partition, which stays the same object. Forwarded
+// groups carry the leader epoch. A former leader returns them, and their sender repeats them in order
+// (commitlog/dispatch.go). A broker without a lease also polls the others for assignments (gossip.go).
+//
+// # Replicas move
+//
+// server/internal/placement chooses all brokers. balance.Balancer gives it a snapshot of the cluster, at the controller
+// or for a command, and stores the result as the target of each assignment (cluster/balance/balance.go). The leader
+// adds replicas, hands over, and removes the others in a new epoch (move.go, with the rules in
+// server/internal/replica/move.go). A removed replica deletes its log, and cannot be added again before it has stored
+// that. A partition that has had several replicas stays with replication. Draining and removal are keys beside that of
+// the broker (catalog/roster.go).
+//
+// # A broker's process dies
+//
+// peer.Link reports a broken connection whose successor is refused. Each broker then applies the controller's rule to
+// the partitions that it would lead (early.go). The assignment stores the time, which limits such changes
+// to one per session timeout. The suspect may run and have a lease. It cannot commit without its successor, but could
+// give an old answer. So reads of the newest state, refusals that depend on the end of the log, and reads of a group's
+// positions wait for a round to the followers or the metadata store (confirm.go).
+//
+// # An idle partition rests
+//
+// It gets no ticks until its state machine gets an event or a connection ends. A poll finds trims, rolls and failed
+// logs (tick.go). Checkpoints and the controller's reviews run only after a change.
+//
+// # A replica starts
+//
+// open.go renews the ISR entry, or withdraws it if the log is missing, was cut by more than a crash
+// explains, or ends below the offset in replication-offset-checkpoint. Without the file clean-stop, logs that are not
+// synced by batch withdraw too. The others are then compared with other replicas before they lead. Both files are in
+// the data directory. The metadata store has a new epoch first; the log stores it before the epoch's first record.
+//
+// # Lock order
+//
+//   - Manager.changing → part.assigning or commitlog.Partition.turn, and then the order of package commitlog
+//
+// # Terms
+//
+//   - withdraw: make one's own ISR entry invalid, because the log may have lost records
+//   - target: the replicas that a partition has when its pending move has ended
+//
+// # Unknown outcomes
+//
+// A change of an assignment with an unknown outcome is repeated until it succeeds or its condition fails. Reading it
+// back was rejected, because the first attempt can arrive after the read.
+package replication
