@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"syscall"
 	"time"
 
@@ -16,43 +15,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Group is the input of one append: whole batches in order, whose offsets continue the log.
-type Group struct {
-	Bytes        []byte
-	More         [][]byte      // further whole batches, which are elsewhere in memory
-	Base, Next   record.Offset // offsets [Base, Next)
-	MaxTimestamp int64
-	Age          Age // of the segment from which the batches were copied; zero for new records
-	// Written, if not nil, is called without locks after the bytes are written and before they are synced. From then on
-	// Append either succeeds or fails with ErrUnknown.
-	Written func()
-}
-
-// Parts yields Bytes, and then the elements of More.
-func (g Group) Parts(yield func([]byte) bool) {
-	for i, ok := 0, yield(g.Bytes); ok && i < len(g.More); i++ {
-		ok = yield(g.More[i])
-	}
-}
-
-// Size returns the bytes of all parts.
-func (g Group) Size() (n int) {
-	for part := range g.Parts {
-		n += len(part)
-	}
-	return n
-}
-
-// Joined returns all parts as one, which is a copy if there are several.
-func (g Group) Joined() []byte {
-	if len(g.More) == 0 {
-		return g.Bytes
-	}
-	return slices.Concat(slices.Collect(g.Parts)...)
-}
-
-// epoch returns the leader epoch of the batches, or an error if they have different ones.
-func (g Group) epoch() (record.Epoch, error) {
+// epochOf returns the leader epoch of the batches, or an error if they have different ones.
+func epochOf(g Group) (record.Epoch, error) {
 	epoch, at := record.Batch(g.Bytes).Epoch(), 0
 	for rest := range g.Parts {
 		for len(rest) > 0 {
@@ -117,7 +81,7 @@ type appendSlot struct {
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
 func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 	size, pinned := int64(g.Size()), l.dir.pinned()
-	epoch, err := g.epoch()
+	epoch, err := epochOf(g)
 	if err != nil {
 		return appendSlot{}, err
 	}

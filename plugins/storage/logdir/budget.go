@@ -3,16 +3,12 @@ package logdir
 import (
 	"container/list"
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 )
-
-// ErrNoDescriptor means that no descriptor of the budget became free in time. The operation was not started.
-var ErrNoDescriptor = errors.New("too many segments are in use at once")
 
 // Budget limits the open segments of one or more directories, for writers and readers. A caller reserves a descriptor
 // before it opens a file (Dir.makeRoom). At the limit, the caller frees the least recently used descriptor. A reader's

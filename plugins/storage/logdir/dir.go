@@ -39,20 +39,6 @@ const (
 // ErrFenced is returned by appends while the log directory is fenced. Nothing was written.
 var ErrFenced = errors.New("log directory is fenced")
 
-// ErrUnknown means that a group may or may not be on disk. The directory is then fenced.
-var ErrUnknown = errors.New("outcome of the write is unknown")
-
-// ErrNoStore is returned by calls that need the plugin if none was attached until the deadline.
-var ErrNoStore = errors.New("storage plugin is not available")
-
-// FullError means that there is no space for a group. If a part of the group was written, it has been removed durably.
-type FullError struct{ Err error }
-
-func (e *FullError) Error() string { return fmt.Sprintf("no space for the group: %v", e.Err) }
-
-// Unwrap returns the file system's error.
-func (e *FullError) Unwrap() error { return e.Err }
-
 // Plugin is one running instance of a storage plugin.
 type Plugin struct {
 	Store storage.Plugin

@@ -17,9 +17,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// ErrClosed is returned after Close or Delete.
-var ErrClosed = errors.New("log is closed")
-
 // ErrLostRecords means that the files lack records that this core had acknowledged. The partition stays offline.
 var ErrLostRecords = errors.New("acknowledged records are missing")
 
@@ -486,14 +483,6 @@ func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 	defer l.mu.Unlock()
 	s.rememberEnd(at.offset, at.position) // saves a call to the plugin when a reader starts there
 	return max(at.offset, l.logStart)
-}
-
-// Stats describes the offsets and the size of a log at one moment.
-type Stats struct {
-	LogStart, Confirmed record.Offset
-	Bytes               int64
-	Segments            int
-	Down                error // why the log refuses appends, or nil
 }
 
 // Stats returns the current offsets and size of the log.

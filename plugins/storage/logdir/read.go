@@ -13,29 +13,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// ErrEnd means that a reader has reached the given end. More records may follow later.
-var ErrEnd = errors.New("end of what may be read")
-
-// ErrMoved means that the log was opened again during the read, or that the segment was replaced.
-// A new reader at the same offset can continue.
-var ErrMoved = errors.New("log was re-opened; read again")
-
-// CorruptError describes damaged bytes in a log. Reader.Skip continues after them.
-type CorruptError struct {
-	Partition storage.Partition
-	Segment   record.Offset // base offset of the segment
-	Position  int64
-	Offset    record.Offset // the first record that cannot be read
-	Err       error
-}
-
-func (e *CorruptError) Error() string {
-	return fmt.Sprintf("%s@%d is damaged (segment %020d, position %d): %v", e.Partition, e.Offset, e.Segment, e.Position, e.Err)
-}
-
-// Unwrap returns the failed check.
-func (e *CorruptError) Unwrap() error { return e.Err }
-
 // readBytes is the size of one pread, large enough to make the system call cheap.
 const readBytes = 64 << 10
 

@@ -2,7 +2,6 @@ package logdir
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"sort"
@@ -11,9 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
-
-// ErrNotReplicated is returned by calls that need a store with Description.Replicated.
-var ErrNotReplicated = errors.New("store cannot hold replicas")
 
 // EpochStart is the first offset of a leader epoch.
 type EpochStart = storage.EpochStart

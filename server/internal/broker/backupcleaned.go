@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -114,9 +114,9 @@ func (b *Broker) BackupRead(ctx context.Context, topicID string, id partition.ID
 		if r != nil {
 			r.Idle()
 		}
-		if len(all) > 0 || errors.Is(err, logdir.ErrEnd) { // the next call meets the error again
+		if len(all) > 0 || errors.Is(err, logio.ErrEnd) { // the next call meets the error again
 			break
-		} else if !errors.Is(err, logdir.ErrMoved) || ctx.Err() != nil {
+		} else if !errors.Is(err, logio.ErrMoved) || ctx.Err() != nil {
 			return nil, cursor.ReadFailed(p, err)
 		}
 	}

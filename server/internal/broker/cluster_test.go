@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
@@ -89,7 +89,7 @@ type remoteLog struct {
 }
 
 func (l *remoteLog) Bind(*commitlog.Partition) {}
-func (l *remoteLog) Stats() logdir.Stats       { return logdir.Stats{} }
+func (l *remoteLog) Stats() logio.Stats        { return logio.Stats{} }
 func (l *remoteLog) Close(context.Context) error {
 	l.closed = true
 	return nil

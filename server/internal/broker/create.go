@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -124,7 +124,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 		if err != nil {
 			return nil, err
 		}
-		var full *logdir.FullError
+		var full *logio.FullError
 		if errors.As(keep.Healthy(), &full) { // the first record would be refused, and an empty topic would stay
 			return nil, errcode.Wrap(errcode.StorageFull, full, "there is no room for a new topic "+name, "nothing was written; free space, then try again")
 		}

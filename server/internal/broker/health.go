@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -99,7 +100,7 @@ func (b *Broker) Health() (h Health) {
 		}
 	}
 	disk := b.plugins.Healthy()
-	switch _, full := errors.AsType[*logdir.FullError](disk); {
+	switch _, full := errors.AsType[*logio.FullError](disk); {
 	case full:
 		addError(problemDiskFull, true, disk, "add space, or delete other files on that disk")
 	case errors.Is(disk, logdir.ErrFrozen):

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/reopen"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
@@ -176,7 +176,7 @@ func (r *reopener) attempt(ctx context.Context, name storage.Partition, p *offli
 		r.broker.log.Info("partition is online again", "partition", name.Address())
 		return nil
 	}
-	if ctx.Err() == nil && !errors.Is(err, pluginpool.ErrStarting) && !errors.Is(err, logdir.ErrNoStore) && r.isNewReason(p, err) {
+	if ctx.Err() == nil && !errors.Is(err, pluginpool.ErrStarting) && !errors.Is(err, logio.ErrNoStore) && r.isNewReason(p, err) {
 		r.broker.log.Error("partition is offline; will retry", "partition", name.Address(), "err", err)
 		r.publishFault(ctx, name, p, err)
 	}

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -24,8 +24,8 @@ type keptLog struct {
 	asked, rolled atomic.Int64
 }
 
-func (l *keptLog) Stats() logdir.Stats { return logdir.Stats{Bytes: 1, Segments: 2} }
-func (l *keptLog) Aged() bool          { return true }
+func (l *keptLog) Stats() logio.Stats { return logio.Stats{Bytes: 1, Segments: 2} }
+func (l *keptLog) Aged() bool         { return true }
 func (l *keptLog) RollAged(context.Context) error {
 	l.rolled.Add(1)
 	return nil

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
@@ -334,7 +334,7 @@ func (s *sharing) readAgainLocked(ctx context.Context, p *sharedPartition, at re
 // skipDamageLocked moves the cursor past the damaged records that err reports, if any. It unlocks the group for that,
 // because it reads the log.
 func (s *sharing) skipDamageLocked(ctx context.Context, from *source.Source, err error) {
-	if _, isDamage := errors.AsType[*logdir.CorruptError](err); !isDamage {
+	if _, isDamage := errors.AsType[*logio.CorruptError](err); !isDamage {
 		return
 	}
 	s.group.mu.Unlock()
@@ -344,7 +344,7 @@ func (s *sharing) skipDamageLocked(ctx context.Context, from *source.Source, err
 
 // passLocked goes on after no record could be read at an offset. It returns false if it must be tried again later.
 func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.Offset, err error) bool {
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	start := p.log.Log().Stats().LogStart
 	log := s.group.coordinator.log

@@ -13,8 +13,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -469,7 +469,7 @@ func (j *journal) load(ctx context.Context) (map[string]*entry.State, error) {
 	for {
 		var r record.Record
 		offset, ok, err := from.Record(ctx, end, &r)
-		var damage *logdir.CorruptError
+		var damage *logio.CorruptError
 		switch {
 		case errors.As(err, &damage):
 			j.coordinator.log.Error("the state of consumer groups is damaged; groups may continue at an earlier position", "offset", int64(damage.Offset), "err", err)

@@ -92,6 +92,7 @@ var layers = map[string][]string{
 	"internal/command":          {"protocol", "internal/access", "internal/group", "internal/request"},
 	"internal/group":            {"protocol"},
 	"internal/iolock":           {},
+	"internal/logio":            {"protocol", "plugins/storage"},
 	"internal/sequence":         {"protocol"},
 	"internal/msgid":            {"protocol"},
 	"internal/patience":         {},

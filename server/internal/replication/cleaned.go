@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -26,7 +26,7 @@ func (d *driver) refetch(why error) error {
 	return fmt.Errorf("%w, so the log is fetched again", why)
 }
 
-func (d *driver) prepareCopy(r reply, g logdir.Group) error {
+func (d *driver) prepareCopy(r reply, g logio.WriteGroup) error {
 	if len(g.Bytes) == 0 {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (d *driver) pollCleaned() {
 }
 
 // rewrite repairs a segment of a cleaned log. It keeps the valid batches, because the leader may be damaged there.
-func (d *driver) rewrite(damage *logdir.CorruptError) error {
+func (d *driver) rewrite(damage *logio.CorruptError) error {
 	own, err := d.part.served.Own()
 	if err != nil {
 		return err
@@ -100,8 +100,8 @@ func (d *driver) copyValid(w io.Writer, from, end record.Offset, missing func(fr
 	for ; from < end && err == nil; from = r.Offset() {
 		var b record.Batch
 		b, err = r.Next(d.part.work, end)
-		switch _, damaged := errors.AsType[*logdir.CorruptError](err); {
-		case errors.Is(err, logdir.ErrEnd):
+		switch _, damaged := errors.AsType[*logio.CorruptError](err); {
+		case errors.Is(err, logio.ErrEnd):
 			return nil
 		case damaged:
 			err = missing(from, min(r.Skip(d.part.work), end))
@@ -124,7 +124,7 @@ func copyBatches(ctx context.Context, w io.Writer, l commitlog.Log, from, end re
 	defer r.Idle()
 	for {
 		b, err := r.Next(ctx, end)
-		if errors.Is(err, logdir.ErrEnd) || err == nil && b.BaseOffset() >= end {
+		if errors.Is(err, logio.ErrEnd) || err == nil && b.BaseOffset() >= end {
 			return nil
 		}
 		if err == nil {

@@ -7,7 +7,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -127,7 +128,7 @@ type reply struct {
 
 	// For replyRecords, in place of epoch and offset.
 	throttled int // bytes of the batches that count for the rate of moves
-	age       logdir.Age
+	age       storage.Age
 
 	origin commitlog.Origin // for replyRecords
 }
@@ -157,7 +158,7 @@ func parseReply(b []byte) (r reply, data []byte, _ error) {
 		r.kind, data = replyRecords, data[originBytes:]
 	}
 	if r.kind == replyRecords {
-		r.throttled, r.age = int(r.epoch), logdir.Age{First: time.Duration(uint32(r.offset)) * time.Second, Last: time.Duration(r.offset>>32) * time.Second}
+		r.throttled, r.age = int(r.epoch), storage.Age{First: time.Duration(uint32(r.offset)) * time.Second, Last: time.Duration(r.offset>>32) * time.Second}
 	}
 	return r, data, nil
 }
@@ -166,8 +167,8 @@ var errInsideBatch = errors.New("the log ends inside a batch of the leader")
 
 // firstRun checks batches that continue a log at an offset, and returns those with the epoch of the first. The follower
 // fetches the others again.
-func firstRun(batches []byte, from record.Offset) (logdir.Group, error) {
-	g := logdir.Group{Base: from, Next: from, MaxTimestamp: -1}
+func firstRun(batches []byte, from record.Offset) (logio.WriteGroup, error) {
+	g := logio.WriteGroup{Base: from, Next: from, MaxTimestamp: -1}
 	for rest := batches; len(rest) > 0; {
 		size, err := record.SizeOf(rest)
 		if err == nil && size > len(rest) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -50,7 +50,7 @@ func FuzzMessagesAreEncodedAsTheyWereParsed(f *testing.F) {
 	r.Epoch, r.LastEpoch, r.Offset = 6, -1, 7
 	f.Add(r.encode())
 	f.Add(append(reply{kind: replyDiverged, epoch: 1, offset: 2, marks: marks{3, 4, 5}}.encode(), batchAt(0, 1)...))
-	f.Add(reply{throttled: 1, age: logdir.Age{First: time.Hour, Last: time.Minute}}.encode())
+	f.Add(reply{throttled: 1, age: storage.Age{First: time.Hour, Last: time.Minute}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := parseRequest(b); err == nil && !bytes.Equal(r.encode(), b) {
 			t.Errorf("request %+v", r)

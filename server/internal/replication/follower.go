@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
@@ -213,7 +213,7 @@ func (d *driver) receive(a answer) error {
 var errRefetch = errors.New("the log lacks the leader's first records, and is fetched again")
 
 // parse checks the answer to a request for an offset. A refusal is an error.
-func (a *answer) parse(from record.Offset) (r reply, g logdir.Group, err error) {
+func (a *answer) parse(from record.Offset) (r reply, g logio.WriteGroup, err error) {
 	if a.err != nil {
 		return r, g, a.err
 	}
@@ -234,7 +234,7 @@ func (a *answer) parse(from record.Offset) (r reply, g logdir.Group, err error) 
 const pluginTime = 30 * time.Second
 
 // append appends the leader's records. The log gets the leader's segments and start, so that the files are equal.
-func (d *driver) append(leader marks, g logdir.Group) error {
+func (d *driver) append(leader marks, g logio.WriteGroup) error {
 	ctx := &commitlog.Deadline{Parent: d.part.work, Limit: pluginTime}
 	defer ctx.Cancel()
 	e := replica.Received{Fetch: d.following.fetch, First: g.Base, HighWatermark: leader.highWatermark}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/peer"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -61,10 +61,10 @@ const (
 
 // Failed implements commitlog.Driver.
 func (d *driver) Failed(err error) {
-	_, full := errors.AsType[*logdir.FullError](err)
+	_, full := errors.AsType[*logio.FullError](err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.trouble.refused = d.trouble.refused || full || errors.Is(err, logdir.ErrNoStore)
+	d.trouble.refused = d.trouble.refused || full || errors.Is(err, logio.ErrNoStore)
 	d.part.wake.raise()
 }
 

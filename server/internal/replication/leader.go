@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -221,7 +221,7 @@ func (d *driver) sendStored(f *fetch, own marks, next record.Offset) {
 	if origin = origin.Until(d.replica.Progress().Origin()); origin.Reach <= f.Offset {
 		origin = commitlog.Origin{}
 	} else if origin.Purged > origin.Clean {
-		f.refuse(logdir.ErrMoved) // two passes of the cleaner have overtaken the read
+		f.refuse(logio.ErrMoved) // two passes of the cleaner have overtaken the read
 		return
 	}
 	head := reply{marks: own, throttled: d.spend(f, credit, len(batches)), origin: origin}
@@ -262,7 +262,7 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 				b = record.Gap(from, b.NextOffset(), b.Epoch())
 			}
 			gapEnd, err = min(b.BaseOffset(), end), d.checkEpoch(b)
-		} else if errors.Is(err, logdir.ErrEnd) {
+		} else if errors.Is(err, logio.ErrEnd) {
 			b, err = nil, nil
 		}
 		if err == nil && from < gapEnd && gapEnd > d.log.GapsBelow() {
@@ -275,7 +275,7 @@ func (d *driver) read(from, end record.Offset, more func(record.Batch) bool) err
 			from = b.NextOffset()
 		}
 	}
-	if damage, ok := errors.AsType[*logdir.CorruptError](err); ok {
+	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
 		d.Damaged(damage)
 	}
 	return err
@@ -293,7 +293,7 @@ func (d *driver) checkEpoch(b record.Batch) error {
 
 func (d *driver) damageAt(off record.Offset, err error) error {
 	segment, _ := d.log.SegmentOf(off)
-	return &logdir.CorruptError{Partition: d.part.served.Name, Segment: segment, Offset: off, Err: err}
+	return &logio.CorruptError{Partition: d.part.served.Name, Segment: segment, Offset: off, Err: err}
 }
 
 // fillGap calls more with empty batches for the offsets [from, end), and reports whether it has always returned true. So

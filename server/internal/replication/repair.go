@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -94,7 +94,7 @@ func (d *driver) isRepairing() bool {
 const resignEvery = 10 * time.Minute
 
 // Damaged implements commitlog.Driver. It starts a repair, also for a follower.
-func (d *driver) Damaged(damage *logdir.CorruptError) (resigns bool) {
+func (d *driver) Damaged(damage *logio.CorruptError) (resigns bool) {
 	if d.part.active.Load() != d {
 		return false
 	}
@@ -154,7 +154,7 @@ func (d *driver) forgetDamageLocked(from, end record.Offset) {
 }
 
 // reportLocked notes damage that stays, and logs it at most once a minute.
-func (d *driver) reportLocked(damage *logdir.CorruptError, why error) {
+func (d *driver) reportLocked(damage *logio.CorruptError, why error) {
 	if t := &d.trouble; len(t.damaged) < damagedMax && !slices.Contains(t.damaged, damage.Offset) {
 		t.damaged = append(t.damaged, damage.Offset)
 	}
@@ -166,7 +166,7 @@ func (d *driver) reportLocked(damage *logdir.CorruptError, why error) {
 
 // repair replaces damaged batches with those of the leader. The replica stays in sync meanwhile, because the others may
 // be damaged at other places.
-func (d *driver) repair(damage *logdir.CorruptError) error {
+func (d *driver) repair(damage *logio.CorruptError) error {
 	if d.leads() {
 		d.handOver(d.ctx, handover{reason: "its log is damaged", drain: drainTime, force: true})
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
@@ -226,7 +226,7 @@ const offlinePause = time.Second
 func (s *Subscription) Skip(ctx context.Context, failed *handle.Cursor, err error) bool {
 	cur := (*cursor.Cursor)(failed)
 	s.to.Report(cursor.ReadFailed(cur.Partition(), err))
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	switch start := cur.Partition().Log().Stats().LogStart; {
 	case errors.As(err, &truncated): // the cursor has already moved back to the new end of the log

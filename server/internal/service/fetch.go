@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -236,7 +236,7 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 		}
 		if p.Fault == "" && (size == 0 || limit > 0) {
 			n, err := p.read(ctx, limit, size == 0, f.led)
-			switch noDescriptor := errors.Is(err, logdir.ErrNoDescriptor); {
+			switch noDescriptor := errors.Is(err, logio.ErrNoDescriptor); {
 			case noDescriptor && size == 0 && after == gatherWait:
 				return size, gatherAgain
 			case noDescriptor:
@@ -284,9 +284,9 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 		e, err = p.log.Extent(ctx, p.off, end, limit)
 		_, p.InMemory = e.(*stream.Extent)
 	}
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	switch {
-	case errors.Is(err, logdir.ErrEnd):
+	case errors.Is(err, logio.ErrEnd):
 		return 0, nil
 	case errors.As(err, &damage):
 		return 0, errcode.Wrap(errcode.Corrupt, err, "", "")

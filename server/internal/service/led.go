@@ -7,8 +7,9 @@ import (
 	"math"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -146,9 +147,9 @@ func (l Led) Youngest(ctx context.Context) (off record.Offset, ms int64, err *er
 }
 
 // epochs returns where the leader epochs with records begin. A store need not keep that list.
-func (l Led) epochs(ctx context.Context) ([]logdir.EpochStart, error) {
+func (l Led) epochs(ctx context.Context) ([]storage.EpochStart, error) {
 	if log, ok := l.log.Log().(commitlog.Copy); ok {
-		if all, err := log.Epochs(ctx); !errors.Is(err, logdir.ErrNotReplicated) {
+		if all, err := log.Epochs(ctx); !errors.Is(err, logio.ErrNotReplicated) {
 			return all, err
 		}
 	}

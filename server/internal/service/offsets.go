@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -60,7 +60,7 @@ func resolve(ctx context.Context, from source, p *commitlog.Partition, pos addre
 	defer cur.Release()
 	var r record.Record
 	_, ok, readErr := cur.Record(ctx, p.ReadBound(), &r)
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	switch {
 	case errors.As(readErr, &damage):
 		o.Error = errcode.Corrupt

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -262,7 +263,7 @@ func (p *Pool) Healthy() error {
 		if d, ok := all[name].(leases); ok && err == nil {
 			err = d.Frozen()
 		}
-		var full *logdir.FullError
+		var full *logio.FullError
 		switch {
 		case errors.As(err, &full):
 			return fmt.Errorf("%s: the disk of the store %s is full: publishing is refused until there is room, reading goes on (%w)", errcode.StorageFull, name, full.Err)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -27,7 +27,7 @@ func resumeOf(err error) record.Offset {
 }
 
 func isDamage(err error) bool {
-	_, ok := errors.AsType[*logdir.CorruptError](err)
+	_, ok := errors.AsType[*logio.CorruptError](err)
 	return ok
 }
 

@@ -17,8 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -349,7 +349,7 @@ func (l *Log) state() state {
 }
 
 // Append is not used: the leader appends.
-func (l *Log) Append(context.Context, logdir.Group) error { return commitlog.ErrAway }
+func (l *Log) Append(context.Context, logio.WriteGroup) error { return commitlog.ErrAway }
 
 // End returns the end of the records that the leader has reported.
 func (l *Log) End() record.Offset { return l.state().end }
@@ -383,9 +383,9 @@ func (l *Log) EndAt(t time.Time) record.Offset {
 func (l *Log) LogStart() record.Offset { return l.state().start }
 
 // Stats returns what the leader has reported last. Down says whether it can be reached now.
-func (l *Log) Stats() logdir.Stats {
+func (l *Log) Stats() logio.Stats {
 	s := l.state()
-	stats := logdir.Stats{LogStart: s.start, Confirmed: s.end, Bytes: s.bytes, Segments: int(s.segments)}
+	stats := logio.Stats{LogStart: s.start, Confirmed: s.end, Bytes: s.bytes, Segments: int(s.segments)}
 	if stats.Down = l.Away(); stats.Down == nil && s.down != "" {
 		stats.Down = errors.New(s.down)
 	}
@@ -415,7 +415,7 @@ func (l *Log) HasGaps() bool { return true }
 // fetchTime limits a read. The reader can try again.
 const fetchTime = 10 * time.Second
 
-// Fetch implements stream.Source. It returns logdir.ErrEnd if the leader has no record at the offset any more.
+// Fetch implements stream.Source. It returns logio.ErrEnd if the leader has no record at the offset any more.
 func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []byte) (batches []byte, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
 	defer cancel()
@@ -431,9 +431,9 @@ func (l *Log) Fetch(ctx context.Context, off record.Offset, limit int64, into []
 	case errors.Is(err, errcode.Of(errcode.OffsetOutOfRange)):
 		return nil, fmt.Errorf("%w: %w", storage.ErrOffsetOutOfRange, err)
 	case errors.Is(err, errcode.Of(errcode.Corrupt)):
-		return nil, &logdir.CorruptError{Partition: l.part, Offset: off, Err: err}
+		return nil, &logio.CorruptError{Partition: l.part, Offset: off, Err: err}
 	case err == nil && len(batches) == 0:
-		return nil, logdir.ErrEnd
+		return nil, logio.ErrEnd
 	}
 	return batches, err
 }
@@ -462,7 +462,7 @@ func (l *Log) Trim(ctx context.Context, to record.Offset) (record.Offset, error)
 }
 
 // Alter does nothing: the leader applies the settings.
-func (l *Log) Alter(logdir.Settings) error { return nil }
+func (l *Log) Alter(commitlog.LogSettings) error { return nil }
 
 // Aged returns false: the leader rolls the log.
 func (l *Log) Aged() bool { return false }

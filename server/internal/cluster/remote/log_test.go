@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/testenv"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -209,7 +209,7 @@ func TestReadAboveTheLogIsItsEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.Next(t.Context(), 5); !errors.Is(err, logdir.ErrEnd) {
+	if _, err := r.Next(t.Context(), 5); !errors.Is(err, logio.ErrEnd) {
 		t.Errorf("got %v", err)
 	}
 }

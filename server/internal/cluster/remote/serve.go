@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -198,11 +198,11 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 	for {
 		b, err := r.Next(ctx, end)
 		switch {
-		case err == nil && len(all) > 0 && int64(len(all)+len(b)) > min(limit, readBytesMax), errors.Is(err, logdir.ErrEnd):
+		case err == nil && len(all) > 0 && int64(len(all)+len(b)) > min(limit, readBytesMax), errors.Is(err, logio.ErrEnd):
 			return all, nil
 		case err != nil && len(all) > 0:
 			return all, nil // the next request reports the error
-		case errors.Is(err, logdir.ErrMoved) && !p.IsRemote(): // the cleaner has replaced the segment
+		case errors.Is(err, logio.ErrMoved) && !p.IsRemote(): // the cleaner has replaced the segment
 			return read(ctx, p, from, limit)
 		case isDamage(err):
 			return nil, &skipError{err, r.Skip(ctx)}
@@ -217,10 +217,10 @@ func faultOf(p *commitlog.Partition, err error) *errcode.Error {
 	if errors.Is(err, storage.ErrOffsetOutOfRange) {
 		return errcode.Wrap(errcode.OffsetOutOfRange, err, p.Address()+" does not hold that offset", "read from @earliest or @latest")
 	}
-	if errors.Is(err, logdir.ErrMoved) && p.IsReplicated() {
+	if errors.Is(err, logio.ErrMoved) && p.IsReplicated() {
 		return errcode.Wrap(errcode.StorageUnavailable, commitlog.ErrNotLeader, "the leader of "+p.Address()+" is changing", "try again")
 	}
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	if errors.As(err, &damage) {
 		return errcode.Wrap(errcode.Corrupt, err, damage.Error(), "read from a later offset")
 	}

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -35,7 +35,7 @@ type memoryLog struct {
 	batches []record.Batch
 }
 
-func (l *memoryLog) Append(_ context.Context, g logdir.Group) error {
+func (l *memoryLog) Append(_ context.Context, g logio.WriteGroup) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for rest := slices.Clone(g.Bytes); len(rest) > 0; {
@@ -58,7 +58,7 @@ func (l *memoryLog) End() record.Offset {
 func (l *memoryLog) Durable() record.Offset { return l.End() }
 func (l *memoryLog) Epoch() record.Epoch    { return 0 }
 func (l *memoryLog) Aged() bool             { return false }
-func (l *memoryLog) Stats() logdir.Stats    { return logdir.Stats{Confirmed: l.End(), Segments: 1} }
+func (l *memoryLog) Stats() logio.Stats     { return logio.Stats{Confirmed: l.End(), Segments: 1} }
 
 func (l *memoryLog) FirstSince(context.Context, int64) record.Offset { return 0 }
 
@@ -84,7 +84,7 @@ func (r *memoryReader) Next(_ context.Context, end record.Offset) (record.Batch,
 			return b, nil
 		}
 	}
-	return nil, logdir.ErrEnd
+	return nil, logio.ErrEnd
 }
 
 func (r *memoryReader) Idle() {}

@@ -10,7 +10,7 @@ import (
 	"strconv"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -175,7 +175,7 @@ func (s *Scan) collect(ctx context.Context, t *broker.Topic, p *commitlog.Partit
 	var rec record.Record
 	for end := min(offsets.To, p.ReadBound()); from.Offset() < end; {
 		off, ok, err := from.Record(ctx, p.ReadBound(), &rec)
-		var damage *logdir.CorruptError
+		var damage *logio.CorruptError
 		switch {
 		case errors.As(err, &damage):
 			from.Skip(ctx)
@@ -251,7 +251,7 @@ func (s *Scan) compare(ctx context.Context, t *broker.Topic, l *Letter, content 
 	defer from.Release()
 	var original record.Record
 	off, ok, err := from.Record(ctx, p.ReadBound(), &original)
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	switch {
 	case err != nil && !errors.As(err, &damage) && l.Offset >= p.Log().LogStart():
 		return Foreign, cursor.ReadFailed(p, err)

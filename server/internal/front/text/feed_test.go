@@ -9,8 +9,8 @@ import (
 	"time"
 	"weak"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/front/text/outbox"
@@ -33,9 +33,9 @@ func (s *memoryLog) Durable() record.Offset { return s.end }
 
 func (s *memoryLog) Epoch() record.Epoch { return 0 }
 
-func (s *memoryLog) Stats() logdir.Stats { return logdir.Stats{Confirmed: s.end} }
+func (s *memoryLog) Stats() logio.Stats { return logio.Stats{Confirmed: s.end} }
 
-func (s *memoryLog) Append(_ context.Context, g logdir.Group) error {
+func (s *memoryLog) Append(_ context.Context, g logio.WriteGroup) error {
 	s.end = g.Next
 	return nil
 }
@@ -56,7 +56,7 @@ func (r *memoryLogReader) Offset() record.Offset { return r.at }
 
 func (r *memoryLogReader) Next(_ context.Context, end record.Offset) (record.Batch, error) {
 	if r.at >= end {
-		return nil, logdir.ErrEnd
+		return nil, logio.ErrEnd
 	}
 	var b record.Builder
 	b.Reset(nil)

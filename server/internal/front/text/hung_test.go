@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -26,7 +26,7 @@ type hungLog struct {
 	gate, begun chan struct{}
 }
 
-func (h *hungLog) Append(ctx context.Context, g logdir.Group) error {
+func (h *hungLog) Append(ctx context.Context, g logio.WriteGroup) error {
 	select {
 	case h.begun <- struct{}{}:
 	default:

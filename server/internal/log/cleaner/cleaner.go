@@ -24,9 +24,9 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -246,7 +246,7 @@ func (c *Cleaner) visit(ctx context.Context, j Job, holds func() bool) {
 	switch {
 	case !t.hasLog:
 		t.status, t.served = answer.Cleaning{}, requests
-	case ctx.Err() != nil, errors.Is(err, logdir.ErrMoved), errors.Is(err, storage.ErrOffsetOutOfRange):
+	case ctx.Err() != nil, errors.Is(err, logio.ErrMoved), errors.Is(err, storage.ErrOffsetOutOfRange):
 		// A trim, a repair or new settings have ended the pass. The next round starts over.
 	case err != nil:
 		failed, t.status.Error, t.served = true, err.Error(), requests

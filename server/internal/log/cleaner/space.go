@@ -6,8 +6,8 @@ import (
 	"io"
 	"syscall"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 )
 
@@ -46,7 +46,7 @@ func (w *work) saveIDs(ctx context.Context) error {
 }
 
 func isLackOfSpace(err error) bool {
-	_, full := errors.AsType[*logdir.FullError](err)
+	_, full := errors.AsType[*logio.FullError](err)
 	return full || errors.Is(err, compact.ErrNoRoom) || errors.Is(err, storage.ErrFull) || errors.Is(err, syscall.ENOSPC)
 }
 

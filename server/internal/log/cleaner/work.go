@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -162,7 +162,7 @@ func (w *work) Scan(ctx context.Context, from, end record.Offset, visit func(rec
 	defer r.Idle()
 	for {
 		b, err := r.Next(ctx, end) // the log limits its calls of the store
-		if errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, logio.ErrEnd) {
 			return nil
 		} else if err != nil {
 			return err
@@ -184,7 +184,7 @@ func (w *work) pay(ctx context.Context, bytes int) error {
 			return err
 		}
 		if !w.holds() {
-			return logdir.ErrMoved
+			return logio.ErrMoved
 		}
 	}
 	return nil
@@ -193,7 +193,7 @@ func (w *work) pay(ctx context.Context, bytes int) error {
 // Begin implements compact.Log.
 func (w *work) Begin(reach, purged record.Offset) error {
 	if !w.own.Continues(w.first) {
-		return logdir.ErrMoved
+		return logio.ErrMoved
 	}
 	return w.own.Begin(reach, purged)
 }
@@ -204,7 +204,7 @@ func (w *work) Replace(ctx context.Context, base, next record.Offset, write func
 	err := w.own.Replace(ctx, base, next, func(out io.Writer) error {
 		err := write(paidWriter{w.yielding(out), w})
 		if err == nil && !w.holds() {
-			return logdir.ErrMoved
+			return logio.ErrMoved
 		}
 		return err
 	})

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -200,8 +201,8 @@ func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error)
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
 func (p *Partition) readRecord(ctx context.Context, v *leaderView, off record.Offset) (*record.Record, error) {
 	r, err := v.points.Read(ctx, pointLog{v.log}, off)
-	if damage, ok := errors.AsType[*logdir.CorruptError](err); ok {
-		if errors.Is(p.readFailed(ctx, p.route.Load(), err), logdir.ErrMoved) {
+	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
+		if errors.Is(p.readFailed(ctx, p.route.Load(), err), logio.ErrMoved) {
 			return nil, errViewEnded
 		}
 		return nil, errcode.Wrap(errcode.Corrupt, err, damage.Error(), "publish the message again, or run trunkline log repair")

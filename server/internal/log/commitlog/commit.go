@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -240,7 +240,7 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 
 // setOffsets completes the batches of g. It sets the offsets from base on, the leader epoch and, if appendTime is true,
 // the current time.
-func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch record.Epoch, appendTime bool) logdir.Group {
+func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch record.Epoch, appendTime bool) logio.WriteGroup {
 	if !g.whole {
 		g.buf = g.batch.Finish(base, epoch)
 	}
@@ -263,7 +263,7 @@ func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch recor
 
 // failure converts the error of an append for its publishers.
 func (p *Partition) failure(err error) *errcode.Error {
-	var full *logdir.FullError
+	var full *logio.FullError
 	var limit limitError
 	switch {
 	case errors.As(err, &limit):
@@ -275,7 +275,7 @@ func (p *Partition) failure(err error) *errcode.Error {
 		return errcode.Wrap(errcode.StorageFull, err, fmt.Sprintf("there is no room for %s", p.Address()),
 			fmt.Sprintf("nothing was written; free space, or delete records: `trunkline topic trim %s@latest` deletes all of this partition, "+
 				"a lower retention.bytes or retention.time the oldest", p.Address()))
-	case errors.Is(err, logdir.ErrUnknown):
+	case errors.Is(err, logio.ErrUnknown):
 		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("writing to %s failed on the way to the disk", p.Address()),
 			"the record may or may not appear; read the log before sending it again")
 	case errors.Is(err, replica.ErrTooFewInSync):
@@ -286,7 +286,7 @@ func (p *Partition) failure(err error) *errcode.Error {
 			"nothing was written; try again when the store or a second replica is back")
 	case errors.Is(err, replica.ErrNotLeader):
 		return p.notLeader()
-	case errors.Is(err, logdir.ErrNoStore):
+	case errors.Is(err, logio.ErrNoStore):
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the storage plugin of %s does not answer", p.Address()),
 			"nothing was written; try again")
 	}

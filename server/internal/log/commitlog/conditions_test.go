@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -36,7 +36,7 @@ type memoryLog struct {
 	hang    bool                   // reads wait until they are cancelled
 }
 
-func (l *memoryLog) Append(_ context.Context, g logdir.Group) error {
+func (l *memoryLog) Append(_ context.Context, g logio.WriteGroup) error {
 	if l.gate != nil {
 		l.begun <- struct{}{}
 		<-l.gate
@@ -66,11 +66,11 @@ func (l *memoryLog) Durable() record.Offset { return l.End() }
 func (l *memoryLog) Epoch() record.Epoch    { return 0 }
 func (l *memoryLog) Aged() bool             { return false }
 
-func (l *memoryLog) Stats() logdir.Stats {
+func (l *memoryLog) Stats() logio.Stats {
 	end := l.End()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return logdir.Stats{Confirmed: end, Down: l.down}
+	return logio.Stats{Confirmed: end, Down: l.down}
 }
 
 func (l *memoryLog) RollAged(context.Context) error { return nil }
@@ -109,13 +109,13 @@ func (r *memoryReader) Next(ctx context.Context, end record.Offset) (record.Batc
 	for _, b := range r.log.batches {
 		if r.next < end && b.NextOffset() > r.next {
 			if r.log.damaged[b.BaseOffset()] {
-				return nil, &logdir.CorruptError{Offset: r.next, Err: errors.New("flipped")}
+				return nil, &logio.CorruptError{Offset: r.next, Err: errors.New("flipped")}
 			}
 			r.next = b.NextOffset()
 			return b, nil
 		}
 	}
-	return nil, logdir.ErrEnd
+	return nil, logio.ErrEnd
 }
 
 func (r *memoryReader) Offset() record.Offset { return r.next }
@@ -243,7 +243,7 @@ func TestPublishIfChecksConditionsInOrder(t *testing.T) {
 					}
 					continue
 				}
-				l.fail, l.lost = &logdir.FullError{Err: errors.New("full")}, true
+				l.fail, l.lost = &logio.FullError{Err: errors.New("full")}, true
 				p.publish("first")
 				<-l.begun
 				p.publish(words...)
@@ -282,7 +282,7 @@ func TestDuplicateInTheSameGroupFailsWithItsOriginal(t *testing.T) {
 	l.gate <- struct{}{}
 	<-l.begun
 	l.mu.Lock()
-	l.fail, l.lost = &logdir.FullError{Err: errors.New("full")}, true
+	l.fail, l.lost = &logio.FullError{Err: errors.New("full")}, true
 	l.mu.Unlock()
 	close(l.gate)
 	if got := p.outcomes(); got != "0 STORAGE_FULL STORAGE_FULL" {
@@ -300,7 +300,7 @@ func TestUnknownOutcomeIsReadFromTheLog(t *testing.T) {
 		p.publish("a:1")
 		p.outcomes()
 		l.mu.Lock()
-		l.fail, l.lost = logdir.ErrUnknown, lost
+		l.fail, l.lost = logio.ErrUnknown, lost
 		l.mu.Unlock()
 		p.publish("b:2")
 		first := p.outcomes()

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
@@ -24,7 +24,7 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 		}
 		memory.Release()
 		e, err := p.Extent(ctx, *off, end, limit)
-		if errors.Is(err, logdir.ErrMoved) {
+		if errors.Is(err, logio.ErrMoved) {
 			continue
 		} else if err != nil {
 			return nil, false, err
@@ -67,14 +67,14 @@ func (p *Partition) withRecords(ctx context.Context, memory *budget.Reservation,
 	for kept = batches[:0]; len(batches) > 0; {
 		size, err := record.SizeOf(batches)
 		if err != nil || size > len(batches) {
-			return kept, &logdir.CorruptError{Partition: p.Name, Offset: *off, Err: cmp.Or(err, record.ErrShort)}
+			return kept, &logio.CorruptError{Partition: p.Name, Offset: *off, Err: cmp.Or(err, record.ErrShort)}
 		}
 		b := record.Batch(batches[:size])
 		batches = batches[size:]
 		keep := b.Count() > 0 && b.BaseOffset() >= *off || b.Count() > b.LastDelta()
 		if !keep {
 			if err := b.Check(); err != nil { // the client checks the others
-				return kept, &logdir.CorruptError{Partition: p.Name, Offset: *off, Err: err}
+				return kept, &logio.CorruptError{Partition: p.Name, Offset: *off, Err: err}
 			}
 			found, err := hasRecordFrom(ctx, memory, b, *off)
 			if err == budget.ErrFull {

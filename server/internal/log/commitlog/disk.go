@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
@@ -27,7 +27,7 @@ func (p *Partition) watchWrite(write func() error) error {
 
 // otherCauses are errors of writes that say nothing about the disk.
 var otherCauses = []error{
-	context.Canceled, logdir.ErrClosed, logdir.ErrMoved, logdir.ErrNoStore, removal.ErrGap,
+	context.Canceled, logio.ErrClosed, logio.ErrMoved, logio.ErrNoStore, removal.ErrGap,
 	storage.ErrNoAnswer, storage.ErrNotOpen, storage.ErrOffsetOutOfRange,
 }
 

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
@@ -41,7 +41,7 @@ func (p *Partition) expireIDs() {
 }
 
 // track passes the result of an append to the tracker. The caller holds turn.
-func (p *Partition) track(l Log, g logdir.Group, from dedup.Origin, err error) {
+func (p *Partition) track(l Log, g logio.WriteGroup, from dedup.Origin, err error) {
 	switch {
 	case err == nil:
 		rolled := false
@@ -53,7 +53,7 @@ func (p *Partition) track(l Log, g logdir.Group, from dedup.Origin, err error) {
 			p.ids.Appended(scanner{l}, part, from, rolled)
 			rolled = false
 		}
-	case errors.Is(err, logdir.ErrUnknown):
+	case errors.Is(err, logio.ErrUnknown):
 		p.ids.Drop()
 	}
 }
@@ -167,17 +167,17 @@ func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(r
 			from = max(from, r.Offset())
 		}
 		if r != nil {
-			if _, damaged := errors.AsType[*logdir.CorruptError](err); damaged {
+			if _, damaged := errors.AsType[*logio.CorruptError](err); damaged {
 				from, err = r.Skip(ctx), nil
 			}
 			r.Idle()
 		}
 		switch {
-		case errors.Is(err, logdir.ErrEnd):
+		case errors.Is(err, logio.ErrEnd):
 			return nil
 		case errors.Is(err, storage.ErrOffsetOutOfRange) && l.Stats().LogStart > from:
 			from = l.Stats().LogStart // retention has deleted these records
-		case err != nil && !errors.Is(err, logdir.ErrMoved):
+		case err != nil && !errors.Is(err, logio.ErrMoved):
 			return err
 		}
 	}

@@ -9,7 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
@@ -44,9 +45,9 @@ func TestSequencesFollowTheLogAfterFailedWrite(t *testing.T) {
 		lost        bool
 		code, again string
 	}{
-		{"full disk", &logdir.FullError{Err: errors.New("full")}, true, "STORAGE_FULL", "1"},
-		{"unknown and lost", logdir.ErrUnknown, true, "STORAGE_UNKNOWN", "1"},
-		{"unknown and recovered", logdir.ErrUnknown, false, "STORAGE_UNKNOWN", "=1"},
+		{"full disk", &logio.FullError{Err: errors.New("full")}, true, "STORAGE_FULL", "1"},
+		{"unknown and lost", logio.ErrUnknown, true, "STORAGE_UNKNOWN", "1"},
+		{"unknown and recovered", logio.ErrUnknown, false, "STORAGE_UNKNOWN", "=1"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			l := &memoryLog{gate: make(chan struct{}), begun: make(chan struct{}, 9)}
@@ -82,10 +83,10 @@ type uncalledCopy struct{ nestedCopy }
 
 type nestedCopy struct{ Copy }
 
-func (cuttableLog) Epochs(context.Context) ([]logdir.EpochStart, error) { return nil, nil }
-func (cuttableLog) BeginEpoch(context.Context, record.Epoch) error      { return nil }
-func (cuttableLog) SegmentOf(record.Offset) (_, _ record.Offset)        { return 0, math.MaxInt64 }
-func (cuttableLog) LogStart() record.Offset                             { return 0 }
+func (cuttableLog) Epochs(context.Context) ([]storage.EpochStart, error) { return nil, nil }
+func (cuttableLog) BeginEpoch(context.Context, record.Epoch) error       { return nil }
+func (cuttableLog) SegmentOf(record.Offset) (_, _ record.Offset)         { return 0, math.MaxInt64 }
+func (cuttableLog) LogStart() record.Offset                              { return 0 }
 
 func (l cuttableLog) CutBack(_ context.Context, next record.Offset) error {
 	l.batches = slices.DeleteFunc(l.batches, func(b record.Batch) bool { return b.BaseOffset() >= next })

@@ -6,14 +6,16 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Log is a partition's view of its log, for every kind of store: logdir.Log wrapped by Lent, or stream.Log wrapped by
+// Log is the log of a partition, for every kind of store: logdir.Log wrapped by Lent, or stream.Log wrapped by
 // Streamed. Only one goroutine appends. All other methods may be called concurrently. The errors are those of package
-// logdir.
+// logio.
 type Log interface {
 	Tail
 	Upkeep
@@ -23,7 +25,7 @@ type Log interface {
 type Tail interface {
 	// Append writes a group at the end. When it returns nil, readers can see the group, and it is as durable as the
 	// settings require.
-	Append(ctx context.Context, g logdir.Group) error
+	Append(ctx context.Context, g logio.WriteGroup) error
 	// End returns the offset that the next record will get.
 	End() record.Offset
 	// Durable returns the end of the synced records. Invariant: Durable() <= End().
@@ -31,7 +33,7 @@ type Tail interface {
 	// Epoch returns the leader epoch of new batches.
 	Epoch() record.Epoch
 	// Stats returns the current offsets and size of the log.
-	Stats() logdir.Stats
+	Stats() logio.Stats
 	// FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
 	FirstSince(ctx context.Context, ms int64) record.Offset
 	// Reader returns a reader that starts with the batch that contains from.
@@ -41,12 +43,15 @@ type Tail interface {
 	Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error)
 }
 
+// LogSettings are the settings of a log that can change while it is open.
+type LogSettings = logdir.Settings
+
 // Upkeep maintains a log.
 type Upkeep interface {
 	// LogStart returns the offset of the first record. It is faster than Stats.
 	LogStart() record.Offset
 	// Alter changes the settings. When it returns, they also apply to existing records.
-	Alter(s logdir.Settings) error
+	Alter(s LogSettings) error
 	// Aged reports whether RollAged has something to do.
 	Aged() bool
 	// RollAged rolls the active segment if Aged reports true. Only the log's writer may call it.
@@ -64,7 +69,7 @@ type Copy interface {
 	Log
 	Segments
 	Source
-	Epochs(ctx context.Context) ([]logdir.EpochStart, error)
+	Epochs(ctx context.Context) ([]storage.EpochStart, error)
 	BeginEpoch(ctx context.Context, epoch record.Epoch) error
 	CutBack(ctx context.Context, next record.Offset) error
 	Restart(ctx context.Context, start record.Offset) error
@@ -75,16 +80,16 @@ type Copy interface {
 type Segments interface {
 	LimitRetention(limit func() record.Offset)
 	LostStart() bool
-	MissingFile() *logdir.CorruptError
+	MissingFile() *logio.CorruptError
 	SegmentOf(off record.Offset) (base, next record.Offset)
 	Roll(ctx context.Context) error
-	Mend(ctx context.Context, damage *logdir.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error
+	Mend(ctx context.Context, damage *logio.CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error
 }
 
 // Source has the methods that a leader needs for a replica that copies old records.
 type Source interface {
 	GapsBelow() record.Offset
-	AgeOf(off record.Offset) logdir.Age
+	AgeOf(off record.Offset) storage.Age
 	Appended() int64
 }
 
@@ -92,7 +97,7 @@ var _ Copy = lent{}
 
 // Reader reads batches one after the other. It is not safe for concurrent use.
 type Reader interface {
-	// Next checks and returns the next batch below the offset end, or logdir.ErrEnd if there is none. The batch is
+	// Next checks and returns the next batch below the offset end, or logio.ErrEnd if there is none. The batch is
 	// valid until the next call.
 	Next(ctx context.Context, end record.Offset) (record.Batch, error)
 	// Offset returns the first offset that Next has not delivered.

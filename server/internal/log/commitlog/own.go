@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -111,7 +112,7 @@ func (p *Partition) changeProgress(change func(*Progress) (bool, error)) (err er
 }
 
 // Own is the log of this broker's replica, for one pass of the cleaner. The broker may be the leader or a follower.
-// When the log was cut, fetched again or repaired, the methods return logdir.ErrMoved, and the pass must end.
+// When the log was cut, fetched again or repaired, the methods return logio.ErrMoved, and the pass must end.
 type Own struct {
 	// Progress is that at the time of Partition.Own.
 	Progress Progress
@@ -162,7 +163,7 @@ func (p *Partition) ownLog(o *Own) (Log, record.Offset) {
 	return nil, 0
 }
 
-// Log returns the log for reading. A reader of a replaced segment gets logdir.ErrMoved.
+// Log returns the log for reading. A reader of a replaced segment gets logio.ErrMoved.
 func (o *Own) Log() Log { return o.log }
 
 // Segments returns all segments. The last is the active one. There are none while the log is offline.
@@ -195,7 +196,7 @@ func (o *Own) check() error {
 		o.replica.Inspect(func(m *replica.Replica) { closed = closed || m.IsClosed() })
 	}
 	if closed || o.part.cleaning.era.Load() != o.era {
-		return logdir.ErrMoved
+		return logio.ErrMoved
 	}
 	return nil
 }
@@ -218,7 +219,7 @@ func (o *Own) Begin(reach, purged record.Offset) error {
 
 // Replace durably replaces the adjacent sealed segments with the offsets [base, next) by one segment. Each Write passes
 // whole batches in the order of their offsets. Offsets that they leave out get empty batches. On a full disk the error
-// is a *logdir.FullError, and the log is unchanged.
+// is a *logio.FullError, and the log is unchanged.
 func (o *Own) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
 	return o.log.Replace(ctx, base, next, func(w io.Writer) error {
 		if err := o.check(); err != nil {

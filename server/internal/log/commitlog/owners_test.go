@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -25,8 +25,8 @@ type gatedLog struct {
 func (l *gatedLog) End() record.Offset     { return l.end }
 func (l *gatedLog) Durable() record.Offset { return l.end }
 func (l *gatedLog) Epoch() record.Epoch    { return 0 }
-func (l *gatedLog) Stats() logdir.Stats    { return logdir.Stats{} }
-func (l *gatedLog) Append(_ context.Context, g logdir.Group) error {
+func (l *gatedLog) Stats() logio.Stats     { return logio.Stats{} }
+func (l *gatedLog) Append(_ context.Context, g logio.WriteGroup) error {
 	select {
 	case l.begun <- struct{}{}:
 	default:

@@ -1,7 +1,7 @@
 package commitlog
 
 import (
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -111,8 +111,8 @@ func (g *writeGroup) firstBatch() record.Batch {
 	return nil
 }
 
-// forLog returns the parts of g as a logdir.Group, without offsets.
-func (g *writeGroup) forLog() (out logdir.Group) {
+// forLog returns the parts of g as a logio.WriteGroup, without offsets.
+func (g *writeGroup) forLog() (out logio.WriteGroup) {
 	for part := range g.parts {
 		if out.Bytes == nil {
 			out.Bytes = part

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -131,7 +131,7 @@ func (p *Partition) awaitAnswered(ctx context.Context) {
 }
 
 // Records returns a reader of the log that starts with the batch that contains off. When the leader has changed, it
-// returns logdir.ErrMoved.
+// returns logio.ErrMoved.
 func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
 	if err := p.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
 		return nil, err
@@ -144,7 +144,7 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 	return &routedReader{Reader: reader, part: p, route: r}, nil
 }
 
-// Extent works like Log.Extent, without the removed records. After damage it returns logdir.ErrMoved, if another
+// Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
 // replica has taken over.
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
 	if err := p.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
@@ -192,7 +192,7 @@ func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batc
 		}
 	}
 	r.Idle()
-	return nil, logdir.ErrMoved
+	return nil, logio.ErrMoved
 }
 
 // resignWait is how long a reader waits for a leader with a damaged log to resign.
@@ -201,7 +201,7 @@ const resignWait = 5 * time.Second
 // readFailed returns the error for a failed read. Readers skip damage, so they get it only if no other replica takes
 // over.
 func (p *Partition) readFailed(ctx context.Context, r *route, err error) error {
-	damage, ok := errors.AsType[*logdir.CorruptError](err)
+	damage, ok := errors.AsType[*logio.CorruptError](err)
 	if !ok || r.role != roleLeading || r.driver == nil || !r.driver.Damaged(damage) {
 		return err
 	}
@@ -214,5 +214,5 @@ func (p *Partition) readFailed(ctx context.Context, r *route, err error) error {
 			return ctx.Err()
 		}
 	}
-	return logdir.ErrMoved
+	return logio.ErrMoved
 }

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -21,7 +21,7 @@ type Replica struct {
 	copy    Copy             // the same log; nil: there are no other replicas
 	driver  Driver           // nil like copy
 	machine *replica.Replica // guarded by inFlight.mu
-	written func()           // for logdir.Group
+	written func()           // for logio.WriteGroup
 	created time.Time
 }
 
@@ -40,7 +40,7 @@ type Driver interface {
 	// Failed reports that the log has refused an append of the leader.
 	Failed(err error)
 	// Damaged reports damage in the leader's log. It returns whether the leader will resign.
-	Damaged(damage *logdir.CorruptError) bool
+	Damaged(damage *logio.CorruptError) bool
 	// Confirm returns nil if no other leader has committed records before the call. It may wait for other brokers.
 	Confirm(ctx context.Context) error
 	// AwaitRemovals returns nil when every replica that can become the leader has the stored removals of this one.
@@ -261,7 +261,7 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 }
 
 // append writes a group for a leader or a follower. The caller holds Partition.turn.
-func (r *Replica) append(ctx context.Context, g logdir.Group, from dedup.Origin) error {
+func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Origin) error {
 	if r.copy != nil {
 		if err := r.copy.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {
 			return err
@@ -274,7 +274,7 @@ func (r *Replica) append(ctx context.Context, g logdir.Group, from dedup.Origin)
 
 // appendFailed reports the error of an append to the state machine.
 func (r *Replica) appendFailed(err error) {
-	if errors.Is(err, logdir.ErrUnknown) {
+	if errors.Is(err, logio.ErrUnknown) {
 		_, _ = r.Step(replica.Closed{})
 	} else {
 		_, _ = r.Step(replica.NotAppended{})
@@ -283,7 +283,7 @@ func (r *Replica) appendFailed(err error) {
 
 // Receive appends the leader's answer to the log of a follower. g is empty, or has the batches of the only run. If roll
 // is true, they begin a new segment.
-func (r *Replica) Receive(ctx context.Context, e replica.Received, g logdir.Group, roll bool) error {
+func (r *Replica) Receive(ctx context.Context, e replica.Received, g logio.WriteGroup, roll bool) error {
 	r.part.turn.Lock()
 	defer r.part.turn.Unlock()
 	_, err := r.Step(e)

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
@@ -85,18 +85,18 @@ func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in 
 		if err == nil {
 			b, err = r.Next(ctx, in.To)
 		}
-		damage, damaged := errors.AsType[*logdir.CorruptError](err)
+		damage, damaged := errors.AsType[*logio.CorruptError](err)
 		switch {
 		case err == nil:
 			v.mu.Lock()
 			_, err = v.scanner.each(b, pass)
 			v.mu.Unlock()
 			if damaged = err != nil; damaged {
-				damage = &logdir.CorruptError{Partition: p.Name, Offset: next, Err: err}
+				damage = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
 			}
-		case errors.Is(err, logdir.ErrEnd):
+		case errors.Is(err, logio.ErrEnd):
 			return nil
-		case errors.Is(err, logdir.ErrMoved):
+		case errors.Is(err, logio.ErrMoved):
 			idle()
 			continue
 		case errors.Is(err, storage.ErrOffsetOutOfRange) && v.log.LogStart() > next:

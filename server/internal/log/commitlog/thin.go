@@ -4,7 +4,7 @@ import (
 	"context"
 	"math"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/stream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/record/codec"
@@ -48,7 +48,7 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 				break
 			}
 			if err != nil {
-				err = &logdir.CorruptError{Partition: p.Name, Offset: next, Err: err}
+				err = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
 				break
 			}
 		}

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -23,7 +23,7 @@ type heldLog struct {
 func (l *heldLog) End() record.Offset     { return record.Offset(l.end.Load()) }
 func (l *heldLog) Durable() record.Offset { return l.End() }
 func (l *heldLog) Epoch() record.Epoch    { return 0 }
-func (l *heldLog) Stats() logdir.Stats    { return logdir.Stats{} }
+func (l *heldLog) Stats() logio.Stats     { return logio.Stats{} }
 
 func (l *heldLog) Aged() bool { return true }
 
@@ -32,7 +32,7 @@ func (l *heldLog) RollAged(context.Context) error {
 	return nil
 }
 
-func (l *heldLog) Append(_ context.Context, g logdir.Group) error {
+func (l *heldLog) Append(_ context.Context, g logio.WriteGroup) error {
 	l.calls <- "append"
 	<-l.goOn
 	l.end.Store(int64(g.Next))

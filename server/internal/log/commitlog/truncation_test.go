@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -63,11 +63,11 @@ type unsureLog struct {
 	keeps bool // the end has moved when the answer comes
 }
 
-func (l *unsureLog) Append(_ context.Context, g logdir.Group) error {
+func (l *unsureLog) Append(_ context.Context, g logio.WriteGroup) error {
 	if l.keeps {
 		l.end.Store(int64(g.Next))
 	}
-	return logdir.ErrUnknown
+	return logio.ErrUnknown
 }
 
 // Publishers are told to read the log after an unknown outcome, so a record that is there has to be visible.

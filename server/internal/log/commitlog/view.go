@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/point"
@@ -25,7 +25,7 @@ type leaderView struct {
 	*view.View
 	due    int64 // when the next message expires, in milliseconds
 	start  record.Offset
-	damage *logdir.CorruptError // the last that was found
+	damage *logio.CorruptError // the last that was found
 
 	// Immutable.
 	exact       bool // false: it only finds the last messages of subjects, and removes nothing

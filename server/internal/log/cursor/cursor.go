@@ -2,7 +2,7 @@
 // subscriptions use it.
 //
 // It decompresses batches in a stream, within limits. The partition's log has already checked them. Damage is returned
-// as a logdir.CorruptError, which the caller reports and then passes with Skip. Only one goroutine may use a Cursor;
+// as a logio.CorruptError, which the caller reports and then passes with Skip. Only one goroutine may use a Cursor;
 // the package starts none.
 package cursor
 
@@ -11,8 +11,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -196,7 +196,7 @@ func (c *Cursor) readReserved(ctx context.Context, end record.Offset, r *record.
 			}
 			c.in = false
 			if err := c.batch.Err(); err != nil {
-				return 0, false, &logdir.CorruptError{Partition: c.part.Name, Offset: c.next, Err: err}
+				return 0, false, &logio.CorruptError{Partition: c.part.Name, Offset: c.next, Err: err}
 			}
 			c.next = max(c.next, c.reader.Offset())
 			c.takeTurns()
@@ -235,7 +235,7 @@ func (c *Cursor) moveBack(end record.Offset) error {
 func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 	if c.reader == nil {
 		r, err := c.part.Records(ctx, c.next)
-		if errors.Is(err, logdir.ErrMoved) {
+		if errors.Is(err, logio.ErrMoved) {
 			return nil
 		}
 		if err != nil {
@@ -248,7 +248,7 @@ func (c *Cursor) fetch(ctx context.Context, end record.Offset) error {
 	}
 	b, err := c.reader.Next(ctx, end)
 	switch {
-	case errors.Is(err, logdir.ErrMoved):
+	case errors.Is(err, logio.ErrMoved):
 		c.reader = nil
 		return nil
 	case err != nil:
@@ -345,7 +345,7 @@ func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end recor
 	var r record.Record
 	for {
 		off, ok, err := cur.Record(ctx, end, &r)
-		var damage *logdir.CorruptError
+		var damage *logio.CorruptError
 		switch {
 		case errors.As(err, &damage):
 			cur.Skip(ctx)
@@ -361,7 +361,7 @@ func FirstSince(ctx context.Context, p *commitlog.Partition, ms int64, end recor
 
 // ReadFailed returns the protocol error for a failed read.
 func ReadFailed(p *commitlog.Partition, err error) *errcode.Error {
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	switch {
 	case err == budget.ErrFull:

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -23,7 +23,7 @@ import (
 // Log is the log of a replica, including the records above the high watermark.
 type Log interface {
 	End() record.Offset
-	Stats() logdir.Stats
+	Stats() logio.Stats
 	// FirstSince returns an offset at or shortly before the first record whose timestamp is at least ms.
 	FirstSince(ctx context.Context, ms int64) record.Offset
 	// WrittenSince returns an offset below which all records were written before a time.

@@ -11,11 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/msgid"
 	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -44,7 +44,7 @@ func newReplica(t *testing.T) *replica {
 }
 
 func (r *replica) End() record.Offset                              { return record.Offset(len(r.batches)) }
-func (r *replica) Stats() logdir.Stats                             { return logdir.Stats{Confirmed: r.End(), Bytes: r.bytes} }
+func (r *replica) Stats() logio.Stats                              { return logio.Stats{Confirmed: r.End(), Bytes: r.bytes} }
 func (r *replica) WrittenSince(time.Time) record.Offset            { return r.recent }
 func (r *replica) FirstSince(context.Context, int64) record.Offset { return r.End() }
 

@@ -10,6 +10,7 @@ import (
 	"sort"
 	"sync"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -67,9 +68,9 @@ func (x *Index) Read(ctx context.Context, l Log, off record.Offset) (*record.Rec
 	}
 	for {
 		r, err := x.search(ctx, l, off)
-		if errors.Is(err, storage.ErrOffsetOutOfRange) || errors.Is(err, logdir.ErrEnd) {
+		if errors.Is(err, storage.ErrOffsetOutOfRange) || errors.Is(err, logio.ErrEnd) {
 			return nil, nil
-		} else if !errors.Is(err, logdir.ErrMoved) {
+		} else if !errors.Is(err, logio.ErrMoved) {
 			return r, err
 		}
 	}
@@ -190,7 +191,7 @@ func (x *Index) search(ctx context.Context, l Log, off record.Offset) (*record.R
 		return nil, budget.ErrFull
 	}
 	if err != nil {
-		return nil, &logdir.CorruptError{Offset: off, Err: err}
+		return nil, &logio.CorruptError{Offset: off, Err: err}
 	}
 	if hasFiles {
 		files.SetAdmit(func(int) error { return budget.ErrFull }) // the index alone is not worth a larger buffer

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/filelog"
@@ -87,7 +88,7 @@ func (s *storedLog) fill(b *testing.B) []int64 {
 			batch.Append(&record.Record{Timestamp: 1, Key: subject, Value: value, Headers: []record.Header{{Key: []byte("Nats-Subject"), Value: subject}}})
 		}
 		bytes := batch.Finish(base, 0)
-		if err := s.log.Append(b.Context(), logdir.Group{Bytes: bytes, Base: base, Next: base + benchBatch, MaxTimestamp: 1}); err != nil {
+		if err := s.log.Append(b.Context(), logio.WriteGroup{Bytes: bytes, Base: base, Next: base + benchBatch, MaxTimestamp: 1}); err != nil {
 			b.Fatal(err)
 		}
 	}

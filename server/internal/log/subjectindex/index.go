@@ -12,9 +12,9 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
@@ -338,7 +338,7 @@ func (x *Index) read(ctx context.Context, t *tail) error {
 // pass handles an error that reading the log has returned. It notes damaged records and returns true to continue behind
 // them.
 func (x *Index) pass(ctx context.Context, t *tail, err error) (again bool, _ error) {
-	var damage *logdir.CorruptError
+	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	switch {
 	case errors.As(err, &truncated), errors.Is(err, storage.ErrOffsetOutOfRange) && x.start() > t.read():
@@ -391,11 +391,11 @@ func (x *Index) batchBelow(ctx context.Context, end record.Offset) (batchID, err
 			}
 			r.Idle()
 		}
-		var damage *logdir.CorruptError
+		var damage *logio.CorruptError
 		switch {
 		case errors.As(err, &damage):
 			return batchID{}, nil
-		case !errors.Is(err, logdir.ErrMoved):
+		case !errors.Is(err, logio.ErrMoved):
 			return batchID{}, err
 		}
 	}

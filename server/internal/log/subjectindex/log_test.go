@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -47,16 +47,16 @@ func (l *memoryLog) Epoch() record.Epoch {
 	return l.epoch
 }
 
-func (l *memoryLog) Stats() logdir.Stats {
+func (l *memoryLog) Stats() logio.Stats {
 	end := l.End()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return logdir.Stats{LogStart: l.start, Confirmed: end, Down: l.down}
+	return logio.Stats{LogStart: l.start, Confirmed: end, Down: l.down}
 }
 
 func (l *memoryLog) LogStart() record.Offset { return l.Stats().LogStart }
 
-func (l *memoryLog) Append(_ context.Context, g logdir.Group) error {
+func (l *memoryLog) Append(_ context.Context, g logio.WriteGroup) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for rest := slices.Clone(g.Bytes); len(rest) > 0; {
@@ -112,7 +112,7 @@ func (l *memoryLog) fail(err error) {
 func (l *memoryLog) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.down = logdir.ErrClosed
+	l.down = logio.ErrClosed
 }
 
 func (l *memoryLog) Reader(_ context.Context, from record.Offset) (commitlog.Reader, error) {
@@ -138,9 +138,9 @@ func (r *memoryReader) Next(_ context.Context, end record.Offset) (record.Batch,
 	i, _ := slices.BinarySearchFunc(r.log.batches, r.next, func(b record.Batch, off record.Offset) int { return int(b.NextOffset() - off - 1) })
 	switch {
 	case r.next >= end || i == len(r.log.batches):
-		return nil, logdir.ErrEnd
+		return nil, logio.ErrEnd
 	case r.log.broken[r.log.batches[i].BaseOffset()]:
-		return nil, &logdir.CorruptError{Offset: max(r.next, r.log.batches[i].BaseOffset()), Err: errors.New("broken")}
+		return nil, &logio.CorruptError{Offset: max(r.next, r.log.batches[i].BaseOffset()), Err: errors.New("broken")}
 	}
 	r.next = r.log.batches[i].NextOffset()
 	return r.log.batches[i], nil

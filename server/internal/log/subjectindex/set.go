@@ -28,9 +28,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -127,7 +127,7 @@ func (s *Set) look(ctx context.Context, topics []Topic) {
 		}
 	}
 	for _, x := range s.all() {
-		if errors.Is(x.part.Log().Stats().Down, logdir.ErrClosed) {
+		if errors.Is(x.part.Log().Stats().Down, logio.ErrClosed) {
 			s.drop(ctx, x)
 			continue
 		}

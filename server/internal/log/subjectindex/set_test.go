@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -196,9 +196,9 @@ func TestUnreadableLogIsReportedAndReadLater(t *testing.T) {
 	l := &memoryLog{}
 	p := openPartition(t, l)
 	publish(t, p, "a")
-	l.fail(logdir.ErrNoStore)
+	l.fail(logio.ErrNoStore)
 	r := newTestSet(t.TempDir()).Of(p).NewReader([]string{"a"})
-	if _, err := r.Count(t.Context(), 0); !errors.Is(err, logdir.ErrNoStore) {
+	if _, err := r.Count(t.Context(), 0); !errors.Is(err, logio.ErrNoStore) {
 		t.Errorf("offline: %v", err)
 	}
 	l.fail(nil)

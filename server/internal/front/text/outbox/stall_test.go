@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -24,11 +24,11 @@ type hungLog struct {
 func (hungLog) End() record.Offset     { return 0 }
 func (hungLog) Durable() record.Offset { return 0 }
 func (hungLog) Epoch() record.Epoch    { return 0 }
-func (hungLog) Stats() logdir.Stats    { return logdir.Stats{} }
+func (hungLog) Stats() logio.Stats     { return logio.Stats{} }
 
-func (h hungLog) Append(context.Context, logdir.Group) error {
+func (h hungLog) Append(context.Context, logio.WriteGroup) error {
 	<-h.gate
-	return logdir.ErrUnknown
+	return logio.ErrUnknown
 }
 
 func heapBytes() int {
