@@ -74,7 +74,7 @@ func (s *Store) parked(ctx context.Context, p *part, r storage.OpenRequest) (sta
 	if err != nil || info.Size != active.Size || info.Dev != active.dev || info.Ino != active.ino {
 		return state{}, false
 	}
-	// Other closed segments can be mended, but no replica has the trimmed batches of the first.
+	// Other closed segments can be repaired, but no replica has the trimmed batches of the first.
 	if first := st.segments[0]; first.Base < st.logStart {
 		if info, err := s.disk.fs.Stat(segmentPath(dir, first.Base)); err != nil || info.Size != first.Size {
 			return state{}, false

@@ -20,7 +20,7 @@ type failedOpen struct {
 
 // pluginCalls coordinates the calls that open partitions at the plugin.
 type pluginCalls struct {
-	transits  chan struct{}  // one token for each descriptor that the plugin is sending
+	transits  chan struct{}  // one element for each descriptor that the plugin is sending
 	opens     iolock.RWMutex // read-locked during each open, and write-locked to kill the plugin
 	kills     KillLimiter
 	attaching bool                             // guarded by Dir.mu: Attach is running
@@ -179,15 +179,15 @@ func (d *Dir) forget(p *Plugin) {
 // already ended, it runs f only if that is possible at once.
 func (l *Log) runExclusive(ctx context.Context, f func() error) error {
 	select {
-	case l.calls <- struct{}{}:
+	case l.callMu <- struct{}{}:
 	default:
 		select {
-		case l.calls <- struct{}{}:
+		case l.callMu <- struct{}{}:
 		case <-ctx.Done():
 			return fmt.Errorf("%w: another call for %s is still in progress: %w", ErrNoStore, l.part, context.Cause(ctx))
 		}
 	}
-	defer func() { <-l.calls }()
+	defer func() { <-l.callMu }()
 	return f()
 }
 

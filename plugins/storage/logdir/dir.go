@@ -80,7 +80,7 @@ type canary struct {
 
 // syncs limits and observes the fdatasyncs.
 type syncs struct {
-	running chan struct{} // one token for each
+	running chan struct{} // one element for each
 	observe func(took time.Duration)
 
 	done, probes atomic.Uint64 // completed syncs, and completed calls of probe

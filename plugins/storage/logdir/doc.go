@@ -12,7 +12,7 @@
 //
 // watch.go compares open logs with their directories every 3 s: those with new records, and 500 others in turn.
 // Without its active segment a log goes offline and is opened again, which withdraws a replica. A missing closed
-// segment is mended like a damaged one.
+// segment is repaired like a damaged one.
 //
 // # A storage plugin dies
 //
@@ -36,8 +36,8 @@
 //
 // # Lock order
 //
-//   - sharedJournal.turn, held during checkpoints and replays → Log.mu → sharedJournal.mu, Dir.mu or Budget.mu
-//   - activeUse.syncing, held during a sync → only Dir.mu
+//   - sharedJournal.fileMu, held during checkpoints and replays → Log.mu → sharedJournal.mu, Dir.mu or Budget.mu
+//   - activeUse.syncMu, held during a sync → only Dir.mu
 //   - in package stream: Dir.mu → Log.mu
 //
 // # Terms

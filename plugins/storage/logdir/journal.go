@@ -62,19 +62,19 @@ const (
 
 // sharedJournal is the journal of a Dir.
 type sharedJournal struct {
-	dir  *Dir
-	opt  JournalOptions // zero: there is no journal
-	due  chan struct{}  // one slot; the journal is full, or needed and missing
-	turn iolock.Mutex   // a token, held while the file is created, emptied, replayed or removed
+	dir    *Dir
+	opt    JournalOptions // zero: there is no journal
+	due    chan struct{}  // one slot; the journal is full, or needed and missing
+	fileMu iolock.Mutex   // held while the file is created, emptied, replayed or removed
 
 	suspects suspect.Logs
 
-	// Guarded by turn.
+	// Guarded by fileMu.
 	marked  bool      // see JournalOptions.Mark
 	changed time.Time // when the journal was last created or emptied
 
 	mu         sync.Mutex
-	file       vfs.File // nil: there is none; changed only with turn held, too
+	file       vfs.File // nil: there is none; changed only with fileMu held, too
 	accepts    bool     // entries; false during a checkpoint and after a failure
 	generation journal.Generation
 	logs       map[*Log]record.Offset // the end of the entries of each log that has some
@@ -253,7 +253,7 @@ func newGeneration() (g journal.Generation) {
 	return g
 }
 
-// checkpoint syncs the segments with entries, and empties the journal. A failure fences the directory. The caller holds turn.
+// checkpoint syncs the segments with entries, and empties the journal. A failure fences the directory. The caller holds fileMu.
 func (j *sharedJournal) checkpoint() error {
 	var syncs errgroup.Group
 	syncs.SetLimit(checkpointParallel)
@@ -314,8 +314,8 @@ func (j *sharedJournal) mustRetire(l *Log) bool {
 
 // retire removes the entries of a log, or fences the directory.
 func (j *sharedJournal) retire(l *Log) {
-	j.turn.Lock()
-	defer j.turn.Unlock()
+	j.fileMu.Lock()
+	defer j.fileMu.Unlock()
 	if j.mustRetire(l) {
 		_ = j.checkpoint()
 	}
@@ -345,8 +345,8 @@ func (j *sharedJournal) run(ctx context.Context) {
 
 // tend creates, empties or removes the journal. It returns false if the journal was needed and could not be created.
 func (j *sharedJournal) tend(asked bool) bool {
-	j.turn.Lock()
-	defer j.turn.Unlock()
+	j.fileMu.Lock()
+	defer j.fileMu.Unlock()
 	j.mu.Lock()
 	used, stopped := len(j.logs) > 0, !j.accepts
 	j.mu.Unlock()
@@ -401,7 +401,7 @@ func (j *sharedJournal) create() bool {
 	return true
 }
 
-// close empties the journal and removes its file. After an error the file stays for a replay. The caller holds turn.
+// close empties the journal and removes its file. After an error the file stays for a replay. The caller holds fileMu.
 func (j *sharedJournal) close() error {
 	if j.file == nil {
 		return nil
@@ -435,8 +435,8 @@ func (j *sharedJournal) remove() {
 
 // stop closes the journal at the end of the process.
 func (j *sharedJournal) stop() {
-	j.turn.Lock()
-	defer j.turn.Unlock()
+	j.fileMu.Lock()
+	defer j.fileMu.Unlock()
 	if j.close() != nil {
 		_ = j.file.Close() // the fence was logged
 	}

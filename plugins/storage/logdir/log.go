@@ -114,10 +114,10 @@ func (l *Log) refusalLocked() error {
 // Log is the core's side of one partition's log. Only one goroutine appends. Any number of goroutines may read the
 // records that Append has confirmed.
 type Log struct {
-	dir   *Dir
-	part  storage.Partition
-	opt   OpenOptions   // immutable
-	calls chan struct{} // holds one token; its owner may call the plugin about this partition
+	dir    *Dir
+	part   storage.Partition
+	opt    OpenOptions   // immutable
+	callMu chan struct{} // a lock whose holder may call the plugin about this partition
 
 	mu             sync.Mutex // never held during I/O
 	set            Settings
@@ -162,7 +162,7 @@ func (d *Dir) Open(ctx context.Context, part storage.Partition, o OpenOptions) (
 		KeepEpoch: o.Epoch == 0, Replace: o.Replace,
 	}
 	for try := 1; ; try++ {
-		l := &Log{dir: d, part: part, opt: o, set: o.Settings, epochs: epochState{current: o.Epoch}, calls: make(chan struct{}, 1)}
+		l := &Log{dir: d, part: part, opt: o, set: o.Settings, epochs: epochState{current: o.Epoch}, callMu: make(chan struct{}, 1)}
 		l.use.idle = sync.NewCond(&l.mu)
 		cut, p, err := l.openAt(ctx, req)
 		if err == nil {

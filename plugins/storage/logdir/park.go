@@ -17,8 +17,8 @@ type activeUse struct {
 	idle       *sync.Cond   // signalled when count falls, when appends resume, and when the log goes offline
 	paused     bool         // no append may begin, because the log is being parked, sealed or truncated
 	appended   int64        // bytes of all appends so far
-	syncing    iolock.Mutex // a token, held during a sync; see Log.syncActive
-	rewriting  iolock.Mutex // a token, held during Replace and Mend
+	syncMu     iolock.Mutex // held during a sync; see Log.syncActive
+	rewriteMu  iolock.Mutex // held during Replace and Mend
 	pluginEnds int          // number of plugin processes in a row that ended while they opened this log
 
 	loweredAt record.Offset // the end of the log when its size limit was lowered on a full disk
@@ -34,8 +34,8 @@ func (l *Log) parked() bool {
 // use or the plugin cannot be reached, it returns false.
 func (l *Log) park(ctx context.Context) bool {
 	select {
-	case l.calls <- struct{}{}:
-		defer func() { <-l.calls }()
+	case l.callMu <- struct{}{}:
+		defer func() { <-l.callMu }()
 	default:
 		return false
 	}

@@ -47,8 +47,8 @@ func (l *Log) Segments() []SegmentInfo {
 // After an error the log has either the old segments or the new one. It has the old ones after *FullError, and after
 // ErrMoved, which means that they were changed meanwhile. A failed write of the new file does not fence the directory.
 func (l *Log) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
-	l.use.rewriting.Lock()
-	defer l.use.rewriting.Unlock()
+	l.use.rewriteMu.Lock()
+	defer l.use.rewriteMu.Unlock()
 	err := l.replace(ctx, base, next, write)
 	if isFull(err) || errors.Is(err, storage.ErrFull) {
 		err = &FullError{Err: err}
@@ -99,8 +99,8 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 
 // BorrowReserve prepares a Replace on a full disk. A store may release its reserved space when it lends a scratch file.
 func (l *Log) BorrowReserve(ctx context.Context) error {
-	l.use.rewriting.Lock()
-	defer l.use.rewriting.Unlock()
+	l.use.rewriteMu.Lock()
+	defer l.use.rewriteMu.Unlock()
 	file, err := l.openScratch(ctx)
 	if err != nil {
 		return err

@@ -47,8 +47,8 @@ func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
 	if !isDue() {
 		return nil
 	}
-	j.turn.Lock()
-	defer j.turn.Unlock()
+	j.fileMu.Lock()
+	defer j.fileMu.Unlock()
 	if !isDue() {
 		return nil
 	}

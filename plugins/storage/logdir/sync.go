@@ -73,8 +73,8 @@ func (d *Dir) sync(f vfs.File) error {
 // syncActive syncs the active segment. Linux reports a failed write to only one of the syncs of a descriptor. So they run
 // one at a time, and a failure fences the directory before the next begins.
 func (l *Log) syncActive(f vfs.File) error {
-	l.use.syncing.Lock()
-	defer l.use.syncing.Unlock()
+	l.use.syncMu.Lock()
+	defer l.use.syncMu.Unlock()
 	err := l.dir.sync(f)
 	if err != nil {
 		l.dir.Fence(fmt.Errorf("sync on %s: %w", l.part, err))

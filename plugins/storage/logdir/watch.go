@@ -157,9 +157,9 @@ func (l *Log) CheckFiles(ctx context.Context) {
 		}
 		l.mu.Lock()
 		e.missing = true
-		canMend := !e.active && (l.retentionLimit == nil || e.from == e.base) // other replicas lack the trimmed batches
+		canRepair := !e.active && (l.retentionLimit == nil || e.from == e.base) // other replicas lack the trimmed batches
 		l.mu.Unlock()
-		if !canMend {
+		if !canRepair {
 			l.lose(ctx, fmt.Errorf("%w: %s was deleted, replaced or shortened", ErrLostRecords, e.path))
 			return
 		}

@@ -177,7 +177,7 @@ func (d *Dir) Healthy() error { return nil }
 
 // Open opens the partition at the plugin. It waits for a plugin until ctx ends.
 func (d *Dir) Open(ctx context.Context, part storage.Partition, o logdir.OpenOptions) (*Log, *storage.Cut, error) {
-	l := &Log{dir: d, part: part, set: o.Bounded(), opt: o, calls: make(chan struct{}, 1)}
+	l := &Log{dir: d, part: part, set: o.Bounded(), opt: o, callMu: make(chan struct{}, 1)}
 	wait := ctx
 	if o.Wait > 0 {
 		var cancel context.CancelFunc

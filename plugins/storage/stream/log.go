@@ -17,10 +17,10 @@ import (
 // Log is one partition's log in a store without files. Only one goroutine appends. Any number of goroutines may read
 // the records that Append has confirmed. Log returns the errors of package logdir.
 type Log struct {
-	dir   *Dir
-	part  storage.Partition
-	opt   logdir.OpenOptions // immutable
-	calls chan struct{}      // holds one token; its owner may call the plugin about this partition
+	dir    *Dir
+	part   storage.Partition
+	opt    logdir.OpenOptions // immutable
+	callMu chan struct{}      // a lock whose holder may call the plugin about this partition
 
 	mu         sync.Mutex // never held during I/O
 	set        logdir.Settings
@@ -378,11 +378,11 @@ func (l *Log) RollAged(context.Context) error { return nil }
 // call runs f with the plugin, one call about this partition at a time.
 func (l *Log) call(ctx context.Context, f func(up *instance) error) error {
 	select {
-	case l.calls <- struct{}{}:
+	case l.callMu <- struct{}{}:
 	case <-ctx.Done():
 		return fmt.Errorf("%w: another call for %s is still under way: %w", logdir.ErrNoStore, l.part, context.Cause(ctx))
 	}
-	defer func() { <-l.calls }()
+	defer func() { <-l.callMu }()
 	up, err := l.dir.waitForPlugin(ctx)
 	if err != nil {
 		return err

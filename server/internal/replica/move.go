@@ -5,7 +5,7 @@ import "slices"
 // A move makes the replicas equal to the target. The leader stores each step by compare-and-set:
 //
 //  1. It adds the Missing brokers, which fetch the log and join the in-sync set.
-//  2. It hands over to the Heir.
+//  2. It hands over to the NextLeader.
 //  3. The leader at that time removes the other replicas, see Shrink.
 //  4. Each of them deletes its copy, and then stores Deleted.
 
@@ -21,8 +21,8 @@ func (a Assignment) WithReplicas(leader Incarnation, more []int32) Assignment {
 	return a
 }
 
-// Heir returns the replica that should lead before the move ends, or the zero value if that is not possible yet.
-func (a Assignment) Heir(lives Lives) Incarnation {
+// NextLeader returns the replica that should lead before the move ends, or the zero value if that is not possible yet.
+func (a Assignment) NextLeader(lives Lives) Incarnation {
 	if len(without(a.Target, without(a.Replicas, a.Adding))) > 0 {
 		return Incarnation{}
 	}
@@ -45,12 +45,12 @@ func (a Assignment) Heir(lives Lives) Incarnation {
 	return ready[0]
 }
 
-// Shrink ends the move if the heir leads. Before that, it removes only new replicas that are no longer wanted.
+// Shrink ends the move if the next leader leads. Before that, it removes only new replicas that are no longer wanted.
 func (a Assignment) Shrink(lives Lives) (next Assignment, changed bool) {
 	if a.Target == nil || !a.HasLeader() {
 		return a, false
 	}
-	if a.Heir(lives) != a.Leader {
+	if a.NextLeader(lives) != a.Leader {
 		unwanted := without(a.Adding, a.Target)
 		return a.remove(unwanted), len(unwanted) > 0
 	}

@@ -35,7 +35,7 @@ func (c *cluster) advanceMove(i int) bool {
 		return false
 	}
 	next, shrinks := a.Shrink(c.lives)
-	switch heir := a.Heir(c.lives); {
+	switch nextLeader := a.NextLeader(c.lives); {
 	case shrinks && c.faults.sameEpoch:
 		next.Epoch = a.Epoch
 	case shrinks:
@@ -43,8 +43,8 @@ func (c *cluster) advanceMove(i int) bool {
 		next = a.WithReplicas(a.Leader, a.Missing())
 	case c.faults.earlyRemoval && slices.Contains(a.Target, a.Leader.Broker):
 		next = a.remove(without(a.Replicas, a.Target))
-	case heir != Incarnation{}:
-		next = a.WithLeader(heir)
+	case nextLeader != Incarnation{}:
+		next = a.WithLeader(nextLeader)
 	default:
 		return false
 	}

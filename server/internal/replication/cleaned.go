@@ -66,7 +66,7 @@ func (d *driver) pollCleaned() {
 
 // rewrite repairs a segment of a cleaned log. It keeps the valid batches, because the leader may be damaged there.
 func (d *driver) rewrite(damage *logio.CorruptError) error {
-	own, err := d.part.served.Own()
+	own, err := d.part.served.LocalReplica()
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (d *driver) rewrite(damage *logio.CorruptError) error {
 			return err
 		}
 	}
-	return own.Mend(d.part.work, damage.Segment, func(w io.Writer) (commitlog.Origin, error) {
+	return own.Repair(d.part.work, damage.Segment, func(w io.Writer) (commitlog.Origin, error) {
 		base, next := d.log.SegmentOf(damage.Segment)
 		return d.readLeader(func(leader commitlog.Log, committed record.Offset) error {
 			return d.copyValid(w, max(base, d.log.LogStart()), next, func(from, end record.Offset) error {

@@ -70,7 +70,7 @@
 //
 // # Lock order
 //
-//   - Manager.changing → part.assigning or commitlog.Partition.turn, and then the order of package commitlog
+//   - Manager.changing → part.assigning or commitlog.Partition.writeMu, and then the order of package commitlog
 //
 // # Terms
 //

@@ -18,15 +18,15 @@ import (
 type driver struct {
 	part    *part
 	self    replica.Incarnation
-	log     commitlog.Copy
+	log     commitlog.ReplicaLog
 	replica *commitlog.Replica
 
 	// Used only by run.
 	assignment *assignment // that the state machine has
 	following  following
 
-	leading   leading   // used only by tick
-	heirTried time.Time // of the last handover for a move; guarded by Manager.changing
+	leading       leading   // used only by tick
+	handoverTried time.Time // of the last handover for a move; guarded by Manager.changing
 
 	altering iolock.Mutex // held while settings are applied
 

@@ -18,8 +18,8 @@ const (
 	moveEvery = time.Second
 	// addingMax limits the copies that one broker fetches for moves at the same time.
 	addingMax = 32
-	// heirEvery is the pause between two handovers of a move, each of which can delay publishes.
-	heirEvery = 5 * time.Second
+	// handoverEvery is the pause between two handovers of a move, each of which can delay publishes.
+	handoverEvery = 5 * time.Second
 )
 
 // move carries out the moves of the partitions that this broker leads, until ctx ends.
@@ -90,11 +90,11 @@ func (m *Manager) step(id catalog.PartID, a catalog.Assignment, adding map[int32
 		}
 		state = state.WithReplicas(self, more)
 	} else {
-		if d, heir := m.driver(id), state.Heir(ready); d != nil && heir != (replica.Incarnation{}) && time.Since(d.heirTried) > heirEvery {
-			d.heirTried = time.Now()
+		if d, nextLeader := m.driver(id), state.NextLeader(ready); d != nil && nextLeader != (replica.Incarnation{}) && time.Since(d.handoverTried) > handoverEvery {
+			d.handoverTried = time.Now()
 			d.spawn(func() {
-				if m.assignments.awaitCalm(d.ctx, self.Broker) && d.part.assignment.Load().Heir(ready) == heir {
-					d.handOver(d.ctx, handover{reason: "it moves", to: heir, drain: drainTime})
+				if m.assignments.awaitCalm(d.ctx, self.Broker) && d.part.assignment.Load().NextLeader(ready) == nextLeader {
+					d.handOver(d.ctx, handover{reason: "it moves", to: nextLeader, drain: drainTime})
 				}
 			})
 		}

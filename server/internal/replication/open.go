@@ -17,10 +17,10 @@ import (
 
 // local is the log of this broker. Only part.run uses it, except that others read lostStart.
 type local struct {
-	log   commitlog.Copy // nil: it is not open
-	end   record.Offset  // of the records that the last driver has reported as written
-	epoch record.Epoch   // the highest that a driver has seen; -1: there was no driver
-	lost  bool           // records may be missing, and the in-sync entry is not withdrawn yet
+	log   commitlog.ReplicaLog // nil: it is not open
+	end   record.Offset        // of the records that the last driver has reported as written
+	epoch record.Epoch         // the highest that a driver has seen; -1: there was no driver
+	lost  bool                 // records may be missing, and the in-sync entry is not withdrawn yet
 
 	unverified bool         // it was recovered after a crash, and not compared with another replica since
 	lostStart  atomic.Bool  // its first segments are missing, and are fetched when there is a leader
@@ -144,7 +144,7 @@ func (p *part) openLog(replace bool) error {
 		return err
 	}
 	var ok bool
-	if p.local.log, ok = l.(commitlog.Copy); !ok {
+	if p.local.log, ok = l.(commitlog.ReplicaLog); !ok {
 		return errors.Join(errors.New("the store of the topic does not support replicas"), l.Close(p.work))
 	}
 	p.local.lost = p.local.lost || cut != nil && cut.Dirty
@@ -230,7 +230,7 @@ func (d *driver) verify(a *assignment) bool {
 	if best.Epoch == a.Epoch { // otherwise a former leader can still make it truncate
 		next := replica.Incarnation{Broker: best.Broker, Number: best.Incarnation}
 		_, ready := a.Entry(next.Broker)
-		ready = ready || d.prepareHeir(next, a.Epoch, best.TakesStart)
+		ready = ready || d.prepareNextLeader(next, a.Epoch, best.TakesStart)
 		if !ready {
 			return false
 		}

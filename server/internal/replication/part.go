@@ -58,7 +58,7 @@ func newPart(m *Manager, t *Topic, served *commitlog.Partition, a catalog.Assign
 	p.local.epoch = -1
 	p.committed.Store(int64(m.checkpoint.loadedOf(served.Name)))
 	if own := served.Replicate(func() commitlog.Remote { return m.opt.Remote(served.Name) }, m.isLeased); own != nil {
-		p.local.log, _ = own.(commitlog.Copy) // the settings permit replicas only for such logs
+		p.local.log, _ = own.(commitlog.ReplicaLog) // the settings permit replicas only for such logs
 		p.committed.Store(int64(served.HighWatermark()))
 	}
 	p.assignLocked(a)

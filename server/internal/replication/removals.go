@@ -30,11 +30,11 @@ type removalsRequest struct {
 
 // followerRemovals has the deletions that each follower has stored. Guarded by driver.mu.
 type followerRemovals struct {
-	byBroker map[int32]removalsRequest
-	starts   map[int32]followerStart
-	startMin record.Offset // a follower with a lower start cannot join the in-sync set
-	heir     heir
-	changed  chan struct{} // closed at the next change; nil: no caller waits
+	byBroker   map[int32]removalsRequest
+	starts     map[int32]followerStart
+	startMin   record.Offset // a follower with a lower start cannot join the in-sync set
+	nextLeader nextLeader
+	changed    chan struct{} // closed at the next change; nil: no caller waits
 }
 
 func (r *followerRemovals) wake() {

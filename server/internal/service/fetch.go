@@ -230,7 +230,7 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
 			}
 			p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().LogStart()
-			if _, hasFiles := p.log.Log().(commitlog.Copy); !hasFiles || room <= 0 {
+			if _, hasFiles := p.log.Log().(commitlog.ReplicaLog); !hasFiles || room <= 0 {
 				limit = min(limit, room)
 			}
 		}

@@ -148,7 +148,7 @@ func (l Led) Youngest(ctx context.Context) (off record.Offset, ms int64, err *er
 
 // epochs returns where the leader epochs with records begin. A store need not keep that list.
 func (l Led) epochs(ctx context.Context) ([]storage.EpochStart, error) {
-	if log, ok := l.log.Log().(commitlog.Copy); ok {
+	if log, ok := l.log.Log().(commitlog.ReplicaLog); ok {
 		if all, err := log.Epochs(ctx); !errors.Is(err, logio.ErrNotReplicated) {
 			return all, err
 		}

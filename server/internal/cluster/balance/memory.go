@@ -21,8 +21,8 @@ func (s *survey) restarted(p *part) (catalog.Assignment, bool) {
 	if len(fit) == 0 {
 		return catalog.Assignment{}, false
 	}
-	heir := fit[p.id.Partition%len(fit)]
-	next := catalog.Alone(heir.ID, p.Epoch+1, heir.Incarnation)
+	nextLeader := fit[p.id.Partition%len(fit)]
+	next := catalog.Alone(nextLeader.ID, p.Epoch+1, nextLeader.Incarnation)
 	next.Version = p.Version
 	return next, true
 }

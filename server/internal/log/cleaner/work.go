@@ -31,10 +31,10 @@ type work struct {
 	cleaner *Cleaner
 	task    *task
 	holds   func() bool
-	own     *commitlog.Own
-	first   *commitlog.Own // from which the producers were taken
-	space   compact.Space  // at the beginning, so without a borrowed reserve
-	unpaid  int            // bytes that the rate has not counted yet
+	own     *commitlog.LocalReplica
+	first   *commitlog.LocalReplica // from which the producers were taken
+	space   compact.Space           // at the beginning, so without a borrowed reserve
+	unpaid  int                     // bytes that the rate has not counted yet
 }
 
 // run cleans the log if that is due.
@@ -81,7 +81,7 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 
 // look returns the log as it is now, and the plan for it.
 func (w *work) look(force bool) (plan compact.Plan, _ *compact.View, err error) {
-	if w.own, err = w.Partition.Own(); err != nil {
+	if w.own, err = w.Partition.LocalReplica(); err != nil {
 		return plan, nil, err
 	}
 	o := w.own
@@ -127,7 +127,7 @@ func (w *work) prepare(ctx context.Context, roll bool) (p compact.Producers, _ e
 	}
 	for until := time.Now().Add(commitTime); err == nil && roll && !w.isSealedCommitted() && time.Now().Before(until); {
 		if err = backoff.Sleep(ctx, commitPause); err == nil {
-			w.own, err = w.Partition.Own()
+			w.own, err = w.Partition.LocalReplica()
 		}
 	}
 	if err != nil {

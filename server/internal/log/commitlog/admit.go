@@ -13,17 +13,17 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// beginWrite takes turn for the writer, and returns the view that applies to g, or nil. After an error, it does not hold turn.
+// beginWrite takes writeMu for the writer, and returns the view that applies to g, or nil. After an error, it does not hold writeMu.
 func (p *Partition) beginWrite(g *writeGroup) (*leaderView, *errcode.Error) {
 	needed := g.expectsOfSubjects()
-	err := p.lockTurn(context.Background())
+	err := p.lockAsLeader(context.Background())
 	if err != nil {
 		return nil, p.notLeader()
 	}
 	if !needed && p.set.Load().Limits == nil && p.removals.view.Load() == nil {
 		return nil, nil
 	}
-	p.turn.Unlock()
+	p.writeMu.Unlock()
 	ctx := &Deadline{Parent: p.removals.ctx, Limit: p.opt.PublishTimeout * 9 / 10}
 	defer ctx.Cancel()
 	v, err := p.lockView(ctx, needed)
@@ -31,7 +31,7 @@ func (p *Partition) beginWrite(g *writeGroup) (*leaderView, *errcode.Error) {
 		p.noteArrival(v, g)
 		if v.mustStore {
 			if err = p.store(ctx, v); err != nil {
-				p.turn.Unlock()
+				p.writeMu.Unlock()
 			}
 		}
 	}

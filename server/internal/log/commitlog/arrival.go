@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
-// noteArrival prepares a view for the timestamps of g. The caller holds turn.
+// noteArrival prepares a view for the timestamps of g. The caller holds writeMu.
 func (p *Partition) noteArrival(v *leaderView, g *writeGroup) {
 	if !v.exact {
 		return

@@ -142,11 +142,11 @@ func (p *Partition) awaitStored(ctx context.Context, v *leaderView) (bool, error
 	if !mayReturn && !p.awaitWrite(ctx) {
 		return false, nil
 	}
-	err := p.lockTurn(ctx)
+	err := p.lockAsLeader(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer p.turn.Unlock()
+	defer p.writeMu.Unlock()
 	return !v.mustStore, nil
 }
 
@@ -241,7 +241,7 @@ func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrival
 		err = p.awaitCommitted(ctx, v, v.End())
 	}
 	if err != nil || len(offsets) > 0 && v.Rules().Sealed {
-		p.turn.Unlock()
+		p.writeMu.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())
 	}
 	v.requested.Add(1)
@@ -260,7 +260,7 @@ func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrival
 	if err = cmp.Or(err, p.settle(ctx, v, time.Now().UnixMilli())); err == nil {
 		err = p.store(ctx, v)
 	}
-	p.turn.Unlock()
+	p.writeMu.Unlock()
 	if p.wakeKeeper(); err == nil {
 		err = p.awaitCertain(ctx, v, 0)
 	}

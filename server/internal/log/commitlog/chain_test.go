@@ -29,7 +29,7 @@ func TestAChainBreaksAtItsFirstFailure(t *testing.T) {
 	}
 	links[3].Break()
 	if got := holding(); !slices.Equal(got, []int{0, 1}) {
-		t.Errorf("a later failure mends it: %v hold", got)
+		t.Errorf("a later failure repairs it: %v hold", got)
 	}
 	links[0].Break()
 	if got := holding(); got != nil {

@@ -58,8 +58,8 @@ var (
 func (p *Partition) rollAged() {
 	ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
 	defer cancel()
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	err := p.watchWrite(func() error {
 		if p.Log().Aged() {
 			p.ids.Save()
@@ -111,7 +111,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.resolve(g, Outcome{Err: fault})
 		return
 	}
-	defer p.turn.Unlock()
+	defer p.writeMu.Unlock()
 	base := l.End()
 	if !p.IsReplicated() && base != p.HighWatermark() { // the log was opened again, with more or fewer records
 		p.ids.Drop()

@@ -27,7 +27,7 @@ func (p *Partition) applyRule(rule func(Progress) (Progress, error)) error {
 }
 
 // fitProgress ends the cleaner's pass, and corrects the progress of a log that was opened or cut.
-func (p *Partition) fitProgress(l Copy, leads bool) error {
+func (p *Partition) fitProgress(l ReplicaLog, leads bool) error {
 	p.cleaning.era.Add(1)
 	p.cleaning.purgeLimit.Store(0)
 	return p.applyRule(func(progress Progress) (Progress, error) { return progress.fitted(spanOf(l), leads), nil })
@@ -48,7 +48,7 @@ func (r *Replica) PrepareLead() error {
 	if r.Progress().Reach <= r.log.End() {
 		return nil
 	}
-	return r.part.fitProgress(r.copy, true)
+	return r.part.fitProgress(r.files, true)
 }
 
 // PrepareCopy must succeed before a follower receives batches. After ErrTombstones, the log must be fetched again.
@@ -67,9 +67,9 @@ func (r *Replica) SetPurgeLimit(cleaned record.Offset) {
 	r.part.cleaning.purgeLimit.Store(int64(cleaned))
 }
 
-// Mend replaces a sealed segment by one in which the damaged batches from an offset on are those of another log. write
+// Repair replaces a sealed segment by one in which the damaged batches from an offset on are those of another log. write
 // passes all batches, as for Replace, and then describes that log.
-func (o *Own) Mend(ctx context.Context, at record.Offset, write func(io.Writer) (Origin, error)) error {
+func (o *LocalReplica) Repair(ctx context.Context, at record.Offset, write func(io.Writer) (Origin, error)) error {
 	base, next := o.log.SegmentOf(at)
 	return o.Replace(ctx, base, next, func(w io.Writer) error {
 		from, err := write(w)
@@ -77,6 +77,6 @@ func (o *Own) Mend(ctx context.Context, at record.Offset, write func(io.Writer) 
 			return err
 		}
 		o.part.cleaning.era.Add(1) // a pass may have counted on the records of the old segment
-		return o.part.applyRule(func(p Progress) (Progress, error) { return p.mending(from, max(base, o.log.LogStart())) })
+		return o.part.applyRule(func(p Progress) (Progress, error) { return p.repairing(from, max(base, o.log.LogStart())) })
 	})
 }

@@ -57,7 +57,7 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 // mayBeThinned reports whether empty batches are to be expected from an offset on. In other logs they are rare, such as
 // after a repair, and only one at the beginning of an extent does harm.
 func (p *Partition) mayBeThinned(off record.Offset) bool {
-	files, hasFiles := p.Log().(Copy)
+	files, hasFiles := p.Log().(ReplicaLog)
 	cleaned, err := p.Progress()
 	return err != nil || p.set.Load().KeyRequired || off < max(cleaned.Reach, cleaned.Copied, p.Removed().End()) || hasFiles && off < files.GapsBelow()
 }
@@ -113,7 +113,7 @@ func hasRecordFrom(ctx context.Context, memory *budget.Reservation, b record.Bat
 
 // IsInLastSegment reports whether an extent from an offset can reach the end of the log.
 func (p *Partition) IsInLastSegment(off record.Offset) bool {
-	files, ok := p.Log().(Copy)
+	files, ok := p.Log().(ReplicaLog)
 	if !ok {
 		return true
 	}

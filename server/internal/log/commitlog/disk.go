@@ -35,31 +35,31 @@ func isDiskFailure(err error) bool {
 	return err != nil && !slices.ContainsFunc(otherCauses, func(cause error) bool { return errors.Is(err, cause) })
 }
 
-// token is a lock whose waiters can give up. It needs a buffer of one element.
-type token chan struct{}
+// chanMutex is a lock whose waiters can give up. It needs a buffer of one element.
+type chanMutex chan struct{}
 
-// Lock waits until it has the token.
-func (t token) Lock() { t <- struct{}{} }
+// Lock waits until it has the lock.
+func (t chanMutex) Lock() { t <- struct{}{} }
 
-// Unlock releases the token.
-func (t token) Unlock() { <-t }
+// Unlock releases the lock.
+func (t chanMutex) Unlock() { <-t }
 
 // errDiskBusy means that a write has not ended in time.
 var errDiskBusy = errors.New("its leader waits for the disk")
 
-// readerPatience is how long a reader waits for a write, if it can also do without turn.
+// readerPatience is how long a reader waits for a write, if it can also do without writeMu.
 const readerPatience = 500 * time.Millisecond
 
-// lockTurn takes turn for the leader. It gives up when ctx or the leadership ends.
-func (p *Partition) lockTurn(ctx context.Context) error {
+// lockAsLeader takes writeMu for the leader. It gives up when ctx or the leadership ends.
+func (p *Partition) lockAsLeader(ctx context.Context) error {
 	select {
-	case p.turn <- struct{}{}:
+	case p.writeMu <- struct{}{}:
 		return nil
 	default:
 	}
 	for r := p.route.Load(); r.role == roleLeading; r = p.route.Load() {
 		select {
-		case p.turn <- struct{}{}:
+		case p.writeMu <- struct{}{}:
 			return nil
 		case <-r.changed:
 		case <-ctx.Done():
@@ -69,13 +69,13 @@ func (p *Partition) lockTurn(ctx context.Context) error {
 	return ErrNotLeader
 }
 
-// awaitWrite waits for the holder of turn, at most for readerPatience. It reports whether that one has finished.
+// awaitWrite waits for the holder of writeMu, at most for readerPatience. It reports whether that one has finished.
 func (p *Partition) awaitWrite(ctx context.Context) bool {
 	short := &Deadline{Parent: ctx, Limit: readerPatience}
 	defer short.Cancel()
-	err := p.lockTurn(short)
+	err := p.lockAsLeader(short)
 	if err == nil {
-		p.turn.Unlock()
+		p.writeMu.Unlock()
 	}
 	return err == nil
 }
@@ -93,7 +93,7 @@ func (p *Partition) freshView(ctx context.Context, look func(*leaderView)) (*lea
 	v, err := p.lockView(ctx, true)
 	if err == nil {
 		look(v)
-		p.turn.Unlock()
+		p.writeMu.Unlock()
 	}
 	return v, err
 }

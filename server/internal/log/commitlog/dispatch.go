@@ -81,7 +81,7 @@ func (p *Partition) dispatch(g *writeGroup) {
 func (p *Partition) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.Error) {
 	f := &p.inFlight
 	if !r.isReplicated() {
-		return f.hasTurnLocked(g, r), nil
+		return f.mayContinueLocked(g, r), nil
 	}
 	now, why := time.Now(), r.whyNoLeader()
 	if why == nil && r.epoch < g.epoch {
@@ -102,12 +102,12 @@ func (p *Partition) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode
 			return false, p.failure(err)
 		}
 	}
-	return f.hasTurnLocked(g, r), nil
+	return f.mayContinueLocked(g, r), nil
 }
 
-// hasTurnLocked reports whether the other groups let g continue. Groups for an earlier leader must have their outcome
+// mayContinueLocked reports whether the other groups let g continue. Groups for an earlier leader must have their outcome
 // first, because it may return them. A chained request is forwarded only after the earlier ones have succeeded.
-func (f *inFlight) hasTurnLocked(g *writeGroup, r *route) bool {
+func (f *inFlight) mayContinueLocked(g *writeGroup, r *route) bool {
 	open, later := 0, false
 	for _, other := range f.groups {
 		later = later || other == g

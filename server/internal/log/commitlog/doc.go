@@ -38,9 +38,9 @@
 // # Lock order
 //
 //   - Partition.mu, for the pending group → truncations.mu → logdir.Log.mu or stream.Log.mu
-//   - Partition.turn, held during changes of the log → cleaning.saving → inFlight.mu, which guards the state machine →
+//   - Partition.writeMu, held during changes of the log → cleaning.saveMu → inFlight.mu, which guards the state machine →
 //     replication.driver.mu, ids.mu, truncations.mu or watchers.mu
-//   - logdir.activeUse.rewriting → Partition.turn → leaderView.mu, truncations.mu or removal.Store.turn →
+//   - logdir.activeUse.rewriteMu → Partition.writeMu → leaderView.mu, truncations.mu or removal.Store.fileMu →
 //     removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
 //

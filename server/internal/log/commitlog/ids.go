@@ -35,17 +35,17 @@ func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.ids.IsDue() }
 
 // expireIDs frees the memory of old ids and producers.
 func (p *Partition) expireIDs() {
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	p.ids.Expire()
 }
 
-// track passes the result of an append to the tracker. The caller holds turn.
+// track passes the result of an append to the tracker. The caller holds writeMu.
 func (p *Partition) track(l Log, g logio.WriteGroup, from dedup.Origin, err error) {
 	switch {
 	case err == nil:
 		rolled := false
-		if segmented, ok := l.(Copy); ok && g.Base > 0 {
+		if segmented, ok := l.(ReplicaLog); ok && g.Base > 0 {
 			base, _ := segmented.SegmentOf(g.Base)
 			rolled = base == g.Base
 		}

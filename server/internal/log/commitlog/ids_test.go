@@ -72,16 +72,16 @@ func TestNumberedBatchIsRefusedWhileLogCannotBeRead(t *testing.T) {
 	p.wantOutcomes("STORAGE_UNAVAILABLE")
 }
 
-// cuttableLog makes a memoryLog a Copy.
+// cuttableLog makes a memoryLog a ReplicaLog.
 type cuttableLog struct {
 	*memoryLog
 	uncalledCopy
 }
 
-// uncalledCopy has the other methods of a Copy. It is nested, so that those of memoryLog take precedence.
+// uncalledCopy has the other methods of a ReplicaLog. It is nested, so that those of memoryLog take precedence.
 type uncalledCopy struct{ nestedCopy }
 
-type nestedCopy struct{ Copy }
+type nestedCopy struct{ ReplicaLog }
 
 func (cuttableLog) Epochs(context.Context) ([]storage.EpochStart, error) { return nil, nil }
 func (cuttableLog) BeginEpoch(context.Context, record.Epoch) error       { return nil }

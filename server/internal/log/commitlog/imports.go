@@ -56,8 +56,8 @@ func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
 	if err != nil {
 		return Reply{}, err
 	}
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	state, err := p.ids.Current(scanner{l})
 	if err != nil {
 		return Reply{}, err

@@ -86,9 +86,9 @@ func (p *Partition) LimitsFailed() error {
 func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 	s := &p.removals
 	if p.currentView() == nil {
-		p.turn.Lock()
+		p.writeMu.Lock()
 		s.view.Store(nil)
-		p.turn.Unlock()
+		p.writeMu.Unlock()
 		if s.failure.Store(nil); r.role != roleLeading || r.began.IsZero() {
 			return time.Hour, nil
 		}
@@ -100,10 +100,10 @@ func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 			return 0, err
 		}
 	}
-	p.turn.Lock()
+	p.writeMu.Lock()
 	v := p.currentView()
 	if v == nil {
-		p.turn.Unlock()
+		p.writeMu.Unlock()
 		return 0, errViewEnded
 	}
 	err := p.catchUp(ctx, v)
@@ -116,7 +116,7 @@ func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 	}
 	wait := min(p.storeDue(v), time.Duration(min(v.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
 	ttl := v.Rules().MarkerTTL
-	p.turn.Unlock()
+	p.writeMu.Unlock()
 	if err != nil && v.markers.needLog() {
 		first = 0
 	}
@@ -133,7 +133,7 @@ func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 	return wait, err
 }
 
-// storeDue returns the time until the removals of a view are to be stored. The caller holds turn.
+// storeDue returns the time until the removals of a view are to be stored. The caller holds writeMu.
 func (p *Partition) storeDue(v *leaderView) time.Duration {
 	shown, stored := p.removals.shown.Position(), p.removals.stored.Position()
 	switch {
@@ -172,11 +172,11 @@ func (p *Partition) lacksView() bool {
 	return p.set.Load().Limits != nil && !p.IsRemote() && p.currentView() == nil
 }
 
-// lockView takes turn, and returns the view as it is now. That is nil if the partition needs none. After an error, it
-// does not hold turn.
+// lockView takes writeMu, and returns the view as it is now. That is nil if the partition needs none. After an error, it
+// does not hold writeMu.
 func (p *Partition) lockView(ctx context.Context, needed bool) (*leaderView, error) {
 	for {
-		err := p.lockTurn(ctx)
+		err := p.lockAsLeader(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -185,14 +185,14 @@ func (p *Partition) lockView(ctx context.Context, needed bool) (*leaderView, err
 			if err == nil {
 				return v, nil
 			} else if !errors.Is(err, errViewEnded) {
-				p.turn.Unlock()
+				p.writeMu.Unlock()
 				return nil, err
 			}
 		}
 		if !needed && p.set.Load().Limits == nil {
 			return nil, nil
 		}
-		p.turn.Unlock()
+		p.writeMu.Unlock()
 		if _, err := p.awaitView(ctx); err != nil {
 			return nil, err
 		}

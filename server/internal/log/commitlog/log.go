@@ -64,8 +64,8 @@ type Upkeep interface {
 	Close(ctx context.Context) error
 }
 
-// Copy is a Log that can be one of several replicas. Package logdir describes the methods.
-type Copy interface {
+// ReplicaLog is a Log that can be one of several replicas. Package logdir describes the methods.
+type ReplicaLog interface {
 	Log
 	Segments
 	Source
@@ -93,7 +93,7 @@ type Source interface {
 	Appended() int64
 }
 
-var _ Copy = lent{}
+var _ ReplicaLog = lent{}
 
 // Reader reads batches one after the other. It is not safe for concurrent use.
 type Reader interface {

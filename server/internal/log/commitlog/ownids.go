@@ -8,13 +8,13 @@ import (
 )
 
 // Producers returns the batches that the log remembers of each idempotent producer, and its end at that moment.
-func (o *Own) Producers(ctx context.Context) (map[int64]sequence.Remembered, record.Offset, error) {
+func (o *LocalReplica) Producers(ctx context.Context) (map[int64]sequence.Remembered, record.Offset, error) {
 	p := o.part
 	if err := p.ids.Await(scanner{o.log}, ctx.Done()); err != nil { // first, so that the writer does not wait for it
 		return nil, 0, err
 	}
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	if err := o.check(); err != nil {
 		return nil, 0, err
 	}
@@ -27,7 +27,9 @@ func (o *Own) Producers(ctx context.Context) (map[int64]sequence.Remembered, rec
 }
 
 // HoldsIDs reports whether the log remembers message ids. Before the first call of Producers, it may miss them.
-func (o *Own) HoldsIDs() bool { return o.part.ids.HoldsIDs() }
+func (o *LocalReplica) HoldsIDs() bool { return o.part.ids.HoldsIDs() }
 
-// Continues reports whether the log has only grown since an earlier Own.
-func (o *Own) Continues(earlier *Own) bool { return o.era == earlier.era && o.log == earlier.log }
+// Continues reports whether the log has only grown since an earlier LocalReplica.
+func (o *LocalReplica) Continues(earlier *LocalReplica) bool {
+	return o.era == earlier.era && o.log == earlier.log
+}

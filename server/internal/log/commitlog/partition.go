@@ -83,14 +83,14 @@ type Partition struct {
 	writer sync.WaitGroup
 
 	inFlight    inFlight
-	turn        token // held during changes of the log, which the writer makes for a leader and the Driver for a follower
+	writeMu     chanMutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
 	truncations truncations
 	cleaning    cleaning
 	writes      datadir.Writes
 	watch       watchers
 	removals    removals
-	ids         *dedup.Tracker // owned by the holder of turn
-	last        lastRecord     // guarded by turn
+	ids         *dedup.Tracker // owned by the holder of writeMu
+	last        lastRecord     // guarded by writeMu
 }
 
 // queue is the writer's work. Guarded by Partition.mu.
@@ -115,7 +115,7 @@ func Open(name storage.Partition, l Log, o Options) *Partition {
 }
 
 func newPartition(name storage.Partition, r route, o Options) *Partition {
-	p := &Partition{Name: name, opt: o, turn: make(token, 1)}
+	p := &Partition{Name: name, opt: o, writeMu: make(chanMutex, 1)}
 	r.changed = make(chan struct{})
 	p.route.Store(&r)
 	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
@@ -215,7 +215,7 @@ func (p *Partition) Log() Log { return p.route.Load().log }
 
 // MissingFiles describes the lost files of a partition without other replicas, or returns nil.
 func (p *Partition) MissingFiles() error {
-	files, ok := p.Log().(Copy)
+	files, ok := p.Log().(ReplicaLog)
 	if !ok || p.IsReplicated() {
 		return nil
 	}
@@ -271,9 +271,9 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	}
 	p.writer.Wait()
 	p.stopKeeper()
-	p.turn.Lock()
+	p.writeMu.Lock()
 	p.ids.Save()
-	p.turn.Unlock()
+	p.writeMu.Unlock()
 	p.watch.wake()
 }
 

@@ -10,7 +10,7 @@ import (
 // deleted key returns. They have no clock and do no I/O.
 //
 // A replica removes a tombstone only after it has removed the older records of its key. So the danger is a log that has
-// such an older record, and gets the offsets of the tombstone from a log that has removed it. Own.PurgeLimit keeps the
+// such an older record, and gets the offsets of the tombstone from a log that has removed it. LocalReplica.PurgeLimit keeps the
 // tombstones until every replica has cleaned past them. These rules are for a log that has gone back since then.
 //
 // Invariant of a Progress: Purged <= max(Cleaned, Copied) <= Reach.
@@ -58,8 +58,8 @@ func (p Progress) copying(from Origin, log Span, epoch record.Epoch) (Progress, 
 	return p, nil
 }
 
-// mending returns the progress before damaged batches from an offset on are replaced by those of another log.
-func (p Progress) mending(from Origin, at record.Offset) (Progress, error) {
+// repairing returns the progress before damaged batches from an offset on are replaced by those of another log.
+func (p Progress) repairing(from Origin, at record.Offset) (Progress, error) {
 	own, clean := p.Origin().Clean, max(from.Clean, at)
 	if from.Purged > max(own, at) || p.Purged > clean {
 		return p, ErrTombstones

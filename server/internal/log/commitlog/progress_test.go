@@ -86,7 +86,7 @@ func (m *model) step() {
 	case n == 18:
 		lo := m.between(0, l.end)
 		hi := m.between(lo, l.end)
-		if next, err := l.mending(leader.Origin(), lo); err == nil || m.careless {
+		if next, err := l.repairing(leader.Origin(), lo); err == nil || m.careless {
 			l.Progress, l.records = next, slices.Concat(within(l.records, 0, lo), within(leader.records, lo, hi), within(l.records, hi, l.end))
 		}
 	case n == 19:
@@ -114,7 +114,7 @@ func (m *model) diverges(t *testing.T) bool {
 	return false
 }
 
-func TestCopiedAndMendedLogsNeverBringADeletedKeyBack(t *testing.T) {
+func TestCopiedAndRepairedLogsNeverBringADeletedKeyBack(t *testing.T) {
 	noticed := false
 	for seed := range uint64(2000) {
 		if (&model{Rand: rand.New(rand.NewPCG(seed, 0))}).diverges(t) {

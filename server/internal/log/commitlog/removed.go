@@ -22,7 +22,7 @@ type removals struct {
 	inUse  atomic.Bool   // shown applies
 	stored removal.Store // of this broker's replica
 
-	view      atomic.Pointer[leaderView] // changed with turn held; nil: there is none
+	view      atomic.Pointer[leaderView] // changed with writeMu held; nil: there is none
 	failure   atomic.Pointer[error]      // why the last attempt to build it has failed, or nil
 	trouble   atomic.Pointer[error]      // the same for the keeper's last round
 	bySubject atomic.Bool                // a publisher has had an expectation about a subject
@@ -135,7 +135,7 @@ func (p *Partition) moveHighWatermarkLocked(next record.Offset) (removed bool) {
 	return true
 }
 
-// show passes the newest removals of a view to readers, as soon as all its records are committed. The caller holds turn.
+// show passes the newest removals of a view to readers, as soon as all its records are committed. The caller holds writeMu.
 func (p *Partition) show(v *leaderView) {
 	p.truncations.mu.Lock()
 	q := &v.pending

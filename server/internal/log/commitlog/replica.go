@@ -18,8 +18,8 @@ import (
 type Replica struct {
 	part    *Partition
 	log     Log
-	copy    Copy             // the same log; nil: there are no other replicas
-	driver  Driver           // nil like copy
+	files   ReplicaLog       // the same log; nil: there are no other replicas
+	driver  Driver           // nil like files
 	machine *replica.Replica // guarded by inFlight.mu
 	written func()           // for logio.WriteGroup
 	created time.Time
@@ -64,7 +64,7 @@ func (p *Partition) soleReplica(l Log) *Replica {
 
 // Attachment describes an open and checked log.
 type Attachment struct {
-	Log           Copy
+	Log           ReplicaLog
 	Driver        Driver
 	Self          replica.Incarnation
 	Settings      replica.Settings
@@ -76,8 +76,8 @@ type Attachment struct {
 
 // Attach makes a log the replica of this broker. An earlier Replica must have got the event Closed.
 func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) {
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	p.ids.Drop() // recovery may have changed the log
 	starts, err := a.Log.Epochs(ctx)
 	if err != nil {
@@ -91,7 +91,7 @@ func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) 
 		state.Epochs = append(state.Epochs, replica.EpochStart{Epoch: s.Epoch, Start: s.Start})
 		state.Epoch = max(state.Epoch, s.Epoch)
 	}
-	r := &Replica{part: p, created: time.Now(), log: a.Log, copy: a.Log, driver: a.Driver, machine: replica.New(a.Self, a.Settings, state)}
+	r := &Replica{part: p, created: time.Now(), log: a.Log, files: a.Log, driver: a.Driver, machine: replica.New(a.Self, a.Settings, state)}
 	r.written = r.reportWritten
 	a.Log.LimitRetention(func() record.Offset {
 		if p.IsRemote() {
@@ -260,10 +260,10 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	return true
 }
 
-// append writes a group for a leader or a follower. The caller holds Partition.turn.
+// append writes a group for a leader or a follower. The caller holds Partition.writeMu.
 func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Origin) error {
-	if r.copy != nil {
-		if err := r.copy.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {
+	if r.files != nil {
+		if err := r.files.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {
 			return err
 		}
 	}
@@ -284,14 +284,14 @@ func (r *Replica) appendFailed(err error) {
 // Receive appends the leader's answer to the log of a follower. g is empty, or has the batches of the only run. If roll
 // is true, they begin a new segment.
 func (r *Replica) Receive(ctx context.Context, e replica.Received, g logio.WriteGroup, roll bool) error {
-	r.part.turn.Lock()
-	defer r.part.turn.Unlock()
+	r.part.writeMu.Lock()
+	defer r.part.writeMu.Unlock()
 	_, err := r.Step(e)
 	if err != nil {
 		return err
 	}
 	if roll {
-		err = r.copy.Roll(ctx)
+		err = r.files.Roll(ctx)
 	}
 	if err == nil && len(g.Bytes) > 0 {
 		from := dedup.Replicated
@@ -313,12 +313,12 @@ func (r *Replica) Receive(ctx context.Context, e replica.Received, g logio.Write
 // Cut makes the log of a follower end at an offset, for the effects Truncate and Restart. After an error, the caller
 // closes the Replica.
 func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
-	r.part.turn.Lock()
-	defer r.part.turn.Unlock()
+	r.part.writeMu.Lock()
+	defer r.part.writeMu.Unlock()
 	if next <= r.log.LogStart() || next > r.log.End() {
-		err = r.copy.Restart(ctx, next)
+		err = r.files.Restart(ctx, next)
 	} else {
-		err = r.copy.CutBack(ctx, next)
+		err = r.files.CutBack(ctx, next)
 	}
 	r.part.last.next = -1
 	r.part.ids.Drop()
@@ -328,5 +328,5 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 	if err != nil {
 		return err
 	}
-	return r.part.fitProgress(r.copy, false)
+	return r.part.fitProgress(r.files, false)
 }

@@ -100,8 +100,8 @@ func (p *Partition) MayBeBehind() bool {
 // Replicate makes the partition one with several replicas. leased reports whether this broker is certainly registered.
 // If the only replica was here, Replicate calls open and returns the log. The caller owns it, and passes it to Attach.
 func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) {
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	p.inFlight.mu.Lock()
 	defer p.inFlight.mu.Unlock()
 	p.watch.mu.Lock()

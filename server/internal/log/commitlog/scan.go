@@ -51,7 +51,7 @@ func (s *recordScanner) release() {
 }
 
 // scan calls visit for the selected records in a range of the leader's log, with the view's lock held, until it returns
-// false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds turn, or
+// false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds writeMu, or
 // builds the view.
 func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
 	var r Reader

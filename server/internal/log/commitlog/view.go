@@ -19,7 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
-// leaderView is the view of one leadership. The holder of turn changes it, with mu held. Others read it with mu held.
+// leaderView is the view of one leadership. The holder of writeMu changes it, with mu held. Others read it with mu held.
 type leaderView struct {
 	mu sync.RWMutex
 	*view.View
@@ -40,7 +40,7 @@ type leaderView struct {
 	// requested counts the removals that do not follow from the log. All in-sync replicas have stored the first confirmed ones.
 	requested, confirmed atomic.Int64
 
-	// Guarded by turn.
+	// Guarded by writeMu.
 	trial     view.Trial
 	scanner   recordScanner
 	mustStore bool // before the next record
@@ -139,8 +139,8 @@ func (p *Partition) buildView(ctx context.Context, r *route) error {
 		}
 	}
 	whole := known.Whole(nil)
-	p.turn.Lock()
-	defer p.turn.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	p.truncations.mu.Lock()
 	if err = errViewEnded; p.holds(v) {
 		if err = nil; v.exact {
@@ -177,7 +177,7 @@ func (p *Partition) replay(ctx context.Context, v *leaderView, known *removal.Se
 }
 
 // catchUp applies the changes that bypass the writer: recovered records, trims, other rules and the time. It returns
-// errViewEnded if the view was dropped. The caller holds turn.
+// errViewEnded if the view was dropped. The caller holds writeMu.
 func (p *Partition) catchUp(ctx context.Context, v *leaderView) error {
 	rules, note := p.rulesFor(v.Rules()), view.Note{}
 	changed := rules != *v.Rules()
@@ -227,7 +227,7 @@ func (p *Partition) catchUp(ctx context.Context, v *leaderView) error {
 }
 
 // settle removes what the limits demand at a time in milliseconds, and reads the old records that the view needs for that.
-// The caller holds turn.
+// The caller holds writeMu.
 func (p *Partition) settle(ctx context.Context, v *leaderView, now int64) error {
 	defer p.show(v)
 	if end := v.RollsUp(); end > 0 {
@@ -290,14 +290,14 @@ func (l offsetList) Next(from record.Offset) record.Offset {
 	return math.MaxInt64
 }
 
-// store saves the removals of a view with its note, and makes the followers fetch them. The caller holds turn, so no
+// store saves the removals of a view with its note, and makes the followers fetch them. The caller holds writeMu, so no
 // record is written while store waits until all are committed.
 func (p *Partition) store(ctx context.Context, v *leaderView) error {
 	v.storedAt = time.Now()
 	if err := p.awaitCommitted(ctx, v, v.End()); err != nil {
 		return err
 	}
-	if files, ok := v.log.(Copy); ok && files.Durable() < v.End() { // otherwise a crash could leave neither the old value nor the new
+	if files, ok := v.log.(ReplicaLog); ok && files.Durable() < v.End() { // otherwise a crash could leave neither the old value nor the new
 		err := p.watchWrite(files.Sync)
 		if err != nil {
 			return err

@@ -37,7 +37,7 @@ type Tracker struct {
 	due       atomic.Int64          // when Expire has something to do, in Unix nanoseconds; 0: never
 	noIDs     atomic.Bool           // there is a state, and it has no ids
 	idsFrom   atomic.Int64          // no record below this offset has an id within the window
-	trimming  chan struct{}         // a token, held while the ids of trimmed records are written or used
+	trimMu    chan struct{}         // held while the ids of trimmed records are written or used
 	untracked int64                 // bytes appended without a state; used by the owner
 	positions trimmedMarks
 	rebuilds  sync.WaitGroup
@@ -59,7 +59,7 @@ func New(o Options) *Tracker {
 	if o.Watch == nil {
 		o.Watch = func(write func() error) error { return write() }
 	}
-	return &Tracker{opt: o, trimming: make(chan struct{}, 1)}
+	return &Tracker{opt: o, trimMu: make(chan struct{}, 1)}
 }
 
 var (

@@ -60,14 +60,14 @@ func (t *Tracker) trimmedFile() string { return t.opt.Dir.trimmedFile(t.opt.Name
 
 func (t *Tracker) lockTrimmed(ctx context.Context) error {
 	select {
-	case t.trimming <- struct{}{}:
+	case t.trimMu <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (t *Tracker) unlockTrimmed() { <-t.trimming }
+func (t *Tracker) unlockTrimmed() { <-t.trimMu }
 
 // KeepIDs saves the ids of the records below an offset that are within the window. It logs a failure, because a trim
 // must also work on a full disk.

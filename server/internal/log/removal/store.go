@@ -114,10 +114,10 @@ type Store struct {
 	Path string
 	Feed // changed only by the methods of Store
 
-	// note is changed with turn held. Its readers do not wait for the disk. nil: the file was neither read nor written.
+	// note is changed with fileMu held. Its readers do not wait for the disk. nil: the file was neither read nor written.
 	note atomic.Pointer[[]byte]
 
-	turn        iolock.Mutex // a token, held while the file is used; it guards the fields below
+	fileMu      iolock.Mutex // held while the file is used; it guards the fields below
 	first, size int          // bytes of the first frame and of the file; 0: the file must be written again
 }
 
@@ -129,8 +129,8 @@ func (s *Store) Load() (exists bool, _ error) {
 	if s.note.Load() != nil {
 		return true, nil
 	}
-	s.turn.Lock()
-	defer s.turn.Unlock()
+	s.fileMu.Lock()
+	defer s.fileMu.Unlock()
 	exists = s.note.Load() != nil
 	if exists || s.Path == "" {
 		return exists, nil
@@ -176,8 +176,8 @@ func (s *Store) Note() []byte {
 
 // Export returns the change for another Store with a position, or nil if that one is up to date.
 func (s *Store) Export(since Position) []byte {
-	s.turn.Lock()
-	defer s.turn.Unlock()
+	s.fileMu.Lock()
+	defer s.fileMu.Unlock()
 	if since == s.Position() {
 		return nil
 	}
@@ -190,8 +190,8 @@ func (s *Store) Save(change []byte) error {
 	if err != nil {
 		return err
 	}
-	s.turn.Lock()
-	defer s.turn.Unlock()
+	s.fileMu.Lock()
+	defer s.fileMu.Unlock()
 	switch at := s.Position(); {
 	case at.Includes(u.to) && at != Position{}:
 		return nil
@@ -236,8 +236,8 @@ func (s *Store) append(b []byte) error {
 
 // Delete forgets all removals and deletes the file.
 func (s *Store) Delete() error {
-	s.turn.Lock()
-	defer s.turn.Unlock()
+	s.fileMu.Lock()
+	defer s.fileMu.Unlock()
 	if s.Path != "" {
 		if err := s.FS.Remove(s.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -68,7 +68,7 @@ type header struct {
 // either.
 type visitor func(subject []byte, records []uint32)
 
-// encode returns the index file for the records that t has read. The caller holds Index.turn.
+// encode returns the index file for the records that t has read. The caller holds Index.updateMu.
 func (t *tail) encode(last batchID) []byte {
 	order := make([]int32, len(t.subjects))
 	for n := range order {

@@ -40,8 +40,8 @@ type Index struct {
 	dir     string        // of its files
 	records record.Offset // offsets in a range
 
-	turn chan struct{} // holds one token; its owner reads the log and changes the tail and the files
-	// These belong to the owner of turn.
+	updateMu chan struct{} // a lock whose holder reads the log and changes the tail and the files
+	// These belong to the holder of updateMu.
 	closed bool
 	tails  uint64        // number of tails so far
 	cuts   uint64        // how often indexed records were truncated
@@ -98,7 +98,7 @@ func (x *Index) look(ctx context.Context) error {
 	return x.release(ctx)
 }
 
-// release saves the tail and removes it from memory. The caller owns turn.
+// release saves the tail and removes it from memory. The caller holds updateMu.
 func (x *Index) release(ctx context.Context) error {
 	t := x.tail.Load()
 	if t == nil {
@@ -124,7 +124,7 @@ func (x *Index) forget(ctx context.Context, off record.Offset) {
 	}
 }
 
-// trim removes the files of deleted records. The caller owns turn.
+// trim removes the files of deleted records. The caller holds updateMu.
 func (x *Index) trim(start record.Offset) {
 	for ; x.oldest+x.records <= start; x.oldest += x.records {
 		x.remove(x.oldest)
@@ -198,10 +198,10 @@ func (x *Index) catchUp(ctx context.Context) (*tail, error) {
 	}
 }
 
-// lock makes the caller the owner of turn.
+// lock makes the caller the holder of updateMu.
 func (x *Index) lock(ctx context.Context) error {
 	select {
-	case x.turn <- struct{}{}:
+	case x.updateMu <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -212,7 +212,7 @@ func (x *Index) lock(ctx context.Context) error {
 	return nil
 }
 
-func (x *Index) unlock() { <-x.turn }
+func (x *Index) unlock() { <-x.updateMu }
 
 // advance indexes the next records: all of them, or those up to the end of a range.
 func (x *Index) advance(ctx context.Context) error {

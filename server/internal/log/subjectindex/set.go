@@ -67,7 +67,7 @@ func (s *Set) Of(p *commitlog.Partition) *Index {
 	x := s.indexes[p.Name]
 	if x == nil || x.part != p {
 		x = &Index{
-			part: p, set: s, dir: filepath.Join(s.dir, p.Name.TopicID, strconv.Itoa(int(p.Name.ID))), records: s.records, turn: make(chan struct{}, 1),
+			part: p, set: s, dir: filepath.Join(s.dir, p.Name.TopicID, strconv.Itoa(int(p.Name.ID))), records: s.records, updateMu: make(chan struct{}, 1),
 		}
 		s.indexes[p.Name] = x
 	}

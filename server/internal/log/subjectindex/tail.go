@@ -10,7 +10,7 @@ import (
 )
 
 // tail holds the subjects of the records in one range of offsets, while they are being read from the log. The holder of
-// Index.turn adds records.
+// Index.updateMu adds records.
 type tail struct {
 	span             // the whole range
 	id        uint64 // unique in its Index

@@ -22,17 +22,17 @@ import (
 // Mend checks the segment from its start, because damaged headers can lead a reader to a wrong position. It overwrites
 // only damaged batches, so a crash cannot add damage.
 func (l *Log) Mend(ctx context.Context, damage *CorruptError, fetch func(ctx context.Context, from record.Offset) ([]byte, error)) error {
-	l.use.rewriting.Lock()
-	defer l.use.rewriting.Unlock()
-	m := mender{log: l, damage: damage, fetch: fetch}
+	l.use.rewriteMu.Lock()
+	defer l.use.rewriteMu.Unlock()
+	m := repairer{log: l, damage: damage, fetch: fetch}
 	if err := m.run(ctx); err != nil {
 		return fmt.Errorf("mend segment %d of %s: %w", damage.Segment, l.part, err)
 	}
 	return nil
 }
 
-// mender is the state of one call of Mend.
-type mender struct {
+// repairer is the state of one call of Mend.
+type repairer struct {
 	log    *Log
 	damage *CorruptError
 	fetch  func(ctx context.Context, from record.Offset) ([]byte, error)
@@ -51,7 +51,7 @@ type mender struct {
 	skipped record.Offset // the end of the last gap among the fetched batches
 }
 
-func (m *mender) run(ctx context.Context) error {
+func (m *repairer) run(ctx context.Context) error {
 	l := m.log
 	if err := l.dir.fenceErr(); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (m *mender) run(ctx context.Context) error {
 }
 
 // open gets the segment's file from p.
-func (m *mender) open(ctx context.Context, p *Plugin) error {
+func (m *repairer) open(ctx context.Context, p *Plugin) error {
 	l := m.log
 	store, err := l.dir.replicator(p)
 	if err != nil {
@@ -107,7 +107,7 @@ func (m *mender) open(ctx context.Context, p *Plugin) error {
 }
 
 // findSegment copies the description of the damaged segment from the log.
-func (m *mender) findSegment() (active bool, _ error) {
+func (m *repairer) findSegment() (active bool, _ error) {
 	l := m.log
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -126,7 +126,7 @@ func (m *mender) findSegment() (active bool, _ error) {
 // scan checks every batch and restores the damaged ones. If it cannot restore a batch, it continues after it where
 // possible, and returns the error at the end. A batch below the log start counts only if it is the reported one,
 // because other replicas no longer serve it.
-func (m *mender) scan(ctx context.Context) (failure error) {
+func (m *repairer) scan(ctx context.Context) (failure error) {
 	for at := (place{offset: m.bounds.Base}); at.position < m.bounds.Size; {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -163,7 +163,7 @@ func (p place) after(b record.Batch) place {
 
 // read returns the unchecked batch at a position, valid until the next call. It returns nil if the batch is unreadable
 // or its length is not plausible.
-func (m *mender) read(position int64) record.Batch {
+func (m *repairer) read(position int64) record.Batch {
 	left := m.bounds.Size - position
 	if position != m.inAt {
 		m.in.Reset(io.NewSectionReader(m.file, position, left))
@@ -183,7 +183,7 @@ func (m *mender) read(position int64) record.Batch {
 }
 
 // belongsAt reports whether b is valid and has the offsets, the leader epoch and a size that fit the place.
-func (m *mender) belongsAt(b record.Batch, at place) bool {
+func (m *repairer) belongsAt(b record.Batch, at place) bool {
 	if b.Check() != nil {
 		return false
 	}
@@ -198,7 +198,7 @@ func (m *mender) belongsAt(b record.Batch, at place) bool {
 }
 
 // restore overwrites the batch at a place with the other replica's copy, and returns the copy.
-func (m *mender) restore(ctx context.Context, at place) (b record.Batch, err error) {
+func (m *repairer) restore(ctx context.Context, at place) (b record.Batch, err error) {
 	if b = m.nextFetched(at); !m.belongsAt(b, at) {
 		// The log start may be inside the batch.
 		for from := max(at.offset, m.log.LogStart()); ; from = m.skipped {
@@ -225,7 +225,7 @@ func (m *mender) restore(ctx context.Context, at place) (b record.Batch, err err
 
 // nextFetched consumes the fetched batches up to the first one that ends above a place. It returns that batch, or
 // nil. It passes over the batches that stand for this log's gaps.
-func (m *mender) nextFetched(at place) record.Batch {
+func (m *repairer) nextFetched(at place) record.Batch {
 	for {
 		size, err := record.SizeOf(m.fetched)
 		if err != nil || size > len(m.fetched) {
@@ -248,7 +248,7 @@ func (m *mender) nextFetched(at place) record.Batch {
 
 // refreshSegment drops the positions that readers have derived from damaged headers. If readers still use a deleted
 // file, it replaces the segment, so that they get ErrMoved and open the repaired file.
-func (m *mender) refreshSegment() error {
+func (m *repairer) refreshSegment() error {
 	l, s := m.log, m.segment
 	stale := false
 	if f, ok := l.dir.files.acquire(s); ok {

@@ -10,27 +10,27 @@ import (
 // After a crash, a longer replica from outside the in-sync set may get the leadership. No deletion has waited for that
 // replica. So the elected one first passes on its removals and its start, in the answers to fetches.
 
-// heir is such a replica.
-type heir struct {
+// nextLeader is such a replica.
+type nextLeader struct {
 	replica replica.Incarnation
 	epoch   record.Epoch
 	since   time.Time
 }
 
-// heirTime limits the wait for an heir of an earlier version, which does not take the start.
-const heirTime = 10 * time.Second
+// nextLeaderTime limits the wait for a next leader of an earlier version, which does not take the start.
+const nextLeaderTime = 10 * time.Second
 
-// prepareHeir reports whether a replica from outside the in-sync set may lead now.
-func (d *driver) prepareHeir(next replica.Incarnation, epoch record.Epoch, takesStart bool) bool {
+// prepareNextLeader reports whether a replica from outside the in-sync set may lead now.
+func (d *driver) prepareNextLeader(next replica.Incarnation, epoch record.Epoch, takesStart bool) bool {
 	if d.hasRemovals(next, epoch, d.storedRemovals()) && d.hasStart(next.Broker, epoch, d.trimmedTo()) {
 		return true
 	}
 	d.mu.Lock()
-	h := &d.removals.heir
+	h := &d.removals.nextLeader
 	if h.replica != next || h.epoch != epoch {
-		*h = heir{next, epoch, time.Now()}
+		*h = nextLeader{next, epoch, time.Now()}
 	}
-	overdue := time.Since(h.since) > heirTime
+	overdue := time.Since(h.since) > nextLeaderTime
 	if overdue && takesStart {
 		h.since = time.Now()
 	}
@@ -46,10 +46,10 @@ func (d *driver) prepareHeir(next replica.Incarnation, epoch record.Epoch, takes
 	return true
 }
 
-// refuseOrPassStart answers a fetch that the state machine has refused. An heir gets the start, as committed.
+// refuseOrPassStart answers a fetch that the state machine has refused. The next leader gets the start, as committed.
 func (d *driver) refuseOrPassStart(f *fetch, why error) {
 	d.mu.Lock()
-	h := d.removals.heir
+	h := d.removals.nextLeader
 	d.mu.Unlock()
 	start := d.trimmedTo()
 	if h.replica != f.by() || h.epoch != f.Epoch || f.start >= start {

@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// Errors of Partition.Own.
+// Errors of Partition.LocalReplica.
 var (
 	ErrNoReplica    = errors.New("this broker has no open replica of the partition")
 	ErrNotCleanable = errors.New("the log cannot be cleaned")
@@ -56,7 +56,7 @@ type ProgressStore interface {
 
 // rewritable is a log whose sealed segments can be replaced. Package logdir describes the methods.
 type rewritable interface {
-	Copy
+	ReplicaLog
 	Compacts() bool
 	BorrowReserve(ctx context.Context) error
 	Segments() []logdir.SegmentInfo
@@ -67,7 +67,7 @@ var _ rewritable = lent{}
 
 // cleaning is the Progress of a partition's replica on this broker.
 type cleaning struct {
-	saving     iolock.Mutex             // a token, held while the progress is loaded or changed
+	saveMu     iolock.Mutex             // held while the progress is loaded or changed
 	progress   atomic.Pointer[Progress] // nil: not loaded yet
 	era        atomic.Uint64            // grows when the log may get other records at its offsets
 	purgeLimit atomic.Int64             // see Replica.PurgeLimit
@@ -86,8 +86,8 @@ func (p *Partition) Progress() (Progress, error) {
 // changeProgress calls change with the progress, and saves the result if change returns true.
 func (p *Partition) changeProgress(change func(*Progress) (bool, error)) (err error) {
 	c, store := &p.cleaning, p.opt.Progress
-	c.saving.Lock()
-	defer c.saving.Unlock()
+	c.saveMu.Lock()
+	defer c.saveMu.Unlock()
 	if c.progress.Load() == nil {
 		var loaded Progress
 		if store != nil {
@@ -111,10 +111,10 @@ func (p *Partition) changeProgress(change func(*Progress) (bool, error)) (err er
 	return nil
 }
 
-// Own is the log of this broker's replica, for one pass of the cleaner. The broker may be the leader or a follower.
+// LocalReplica is the log of this broker's replica, for one pass of the cleaner. The broker may be the leader or a follower.
 // When the log was cut, fetched again or repaired, the methods return logio.ErrMoved, and the pass must end.
-type Own struct {
-	// Progress is that at the time of Partition.Own.
+type LocalReplica struct {
+	// Progress is that at the time of Partition.LocalReplica.
 	Progress Progress
 	// Limit is the end of the committed and durable records. Later ones must neither be removed nor replace others.
 	Limit record.Offset
@@ -127,9 +127,9 @@ type Own struct {
 	replica *Replica // nil: there is no other one
 }
 
-// Own returns the log of this broker's replica as it is now.
-func (p *Partition) Own() (*Own, error) {
-	o := &Own{part: p, era: p.cleaning.era.Load()}
+// LocalReplica returns the log of this broker's replica as it is now.
+func (p *Partition) LocalReplica() (*LocalReplica, error) {
+	o := &LocalReplica{part: p, era: p.cleaning.era.Load()}
 	l, committed := p.ownLog(o)
 	if l == nil || p.closedBy() != nil {
 		return nil, ErrNoReplica
@@ -150,7 +150,7 @@ func (p *Partition) Own() (*Own, error) {
 }
 
 // ownLog returns the log of this broker, or nil, and its high watermark. It sets o.replica.
-func (p *Partition) ownLog(o *Own) (Log, record.Offset) {
+func (p *Partition) ownLog(o *LocalReplica) (Log, record.Offset) {
 	p.inFlight.mu.Lock()
 	defer p.inFlight.mu.Unlock()
 	if r := p.inFlight.replica; r != nil && r.driver != nil && !r.machine.IsClosed() {
@@ -164,15 +164,15 @@ func (p *Partition) ownLog(o *Own) (Log, record.Offset) {
 }
 
 // Log returns the log for reading. A reader of a replaced segment gets logio.ErrMoved.
-func (o *Own) Log() Log { return o.log }
+func (o *LocalReplica) Log() Log { return o.log }
 
 // Segments returns all segments. The last is the active one. There are none while the log is offline.
-func (o *Own) Segments() []logdir.SegmentInfo { return o.log.Segments() }
+func (o *LocalReplica) Segments() []logdir.SegmentInfo { return o.log.Segments() }
 
 // Roll seals the active segment, unless it is empty.
-func (o *Own) Roll(ctx context.Context) error {
-	o.part.turn.Lock()
-	defer o.part.turn.Unlock()
+func (o *LocalReplica) Roll(ctx context.Context) error {
+	o.part.writeMu.Lock()
+	defer o.part.writeMu.Unlock()
 	if err := o.check(); err != nil {
 		return err
 	}
@@ -183,14 +183,14 @@ func (o *Own) Roll(ctx context.Context) error {
 }
 
 // SaveIDs saves the message ids of the records from an offset to Limit, so that these records can be removed.
-func (o *Own) SaveIDs(ctx context.Context, from record.Offset) error {
+func (o *LocalReplica) SaveIDs(ctx context.Context, from record.Offset) error {
 	return o.part.ids.SaveIDs(ctx, scanner{o.log}, from, o.Limit)
 }
 
 // BorrowReserve makes the store release the space that it keeps for a full disk.
-func (o *Own) BorrowReserve(ctx context.Context) error { return o.log.BorrowReserve(ctx) }
+func (o *LocalReplica) BorrowReserve(ctx context.Context) error { return o.log.BorrowReserve(ctx) }
 
-func (o *Own) check() error {
+func (o *LocalReplica) check() error {
 	closed := o.part.closedBy() != nil
 	if o.replica != nil {
 		o.replica.Inspect(func(m *replica.Replica) { closed = closed || m.IsClosed() })
@@ -203,7 +203,7 @@ func (o *Own) check() error {
 
 // Begin stores that records will be removed because of later ones below reach, and tombstones below purged. Call it
 // before the first Replace of a pass.
-func (o *Own) Begin(reach, purged record.Offset) error {
+func (o *LocalReplica) Begin(reach, purged record.Offset) error {
 	if reach > o.Limit || purged > o.PurgeLimit {
 		return fmt.Errorf("cleaning up to %d and purging up to %d exceeds the limits %d and %d", reach, purged, o.Limit, o.PurgeLimit)
 	}
@@ -220,7 +220,7 @@ func (o *Own) Begin(reach, purged record.Offset) error {
 // Replace durably replaces the adjacent sealed segments with the offsets [base, next) by one segment. Each Write passes
 // whole batches in the order of their offsets. Offsets that they leave out get empty batches. On a full disk the error
 // is a *logio.FullError, and the log is unchanged.
-func (o *Own) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
+func (o *LocalReplica) Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
 	return o.log.Replace(ctx, base, next, func(w io.Writer) error {
 		if err := o.check(); err != nil {
 			return err
@@ -230,7 +230,7 @@ func (o *Own) Replace(ctx context.Context, base, next record.Offset, write func(
 }
 
 // Finish stores the result of a pass that has rewritten all segments below cleaned.
-func (o *Own) Finish(cleaned record.Offset, passes []Pass) error {
+func (o *LocalReplica) Finish(cleaned record.Offset, passes []Pass) error {
 	return o.part.changeProgress(func(p *Progress) (bool, error) {
 		p.Cleaned, p.Passes = cleaned, passes
 		return true, o.check()
