@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -19,56 +18,35 @@ func (b *Broker) follow(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	for ctx.Err() == nil {
-		if err := b.followOnce(ctx); err != nil && ctx.Err() == nil {
-			b.log.Debug("changes of topics are read again", "err", err)
-		}
-		_ = backoff.Sleep(ctx, reconcilePause) // the loop checks ctx
-	}
+	catalog.Watch(ctx, catalog.WatchOptions{
+		Prefixes: []string{catalog.TopicsPrefix},
+		Store:    b.Metadata,
+		Load: func(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
+			snap, err := store.List(ctx, catalog.TopicsPrefix) // for the revision
+			if err != nil {
+				return 0, err
+			}
+			return snap.Revision, b.reconcile(ctx)
+		},
+		Apply:  b.applyEvents,
+		Failed: func(err error) { b.log.Debug("changes of topics are read again", "err", err) },
+		Pause:  reconcilePause,
+	})
 	return nil
 }
 
-// followOnce follows the metadata until the plugin ends or has no more of the changes.
-func (b *Broker) followOnce(ctx context.Context) error {
-	store, err := b.Metadata(ctx)
-	if err != nil {
-		return err
-	}
-	topics, err := catalog.Watch(ctx, store)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = topics.Close() }()
-	if err := b.reconcile(ctx); err != nil {
-		return err
-	}
-	for {
-		events, err := topics.Next(ctx)
-		if err != nil {
-			return err
-		}
-		for _, name := range b.changedElsewhere(events) {
-			if err := b.apply1(ctx, name); err != nil {
-				b.log.Warn("a change of a topic is not applied yet; will retry", "topic", name, "err", err)
-				b.requestReconcile()
-			}
-		}
-	}
-}
-
-// changedElsewhere returns the topics whose changes are not applied here yet.
-func (b *Broker) changedElsewhere(events []metadata.Event) (names []string) {
+func (b *Broker) applyEvents(ctx context.Context, events []metadata.Event) error {
 	for _, e := range events {
-		name, ok := strings.CutPrefix(e.Key, catalog.TopicsPrefix)
-		if !ok {
-			continue
-		}
+		name := strings.TrimPrefix(e.Key, catalog.TopicsPrefix)
 		if t := b.lookup([]byte(name)); !e.Deleted && t != nil && t.Meta.Version >= e.Version {
-			continue
+			continue // it is applied already
 		}
-		names = append(names, name)
+		if err := b.apply1(ctx, name); err != nil {
+			b.log.Warn("a change of a topic is not applied yet; will retry", "topic", name, "err", err)
+			b.requestReconcile()
+		}
 	}
-	return names
+	return nil
 }
 
 // apply1 makes the served topic of a name equal to its metadata.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -84,41 +83,28 @@ func (b *Broker) FollowUsers(ctx context.Context, changed func()) {
 	var marker sync.WaitGroup
 	defer marker.Wait()
 	marker.Go(func() { b.keepUsersMarked(ctx, due) })
-	for ctx.Err() == nil {
-		err := b.followUsersOnce(ctx, func() {
+	catalog.Watch(ctx, catalog.WatchOptions{
+		Prefixes: []string{catalog.UsersPrefix},
+		Store:    b.Metadata,
+		Load: func(ctx context.Context, _ metadata.Store) (metadata.Revision, error) {
+			_, users, err := b.readUsers(ctx)
+			if err != nil {
+				return 0, err
+			}
 			changed()
 			select {
 			case due <- struct{}{}:
 			default:
 			}
-		})
-		b.log.Debug("the users are read again", "err", err)
-		_ = backoff.Sleep(ctx, usersPause) // the loop checks ctx
-	}
+			return users.Revision, nil
+		},
+		Failed: func(err error) { b.log.Debug("the users are read again", "err", err) },
+		Pause:  usersPause,
+	})
 }
 
 // usersPause is the pause after the metadata store has failed. A change of users must take effect within a second.
 const usersPause = 250 * time.Millisecond
-
-// followUsersOnce always ends with an error.
-func (b *Broker) followUsersOnce(ctx context.Context, changed func()) error {
-	store, users, err := b.readUsers(ctx)
-	if err != nil {
-		return err
-	}
-	w, err := store.Watch(ctx, catalog.UsersPrefix, users.Revision)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = w.Close() }()
-	for err == nil {
-		changed()
-		if _, err = w.Next(ctx); err == nil {
-			_, _, err = b.readUsers(ctx)
-		}
-	}
-	return err
-}
 
 // usersCopyTime limits how long a change of users waits for the disk of a broker in a cluster.
 const usersCopyTime = 2 * time.Second

@@ -174,15 +174,6 @@ func Tombstones(ctx context.Context, s metadata.Store) (all []Tombstone, _ error
 	return all, nil
 }
 
-// Watch watches the keys of topics from now on.
-func Watch(ctx context.Context, s metadata.Store) (metadata.Watcher, error) {
-	snap, err := s.List(ctx, TopicsPrefix)
-	if err != nil {
-		return nil, err
-	}
-	return s.Watch(ctx, TopicsPrefix, snap.Revision)
-}
-
 // GetTombstone reads one tombstone. It returns ErrUnknown if there is none.
 func GetTombstone(ctx context.Context, s metadata.Store, topicID string) (Tombstone, error) {
 	e, err := s.Get(ctx, tombstonesPrefix+topicID)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/backoff"
@@ -225,61 +224,34 @@ func (n *Node) whyNot(ctx context.Context, s metadata.Store, me catalog.Broker) 
 
 // follow keeps the list of running brokers and the connections to them.
 func (n *Node) follow(ctx context.Context) {
-	for ctx.Err() == nil {
-		if err := n.followOnce(ctx); ctx.Err() == nil {
-			n.log.Debug("the list of brokers is read again", "err", err)
-		}
-		_ = backoff.Sleep(ctx, retryPause) // the loop checks ctx
-	}
+	catalog.Watch(ctx, catalog.WatchOptions{
+		Prefixes: []string{catalog.LivePrefix, catalog.StatesPrefix},
+		Store:    n.store,
+		Load:     n.loadBrokers,
+		Failed:   func(err error) { n.log.Debug("the list of brokers is read again", "err", err) },
+		Pause:    retryPause,
+	})
 }
 
-// followOnce always ends with an error.
-func (n *Node) followOnce(ctx context.Context) error {
-	s, err := n.store(ctx)
+// loadBrokers reads the brokers and their states. It stops the server if this one was removed.
+func (n *Node) loadBrokers(ctx context.Context, s metadata.Store) (metadata.Revision, error) {
+	live, revision, err := catalog.LiveBrokers(ctx, s)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	for {
-		live, revision, err := catalog.LiveBrokers(ctx, s)
-		if err != nil {
-			return err
-		}
-		roster, err := catalog.ReadRoster(ctx, s)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(roster, func(b catalog.Broker) bool { return b.ID == n.Self().Broker && b.Removed }) {
-			n.log.Warn("this broker was removed from the cluster, and stops; its data directory can be deleted")
-			_ = backoff.Sleep(ctx, leaveTime) // the command may have come to this broker, and wait for its answer
-			n.opt.Fail(nil)
-			<-ctx.Done()
-			return ctx.Err()
-		}
-		n.setLive(n.setRoster(roster, live))
-		if err := n.await(ctx, s, revision); err != nil {
-			return err
-		}
+	roster, err := catalog.ReadRoster(ctx, s)
+	if err != nil {
+		return 0, err
 	}
-}
-
-// await returns when the list of running brokers or the state of one has changed.
-func (n *Node) await(ctx context.Context, s metadata.Store, after metadata.Revision) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var watches sync.WaitGroup
-	defer watches.Wait()
-	defer cancel()
-	ended := make(chan error, 2)
-	for _, prefix := range []string{catalog.LivePrefix, catalog.StatesPrefix} {
-		watches.Go(func() {
-			w, err := s.Watch(ctx, prefix, after)
-			if err == nil {
-				_, err = w.Next(ctx)
-				_ = w.Close()
-			}
-			ended <- err
-		})
+	if slices.ContainsFunc(roster, func(b catalog.Broker) bool { return b.ID == n.Self().Broker && b.Removed }) {
+		n.log.Warn("this broker was removed from the cluster, and stops; its data directory can be deleted")
+		_ = backoff.Sleep(ctx, leaveTime) // the command may have come to this broker, and wait for its answer
+		n.opt.Fail(nil)
+		<-ctx.Done()
+		return 0, ctx.Err()
 	}
-	return <-ended
+	n.setLive(n.setRoster(roster, live))
+	return revision, nil
 }
 
 // setRoster replaces the list of all brokers, and returns the live ones that were not removed.

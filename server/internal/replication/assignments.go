@@ -159,46 +159,28 @@ func (s *assignments) loadOne(ctx context.Context, store metadata.Store, key str
 
 // watch follows the metadata store until ctx ends.
 func (s *assignments) watch(ctx context.Context) {
-	for {
-		err := s.watchOnce(ctx)
-		if !sleep(ctx, storePause) {
-			return
-		}
-		s.log.Debug("the assignments of partitions are read again", "err", err)
-	}
+	catalog.Watch(ctx, catalog.WatchOptions{
+		Prefixes: []string{catalog.PartsPrefix},
+		Store:    s.store,
+		Load:     s.load,
+		Apply:    s.applyEvents,
+		Failed:   func(err error) { s.log.Debug("the assignments of partitions are read again", "err", err) },
+		Pause:    storePause,
+	})
 }
 
-// watchOnce always ends with an error.
-func (s *assignments) watchOnce(ctx context.Context) error {
-	store, err := s.store(ctx)
-	if err != nil {
-		return err
-	}
-	revision, err := s.load(ctx, store)
-	if err != nil {
-		return err
-	}
-	w, err := store.Watch(ctx, catalog.PartsPrefix, revision)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = w.Close() }()
-	for {
-		events, err := w.Next(ctx)
-		if err != nil {
+func (s *assignments) applyEvents(_ context.Context, events []metadata.Event) error {
+	for _, e := range events {
+		switch id, a, err := catalog.DecodePart(e); {
+		case err != nil:
 			return err
-		}
-		for _, e := range events {
-			switch id, a, err := catalog.DecodePart(e); {
-			case err != nil:
-				return err
-			case e.Deleted:
-				s.forget(id, e.Revision)
-			default:
-				s.note(id, a)
-			}
+		case e.Deleted:
+			s.forget(id, e.Revision)
+		default:
+			s.note(id, a)
 		}
 	}
+	return nil
 }
 
 // propose queues a change. See proposal for done.

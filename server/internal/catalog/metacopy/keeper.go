@@ -299,46 +299,38 @@ func (k *Keeper) updateOnce(ctx context.Context) time.Duration {
 
 // watch reports changes of the store until ctx ends.
 func (k *Keeper) watch(ctx context.Context) {
-	for ctx.Err() == nil {
-		err := k.watchOnce(ctx)
-		k.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
-		raise(k.changed)
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
-		}
-	}
+	catalog.Watch(ctx, catalog.WatchOptions{
+		Prefixes: []string{"/"},
+		Store: func(context.Context) (metadata.Store, error) {
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			return k.store, nil
+		},
+		Load: func(ctx context.Context, s metadata.Store) (metadata.Revision, error) {
+			snap, err := s.List(ctx, catalog.ClusterPrefix) // for the revision
+			raise(k.changed)
+			return snap.Revision, err
+		},
+		Apply: k.noteChanges,
+		Failed: func(err error) {
+			k.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
+			raise(k.changed)
+		},
+		Pause: retryPause,
+	})
 }
 
-// watchOnce always ends with an error.
-func (k *Keeper) watchOnce(ctx context.Context) error {
-	k.mu.Lock()
-	s := k.store
-	k.mu.Unlock()
-	snap, err := s.List(ctx, catalog.ClusterPrefix) // for the revision
-	if err != nil {
-		return err
+func (k *Keeper) noteChanges(ctx context.Context, events []metadata.Event) error {
+	if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsDecision(e.Key) }) {
+		// The broker acts on the change at once, so a store without it must not pass while the copy waits.
+		call, cancel := context.WithTimeout(ctx, updateTime)
+		_, _ = k.advance(call) // the update reports and repeats a failure
+		cancel()
+		raise(k.changed)
+	} else if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsObjection(e.Key) }) {
+		raise(k.changed)
 	}
-	w, err := s.Watch(ctx, "/", snap.Revision)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = w.Close() }()
-	for raise(k.changed); ; {
-		events, err := w.Next(ctx)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsDecision(e.Key) }) {
-			// The broker acts on the change at once, so a store without it must not pass while the copy waits.
-			call, cancel := context.WithTimeout(ctx, updateTime)
-			_, _ = k.advance(call) // the update reports and repeats a failure
-			cancel()
-			raise(k.changed)
-		} else if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsObjection(e.Key) }) {
-			raise(k.changed)
-		}
-	}
+	return nil
 }
 
 func raise(signal chan<- struct{}) {

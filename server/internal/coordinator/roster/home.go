@@ -151,7 +151,7 @@ func (h *Home) Groups(ctx context.Context, store metadata.Store) ([]catalog.Grou
 	if err != nil || !r.broker.InCluster() {
 		return all, err
 	}
-	if _, err := r.loadSlots(ctx, store); err != nil {
+	if _, err := r.slots.load(ctx, store); err != nil {
 		return nil, err
 	}
 	return slices.DeleteFunc(all, func(g catalog.Group) bool { id, _ := r.slots.get(catalog.SlotOf(g.Name)); return id != h.id }), nil

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/backoff"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -72,6 +71,25 @@ func (s *slots) reserve(candidates []partition.ID) (best partition.ID, release f
 	}
 }
 
+func (s *slots) load(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
+	all, revision, err := catalog.Homes(ctx, store)
+	for slot, home := range all {
+		s.put(slot, home)
+	}
+	return revision, err
+}
+
+func (s *slots) apply(_ context.Context, events []metadata.Event) error {
+	for _, e := range events {
+		slot, home, err := catalog.DecodeHome(e.Entry)
+		if err != nil {
+			return err
+		}
+		s.put(slot, home)
+	}
+	return nil
+}
+
 const (
 	// findTime limits how long a request waits for the metadata store to find its coordinator.
 	findTime = 2 * time.Second
@@ -125,50 +143,14 @@ func (r *Roster) claim(ctx context.Context, slot catalog.Slot, home partition.ID
 	return home, err
 }
 
-func (r *Roster) loadSlots(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
-	all, revision, err := catalog.Homes(ctx, store)
-	for slot, home := range all {
-		r.slots.put(slot, home)
-	}
-	return revision, err
-}
-
 // followSlots keeps the cache complete until Close, so that all groups are found while the metadata store is away.
 func (r *Roster) followSlots() {
-	for {
-		err := r.watchSlots(r.ctx)
-		if backoff.Sleep(r.ctx, followRetry) != nil {
-			return
-		}
-		r.log.Debug("the homes of consumer groups are read again", "err", err)
-	}
-}
-
-func (r *Roster) watchSlots(ctx context.Context) error {
-	store, err := r.broker.Metadata(ctx)
-	if err != nil {
-		return err
-	}
-	revision, err := r.loadSlots(ctx, store)
-	if err != nil {
-		return err
-	}
-	w, err := store.Watch(ctx, catalog.HomesPrefix, revision)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = w.Close() }()
-	for {
-		events, err := w.Next(ctx)
-		if err != nil {
-			return err
-		}
-		for _, e := range events {
-			slot, home, err := catalog.DecodeHome(e.Entry)
-			if err != nil {
-				return err
-			}
-			r.slots.put(slot, home)
-		}
-	}
+	catalog.Watch(r.ctx, catalog.WatchOptions{
+		Prefixes: []string{catalog.HomesPrefix},
+		Store:    r.broker.Metadata,
+		Load:     r.slots.load,
+		Apply:    r.slots.apply,
+		Failed:   func(err error) { r.log.Debug("the homes of consumer groups are read again", "err", err) },
+		Pause:    followRetry,
+	})
 }
