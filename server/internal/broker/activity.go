@@ -52,9 +52,9 @@ func (b *Broker) ServeSurveys(h Handler) { b.handlers.Store(commandSurvey, h) }
 // Survey asks all other brokers a question. It returns their answers, and the brokers that are down, have an earlier
 // version, or take too long.
 func Survey[T any](ctx context.Context, b *Broker, question json.RawMessage) (all []T, unanswered []int32) {
-	view, _ := b.View()
+	state, _ := b.ClusterState()
 	answers := askOthers[T](ctx, b, Command{Name: commandSurvey, Survey: question})
-	for _, m := range view.Members {
+	for _, m := range state.Members {
 		if one, ok := answers[m.ID]; ok {
 			all = append(all, one)
 		} else if m.ID != b.ID() {

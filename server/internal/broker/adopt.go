@@ -35,7 +35,7 @@ func prepareAdoption(ctx context.Context, from pluginpool.Logs, meta *catalog.To
 
 // adopts reports whether this broker has begun to adopt a topic, and has not finished.
 func (b *Broker) adopts(meta *catalog.Topic) bool {
-	return meta.State == catalog.Creating && meta.Adopt && (meta.Maker == nil || b.opt.Cluster == nil || meta.Maker.Broker == b.ID())
+	return meta.State == catalog.Creating && meta.Adopt && (meta.Creator == nil || b.opt.Cluster == nil || meta.Creator.Broker == b.ID())
 }
 
 // continueAdoptionLocked completes an adoption for a request to create its topic, which may be one to adopt it again.

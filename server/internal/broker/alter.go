@@ -194,7 +194,7 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 		return err
 	}
 	if t.Meta.Grow != nil && next.Plan != t.Meta.Plan {
-		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Maker.Broker, name), "try again")
+		return errcode.New(errcode.MetadataUnavailable, fmt.Sprintf("broker %d is adding partitions to topic %s", t.Meta.Creator.Broker, name), "try again")
 	}
 	if next.Partitions > t.Meta.Partitions {
 		return b.growLocked(ctx, store, t, set, next)

@@ -192,6 +192,6 @@ func (b *Broker) Ready() error {
 	default:
 		return errors.New("starting")
 	}
-	view, _ := b.View()
-	return cmp.Or(b.plugins.Healthy(), view.Unreachable)
+	state, _ := b.ClusterState()
+	return cmp.Or(b.plugins.Healthy(), state.Unreachable)
 }

@@ -38,11 +38,11 @@ func (h calledHost) Partitioner(name string) (called.Plugin, bool) {
 
 func (h calledHost) Others() map[int32]int64 {
 	others := make(map[int32]int64)
-	view, joined := h.View()
-	if joined && len(view.Members) == 0 { // they are not known yet
+	state, joined := h.ClusterState()
+	if joined && len(state.Members) == 0 { // they are not known yet
 		others[catalog.NoBroker] = 0
 	}
-	for _, m := range view.Members {
+	for _, m := range state.Members {
 		if others[m.ID] = 0; m.Down == nil {
 			others[m.ID] = max(m.Incarnation, 1) // it may answer a moment before it is registered
 		}

@@ -26,13 +26,13 @@ type Members interface {
 	// Joined reports whether the metadata store is shared with other brokers.
 	Joined() bool
 	// Self returns this broker.
-	Self() catalog.Maker
+	Self() catalog.BrokerIncarnation
 	// Running returns the ids of the other brokers that run. listed is false until they are known, after a start.
 	Running() (others []int32, listed bool)
 	// AddressOf returns where clients reach a broker that runs, or "".
 	AddressOf(broker int32) string
-	// View returns what is known of all brokers.
-	View() View
+	// ClusterState returns what is known of all brokers.
+	ClusterState() ClusterState
 	// Brokers returns the brokers for the planner. Those that are down are away, however long that has lasted.
 	Brokers() []placement.Broker
 	// Announce returns when the broker's entry lists its present plugins, or after a short time.
@@ -48,16 +48,16 @@ type Cluster interface {
 	Log(p storage.Partition, leader int32) commitlog.Remote
 	// Replicas returns the manager of the partitions that have several replicas.
 	Replicas() *replication.Manager
-	// Copies returns the keeper of this broker's copy of the metadata.
-	Copies() *metacopy.Keeper
+	// Copies returns the saver of this broker's copy of the metadata.
+	Copies() *metacopy.Saver
 	// StoredSecret returns the random secret in the metadata, which never changes. Without one it returns Secret.
 	StoredSecret() []byte
 	// Ask has another broker carry out a command, see Broker.Carry. result is nil or a pointer.
 	Ask(ctx context.Context, broker int32, c Command, result any) error
 }
 
-// View is a cluster as one of its brokers sees it.
-type View struct {
+// ClusterState is a cluster as one of its brokers sees it.
+type ClusterState struct {
 	Controller  int32    // catalog.NoBroker: none is known
 	Level       int      // of the cluster
 	Store       string   // names the metadata store, such as "ZooKeeper"
@@ -92,12 +92,12 @@ func (m Member) Placement() placement.Broker {
 	return b
 }
 
-// View returns the cluster, or false if the broker is alone.
-func (b *Broker) View() (View, bool) {
+// ClusterState returns the cluster, or false if the broker is alone.
+func (b *Broker) ClusterState() (ClusterState, bool) {
 	if b.opt.Cluster == nil {
-		return View{}, false
+		return ClusterState{}, false
 	}
-	return b.opt.Cluster.View(), true
+	return b.opt.Cluster.ClusterState(), true
 }
 
 // idempotenceLevel is the level of a cluster from which all leaders check sequence numbers.
@@ -108,7 +108,7 @@ func (b *Broker) CheckIdempotence() *errcode.Error {
 	if b.idempotent.Load() { // the level never falls
 		return nil
 	}
-	if v, joined := b.View(); joined && v.Level < idempotenceLevel {
+	if v, joined := b.ClusterState(); joined && v.Level < idempotenceLevel {
 		return errcode.New(errcode.NotSupported, fmt.Sprintf("idempotent producers need a cluster of level %d, and this one has level %d", idempotenceLevel, v.Level),
 			"update all brokers, or send batches with producer id -1")
 	}
@@ -339,7 +339,7 @@ func (b *Broker) topicMeta(ctx context.Context, store metadata.Store, name strin
 func (b *Broker) reachable() map[int32]int64 {
 	others := make(map[int32]int64)
 	self := b.opt.Cluster.Self().Broker
-	for _, m := range b.opt.Cluster.View().Members {
+	for _, m := range b.opt.Cluster.ClusterState().Members {
 		if m.Registered && m.Down == nil && m.ID != self {
 			others[m.ID] = m.Incarnation
 		}

@@ -28,7 +28,9 @@ type others struct {
 	listed  bool
 }
 
-func (o *others) Self() catalog.Maker      { return catalog.Maker{Broker: 1, Incarnation: 1} }
+func (o *others) Self() catalog.BrokerIncarnation {
+	return catalog.BrokerIncarnation{Broker: 1, Incarnation: 1}
+}
 func (o *others) Running() ([]int32, bool) { return o.running, o.listed }
 
 // brokerAmong returns a broker that is not started, and a metadata store.
@@ -43,11 +45,11 @@ func brokerAmong(t *testing.T, o *others) (*Broker, metadata.Store) {
 	return &Broker{opt: settings{Options: Options{Cluster: o}}, log: quiet}, s
 }
 
-func TestOnlyTheMakerFinishesAChangeWhileItMayRun(t *testing.T) {
+func TestOnlyTheCreatorFinishesAChangeWhileItMayRun(t *testing.T) {
 	for name, row := range map[string]struct {
-		maker  int32
-		others others
-		want   bool
+		creator int32
+		others  others
+		want    bool
 	}{
 		"own change":                     {1, others{}, true},
 		"the others are not known yet":   {2, others{}, false},
@@ -55,7 +57,7 @@ func TestOnlyTheMakerFinishesAChangeWhileItMayRun(t *testing.T) {
 		"the maker has ended or crashed": {2, others{running: []int32{3}, listed: true}, true},
 	} {
 		b, _ := brokerAmong(t, &row.others)
-		if got := b.mayFinish(&catalog.Topic{Maker: &catalog.Maker{Broker: row.maker}}); got != row.want {
+		if got := b.mayFinish(&catalog.Topic{Creator: &catalog.BrokerIncarnation{Broker: row.creator}}); got != row.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -115,7 +117,7 @@ type clusterOfLevel struct {
 	level int
 }
 
-func (c clusterOfLevel) View() View { return View{Level: c.level} }
+func (c clusterOfLevel) ClusterState() ClusterState { return ClusterState{Level: c.level} }
 
 func TestIdempotenceWaitsForTheLevelOfTheCluster(t *testing.T) {
 	b := &Broker{}

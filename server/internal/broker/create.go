@@ -194,7 +194,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	meta.Plan, meta.Reference = first.Plan, first.reference
 	meta.Seal = b.firstSeal(&n)
 	if b.opt.Cluster != nil {
-		meta.State, meta.Maker = catalog.Creating, b.maker()
+		meta.State, meta.Creator = catalog.Creating, b.creator()
 		if err := b.assign(ctx, store, &meta); err != nil {
 			b.unassign(ctx, store, meta, err)
 			if errors.Is(err, catalog.ErrUnknown) && !meta.Adopt { // another broker was faster

@@ -74,7 +74,7 @@ func (b *Broker) apply1(ctx context.Context, name string) error {
 			}
 			b.buryLocked(ctx, store, graves)
 		}
-		if !gone && meta.State == catalog.Live { // otherwise its maker completes it
+		if !gone && meta.State == catalog.Live { // otherwise its creator completes it
 			b.serveAllLocked(ctx, store, []catalog.Topic{meta})
 		}
 		return nil

@@ -57,7 +57,7 @@ func (b *Broker) EnsureGroups(ctx context.Context, id partition.ID, set setting.
 
 // groupsPartitions returns how many partitions GroupsTopic should have at least: one for each running broker.
 func (b *Broker) groupsPartitions() int32 {
-	if view, joined := b.View(); !joined || view.Level < GrowthLevel {
+	if state, joined := b.ClusterState(); !joined || state.Level < GrowthLevel {
 		return 1
 	}
 	return int32(len(b.reachable()) + 1)
@@ -71,7 +71,7 @@ func (b *Broker) pinGroups(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	if err := catalog.PinHomes(ctx, store); err != nil {
+	if err := catalog.PinSlots(ctx, store); err != nil {
 		return errcode.Wrap(errcode.MetadataUnavailable, err, "the homes of the consumer groups could not be written to metadata"+because(err), "try again")
 	}
 	return nil
@@ -128,7 +128,7 @@ func (b *Broker) Reaches(broker int32) bool {
 
 // ReachesAll reports whether this broker is connected to all registered brokers of its cluster.
 func (b *Broker) ReachesAll() bool {
-	return !slices.ContainsFunc(b.opt.Cluster.View().Members, func(m Member) bool { return m.Registered && m.Down != nil && m.ID != b.ID() })
+	return !slices.ContainsFunc(b.opt.Cluster.ClusterState().Members, func(m Member) bool { return m.Registered && m.Down != nil && m.ID != b.ID() })
 }
 
 // YieldGroups hands a partition of GroupsTopic over to a broker with better connections, if that is possible now.

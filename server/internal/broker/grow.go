@@ -21,7 +21,7 @@ import (
 // undone.
 func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, set setting.Topic, next nextPlan) error {
 	meta, err := b.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Settings, m.Grow, m.GrowReference, m.Maker = set.Text(), &next.Plan, next.reference, b.maker()
+		m.Settings, m.Grow, m.GrowReference, m.Creator = set.Text(), &next.Plan, next.reference, b.creator()
 	})
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 	}
 	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Epochs = append(m.Epochs, make([]record.Epoch, count-m.Partitions)...)
-		m.Partitions, m.Plan, m.Grow, m.Maker = count, *m.Grow, nil, nil
+		m.Partitions, m.Plan, m.Grow, m.Creator = count, *m.Grow, nil, nil
 		m.Reference, m.GrowReference = m.GrowReference, catalog.Reference{}
 	})
 	if err == nil {
@@ -66,9 +66,9 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 // takeOverLocked makes this broker the one that adds the partitions in meta.Grow, and chooses their brokers. If another
 // broker was adding them, its next write fails, because the topic has changed.
 func (b *Broker) takeOverLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic) (*Topic, catalog.Topic, error) {
-	if self := b.maker(); meta.Maker == nil || *meta.Maker != *self {
+	if self := b.creator(); meta.Creator == nil || *meta.Creator != *self {
 		var err error
-		if meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Maker = self }); err != nil {
+		if meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Creator = self }); err != nil {
 			return t, meta, err
 		}
 		if t, err = b.replaceLocked(t, meta, t.Set); err != nil {
@@ -135,7 +135,7 @@ func (b *Broker) shrinkLocked(ctx context.Context, store metadata.Store, t *Topi
 			return err
 		}
 	}
-	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.GrowReference, m.Maker = nil, catalog.Reference{}, nil })
+	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.GrowReference, m.Creator = nil, catalog.Reference{}, nil })
 	if err != nil {
 		return err
 	}

@@ -142,8 +142,8 @@ func (b *Broker) Health() (h Health) {
 	add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
 	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
 		"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+calledHost{b}.Flag())
-	view, joined := b.View()
-	if !joined || view.Controller == b.ID() {
+	state, joined := b.ClusterState()
+	if !joined || state.Controller == b.ID() {
 		add(problemRestoring, false, b.unfinishedRestores(), errRestoring("").Hint)
 	}
 	if !joined {
@@ -155,10 +155,10 @@ func (b *Broker) Health() (h Health) {
 	add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
 	add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
 	add(problemInDoubt, true, b.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
-	add(problemMoves, false, view.Stalled, "trunkline cluster moves lists them")
-	addError(problemUnreachable, true, view.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
-	if view.Lost {
-		addError(problemMetadataLost, true, view.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
+	add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
+	addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
+	if state.Lost {
+		addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
 	}
 	if err := b.opt.Cluster.Copies().Unsaved(); err != nil {
 		add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")

@@ -203,8 +203,8 @@ func (b *Broker) hasEarlier(meta *catalog.Topic) bool {
 	return false
 }
 
-// maker returns this broker as the maker of a topic or of new partitions. Without a cluster it returns nil.
-func (b *Broker) maker() *catalog.Maker {
+// creator returns this broker as the creator of a topic or of new partitions. Without a cluster it returns nil.
+func (b *Broker) creator() *catalog.BrokerIncarnation {
 	if b.opt.Cluster == nil {
 		return nil
 	}
@@ -215,12 +215,12 @@ func (b *Broker) maker() *catalog.Maker {
 // mayFinish reports whether this broker completes an interrupted creation or growth of a topic. Without a cluster it
 // always does.
 func (b *Broker) mayFinish(meta *catalog.Topic) bool {
-	if meta.Maker == nil || b.opt.Cluster == nil {
+	if meta.Creator == nil || b.opt.Cluster == nil {
 		return true
 	}
-	if meta.Maker.Broker == b.opt.Cluster.Self().Broker {
+	if meta.Creator.Broker == b.opt.Cluster.Self().Broker {
 		return true
 	}
 	others, listed := b.opt.Cluster.Running()
-	return listed && !slices.Contains(others, meta.Maker.Broker)
+	return listed && !slices.Contains(others, meta.Creator.Broker)
 }

@@ -28,7 +28,7 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	if err != nil {
 		return nil, err
 	}
-	if err := b.opt.Cluster.View().Unreachable; err != nil {
+	if err := b.opt.Cluster.ClusterState().Unreachable; err != nil {
 		return nil, errcode.Wrap(errcode.StorageUnavailable, err, err.Error(), "use another broker")
 	}
 	self := b.opt.Cluster.Self()
@@ -46,7 +46,7 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	if meta.Adopt { // further replicas are added later, because they are not in sync from the start
 		p.replicas = 1
 	}
-	roster, err := catalog.ReadRoster(ctx, store) // the view lacks it during the start, and lags after a join or a drain
+	roster, err := catalog.ReadRoster(ctx, store) // ClusterState lacks it during the start, and lags after a join or a drain
 	if err != nil {
 		return nil, err
 	}

@@ -80,12 +80,12 @@ func (b *Broker) isThis(id int32) bool {
 
 // askAbout passes an operator's request about plugins to another broker.
 func (b *Broker) askAbout(ctx context.Context, id int32, c Command, result any) error {
-	view, _ := b.View()
-	at := slices.IndexFunc(view.Members, func(m Member) bool { return m.ID == id })
+	state, _ := b.ClusterState()
+	at := slices.IndexFunc(state.Members, func(m Member) bool { return m.ID == id })
 	if at < 0 {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", id), "CLUSTER INFO shows the brokers")
 	}
-	err := view.Members[at].Down
+	err := state.Members[at].Down
 	if err == nil {
 		err = b.opt.Cluster.Ask(ctx, id, c, result)
 	}
@@ -119,7 +119,7 @@ func (b *Broker) lackingStore(ctx context.Context, roster []catalog.Broker, name
 	if err != nil {
 		return nil, nil, err
 	}
-	live, _, err := catalog.LiveBrokers(ctx, store)                                        // the view lags after a reload
+	live, _, err := catalog.LiveBrokers(ctx, store)                                        // ClusterState lags after a reload
 	live = append([]catalog.LiveBroker{{ID: b.ID(), Plugins: b.UsablePlugins()}}, live...) // this one may not be registered yet
 	for _, one := range roster {
 		if i := slices.IndexFunc(live, func(l catalog.LiveBroker) bool { return l.ID == one.ID }); i < 0 {
@@ -137,8 +137,8 @@ func (b *Broker) describeStore(ctx context.Context, name string) (d storage.Desc
 	if err == nil {
 		return d, nil
 	}
-	view, _ := b.View()
-	for _, m := range view.Members {
+	state, _ := b.ClusterState()
+	for _, m := range state.Members {
 		if m.ID == b.ID() || !m.Runs() {
 			continue
 		}
@@ -188,11 +188,11 @@ func (b *Broker) requirePartitioner(ctx context.Context, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startWait+askTime)
 	defer cancel()
-	view, _ := b.View()
+	state, _ := b.ClusterState()
 	plugin, lacking := request.Plugin{Kind: pluginpool.KindPartitioner, Name: name}, make(map[int32]string)
 	var mu sync.Mutex
 	var asks sync.WaitGroup
-	for _, m := range view.Members {
+	for _, m := range state.Members {
 		if m.ID == b.ID() || m.Down != nil {
 			continue
 		}

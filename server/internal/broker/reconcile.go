@@ -91,8 +91,8 @@ func (b *Broker) buryLocked(ctx context.Context, store metadata.Store, graves []
 func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topics []catalog.Topic) {
 	for _, meta := range topics {
 		t := b.lookup([]byte(meta.Name))
-		if t == nil && meta.State == catalog.Creating && meta.Maker != nil {
-			if meta.Maker.Broker != b.opt.Cluster.Self().Broker {
+		if t == nil && meta.State == catalog.Creating && meta.Creator != nil {
+			if meta.Creator.Broker != b.opt.Cluster.Self().Broker {
 				continue // that broker creates it
 			}
 			if !meta.Adopt { // otherwise there are records, and the creation is completed
@@ -191,7 +191,7 @@ func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic)
 			return fault
 		}
 	}
-	t.Meta.State, t.Meta.Adopt, t.Meta.Maker = catalog.Live, false, nil
+	t.Meta.State, t.Meta.Adopt, t.Meta.Creator = catalog.Live, false, nil
 	if err := catalog.Update(ctx, store, &t.Meta); err != nil {
 		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", t.Meta.Name, because(err)),
 			"look with TOPIC LIST, then try again")

@@ -45,7 +45,7 @@ func (b *Broker) PrepareLevel7(feature string) *errcode.Error {
 }
 
 func (b *Broker) checkLevel(level int, feature string) *errcode.Error {
-	if v, joined := b.View(); joined && v.Level < level {
+	if v, joined := b.ClusterState(); joined && v.Level < level {
 		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s needs cluster level %d, and the cluster has level %d", feature, level, v.Level),
 			"upgrade and start all brokers; trunkline cluster info shows them")
 	}

@@ -41,12 +41,12 @@ func DefaultReplicas(brokers int) int {
 
 // replicasMax returns how many replicas a topic on a store can have, and the error for a higher number.
 func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
-	switch view, joined := b.View(); {
+	switch state, joined := b.ClusterState(); {
 	case !joined:
 		return 1, setting.NoCluster(), nil
 	case !d.Replicated:
 		return 1, errcode.New(errcode.BadSetting, "the store "+d.Name+" supports only one replica", "leave replicas out, or choose storage=filelog"), nil
-	case view.Level < ReplicasLevel:
+	case state.Level < ReplicasLevel:
 		return 1, errcode.New(errcode.BadSetting, "a broker of the cluster does not support replicas", "update and start all brokers"), nil
 	}
 	brokers, err := catalog.ReadRoster(ctx, store)
@@ -92,15 +92,15 @@ func (b *Broker) checkReplicaChange(ctx context.Context, store metadata.Store, d
 			return tooMany
 		}
 	}
-	if view, _ := b.View(); set.Replicas < t.Set.Replicas && view.Level < GrowthLevel {
+	if state, _ := b.ClusterState(); set.Replicas < t.Set.Replicas && state.Level < GrowthLevel {
 		return errcode.New(errcode.BadSetting, "a broker of the cluster does not support lowering replicas", "update and start all brokers")
 	}
 	return set.CheckReplicas()
 }
 
 // ReplicateGroups adapts the replicas of the consumer groups to the number of brokers that are not drained.
-func (b *Broker) ReplicateGroups(ctx context.Context, view View) error {
-	want := min(len(slices.DeleteFunc(view.Members, func(m Member) bool { return m.Draining })), replicasDefault)
+func (b *Broker) ReplicateGroups(ctx context.Context, state ClusterState) error {
+	want := min(len(slices.DeleteFunc(state.Members, func(m Member) bool { return m.Draining })), replicasDefault)
 	if t := b.LookupGroups(); t == nil || want == 0 || t.Set.Replicas == want {
 		return nil
 	}

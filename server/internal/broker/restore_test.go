@@ -17,10 +17,10 @@ type besideOne struct {
 	answer error
 }
 
-func (besideOne) Self() catalog.Maker { return catalog.Maker{Broker: 1} }
+func (besideOne) Self() catalog.BrokerIncarnation { return catalog.BrokerIncarnation{Broker: 1} }
 
-func (besideOne) View() View {
-	return View{Members: []Member{{LiveBroker: catalog.LiveBroker{ID: 2}, Registered: true}}}
+func (besideOne) ClusterState() ClusterState {
+	return ClusterState{Members: []Member{{LiveBroker: catalog.LiveBroker{ID: 2}, Registered: true}}}
 }
 
 func (c besideOne) Ask(context.Context, int32, Command, any) error { return c.answer }

@@ -18,11 +18,11 @@ const askTime = time.Second
 func askOthers[T any](ctx context.Context, b *Broker, c Command) map[int32]T {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	view, _ := b.View()
+	state, _ := b.ClusterState()
 	all := make(map[int32]T)
 	var mu sync.Mutex
 	var asks sync.WaitGroup
-	for _, m := range view.Members {
+	for _, m := range state.Members {
 		if m.ID == b.ID() || m.Down != nil {
 			continue
 		}

@@ -80,11 +80,11 @@ type Topic struct {
 	// Reference belongs to Plan, and GrowReference to Grow. They are empty for stated plans, and from earlier versions.
 	Reference     Reference `json:"reference,omitzero"`
 	GrowReference Reference `json:"grow_reference,omitzero"`
-	// Maker is the broker that creates the topic, or adds partitions. Only clusters store it. The others leave that to
+	// Creator is the broker that creates the topic, or adds partitions. Only clusters store it. The others leave that to
 	// it.
-	Maker   *Maker           `json:"maker,omitempty"`
-	Version metadata.Version `json:"-"`
-	Parts   []Assignment     `json:"-"` // as they were when the topic was read; nil: there is no cluster
+	Creator *BrokerIncarnation `json:"maker,omitempty"`
+	Version metadata.Version   `json:"-"`
+	Parts   []Assignment       `json:"-"` // as they were when the topic was read; nil: there is no cluster
 }
 
 // Digests identify the file and the configuration of a plugin.
@@ -99,8 +99,8 @@ type Reference struct {
 	Since int64 `json:"since,omitempty"` // version of the last plan that was allowed to move keys
 }
 
-// Maker is a broker between two registrations.
-type Maker struct {
+// BrokerIncarnation is a broker between two registrations.
+type BrokerIncarnation struct {
 	Broker      int32 `json:"broker"`
 	Incarnation int64 `json:"incarnation"`
 }

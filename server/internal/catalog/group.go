@@ -155,37 +155,38 @@ func DeleteGroup(ctx context.Context, s metadata.Store, g Group) error {
 	}
 }
 
-// restoringKey returns the key that exists while the state of a home's groups is being replaced by their checkpoints.
-func restoringKey(home partition.ID) string {
-	if home == 0 {
+// restoringKey returns the key that exists while the state of a coordinator partition's groups is being replaced by
+// their checkpoints.
+func restoringKey(id partition.ID) string {
+	if id == 0 {
 		return "/restoring/groups"
 	}
-	return "/restoring/groups-" + strconv.Itoa(int(home))
+	return "/restoring/groups-" + strconv.Itoa(int(id))
 }
 
 // BeginRestore notes that the state of the groups is incomplete until EndRestore.
-func BeginRestore(ctx context.Context, s metadata.Store, home partition.ID) error {
-	_, err := s.Commit(ctx, metadata.Txn{Puts: []metadata.Put{{Key: restoringKey(home), Value: []byte("{}")}}})
+func BeginRestore(ctx context.Context, s metadata.Store, id partition.ID) error {
+	_, err := s.Commit(ctx, metadata.Txn{Puts: []metadata.Put{{Key: restoringKey(id), Value: []byte("{}")}}})
 	return err
 }
 
 // EndRestore notes that the state of the groups is complete.
-func EndRestore(ctx context.Context, s metadata.Store, home partition.ID) error {
-	_, err := s.Commit(ctx, metadata.Txn{Deletes: []string{restoringKey(home)}})
+func EndRestore(ctx context.Context, s metadata.Store, id partition.ID) error {
+	_, err := s.Commit(ctx, metadata.Txn{Deletes: []string{restoringKey(id)}})
 	return err
 }
 
-// ErrRestoring means that the state of a home's groups is incomplete.
+// ErrRestoring means that the state of a coordinator partition's groups is incomplete.
 var ErrRestoring = errors.New("GROUP RESTORE was interrupted; repeat it")
 
 // CheckRestored returns ErrRestoring between BeginRestore and EndRestore.
-func CheckRestored(ctx context.Context, s metadata.Store, home partition.ID) error {
-	_, err := s.Get(ctx, restoringKey(home))
+func CheckRestored(ctx context.Context, s metadata.Store, id partition.ID) error {
+	_, err := s.Get(ctx, restoringKey(id))
 	switch {
 	case errors.Is(err, metadata.ErrNotFound):
 		return nil
 	case err != nil:
-		return fmt.Errorf("read %s: %w", restoringKey(home), err)
+		return fmt.Errorf("read %s: %w", restoringKey(id), err)
 	}
 	return ErrRestoring
 }

@@ -69,11 +69,11 @@ func TestRecoveryStaysWithinTheLimit(t *testing.T) {
 	for generation := range int64(2) { // the second one deletes the keys of the first
 		keys := map[string]string{clusterIDKey: "c"}
 		for id := range int32(count) {
-			keys[brokerKey(id)], keys[fmt.Sprint(HomesPrefix, id)] = `{"incarnation":1}`, "0"
+			keys[brokerKey(id)], keys[fmt.Sprint(SlotsPrefix, id)] = `{"incarnation":1}`, "0"
 		}
 		c, err := ReadCluster(t.Context(), s)
 		s.want(t, err, brokersPrefix, count*int(generation))
-		s.want(t, Recovery{Keys: keys, Generation: generation}.Write(t.Context(), s, c), HomesPrefix, count)
+		s.want(t, Recovery{Keys: keys, Generation: generation}.Write(t.Context(), s, c), SlotsPrefix, count)
 	}
 }
 

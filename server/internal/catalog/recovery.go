@@ -107,7 +107,7 @@ func (r Recovery) Write(ctx context.Context, s metadata.Store, c Cluster) error 
 	return c.commitCopy(ctx, s, last)
 }
 
-// dropIncomplete removes the topics that were being created. Their makers would delete them, although the creation may
+// dropIncomplete removes the topics that were being created. Their creators would delete them, although the creation may
 // have been completed after the copy was made. So their logs stay, without a topic.
 func (r Recovery) dropIncomplete() error {
 	for _, e := range entriesIn(r.Keys, TopicsPrefix) {

@@ -93,7 +93,7 @@ type Node struct {
 	admission
 	broker  *broker.Broker
 	clients Clients
-	copies  *metacopy.Keeper
+	copies  *metacopy.Saver
 
 	announcements chan chan struct{} // requests to update the broker's entry; each is closed afterwards
 
@@ -152,9 +152,9 @@ func New(o Options) (n *Node, err error) {
 func (n *Node) Joined() bool { return n.self.Load() != nil }
 
 // Self implements broker.Cluster.
-func (n *Node) Self() catalog.Maker {
+func (n *Node) Self() catalog.BrokerIncarnation {
 	b := n.self.Load()
-	return catalog.Maker{Broker: b.ID, Incarnation: b.Incarnation}
+	return catalog.BrokerIncarnation{Broker: b.ID, Incarnation: b.Incarnation}
 }
 
 // Start connects to the other brokers. b must run, and listen at its addresses. subjects has the live subscriptions
@@ -215,7 +215,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 		Lost:        func() bool { return n.copies.Away() != nil },
 		Link:        func(id int32) *peer.Link { return n.fetches.Link(id) },
 		Remote:      func(p storage.Partition) commitlog.Remote { return n.Log(p, commitlog.NoLeader) },
-		ElectsEarly: func() bool { return n.View().Level >= broker.GrowthLevel },
+		ElectsEarly: func() bool { return n.ClusterState().Level >= broker.GrowthLevel },
 	})
 	if err != nil {
 		return err
@@ -251,7 +251,7 @@ const leaveTime = 2 * time.Second
 
 // Close ends the registration and all connections.
 func (n *Node) Close() {
-	reachable := n.cancel != nil && n.View().Away == nil // before the stop cancels calls of the store
+	reachable := n.cancel != nil && n.ClusterState().Away == nil // before the stop cancels calls of the store
 	if n.cancel != nil {
 		n.cancel()
 	}
@@ -297,7 +297,7 @@ func (n *Node) saveCopy(ctx context.Context) error {
 func (n *Node) Guard(s metadata.Store) metadata.Store { return n.copies.Guard(s) }
 
 // Copies implements broker.Cluster.
-func (n *Node) Copies() *metacopy.Keeper { return n.copies }
+func (n *Node) Copies() *metacopy.Saver { return n.copies }
 
 func (n *Node) link(id int32) *peer.Link { return n.mesh.Link(id) }
 

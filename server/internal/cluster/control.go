@@ -87,14 +87,14 @@ func (n *Node) findController(ctx context.Context, s metadata.Store) error {
 // maintain follows the level of the cluster, and does the controller's work that must not delay elections.
 func (n *Node) maintain(ctx context.Context) {
 	for backoff.Sleep(ctx, controlEvery) == nil {
-		view := n.View()
-		controls := view.Controller == n.Self().Broker
+		state := n.ClusterState()
+		controls := state.Controller == n.Self().Broker
 		var err error
-		if view.Level < Level {
+		if state.Level < Level {
 			err = n.followLevel(ctx, controls)
 		}
-		if controls && view.Level >= broker.ReplicasLevel {
-			err = cmp.Or(n.broker.ReplicateGroups(ctx, view), n.broker.SpreadGroups(ctx))
+		if controls && state.Level >= broker.ReplicasLevel {
+			err = cmp.Or(n.broker.ReplicateGroups(ctx, state), n.broker.SpreadGroups(ctx))
 		}
 		if err != nil {
 			n.log.Debug("the cluster is not adapted to its brokers yet", "err", err)

@@ -189,14 +189,14 @@ func (s *Service) ownGroups(ctx context.Context, earlier []answer.Summary) []ans
 
 // errUnanswered explains why the numbers of some brokers are missing.
 func (s *Service) errUnanswered(ids []int32) *errcode.Error {
-	view, _ := s.opt.Broker.View()
+	state, _ := s.opt.Broker.ClusterState()
 	var reasons []string
 	for _, id := range ids {
-		state := "is down"
-		if slices.ContainsFunc(view.Members, func(m broker.Member) bool { return m.ID == id && m.Runs() }) {
-			state = "does not answer"
+		reason := "is down"
+		if slices.ContainsFunc(state.Members, func(m broker.Member) bool { return m.ID == id && m.Runs() }) {
+			reason = "does not answer"
 		}
-		reasons = append(reasons, fmt.Sprint("broker ", id, " ", state))
+		reasons = append(reasons, fmt.Sprint("broker ", id, " ", reason))
 	}
 	return errcode.New(errcode.StorageUnavailable, strings.Join(reasons, " and ")+", so the numbers are too low", "trunkline cluster info shows the brokers")
 }

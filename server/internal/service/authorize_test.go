@@ -55,7 +55,7 @@ func TestResolvingAllocatesNothingPerRecord(t *testing.T) {
 	}
 }
 
-func TestOnlyAClientThatMayUseAGroupGivesItAHome(t *testing.T) {
+func TestOnlyAClientThatMayUseAGroupPlacesIt(t *testing.T) {
 	w := start(t)
 	w.createTopic("shop.orders")
 	c, _ := w.allow("describe topic:>", "describe group:>", "consume group:orders:billing", "create topic:events", "consume topic:shop.orders")

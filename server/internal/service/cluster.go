@@ -18,8 +18,8 @@ import (
 // brokers returns the running brokers with the addresses for clients. The client has reached this one at host and port.
 func (s *Service) brokers(host string, port int) []answer.Broker {
 	all := []answer.Broker{{ID: s.opt.BrokerID, Host: host, Port: port}}
-	view, _ := s.opt.Broker.View()
-	for _, m := range view.Members {
+	state, _ := s.opt.Broker.ClusterState()
+	for _, m := range state.Members {
 		if m.Registered && int(m.ID) != s.opt.BrokerID {
 			host, port := splitAddress(m.Address)
 			all = append(all, answer.Broker{ID: int(m.ID), Host: host, Port: port})
@@ -46,13 +46,13 @@ func (c *Client) clusterInfo(ctx context.Context, _ request.ClusterInfo) (answer
 func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {
 	health := s.opt.Broker.ClusterHealth(ctx)
 	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
-	view, joined := s.opt.Broker.View()
-	if c.Level = view.Level; joined && view.Controller >= 0 {
-		id := int(view.Controller)
+	state, joined := s.opt.Broker.ClusterState()
+	if c.Level = state.Level; joined && state.Controller >= 0 {
+		id := int(state.Controller)
 		c.Controller = &id
 	}
-	if view.Away != nil {
-		c.MetadataError, c.MetadataStore = errcode.Clean(view.Away.Error()), view.Store
+	if state.Away != nil {
+		c.MetadataError, c.MetadataStore = errcode.Clean(state.Away.Error()), state.Store
 	}
 	topics := slices.SortedFunc(slices.Values(s.opt.Broker.StoredTopics()), compareNames)
 	if t := s.opt.Broker.LookupGroups(); t != nil && joined {
@@ -62,7 +62,7 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 		}
 	}
 	led, held := s.countLed(&c, topics)
-	for _, m := range s.members(view) {
+	for _, m := range s.members(state) {
 		b := answer.ClusterBroker{Broker: answer.Broker{ID: int(m.ID)}, State: answer.StateRunning, Partitions: led[int(m.ID)], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
 		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
 		if b.ID == s.opt.BrokerID && b.Port == 0 {
@@ -88,12 +88,12 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 	return c
 }
 
-// members returns the brokers of a view, or this one if the view has none.
-func (s *Service) members(view broker.View) []broker.Member {
-	if len(view.Members) == 0 {
+// members returns the brokers of the cluster, or this one if there are none.
+func (s *Service) members(state broker.ClusterState) []broker.Member {
+	if len(state.Members) == 0 {
 		return []broker.Member{{LiveBroker: catalog.LiveBroker{ID: int32(s.opt.BrokerID)}}}
 	}
-	return view.Members
+	return state.Members
 }
 
 // countLed counts the partitions that each broker with replicas leads and holds, and adds those that are offline to c.

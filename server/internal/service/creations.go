@@ -43,8 +43,8 @@ const MetadataWait = 3 * time.Second
 var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be created while the metadata store is away", "try again when it is back")
 
 func (c *Client) isMetadataAway() bool {
-	view, _ := c.broker.View()
-	return view.Away != nil
+	state, _ := c.broker.ClusterState()
+	return state.Away != nil
 }
 
 func newCreations() *creations {

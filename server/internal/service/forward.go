@@ -47,18 +47,18 @@ type GroupRoute struct {
 
 // FindGroupBroker returns nil if this broker answers.
 func (c *Client) FindGroupBroker(ctx context.Context, route GroupRoute) (*GroupBroker, *errcode.Error) {
-	home, err := c.Locate(ctx, route.Group, route.Creates && group.CheckName(route.Group) == nil)
-	if home == nil {
+	coordPartition, err := c.Locate(ctx, route.Group, route.Creates && group.CheckName(route.Group) == nil)
+	if coordPartition == nil {
 		return nil, err
 	}
 	if !route.NoWait {
-		home.AwaitLeader(ctx)
+		coordPartition.AwaitLeader(ctx)
 	}
-	remote, isRemote, err := home.Elsewhere(ctx)
+	remote, isRemote, err := coordPartition.Elsewhere(ctx)
 	if err != nil || !isRemote {
 		return nil, err
 	}
-	return &GroupBroker{remote, home.ID()}, nil
+	return &GroupBroker{remote, coordPartition.ID()}, nil
 }
 
 // forwardAttempts is how often a request looks for the broker of its group. Each attempt waits through a failover.

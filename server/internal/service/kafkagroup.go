@@ -36,11 +36,11 @@ func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errc
 		return 0, errMetadataAway
 	}
 	valid := group.CheckName(name) == nil
-	home, err := c.svc.opt.Groups.Find(ctx, cmp.Or(name, "."), valid && c.mayPlace(name)) // an empty name would mean all groups
+	coordPartition, err := c.svc.opt.Groups.Find(ctx, cmp.Or(name, "."), valid && c.mayPlace(name)) // an empty name would mean all groups
 	if err != nil {
 		return 0, err
 	}
-	at, elsewhere, err := home.Elsewhere(ctx)
+	at, elsewhere, err := coordPartition.Elsewhere(ctx)
 	if !elsewhere {
 		at.Broker = int32(c.svc.opt.BrokerID)
 	}
@@ -52,21 +52,21 @@ func (c *Client) coordinating(ctx context.Context, action Action, name string) (
 	if err := cmp.Or(c.Authorize(action, Group(name)), group.CheckName(name)); err != nil {
 		return nil, err
 	}
-	home, err := c.svc.opt.Groups.Find(ctx, name, false)
+	coordPartition, err := c.svc.opt.Groups.Find(ctx, name, false)
 	if err != nil {
 		return nil, err
 	}
-	if !c.leads(home) {
+	if !c.leads(coordPartition) {
 		return nil, ErrMoved
 	}
 	if action == Consume {
 		err = c.authorizeQueue(ctx, name, false)
 	}
-	return home.Current(), err
+	return coordPartition.Current(), err
 }
 
-func (c *Client) leads(home *Home) bool {
-	leader, _ := home.Leader()
+func (c *Client) leads(coordPartition *CoordinatorPartition) bool {
+	leader, _ := coordPartition.Leader()
 	return !c.broker.InCluster() || leader == c.broker.ID()
 }
 
@@ -261,9 +261,9 @@ func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic.Co
 
 // ListKafkaGroups returns the groups that this broker runs and the client may describe, without their members.
 func (c *Client) ListKafkaGroups(ctx context.Context) (all []KafkaView, _ *errcode.Error) {
-	for _, home := range c.svc.opt.Groups.Homes() {
-		if c.leads(home) {
-			some, err := home.Current().ListKafka(ctx)
+	for _, coordPartition := range c.svc.opt.Groups.Partitions() {
+		if c.leads(coordPartition) {
+			some, err := coordPartition.Current().ListKafka(ctx)
 			if err != nil {
 				return nil, err
 			}

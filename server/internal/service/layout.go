@@ -22,9 +22,9 @@ type KafkaBroker struct {
 // KafkaBrokers returns the running brokers that have such a port, and one of them for administration. own is the
 // address of this one, unless it has registered one.
 func (s *Service) KafkaBrokers(own string) (all []KafkaBroker, controller int32) {
-	view, _ := s.opt.Broker.View()
+	state, _ := s.opt.Broker.ClusterState()
 	controller = int32(s.opt.BrokerID)
-	for _, m := range s.members(view) {
+	for _, m := range s.members(state) {
 		isSelf := int(m.ID) == s.opt.BrokerID
 		if isSelf {
 			m.Kafka = cmp.Or(m.Kafka, own)
@@ -33,7 +33,7 @@ func (s *Service) KafkaBrokers(own string) (all []KafkaBroker, controller int32)
 			continue
 		}
 		host, port := splitAddress(m.Kafka)
-		if all = append(all, KafkaBroker{m.ID, host, int32(port), m.Rack}); m.ID == view.Controller && m.Runs() {
+		if all = append(all, KafkaBroker{m.ID, host, int32(port), m.Rack}); m.ID == state.Controller && m.Runs() {
 			controller = m.ID
 		}
 	}

@@ -50,8 +50,8 @@ func (s *Service) SetAccess(users *access.Set) {
 		sub.review()
 	}
 	if s.opt.Groups != nil {
-		for _, home := range s.opt.Groups.Homes() {
-			home.Current().Expel(func(user, name string, isQueue bool) bool {
+		for _, coordPartition := range s.opt.Groups.Partitions() {
+			coordPartition.Current().Expel(func(user, name string, isQueue bool) bool {
 				return s.Refusal(s.ActingUser(user), Consume, memberNeeds(name, isQueue)...) != nil
 			})
 		}

@@ -109,8 +109,8 @@ func (s *Service) Ready() error { return s.opt.Broker.Ready() }
 
 // Addresses returns where clients reach the running brokers of the cluster.
 func (s *Service) Addresses(withOwn bool) (all []string) {
-	view, _ := s.opt.Broker.View()
-	for _, m := range view.Members {
+	state, _ := s.opt.Broker.ClusterState()
+	for _, m := range state.Members {
 		if m.Registered && (withOwn || int(m.ID) != s.opt.BrokerID) {
 			all = append(all, m.Address)
 		}
@@ -132,25 +132,26 @@ func (s *Service) Listen(inbox string, to live.Subscriber) (stop func()) {
 // HasQueue reports whether a queue subscription receives the messages of a subject.
 func (s *Service) HasQueue(subject []byte) bool { return s.opt.Router.HasQueue(subject) }
 
-// Home says which broker runs some of the consumer groups. A front end passes requests about them on to that broker. Its
-// service authorises them as those of the same user.
-type Home = roster.Home
+// CoordinatorPartition says which broker runs some of the consumer groups. A front end passes requests about them on to
+// that broker. Its service authorises them as those of the same user.
+type CoordinatorPartition = roster.Partition
 
-// Remote is the broker of a Home, if that is another one.
+// Remote is the broker of a CoordinatorPartition, if that is another one.
 type Remote = roster.Remote
 
-// Groups finds the homes of consumer groups; see roster.Roster.
+// Groups finds the coordinator partitions of consumer groups; see roster.Roster.
 type Groups interface {
-	Known(group string) *Home
+	Known(group string) *CoordinatorPartition
 	Elected() <-chan struct{}
 }
 
 // Groups returns where the consumer groups run.
 func (s *Service) Groups() Groups { return s.opt.Groups }
 
-// Locate returns the home of a group, or of StreamGroups; see roster.Roster. A new one gets a home only from a client that
-// may create or use it. For any other, the request is refused where it arrives.
-func (c *Client) Locate(ctx context.Context, group string, create bool) (*Home, *errcode.Error) {
+// Locate returns the coordinator partition of a group, or of StreamGroups; see roster.Roster. A new one gets a
+// coordinator partition only from a client that may create or use it. For any other, the request is refused where it
+// arrives.
+func (c *Client) Locate(ctx context.Context, group string, create bool) (*CoordinatorPartition, *errcode.Error) {
 	return c.svc.opt.Groups.Locate(ctx, group, create && c.mayPlace(group))
 }
 
@@ -165,8 +166,8 @@ func (c *Client) mayPlace(group string) bool {
 // StreamGroups returns the name by which Groups finds a stream and its consumers.
 func StreamGroups(stream string) string { return catalog.StreamGroups(stream) }
 
-// AckGroups returns the name by which Groups finds the group of a delivery. Only a group with a wildcard has another home
-// than the stream, and the name of a consumer has none.
+// AckGroups returns the name by which Groups finds the group of a delivery. Only a group with a wildcard has another
+// coordinator partition than the stream, and the name of a consumer has none.
 func AckGroups(d *jetstream.Delivery) string {
 	if pattern, _, scoped := strings.Cut(d.Group, ":"); scoped && address.HasWildcard(pattern) {
 		return d.Group

@@ -9,7 +9,7 @@
 //
 // # The metadata go back
 //
-// metacopy.Keeper saves the store's keys in the data directory, and advances the directory's mark after each change
+// metacopy.Saver saves the store's keys in the data directory, and advances the directory's mark after each change
 // that it sees. Every read and commit checks the mark (guard.go), so an empty or older store counts as away.
 // Brokers that were down learn this from the others (catalog/objection.go). The mark also names the last saved copy, so
 // a directory with an earlier one is from a backup, and withdraws all its replicas (cluster/rollback.go). In a recovery

@@ -12,31 +12,31 @@ import (
 
 // Guard returns s as a store that is away while it lacks the mark. So nothing is read from an empty, older or foreign
 // store, and nothing is written to it. Call it after Begin, for each process of the plugin.
-func (k *Keeper) Guard(s metadata.Store) metadata.Store {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.store = s
-	return guarded{s, k}
+func (sv *Saver) Guard(s metadata.Store) metadata.Store {
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	sv.store = s
+	return guarded{s, sv}
 }
 
 // Away returns why the store counts as away although it answers, or nil.
-func (k *Keeper) Away() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.lost
+func (sv *Saver) Away() error {
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	return sv.lost
 }
 
-func (k *Keeper) setLost(why error) {
-	k.mu.Lock()
-	before := k.lost
-	k.lost = why
-	k.mu.Unlock()
+func (sv *Saver) setLost(why error) {
+	sv.mu.Lock()
+	before := sv.lost
+	sv.lost = why
+	sv.mu.Unlock()
 	switch {
 	case why == nil && before != nil:
-		k.opt.Logger.Info("the metadata store has the cluster's data again")
+		sv.opt.Logger.Info("the metadata store has the cluster's data again")
 	case why != nil && (before == nil || before.Error() != why.Error()):
-		k.opt.Logger.Error("the metadata store counts as away", "err", why)
-		raise(k.changed)
+		sv.opt.Logger.Error("the metadata store counts as away", "err", why)
+		raise(sv.changed)
 	}
 }
 
@@ -46,7 +46,7 @@ type awayError struct{ error }
 func (e awayError) Unwrap() []error { return []error{e.error, metadata.ErrUnavailable} }
 
 // verify returns an error unless e, which was read when the mark had at least a version, is the mark of this process.
-func (k *Keeper) verify(ctx context.Context, s metadata.Store, e metadata.Entry, least metadata.Version) error {
+func (sv *Saver) verify(ctx context.Context, s metadata.Store, e metadata.Entry, least metadata.Version) error {
 	var why error
 	switch mark := catalog.DecodeMark(e); {
 	case mark.Version < least:
@@ -54,35 +54,35 @@ func (k *Keeper) verify(ctx context.Context, s metadata.Store, e metadata.Entry,
 		if err != nil {
 			return err
 		}
-		why = k.Lost(c)
-	case mark.Process != k.process:
+		why = sv.Lost(c)
+	case mark.Process != sv.process:
 		why = ErrReplaced
-		k.opt.Replaced()
+		sv.opt.Replaced()
 	default:
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.mark = max(k.mark, mark.Version) // after an attempt with an unknown outcome
+		sv.mu.Lock()
+		defer sv.mu.Unlock()
+		sv.mark = max(sv.mark, mark.Version) // after an attempt with an unknown outcome
 		return nil
 	}
-	k.setLost(why)
+	sv.setLost(why)
 	return awayError{why}
 }
 
 // guarded checks the mark after each read, and with each commit.
 type guarded struct {
 	metadata.Store
-	keeper *Keeper
+	saver *Saver
 }
 
 // known returns the least version of the mark, or why the store is away.
 func (g guarded) known() (metadata.Version, error) {
-	k := g.keeper
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.lost != nil {
-		return 0, awayError{k.lost}
+	sv := g.saver
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	if sv.lost != nil {
+		return 0, awayError{sv.lost}
 	}
-	return k.mark, nil
+	return sv.mark, nil
 }
 
 func (g guarded) check(ctx context.Context) error {
@@ -90,11 +90,11 @@ func (g guarded) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	e, err := g.Store.Get(ctx, g.keeper.key)
+	e, err := g.Store.Get(ctx, g.saver.key)
 	if err != nil && !errors.Is(err, metadata.ErrNotFound) {
 		return err
 	}
-	return g.keeper.verify(ctx, g.Store, e, least)
+	return g.saver.verify(ctx, g.Store, e, least)
 }
 
 // checked returns the result of a read if it is from the right store. That a key is missing is a result too.
@@ -132,10 +132,10 @@ func (g guarded) List(ctx context.Context, prefix string) (metadata.Snapshot, er
 
 // Commit implements metadata.Store.
 func (g guarded) Commit(ctx context.Context, t metadata.Txn) (metadata.Revision, error) {
-	if err := g.keeper.commits.Acquire(ctx, 1); err != nil {
+	if err := g.saver.commits.Acquire(ctx, 1); err != nil {
 		return 0, awayError{err}
 	}
-	defer g.keeper.commits.Release(1)
+	defer g.saver.commits.Release(1)
 	revision, _, err := g.commit(ctx, t)
 	return revision, err
 }
@@ -149,7 +149,7 @@ func (g guarded) commit(ctx context.Context, t metadata.Txn) (metadata.Revision,
 		if err != nil {
 			return 0, 0, err
 		}
-		t.Guards = append(own, metadata.Guard{Key: g.keeper.key, Version: version})
+		t.Guards = append(own, metadata.Guard{Key: g.saver.key, Version: version})
 		revision, err := g.Store.Commit(ctx, t)
 		conflict, ok := errors.AsType[*metadata.ConflictError](err)
 		if !ok {
@@ -158,7 +158,7 @@ func (g guarded) commit(ctx context.Context, t metadata.Txn) (metadata.Revision,
 		if err := g.check(ctx); err != nil {
 			return 0, 0, err
 		}
-		if conflict.Key != g.keeper.key { // otherwise the mark has advanced meanwhile
+		if conflict.Key != g.saver.key { // otherwise the mark has advanced meanwhile
 			return 0, 0, conflict
 		}
 	}

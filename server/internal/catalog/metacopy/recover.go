@@ -19,7 +19,7 @@ import (
 // what it has.
 type Recovery struct {
 	Began   time.Time
-	keeper  *Keeper
+	saver   *Saver
 	lost    []int32
 	answers func(ctx context.Context, broker int32, address string) bool
 	session metadata.Session // nil: there is no report
@@ -36,8 +36,8 @@ type report struct {
 }
 
 // NewRecovery returns a recovery that does not wait for the lost brokers. answers reports whether one of them runs.
-func (k *Keeper) NewRecovery(lost []int32, answers func(ctx context.Context, broker int32, address string) bool) *Recovery {
-	return &Recovery{Began: time.Now(), keeper: k, lost: lost, answers: answers}
+func (sv *Saver) NewRecovery(lost []int32, answers func(ctx context.Context, broker int32, address string) bool) *Recovery {
+	return &Recovery{Began: time.Now(), saver: sv, lost: lost, answers: answers}
 }
 
 // reports returns the reports of the cluster's brokers, the newest copy first.
@@ -45,7 +45,7 @@ func (r *Recovery) reports(ctx context.Context, s metadata.Store) (all []report,
 	snap, err := s.List(ctx, catalog.RecoveryPrefix)
 	for _, e := range snap.Entries {
 		var one report
-		if json.Unmarshal(e.Value, &one) == nil && one.Cluster == r.keeper.opt.Data.ClusterID {
+		if json.Unmarshal(e.Value, &one) == nil && one.Cluster == r.saver.opt.Data.ClusterID {
 			all = append(all, one)
 		}
 	}
@@ -82,7 +82,7 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	if err != nil {
 		return err
 	}
-	own := r.keeper.saved
+	own := r.saver.saved
 	if own == nil {
 		return catalog.WaitError("this broker has no copy of the metadata, and waits until the others have recovered them; if none has one, restore " + FileName)
 	}
@@ -92,7 +92,7 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 		return err
 	case len(missing) > 0:
 		return catalog.WaitError(fmt.Sprintf("the recovery waits for the brokers %v: start or restart them with --recover-metadata; if their data is gone for good, add --lost-brokers", missing))
-	case all[0].Directory != r.keeper.opt.Data.ID:
+	case all[0].Directory != r.saver.opt.Data.ID:
 		return catalog.WaitError(fmt.Sprintf("broker %d has the newest copy of the metadata, and recovers them", all[0].Broker))
 	}
 	brokers, _ := catalog.BrokersIn(own.Keys) // the plan has read them
@@ -105,7 +105,7 @@ func (r *Recovery) Step(ctx context.Context, s metadata.Store, c catalog.Cluster
 	if err := plan.Write(ctx, s, c); err != nil {
 		return err
 	}
-	r.keeper.opt.Logger.Warn("the metadata were recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
+	r.saver.opt.Logger.Warn("the metadata were recovered from this broker's copy", "keys", len(own.Keys), "generation", plan.Generation, "lost_brokers", plan.Lost,
 		"copies_have_diverged", plan.Diverged)
 	return nil
 }
@@ -143,10 +143,10 @@ func (r *Recovery) report(ctx context.Context, s metadata.Store) error {
 		}
 		r.Close()
 	}
-	k := r.keeper
-	own := report{Cluster: k.opt.Data.ClusterID, Broker: int32(k.opt.Data.BrokerID), Directory: k.opt.Data.ID, Lost: r.lost}
-	if k.saved != nil {
-		own.Copy, own.Mark = &k.saved.Position, k.saved.Mark
+	sv := r.saver
+	own := report{Cluster: sv.opt.Data.ClusterID, Broker: int32(sv.opt.Data.BrokerID), Directory: sv.opt.Data.ID, Lost: r.lost}
+	if sv.saved != nil {
+		own.Copy, own.Mark = &sv.saved.Position, sv.saved.Mark
 	}
 	text, _ := json.Marshal(own) // texts and numbers: this cannot fail
 	session, err := s.Session(ctx)

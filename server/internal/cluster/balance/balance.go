@@ -90,13 +90,13 @@ func (b *Balancer) Run(ctx context.Context) {
 	var changed, due time.Time
 	failures := 0 // in a row
 	for backoff.Sleep(ctx, reviewEvery) == nil {
-		view, settings := b.cluster.View(), *b.settings.Load()
-		now := inputs{fmt.Sprint(brokersOf(view.Members, settings.deadAfter())), b.broker.Version(), b.cluster.Replicas().Changes(), settings, view.Level, false}
+		state, settings := b.cluster.ClusterState(), *b.settings.Load()
+		now := inputs{fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Version(), b.cluster.Replicas().Changes(), settings, state.Level, false}
 		if now.brokers != seen.brokers || now.level != seen.level {
 			changed = time.Now()
 		}
 		now.settled, seen = time.Since(changed) > settleTime, now
-		if view.Level >= broker.GrowthLevel && view.Controller != b.broker.ID() || view.Away != nil || b.broker.RetentionPaused() {
+		if state.Level >= broker.GrowthLevel && state.Controller != b.broker.ID() || state.Away != nil || b.broker.RetentionPaused() {
 			b.stalled.Store(new([]string))
 			planned = inputs{}
 			continue
@@ -130,7 +130,7 @@ func (s Settings) deadAfter() time.Duration {
 func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, planTime)
 	defer cancel()
-	s, err := b.survey(ctx)
+	s, err := b.snapshot(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -164,12 +164,12 @@ func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
 	return busy, errors.Join(b.storeTargets(ctx, s), s.buryRemoved(ctx))
 }
 
-// errOvertaken means that the metadata have changed since the survey.
+// errOvertaken means that the metadata have changed since the snapshot.
 var errOvertaken = errcode.New(errcode.MetadataUnavailable, "brokers or partitions have changed at the same time, or the metadata store does not answer",
 	"some moves may have begun; look with CLUSTER MOVES, then try again")
 
-// storeTargets stores the targets that a survey has changed.
-func (b *Balancer) storeTargets(ctx context.Context, s *survey) (err error) {
+// storeTargets stores the targets that a snapshot has changed.
+func (b *Balancer) storeTargets(ctx context.Context, s *snapshot) (err error) {
 	changes := s.changes()
 	b.cluster.Replicas().Change(ctx, changes)
 	for _, c := range changes {
@@ -181,7 +181,7 @@ func (b *Balancer) storeTargets(ctx context.Context, s *survey) (err error) {
 }
 
 // buryRemoved takes removed brokers out of the tombstones that wait for them.
-func (s *survey) buryRemoved(ctx context.Context) error {
+func (s *snapshot) buryRemoved(ctx context.Context) error {
 	if !slices.ContainsFunc(s.roster, func(b catalog.Broker) bool { return b.Removed }) {
 		return nil
 	}

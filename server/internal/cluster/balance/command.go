@@ -44,7 +44,7 @@ func (b *Balancer) try(ctx context.Context, r request.Move, repeated bool) (move
 	if changes && b.broker.RetentionPaused() {
 		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata were recovered without some brokers", "check the settings of all topics, then use CLUSTER CONFIRM")
 	}
-	s, err := b.freshSurvey(ctx, changes)
+	s, err := b.freshSnapshot(ctx, changes)
 	if err != nil {
 		return moves, err
 	}
@@ -90,18 +90,18 @@ func (b *Balancer) try(ctx context.Context, r request.Move, repeated bool) (move
 func (b *Balancer) awaitView(ctx context.Context, limit time.Duration, ok func([]broker.Member) bool) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for !ok(b.cluster.View().Members) && backoff.Sleep(ctx, 10*time.Millisecond) == nil {
+	for !ok(b.cluster.ClusterState().Members) && backoff.Sleep(ctx, 10*time.Millisecond) == nil {
 	}
 }
 
-// freshSurvey returns a survey. If exact is true, it has all assignments that were stored before the call.
-func (b *Balancer) freshSurvey(ctx context.Context, exact bool) (*survey, error) {
-	if exact && b.cluster.View().Away == nil {
+// freshSnapshot returns a snapshot. If exact is true, it has all assignments that were stored before the call.
+func (b *Balancer) freshSnapshot(ctx context.Context, exact bool) (*snapshot, error) {
+	if exact && b.cluster.ClusterState().Away == nil {
 		if err := b.cluster.Replicas().Reload(ctx); err != nil {
 			return nil, err
 		}
 	}
-	s, err := b.survey(ctx)
+	s, err := b.snapshot(ctx)
 	if err == nil && s.level < broker.GrowthLevel { // it may have risen a moment ago
 		var c catalog.Cluster
 		c, err = catalog.ReadCluster(ctx, s.store)
@@ -111,7 +111,7 @@ func (b *Balancer) freshSurvey(ctx context.Context, exact bool) (*survey, error)
 }
 
 // checkLevel refuses a command while a broker may not know it. A dead broker can be removed, which raises the level.
-func (s *survey) checkLevel(r request.Move) error {
+func (s *snapshot) checkLevel(r request.Move) error {
 	for _, m := range s.members {
 		switch {
 		case m.Registered && m.Level < broker.GrowthLevel && (r.Action != request.Remove || m.ID != r.Broker):
@@ -127,7 +127,7 @@ func (s *survey) checkLevel(r request.Move) error {
 }
 
 // decide plans a request.
-func (s *survey) decide(r request.Move) error {
+func (s *snapshot) decide(r request.Move) error {
 	if r.Broker != request.AnyBroker && s.isRemoved(r.Broker) {
 		switch known := slices.ContainsFunc(s.roster, func(b catalog.Broker) bool { return b.ID == r.Broker }); {
 		case !known:
@@ -174,7 +174,7 @@ func errNoBroker(id int32) error {
 }
 
 // list names the partitions for which is returns true, or returns "".
-func (s *survey) list(is func(p *part) bool) string {
+func (s *snapshot) list(is func(p *part) bool) string {
 	const namesMax = 5
 	var names []string
 	for i := range s.parts {
@@ -188,7 +188,7 @@ func (s *survey) list(is func(p *part) bool) string {
 	return strings.Join(names, ", ")
 }
 
-func (s *survey) drain(r request.Move) error {
+func (s *snapshot) drain(r request.Move) error {
 	s.member(r.Broker).Draining = true
 	if s.isEmpty() {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("broker %d is the last one that is not drained", r.Broker), "nothing was changed; add a broker first")
@@ -210,7 +210,7 @@ func (s *survey) drain(r request.Move) error {
 }
 
 // acceptRacks forgets that moves put copies into fewer racks.
-func (s *survey) acceptRacks() {
+func (s *snapshot) acceptRacks() {
 	for i := range s.parts {
 		if p := &s.parts[i]; errors.Is(p.stuck, placement.ErrTooFewRacks) {
 			p.stuck = nil
@@ -218,7 +218,7 @@ func (s *survey) acceptRacks() {
 	}
 }
 
-func (s *survey) undrain(id int32) {
+func (s *snapshot) undrain(id int32) {
 	if !s.member(id).Draining && !s.repeated { // its moves have other reasons
 		return
 	}
@@ -235,7 +235,7 @@ func (s *survey) undrain(id int32) {
 	}
 }
 
-func (s *survey) remove(id int32) error {
+func (s *snapshot) remove(id int32) error {
 	m := *s.member(id)
 	holds := func(p *part) bool { return slices.Contains(p.Replicas, id) || slices.Contains(p.Target, id) }
 	if names := s.list(holds); m.Registered && m.Draining && names != "" {
@@ -262,7 +262,7 @@ func (s *survey) remove(id int32) error {
 	return nil
 }
 
-func (s *survey) move(p *part, to []int32) error {
+func (s *snapshot) move(p *part, to []int32) error {
 	refuse := func(hint, format string, args ...any) error {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf(format, args...), hint)
 	}
@@ -300,7 +300,7 @@ func (s *survey) move(p *part, to []int32) error {
 
 // cancel takes moves back, and ends the drains that they belong to. Those that the settings of a topic or a dead broker
 // require continue.
-func (s *survey) cancel(r request.Move) {
+func (s *snapshot) cancel(r request.Move) {
 	pending := make(map[*part][]int32)
 	for i := range s.parts {
 		p := &s.parts[i]

@@ -11,9 +11,9 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// cluster returns a survey of three running brokers, with one partition on all of them.
-func cluster(level int) *survey {
-	s := &survey{level: level, deadAfter: math.MaxInt64}
+// cluster returns a snapshot of three running brokers, with one partition on all of them.
+func cluster(level int) *snapshot {
+	s := &snapshot{level: level, deadAfter: math.MaxInt64}
 	a := catalog.Assignment{Leader: 1, Replicas: []int32{1, 2, 3}}
 	for _, id := range a.Replicas {
 		s.roster = append(s.roster, catalog.Broker{ID: id})
@@ -25,8 +25,8 @@ func cluster(level int) *survey {
 }
 
 func TestCommandsAreRefusedWithTheirReason(t *testing.T) {
-	kill := func(ids ...int32) func(*survey) {
-		return func(s *survey) {
+	kill := func(ids ...int32) func(*snapshot) {
+		return func(s *snapshot) {
 			for _, id := range ids {
 				s.member(id).Registered = false
 			}
@@ -35,19 +35,19 @@ func TestCommandsAreRefusedWithTheirReason(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		level   int
-		prepare func(*survey)
+		prepare func(*snapshot)
 		action  request.MoveAction
 		want    string // empty: it is accepted
 	}{
-		{"an earlier version runs", 2, func(s *survey) { s.member(2).Level = 2 }, request.Drain, "broker 2 has a version that cannot"},
+		{"an earlier version runs", 2, func(s *snapshot) { s.member(2).Level = 2 }, request.Drain, "broker 2 has a version that cannot"},
 		{"an earlier version may return", 2, kill(2), request.Drain, "broker 2 is down, and may have a version"},
 		{"a dead broker is removed below the level", 2, kill(3), request.Remove, ""},
-		{"removal waits for the living", 2, func(s *survey) { kill(3)(s); s.member(2).Level = 2 }, request.Remove, "broker 2 has a version that cannot"},
-		{"it is only out of reach", 3, func(s *survey) { s.member(3).Down = errors.New("timeout") }, request.Remove, "runs and is not drained"},
+		{"removal waits for the living", 2, func(s *snapshot) { kill(3)(s); s.member(2).Level = 2 }, request.Remove, "broker 2 has a version that cannot"},
+		{"it is only out of reach", 3, func(s *snapshot) { s.member(3).Down = errors.New("timeout") }, request.Remove, "runs and is not drained"},
 		{"the other copies are down", 3, kill(1, 2, 3), request.Remove, "may have the last copy of t/0"},
-		{"the other copies are behind", 3, func(s *survey) { kill(3)(s); s.parts[0].ISR = s.parts[0].ISR[2:] }, request.Remove, "may have the last copy of t/0"},
-		{"fewer than min.insync remain", 3, func(s *survey) { kill(3)(s); s.parts[0].minInSync = 3 }, request.Remove, "than min.insync of t/0"},
-		{"the others are drained", 3, func(s *survey) { s.member(1).Draining, s.member(2).Draining = true, true }, request.Drain, "is the last one"},
+		{"the other copies are behind", 3, func(s *snapshot) { kill(3)(s); s.parts[0].ISR = s.parts[0].ISR[2:] }, request.Remove, "may have the last copy of t/0"},
+		{"fewer than min.insync remain", 3, func(s *snapshot) { kill(3)(s); s.parts[0].minInSync = 3 }, request.Remove, "than min.insync of t/0"},
+		{"the others are drained", 3, func(s *snapshot) { s.member(1).Draining, s.member(2).Draining = true, true }, request.Drain, "is the last one"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			s, r := cluster(test.level), request.Move{Action: test.action, Broker: 3}

@@ -28,7 +28,7 @@ func concerns(r request.Move, p *part) bool {
 }
 
 // state returns the state of a partition's move, and why it is stalled. It returns "" if there is no move.
-func (s *survey) state(p *part) (state, reason string) {
+func (s *snapshot) state(p *part) (state, reason string) {
 	switch {
 	case p.isNew() && p.Target == nil:
 		return answer.MovePlanned, ""
@@ -58,7 +58,7 @@ func (s *survey) state(p *part) (state, reason string) {
 }
 
 // report describes the moves that a request is about.
-func (s *survey) report(r request.Move) answer.ReplicaMoves {
+func (s *snapshot) report(r request.Move) answer.ReplicaMoves {
 	all := answer.ReplicaMoves{DryRun: r.DryRun, Balance: "on", Rate: s.settings.Rate, Moves: []answer.ReplicaMove{}, Stuck: []answer.Obstacle{}}
 	if !s.settings.Automatic {
 		all.Balance = "off"
@@ -102,7 +102,7 @@ func (s *survey) report(r request.Move) answer.ReplicaMoves {
 }
 
 // describeStalled describes the partitions that should move and do not.
-func (s *survey) describeStalled() (all []string) {
+func (s *snapshot) describeStalled() (all []string) {
 	for i := range s.parts {
 		p := &s.parts[i]
 		if _, reason := s.state(p); reason != "" {

@@ -15,11 +15,11 @@ import (
 func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (answer.RestartCheck, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTime/2) // an HTTP probe has five seconds
 	defer cancel()
-	if away := b.cluster.View().Away; away != nil {
+	if away := b.cluster.ClusterState().Away; away != nil {
 		reason := "without the metadata store no leader can change, and no broker can start: " + errcode.Clean(away.Error())
 		return answer.RestartCheck{Broker: r.Broker, Reason: reason, Partitions: []answer.Obstacle{}}, nil
 	}
-	s, err := b.freshSurvey(ctx, true)
+	s, err := b.freshSnapshot(ctx, true)
 	if err != nil {
 		return answer.RestartCheck{}, err
 	}
@@ -33,7 +33,7 @@ func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (an
 	return s.restartCheck(r, lagging), nil
 }
 
-func (s *survey) restartCheck(r request.RestartCheck, lagging map[catalog.PartID][]int32) answer.RestartCheck {
+func (s *snapshot) restartCheck(r request.RestartCheck, lagging map[catalog.PartID][]int32) answer.RestartCheck {
 	check := answer.RestartCheck{Broker: r.Broker, Partitions: []answer.Obstacle{}}
 	for i := range s.parts {
 		p := &s.parts[i]

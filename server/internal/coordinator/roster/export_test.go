@@ -1,7 +1,7 @@
 package roster
 
-// LearnOfSecondHome does what the announcement of partition 1 does.
-func (r *Roster) LearnOfSecondHome() { r.slots.widen(1) }
+// LearnOfSecondPartition does what the announcement of partition 1 does.
+func (r *Roster) LearnOfSecondPartition() { r.slots.widen(1) }
 
 // Supersede makes the readers those of another term.
 func (r *Readers) Supersede() { r.replies[0].Term++ }

@@ -25,26 +25,26 @@ func (r *Roster) followLinks() {
 		if time.Since(complete) < cutTime {
 			continue
 		}
-		for _, h := range r.Homes() {
-			h.yield(r.ctx)
+		for _, cp := range r.Partitions() {
+			cp.yield(r.ctx)
 		}
 	}
 }
 
-// yield hands the home over to a broker that reaches all others. If there is none, a move would gain nothing.
-func (h *Home) yield(ctx context.Context) {
-	b := h.roster.broker
-	view, _ := b.View()
-	for _, m := range view.Members {
-		if b.GroupsLeader(h.id) != b.ID() || m.ID == b.ID() || !m.Runs() {
+// yield hands the partition over to a broker that reaches all others. If there is none, a move would gain nothing.
+func (cp *Partition) yield(ctx context.Context) {
+	b := cp.roster.broker
+	state, _ := b.ClusterState()
+	for _, m := range state.Members {
+		if b.GroupsLeader(cp.id) != b.ID() || m.ID == b.ID() || !m.Runs() {
 			continue
 		}
 		var got reply
 		limited, cancel := context.WithTimeout(ctx, linksCheck)
-		err := b.AskGroups(limited, m.ID, request{Kind: askLinks, Home: h.id}, &got)
+		err := b.AskGroups(limited, m.ID, request{Kind: askLinks, Partition: cp.id}, &got)
 		cancel()
 		if err == nil && got.ReachesAll {
-			b.YieldGroups(ctx, h.id, m.ID)
+			b.YieldGroups(ctx, cp.id, m.ID)
 		}
 	}
 }

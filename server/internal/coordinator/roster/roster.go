@@ -1,17 +1,16 @@
-// Package roster finds the broker that runs a consumer group. Each partition of __groups is the home of some groups, and
-// its leader runs them. The package keeps this broker's coordinators, one for each home, and carries the requests that
-// concern the groups of other homes.
+// Package roster finds the broker that runs a consumer group. It keeps this broker's coordinators, one for each
+// partition of __groups, and passes requests on to those of other brokers.
 //
 // # Groups are spread
 //
-// Each partition of __groups is the home of some groups, and its leader runs them. The controller adds partitions as
-// brokers join (broker/groups.go). A group's name is hashed to a slot, which all consumers of one stream share. The
-// slot's home is stored once, by compare-and-set (catalog/home.go), so every broker caches it (slots.go).
-// Requests about other homes, such as GROUP LIST, are in ask.go.
+// Each partition of __groups is the coordinator partition of some groups, and its leader runs them. The controller adds
+// partitions as brokers join (broker/groups.go). A group's name is hashed to a slot, which all consumers of one stream
+// share. The slot's coordinator partition is stored once, by compare-and-set (catalog/slot.go), so every broker caches
+// it (slots.go). Requests about other coordinator partitions, such as GROUP LIST, are in ask.go.
 //
 // # Lock order
 //
-//   - streams.Role.mu, Roster.adding and Home.mu → Roster.mu and broker.Broker.mu
+//   - streams.Role.mu, Roster.adding and Partition.mu → Roster.mu and broker.Broker.mu
 package roster
 
 import (
@@ -32,7 +31,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
 
-// Roster has the homes of all groups. It is safe for concurrent use.
+// Roster has the coordinator partitions of all groups. It is safe for concurrent use.
 type Roster struct {
 	opt     coordinator.Options
 	broker  *broker.Broker
@@ -44,19 +43,19 @@ type Roster struct {
 	tasks   taskset.Set
 	letters atomic.Pointer[LetterCheck] // nil: SetLetterCheck was not called
 
-	adding iolock.Mutex
-	homes  atomic.Pointer[[]*Home] // by partition; replaced with adding held
+	adding     iolock.Mutex
+	partitions atomic.Pointer[[]*Partition] // by partition; replaced with adding held
 
 	mu      sync.Mutex
-	elected chan struct{} // closed and replaced when a home gets its next leader
+	elected chan struct{} // closed and replaced when a coordinator partition gets its next leader
 }
 
 // New returns a roster whose coordinators load their groups in the background.
 func New(o coordinator.Options) *Roster {
 	r := &Roster{opt: o, broker: o.Broker, log: o.Logger, elected: make(chan struct{})}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.homes.Store(new([]*Home))
-	r.home(0)
+	r.partitions.Store(new([]*Partition))
+	r.partition(0)
 	if r.broker.InCluster() {
 		r.broker.ServeGroups(r.serveRemote)
 		r.tasks.Go(r.followLeaders)
@@ -66,15 +65,15 @@ func New(o coordinator.Options) *Roster {
 	return r
 }
 
-// LetterCheck works like Home.CheckLetters.
+// LetterCheck works like Partition.CheckLetters.
 type LetterCheck func(owner, group, topic string, alters bool) *errcode.Error
 
 // SetLetterCheck lets the groups store the dead letters that check allows.
 func (r *Roster) SetLetterCheck(check LetterCheck) { r.letters.Store(&check) }
 
 // CheckLetters implements coordinator.Home.
-func (h *Home) CheckLetters(owner, group, topic string, alters bool) *errcode.Error {
-	if check := h.roster.letters.Load(); check != nil {
+func (cp *Partition) CheckLetters(owner, group, topic string, alters bool) *errcode.Error {
+	if check := cp.roster.letters.Load(); check != nil {
 		return (*check)(owner, group, topic, alters)
 	}
 	return errcode.New(errcode.StorageUnavailable, "the server is starting", "try again")
@@ -87,36 +86,36 @@ func (r *Roster) Close() {
 	r.tasks.Close()
 }
 
-// home returns a home, and adds it if it is new.
-func (r *Roster) home(id partition.ID) *Home {
-	if all := *r.homes.Load(); int(id) < len(all) {
+// partition returns a coordinator partition, and adds it if it is new.
+func (r *Roster) partition(id partition.ID) *Partition {
+	if all := *r.partitions.Load(); int(id) < len(all) {
 		return all[id]
 	}
 	r.adding.Lock()
 	defer r.adding.Unlock()
-	all := slices.Clone(*r.homes.Load())
+	all := slices.Clone(*r.partitions.Load())
 	for len(all) <= int(id) {
-		all = append(all, newHome(r, partition.ID(len(all))))
+		all = append(all, newPartition(r, partition.ID(len(all))))
 	}
-	r.homes.Store(&all)
+	r.partitions.Store(&all)
 	return all[id]
 }
 
-// Homes returns all homes that this broker knows of. The caller must not change the slice.
-func (r *Roster) Homes() []*Home {
+// Partitions returns all coordinator partitions that this broker knows of. The caller must not change the slice.
+func (r *Roster) Partitions() []*Partition {
 	count := r.slots.width()
 	if t := r.broker.LookupGroups(); t != nil {
 		count = max(count, t.Meta.Partitions)
 	}
-	r.home(partition.ID(count - 1))
-	return *r.homes.Load()
+	r.partition(partition.ID(count - 1))
+	return *r.partitions.Load()
 }
 
 // followLeaders notices changes of the leaders, until Close.
 func (r *Roster) followLeaders() {
 	for tick := time.Tick(coordinator.LeaderCheck); ; {
-		for _, h := range r.Homes() {
-			h.Leader()
+		for _, cp := range r.Partitions() {
+			cp.Leader()
 		}
 		select {
 		case <-tick:
@@ -126,7 +125,7 @@ func (r *Roster) followLeaders() {
 	}
 }
 
-// Elected returns a channel that is closed when any home gets its next leader.
+// Elected returns a channel that is closed when any coordinator partition gets its next leader.
 func (r *Roster) Elected() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,56 +139,58 @@ func (r *Roster) noteElection() {
 	r.elected = make(chan struct{})
 }
 
-// Known returns the home of a group without asking the metadata store. That is right for all groups that this broker
-// runs. For others it may be partition 0, whose coordinator does not have them.
-func (r *Roster) Known(group string) *Home {
+// Known returns the coordinator partition of a group without asking the metadata store. That is right for all groups
+// that this broker runs. For others it may be partition 0, whose coordinator does not have them.
+func (r *Roster) Known(group string) *Partition {
 	id, _ := r.slots.get(catalog.SlotOf(group))
-	return r.home(id)
+	return r.partition(id)
 }
 
-// Locate returns the home of a group. With create, a group without a home gets one; otherwise partition 0 answers for
-// it. The first call in a cluster creates __groups.
+// Locate returns the coordinator partition of a group. With create, a group without a coordinator partition gets one;
+// otherwise partition 0 answers for it. The first call in a cluster creates __groups.
 //
-// The name is empty for a request about all groups. The home is then nil if there are several, and any broker answers.
-func (r *Roster) Locate(ctx context.Context, group string, create bool) (*Home, *errcode.Error) {
-	h, fault := r.Find(ctx, group, create)
-	if fault == errHomeUnknown {
-		// Requests that need no group still work. That broker looks the home up again, and refuses a request for another one.
-		return r.home(0), nil
+// The name is empty for a request about all groups. The coordinator partition is then nil if there are several, and any
+// broker answers.
+func (r *Roster) Locate(ctx context.Context, group string, create bool) (*Partition, *errcode.Error) {
+	cp, fault := r.Find(ctx, group, create)
+	if fault == errPartitionUnknown {
+		// Requests that need no group still work. That broker looks the coordinator partition up again, and refuses a request
+		// for another one.
+		return r.partition(0), nil
 	}
-	return h, fault
+	return cp, fault
 }
 
-var errHomeUnknown = errcode.New(errcode.MetadataUnavailable, "the broker that runs the group is not known, because the metadata store does not answer", "try again")
+var errPartitionUnknown = errcode.New(errcode.MetadataUnavailable, "the broker that runs the group is not known, because the metadata store does not answer", "try again")
 
-// Find works like Locate, but fails if the home is not certain.
-func (r *Roster) Find(ctx context.Context, group string, create bool) (*Home, *errcode.Error) {
+// Find works like Locate, but fails if the coordinator partition is not certain.
+func (r *Roster) Find(ctx context.Context, group string, create bool) (*Partition, *errcode.Error) {
 	slot := catalog.SlotOf(group)
 	if id, ok := r.slots.get(slot); ok && group != "" || !r.broker.InCluster() {
-		return r.home(id), nil
+		return r.partition(id), nil
 	}
 	t, err := r.broker.EnsureGroups(ctx, 0, coordinator.TopicSettings())
 	switch {
 	case err != nil:
 		return nil, errcode.From(err, errcode.MetadataUnavailable)
-	case len(r.Homes()) == 1 && t.Meta.Grow == nil:
-		return r.home(0), nil
+	case len(r.Partitions()) == 1 && t.Meta.Grow == nil:
+		return r.partition(0), nil
 	case group == "":
 		return nil, nil
 	}
-	err = r.findHome(ctx, slot, create)
+	err = r.findPartition(ctx, slot, create)
 	id, known := r.slots.get(slot)
 	if err != nil && !known {
-		return nil, errHomeUnknown
+		return nil, errPartitionUnknown
 	}
-	return r.home(id), nil
+	return r.partition(id), nil
 }
 
 // SaveDeliveries calls the method of all coordinators of this broker.
 func (r *Roster) SaveDeliveries() {
 	var saves sync.WaitGroup
-	for _, h := range r.Homes() {
-		saves.Go(h.Current().SaveDeliveries)
+	for _, cp := range r.Partitions() {
+		saves.Go(cp.Current().SaveDeliveries)
 	}
 	saves.Wait()
 }
@@ -197,8 +198,8 @@ func (r *Roster) SaveDeliveries() {
 // GivenUp returns how many records each group of this broker has given up, if any.
 func (r *Roster) GivenUp() map[string]int64 {
 	all := make(map[string]int64)
-	for _, h := range r.Homes() {
-		maps.Copy(all, h.Current().GivenUp())
+	for _, cp := range r.Partitions() {
+		maps.Copy(all, cp.Current().GivenUp())
 	}
 	return all
 }

@@ -13,48 +13,48 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-// slots caches the homes in the metadata store. It may lack the newest ones, but has no wrong ones.
+// slots caches the coordinator partition of each slot. It may lack the newest ones, but has no wrong ones.
 type slots struct {
-	homes [catalog.Slots]atomic.Int32 // the home plus 1; 0: not known
-	last  atomic.Int32                // the highest home that may have groups; written with mu held
+	partitions [catalog.Slots]atomic.Int32 // the partition plus 1; 0: not known
+	last       atomic.Int32                // the highest partition that may have groups; written with mu held
 
 	mu   sync.Mutex
-	used map[partition.ID]int // slots of each home, including those that this broker is storing
+	used map[partition.ID]int // slots of each partition, including those that this broker is storing
 }
 
 func (s *slots) get(slot catalog.Slot) (_ partition.ID, known bool) {
-	n := s.homes[slot].Load()
+	n := s.partitions[slot].Load()
 	return partition.ID(max(n-1, 0)), n > 0
 }
 
-func (s *slots) put(slot catalog.Slot, home partition.ID) {
-	s.widen(home)
+func (s *slots) put(slot catalog.Slot, id partition.ID) {
+	s.widen(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.homes[slot].CompareAndSwap(0, int32(home)+1) {
-		s.countLocked(home, 1)
+	if s.partitions[slot].CompareAndSwap(0, int32(id)+1) {
+		s.countLocked(id, 1)
 	}
 }
 
-func (s *slots) countLocked(home partition.ID, n int) {
+func (s *slots) countLocked(id partition.ID, n int) {
 	if s.used == nil {
 		s.used = make(map[partition.ID]int)
 	}
-	s.used[home] += n
+	s.used[id] += n
 }
 
-// widen notes that a home may have groups.
-func (s *slots) widen(home partition.ID) {
+// widen notes that a partition may have groups.
+func (s *slots) widen(id partition.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last.Store(max(s.last.Load(), int32(home)))
+	s.last.Store(max(s.last.Load(), int32(id)))
 }
 
-// width returns the number of homes up to the last one that may have groups.
+// width returns the number of partitions up to the last one that may have groups.
 func (s *slots) width() int32 { return s.last.Load() + 1 }
 
 // reserve returns the first candidate with the fewest slots, or partition 0 if there is none. It counts one more slot for
-// it until release, so that concurrent calls choose different homes.
+// it until release, so that concurrent calls choose different partitions.
 func (s *slots) reserve(candidates []partition.ID) (best partition.ID, release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,20 +72,20 @@ func (s *slots) reserve(candidates []partition.ID) (best partition.ID, release f
 }
 
 func (s *slots) load(ctx context.Context, store metadata.Store) (metadata.Revision, error) {
-	all, revision, err := catalog.Homes(ctx, store)
-	for slot, home := range all {
-		s.put(slot, home)
+	all, revision, err := catalog.ReadSlots(ctx, store)
+	for slot, id := range all {
+		s.put(slot, id)
 	}
 	return revision, err
 }
 
 func (s *slots) apply(_ context.Context, events []metadata.Event) error {
 	for _, e := range events {
-		slot, home, err := catalog.DecodeHome(e.Entry)
+		slot, id, err := catalog.DecodeSlot(e.Entry)
 		if err != nil {
 			return err
 		}
-		s.put(slot, home)
+		s.put(slot, id)
 	}
 	return nil
 }
@@ -93,24 +93,24 @@ func (s *slots) apply(_ context.Context, events []metadata.Event) error {
 const (
 	// findTime limits how long a request waits for the metadata store to find its coordinator.
 	findTime = 2 * time.Second
-	// followRetry is the pause after the homes could not be read.
+	// followRetry is the pause after the partitions could not be read.
 	followRetry = time.Second
 )
 
-// findHome asks the metadata store for the home of a slot, and caches it if there is one.
-func (r *Roster) findHome(ctx context.Context, slot catalog.Slot, create bool) error {
-	if view, _ := r.broker.View(); view.Away != nil {
-		return errHomeUnknown
+// findPartition asks the metadata store for the partition of a slot, and caches it if there is one.
+func (r *Roster) findPartition(ctx context.Context, slot catalog.Slot, create bool) error {
+	if state, _ := r.broker.ClusterState(); state.Away != nil {
+		return errPartitionUnknown
 	}
 	ctx, cancel := context.WithTimeout(ctx, findTime)
 	defer cancel()
 	if create {
 		var running []partition.ID
-		for _, h := range r.Homes() {
-			if leader, _ := h.Leader(); leader == r.broker.ID() { // among equal homes, these need no relay for this client
-				running = slices.Insert(running, 0, h.id)
+		for _, cp := range r.Partitions() {
+			if leader, _ := cp.Leader(); leader == r.broker.ID() { // among equal partitions, these need no relay for this client
+				running = slices.Insert(running, 0, cp.id)
 			} else if r.broker.Reaches(leader) {
-				running = append(running, h.id)
+				running = append(running, cp.id)
 			}
 		}
 		best, release := r.slots.reserve(running)
@@ -122,7 +122,7 @@ func (r *Roster) findHome(ctx context.Context, slot catalog.Slot, create bool) e
 	if err != nil {
 		return err
 	}
-	id, err := catalog.Home(ctx, store, slot)
+	id, err := catalog.ReadSlot(ctx, store, slot)
 	if err == nil {
 		r.slots.put(slot, id)
 	} else if errors.Is(err, metadata.ErrNotFound) {
@@ -131,22 +131,22 @@ func (r *Roster) findHome(ctx context.Context, slot catalog.Slot, create bool) e
 	return err
 }
 
-// claim stores the home of a slot unless it has one, and returns the one that it has then.
-func (r *Roster) claim(ctx context.Context, slot catalog.Slot, home partition.ID) (partition.ID, error) {
+// claim stores the partition of a slot unless it has one, and returns the one that it has then.
+func (r *Roster) claim(ctx context.Context, slot catalog.Slot, id partition.ID) (partition.ID, error) {
 	store, err := r.broker.Metadata(ctx)
 	if err == nil {
-		home, err = catalog.ClaimHome(ctx, store, slot, home)
+		id, err = catalog.ClaimSlot(ctx, store, slot, id)
 	}
 	if err == nil {
-		r.slots.put(slot, home)
+		r.slots.put(slot, id)
 	}
-	return home, err
+	return id, err
 }
 
 // followSlots keeps the cache complete until Close, so that all groups are found while the metadata store is away.
 func (r *Roster) followSlots() {
 	catalog.Watch(r.ctx, catalog.WatchOptions{
-		Prefixes: []string{catalog.HomesPrefix},
+		Prefixes: []string{catalog.SlotsPrefix},
 		Store:    r.broker.Metadata,
 		Load:     r.slots.load,
 		Apply:    r.slots.apply,

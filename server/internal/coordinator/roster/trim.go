@@ -14,9 +14,10 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
-// This file collects the readers of a partition from all homes, for the streams that delete acknowledged records. Any
-// group may read a stream, so a trim needs two rounds to every home. The first returns the readers. The second proves
-// that their progress is stored, that their coordinator was not replaced, and that no reader was added in between.
+// This file collects the readers of a partition from all coordinator partitions, for the streams that delete
+// acknowledged records. Any group may read a stream, so a trim needs two rounds to every coordinator partition. The
+// first returns the readers. The second proves that their progress is stored, that their coordinator was not replaced,
+// and that no reader was added in between.
 
 // trim is the part of a request about a partition that may be trimmed.
 type trim struct {
@@ -33,13 +34,13 @@ type trim struct {
 // trimTime limits how long the first round waits for other brokers. STREAM.INFO waits for it.
 const trimTime = 2 * time.Second
 
-// Readers are the groups of all homes that read a partition.
+// Readers are the groups of all coordinator partitions that read a partition.
 type Readers struct {
 	All []coordinator.Reading
 
-	homes   []*Home
-	first   request
-	replies []reply // by home
+	partitions []*Partition
+	first      request
+	replies    []reply // by coordinator partition
 }
 
 // Readers returns the readers of a partition. It fails unless all groups and their positions are known.
@@ -47,12 +48,12 @@ func (r *Roster) Readers(ctx context.Context, t *broker.Topic, id partition.ID) 
 	ctx, cancel := context.WithTimeout(ctx, trimTime)
 	defer cancel()
 	a, _ := t.Assignment(int(id))
-	all := &Readers{homes: r.Homes()}
+	all := &Readers{partitions: r.Partitions()}
 	all.first = request{
-		Kind: askReadings, Name: t.Meta.Name, Last: partition.ID(len(all.homes) - 1), Trim: &trim{TopicID: t.Meta.ID, Partition: id, Unclean: a.Unclean},
+		Kind: askReadings, Name: t.Meta.Name, Last: partition.ID(len(all.partitions) - 1), Trim: &trim{TopicID: t.Meta.ID, Partition: id, Unclean: a.Unclean},
 	}
 	var fault *errcode.Error
-	all.replies, fault = askEach(all.homes, func(h *Home) (reply, *errcode.Error) { return h.ask(ctx, all.first) })
+	all.replies, fault = askEach(all.partitions, func(cp *Partition) (reply, *errcode.Error) { return cp.ask(ctx, all.first) })
 	for _, got := range all.replies {
 		all.All = append(all.All, got.Readings...)
 	}
@@ -61,14 +62,14 @@ func (r *Roster) Readers(ctx context.Context, t *broker.Topic, id partition.ID) 
 
 // PrepareTrim returns nil if the records below finished may be deleted, see the method of Coordinator.
 func (r *Readers) PrepareTrim(ctx context.Context, finished record.Offset) *errcode.Error {
-	_, fault := askEach(r.homes, func(h *Home) (reply, *errcode.Error) {
+	_, fault := askEach(r.partitions, func(cp *Partition) (reply, *errcode.Error) {
 		q, second := r.first, *r.first.Trim
-		second.Term, second.Finished = r.replies[h.id].Term, finished
-		for _, one := range r.replies[h.id].Readings {
+		second.Term, second.Finished = r.replies[cp.id].Term, finished
+		for _, one := range r.replies[cp.id].Readings {
 			second.Groups = append(second.Groups, one.Group)
 		}
 		q.Kind, q.Trim = askPrepareTrim, &second
-		return h.ask(ctx, q)
+		return cp.ask(ctx, q)
 	})
 	return fault
 }
@@ -77,13 +78,13 @@ func (r *Readers) PrepareTrim(ctx context.Context, finished record.Offset) *errc
 var errUncertain = errcode.New(errcode.StorageUnavailable, "the readers of the partition are not certain now", "try again")
 
 // serveTrim answers both rounds. The sender has just refreshed its own view of the log.
-func (h *Home) serveTrim(ctx context.Context, c *term, q request, remote bool) ([]coordinator.Reading, *errcode.Error) {
-	t := h.roster.broker.Lookup([]byte(q.Name))
-	if q.Trim == nil || t == nil || t.Meta.ID != q.Trim.TopicID || !c.Runs() || int32(q.Last) < h.roster.slots.width()-1 {
+func (cp *Partition) serveTrim(ctx context.Context, c *term, q request, remote bool) ([]coordinator.Reading, *errcode.Error) {
+	t := cp.roster.broker.Lookup([]byte(q.Name))
+	if q.Trim == nil || t == nil || t.Meta.ID != q.Trim.TopicID || !c.Runs() || int32(q.Last) < cp.roster.slots.width()-1 {
 		return nil, errUncertain
 	}
 	var all []coordinator.Reading
-	var log *commitlog.Partition // nil: no group of this home reads it
+	var log *commitlog.Partition // nil: no group of this coordinator partition reads it
 	if c.Reads(t) {
 		var fault *errcode.Error
 		if log, fault = t.Partition(q.Trim.Partition); fault == nil && remote && q.Kind == askReadings {
@@ -107,14 +108,15 @@ func (h *Home) serveTrim(ctx context.Context, c *term, q request, remote bool) (
 	return nil, c.PrepareTrim(ctx, t, q.Trim.Partition, q.Trim.Finished)
 }
 
-// Announce implements coordinator.Home. A broker that trims a stream may not have seen a new home yet, but it always asks
-// partition 0. So that coordinator must know of the home before it has groups. Later ones read it when they load.
-func (h *Home) Announce(ctx context.Context) *errcode.Error {
-	if h.id == 0 || h.announced.Load() {
+// Announce implements coordinator.Home. A broker that trims a stream may not have seen a new coordinator partition yet,
+// but it always asks partition 0. So that coordinator must know of the coordinator partition before it has groups.
+// Later ones read it when they load.
+func (cp *Partition) Announce(ctx context.Context) *errcode.Error {
+	if cp.id == 0 || cp.announced.Load() {
 		return nil
 	}
-	_, fault := h.roster.home(0).askPatiently(ctx, request{Kind: askAnnounce, Last: h.id})
-	h.announced.Store(fault == nil)
+	_, fault := cp.roster.partition(0).askPatiently(ctx, request{Kind: askAnnounce, Last: cp.id})
+	cp.announced.Store(fault == nil)
 	return fault
 }
 
@@ -131,12 +133,12 @@ type stamps struct {
 // Changes returns a number that differs after a change of a group or its positions. Changes at other brokers count after
 // stampTime.
 func (r *Roster) Changes(ctx context.Context) (sum uint64) {
-	var others []*Home
-	for _, h := range r.Homes() {
-		if c := h.current.Load(); c.Runs() {
+	var others []*Partition
+	for _, cp := range r.Partitions() {
+		if c := cp.current.Load(); c.Runs() {
 			sum += c.id + c.Changes()
 		} else {
-			others = append(others, h)
+			others = append(others, cp)
 		}
 	}
 	s := &r.stamps
@@ -150,7 +152,7 @@ func (r *Roster) Changes(ctx context.Context) (sum uint64) {
 	if due {
 		ctx, cancel := context.WithTimeout(ctx, stampTime)
 		defer cancel()
-		replies, _ := askEach(others, func(h *Home) (reply, *errcode.Error) { return h.ask(ctx, request{Kind: askStamp}) }) // a failure is a change
+		replies, _ := askEach(others, func(cp *Partition) (reply, *errcode.Error) { return cp.ask(ctx, request{Kind: askStamp}) }) // a failure is a change
 		remote = 0
 		for _, got := range replies {
 			remote += got.Term + got.Changes

@@ -81,7 +81,7 @@ func TestPrepareTrimRefusesAfterAChangeBetweenTheRounds(t *testing.T) {
 		}},
 		{"another coordinator", (*roster.Readers).Supersede},
 		{"an unclean election", (*roster.Readers).SeeUncleanElection},
-		{"a new home", func(*roster.Readers) { r.LearnOfSecondHome() }},
+		{"a new home", func(*roster.Readers) { r.LearnOfSecondPartition() }},
 	} {
 		readers, err := r.Readers(t.Context(), jobs, 0)
 		if err == nil {

@@ -25,15 +25,15 @@ type ForwardedPulls struct {
 }
 
 type forwardedPull struct {
-	reply   []byte
-	home    *service.Home
-	elected <-chan struct{}
-	unsent  bool
+	reply          []byte
+	coordPartition *service.CoordinatorPartition
+	elected        <-chan struct{}
+	unsent         bool
 }
 
-// Note stores a request for a consumer of a home.
-func (f *ForwardedPulls) Note(subject, reply []byte, home *service.Home) {
-	elected := home.Elected()
+// Note stores a request for a consumer of a coordinator partition.
+func (f *ForwardedPulls) Note(subject, reply []byte, coordPartition *service.CoordinatorPartition) {
+	elected := coordPartition.Elected()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p := f.pulls[string(subject)]
@@ -47,7 +47,7 @@ func (f *ForwardedPulls) Note(subject, reply []byte, home *service.Home) {
 		p = &forwardedPull{}
 		f.pulls[string(subject)] = p
 	}
-	p.reply, p.home, p.elected, p.unsent = append(p.reply[:0], reply...), home, elected, false
+	p.reply, p.coordPartition, p.elected, p.unsent = append(p.reply[:0], reply...), coordPartition, elected, false
 }
 
 // NoteUnsent marks the newest request to a subject as not sent, because the coordinator cannot be reached.
@@ -64,7 +64,7 @@ func (f *ForwardedPulls) NoteAllUnsent(broker int32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.pulls {
-		if leader, _ := p.home.Leader(); leader == broker {
+		if leader, _ := p.coordPartition.Leader(); leader == broker {
 			p.unsent = true
 		}
 	}
@@ -105,7 +105,7 @@ func (s *API) ServeJetStream(ctx context.Context, broker int32, m *jetstream.Mes
 	c := s.service.NewClient(m.User, nil)
 	c.SetAddress(m.Address)
 	name, _ := GroupsOf(m.Subject)
-	_, _ = c.Locate(ctx, name, false) // the sender may have stored the home just now; the request reports a failure
+	_, _ = c.Locate(ctx, name, false) // the sender may have stored the coordinator partition just now; the request reports a failure
 	s.Handle(ctx, &Request{Client: c, Subject: string(m.Subject), Reply: m.Reply, Payload: m.Payload, From: remoteClient(broker), Remote: true})
 }
 

@@ -87,12 +87,12 @@ func (c *conn) awaitStream(subject []byte) bool {
 // passToGroups passes a message on to the broker that runs its stream. It returns false if that is this one.
 func (c *conn) passToGroups(cmd *line.Command, route service.Route, subject []byte) (taken bool, _ *errcode.Error) {
 	name, creates := jsapi.GroupsOf(subject)
-	home, err := c.client.Locate(c.ctx, name, creates)
+	coordPartition, err := c.client.Locate(c.ctx, name, creates)
 	var at service.Remote
 	elsewhere, reply := false, command.ReplyTo(cmd)
-	if home != nil {
-		if at, elsewhere, err = home.Elsewhere(c.ctx); (elsewhere || err != nil) && len(reply) > 0 && jsapi.IsNext(subject) {
-			c.groups.pulls.Note(subject, reply, home)
+	if coordPartition != nil {
+		if at, elsewhere, err = coordPartition.Elsewhere(c.ctx); (elsewhere || err != nil) && len(reply) > 0 && jsapi.IsNext(subject) {
+			c.groups.pulls.Note(subject, reply, coordPartition)
 		}
 	}
 	if err != nil && c.opt.Library {

@@ -48,14 +48,14 @@ func (q *queueMember) join(patient bool) *errcode.Error {
 	defer q.joining.Unlock()
 	s := q.sub
 	name := group.QueueName(string(s.From.Topic), s.Queue)
-	home, err := s.conn.client.Locate(s.conn.ctx, name, !s.f.Opt.Relay && group.CheckName(name) == nil)
+	coordPartition, err := s.conn.client.Locate(s.conn.ctx, name, !s.f.Opt.Relay && group.CheckName(name) == nil)
 	if err != nil {
 		return err
 	}
 	if patient {
-		home.AwaitLeader(s.conn.ctx)
+		coordPartition.AwaitLeader(s.conn.ctx)
 	}
-	at, elsewhere, err := home.Elsewhere(s.conn.ctx)
+	at, elsewhere, err := coordPartition.Elsewhere(s.conn.ctx)
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (q *queueMember) join(patient bool) *errcode.Error {
 		return service.ErrMoved
 	}
 	if elsewhere {
-		return q.joinElsewhere(s.conn.groups.elsewhere.At(home.ID()), relay.Target(at))
+		return q.joinElsewhere(s.conn.groups.elsewhere.At(coordPartition.ID()), relay.Target(at))
 	}
 	m, err := s.conn.client.JoinQueue(s.conn.ctx, service.QueueRequest{Pattern: string(s.From.Topic), Queue: s.Queue, Existing: q.existing, Client: s.conn.program()}, q)
 	if err != nil {

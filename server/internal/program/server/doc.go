@@ -24,17 +24,17 @@
 //	 │         └── service.Subscription.run: one per feed that has something to deliver
 //	 ├── kafka.Server.Serve: accept loop; a reader and a writer for each connection
 //	 ├── registry.Registry.Shed: keeps the memory limit of all connections
-//	 ├── roster.Roster: follows the leaders of __groups and the slots; replaces each home's coordinator after its term
-//	 ├── coordinator.Coordinator, one per home: loads groups, watches topics, writes __groups; timers look after groups
+//	 ├── roster.Roster: follows the leaders of __groups and the slots; replaces each coordinator after its term
+//	 ├── coordinator.Coordinator, one per coordinator partition: loads groups, watches topics, writes __groups; timers look after groups
 //	 │    └── coordinator.sharing.run: one per group with queue subscriptions
-//	 ├── streams.Role: one streams.Service per home and term, which keeps limits, pushes and sends advisories
+//	 ├── streams.Role: one streams.Service per coordinator partition and term, which keeps limits, pushes and sends advisories
 //	 ├── service.Service.Run: reports new topics to subscriptions; two more follow the users and record the history
 //	 │    └── waitlist: one per topic with waiting subscriptions
 //	 ├── subjectindex.Set.Follow: indexes the topics that record subjects
 //	 ├── server.Server.reportProblems: passes stalled bridges, given-up records and warnings of the metadata plugin to the broker
 //	 ├── server.bridgeProcess.run: one per bridge, with a host.Supervisor
 //	 ├── cluster.Node: registers the broker, follows the others, and is the controller if there is no other
-//	 │    ├── metacopy.Keeper.Run: saves the copy of the metadata, with one goroutine that watches the store
+//	 │    ├── metacopy.Saver.Run: saves the copy of the metadata, with one goroutine that watches the store
 //	 │    ├── balance.Balancer.Run: stores the targets of moves, at the controller
 //	 │    ├── replication.Manager: watches and writes assignments, ticks, moves replicas, checks segments
 //	 │    │    └── replication.part.run: one per replica on this broker; opens the log, and appends as a follower

@@ -59,7 +59,7 @@ func (s *Server) reportProblems(ctx context.Context) {
 
 // metadataWarnings returns what the metadata plugin of a cluster has found in its backend.
 func metadataWarnings(ctx context.Context, b *broker.Broker) []metadata.Warning {
-	if _, joined := b.View(); !joined {
+	if _, joined := b.ClusterState(); !joined {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, problemsPause)

@@ -54,7 +54,7 @@ func TestWorkQueueDeliversWaitingJobsOfAnAddedSubject(t *testing.T) {
 		scenario.Request(t, s.Line(), "GROUP ALTER W:c filter=w.*", "+OK…")
 		scenario.StreamState(t, made)
 		scenario.WantFetch(t, c, "w.c=1")
-		harness.Eventually(t, "no messages are left", func() bool { return scenario.StreamState(t, made).Msgs == 0 }) // in a cluster, all homes must have a coordinator again
+		harness.Eventually(t, "no messages are left", func() bool { return scenario.StreamState(t, made).Msgs == 0 }) // in a cluster, all coordinator partitions must have a coordinator again
 	})
 }
 

@@ -13,11 +13,11 @@
 //
 // # Work queues and interest streams
 //
-// limits.go trims them up to the first open record: one that a group selects and has not acknowledged, or in a
-// work queue one that no group selects. jobs.go finds these records from the readings of all homes
+// limits.go trims them up to the first open record: one that a group selects and has not acknowledged, or in a work
+// queue one that no group selects. jobs.go finds these records from the readings of all coordinator partitions
 // (roster/trim.go) and the subject index, and counts only them for max_msgs and max_bytes. Nothing is trimmed while a
-// home, a group or a position is not loaded. A group without a position has acknowledged nothing. A new home is
-// announced to partition 0 before it has groups, so a broker that has not seen it yet cannot leave it out. In an exact
-// stream, finished.go also removes the finished records after an open one. It searches only the offsets that
-// groups have finished since its last search.
+// coordinator partition, a group or a position is not loaded. A group without a position has acknowledged nothing. A
+// new coordinator partition is announced to partition 0 before it has groups, so a broker that has not seen it yet
+// cannot leave it out. In an exact stream, finished.go also removes the finished records after an open one. It searches
+// only the offsets that groups have finished since its last search.
 package streams

@@ -65,9 +65,9 @@ func (s *Service) keepLimits() {
 	}
 }
 
-// runs reports whether a stream has this home.
+// runs reports whether a stream has this coordinator partition.
 func (s *Service) runs(t *broker.Topic) bool {
-	return s.role.opt.Groups.Known(catalog.StreamGroups(t.Meta.Name)) == s.home
+	return s.role.opt.Groups.Known(catalog.StreamGroups(t.Meta.Name)) == s.coordPartition
 }
 
 // hasLimits reports whether a stream has limits that the leaders of its partitions do not apply.

@@ -149,7 +149,7 @@ func (s *Service) CreateStream(ctx context.Context, client *service.Client, c St
 	}
 	r, err := request.ParseCreateTopic(c.Name, append(c.settings(), fmt.Sprintf("partitions=%d", c.partitions())))
 	if err == nil {
-		err = s.home.Claim(ctx, catalog.StreamGroups(c.Name))
+		err = s.coordPartition.Claim(ctx, catalog.StreamGroups(c.Name))
 	}
 	if err == nil {
 		r.Stream = stream.encode()
@@ -205,7 +205,7 @@ func (s *Service) UpdateStream(ctx context.Context, client *service.Client, c St
 		err = client.Authorize(service.Delete, service.Topic(t.Meta.Name))
 	}
 	if err == nil {
-		err = s.home.Claim(ctx, catalog.StreamGroups(c.Name))
+		err = s.coordPartition.Claim(ctx, catalog.StreamGroups(c.Name))
 	}
 	if err == nil {
 		r.Stream = next.encode()
@@ -269,7 +269,7 @@ type AskCoordinator func(ctx context.Context, broker int32, stream string) ([]Co
 // StreamWithConsumers describes a stream and its consumers, whichever broker runs them.
 func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, stream string, ask AskCoordinator) (info StreamInfo, all []ConsumerInfo, err error) {
 	t, fault := s.open(c, service.Describe, stream)
-	switch leader, _ := s.home.Leader(); {
+	switch leader, _ := s.coordPartition.Leader(); {
 	case fault != nil:
 	case !s.broker.InCluster() || s.groups.Runs() || leader == s.broker.ID():
 		all, fault = s.Consumers(ctx, c, t.Meta.Name)

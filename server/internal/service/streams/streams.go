@@ -33,7 +33,7 @@ type Options struct {
 	Logger   *slog.Logger
 }
 
-// Role has a Service for each term of each home's coordinator. It is safe for concurrent use.
+// Role has a Service for each term of each coordinator. It is safe for concurrent use.
 type Role struct {
 	opt         Options
 	stop        chan struct{} // closed by Close
@@ -42,17 +42,17 @@ type Role struct {
 	tallies     tallies
 
 	mu       iolock.Mutex
-	services map[*roster.Home]*Service // of the present terms
+	services map[*roster.Partition]*Service // of the present terms
 }
 
 // NewRole starts the background work: limits, push consumers and advisories.
 func NewRole(o Options) *Role {
-	r := &Role{opt: o, stop: make(chan struct{}), services: make(map[*roster.Home]*Service)}
-	r.at(o.Groups.Homes()[0])
+	r := &Role{opt: o, stop: make(chan struct{}), services: make(map[*roster.Partition]*Service)}
+	r.at(o.Groups.Partitions()[0])
 	r.tasks.Go(func() {
 		for {
-			elected := o.Groups.Elected() // a new home gets a leader
-			for _, h := range o.Groups.Homes() {
+			elected := o.Groups.Elected() // a new coordinator partition gets a leader
+			for _, h := range o.Groups.Partitions() {
 				r.at(h)
 			}
 			select {
@@ -70,8 +70,8 @@ func (r *Role) For(stream string) *Service {
 	return r.at(r.opt.Groups.Known(catalog.StreamGroups(stream)))
 }
 
-// at returns the service of a home's coordinator, and starts it if that is new.
-func (r *Role) at(h *roster.Home) *Service {
+// at returns the service of a partition's coordinator, and starts it if that is new.
+func (r *Role) at(h *roster.Partition) *Service {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.services[h]
@@ -111,15 +111,15 @@ func (r *Role) Close() {
 	r.tasks.Close()
 }
 
-// Service runs the streams of one home, for one term of its coordinator. It is safe for concurrent use.
+// Service runs the streams of one coordinator partition, for one term of its coordinator. It is safe for concurrent use.
 type Service struct {
-	role   *Role
-	home   *roster.Home
-	broker *broker.Broker
-	groups *coordinator.Coordinator
-	index  *subjectindex.Set
-	router *live.Router
-	log    *slog.Logger
+	role           *Role
+	coordPartition *roster.Partition
+	broker         *broker.Broker
+	groups         *coordinator.Coordinator
+	index          *subjectindex.Set
+	router         *live.Router
+	log            *slog.Logger
 
 	ctx    context.Context // ends with close
 	cancel context.CancelFunc
@@ -138,10 +138,10 @@ type Service struct {
 	pushes   map[consumerID]pushConfig // of all push consumers
 }
 
-func newService(r *Role, h *roster.Home) *Service {
+func newService(r *Role, h *roster.Partition) *Service {
 	o := r.opt
 	s := &Service{
-		role: r, home: h, broker: o.Broker, groups: h.Current(), index: o.Subjects, router: o.Router, log: o.Logger,
+		role: r, coordPartition: h, broker: o.Broker, groups: h.Current(), index: o.Subjects, router: o.Router, log: o.Logger,
 		couriers: make(map[consumerID]*courier), pushes: make(map[consumerID]pushConfig), pushWake: make(chan struct{}, 1),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -151,7 +151,7 @@ func newService(r *Role, h *roster.Home) *Service {
 	for _, task := range []func(){s.keepLimits, s.runPushes, s.sendAdvisories, s.followAccess} {
 		s.tasks.Go(func() {
 			select {
-			case <-s.groups.Loaded(): // this broker leads the home
+			case <-s.groups.Loaded(): // this broker leads the coordinator partition
 				task()
 			case <-s.ctx.Done():
 			}

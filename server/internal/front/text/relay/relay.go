@@ -2,8 +2,9 @@
 // is a client like others: it sends the commands as the client wrote them, and the client gets the answers and records
 // unchanged.
 //
-// Each client that uses groups has a Relay of its own for each home of these. So a client that reads slowly delays no
-// other, its records wait in the log, and a change of one coordinator does not end its memberships at others.
+// Each client that uses groups has a Relay of its own for each coordinator partition of these. So a client that reads
+// slowly delays no other, its records wait in the log, and a change of one coordinator does not end its memberships at
+// others.
 //
 // A Relay sends the JSON of the client's CONNECT once, before all commands. That JSON names the client's user,
 // whose permissions the other broker applies.

@@ -36,7 +36,8 @@ type Owner interface {
 	FlushAcks(ctx context.Context, broker int32)
 }
 
-// Session is what a client has at the broker that runs the groups of one home. It connects when it is first used.
+// Session is what a client has at the broker that runs the groups of one coordinator partition. It connects when it is
+// first used.
 type Session struct {
 	Box   *outbox.Outbox
 	Stop  <-chan struct{} // closed when the client's connection ends

@@ -15,28 +15,28 @@ type Sessions struct {
 	Stop  <-chan struct{}
 	Owner Owner
 
-	mu     sync.Mutex
-	byHome map[partition.ID]*Session
-	over   bool
+	mu          sync.Mutex
+	byPartition map[partition.ID]*Session
+	over        bool
 }
 
-// At returns the session for the groups of a home.
-func (s *Sessions) At(home partition.ID) *Session {
+// At returns the session for the groups of a coordinator partition.
+func (s *Sessions) At(coordPartition partition.ID) *Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.byHome == nil {
-		s.byHome = make(map[partition.ID]*Session)
+	if s.byPartition == nil {
+		s.byPartition = make(map[partition.ID]*Session)
 	}
-	if s.byHome[home] == nil {
-		s.byHome[home] = &Session{Box: s.Box, Stop: s.Stop, Owner: s.Owner, over: s.over}
+	if s.byPartition[coordPartition] == nil {
+		s.byPartition[coordPartition] = &Session{Box: s.Box, Stop: s.Stop, Owner: s.Owner, over: s.over}
 	}
-	return s.byHome[home]
+	return s.byPartition[coordPartition]
 }
 
 func (s *Sessions) all() []*Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.byHome))
+	return slices.Collect(maps.Values(s.byPartition))
 }
 
 // Ponged calls the method of all sessions.

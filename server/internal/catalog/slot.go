@@ -14,12 +14,12 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
-// HomesPrefix precedes a Slot. The value is the home of its groups: their partition of the topic __groups. It never
-// changes, so every broker may cache it. The groups of a slot without a key are in partition 0.
+// SlotsPrefix precedes a Slot. The value is the coordinator partition of its groups: their partition of the topic
+// __groups. It never changes, so every broker may cache it. The groups of a slot without a key are in partition 0.
 //
 // A key for each group was rejected. These keys would either grow without a bound, or be deleted, and then a cached
-// home could be wrong.
-const HomesPrefix = "/homes/"
+// coordinator partition could be wrong.
+const SlotsPrefix = "/homes/"
 
 // Slot is the hash of a group's name.
 type Slot uint16
@@ -38,65 +38,65 @@ func SlotOf(group string) Slot {
 // StreamGroups returns a name that stands for a stream and all its consumers. stream may be the name of its topic.
 func StreamGroups(stream string) string { return stream + ":" }
 
-func (s Slot) key() string { return HomesPrefix + strconv.Itoa(int(s)) }
+func (s Slot) key() string { return SlotsPrefix + strconv.Itoa(int(s)) }
 
 // claim adds the first write of the slot to a transaction.
-func (s Slot) claim(txn *metadata.Txn, home partition.ID) {
+func (s Slot) claim(txn *metadata.Txn, id partition.ID) {
 	txn.Guards = append(txn.Guards, metadata.Guard{Key: s.key(), Version: metadata.Absent})
-	txn.Puts = append(txn.Puts, metadata.Put{Key: s.key(), Value: strconv.AppendInt(nil, int64(home), 10)})
+	txn.Puts = append(txn.Puts, metadata.Put{Key: s.key(), Value: strconv.AppendInt(nil, int64(id), 10)})
 }
 
-// DecodeHome reads an entry below HomesPrefix.
-func DecodeHome(e metadata.Entry) (Slot, partition.ID, error) {
-	slot, badKey := strconv.ParseUint(strings.TrimPrefix(e.Key, HomesPrefix), 10, 16)
-	home, badValue := strconv.ParseUint(string(e.Value), 10, 16)
-	if badKey != nil || badValue != nil || slot >= Slots || home >= Slots {
+// DecodeSlot reads an entry below SlotsPrefix.
+func DecodeSlot(e metadata.Entry) (Slot, partition.ID, error) {
+	slot, badKey := strconv.ParseUint(strings.TrimPrefix(e.Key, SlotsPrefix), 10, 16)
+	id, badValue := strconv.ParseUint(string(e.Value), 10, 16)
+	if badKey != nil || badValue != nil || slot >= Slots || id >= Slots {
 		return 0, 0, fmt.Errorf("read %s: %.40q is not the partition of a slot", e.Key, e.Value)
 	}
-	return Slot(slot), partition.ID(home), nil
+	return Slot(slot), partition.ID(id), nil
 }
 
-// Homes reads all homes, and the revision at which they were read.
-func Homes(ctx context.Context, s metadata.Store) (map[Slot]partition.ID, metadata.Revision, error) {
-	snap, err := s.List(ctx, HomesPrefix)
+// ReadSlots reads the coordinator partitions of all slots, and the revision at which they were read.
+func ReadSlots(ctx context.Context, s metadata.Store) (map[Slot]partition.ID, metadata.Revision, error) {
+	snap, err := s.List(ctx, SlotsPrefix)
 	if err != nil {
 		return nil, 0, fmt.Errorf("list the homes of groups: %w", err)
 	}
 	all := make(map[Slot]partition.ID, len(snap.Entries))
 	for _, e := range snap.Entries {
-		slot, home, err := DecodeHome(e)
+		slot, id, err := DecodeSlot(e)
 		if err != nil {
 			return nil, 0, err
 		}
-		all[slot] = home
+		all[slot] = id
 	}
 	return all, snap.Revision, nil
 }
 
-// Home reads the home of a slot. It returns metadata.ErrNotFound if there is none yet.
-func Home(ctx context.Context, s metadata.Store, slot Slot) (partition.ID, error) {
+// ReadSlot reads the coordinator partition of a slot. It returns metadata.ErrNotFound if there is none yet.
+func ReadSlot(ctx context.Context, s metadata.Store, slot Slot) (partition.ID, error) {
 	e, err := s.Get(ctx, slot.key())
 	if err != nil {
 		return 0, fmt.Errorf("read %s: %w", slot.key(), err)
 	}
-	_, home, err := DecodeHome(e)
-	return home, err
+	_, id, err := DecodeSlot(e)
+	return id, err
 }
 
-// ClaimHome stores the home of a slot unless it has one, and returns the one that it has then.
-func ClaimHome(ctx context.Context, s metadata.Store, slot Slot, home partition.ID) (partition.ID, error) {
+// ClaimSlot stores the coordinator partition of a slot unless it has one, and returns the one that it has then.
+func ClaimSlot(ctx context.Context, s metadata.Store, slot Slot, id partition.ID) (partition.ID, error) {
 	var txn metadata.Txn
-	slot.claim(&txn, home)
+	slot.claim(&txn, id)
 	_, err := s.Commit(ctx, txn)
 	if isConflict(err) || errors.Is(err, metadata.ErrUnknown) {
-		return Home(ctx, s, slot)
+		return ReadSlot(ctx, s, slot)
 	}
-	return home, err
+	return id, err
 }
 
-// PinHomes stores partition 0 as the home of all groups and streams that have none. Those are from a single broker or
-// from an earlier version. Call it before __groups gets a second partition.
-func PinHomes(ctx context.Context, s metadata.Store) error {
+// PinSlots stores partition 0 as the coordinator partition of all groups and streams that have none. Those are from a
+// single broker or from an earlier version. Call it before __groups gets a second partition.
+func PinSlots(ctx context.Context, s metadata.Store) error {
 	groups, err := Groups(ctx, s)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func PinHomes(ctx context.Context, s metadata.Store) error {
 	if err != nil {
 		return err
 	}
-	homes, _, err := Homes(ctx, s)
+	stored, _, err := ReadSlots(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func PinHomes(ctx context.Context, s metadata.Store) error {
 		}
 	}
 	slices.Sort(slots)
-	slots = slices.DeleteFunc(slices.Compact(slots), func(slot Slot) bool { _, has := homes[slot]; return has })
+	slots = slices.DeleteFunc(slices.Compact(slots), func(slot Slot) bool { _, has := stored[slot]; return has })
 	for some := range slices.Chunk(slots, CheckpointPuts) {
 		var txn metadata.Txn
 		for _, slot := range some {

@@ -16,42 +16,42 @@ func TestSlotOfIsAStoredFormat(t *testing.T) {
 	}
 }
 
-func TestClaimHomeKeepsTheFirst(t *testing.T) {
+func TestClaimSlotKeepsTheFirst(t *testing.T) {
 	s := open(t)
-	if _, err := Home(t.Context(), s, 7); !errors.Is(err, metadata.ErrNotFound) {
+	if _, err := ReadSlot(t.Context(), s, 7); !errors.Is(err, metadata.ErrNotFound) {
 		t.Fatal(err)
 	}
-	if _, err := ClaimHome(t.Context(), s, 7, 2); err != nil {
+	if _, err := ClaimSlot(t.Context(), s, 7, 2); err != nil {
 		t.Fatal(err)
 	}
-	if home, err := ClaimHome(t.Context(), s, 7, 1); err != nil || home != 2 {
-		t.Errorf("got %d, %v", home, err)
+	if id, err := ClaimSlot(t.Context(), s, 7, 1); err != nil || id != 2 {
+		t.Errorf("got %d, %v", id, err)
 	}
 }
 
-func TestPinHomesKeepsExistingGroupsInTheFirstPartition(t *testing.T) {
+func TestPinSlotsKeepsExistingGroupsInTheFirstPartition(t *testing.T) {
 	s := open(t)
 	for i := range 2 * CheckpointPuts {
 		if _, err := CreateGroup(t.Context(), s, Group{Name: fmt.Sprint("g", i), ID: "1"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := ClaimHome(t.Context(), s, SlotOf("g0"), 2); err != nil {
+	if _, err := ClaimSlot(t.Context(), s, SlotOf("g0"), 2); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(PinHomes(t.Context(), s), PinHomes(t.Context(), s)); err != nil {
+	if err := errors.Join(PinSlots(t.Context(), s), PinSlots(t.Context(), s)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 * CheckpointPuts {
-		if home, err := ClaimHome(t.Context(), s, SlotOf(fmt.Sprint("g", i)), 1); err != nil || i == 0 && home != 2 || i > 0 && home != 0 {
-			t.Errorf("group %d has home %d, %v", i, home, err)
+		if id, err := ClaimSlot(t.Context(), s, SlotOf(fmt.Sprint("g", i)), 1); err != nil || i == 0 && id != 2 || i > 0 && id != 0 {
+			t.Errorf("group %d has home %d, %v", i, id, err)
 		}
 	}
 }
 
-func TestDecodeHomeRefusesOtherEntries(t *testing.T) {
+func TestDecodeSlotRefusesOtherEntries(t *testing.T) {
 	for key, value := range map[string]string{"x": "1", "16384": "1", "1": "-1", "2": "", "3": "16384"} {
-		if _, _, err := DecodeHome(metadata.Entry{Key: HomesPrefix + key, Value: []byte(value)}); err == nil {
+		if _, _, err := DecodeSlot(metadata.Entry{Key: SlotsPrefix + key, Value: []byte(value)}); err == nil {
 			t.Errorf("%s=%s is accepted", key, value)
 		}
 	}

@@ -12,12 +12,12 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
-// View implements broker.Cluster.
-func (n *Node) View() broker.View {
+// ClusterState implements broker.Cluster.
+func (n *Node) ClusterState() broker.ClusterState {
 	lost := n.copies.Away()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	v := broker.View{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled()}
+	v := broker.ClusterState{Controller: n.controller, Level: n.level, Away: cmp.Or(lost, n.away), Store: n.opt.Store.Name, Lost: lost != nil, Stalled: n.balancer.Stalled()}
 	for _, b := range n.roster {
 		if b.Removed {
 			continue
@@ -39,7 +39,7 @@ func (n *Node) View() broker.View {
 
 // Brokers implements broker.Cluster.
 func (n *Node) Brokers() (all []placement.Broker) {
-	for _, m := range n.View().Members {
+	for _, m := range n.ClusterState().Members {
 		m.Registered = m.Registered || m.ID == n.Self().Broker // it may get a request a moment before
 		all = append(all, m.Placement())
 	}
@@ -55,7 +55,7 @@ func (n *Node) countCallers(by int) {
 
 // unreachableLocked returns an error if other brokers run, and none of them connects to this one. A dead broker seems
 // to run until its session ends, so this takes as long, unless they refuse this broker.
-func (n *Node) unreachableLocked(v broker.View) error {
+func (n *Node) unreachableLocked(v broker.ClusterState) error {
 	self := n.Self().Broker
 	others := slices.DeleteFunc(slices.Clone(v.Members), func(m broker.Member) bool { return m.ID == self || !m.Registered })
 	// If two brokers do not reach each other, only one of them reports it, so that clients keep the other.

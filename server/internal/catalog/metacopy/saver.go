@@ -18,7 +18,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// Options configure a Keeper.
+// Options configure a Saver.
 type Options struct {
 	Data   *datadir.Dir
 	Store  string // names the metadata store in messages, with its address
@@ -28,8 +28,8 @@ type Options struct {
 	Replaced func()
 }
 
-// Keeper keeps the copy of one broker up to date. From Begin on it is safe for concurrent use.
-type Keeper struct {
+// Saver keeps the copy of one broker up to date. From Begin on it is safe for concurrent use.
+type Saver struct {
 	opt     Options
 	process string          // random id of this process
 	cluster catalog.Cluster // as it was at Begin
@@ -57,20 +57,20 @@ type attempt struct {
 }
 
 // Open reads the copy of a data directory.
-func Open(o Options) (*Keeper, error) {
+func Open(o Options) (*Saver, error) {
 	saved, err := load(o.Data)
 	if saved != nil && saved.Cluster != o.Data.ClusterID { // the directory has joined another cluster since
 		saved = nil
 	}
-	return &Keeper{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})},
+	return &Saver{opt: o, process: datadir.RandomID(), saved: saved, changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1), next: &attempt{done: make(chan struct{})},
 		commits: semaphore.NewWeighted(math.MaxInt32)}, err
 }
 
 // HasCopy reports whether the directory has a copy.
-func (k *Keeper) HasCopy() bool { return k.saved != nil }
+func (sv *Saver) HasCopy() bool { return sv.saved != nil }
 
 // HasTopics reports whether the directory has a copy with topics.
-func (k *Keeper) HasTopics() bool { return k.saved != nil && catalog.HasTopics(k.saved.Keys) }
+func (sv *Saver) HasTopics() bool { return sv.saved != nil && catalog.HasTopics(sv.saved.Keys) }
 
 // LostError means that a store is empty, older than the broker's copy, or that of another cluster. Its text says what
 // to do.
@@ -83,166 +83,166 @@ type LostError struct {
 func (e *LostError) Error() string { return e.text }
 
 // Lost returns the error for a store with the contents c that does not have what the directory has seen.
-func (k *Keeper) Lost(c catalog.Cluster) *LostError {
-	own, recovery := k.opt.Data.ClusterID, "or start all brokers with --recover-metadata, which rebuilds it from their data directories"
+func (sv *Saver) Lost(c catalog.Cluster) *LostError {
+	own, recovery := sv.opt.Data.ClusterID, "or start all brokers with --recover-metadata, which rebuilds it from their data directories"
 	switch {
 	case c.ID == own:
-		return &LostError{older: true, text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore or a move to another store; correct the address, or bring its newest data back, %s", k.opt.Store, recovery)}
+		return &LostError{older: true, text: fmt.Sprintf("%s has older metadata than brokers have seen, as after a restore or a move to another store; correct the address, or bring its newest data back, %s", sv.opt.Store, recovery)}
 	case c.ID == "" && c.Copying == own:
-		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", k.opt.Store)}
+		return &LostError{text: fmt.Sprintf("%s is being rebuilt; if that was interrupted, start all brokers with --recover-metadata again", sv.opt.Store)}
 	case c.ID == "" && c.Copying == "":
-		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the %s, or bring its data back, %s", k.opt.Store, own, k.opt.Place, recovery)}
+		return &LostError{text: fmt.Sprintf("%s is empty, and this broker belongs to cluster %s; correct the address or the %s, or bring its data back, %s", sv.opt.Store, own, sv.opt.Place, recovery)}
 	}
 	return &LostError{Foreign: true, text: fmt.Sprintf("%s belongs to cluster %.40s, and this broker to cluster %s; correct the address or the %s, or bring its data back, "+
-		"or start all brokers with an empty %[4]s and --recover-metadata; to join that cluster, choose an empty or new directory with --data", k.opt.Store, cmp.Or(c.ID, c.Copying), own, k.opt.Place)}
+		"or start all brokers with an empty %[4]s and --recover-metadata; to join that cluster, choose an empty or new directory with --data", sv.opt.Store, cmp.Or(c.ID, c.Copying), own, sv.opt.Place)}
 }
 
 // Compare compares the directory with the store of its cluster c, before Begin. It returns a *LostError if the store is
 // older. restored means that the directory is older than one with the same id that has run.
-func (k *Keeper) Compare(ctx context.Context, s metadata.Store, c catalog.Cluster) (restored bool, _ error) {
-	mark, err := catalog.ReadMark(ctx, s, catalog.MarkKey(c.Generation, k.opt.Data.ID))
-	switch own := k.savedMark(c); {
+func (sv *Saver) Compare(ctx context.Context, s metadata.Store, c catalog.Cluster) (restored bool, _ error) {
+	mark, err := catalog.ReadMark(ctx, s, catalog.MarkKey(c.Generation, sv.opt.Data.ID))
+	switch own := sv.savedMark(c); {
 	case err != nil:
 		return false, err
-	case k.saved != nil && k.saved.Generation > c.Generation || mark.Version < own:
-		return false, cmp.Or(catalog.Object(ctx, s, k.opt.Data.ID), error(k.Lost(c)))
+	case sv.saved != nil && sv.saved.Generation > c.Generation || mark.Version < own:
+		return false, cmp.Or(catalog.Object(ctx, s, sv.opt.Data.ID), error(sv.Lost(c)))
 	default:
-		return mark.Saved > own, k.checkObjections(ctx, s, c)
+		return mark.Saved > own, sv.checkObjections(ctx, s, c)
 	}
 }
 
 // checkObjections takes this directory's objection back. It returns a *LostError if most brokers object.
-func (k *Keeper) checkObjections(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
-	if err := catalog.DropObjection(ctx, s, k.opt.Data.ID); err != nil {
+func (sv *Saver) checkObjections(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
+	if err := catalog.DropObjection(ctx, s, sv.opt.Data.ID); err != nil {
 		return err
 	}
 	outvoted, err := catalog.IsOutvoted(ctx, s)
 	if outvoted {
-		return k.Lost(c)
+		return sv.Lost(c)
 	}
 	return err
 }
 
 // savedMark returns the mark of the saved copy, or 0 if that is not of c's generation.
-func (k *Keeper) savedMark(c catalog.Cluster) metadata.Version {
-	if k.saved == nil || k.saved.Cluster != c.ID || k.saved.Generation != c.Generation {
+func (sv *Saver) savedMark(c catalog.Cluster) metadata.Version {
+	if sv.saved == nil || sv.saved.Cluster != c.ID || sv.saved.Generation != c.Generation {
 		return 0
 	}
-	return k.saved.Mark
+	return sv.saved.Mark
 }
 
 // Begin makes the mark that of this process, and saves a copy. From then on, all earlier states of the directory count
 // as restored. A copy that cannot be saved is no error, because a broker must start on a full disk.
-func (k *Keeper) Begin(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
-	k.cluster, k.key, k.store, k.seen = c, catalog.MarkKey(c.Generation, k.opt.Data.ID), s, nil
-	mark, err := catalog.ReadMark(ctx, s, k.key)
+func (sv *Saver) Begin(ctx context.Context, s metadata.Store, c catalog.Cluster) error {
+	sv.cluster, sv.key, sv.store, sv.seen = c, catalog.MarkKey(c.Generation, sv.opt.Data.ID), s, nil
+	mark, err := catalog.ReadMark(ctx, s, sv.key)
 	if err != nil {
 		return err
 	}
-	if _, err := s.Commit(ctx, catalog.Mark{Version: mark.Version, Saved: k.savedMark(c), Process: k.process}.Advance(k.key)); err != nil {
+	if _, err := s.Commit(ctx, catalog.Mark{Version: mark.Version, Saved: sv.savedMark(c), Process: sv.process}.Advance(sv.key)); err != nil {
 		return err
 	}
-	k.mark = mark.Version + 1
-	return k.Seal(ctx)
+	sv.mark = mark.Version + 1
+	return sv.Seal(ctx)
 }
 
 // Seal saves a copy and names it in the mark, so that every earlier state of the directory counts as restored. Run must
 // not be running.
-func (k *Keeper) Seal(ctx context.Context) error {
-	err := k.update(ctx, true)
+func (sv *Saver) Seal(ctx context.Context) error {
+	err := sv.update(ctx, true)
 	if err == nil {
-		_, err = k.advance(ctx)
+		_, err = sv.advance(ctx)
 	}
 	return err
 }
 
 // advance raises the version of the mark and returns it.
-func (k *Keeper) advance(ctx context.Context) (metadata.Version, error) {
-	if err := k.commits.Acquire(ctx, math.MaxInt32); err != nil {
+func (sv *Saver) advance(ctx context.Context) (metadata.Version, error) {
+	if err := sv.commits.Acquire(ctx, math.MaxInt32); err != nil {
 		return 0, awayError{err}
 	}
-	defer k.commits.Release(math.MaxInt32)
-	k.mu.Lock()
-	s, mark := k.store, catalog.Mark{Saved: k.savedMark(k.cluster), Process: k.process}
-	k.mu.Unlock()
-	t := mark.Advance(k.key)
+	defer sv.commits.Release(math.MaxInt32)
+	sv.mu.Lock()
+	s, mark := sv.store, catalog.Mark{Saved: sv.savedMark(sv.cluster), Process: sv.process}
+	sv.mu.Unlock()
+	t := mark.Advance(sv.key)
 	t.Guards = nil // commit adds it
-	_, before, err := guarded{s, k}.commit(ctx, t)
+	_, before, err := guarded{s, sv}.commit(ctx, t)
 	if err != nil {
 		return 0, err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.mark = max(k.mark, before+1)
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	sv.mark = max(sv.mark, before+1)
 	return before + 1, nil
 }
 
 // update reads the store, and saves a copy if something has changed or always is true. It returns the errors of the
 // store. It is also the only place at which a lost store counts again, because one read shows mark and contents.
-func (k *Keeper) update(ctx context.Context, always bool) error {
-	k.mu.Lock()
-	s, least, seen, unsaved := k.store, k.mark, k.seen, k.unsaved
-	k.mu.Unlock()
+func (sv *Saver) update(ctx context.Context, always bool) error {
+	sv.mu.Lock()
+	s, least, seen, unsaved := sv.store, sv.mark, sv.seen, sv.unsaved
+	sv.mu.Unlock()
 	snap, err := s.List(ctx, "/")
 	if err != nil {
 		return err
 	}
 	var mark metadata.Entry
-	if i := slices.IndexFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == k.key }); i >= 0 {
+	if i := slices.IndexFunc(snap.Entries, func(e metadata.Entry) bool { return e.Key == sv.key }); i >= 0 {
 		mark = snap.Entries[i]
 	}
-	if err := k.verify(ctx, s, mark, least); err != nil {
+	if err := sv.verify(ctx, s, mark, least); err != nil {
 		if lost, ok := errors.AsType[*LostError](err); ok && lost.older {
-			return errors.Join(err, catalog.Object(ctx, s, k.opt.Data.ID))
+			return errors.Join(err, catalog.Object(ctx, s, sv.opt.Data.ID))
 		}
 		return err
 	}
 	if slices.ContainsFunc(snap.Entries, func(e metadata.Entry) bool { return catalog.IsObjection(e.Key) }) {
-		err := k.checkObjections(ctx, s, k.cluster)
+		err := sv.checkObjections(ctx, s, sv.cluster)
 		if lost, ok := errors.AsType[*LostError](err); ok {
-			k.setLost(lost)
+			sv.setLost(lost)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	k.setLost(nil)
-	if now := newCopy(k.cluster, snap); always || now.differsFrom(seen) {
-		if seen, err = k.cover(ctx, s, now); err != nil {
+	sv.setLost(nil)
+	if now := newCopy(sv.cluster, snap); always || now.differsFrom(seen) {
+		if seen, err = sv.cover(ctx, s, now); err != nil {
 			return err
 		}
 	} else if unsaved == nil {
 		return nil
 	}
-	k.mu.Lock()
-	k.seen = seen
-	k.mu.Unlock()
-	if err = seen.save(k.opt.Data); err != nil && unsaved == nil {
-		k.opt.Logger.Warn("the copy of the metadata was not saved; will retry", "err", err)
+	sv.mu.Lock()
+	sv.seen = seen
+	sv.mu.Unlock()
+	if err = seen.save(sv.opt.Data); err != nil && unsaved == nil {
+		sv.opt.Logger.Warn("the copy of the metadata was not saved; will retry", "err", err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.unsaved = err; err == nil {
-		k.saved = seen
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	if sv.unsaved = err; err == nil {
+		sv.saved = seen
 	}
 	return nil
 }
 
 // cover advances the mark after the read first, and returns a later read with the mark that covers it. Only that read has
 // a version of the mark from after the changes. So its position is ahead of every store that lacks them.
-func (k *Keeper) cover(ctx context.Context, s metadata.Store, first *Copy) (*Copy, error) {
-	mark, err := k.advance(ctx)
+func (sv *Saver) cover(ctx context.Context, s metadata.Store, first *Copy) (*Copy, error) {
+	mark, err := sv.advance(ctx)
 	if err != nil {
 		return nil, err
 	}
-	snap, err := guarded{s, k}.List(ctx, "/")
+	snap, err := guarded{s, sv}.List(ctx, "/")
 	if err != nil {
 		return nil, err
 	}
-	now := newCopy(k.cluster, snap)
+	now := newCopy(sv.cluster, snap)
 	if now.Mark = mark; now.differsFrom(first) {
 		now.provisional = true
-		now.Mark, err = k.advance(ctx)
+		now.Mark, err = sv.advance(ctx)
 	}
 	return now, err
 }
@@ -258,77 +258,77 @@ const (
 )
 
 // Run saves a copy after each change until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
+func (sv *Saver) Run(ctx context.Context) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
-	watcher.Go(func() { k.watch(ctx) })
+	watcher.Go(func() { sv.watch(ctx) })
 	for rest := time.After(0); ctx.Err() == nil; {
 		var changed <-chan struct{}
 		if rest == nil {
-			changed = k.changed
+			changed = sv.changed
 		}
 		select {
 		case <-rest:
 			rest = nil
 			continue
 		case <-changed:
-		case <-k.urgent:
+		case <-sv.urgent:
 		case <-ctx.Done():
 			return
 		}
-		rest = time.After(k.updateOnce(ctx))
+		rest = time.After(sv.updateOnce(ctx))
 	}
 }
 
 // updateOnce returns the pause before the next update.
-func (k *Keeper) updateOnce(ctx context.Context) time.Duration {
+func (sv *Saver) updateOnce(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, updateTime)
 	defer cancel()
-	k.mu.Lock()
-	a := k.next
-	k.next = &attempt{done: make(chan struct{})}
-	k.mu.Unlock()
+	sv.mu.Lock()
+	a := sv.next
+	sv.next = &attempt{done: make(chan struct{})}
+	sv.mu.Unlock()
 	defer close(a.done)
 	begin := time.Now()
-	if a.err = cmp.Or(k.update(ctx, false), k.Unsaved()); a.err != nil {
-		raise(k.changed)
+	if a.err = cmp.Or(sv.update(ctx, false), sv.Unsaved()); a.err != nil {
+		raise(sv.changed)
 		return retryPause
 	}
 	return min(restFactor*time.Since(begin), restMax)
 }
 
 // watch reports changes of the store until ctx ends.
-func (k *Keeper) watch(ctx context.Context) {
+func (sv *Saver) watch(ctx context.Context) {
 	catalog.Watch(ctx, catalog.WatchOptions{
 		Prefixes: []string{"/"},
 		Store: func(context.Context) (metadata.Store, error) {
-			k.mu.Lock()
-			defer k.mu.Unlock()
-			return k.store, nil
+			sv.mu.Lock()
+			defer sv.mu.Unlock()
+			return sv.store, nil
 		},
 		Load: func(ctx context.Context, s metadata.Store) (metadata.Revision, error) {
 			snap, err := s.List(ctx, catalog.ClusterPrefix) // for the revision
-			raise(k.changed)
+			raise(sv.changed)
 			return snap.Revision, err
 		},
-		Apply: k.noteChanges,
+		Apply: sv.noteChanges,
 		Failed: func(err error) {
-			k.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
-			raise(k.changed)
+			sv.opt.Logger.Debug("the metadata are watched again for their copy", "err", err)
+			raise(sv.changed)
 		},
 		Pause: retryPause,
 	})
 }
 
-func (k *Keeper) noteChanges(ctx context.Context, events []metadata.Event) error {
+func (sv *Saver) noteChanges(ctx context.Context, events []metadata.Event) error {
 	if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsDecision(e.Key) }) {
 		// The broker acts on the change at once, so a store without it must not pass while the copy waits.
 		call, cancel := context.WithTimeout(ctx, updateTime)
-		_, _ = k.advance(call) // the update reports and repeats a failure
+		_, _ = sv.advance(call) // the update reports and repeats a failure
 		cancel()
-		raise(k.changed)
+		raise(sv.changed)
 	} else if slices.ContainsFunc(events, func(e metadata.Event) bool { return catalog.IsObjection(e.Key) }) {
-		raise(k.changed)
+		raise(sv.changed)
 	}
 	return nil
 }
@@ -341,11 +341,11 @@ func raise(signal chan<- struct{}) {
 }
 
 // Save returns nil when the copy has all earlier changes. After an error, it is saved later.
-func (k *Keeper) Save(ctx context.Context) error {
-	k.mu.Lock()
-	a := k.next
-	k.mu.Unlock()
-	raise(k.urgent)
+func (sv *Saver) Save(ctx context.Context) error {
+	sv.mu.Lock()
+	a := sv.next
+	sv.mu.Unlock()
+	raise(sv.urgent)
 	select {
 	case <-a.done:
 		return a.err
@@ -355,17 +355,17 @@ func (k *Keeper) Save(ctx context.Context) error {
 }
 
 // Unsaved returns why the copy in the directory is out of date, or nil.
-func (k *Keeper) Unsaved() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.unsaved
+func (sv *Saver) Unsaved() error {
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	return sv.unsaved
 }
 
 // IsUnconfirmed reports whether the settings come from a recovery that may lack newer ones, and are not confirmed yet.
-func (k *Keeper) IsUnconfirmed() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.seen != nil && k.seen.Keys[catalog.UnconfirmedKey] != ""
+func (sv *Saver) IsUnconfirmed() bool {
+	sv.mu.Lock()
+	defer sv.mu.Unlock()
+	return sv.seen != nil && sv.seen.Keys[catalog.UnconfirmedKey] != ""
 }
 
 // ErrReplaced means that another process with a copy of the data directory has started.

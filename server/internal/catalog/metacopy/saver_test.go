@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// The keeper does not run, so no watcher advances the mark before the change is read.
+// The saver does not run, so no watcher advances the mark before the change is read.
 func TestCopyWithAChangeIsAheadOfAStoreWithoutIt(t *testing.T) {
 	ctx, quiet := t.Context(), slog.New(slog.DiscardHandler)
 	must := func(err error) {
@@ -24,16 +24,16 @@ func TestCopyWithAChangeIsAheadOfAStoreWithoutIt(t *testing.T) {
 	store, err := embedded.Open(embedded.Options{Path: filepath.Join(t.TempDir(), "meta"), Logger: quiet})
 	must(err)
 	defer store.Close()
-	k, err := Open(Options{Data: &datadir.Dir{FS: vfs.OS(), Path: t.TempDir(), ClusterID: "c", ID: "d"}, Logger: quiet})
+	sv, err := Open(Options{Data: &datadir.Dir{FS: vfs.OS(), Path: t.TempDir(), ClusterID: "c", ID: "d"}, Logger: quiet})
 	must(err)
-	must(k.Begin(ctx, store, catalog.Cluster{ID: "c"}))
+	must(sv.Begin(ctx, store, catalog.Cluster{ID: "c"}))
 	backup, err := store.List(ctx, "/")
 	must(err)
 
 	_, err = store.Commit(ctx, metadata.Txn{Puts: []metadata.Put{{Key: "/topics/t", Value: []byte("{}")}}})
 	must(err)
-	must(k.update(ctx, false))
-	if older := newCopy(k.cluster, backup); k.saved.Keys["/topics/t"] == "" || older.lacks([]report{{Copy: &k.saved.Position}}) != 1 {
-		t.Errorf("the copy has %v at %v, and the older store is at %v", k.saved.Keys, k.saved.Versions, older.Versions)
+	must(sv.update(ctx, false))
+	if older := newCopy(sv.cluster, backup); sv.saved.Keys["/topics/t"] == "" || older.lacks([]report{{Copy: &sv.saved.Position}}) != 1 {
+		t.Errorf("the copy has %v at %v, and the older store is at %v", sv.saved.Keys, sv.saved.Versions, older.Versions)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// survey is the cluster at one time, and the changes that are planned for it. Only Balancer.survey does I/O.
-type survey struct {
+// snapshot is the cluster at one time, and the changes that are planned for it. Only Balancer.snapshot does I/O.
+type snapshot struct {
 	store     metadata.Store
 	self      replica.Incarnation
 	level     int
@@ -33,7 +33,7 @@ type survey struct {
 	usage     map[int32]broker.Usage // nil: the sizes are not known
 }
 
-// part is a partition in a survey.
+// part is a partition in a snapshot.
 type part struct {
 	catalog.Assignment
 	id        catalog.PartID
@@ -62,12 +62,12 @@ func (p *part) origin() []int32 {
 	return p.Replicas
 }
 
-func (b *Balancer) survey(ctx context.Context) (*survey, error) {
-	view, self := b.cluster.View(), b.cluster.Self()
-	s := &survey{self: replica.Incarnation{Broker: self.Broker, Number: self.Incarnation}, level: view.Level, settings: *b.settings.Load()}
+func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
+	state, self := b.cluster.ClusterState(), b.cluster.Self()
+	s := &snapshot{self: replica.Incarnation{Broker: self.Broker, Number: self.Incarnation}, level: state.Level, settings: *b.settings.Load()}
 	s.deadAfter = s.settings.deadAfter()
-	if view.Away != nil {
-		return nil, errcode.Wrap(errcode.MetadataUnavailable, view.Away, "the metadata store is away: "+errcode.Clean(view.Away.Error()), "nothing was changed; try again when it is back")
+	if state.Away != nil {
+		return nil, errcode.Wrap(errcode.MetadataUnavailable, state.Away, "the metadata store is away: "+errcode.Clean(state.Away.Error()), "nothing was changed; try again when it is back")
 	}
 	var err error
 	if s.store, err = b.broker.Metadata(ctx); err == nil {
@@ -76,10 +76,10 @@ func (b *Balancer) survey(ctx context.Context) (*survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, one := range s.roster { // it is newer than the view
+	for _, one := range s.roster { // it is newer than ClusterState
 		m := broker.Member{LiveBroker: catalog.LiveBroker{ID: one.ID}}
-		if i := slices.IndexFunc(view.Members, func(m broker.Member) bool { return m.ID == one.ID }); i >= 0 {
-			m = view.Members[i]
+		if i := slices.IndexFunc(state.Members, func(m broker.Member) bool { return m.ID == one.ID }); i >= 0 {
+			m = state.Members[i]
 		}
 		if m.Rack, m.Draining = one.Rack, one.Draining; !one.Removed {
 			s.members = append(s.members, m)
@@ -118,19 +118,19 @@ func (b *Balancer) survey(ctx context.Context) (*survey, error) {
 }
 
 // member returns a broker that is not removed, or nil.
-func (s *survey) member(id int32) *broker.Member {
+func (s *snapshot) member(id int32) *broker.Member {
 	if i, found := slices.BinarySearchFunc(s.members, id, func(m broker.Member, id int32) int { return cmp.Compare(m.ID, id) }); found {
 		return &s.members[i]
 	}
 	return nil
 }
 
-func (s *survey) isRemoved(id int32) bool { return s.member(id) == nil }
+func (s *snapshot) isRemoved(id int32) bool { return s.member(id) == nil }
 
-func (s *survey) runs(id int32) bool { return s.member(id) != nil && s.member(id).Runs() }
+func (s *snapshot) runs(id int32) bool { return s.member(id) != nil && s.member(id).Runs() }
 
 // current returns the in-sync replicas of a partition that run.
-func (s *survey) current(p *part) (ids []int32) {
+func (s *snapshot) current(p *part) (ids []int32) {
 	for _, one := range p.ISR {
 		if s.runs(one.Broker) && (one.Incarnation == s.member(one.Broker).Incarnation || !p.IsReplicated() && !p.IsInDoubt()) {
 			ids = append(ids, one.Broker)
@@ -140,7 +140,7 @@ func (s *survey) current(p *part) (ids []int32) {
 }
 
 // shape describes the brokers that are to have replicas, whether they run or not. It never repeats after one has joined.
-func (s *survey) shape() string {
+func (s *snapshot) shape() string {
 	text := strconv.Itoa(len(s.roster))
 	for _, m := range s.members {
 		if !m.Draining {
@@ -151,15 +151,15 @@ func (s *survey) shape() string {
 }
 
 // isEmpty reports whether no broker is to have replicas.
-func (s *survey) isEmpty() bool {
+func (s *snapshot) isEmpty() bool {
 	return !slices.ContainsFunc(s.members, func(m broker.Member) bool { return !m.Draining })
 }
 
 // isHeld reports whether the operator has chosen replicas, and the brokers are still the same.
-func (s *survey) isHeld() bool { return s.hold == s.shape() }
+func (s *snapshot) isHeld() bool { return s.hold == s.shape() }
 
 // replacesDead reports whether the replicas of a dead broker are due to be rebuilt.
-func (s *survey) replacesDead() bool {
+func (s *snapshot) replacesDead() bool {
 	return !slices.Equal(brokersOf(s.members, s.deadAfter), brokersOf(s.members, math.MaxInt64))
 }
 
@@ -175,7 +175,7 @@ func brokersOf(members []broker.Member, deadAfter time.Duration) (all []placemen
 }
 
 // whyFixed returns why a partition cannot move now, or nil.
-func (s *survey) whyFixed(p *part) error {
+func (s *snapshot) whyFixed(p *part) error {
 	switch {
 	case p.unmovable != nil:
 		return p.unmovable
@@ -190,7 +190,7 @@ func (s *survey) whyFixed(p *part) error {
 }
 
 // bytes returns the size of the largest copy.
-func (s *survey) bytes(p *part) (n int64) {
+func (s *snapshot) bytes(p *part) (n int64) {
 	for _, id := range p.Replicas {
 		n = max(n, s.usage[id].Bytes(p.id))
 	}
@@ -199,7 +199,7 @@ func (s *survey) bytes(p *part) (n int64) {
 
 // wanted returns the number of replicas that a partition is to have with the planned brokers. The state of the groups
 // follows the size of the cluster, and a topic only the removal of a broker.
-func (s *survey) wanted(p *part) int {
+func (s *snapshot) wanted(p *part) int {
 	n := 0
 	for _, m := range s.members {
 		if !m.Draining || p.topic != broker.GroupsTopic {
@@ -210,7 +210,7 @@ func (s *survey) wanted(p *part) int {
 }
 
 // propose returns the planner's result, without regard to the room on disks.
-func (s *survey) propose(goal placement.Goal) ([]placement.Move, []placement.Stuck) {
+func (s *snapshot) propose(goal placement.Goal) ([]placement.Move, []placement.Stuck) {
 	brokers, parts := brokersOf(s.members, s.deadAfter), make([]placement.Partition, len(s.parts))
 	leaving := make(map[int32]bool)
 	for _, b := range brokers {
@@ -235,7 +235,7 @@ func (s *survey) propose(goal placement.Goal) ([]placement.Move, []placement.Stu
 	return moves, append(stuck, more...)
 }
 
-func (s *survey) noteStuck(all []placement.Stuck) {
+func (s *snapshot) noteStuck(all []placement.Stuck) {
 	for _, one := range all {
 		p := &s.parts[one.Partition]
 		if p.stuck = one.Reason; errors.Is(p.stuck, placement.ErrTooFewBrokers) && len(p.lacking) > 0 {
@@ -245,7 +245,7 @@ func (s *survey) noteStuck(all []placement.Stuck) {
 }
 
 // restoreLeader plans a handover to the first replica of a partition that stays where it is.
-func (s *survey) restoreLeader(p *part) {
+func (s *snapshot) restoreLeader(p *part) {
 	p.handsOver = p.Target == nil && !p.isNew() && p.Leader != p.to[0] && s.whyFixed(p) == nil && slices.Contains(s.current(p), p.to[0])
 }
 
@@ -255,7 +255,7 @@ func (p *part) incoming(to []int32) []int32 {
 }
 
 // reserve takes the room for a move from the brokers of its target. If one has too little, it returns that one instead.
-func (s *survey) reserve(room map[int32]int64, p *part, to []int32) (tooSmall int32, ok bool) {
+func (s *snapshot) reserve(room map[int32]int64, p *part, to []int32) (tooSmall int32, ok bool) {
 	need := func(id int32) int64 { return max(0, s.bytes(p)-s.usage[id].Bytes(p.id)) }
 	for _, id := range p.incoming(to) {
 		if left, known := room[id]; known && need(id) > 0 && left < need(id) {
@@ -271,7 +271,7 @@ func (s *survey) reserve(room map[int32]int64, p *part, to []int32) (tooSmall in
 }
 
 // plan adds the moves for a goal. No move may make a disk nearly full, so a pending one that would is taken back.
-func (s *survey) plan(goal placement.Goal) {
+func (s *snapshot) plan(goal placement.Goal) {
 	room := make(map[int32]int64)
 	for id, u := range s.usage {
 		room[id] = u.Room
@@ -307,7 +307,7 @@ func (s *survey) plan(goal placement.Goal) {
 }
 
 // changes returns the planned targets. They also end the wait for deletions by removed brokers.
-func (s *survey) changes() (all []catalog.PartChange) {
+func (s *snapshot) changes() (all []catalog.PartChange) {
 	for i := range s.parts {
 		p := &s.parts[i]
 		if next, ok := s.restarted(p); ok {
@@ -326,7 +326,7 @@ func (s *survey) changes() (all []catalog.PartChange) {
 	return all
 }
 
-func (s *survey) countNew() (n int) {
+func (s *snapshot) countNew() (n int) {
 	for i := range s.parts {
 		if s.parts[i].isNew() {
 			n++
