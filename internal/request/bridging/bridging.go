@@ -26,20 +26,29 @@ type Flow struct {
 
 // Import gives the positions in the batches of a producer their meaning.
 type Import struct {
-	Producer  int64  `json:"producer"`
-	Stream    int64  `json:"stream"`    // creation time of the source, in Unix nanoseconds
-	Placement uint32 `json:"placement"` // checksum of all that decides the partition of a message
+	Producer  int64     `json:"producer"`
+	Stream    int64     `json:"stream"` // creation time of the source, in Unix nanoseconds
+	Placement Placement `json:"placement"`
 	// Floor is the sequence from which positions count. No message up to it needs to be stored.
 	Floor uint64 `json:"floor"`
 	// FloorMilli is a Unix time that no message up to Floor exceeds.
 	FloorMilli int64 `json:"floor_ms"`
 	// Unsure is the last sequence that may have been stored without a position of this producer.
 	Unsure uint64 `json:"unsure"`
+	// Untraced is the last sequence that may have been stored by a placement that can no longer be evaluated.
+	Untraced uint64 `json:"untraced,omitempty"`
 	// Restored is set by a restore, until the import has fetched the messages that the backup lacks.
 	Restored bool `json:"restored,omitempty"`
-	// Initial has the positions of the backup, or those that remain after the stream has gone back. Each counts until
-	// the producer writes to its partition.
+	// Initial has the positions of the backup. Each counts until the producer writes to its partition.
 	Initial []sequence.Position `json:"initial,omitempty"`
+}
+
+// Placement is all that decides the partition of a message.
+type Placement struct {
+	Kind        string `json:"kind"` // of the topic's plan
+	Partitions  int32  `json:"partitions"`
+	Partitioner string `json:"partitioner,omitempty"`
+	Key         string `json:"key,omitempty"` // template
 }
 
 // Export separates the records that an earlier version of the bridge may have handled from the later ones.

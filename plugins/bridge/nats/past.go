@@ -38,6 +38,14 @@ type topicEnd struct {
 	parts       map[letterPart]bool
 	first, last uint64 // lowest and highest sequence; 0: none
 	trimmed     bool   // a partition has lost its first records
+	tails       map[trunkline.PartitionID]tail
+	isWhole     *bool // result of past.isWhole; nil: not known
+}
+
+// tail describes the records of a partition that a search has read.
+type tail struct {
+	first, end trunkline.Offset
+	records    int64 // in [first, end)
 }
 
 // stamp identifies a message. The sequence alone does not, because a restored or recreated stream uses it again.
@@ -115,6 +123,9 @@ func (p *past) read(ctx context.Context, d *destination, end *topicEnd) error {
 		if err != nil {
 			return err
 		}
+		if t := end.tails[r.Partition]; r.Offset < t.end {
+			end.tails[r.Partition] = tail{first: min(t.first, r.Offset), end: t.end, records: t.records + 1}
+		}
 		p.note(d, end, r)
 	}
 	return nil
@@ -149,11 +160,11 @@ func (p *past) note(d *destination, end *topicEnd, r *trunkline.Record) {
 }
 
 // awaitCommit waits until the records that a topic has written so far can be read. After the loss of a broker, the last
-// records of an earlier session wait for replicas. It also sets into.trimmed.
+// records of an earlier session wait for replicas. It also sets into.trimmed, and begins into.tails.
 func (p *past) awaitCommit(ctx context.Context, topic string, into *topicEnd) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	ends := map[trunkline.PartitionID]trunkline.Offset{}
+	into.tails = map[trunkline.PartitionID]tail{}
 	for {
 		info, err := p.client.TopicInfo(ctx, topic)
 		if err != nil {
@@ -164,11 +175,11 @@ func (p *past) awaitCommit(ctx context.Context, topic string, into *topicEnd) er
 			if part.Log == nil {
 				return fmt.Errorf("partition %d is not available: %s", part.Partition, part.Error)
 			}
-			if end, ok := ends[part.Partition]; !ok || part.End < end {
-				ends[part.Partition] = part.End
+			if t, ok := into.tails[part.Partition]; !ok || part.End < t.end {
+				into.tails[part.Partition] = tail{first: part.End, end: part.End}
 			}
 			into.trimmed = into.trimmed || part.Start > 0
-			pending = pending || part.HighWatermark < ends[part.Partition]
+			pending = pending || part.HighWatermark < into.tails[part.Partition].end
 		}
 		if !pending {
 			return nil

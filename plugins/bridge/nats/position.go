@@ -3,7 +3,6 @@ package nats
 import (
 	"context"
 	"fmt"
-	"hash/crc32"
 	"slices"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -24,6 +23,7 @@ type destination struct {
 	appendTime bool
 	positions  []sequence.Position // by partition; used by the writer
 	inherited  []uint64            // see streamSession.inherited
+	handover   *handover           // nil: the positions are valid for all later messages
 }
 
 // positionOf returns the position of a message, whose sequence is after floor.
@@ -35,11 +35,18 @@ func (d *destination) sequenceAt(p sequence.Position) uint64 { return d.Floor + 
 
 // oldest returns the sequence up to which the topic had all its messages when it was opened.
 func (d *destination) oldest() uint64 {
-	return d.sequenceAt(slices.MinFunc(d.state.Positions, sequence.Position.Compare))
+	used := d.state.Positions
+	if n := int(d.Placement.Partitions); n > 0 && n < len(used) {
+		used = used[:n]
+	}
+	return d.sequenceAt(slices.MinFunc(used, sequence.Position.Compare))
 }
 
 // newest returns the sequence of the last message that it had then.
 func (d *destination) newest() uint64 {
+	if d.handover != nil {
+		return d.handover.next.Floor
+	}
 	return d.sequenceAt(slices.MaxFunc(d.state.Positions, sequence.Position.Compare))
 }
 
@@ -73,7 +80,7 @@ func (s *streamSession) destination(ctx context.Context, topic string, to *targe
 }
 
 // loadPositions reads the positions of the import. It begins new ones if there are none, or if they mean something else:
-// the stream is another one or has gone back, or messages now go to other partitions.
+// the stream is another one or has gone back, or messages now go to other partitions. A handover can delay that.
 func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *target) error {
 	err := d.adopt(s.states.load(ctx, d.topic))
 	if err != nil {
@@ -83,28 +90,31 @@ func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *t
 	info := s.stream.CachedInfo()
 	next := bridging.Import{
 		Stream:    info.Created.UnixNano(),
-		Placement: crc32.ChecksumIEEE(fmt.Appendf(nil, "%s %d %s %s", to.plan.Kind, to.plan.Partitions, to.partitioner, s.in.Key)),
+		Placement: bridging.Placement{Kind: to.plan.Kind, Partitions: to.plan.Partitions, Partitioner: to.partitioner, Key: s.in.Key},
 		Floor:     max(info.State.FirstSeq, 1) - 1,
 		Unsure:    s.past.last,
 		Restored:  d.Restored,
 	}
-	sameStream := d.Producer != 0 && d.Stream == next.Stream
-	if sameStream {
+	var valid uint64 // the present positions apply to the messages up to this sequence
+	if d.Producer != 0 && d.Stream == next.Stream {
 		var hasGoneBack bool
-		hasGoneBack, err = s.followRollback(ctx, d, &next)
-		sameStream = !hasGoneBack
-	}
-	if err != nil || sameStream && d.Placement == next.Placement {
-		return err
+		valid, hasGoneBack, err = s.followRollback(ctx, d, &next)
+		if err != nil || !hasGoneBack && d.Placement == next.Placement {
+			return err
+		}
+		next.Unsure = max(next.Unsure, valid)
+		if hasGoneBack {
+			next.Floor = max(next.Floor, min(valid, d.oldest()))
+			next.Untraced = min(d.Untraced, valid)
+		} else {
+			next.Floor = d.oldest()
+			next.Untraced = d.Untraced
+		}
 	}
 	if d.Producer == 0 && len(d.state.Clusters) > 0 { // the backup is older than the positions
 		next.Restored = s.records.fixed != "" || s.consumer.Delivered.Consumer > 0
 	}
-	if sameStream {
-		next.Floor = d.oldest()
-		next.Unsure = max(next.Unsure, d.newest())
-	}
-	if !next.Restored && next.Initial == nil {
+	if !next.Restored {
 		next.Floor = max(next.Floor, s.settled.Load())
 	}
 	now, err := s.streamState(ctx)
@@ -112,6 +122,14 @@ func (s *streamSession) loadPositions(ctx context.Context, d *destination, to *t
 		return err
 	}
 	next.FloorMilli = now.LastTime.UnixMilli()
+	if valid > next.Floor {
+		former := d.formerPlan(next.Placement)
+		if former != nil {
+			next.Floor = valid
+			return s.beginHandover(d, former, next)
+		}
+		next.Untraced = max(next.Untraced, valid)
+	}
 	return d.adopt(s.states.store(ctx, d.topic, &d.state, bridging.Flow{Import: &next}))
 }
 

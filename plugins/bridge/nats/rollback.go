@@ -5,47 +5,33 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request/bridging"
-	"github.com/trunkline-mq/trunkline/internal/sequence"
 )
 
-// followRollback reports whether the stream has gone back from the positions of a destination. Then it changes next, so
-// that the new positions cover the messages that the stream has kept.
-func (s *streamSession) followRollback(ctx context.Context, d *destination, next *bridging.Import) (bool, error) {
+// followRollback reports whether the stream has gone back from the positions of a destination. They are valid for the
+// messages up to the returned sequence. It adjusts next.Unsure.
+func (s *streamSession) followRollback(ctx context.Context, d *destination, next *bridging.Import) (uint64, bool, error) {
 	after := s.settled.Load()
 	if d.Restored {
 		after = 0
 	}
 	if d.newest() <= after {
-		return false, nil
+		return d.newest(), false, nil
 	}
 	common, err := s.lastInCommon(ctx, d.state.Progress(), after)
 	if err != nil || common.sequence == d.newest() {
-		return false, err
+		return d.newest(), false, err
 	}
 	if d.appendTime { // a search would take an old record for the new message with its sequence
 		next.Unsure = common.sequence
 	}
 	if common.sequence == 0 {
-		return true, nil
+		return 0, true, nil
 	}
 	differs, err := s.differsFromRecord(ctx, d, common)
 	if err != nil || differs {
-		return true, err
+		return 0, true, err
 	}
-	next.Floor = max(next.Floor, after, min(common.sequence, d.oldest()))
-	if d.Placement != next.Placement || common.sequence <= next.Floor {
-		return true, nil
-	}
-	next.Initial = make([]sequence.Position, len(d.state.Positions))
-	for id, p := range d.state.Positions {
-		switch last := d.sequenceAt(p); {
-		case last > common.sequence:
-			next.Initial[id] = sequence.Position{Count: common.sequence - next.Floor, Milli: common.milli}
-		case last > next.Floor:
-			next.Initial[id] = sequence.Position{Count: last - next.Floor, Milli: p.Milli}
-		}
-	}
-	return true, nil
+	return common.sequence, true, nil
 }
 
 // differsFromRecord reports whether a destination has the sequence of a message only with another time. Then the clock

@@ -61,7 +61,8 @@ func (s *states) load(ctx context.Context, topic string) (state bridging.State, 
 func (s *states) store(ctx context.Context, topic string, old *bridging.State, next bridging.Flow) (state bridging.State, err error) {
 	next.Name = s.name
 	text, _ := json.Marshal(bridging.Change{Flow: next, TopicID: old.TopicID, Replaces: old.Producer()}) // texts and numbers: this cannot fail
-	err = ask(ctx, s.client, "BRIDGE STORE "+topic+" "+string(text), nil, &state)
+	field := strings.ReplaceAll(string(text), " ", `\u0020`)
+	err = ask(ctx, s.client, "BRIDGE STORE "+topic+" "+field, nil, &state)
 	if err != nil {
 		return state, fmt.Errorf("store the bridge's state in topic %s: %w", topic, err)
 	}

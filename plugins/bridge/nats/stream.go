@@ -341,7 +341,20 @@ func (s *streamSession) enqueue(ctx context.Context, m *source, slot int) (bool,
 	case m.sequence <= d.Floor || hasReturned(m, d.aliases...):
 		return false, nil
 	}
-	stored, err := s.past.contains(ctx, d, m, r)
+	err = s.finishHandover(ctx, d, m)
+	if err == nil && d.handover != nil {
+		r, to, err = d.handover.records.prepare(ctx, s.targets, topic, m)
+	}
+	stored := false
+	if err == nil {
+		stored, err = s.past.contains(ctx, d, m, r)
+	}
+	if err == nil && !stored {
+		err = s.past.checkUntraced(ctx, d, m)
+	}
+	if isPermanent(err) {
+		return false, s.giveUp(ctx, m, r, err)
+	}
 	if err == nil {
 		err = s.lock.check()
 	}

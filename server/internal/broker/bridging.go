@@ -75,20 +75,25 @@ func changedFlows(meta *catalog.Topic, c *bridging.Change) ([]bridging.Flow, err
 	default:
 		next.Import = new(*c.Import)
 		next.Import.Producer = newImportID(flows)
+		next.Import.Initial = nil
 	}
 	if i >= 0 {
 		flows[i] = next
 	} else {
 		flows = append(flows, next)
 	}
-	if next.Import != nil && next.Producer() != old.Producer() && exceedsRoom(flows, c.Owner) {
-		next.Import.Initial = nil // the bridge then searches the records
-	}
-	continuesImport := old.Import != nil && next.Import != nil
+	continuesImport := old.Import != nil && next.Import != nil && placementBytes(next.Import.Placement) <= placementBytes(old.Import.Placement)
 	if !continuesImport && exceedsRoom(flows, c.Owner) {
 		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("topic %s has the state of too many imports and exports", meta.Name), "use another topic")
 	}
 	return flows, nil
+}
+
+// placementBytes returns a size that grows only with the texts of a placement.
+func placementBytes(p bridging.Placement) int {
+	p.Partitions = 0
+	text, _ := json.Marshal(p) // texts and numbers: this cannot fail
+	return len(text)
 }
 
 // newImportID returns a producer id that none of the flows has.
