@@ -37,7 +37,7 @@ type Cluster struct {
 
 // Problem is something on one broker that needs an operator, such as a frozen disk or a log without a topic.
 type Problem struct {
-	Kind   string `json:"kind"` // SPEC.md lists them under CLUSTER
+	Kind   string `json:"kind"` // ADMIN.md lists them under CLUSTER
 	Broker int32  `json:"broker"`
 	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
 	Failed bool   `json:"failed"` // clients are affected now
@@ -159,7 +159,7 @@ func (c *Client) ElectUnclean(ctx context.Context, topic string, id PartitionID,
 	return e, nil
 }
 
-// Connections lists the clients of all brokers. protocol/SPEC.md describes the fields under CLUSTER CLIENTS.
+// Connections lists the clients of all brokers. protocol/ADMIN.md describes the fields under CLUSTER CLIENTS.
 type Connections struct {
 	Connections []Connection `json:"connections"`
 	Unanswered  []int32      `json:"unanswered,omitempty"` // brokers whose clients are missing

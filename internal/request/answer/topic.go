@@ -1,5 +1,5 @@
 // Package answer defines the JSON with which requests are answered, and encodes the frames and events of the text
-// protocol. The server and tlfake share it. protocol/SPEC.md describes the fields.
+// protocol. The server and tlfake share it. protocol/ADMIN.md describes the fields.
 package answer
 
 import (

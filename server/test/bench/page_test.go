@@ -2,7 +2,6 @@ package bench
 
 import (
 	"encoding/xml"
-	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -28,6 +27,14 @@ var generated = regexp.MustCompile(`(?s)(<!-- make bench-peers writes from here 
 
 // writePage replaces the results in a page, and the chart beside it.
 func writePage(path, run string, results []result) error {
+	text := fmt.Sprintf("%s\n%s\n![The ratios of the first table](%s)\n", run, tables(results), chartName)
+	if err := replaceGenerated(path, text); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(filepath.Dir(path), chartName), []byte(chart(results)), 0o644)
+}
+
+func replaceGenerated(path, text string) error {
 	old, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -36,9 +43,7 @@ func writePage(path, run string, results []result) error {
 	if at == nil {
 		return fmt.Errorf("%s has no place for the results", path)
 	}
-	page := fmt.Sprintf("%s\n%s\n%s\n![The ratios of the first table](%s)\n\n%s", old[:at[3]], run, tables(results), chartName, old[at[4]:])
-	return errors.Join(os.WriteFile(path, []byte(page), 0o644),
-		os.WriteFile(filepath.Join(filepath.Dir(path), chartName), []byte(chart(results)), 0o644))
+	return os.WriteFile(path, fmt.Appendf(nil, "%s\n%s\n%s", old[:at[3]], text, old[at[4]:]), 0o644)
 }
 
 // describeRun returns the lines about the machine and the programs.
@@ -111,7 +116,7 @@ func tables(results []result) string {
 	}
 	var parts, disk []string
 	if speeds != "" {
-		parts = append(parts, "| row | load | beside | Trunkline | peer | ratio | goal | CPU, µs | memory, MiB |\n|---|---|---|---|---|---|---|---|---|\n"+speeds)
+		parts = append(parts, "| row | load | beside | Trunkline | peer | ratio | CPU, µs | memory, MiB |\n|---|---|---|---|---|---|---|---|\n"+speeds)
 	}
 	if all := bare[byLatency]; all != nil {
 		disk = append(disk, fmt.Sprintf("one small sync takes %s ms", figure(median(all))))
@@ -159,6 +164,22 @@ func (r result) line() string {
 		ratios = append(ratios, r.speed(r.ours[i])/r.speed(r.theirs[i]))
 	}
 	ratio := fmt.Sprintf("%.2f (%.2f to %.2f)", r.ratio(), slices.Min(ratios), slices.Max(ratios))
+	return fmt.Sprintf("| %s | %s | %s | %s | %s | %s | %s / %s | %s / %s |\n", r.id, r.load, r.beside(), value(r.ours), value(r.theirs),
+		ratio, cpuOf(r.ours), cpuOf(r.theirs), memoryOf(r.ours), memoryOf(r.theirs))
+}
+
+// goals returns the table for contributors.
+func goals(results []result) string {
+	text := "| row | goal for the ratio |\n|---|---|\n"
+	for _, r := range results {
+		if r.kind != byDelivery {
+			text += fmt.Sprintf("| %s | %s |\n", r.id, r.goalText())
+		}
+	}
+	return text
+}
+
+func (r result) goalText() string {
 	needed, goal := r.needed()
 	if r.ratio() < needed {
 		goal = "**missed:** " + goal
@@ -166,8 +187,7 @@ func (r result) line() string {
 	if r.kind == bySameClient {
 		goal += r.costGoal("CPU", 0.7, func(s reading) float64 { return s.server }) + r.costGoal("memory", 0.25, func(s reading) float64 { return s.mib })
 	}
-	return fmt.Sprintf("| %s | %s | %s | %s | %s | %s | %s | %s / %s | %s / %s |\n", r.id, r.load, r.beside(), value(r.ours), value(r.theirs),
-		ratio, goal, cpuOf(r.ours), cpuOf(r.theirs), memoryOf(r.ours), memoryOf(r.theirs))
+	return goal
 }
 
 // costGoal compares a cost of the servers with the largest ratio that meets its goal.
@@ -201,20 +221,18 @@ func chart(results []result) string {
 	add(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12" fill="#1f2328">`, width, bottom+28)
 	add(`<rect width="%d" height="%d" rx="6" fill="#f6f8fa"/>`, width, bottom+28)
 	add(`<text x="12" y="22" font-size="14" font-weight="bold">Speed of Trunkline, divided by that of its peer</text>`)
-	add(`<text x="12" y="39">Trunkline syncs every copy, and the peers do not. A black mark is the goal; an orange bar misses it.</text>`)
+	add(`<text x="12" y="39">Trunkline syncs every copy, and the peers do not. An orange bar means that Trunkline is slower.</text>`)
 	for ratio := 0.25; ratio <= 8; ratio *= 2 {
 		add(`<path d="M%.0f %dV%d" stroke="#c5ccd3"/><text x="%.0[1]f" y="%[4]d" text-anchor="middle">%v</text>`, x(ratio), top, bottom, bottom+16, ratio)
 	}
 	for i, r := range results {
 		y, color, note := top+step*i, "#2f7ed8", ""
-		needed, _ := r.needed()
-		if r.ratio() < needed {
-			color, note = "#e8830c", " missed"
+		if r.ratio() < 1 {
+			color, note = "#e8830c", " slower"
 		}
 		add(`<text x="12" y="%d">%s</text><text x="42" y="%[1]d">%[3]s</text><text x="340" y="%[1]d">%[4]s</text>`,
 			y+14, r.id, strings.ReplaceAll(r.load, "`", ""), r.beside())
 		add(`<rect x="%.1f" y="%d" width="%.1f" height="12" fill="%s"/>`, min(one, x(r.ratio())), y+4, math.Abs(x(r.ratio())-one), color)
-		add(`<rect x="%.1f" y="%d" width="2" height="16"/>`, x(needed)-1, y+2)
 		add(`<text x="%.0f" y="%d">%.2f%s</text>`, x(8)+10, y+14, r.ratio(), note)
 	}
 	add(`</svg>`)
@@ -234,9 +252,10 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 		result
 		want string
 	}{
-		{of("1", 1200, 1000, 0), "| 1.20 k/s | 1.00 k/s | 1.20 (1.20 to 1.20) | ≥ 1.2 | 2.00 / 2.00 | 30 / 30 |"},
-		{of("2", 2e6, 1e6, 0), "| 2.00 M/s | 1.00 M/s | 2.00 (2.00 to 2.00) | **missed:** ≥ 2.5 |"},
-		{of("4", 0.6, 0.5, 0.2), "| 0.60 ms | 0.50 ms | 0.83 (0.83 to 0.83) | ≤ 0.70 ms |"},
+		{of("1", 1200, 1000, 0), "| 1.20 k/s | 1.00 k/s | 1.20 (1.20 to 1.20) | 2.00 / 2.00 | 30 / 30 |"},
+		{of("2", 2e6, 1e6, 0), "| 2 | **missed:** ≥ 2.5 |"},
+		{of("4", 0.6, 0.5, 0.2), "| 0.60 ms | 0.50 ms | 0.83 (0.83 to 0.83) |"},
+		{of("4", 0.6, 0.5, 0.2), "| 4 | ≤ 0.70 ms |"},
 		{of("4", 0.8, 0.5, 0.2), "| **missed:** ≤ 0.70 ms |"},
 		{of("5a", 460e3, 900e3, 512), "| ≥ 1.2, or 450 k/s |"},
 		{of("5a", 440e3, 300e3, 512), "| ≥ 1.2, or 450 k/s |"},
@@ -246,11 +265,11 @@ func TestPageMarksMissedGoalsAndKeepsItsText(t *testing.T) {
 	} {
 		must(t, writePage(path, describeRun(1, time.Second), []result{c.result}))
 		page, _ := os.ReadFile(path)
-		if !strings.Contains(string(page), c.want) || string(generated.ReplaceAll(page, nil)) != string(generated.ReplaceAll(old, nil)) {
+		if !strings.Contains(string(page)+goals([]result{c.result}), c.want) || string(generated.ReplaceAll(page, nil)) != string(generated.ReplaceAll(old, nil)) {
 			t.Errorf("want %q and the old text in\n%s", c.want, page)
 		}
 		svg, _ := os.ReadFile(filepath.Join(filepath.Dir(path), chartName))
-		if err := xml.Unmarshal(svg, new(struct{})); err != nil || strings.Contains(string(svg), "missed<") != strings.Contains(c.want, "| **missed") {
+		if err := xml.Unmarshal(svg, new(struct{})); err != nil || strings.Contains(string(svg), "slower<") != (c.kind != byDelivery && c.ratio() < 1) {
 			t.Errorf("row %s: %v\n%s", c.id, err, svg)
 		}
 	}

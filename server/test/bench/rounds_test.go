@@ -211,9 +211,10 @@ func BenchmarkPeers(b *testing.B) {
 	if slices.ContainsFunc(results, func(r result) bool { return r.ours == nil }) {
 		b.Fatal("a row has no result")
 	}
-	fmt.Print("\n", tables(results), "\n")
+	fmt.Print("\n", tables(results), "\n", goals(results))
 	if *pagePath != "" && *rowList == "" {
 		must(b, writePage(*pagePath, describeRun(*roundCount, *roundTime), results))
+		must(b, replaceGenerated("README.md", goals(results)))
 	}
 }
 

@@ -26,7 +26,7 @@ func section(t *testing.T, page, heading string) string {
 
 // TestTheSpecNamesNoOtherCode finds codes that were misspelt or do not exist.
 func TestTheSpecNamesNoOtherCode(t *testing.T) {
-	for _, m := range regexp.MustCompile(`-ERR (?:ASYNC )?([A-Z]+_[A-Z_]+) '`).FindAllStringSubmatch(read(t, specPage), -1) {
+	for _, m := range regexp.MustCompile(`-ERR (?:ASYNC )?([A-Z]+_[A-Z_]+) '`).FindAllStringSubmatch(spec(t), -1) {
 		if _, ok := errcode.Lookup(errcode.Code(m[1])); !ok {
 			t.Errorf("%s is no code", m[1])
 		}
@@ -45,7 +45,7 @@ func verbs() []line.Verb {
 }
 
 func TestTheSpecHasEveryVerbWithItsGrammar(t *testing.T) {
-	page := read(t, specPage)
+	page := spec(t)
 	refused := section(t, page, "## Not supported yet")
 	for _, v := range verbs() {
 		if !v.Offered() {
@@ -69,7 +69,7 @@ func TestTheSpecHasEveryVerbWithItsGrammar(t *testing.T) {
 }
 
 func TestTheSpecsLinksLeadSomewhere(t *testing.T) {
-	page := read(t, specPage)
+	page := spec(t)
 	anchors := map[string]bool{}
 	for _, m := range heading.FindAllStringSubmatch(page, -1) {
 		anchors[strings.ReplaceAll(strings.ToLower(m[1]), " ", "-")] = true

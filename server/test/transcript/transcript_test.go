@@ -26,10 +26,17 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-const (
-	root     = "../../.."
-	specPage = root + "/protocol/SPEC.md"
-)
+const root = "../../.."
+
+// spec returns the pages of the protocol as one text. Their sessions are all named after SPEC.md.
+func spec(t *testing.T) (text string) {
+	t.Helper()
+	pages, _ := filepath.Glob(root + "/protocol/*.md") // the pattern is valid
+	for _, page := range pages {
+		text += read(t, page) + "\n"
+	}
+	return text
+}
 
 var (
 	// fence finds the sessions of a Markdown page, heading its headings, which name them.
@@ -48,8 +55,11 @@ func sessions(t *testing.T) map[string]string {
 	for _, path := range files {
 		all[filepath.Base(path)] = read(t, path)
 	}
-	for _, page := range append(manual.Pages(os.DirFS(root)), "protocol/SPEC.md") {
-		text := read(t, filepath.Join(root, page))
+	pages := map[string]string{"SPEC.md": spec(t)}
+	for _, page := range manual.Pages(os.DirFS(root)) {
+		pages[page] = read(t, filepath.Join(root, page))
+	}
+	for page, text := range pages {
 		for _, m := range fence.FindAllStringSubmatchIndex(text, -1) {
 			all[filepath.Base(page)+"/"+under(text[:m[0]])] = text[m[2]:m[3]]
 		}

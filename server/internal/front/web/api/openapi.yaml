@@ -4,7 +4,7 @@ info:
   version: "1"
   description: |
     Publishes and reads records, and manages topics, consumer groups and the cluster. Every broker answers for the
-    whole cluster. docs/http.md has examples and the limits, and protocol/SPEC.md explains the fields of the answers.
+    whole cluster. docs/http.md has examples and the limits, and protocol/ADMIN.md explains the fields of the answers.
     Later versions may add fields to answers. Unknown parameters and fields in requests are refused.
 servers: [{url: /}]
 security: [{password: []}, {token: []}, {}]
