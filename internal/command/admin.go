@@ -34,7 +34,8 @@ func ParseAdmin(cmd *line.Command) (request.Admin, *errcode.Error) {
 	}
 	c := subcommand{verb: cmd.Verb}
 	if len(args) > 0 {
-		c.word, c.args = strings.ToUpper(request.Clip(args[0])), args[1:]
+		c.word = strings.ToUpper(request.Clip(args[0]))
+		c.args = args[1:]
 	}
 	switch cmd.Verb {
 	case line.Topic:

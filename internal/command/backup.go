@@ -22,11 +22,13 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 			c.args = append(c.args, string(arg))
 		}
 	}
-	switch r.Word = c.word; r.Word {
+	r.Word = c.word
+	switch r.Word {
 	case "LIST":
 		err = c.noArgs()
 	case "TOPICS":
-		if r.Cleaned = len(c.args) == 1 && c.args[0] == "cleaned"; !r.Cleaned {
+		r.Cleaned = len(c.args) == 1 && c.args[0] == "cleaned"
+		if !r.Cleaned {
 			err = c.noArgs()
 		}
 	case "LOG", "READ":
@@ -40,9 +42,11 @@ func ParseBackup(cmd *line.Command) (r request.Backup, err *errcode.Error) {
 }
 
 func parseBackupLog(r *request.Backup, c subcommand) *errcode.Error {
-	usage, args := "<topic id> <partition> <offset>", c.args
+	usage := "<topic id> <partition> <offset>"
+	args := c.args
 	if r.Word == "LOG" {
-		usage, args = "<topic id> <partition>", append(args, "0")
+		usage = "<topic id> <partition>"
+		args = append(args, "0")
 	}
 	if len(args) != 3 {
 		return c.miscounted(usage)
@@ -52,7 +56,9 @@ func parseBackupLog(r *request.Backup, c subcommand) *errcode.Error {
 	if badID != nil || badOffset != nil {
 		return errcode.New(errcode.BadArgs, "a partition or an offset is no number", "use BACKUP "+r.Word+" "+usage)
 	}
-	r.TopicID, r.Partition, r.From = args[0], partition.ID(id), record.Offset(from)
+	r.TopicID = args[0]
+	r.Partition = partition.ID(id)
+	r.From = record.Offset(from)
 	return nil
 }
 
@@ -63,7 +69,8 @@ func ParseRestore(cmd *line.Command) (request.Restore, *errcode.Error) {
 	if err != nil {
 		return r, badArgs(cmd.Verb, "%q is no number of bytes", request.Clip(string(cmd.Args[1])))
 	}
-	if r.Held = int(held); r.Held > request.RestoreBytesMax-len(r.Body) {
+	r.Held = int(held)
+	if r.Held > request.RestoreBytesMax-len(r.Body) {
 		return r, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the body of RESTORE exceeds %d bytes", request.RestoreBytesMax), "restore fewer topics at a time")
 	}
 	return r, nil

@@ -98,7 +98,9 @@ func (ask *Connect) Options() Options {
 	}
 	o.NoResponders = ask.NoReply && o.Headers
 	if ask.Relay { // each command has one answer
-		o.Relay, o.Verbose, o.InfoDue = true, true, false
+		o.Relay = true
+		o.Verbose = true
+		o.InfoDue = false
 	}
 	return o
 }

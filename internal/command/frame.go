@@ -47,7 +47,8 @@ func (f *Framer) Append(dst []byte, at Place, r *record.Record) []byte {
 
 // AppendLive encodes a message unchanged, but without headers for a client that does not support them. It sets head.SID.
 func (f *Framer) AppendLive(dst []byte, head line.Head, header, payload []byte) []byte {
-	if head.SID = f.SID; len(header) == 0 || !f.Opt.Headers {
+	head.SID = f.SID
+	if len(header) == 0 || !f.Opt.Headers {
 		dst = line.AppendMsgReply(dst, head, len(payload))
 	} else {
 		dst = append(line.AppendHMsgReply(dst, head, line.Sizes{Header: len(header), Total: len(header) + len(payload)}), header...)

@@ -59,7 +59,8 @@ func Help(cmd *line.Command) (string, *errcode.Error) {
 	want := line.Unknown
 	if len(cmd.Args) == 1 {
 		verb := cmd.Args[0]
-		if want = line.Lookup(verb); !want.Offered() {
+		want = line.Lookup(verb)
+		if !want.Offered() {
 			hint := "HELP lists the verbs"
 			if near := line.Nearest(verb); near != line.Unknown {
 				hint = "did you mean " + near.String() + "? " + hint

@@ -10,7 +10,11 @@ import (
 
 // AppendInfo encodes INFO. It sets the fields that are the same for all servers.
 func AppendInfo(dst []byte, info answer.Info) []byte {
-	info.Version, info.Proto, info.Go, info.Headers, info.Trunkline.Protocol = answer.NATSLevel, 1, runtime.Version(), true, answer.Protocol
+	info.Version = answer.NATSLevel
+	info.Proto = 1
+	info.Go = runtime.Version()
+	info.Headers = true
+	info.Trunkline.Protocol = answer.Protocol
 	text, _ := json.Marshal(info) // cannot fail for fields of these types
 	return line.AppendEnd(append(append(dst, "INFO "...), text...))
 }

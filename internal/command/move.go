@@ -24,14 +24,17 @@ var moveUsage = map[request.MoveAction]string{
 // parseMove accepts the arguments that moveUsage names.
 func (c subcommand) parseMove() (request.Admin, *errcode.Error) {
 	r := request.Move{Action: request.MoveAction(c.word), Broker: request.AnyBroker}
-	usage, named, allowOffline := moveUsage[r.Action], false, false
+	usage := moveUsage[r.Action]
+	named := false
+	allowOffline := false
 	flags := map[string]*bool{"dry_run": &r.DryRun, "fewer_racks": &r.FewerRacks, "allow_offline": &allowOffline}
 	for _, arg := range c.args {
 		key, value, isOption := strings.Cut(arg, "=")
 		ok := false
 		switch {
 		case isOption && flags[key] != nil && strings.Contains(usage, key+"="):
-			*flags[key], ok = value == "true", value == "true" || value == "false"
+			*flags[key] = value == "true"
+			ok = value == "true" || value == "false"
 		case isOption && key == "to" && r.Action == request.MoveOne:
 			r.To, ok = request.ParseBrokers(value)
 		case isOption || named:
@@ -39,11 +42,13 @@ func (c subcommand) parseMove() (request.Admin, *errcode.Error) {
 			r.Topic, r.Partition, ok = address.CutPartition(arg)
 		case strings.Contains(usage, "<broker>") && r.Action != request.MoveOne:
 			ids, _ := request.ParseBrokers(arg)
-			if ok = len(ids) == 1; ok {
+			ok = len(ids) == 1
+			if ok {
 				r.Broker = ids[0]
 			}
 		}
-		if named = named || !isOption; !ok {
+		named = named || !isOption
+		if !ok {
 			return nil, errcode.New(errcode.BadArgs, fmt.Sprintf("%s does not take %q", c, request.Clip(arg)), "use "+c.String()+" "+usage)
 		}
 	}

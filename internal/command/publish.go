@@ -99,28 +99,34 @@ func ParseProduce(cmd *line.Command) (r request.Produce, fault *errcode.Error) {
 	if err != nil {
 		return r, errcode.From(err, errcode.BadAddress)
 	}
-	r.Topic, r.Partition = addr.Topic, addr.Partition
+	r.Topic = addr.Topic
+	r.Partition = addr.Partition
 	return r, fault
 }
 
 func setProduceOption(r *request.Produce, arg string) (ok bool) {
 	switch key, value, _ := strings.Cut(arg, "="); key {
 	case "acks":
-		r.Unacked, r.LeaderOnly = value == "0", value != "all"
+		r.Unacked = value == "0"
+		r.LeaderOnly = value != "all"
 		ok = value == "0" || value == "1" || value == "all"
 	case "timeout":
 		d, err := address.ParseDuration(value)
-		r.Timeout, ok = d, err == nil && d >= time.Millisecond
+		r.Timeout = d
+		ok = err == nil && d >= time.Millisecond
 	case "plan":
 		n, err := strconv.ParseUint(value, 10, 63) // digits only
-		r.Plan, ok = int64(n), err == nil
+		r.Plan = int64(n)
+		ok = err == nil
 	case "held", "part":
 		n, err := strconv.ParseUint(value, 10, 31)
-		r.Held, r.IsPart = int(n), key == "part"
+		r.Held = int(n)
+		r.IsPart = key == "part"
 		ok = err == nil
 	case "chain":
 		n, err := strconv.ParseUint(value, 10, 63)
-		r.Chain, ok = int64(n), err == nil
+		r.Chain = int64(n)
+		ok = err == nil
 	}
 	return ok
 }

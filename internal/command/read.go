@@ -23,11 +23,13 @@ type Get struct {
 
 // ParseGet parses GET <address> [count]. For literal, see ReadAddress.
 func ParseGet(cmd *line.Command, literal bool) (r Get, err *errcode.Error) {
-	if err = Count(cmd, 1, 2); err != nil {
+	err = Count(cmd, 1, 2)
+	if err != nil {
 		return r, err
 	}
 	r.Count = getCountDefault
-	if r.From, err = request.ReadAddress(cmd.Args[0], literal); err != nil || len(cmd.Args) == 1 {
+	r.From, err = request.ReadAddress(cmd.Args[0], literal)
+	if err != nil || len(cmd.Args) == 1 {
 		return r, err
 	}
 	n, bad := strconv.ParseUint(string(cmd.Args[1]), 10, 31)
@@ -43,14 +45,17 @@ var ErrBadSubject = errors.New("invalid subject")
 
 // ParseSub parses SUB <address> [queue] <sid>. For literal, see ReadAddress.
 func ParseSub(cmd *line.Command, literal bool) (r request.Sub, err *errcode.Error) {
-	if err = Count(cmd, 2, 3); err != nil {
+	err = Count(cmd, 2, 3)
+	if err != nil {
 		return r, err
 	}
-	r.Text, r.SID = string(cmd.Args[0]), bytes.Clone(cmd.Args[len(cmd.Args)-1])
+	r.Text = string(cmd.Args[0])
+	r.SID = bytes.Clone(cmd.Args[len(cmd.Args)-1])
 	if len(cmd.Args) == 3 {
 		r.Queue = string(cmd.Args[1])
 	}
-	if r.From, err = request.ReadAddress(bytes.Clone(cmd.Args[0]), literal); err == nil && !address.ValidSubject(r.From.Topic) {
+	r.From, err = request.ReadAddress(bytes.Clone(cmd.Args[0]), literal)
+	if err == nil && !address.ValidSubject(r.From.Topic) {
 		err = errcode.Wrap(errcode.BadAddress, ErrBadSubject, fmt.Sprintf("%q is no subject", request.Clip(r.From.Topic)), "join tokens with single dots; > stands last")
 	}
 	return r, err
@@ -68,7 +73,8 @@ func ParseUnsub(cmd *line.Command) (r Unsub, _ *errcode.Error) {
 	if err := Count(cmd, 1, 2); err != nil {
 		return r, err
 	}
-	if r.SID = cmd.Args[0]; len(cmd.Args) == 1 {
+	r.SID = cmd.Args[0]
+	if len(cmd.Args) == 1 {
 		return r, nil
 	}
 	if seen, ok := bytes.CutPrefix(cmd.Args[1], []byte("seen=")); ok {

@@ -64,19 +64,28 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 	valid := false
 	switch {
 	case complete && flags[key] != nil:
-		*flags[key], valid, hint = new(value == "true"), value == "true" || value == "false", key+" is true or false"
+		*flags[key] = new(value == "true")
+		valid = value == "true" || value == "false"
+		hint = key + " is true or false"
 	case complete && texts[key] != nil:
 		text, err := url.PathUnescape(value)
-		*texts[key], valid = &text, err == nil && len(text) <= access.PasswordBytesMax
+		*texts[key] = &text
+		valid = err == nil && len(text) <= access.PasswordBytesMax
 		hint = fmt.Sprintf("a %s has at most %d bytes; write %%20 for a blank and %%25 for %%", key, access.PasswordBytesMax)
 	case complete && rates[key] != nil:
 		n, err := address.ParseBytes(value)
-		*rates[key], valid, hint = &n, err == nil && (n == 0 || n >= rateMin), key+" is a size per second of at least 1KiB, or 0 for no limit"
+		*rates[key] = &n
+		valid = err == nil && (n == 0 || n >= rateMin)
+		hint = key + " is a size per second of at least 1KiB, or 0 for no limit"
 	case complete && key == "connections":
 		n, err := strconv.ParseUint(value, 10, 31)
-		r.Connections, valid, hint = new(int64(n)), err == nil, "connections is a number, or 0 for no limit"
+		r.Connections = new(int64(n))
+		valid = err == nil
+		hint = "connections is a number, or 0 for no limit"
 	case complete && key == "nkey":
-		r.NKey, valid, hint = &value, value == "" || access.IsNKey(value), "nkey is the public key of a user, which begins with U; keep the seed at the client"
+		r.NKey = &value
+		valid = value == "" || access.IsNKey(value)
+		hint = "nkey is the public key of a user, which begins with U; keep the seed at the client"
 	default:
 		hint = "use admin=, password=, token=, nkey=, certificate=, bytes_in=, bytes_out= or connections="
 	}
@@ -90,7 +99,8 @@ func setUserOption(r *request.PutUser, option string) (hint string) {
 const rateMin = 1 << 10
 
 func (c subcommand) parseACL() (request.Admin, *errcode.Error) {
-	usage, deny := "<user> <action>[,<action>…] <resource> [deny=true]", false
+	usage := "<user> <action>[,<action>…] <resource> [deny=true]"
+	deny := false
 	switch c.word {
 	case "LIST":
 		if len(c.args) > 1 {

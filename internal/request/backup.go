@@ -71,12 +71,15 @@ func (r *Restore) Batches() (w RestoredBatches, _ *errcode.Error) {
 		if err != nil {
 			return w, badBatch(at, err)
 		}
-		if b.SetEpoch(record.KeepOffsets); b.Transactional() { // its marker has the same producer
+		b.SetEpoch(record.KeepOffsets)
+		if b.Transactional() { // its marker has the same producer
 			b.SetProducer(b.ProducerID(), b.ProducerEpoch(), -1)
 		} else if b.ProducerID() >= 0 {
 			b.SetProducer(-1, -1, -1)
 		}
-		next, w.Offsets, at = b.NextOffset(), w.Offsets+b.LastDelta()+1, at+size
+		next = b.NextOffset()
+		w.Offsets = w.Offsets + b.LastDelta() + 1
+		at = at + size
 	}
 	return w, nil
 }

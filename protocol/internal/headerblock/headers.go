@@ -47,7 +47,8 @@ func parseHeaders(block []byte, r *record.Record, set HeaderFields, library bool
 		return set, badHeaders(fmt.Sprintf("the header block begins with %q", echo(line)), "a status is a server's to send; leave it out")
 	}
 	for {
-		if line, rest, ok = cutLine(rest); !ok {
+		line, rest, ok = cutLine(rest)
+		if !ok {
 			return set, badHeaders("the header block does not end with an empty line", "end it with CRLF CRLF and count both")
 		}
 		if len(line) == 0 {
@@ -105,7 +106,8 @@ func (f *HeaderFields) take(name, value []byte, r *record.Record) error {
 		if f.Key {
 			return badHeaders("the record has a second key", "send one of Key and Key-Base64")
 		}
-		f.Key, r.Key = true, value
+		f.Key = true
+		r.Key = value
 		if len(name) > len(headerKey) {
 			key, err := base64.StdEncoding.DecodeString(string(value))
 			if err != nil {
@@ -118,7 +120,8 @@ func (f *HeaderFields) take(name, value []byte, r *record.Record) error {
 		if !ok || f.Timestamp {
 			return badHeaders(fmt.Sprintf("Timestamp %q is not the one time in RFC 3339", echo(value)), "send one like 2026-11-22T08:00:00.000Z")
 		}
-		f.Timestamp, r.Timestamp = true, int64(at)
+		f.Timestamp = true
+		r.Timestamp = int64(at)
 	case headerNullValue:
 		switch string(value) {
 		case "true":

@@ -21,19 +21,24 @@ func (f *HeaderFields) takeOrKeep(name, value []byte, r *record.Record) {
 	switch string(name) {
 	case headerKey:
 		if !f.Key {
-			f.Key, r.Key, keep = true, value, !isPlain(value)
+			f.Key = true
+			r.Key = value
+			keep = !isPlain(value)
 		}
 	case headerKeyBase64:
 		if key, err := base64.StdEncoding.DecodeString(string(value)); err == nil && !f.Key {
-			f.Key, r.Key = true, key
+			f.Key = true
+			r.Key = key
 		}
 	case headerTimestamp:
 		if at, ok := timestamp.Parse(value); ok && !f.Timestamp {
-			f.Timestamp, r.Timestamp = true, int64(at)
+			f.Timestamp = true
+			r.Timestamp = int64(at)
 		}
 	case headerNullValue:
 		if len(r.Value) == 0 && string(value) == "true" && !f.NullValue {
-			f.NullValue, keep = true, false
+			f.NullValue = true
+			keep = false
 		}
 	}
 	if keep {

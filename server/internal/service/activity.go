@@ -72,7 +72,8 @@ func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error)
 	others, unanswered := survey[answer.Activity](ctx, c.svc, question{About: aboutActivity})
 	all := c.svc.activity()
 	for _, a := range others {
-		all.Brokers, all.Replicas = append(all.Brokers, a.Brokers...), append(all.Replicas, a.Replicas...)
+		all.Brokers = append(all.Brokers, a.Brokers...)
+		all.Replicas = append(all.Replicas, a.Replicas...)
 		for name, t := range a.Topics {
 			sum := all.Topics[name]
 			all.Topics[name] = answer.TopicActivity{Records: sum.Records + t.Records, Bytes: sum.Bytes + t.Bytes, Rate: sum.Rate + t.Rate,
@@ -149,10 +150,13 @@ func (s *Service) recordHistory(ctx context.Context) {
 			return
 		case <-time.After(time.Until(time.Now().Add(time.Second).Truncate(history.Step).Add(history.Step))):
 		}
-		now, topics := time.Now(), s.opt.Broker.Activity().Topics
-		values, total := make(map[string]history.Value), history.Value{}
+		now := time.Now()
+		topics := s.opt.Broker.Activity().Topics
+		values := make(map[string]history.Value)
+		total := history.Value{}
 		for name, t := range topics {
-			was, seconds := before[name], float32(now.Sub(last).Seconds())
+			was := before[name]
+			seconds := float32(now.Sub(last).Seconds())
 			if t.WrittenRecords < was.WrittenRecords { // the topic was created again
 				was = answer.TopicActivity{}
 			}
@@ -170,7 +174,8 @@ func (s *Service) recordHistory(ctx context.Context) {
 		values[seriesOf(Cluster())] = total
 		s.history.Add(now, values)
 		s.rates.Store(&values)
-		before, last = topics, now
+		before = topics
+		last = now
 	}
 }
 

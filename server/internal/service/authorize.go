@@ -166,7 +166,8 @@ func (c *Client) authorizeQueue(ctx context.Context, name string, reserved bool)
 	}
 	isQueue, err := c.coordinatorOf(name).IsQueue(ctx, name)
 	if err != nil && err.Code == errcode.UnknownGroup {
-		isQueue, err = reserved, nil
+		isQueue = reserved
+		err = nil
 	}
 	if !isQueue {
 		return err

@@ -158,7 +158,8 @@ func (c *Client) restoredSettings(t *backup.RestoreTopic) (setting.Topic, *errco
 
 func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup.RestoreProgress, fault *errcode.Error) {
 	var t backup.RestoreTopic
-	if fault = r.Decode(&t); fault != nil {
+	fault = r.Decode(&t)
+	if fault != nil {
 		return s, fault
 	}
 	defer func() { c.auditRestore(r, t.Name, fault) }()
@@ -177,7 +178,8 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 
 func (c *Client) restoreGroup(ctx context.Context, r *request.Restore) (result backup.RestoreGroup, fault *errcode.Error) {
 	var g backup.Group
-	if fault = r.Decode(&g); fault == nil {
+	fault = r.Decode(&g)
+	if fault == nil {
 		fault = group.CheckName(g.Name)
 	}
 	if fault == nil {
@@ -227,7 +229,8 @@ func (c *Client) restoredUsers(texts []json.RawMessage) (all []*access.User, _ *
 // restoreUsers adds the users that do not exist. It is one request, because the first user ends a session without a login.
 func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result backup.RestoreUsers, fault *errcode.Error) {
 	var plan backup.RestorePlan
-	if fault = r.Decode(&plan); fault != nil {
+	fault = r.Decode(&plan)
+	if fault != nil {
 		return result, fault
 	}
 	all, fault := c.restoredUsers(plan.Users)
@@ -236,7 +239,8 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 	}
 	defer func() { c.auditRestore(r, strconv.Itoa(result.Added), fault) }()
 	defer c.svc.applyUsers()
-	if result.First = c.svc.users.Load().IsEmpty(); result.First {
+	result.First = c.svc.users.Load().IsEmpty()
+	if result.First {
 		c.svc.applying.Lock() // the session must last until it has its answer
 		defer c.svc.applying.Unlock()
 	}
@@ -246,7 +250,8 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 			if err := c.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
 				return nil, err
 			}
-			if existing = newest.User(u.Name); existing != nil {
+			existing = newest.User(u.Name)
+			if existing != nil {
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
 			}
 			if u.ID != "" {

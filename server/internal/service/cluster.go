@@ -47,12 +47,14 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 	health := s.opt.Broker.ClusterHealth(ctx)
 	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
 	state, joined := s.opt.Broker.ClusterState()
-	if c.Level = state.Level; joined && state.Controller >= 0 {
+	c.Level = state.Level
+	if joined && state.Controller >= 0 {
 		id := int(state.Controller)
 		c.Controller = &id
 	}
 	if state.Away != nil {
-		c.MetadataError, c.MetadataStore = errcode.Clean(state.Away.Error()), state.Store
+		c.MetadataError = errcode.Clean(state.Away.Error())
+		c.MetadataStore = state.Store
 	}
 	topics := slices.SortedFunc(slices.Values(s.opt.Broker.StoredTopics()), compareNames)
 	if t := s.opt.Broker.LookupGroups(); t != nil && joined {
@@ -66,15 +68,22 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 		b := answer.ClusterBroker{Broker: answer.Broker{ID: int(m.ID)}, State: answer.StateRunning, Partitions: led[int(m.ID)], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
 		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
 		if b.ID == s.opt.BrokerID && b.Port == 0 {
-			b.Host, b.Port = host, port
+			b.Host = host
+			b.Port = port
 		}
-		if b.Kafka = m.Kafka; !joined {
+		b.Kafka = m.Kafka
+		if !joined {
 			b.Kafka = s.opt.Kafka
 		} else {
-			b.Replicas, b.Rack, b.Draining, b.Full = held[b.ID], m.Rack, m.Draining, m.Full
+			b.Replicas = held[b.ID]
+			b.Rack = m.Rack
+			b.Draining = m.Draining
+			b.Full = m.Full
 		}
 		if m.Down != nil {
-			b.State, b.Reason, b.Registered = answer.StateDown, m.Down.Error(), m.Registered
+			b.State = answer.StateDown
+			b.Reason = m.Down.Error()
+			b.Registered = m.Registered
 		}
 		c.Brokers = append(c.Brokers, b)
 	}
@@ -98,7 +107,8 @@ func (s *Service) members(state broker.ClusterState) []broker.Member {
 
 // countLed counts the partitions that each broker with replicas leads and holds, and adds those that are offline to c.
 func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held map[int]int) {
-	led, held = make(map[int]int), make(map[int]int)
+	led = make(map[int]int)
+	held = make(map[int]int)
 	for _, t := range topics {
 		for i := range t.Meta.Partitions {
 			at := s.placement(t, i)
@@ -106,7 +116,8 @@ func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held
 				if t.Meta.Name == broker.GroupsTopic {
 					continue
 				}
-				if held[id]++; id == at.Leader {
+				held[id]++
+				if id == at.Leader {
 					led[id]++
 				}
 			}

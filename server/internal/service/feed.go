@@ -109,7 +109,8 @@ func (s *Subscription) run(ctx context.Context, f *feed) (waits bool) {
 		if f.granted {
 			fallback = address.Latest
 		}
-		if f.cursor, err = s.find(ctx, f.topic, fallback, time.Now().UnixMilli()); err != nil {
+		f.cursor, err = s.find(ctx, f.topic, fallback, time.Now().UnixMilli())
+		if err != nil {
 			s.to.Refuse(err)
 			return false
 		}
@@ -176,7 +177,8 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 	for {
 		last := isClosed(s.draining) // read before the high watermarks, so that all records published before the UNSUB are delivered
 		if again == nil && r.HasOffline() {
-			if r.RetryOffline(ctx, s.to.Report); r.HasOffline() {
+			r.RetryOffline(ctx, s.to.Report)
+			if r.HasOffline() {
 				again = time.After(offlinePause)
 			}
 		}
@@ -195,7 +197,8 @@ func (s *Subscription) followWatched(ctx context.Context, f *feed) feedEnd {
 				idle.Reset(idleTime)
 			case <-idle.C:
 				var waits bool
-				if waits, looked = s.enqueue(ctx, f); waits {
+				waits, looked = s.enqueue(ctx, f)
+				if waits {
 					return feedWaits
 				}
 			case <-s.draining:

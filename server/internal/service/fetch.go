@@ -57,7 +57,8 @@ func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
 	f.copiedMax = copiedBytesMax
 	for i := range r.Items {
 		var code errcode.Code
-		if f.Parts[i].topic, code = c.fetchFrom(&r.Items[i]); code != "" {
+		f.Parts[i].topic, code = c.fetchFrom(&r.Items[i])
+		if code != "" {
 			f.Parts[i].fail(errcode.New(code, "", ""))
 		}
 	}
@@ -68,7 +69,8 @@ func (c *Client) Fetch(r request.Fetch, nowMS int64) *Fetch {
 // watermark, and no batch without a record for the client. copiedMax limits the bytes that are read into memory.
 func (c *Client) FetchLed(r request.Fetch, copiedMax int64) *Fetch {
 	f := c.Fetch(r, 0)
-	f.led, f.copiedMax = true, copiedMax
+	f.led = true
+	f.copiedMax = copiedMax
 	return f
 }
 
@@ -162,12 +164,15 @@ func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) 
 	at := At{it.Topic, it.Partition, it.Epoch}
 	l, err := c.lead(ctx, p.topic, at)
 	if err == nil {
-		p.log, p.truncations, p.off = l.log, l.log.Truncations(), record.Offset(it.Position.N)
+		p.log = l.log
+		p.truncations = l.log.Truncations()
+		p.off = record.Offset(it.Position.N)
 		p.HighWatermark, p.LogStart = l.log.HighWatermark(), l.log.Log().LogStart() // gather may end before this part
 		if l.log.AwaitReadable(ctx, -1) != nil {
 			err = errNotLeader(at)
 		} else if p.off > l.log.HighWatermark() || p.off < l.log.Log().LogStart() {
-			if err = l.Refresh(ctx); err == nil && (p.off > l.log.Log().End() || p.off < l.log.Log().LogStart()) {
+			err = l.Refresh(ctx)
+			if err == nil && (p.off > l.log.Log().End() || p.off < l.log.Log().LogStart()) {
 				err = errcode.New(errcode.OffsetOutOfRange, "", "")
 			}
 		}
@@ -179,12 +184,15 @@ func (p *Part) locateLed(ctx context.Context, c *Client, it *request.FetchItem) 
 
 // locate finds the partition and resolves the start position.
 func (p *Part) locate(ctx context.Context, it *request.FetchItem, nowMS int64) {
-	if p.HighWatermark, p.LogStart = -1, -1; p.topic == nil {
+	p.HighWatermark = -1
+	p.LogStart = -1
+	if p.topic == nil {
 		return
 	}
 	log, err := p.topic.Partition(it.Partition)
 	if err == nil {
-		p.log, p.truncations = log, log.Truncations()
+		p.log = log
+		p.truncations = log.Truncations()
 		p.off, err = cursor.Seek(ctx, log, it.Position, address.Earliest, nowMS)
 	}
 	if err != nil {
@@ -193,8 +201,11 @@ func (p *Part) locate(ctx context.Context, it *request.FetchItem, nowMS int64) {
 }
 
 func (p *Part) fail(err *errcode.Error) {
-	if p.Fault, p.Err = err.Code, err; p.log != nil {
-		p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().Stats().LogStart
+	p.Fault = err.Code
+	p.Err = err
+	if p.log != nil {
+		p.HighWatermark = p.log.HighWatermark()
+		p.LogStart = p.log.Log().Stats().LogStart
 	}
 }
 
@@ -226,10 +237,12 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			after = gatherAnswer
 		}
 		if p.Fault == "" && f.led {
-			if limit = min(limit, f.Items[i].Max); p.log.IsRemote() {
+			limit = min(limit, f.Items[i].Max)
+			if p.log.IsRemote() {
 				p.fail(errNotLeader(At{Topic: f.Items[i].Topic, Partition: f.Items[i].Partition}))
 			}
-			p.HighWatermark, p.LogStart = p.log.HighWatermark(), p.log.Log().LogStart()
+			p.HighWatermark = p.log.HighWatermark()
+			p.LogStart = p.log.Log().LogStart()
 			if _, hasFiles := p.log.Log().(commitlog.ReplicaLog); !hasFiles || room <= 0 {
 				limit = min(limit, room)
 			}
@@ -248,7 +261,8 @@ func (f *Fetch) gather(ctx context.Context) (size int64, after gathered) {
 			case p.isCut:
 				unused += max(limit-n, 0)
 			}
-			if size += n; p.InMemory {
+			size += n
+			if p.InMemory {
 				room -= n
 			}
 		}
@@ -302,6 +316,8 @@ func (p *Part) read(ctx context.Context, limit int64, first, dense bool) (int64,
 		return 0, nil
 	}
 	p.isCut = e.End() < end
-	p.Batches, p.HighWatermark, p.LogStart = e, end, p.log.Log().Stats().LogStart
+	p.Batches = e
+	p.HighWatermark = end
+	p.LogStart = p.log.Log().Stats().LogStart
 	return size, nil
 }

@@ -140,7 +140,8 @@ func (c *Client) alterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 	owner := "" // as before
 	err := cmp.Or(c.authorizeQueue(ctx, r.Name, true), r.Settings.Apply(func(key, value string) *errcode.Error {
 		if key == "max_deliver" && value != "0" {
-			if value = c.impliedLetters(ctx, r.Name); value == "" {
+			value = c.impliedLetters(ctx, r.Name)
+			if value == "" {
 				return nil
 			}
 		} else if key != deadLetterKey {
@@ -162,7 +163,8 @@ func (c *Client) alterGroup(ctx context.Context, r request.AlterGroup) *errcode.
 func (c *Client) impliedLetters(ctx context.Context, name string) string {
 	at := c.coordinatorOf(name)
 	var limited group.Settings
-	limited.Records.Explicit, limited.Records.DeliverMax = true, 1
+	limited.Records.Explicit = true
+	limited.Records.DeliverMax = 1
 	topic := at.DeadLetterTopic(name, limited)
 	if topic == "" || c.Owner() == "" {
 		return ""

@@ -86,7 +86,9 @@ func (c *Client) JoinGroup(ctx context.Context, name string, j classic.Join) (cl
 	if err != nil {
 		return classic.Answer{}, err
 	}
-	j.User, j.Address, j.Client = c.Reference(), c.Address(), printable(j.Client)
+	j.User = c.Reference()
+	j.Address = c.Address()
+	j.Client = printable(j.Client)
 	id := datadir.RandomID()
 	j.FreshID = fmt.Sprintf("%s-%s-%s-%s-%s-%s", printable(cmp.Or(j.Instance, j.Client)), id[:8], id[8:12], id[12:16], id[16:20], id[20:])
 	if j.Type == classic.Consumer && len(j.Protocols) > 0 {
@@ -153,11 +155,13 @@ func (c *Client) CommitOffsets(ctx context.Context, name string, by classic.Iden
 	if err != nil {
 		return classic.OK, err
 	}
-	commit, seen := coordinator.KafkaCommit{Identity: by, Generation: generation}, make(map[group.Partition]bool, len(all))
+	commit := coordinator.KafkaCommit{Identity: by, Generation: generation}
+	seen := make(map[group.Partition]bool, len(all))
 	for i := range slices.Backward(all) { // the last of a partition counts; the journal would repeat its metadata for each
 		o := &all[i]
 		var t *broker.Topic
-		if t, o.Err = c.consumable(o.Partition); o.Err == nil {
+		t, o.Err = c.consumable(o.Partition)
+		if o.Err == nil {
 			o.Err = checkOffset(ctx, t, o)
 		}
 		if o.Err == nil && !seen[o.Partition] {
@@ -221,7 +225,8 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 		if t != nil && int32(p.ID) < t.Meta.Partitions { // else it is not served now; without the position, the client would reset it
 			o.Note = c.plausible(t, p.Position, p.Note)
 		}
-		if found[p.Partition] = o; asked == nil {
+		found[p.Partition] = o
+		if asked == nil {
 			all = append(all, o)
 		}
 	}
@@ -246,7 +251,8 @@ func (c *Client) deleteOffsets(ctx context.Context, r DeleteOffsets) (classic.Co
 	}
 	var parts []group.Partition
 	for i := range all {
-		if _, all[i].Err = c.consumable(all[i].Partition); all[i].Err == nil {
+		_, all[i].Err = c.consumable(all[i].Partition)
+		if all[i].Err == nil {
 			parts = append(parts, all[i].Partition)
 		}
 	}
@@ -283,7 +289,8 @@ func (c *Client) DescribeKafkaGroup(ctx context.Context, name string) (KafkaView
 	for i := 0; i < len(v.Members) && v.Type == classic.Consumer; i++ {
 		m := &v.Members[i]
 		metadata, _ := m.Metadata(v.Protocol)
-		topics, parts := classic.Subscription(metadata), classic.Assigned(m.Assignment)
+		topics := classic.Subscription(metadata)
+		parts := classic.Assigned(m.Assignment)
 		hidden := func(p group.Partition) bool { return c.isHidden(p.Topic) }
 		if slices.ContainsFunc(topics, c.isHidden) || slices.ContainsFunc(parts, hidden) {
 			m.Protocols = []classic.Protocol{{Name: v.Protocol, Metadata: classic.EncodeSubscription(slices.DeleteFunc(topics, c.isHidden))}}

@@ -42,8 +42,11 @@ func (c *Client) NewKeyReader(start func(call func(context.Context))) *KeyReader
 	var version, rules uint64
 	topicOf := func(name []byte) *broker.Topic { // takes the broker's lock only if the name, the topics or the rules have changed
 		if v, now := c.broker.Version(), c.svc.changes.count.Load(); v != version || now != rules || !bytes.Equal(name, last) {
-			last, version, rules = append(last[:0], name...), v, now
-			if topic = c.broker.Lookup(name); topic != nil && (!topic.HasRemotePartitioner() || !c.May(Produce, Topic(topic.Meta.Name))) {
+			last = append(last[:0], name...)
+			version = v
+			rules = now
+			topic = c.broker.Lookup(name)
+			if topic != nil && (!topic.HasRemotePartitioner() || !c.May(Produce, Topic(topic.Meta.Name))) {
 				topic = nil
 			}
 		}
@@ -66,7 +69,8 @@ func (r *KeyReader) Add(k *Keys, topic, key []byte) {
 		k.batches = append(k.batches, broker.NewKeyBatch(t))
 	}
 	q := k.batches[i]
-	if q.Add(key); q.Len() == KeyBatchMax {
+	q.Add(key)
+	if q.Len() == KeyBatchMax {
 		r.ask(q)
 	}
 }

@@ -33,7 +33,8 @@ func (s *Service) KafkaBrokers(own string) (all []KafkaBroker, controller int32)
 			continue
 		}
 		host, port := splitAddress(m.Kafka)
-		if all = append(all, KafkaBroker{m.ID, host, int32(port), m.Rack}); m.ID == state.Controller && m.Runs() {
+		all = append(all, KafkaBroker{m.ID, host, int32(port), m.Rack})
+		if m.ID == state.Controller && m.Runs() {
 			controller = m.ID
 		}
 	}

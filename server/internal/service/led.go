@@ -67,10 +67,13 @@ func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *
 			return l, errNotLeader(at)
 		}
 	}
-	if l.log, err = t.Partition(at.Partition); err != nil {
+	l.log, err = t.Partition(at.Partition)
+	if err != nil {
 		return l, err
 	}
-	l.client, l.topic, l.Epoch = c, t, c.svc.placementOf(t, at.Partition).Epoch
+	l.client = c
+	l.topic = t
+	l.Epoch = c.svc.placementOf(t, at.Partition).Epoch
 	if l.log.IsReplicated() && !l.log.LeadsIn(l.Epoch) {
 		ctx, cancel := context.WithTimeout(ctx, leaderWait)
 		defer cancel()
@@ -79,7 +82,8 @@ func (c *Client) lead(ctx context.Context, t *broker.Topic, at At) (l Led, err *
 		}
 	}
 	leadership := l.log.Leadership()
-	switch l.Since = leadership.Since; {
+	l.Since = leadership.Since
+	switch {
 	case !leadership.Leads:
 		err = errNotLeader(at)
 	case at.Epoch >= 0 && at.Epoch < l.Epoch:
@@ -137,8 +141,10 @@ func (l Led) Youngest(ctx context.Context) (off record.Offset, ms int64, err *er
 	for most := int64(math.MaxInt64); err == nil && off >= 0 && ms < most; {
 		middle := most - (most-ms)/2
 		at, found, fault := l.FirstSince(ctx, middle)
-		if err = fault; at >= 0 {
-			off, ms = at, found
+		err = fault
+		if at >= 0 {
+			off = at
+			ms = found
 		} else {
 			most = middle - 1
 		}

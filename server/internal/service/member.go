@@ -92,7 +92,8 @@ type pendingAcks struct {
 // AuthorizeAck refuses an acknowledgement at the client's own broker, from where the error reaches the client. The
 // coordinator checks again, because only it can tell for certain which group is meant. Call ResolveAPI first.
 func (c *Client) AuthorizeAck(subject []byte) *errcode.Error {
-	k, names := &c.routes, jetstream.DeliveryNames(subject)
+	k := &c.routes
+	names := jetstream.DeliveryNames(subject)
 	if c.svc.users.Load().IsEmpty() || k.acked[string(names)] {
 		return nil
 	}
@@ -127,7 +128,8 @@ func (c *Client) StartAcks(ctx context.Context, subject []byte, a *Ack) *errcode
 	err := all.Acknowledge(ctx, a)
 	if err == nil {
 		c.acks.Start(all, subject, a)
-		c.acks.unheard, c.routes.batchesAcks = live.Unheard{}, true
+		c.acks.unheard = live.Unheard{}
+		c.routes.batchesAcks = true
 	}
 	return err
 }

@@ -77,7 +77,8 @@ func (r Route) Place(ctx context.Context, addr *address.Address, m *Message) (to
 	rec := &m.Record
 	if len(rec.Headers) > 0 {
 		var refusal *jetstream.Refusal
-		if to.conditions, refusal = r.readConditions(addr.Topic, rec); refusal != nil {
+		to.conditions, refusal = r.readConditions(addr.Topic, rec)
+		if refusal != nil {
 			return to, refusal
 		}
 	}
@@ -167,7 +168,8 @@ func (r Route) readConditions(name []byte, rec *record.Record) (*commitlog.Condi
 // If duplicates are looked for, the id of a record chooses the partition when no key does. So a record that is sent
 // again meets the first one.
 func (c *Client) choose(ctx context.Context, t *broker.Topic, m *Message, want *commitlog.Conditions) (partition.ID, *errcode.Error) {
-	p, key := &c.placed, m.Record.Key
+	p := &c.placed
+	key := m.Record.Key
 	switch {
 	case want != nil && want.ID != (msgid.ID{}) && t.Set.DuplicateWindow > 0 && (key == nil || !t.Plan.Plan().Keyed()):
 		return want.ID.Partition(t.Meta.Partitions), nil
@@ -179,7 +181,9 @@ func (c *Client) choose(ctx context.Context, t *broker.Topic, m *Message, want *
 			}
 		})
 	case p.keylessTopic != t || p.keylessRead != m.Read:
-		p.keyless, p.keylessTopic, p.keylessRead = t.Next(), t, m.Read
+		p.keyless = t.Next()
+		p.keylessTopic = t
+		p.keylessRead = m.Read
 	}
 	return p.keyless, nil
 }

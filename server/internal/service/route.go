@@ -64,7 +64,12 @@ const (
 func (k *routeCache) reset() {
 	clear(k.byName)
 	clear(k.acked)
-	k.topic, k.recorder, k.replies, k.producerID, k.isUser, k.batchesAcks = nil, nil, nil, 0, false, false
+	k.topic = nil
+	k.recorder = nil
+	k.replies = nil
+	k.producerID = 0
+	k.isUser = false
+	k.batchesAcks = false
 }
 
 // cache returns the client's routes, without those from before a change of the rules.
@@ -124,7 +129,8 @@ func (c *Client) ResolveAPI(subject []byte) (Route, *errcode.Error) {
 // resolveReserved returns the route of a subject to which every user may publish.
 func (c *Client) resolveReserved(subject []byte) (Route, *errcode.Error) {
 	if k := &c.routes; !k.isUser {
-		if k.isUser = c.May(Produce, Topic(access.InboxPrefix+">")); !k.isUser {
+		k.isUser = c.May(Produce, Topic(access.InboxPrefix+">"))
+		if !k.isUser {
 			return Route{}, c.Authorize(Produce, Topic(string(subject)))
 		}
 	}
@@ -169,7 +175,8 @@ func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	recorder, pattern := c.broker.Recorder(subject)
 	r := Route{client: c, topic: recorder, recorded: recorder != nil}
 	if r.recorded && c.May(Produce, Topic(pattern)) {
-		c.routes.recorder, c.routes.pattern = recorder, pattern
+		c.routes.recorder = recorder
+		c.routes.pattern = pattern
 		return r, nil
 	}
 	name := "" // a subject that is too long for the cache is copied only for the rules
@@ -182,12 +189,14 @@ func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	if r.recorded {
 		return c.routes.remember(name, r), nil
 	}
-	if r.live = address.IsLive(subject, c.svc.opt.LiveSubjects); !r.live {
+	r.live = address.IsLive(subject, c.svc.opt.LiveSubjects)
+	if !r.live {
 		r.topic = c.broker.Lookup(subject)
 		r.live = r.topic == nil && !address.IsPlain(subject)
 	}
 	if r.topic != nil && r.topic.IsRecording() && c.dialect.SubjectsOnly {
-		r.topic, r.live = nil, true
+		r.topic = nil
+		r.live = true
 	}
 	if err := c.Authorize(Produce, written(name, r.topic)[1:]...); err != nil {
 		return Route{}, err
@@ -220,7 +229,8 @@ func (r Route) IsLive(addr *address.Address, hasReply bool) (bool, *errcode.Erro
 // staysLive reports whether a publish to a subject creates no topic. For a NATS library, a topic would take the messages
 // away from the services and work queues of the subject.
 func (c *Client) staysLive(subject []byte) bool {
-	tuned, router := c.svc.tuned.Load(), c.svc.opt.Router
+	tuned := c.svc.tuned.Load()
+	router := c.svc.opt.Router
 	return !tuned.AutoCreate ||
 		c.dialect.Library && (tuned.AutoCreateOwn || c.routes.served.Is(router, subject) || router.IsInbox(subject) || !c.broker.HasRoomForTopic())
 }
@@ -233,14 +243,16 @@ func (r Route) KeepLive(subject []byte) {
 // ensureTopic returns the topic of the route, and creates it if it does not exist.
 func (r Route) ensureTopic(ctx context.Context, name []byte, id partition.ID) (t *broker.Topic, fault *errcode.Error) {
 	c := r.client
-	switch t = r.topic; {
+	t = r.topic
+	switch {
 	case t != nil:
 	case !address.IsPlain(name):
 		return nil, cmp.Or(c.Authorize(Create, Topic(string(name))), errcode.From(address.ValidPlainTopic(string(name)), errcode.BadName))
 	case r.live:
 		return nil, errcode.New(errcode.BadName, fmt.Sprintf("%q is a live subject by subjects.live", request.Clip(name)), "publish to it with PUB, or name a topic")
 	default:
-		if t, fault = c.createOnDemand(ctx, string(name), id); fault != nil {
+		t, fault = c.createOnDemand(ctx, string(name), id)
+		if fault != nil {
 			return nil, fault
 		}
 	}

@@ -123,7 +123,8 @@ func (s *Subscription) Match() (topicIDs []string) {
 // subscription needs no closing.
 func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
 	topics := s.matched
-	if s.matched = nil; s.ask.Queue != "" { // the group reads them
+	s.matched = nil
+	if s.ask.Queue != "" { // the group reads them
 		return nil
 	}
 	if s.isWhole() { // but it may read subjects of a topic that is not allowed
@@ -148,8 +149,10 @@ func (s *Subscription) Open(ctx context.Context, nowMS int64) *errcode.Error {
 			}
 		}
 		f := s.newFeed(t)
-		f.cursor, f.fault = found, err
-		s.feeds[t.Meta.Name], s.opened = f, append(s.opened, f)
+		f.cursor = found
+		f.fault = err
+		s.feeds[t.Meta.Name] = f
+		s.opened = append(s.opened, f)
 	}
 	return nil
 }
@@ -176,7 +179,8 @@ func (s *Subscription) Start(confirm func()) {
 			s.start(f, nil)
 		}
 	}
-	if s.opened = nil; s.relayed {
+	s.opened = nil
+	if s.relayed {
 		return
 	}
 	svc.watchers.addStarted(s)
@@ -187,7 +191,8 @@ func (s *Subscription) Start(confirm func()) {
 
 // matching returns the topics that the subscription is for and that exist now, by name.
 func (s *Subscription) matching() (found []*broker.Topic) {
-	b, wild := s.client.broker, address.HasWildcard(s.name)
+	b := s.client.broker
+	wild := address.HasWildcard(s.name)
 	if s.topicSub == nil && s.ask.IsBare() {
 		return nil
 	}

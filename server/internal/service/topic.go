@@ -161,7 +161,9 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 			fault = errOpening
 		}
 		if fault != nil {
-			p.State, p.Error, p.Reason = answer.StateDown, string(fault.Code), fault.What
+			p.State = answer.StateDown
+			p.Error = string(fault.Code)
+			p.Reason = fault.What
 		}
 		if served != nil && !a.IsReplicated() {
 			p.Epoch = int32(served.Log().Epoch())

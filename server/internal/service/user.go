@@ -21,7 +21,8 @@ func (s *Service) Gate() *gate.Gate { return s.gate }
 func (s *Service) applyUsers() {
 	s.applying.Lock()
 	defer s.applying.Unlock()
-	users, anonymous := s.opt.Broker.Users(), s.tuned.Load().Anonymous
+	users := s.opt.Broker.Users()
+	anonymous := s.tuned.Load().Anonymous
 	if anonymous == s.gate.Anonymous() && (users.IsEmpty() || users == s.users.Load()) {
 		return
 	}
@@ -49,7 +50,8 @@ func (c *Client) needAdmin(users *access.Set, self string) *errcode.Error {
 
 // listUsers lists the users.
 func (c *Client) listUsers(_ context.Context, _ request.ListUsers) ([]answer.User, *errcode.Error) {
-	users, all := c.svc.users.Load(), []answer.User{}
+	users := c.svc.users.Load()
+	all := []answer.User{}
 	if err := c.needAdmin(users, ""); err != nil {
 		return nil, err
 	}
@@ -159,12 +161,14 @@ func applyToUser(u *access.User, r request.PutUser) (token string) {
 	setIfGiven(&u.Quota.BytesOut, r.BytesOut)
 	setIfGiven(&u.Quota.Connections, r.Connections)
 	if r.Password != nil {
-		if u.Password = nil; *r.Password != "" {
+		u.Password = nil
+		if *r.Password != "" {
 			u.Password = access.NewPassword(*r.Password)
 		}
 	}
 	if r.Token != nil {
-		if u.Token = ""; *r.Token {
+		u.Token = ""
+		if *r.Token {
 			token, u.Token = access.NewToken()
 		}
 	}
@@ -228,7 +232,8 @@ func (c *Client) changeRules(ctx context.Context, r request.ChangeRules) *errcod
 
 // listRules lists the rules of a user, or of all if the name is empty.
 func (c *Client) listRules(_ context.Context, r request.ListRules) ([]answer.Rule, *errcode.Error) {
-	users, all := c.svc.users.Load(), []answer.Rule{}
+	users := c.svc.users.Load()
+	all := []answer.Rule{}
 	if _, err := c.visibleUser(users, r.User); err != nil && (r.User != "" || err.Code != errcode.UnknownUser) {
 		return nil, err
 	}

@@ -89,7 +89,8 @@ func describeConfig(r *kmsg.DescribeConfigsRequest, k setting.KafkaConfig, kind 
 		d.ConfigSynonyms = append(d.ConfigSynonyms, synonym{Name: k.BrokerName, Value: &k.Default, Source: kmsg.ConfigSourceDefaultConfig})
 	}
 	if r.IncludeDocumentation && isTopic {
-		if d.Documentation = new("It has no effect in Trunkline."); k.Setting != "" {
+		d.Documentation = new("It has no effect in Trunkline.")
+		if k.Setting != "" {
 			d.Documentation = new("It stands for Trunkline's setting " + k.Setting + ".")
 		}
 	}
@@ -141,7 +142,8 @@ func (c *conn) alter(ctx context.Context, resource *kmsg.IncrementalAlterConfigs
 		if seen[k.Name] || change.Op < setting.KafkaSet || change.Op > setting.KafkaSubtract || k.Value == nil && change.Op != setting.KafkaDelete {
 			return errcode.New(errcode.BadArgs, fmt.Sprintf("the change of %.64q is repeated, is of an unknown kind, or has no value", k.Name), "")
 		}
-		seen[k.Name], ask.Changes = true, append(ask.Changes, change)
+		seen[k.Name] = true
+		ask.Changes = append(ask.Changes, change)
 	}
 	ask.Name = resource.ResourceName
 	verb := "IncrementalAlterConfigs"

@@ -55,11 +55,13 @@ func (o *outcome) Lend(bytes int) handle.Owner {
 
 // Resolved implements handle.Completion.
 func (o *outcome) Resolved(result handle.Outcome) {
-	o.result, o.code = result, cmp.Or(o.code, code(result.Err))
+	o.result = result
+	o.code = cmp.Or(o.code, code(result.Err))
 	if result.Err == nil && o.run != nil {
 		o.run.close(o.number, o.next)
 	}
-	if o.known.Store(true); o.of.open.Add(-1) == 0 {
+	o.known.Store(true)
+	if o.of.open.Add(-1) == 0 {
 		close(o.of.done)
 	}
 }
@@ -69,7 +71,8 @@ const produceTimeMin, produceTimeMax = time.Second, 2 * time.Minute
 
 // produce queues the batches of a request at their partitions.
 func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
-	limit, batches := c.srv.opt.Publish, 0
+	limit := c.srv.opt.Publish
+	batches := 0
 	if r.TimeoutMillis > 0 {
 		limit = min(max(time.Duration(r.TimeoutMillis)*time.Millisecond, produceTimeMin), produceTimeMax)
 	}
@@ -84,7 +87,9 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 	for _, t := range r.Topics {
 		for _, part := range t.Partitions {
 			o := &next[0]
-			o.conn, o.of, next = c, p, next[1:]
+			o.conn = c
+			o.of = p
+			next = next[1:]
 			if err := c.produceBatch(ctx, t.Topic, &part, o, in); err != nil {
 				o.Resolved(handle.Outcome{Err: err})
 			}
@@ -95,7 +100,8 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 
 // produceBatch returns an error, or passes the outcome to o.
 func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome, in *frame) (err *errcode.Error) {
-	r, b := o.of.request, record.Batch(part.Records)
+	r := o.of.request
+	b := record.Batch(part.Records)
 	if refusal, what := refusalOf(r, b); refusal != nil {
 		o.code = refusal.Code
 		return errcode.New(errcode.NotSupported, what, "")
@@ -106,7 +112,8 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	if err := overdue(ctx); err != nil { // the client would get no outcome, and repeat the batch
 		return err
 	}
-	if o.to, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch}); err != nil {
+	o.to, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch})
+	if err != nil {
 		return err
 	}
 	batches, err := o.to.Admit(ctx, b)
@@ -118,7 +125,8 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	c.seen.records.Add(int64(batches.Records))
 	c.seen.content.Add(int64(len(b)))
 	in.users.Add(1)
-	batches.Owner, batches.Held = in, cap(in.bytes)
+	batches.Owner = in
+	batches.Held = cap(in.bytes)
 	return o.to.Produce(ctx.Done(), batches, o)
 }
 
@@ -166,7 +174,9 @@ func (c *conn) awaitProduced(p *produced) kmsg.Response {
 			part := &res.Topics[i].Partitions[j]
 			next[0].describe(part)
 			next[0].noteRefusal()
-			if part.Partition, next = t.Partitions[j].Partition, next[1:]; part.ErrorCode != 0 && p.request.Acks == 0 {
+			part.Partition = t.Partitions[j].Partition
+			next = next[1:]
+			if part.ErrorCode != 0 && p.request.Acks == 0 {
 				c.warn(fmt.Errorf("a Produce with acks=0 to %s/%d has failed: %s", request.Clip(t.Topic), part.Partition, *part.ErrorMessage))
 				c.flush()
 				c.abort() // the client has no other way to notice
@@ -183,17 +193,22 @@ func (c *conn) awaitProduced(p *produced) kmsg.Response {
 
 func (o *outcome) describe(p *kmsg.ProduceResponseTopicPartition) {
 	p.Default()
-	switch p.BaseOffset = -1; {
+	p.BaseOffset = -1
+	switch {
 	case !o.known.Load():
-		p.ErrorCode, p.ErrorMessage = kerr.RequestTimedOut.Code, new("the batch has no outcome yet, and may still be written")
+		p.ErrorCode = kerr.RequestTimedOut.Code
+		p.ErrorMessage = new("the batch has no outcome yet, and may still be written")
 	case o.code != 0:
-		p.ErrorCode, p.ErrorMessage = o.code, message(o.result.Err)
+		p.ErrorCode = o.code
+		p.ErrorMessage = message(o.result.Err)
 		faults, _ := errors.AsType[request.RecordFaults](o.result.Err)
 		for _, f := range faults {
 			p.ErrorRecords = append(p.ErrorRecords, kmsg.ProduceResponseTopicPartitionErrorRecord{RelativeOffset: f.Index, ErrorMessage: &f.Err.What})
 		}
 	default:
-		p.BaseOffset, p.LogStartOffset, p.LogAppendTime = int64(o.result.Base), int64(o.to.Partition().LogStart()), cmp.Or(o.result.AppendTime, -1)
+		p.BaseOffset = int64(o.result.Base)
+		p.LogStartOffset = int64(o.to.Partition().LogStart())
+		p.LogAppendTime = cmp.Or(o.result.AppendTime, -1)
 	}
 }
 
@@ -207,7 +222,8 @@ func (c *conn) initProducerID(_ context.Context, r *kmsg.InitProducerIDRequest) 
 	case err != nil:
 		res.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 	default:
-		res.ProducerID, res.ProducerEpoch = id, 0
+		res.ProducerID = id
+		res.ProducerEpoch = 0
 	}
 	return res
 }

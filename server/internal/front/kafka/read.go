@@ -96,7 +96,8 @@ func (c *conn) awaitRequest() (int, error) {
 	}
 	c.in.inside = true
 	head, err := c.in.from.Peek(4)
-	if err = cmp.Or(err, c.in.ctx.Err()); err != nil {
+	err = cmp.Or(err, c.in.ctx.Err())
+	if err != nil {
 		return 0, err
 	}
 	size := int(int32(binary.BigEndian.Uint32(head)))
@@ -106,16 +107,20 @@ func (c *conn) awaitRequest() (int, error) {
 	if size < 2 || size > produceBytesMax {
 		return 0, fmt.Errorf("the input begins with %q, which is no request of Kafka's protocol with at most %d bytes; is the client meant for another port?", head, produceBytesMax)
 	}
-	if head, err = c.in.from.Peek(6); err != nil {
+	head, err = c.in.from.Peek(6)
+	if err != nil {
 		return 0, err
 	}
-	key, limit, setting := kmsg.Key(binary.BigEndian.Uint16(head[4:])), c.tuned.Pending, "limits.pending"
+	key := kmsg.Key(binary.BigEndian.Uint16(head[4:]))
+	limit := c.tuned.Pending
+	setting := "limits.pending"
 	if !c.login.isIn() && (c.login.raw || precedesLogin(key)) {
 		limit, setting = loginBytesMax, "the limit before a login"
 	} else if err := c.admit(); err != nil {
 		return 0, err
 	} else if key == kmsg.Produce {
-		limit, setting = c.tuned.PendingTotal/2, "half of limits.pending_total"
+		limit = c.tuned.PendingTotal / 2
+		setting = "half of limits.pending_total"
 	}
 	if size > limit {
 		return 0, fmt.Errorf("a request of %d bytes exceeds %s", size, setting)
@@ -141,10 +146,12 @@ func (c *conn) readCall(size int) (k *call, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.seen.active.Store(time.Now().UnixMilli()); k.raw {
+	c.seen.active.Store(time.Now().UnixMilli())
+	if k.raw {
 		return k, nil
 	}
-	switch k.Request, err = wire.Decode(k.frame.bytes); {
+	k.Request, err = wire.Decode(k.frame.bytes)
+	switch {
 	case err == wire.ErrVersion && k.Key == kmsg.ApiVersions:
 		return k, nil
 	case err == nil && !isOffered(k.Key):
@@ -185,7 +192,8 @@ func (c source) Read(p []byte) (int, error) {
 	var deadline time.Time
 	late := "the client has paused within a request for limits.write_deadline"
 	if c.IsStranger() {
-		deadline, late = c.seen.start.Add(c.tuned.LoginTimeout), "no login has arrived within auth.timeout"
+		deadline = c.seen.start.Add(c.tuned.LoginTimeout)
+		late = "no login has arrived within auth.timeout"
 	} else if c.in.inside {
 		deadline = time.Now().Add(c.tuned.WriteDeadline)
 	}

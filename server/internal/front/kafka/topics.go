@@ -28,7 +28,8 @@ func once[T any, K comparable](ctx context.Context, all []T, key func(*T) K) ite
 			count[key(&all[i])]++
 		}
 		for i := range all {
-			k, err := key(&all[i]), overdue(ctx)
+			k := key(&all[i])
+			err := overdue(ctx)
 			if count[k] > 1 {
 				err = errcode.New(errcode.BadArgs, "the request has this name more than once", "leave out the duplicates")
 			}
@@ -73,9 +74,15 @@ func (c *conn) createTopics(ctx context.Context, r *kmsg.CreateTopicsRequest) km
 			made, err = service.DoAs(ctx, c.client, auditText("CreateTopics", ask.Name, ask.Configs), ask)
 		}
 		one := kmsg.NewCreateTopicsResponseTopic()
-		if one.Topic, one.ErrorCode, one.ErrorMessage = t.Topic, code(err), message(err); err == nil {
-			one.TopicID, one.NumPartitions, one.ReplicationFactor = topicID(made.ID), made.Partitions, int16(made.Set.Replicas)
-			if described++; described > describedMax {
+		one.Topic = t.Topic
+		one.ErrorCode = code(err)
+		one.ErrorMessage = message(err)
+		if err == nil {
+			one.TopicID = topicID(made.ID)
+			one.NumPartitions = made.Partitions
+			one.ReplicationFactor = int16(made.Set.Replicas)
+			described++
+			if described > describedMax {
 				one.ConfigErrorCode = kerr.PolicyViolation.Code
 			} else {
 				one.Configs = createdConfigs(&made.Set)
@@ -110,7 +117,8 @@ func newTopic(t *kmsg.CreateTopicsRequestTopic) (service.CreateKafkaTopic, *errc
 	if t.NumPartitions != -1 || t.ReplicationFactor != -1 {
 		return ask, errcode.New(errcode.BadArgs, "the topic has both an assignment and a number of partitions or replicas", "send -1 for both numbers")
 	}
-	ask.Partitions, ask.Assignment = int32(len(t.ReplicaAssignment)), make([][]int32, len(t.ReplicaAssignment))
+	ask.Partitions = int32(len(t.ReplicaAssignment))
+	ask.Assignment = make([][]int32, len(t.ReplicaAssignment))
 	for _, a := range t.ReplicaAssignment {
 		if a.Partition < 0 || a.Partition >= ask.Partitions || ask.Assignment[a.Partition] != nil {
 			return ask, errcode.Wrap(errcode.BadSetting, service.ErrAssignment, "the partitions of the assignment are not numbered from 0 without gaps", "leave it out")
@@ -130,7 +138,8 @@ func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) km
 	}
 	res := kmsg.NewPtrDeleteTopicsResponse()
 	for t, err := range once(ctx, r.Topics, func(t *kmsg.DeleteTopicsRequestTopic) key { return key{*cmp.Or(t.Topic, new("")), t.TopicID} }) {
-		one, hasID := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}, t.TopicID != [16]byte{}
+		one := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
+		hasID := t.TopicID != [16]byte{}
 		switch {
 		case err != nil:
 		case hasID == (t.Topic != nil):
@@ -138,14 +147,17 @@ func (c *conn) deleteTopics(ctx context.Context, r *kmsg.DeleteTopicsRequest) km
 		case hasID:
 			var name string
 			id := hex.EncodeToString(t.TopicID[:])
-			if name, err = c.client.TopicName(id); err == nil {
+			name, err = c.client.TopicName(id)
+			if err == nil {
 				one.Topic = &name
 				err = c.deleteTopic(ctx, name, id)
 			}
 		default:
 			err = c.deleteTopic(ctx, *t.Topic, "")
 		}
-		if one.ErrorCode, one.ErrorMessage = code(err), message(err); hasID && one.ErrorCode == kerr.UnknownTopicOrPartition.Code {
+		one.ErrorCode = code(err)
+		one.ErrorMessage = message(err)
+		if hasID && one.ErrorCode == kerr.UnknownTopicOrPartition.Code {
 			one.ErrorCode = kerr.UnknownTopicID.Code
 		}
 		res.Topics = append(res.Topics, one)
@@ -178,7 +190,8 @@ func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) 
 	for _, t := range r.Topics {
 		one := kmsg.DeleteRecordsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			start, err := record.Offset(0), overdue(ctx)
+			start := record.Offset(0)
+			err := overdue(ctx)
 			if err == nil {
 				text := auditText("DeleteRecords", fmt.Sprintf("%s/%d@%d", t.Topic, p.Partition, p.Offset), nil)
 				ask := service.DeleteRecords{Name: t.Topic, Partition: partition.ID(p.Partition), Below: record.Offset(p.Offset)}
@@ -197,7 +210,8 @@ func (c *conn) deleteRecords(ctx context.Context, r *kmsg.DeleteRecordsRequest) 
 func (c *conn) describeLogDirs(ctx context.Context, r *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	res := kmsg.NewPtrDescribeLogDirsResponse()
 	d, err := service.Do(ctx, c.client, service.DescribeLogDir{})
-	if res.ErrorCode = code(ofCluster(err)); err != nil {
+	res.ErrorCode = code(ofCluster(err))
+	if err != nil {
 		return res
 	}
 	asked := make(map[service.StoredReplica]bool)
@@ -207,8 +221,10 @@ func (c *conn) describeLogDirs(ctx context.Context, r *kmsg.DescribeLogDirsReque
 		}
 	}
 	dir := kmsg.NewDescribeLogDirsResponseDir()
-	if dir.Dir = d.Path; d.Size > 0 {
-		dir.TotalBytes, dir.UsableBytes = d.Size, d.Free
+	dir.Dir = d.Path
+	if d.Size > 0 {
+		dir.TotalBytes = d.Size
+		dir.UsableBytes = d.Free
 	}
 	for _, p := range d.Replicas {
 		if r.Topics != nil && !asked[service.StoredReplica{Topic: p.Topic, Partition: p.Partition}] {

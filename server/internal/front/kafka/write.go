@@ -79,7 +79,8 @@ func (c *conn) respond(k *call, r kmsg.Response) {
 // flush sends the queued bytes. A failure ends the connection.
 func (c *conn) flush() {
 	out := c.out.buf
-	if c.out.buf = out[:0]; len(out) > budget.Step {
+	c.out.buf = out[:0]
+	if len(out) > budget.Step {
 		c.memory.add(len(out))
 		defer c.memory.add(-len(out))
 	}
@@ -90,7 +91,8 @@ func (c *conn) flush() {
 		return
 	}
 	n, err := c.out.to.Send(out)
-	if c.seen.bytesOut.Add(int64(n)); err != nil {
+	c.seen.bytesOut.Add(int64(n))
+	if err != nil {
 		c.abort()
 	}
 }

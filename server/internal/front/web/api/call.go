@@ -39,7 +39,8 @@ var flagNames = []string{"dry_run", "force", "fewer_racks", "follow"}
 // checkInput refuses what a route would ignore. A misspelt or misplaced dry_run would otherwise make the change.
 func (c *call) checkInput(rt route) *errcode.Error {
 	var err error
-	if c.query, err = url.ParseQuery(c.r.URL.RawQuery); err != nil {
+	c.query, err = url.ParseQuery(c.r.URL.RawQuery)
+	if err != nil {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("the query cannot be read: %v", err), "encode ; as %3B and % as %25")
 	}
 	known := strings.Fields(rt.params)
@@ -148,7 +149,8 @@ func (s *settings) UnmarshalJSON(text []byte) error {
 	for in.More() {
 		key, err := in.Token()
 		var raw json.RawMessage
-		if err = cmp.Or(err, in.Decode(&raw)); err != nil {
+		err = cmp.Or(err, in.Decode(&raw))
+		if err != nil {
 			return err
 		}
 		value := string(raw)

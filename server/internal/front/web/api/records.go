@@ -20,10 +20,12 @@ func publish(c *call) *errcode.Error {
 		m.Headers = append(m.Headers, "Nats-Msg-Id: "+id)
 	}
 	var err *errcode.Error
-	if m.Partition, err = c.partition(); err != nil {
+	m.Partition, err = c.partition()
+	if err != nil {
 		return err
 	}
-	if m.Value, err = c.body(log.PayloadMax, log.TooLarge()); err != nil {
+	m.Value, err = c.body(log.PayloadMax, log.TooLarge())
+	if err != nil {
 		return err
 	}
 	receipt, err := log.Publish(c.r.Context(), c.client, m)
@@ -110,7 +112,8 @@ func (s *stream) send(e records.Event) error {
 	}
 	var text []byte
 	if e.Next != "" && e.Next != s.id {
-		s.id, text = e.Next, fmt.Appendf(text, "id: %s\n", e.Next)
+		s.id = e.Next
+		text = fmt.Appendf(text, "id: %s\n", e.Next)
 	}
 	flushes := e.Record == nil && e.Warning == nil
 	switch {
@@ -130,7 +133,8 @@ func (s *stream) send(e records.Event) error {
 			return err
 		}
 	}
-	if s.pending = !flushes; flushes {
+	s.pending = !flushes
+	if flushes {
 		return http.NewResponseController(s.w).Flush()
 	}
 	return nil
