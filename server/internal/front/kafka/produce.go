@@ -33,8 +33,8 @@ type produced struct {
 // makes the client find the leader.
 type outcome struct {
 	conn    *conn
-	of      *produced
-	to      service.Led
+	produce *produced
+	target  service.Led
 	run     *run            // nil: the batch has no sequence number
 	number  int64           // in run
 	next    sequence.Number // after the batch
@@ -46,7 +46,7 @@ type outcome struct {
 }
 
 // LeaderEpoch implements handle.Fenced.
-func (o *outcome) LeaderEpoch() record.Epoch { return o.to.Since }
+func (o *outcome) LeaderEpoch() record.Epoch { return o.target.Since }
 
 // Lend implements handle.Lender.
 func (o *outcome) Lend(bytes int) handle.Owner {
@@ -61,8 +61,8 @@ func (o *outcome) Resolved(result handle.Outcome) {
 		o.run.close(o.number, o.next)
 	}
 	o.known.Store(true)
-	if o.of.open.Add(-1) == 0 {
-		close(o.of.done)
+	if o.produce.open.Add(-1) == 0 {
+		close(o.produce.done)
 	}
 }
 
@@ -88,7 +88,7 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 		for _, part := range t.Partitions {
 			o := &next[0]
 			o.conn = c
-			o.of = p
+			o.produce = p
 			next = next[1:]
 			if err := c.produceBatch(ctx, t.Topic, &part, o, in); err != nil {
 				o.Resolved(handle.Outcome{Err: err})
@@ -100,7 +100,7 @@ func (c *conn) produce(r *kmsg.ProduceRequest, in *frame) *produced {
 
 // produceBatch returns an error, or passes the outcome to o.
 func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.ProduceRequestTopicPartition, o *outcome, in *frame) (err *errcode.Error) {
-	r := o.of.request
+	r := o.produce.request
 	b := record.Batch(part.Records)
 	if refusal, what := refusalOf(r, b); refusal != nil {
 		o.code = refusal.Code
@@ -112,11 +112,11 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	if err := overdue(ctx); err != nil { // the client would get no outcome, and repeat the batch
 		return err
 	}
-	o.to, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch})
+	o.target, err = c.client.Lead(ctx, service.Produce, service.At{Topic: topic, Partition: partition.ID(part.Partition), Epoch: service.AnyEpoch})
 	if err != nil {
 		return err
 	}
-	batches, err := o.to.Admit(ctx, b)
+	batches, err := o.target.Admit(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (c *conn) produceBatch(ctx context.Context, topic string, part *kmsg.Produc
 	in.users.Add(1)
 	batches.Owner = in
 	batches.Held = cap(in.bytes)
-	return o.to.Produce(ctx.Done(), batches, o)
+	return o.target.Produce(ctx.Done(), batches, o)
 }
 
 // refusalOf applies the rules of the protocol itself.
@@ -207,7 +207,7 @@ func (o *outcome) describe(p *kmsg.ProduceResponseTopicPartition) {
 		}
 	default:
 		p.BaseOffset = int64(o.result.Base)
-		p.LogStartOffset = int64(o.to.Partition().LogStart())
+		p.LogStartOffset = int64(o.target.Partition().LogStart())
 		p.LogAppendTime = cmp.Or(o.result.AppendTime, -1)
 	}
 }

@@ -15,7 +15,7 @@ func TestABatchAfterTheLastWrittenOneMayBeTheFirst(t *testing.T) {
 		var b record.Builder
 		b.Reset(nil)
 		b.Append(&record.Record{})
-		batch, o := record.Batch(b.Finish(0, -1)), &outcome{of: new(produced)}
+		batch, o := record.Batch(b.Finish(0, -1)), &outcome{produce: new(produced)}
 		if batch.SetProducer(1, epoch, sequence); c.follow(runKey{"a", 0, 1}, batch, o) != want {
 			t.Errorf("epoch %d, sequence %d: want %t", epoch, sequence, want)
 		}
