@@ -71,12 +71,13 @@ type State struct {
 	TopicID   string              `json:"topic_id"`
 	Clusters  []string            `json:"clusters,omitempty"`
 	Positions []sequence.Position `json:"positions,omitempty"` // of an import, by partition; they are committed
-	// Others are the imports of other users with the same name, stream and placement.
+	// Others are the imports of other users with the same name and stream.
 	Others []Progress `json:"others,omitempty"`
 }
 
 // Progress is how far an import has copied its stream.
 type Progress struct {
+	Placement  Placement           `json:"placement"`
 	Floor      uint64              `json:"floor"`
 	FloorMilli int64               `json:"floor_ms"`
 	Positions  []sequence.Position `json:"positions"`
@@ -84,7 +85,7 @@ type Progress struct {
 
 // Progress returns that of a State with an import.
 func (s *State) Progress() Progress {
-	return Progress{Floor: s.Import.Floor, FloorMilli: s.Import.FloorMilli, Positions: s.Positions}
+	return Progress{Placement: s.Import.Placement, Floor: s.Import.Floor, FloorMilli: s.Import.FloorMilli, Positions: s.Positions}
 }
 
 // Restored is the result of BRIDGE RESTORED.

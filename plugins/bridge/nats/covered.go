@@ -58,25 +58,46 @@ func (s *streamSession) lastInCommon(ctx context.Context, p bridging.Progress, a
 	return newest, nil
 }
 
-// inherited returns, by partition, the sequence up to which the bridge has stored the messages as another user. It may
+// inheritance is what the bridge has stored as other users.
+type inheritance struct {
+	stored   []uint64 // by partition, the sequence up to which it has all messages
+	untraced uint64   // the last sequence that it may have stored with another placement
+}
+
+// oldestOf returns the sequence up to which an import has stored the messages of all partitions.
+func oldestOf(p bridging.Progress) uint64 {
+	used := p.Positions
+	if n := int(p.Placement.Partitions); n > 0 && n < len(used) {
+		used = used[:n]
+	}
+	return p.Floor + slices.MinFunc(used, sequence.Position.Compare).Count
+}
+
+// inherited returns which messages the bridge has stored as other users. It may
 // leave out those up to after. Other producers can write such positions, too. So these count only for messages that
 // the bridge can have received: up to Unsure, from its consumer, or from an earlier consumer.
-func (s *streamSession) inherited(ctx context.Context, state *bridging.State, after uint64) ([]uint64, error) {
-	all := make([]uint64, len(state.Positions))
+func (s *streamSession) inherited(ctx context.Context, state *bridging.State, after uint64) (inheritance, error) {
+	all := inheritance{stored: make([]uint64, len(state.Positions))}
 	for _, other := range state.Others {
-		if len(other.Positions) != len(all) {
+		if len(other.Positions) != len(all.stored) {
 			continue
 		}
 		common, err := s.lastInCommon(ctx, other, after)
 		if err != nil {
-			return nil, err
+			return all, err
 		}
 		last := min(common.sequence, s.past.last)
 		if common.milli > s.consumer.Created.UnixMilli() {
 			last = min(last, max(state.Import.Unsure, s.consumer.Delivered.Stream))
 		}
+		oldest := oldestOf(other)
 		for id, position := range other.Positions {
-			all[id] = max(all[id], min(last, other.Floor+position.Count))
+			stored := other.Floor + position.Count
+			if other.Placement != state.Import.Placement {
+				stored = oldest
+				all.untraced = max(all.untraced, last)
+			}
+			all.stored[id] = max(all.stored[id], min(last, stored))
 		}
 	}
 	return all, nil
@@ -84,5 +105,5 @@ func (s *streamSession) inherited(ctx context.Context, state *bridging.State, af
 
 // has reports whether a position covers a message of a partition.
 func (d *destination) has(id plan.ID, sequence uint64) bool {
-	return sequence <= max(d.sequenceAt(d.positions[id]), d.inherited[id])
+	return sequence <= max(d.sequenceAt(d.positions[id]), d.inherited.stored[id])
 }

@@ -46,7 +46,7 @@ func (s *streamSession) openFence(ctx context.Context, m *source) (*letterFence,
 		return nil, err
 	}
 	own, err := s.lastInCommon(ctx, f.ends.Progress(), m.sequence-1)
-	f.done = max(own.sequence, inherited[0])
+	f.done = max(own.sequence, inherited.stored[0])
 	return f, err
 }
 

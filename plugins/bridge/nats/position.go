@@ -22,8 +22,8 @@ type destination struct {
 	aliases    []string // of the bridge in the topic's records
 	appendTime bool
 	positions  []sequence.Position // by partition; used by the writer
-	inherited  []uint64            // see streamSession.inherited
-	handover   *handover           // nil: the positions are valid for all later messages
+	inherited  inheritance
+	handover   *handover // nil: the positions are valid for all later messages
 }
 
 // positionOf returns the position of a message, whose sequence is after floor.
@@ -35,11 +35,7 @@ func (d *destination) sequenceAt(p sequence.Position) uint64 { return d.Floor + 
 
 // oldest returns the sequence up to which the topic had all its messages when it was opened.
 func (d *destination) oldest() uint64 {
-	used := d.state.Positions
-	if n := int(d.Placement.Partitions); n > 0 && n < len(used) {
-		used = used[:n]
-	}
-	return d.sequenceAt(slices.MinFunc(used, sequence.Position.Compare))
+	return oldestOf(bridging.Progress{Placement: d.Placement, Floor: d.Floor, Positions: d.state.Positions})
 }
 
 // newest returns the sequence of the last message that it had then.

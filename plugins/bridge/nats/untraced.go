@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
 )
 
 // checkUntraced returns a permanentError if neither a position nor a search can show whether a message was stored.
 func (p *past) checkUntraced(ctx context.Context, d *destination, m *source) error {
-	if m.sequence > d.Untraced {
+	if m.sequence > max(d.Untraced, d.inherited.untraced) || m.sequence <= slices.Min(d.inherited.stored) {
 		return nil
 	}
 	end, err := p.since(ctx, d, m.time)
@@ -27,7 +28,7 @@ func (p *past) checkUntraced(ctx context.Context, d *destination, m *source) err
 	if *end.isWhole {
 		return nil
 	}
-	return permanentError{fmt.Errorf("it may have been stored and removed before the partitions changed; if consumers lack it, produce it to topic %s", d.topic)}
+	return permanentError{fmt.Errorf("it may have been stored and removed before the partitions or the key changed; if consumers lack it, produce it to topic %s", d.topic)}
 }
 
 // isWhole reports whether no record was removed among those of a search, or directly before them.

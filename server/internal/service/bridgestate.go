@@ -53,14 +53,14 @@ func (c *Client) flowState(ctx context.Context, r request.FlowState) (bridging.S
 func progressOfOthers(ctx context.Context, t *broker.Topic, own bridging.Flow) (all []bridging.Progress, _ error) {
 	for _, f := range t.Meta.Bridging.Flows {
 		isOther := f.Import != nil && f.Name == own.Name && f.Owner != own.Owner
-		if !isOther || f.Import.Stream != own.Import.Stream || f.Import.Placement != own.Import.Placement {
+		if !isOther || f.Import.Stream != own.Import.Stream {
 			continue
 		}
 		positions, err := t.ImportPositions(ctx, f.Import.Producer)
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, bridging.Progress{Floor: f.Import.Floor, FloorMilli: f.Import.FloorMilli, Positions: positions})
+		all = append(all, bridging.Progress{Placement: f.Import.Placement, Floor: f.Import.Floor, FloorMilli: f.Import.FloorMilli, Positions: positions})
 	}
 	return all, nil
 }

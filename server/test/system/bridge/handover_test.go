@@ -34,8 +34,13 @@ func (h *house) trimAll(t *testing.T, c *trunkline.Client) (stored int) {
 // dead letters.
 func (h *house) importAll(t *testing.T, s jetstream.Stream, key string) int {
 	t.Helper()
+	return h.importAllAs(t, "root", s, key)
+}
+
+func (h *house) importAllAs(t *testing.T, user string, s jetstream.Stream, key string) int {
+	t.Helper()
 	last := scenario.StreamState(t, s).LastSeq
-	b := h.importAs(t, "root", bridge.Import{Stream: "S", To: "t", Key: key, Consumer: "c"})
+	b := h.importAs(t, user, bridge.Import{Stream: "S", To: "t", Key: key, Consumer: "c"})
 	harness.Eventually(t, "all messages are acknowledged", func() bool {
 		c, err := s.Consumer(t.Context(), "c")
 		return err == nil && c.CachedInfo().AckFloor.Stream == last
@@ -90,6 +95,27 @@ func TestImportStoresEachMessageOnceAfterAChangeOfPlacement(t *testing.T) {
 			stored := h.trimAll(t, c)
 			if stored != row.stored || letters != row.letters {
 				t.Errorf("there were %d records and %d dead letters, want %d and %d", stored, letters, row.stored, row.letters)
+			}
+		})
+	}
+}
+
+func TestImportRepeatsNoTrimmedMessageWithAnotherUserAndKey(t *testing.T) {
+	t.Parallel()
+	for partitions, wantLetters := range map[int]int{1: 0, 3: 4} {
+		t.Run(strconv.Itoa(partitions), func(t *testing.T) {
+			h := prepare(t, "", "")
+			s := h.stream("S", "in")
+			c, _ := h.runSecured(t)
+			h.command(c, fmt.Sprint("TOPIC CREATE t partitions=", partitions), "USER ADD next password=x",
+				"ACL ADD next produce,consume,create,alter topic:>", "ACL ADD next describe cluster")
+			h.publish("in", 0, 4)
+			h.importAll(t, s, "a {subject}")
+			h.trimAll(t, c)
+			h.publish("in", 4, 6)
+			letters := h.importAllAs(t, "next", s, "")
+			if stored := h.trimAll(t, c); stored != 6 || letters != wantLetters {
+				t.Errorf("there were %d records and %d dead letters, want 6 and %d", stored, letters, wantLetters)
 			}
 		})
 	}
