@@ -67,24 +67,27 @@ func partitionSettings(t *Topic) commitlog.Settings {
 	}
 }
 
-// apply applies the settings of t to its open partitions. Its error includes errs.
-func (b *Broker) apply(t *Topic, errs ...error) error {
-	set := logSettings(t)
-	for p := range t.open() {
-		if p.IsReplicated() { // the replication has altered its log
-			p.Alter(partitionSettings(t))
-			continue
-		}
-		// An acknowledgement may say "disk" only while the log syncs each group. So the log starts to do this before
-		// the partition's settings change, and stops only afterwards.
-		if t.Set.Sync != setting.SyncBatch {
-			p.Alter(partitionSettings(t))
-		}
-		if err := p.Log().Alter(set); err != nil {
-			errs = append(errs, fmt.Errorf("alter %s: %w", p.Name, err))
-		}
+// applyTo applies the settings of t to one of its partitions.
+func (t *Topic) applyTo(p *commitlog.Partition) error {
+	if p.IsReplicated() { // the replication has altered its log
+		p.Alter(partitionSettings(t))
+		return nil
+	}
+	// An acknowledgement may say "disk" only while the log syncs each group. So the log starts to do this before
+	// the partition's settings change, and stops only afterwards.
+	if t.Set.Sync != setting.SyncBatch {
 		p.Alter(partitionSettings(t))
 	}
+	err := p.Log().Alter(logSettings(t))
+	p.Alter(partitionSettings(t))
+	if err != nil {
+		return fmt.Errorf("alter %s: %w", p.Name, err)
+	}
+	return nil
+}
+
+// settingsError joins the errors of applying stored settings. It returns nil if all are nil.
+func settingsError(errs ...error) error {
 	if err := errors.Join(errs...); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, "the settings are written, but not every partition could be synced",
 			"see the server's log")
@@ -289,7 +292,7 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 		next.Plan = evaluator
 	}
 	b.serveCalled(&next)
-	replicaErr := b.replicate(&next)
+	errs := []error{b.replicate(&next)}
 	b.mu.Lock()
 	b.topics[meta.Name] = &next
 	b.recordings.setLocked(meta.Name, set)
@@ -301,7 +304,10 @@ func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) 
 	b.mu.Unlock()
 	before := t.state.newest.Swap(&next)
 	close(before.altered)
-	return &next, b.apply(&next, replicaErr)
+	for p := range next.open() {
+		errs = append(errs, next.applyTo(p))
+	}
+	return &next, settingsError(errs...)
 }
 
 // catchUpLocked applies changes in meta that t does not have yet, for example after a change with an unknown outcome.

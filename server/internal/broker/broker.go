@@ -63,9 +63,8 @@ type Broker struct {
 	called    *called.Set
 	storeRuns func(name string) bool // plugins.StoreRuns; tests replace it
 
-	changes  changes
-	reopener *reopener
-	opener   *opener
+	changes changes
+	queue   *openQueue
 	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
 	// compared with the metadata store.
 	reconcileDue chan struct{}
@@ -96,13 +95,13 @@ func New(o Options) (*Broker, error) {
 		recordings: recordings{router: live.NewRouter(), byTopic: make(map[string]recording)},
 	}
 	b.Tune(o.Creation)
-	b.reopener, b.opener = newReopener(b), newOpener(b)
+	b.queue = newOpenQueue(b.attempt, b.changes.over)
 	b.called = called.New(calledHost{b}, o.Plugins.Data, o.Logger)
 	plugins := o.Plugins
 	plugins.Secret, plugins.Vet = b.secret, b.called.Vet
 	plugins.Logger, plugins.Unsettled, plugins.MetadataUp = o.Logger, b.requestReconcile, b.reconcileLater
 	plugins.StoreUp = func(name string) {
-		b.reopener.storeUp(name)
+		b.queue.retryNow(name)
 		// Continue deletions and creations that waited for the store, or that were interrupted when its process ended.
 		b.reconcileLater()
 	}
@@ -140,7 +139,7 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.runRetention, b.runCleaner, b.reconcileLoop, b.reopener.run, b.called.Run}
+	tasks := []func(context.Context) error{b.runRetention, b.runCleaner, b.reconcileLoop, b.called.Run}
 	if b.opt.Cluster != nil {
 		tasks = append(tasks, b.follow)
 	}
@@ -157,8 +156,7 @@ const closeTimeout = 2 * time.Second
 // connection has closed.
 func (b *Broker) Close() error {
 	b.EndChanges() // so that no partition is opened during Close
-	b.opener.close()
-	b.reopener.close()
+	b.queue.close()
 	if b.opt.Cluster != nil {
 		b.opt.Cluster.Replicas().Close()
 	}

@@ -99,7 +99,8 @@ func (l *remoteLog) Close(context.Context) error {
 
 func TestDeletedTopicClosesItsLogsAtOtherBrokers(t *testing.T) {
 	b, _ := brokerAmong(t, &others{})
-	b.opener, b.reopener, b.called = newOpener(b), newReopener(b), called.New(calledHost{b}, nil, nil)
+	b.queue = newOpenQueue(nil, nil)
+	b.called = called.New(calledHost{b}, nil, nil)
 	b.changeLog.changed, b.recordings.router = make(chan struct{}), live.NewRouter()
 	l, state := &remoteLog{}, newTopicState()
 	topic := &Topic{Meta: catalog.Topic{Name: "orders"}, state: state, partitions: []*commitlog.Partition{commitlog.OpenRemote(storage.Partition{}, l, commitlog.Options{})}}

@@ -96,8 +96,7 @@ func (b *Broker) dropLocked(t *Topic) {
 	b.mu.Unlock()
 	close(t.state.gone)
 	deleted := errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", t.Meta.Name), "create it again, or use another")
-	b.opener.stop(t.lazyPartitions, deleted)
-	b.reopener.removeTopic(t.Meta.ID)
+	b.queue.removeTopic(t, deleted)
 	b.called.Drop(t.Meta.ID)
 	if t.state.replicas != nil {
 		t.state.replicas.RemoveTopic(t.Meta.ID)

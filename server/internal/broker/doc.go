@@ -6,7 +6,7 @@
 //
 // # A partition cannot be opened
 //
-// The others are not affected. reopen.go retries partitions that were never open; logdir/reopen.go and
+// The others are not affected. openQueue retries partitions that were never open; logdir/reopen.go and
 // stream/reopen.go retry the others, after 1 s to 30 s. TOPIC INFO shows the reason.
 //
 // # Start
@@ -57,7 +57,7 @@
 //
 // # Lock order
 //
-//   - Broker.changes, held during a change of topics → Broker.mu or reopener.mu, never both
+//   - Broker.changes, held during a change of topics → Broker.mu or openQueue.mu, never both
 //
 // # Terms
 //

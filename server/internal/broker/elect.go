@@ -81,7 +81,7 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 	}
 	t.state.replicas.Note(change[0].ID, change[0].Next)
 	b.log.Warn("unclean election: records beyond the only copy are lost", "partition", t.name(id).Address(), "log_end", int64(end))
-	b.reopener.storeUp(t.Meta.Store())
+	b.queue.retryNow(t.Meta.Store())
 	return e, nil
 }
 

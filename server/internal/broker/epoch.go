@@ -114,3 +114,43 @@ func (b *Broker) advanceEpochs(ctx context.Context, store metadata.Store, t *Top
 	}
 	return nil
 }
+
+// firstEpochs are new leader epochs for a topic that acknowledges records before they are on disk. After a start, some
+// of these records may be lost. The new epoch distinguishes new records from lost ones with the same offsets. One
+// transaction sets the epochs of all partitions.
+type firstEpochs struct {
+	turn  chan struct{} // one slot, for the caller that reads or changes epochs
+	epoch []record.Epoch
+}
+
+// firstEpoch returns the new epoch of a partition. The first call stores those of the whole topic.
+func (b *Broker) firstEpoch(ctx context.Context, t *Topic, id int) (record.Epoch, error) {
+	f := &t.state.first
+	select {
+	case f.turn <- struct{}{}:
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	}
+	defer func() { <-f.turn }()
+	if f.epoch == nil && b.opt.Cluster != nil {
+		var own []int
+		for i := range t.partitions {
+			if b.isSole(&t.Meta, i) {
+				own = append(own, i)
+			}
+		}
+		epochs, err := b.advanceParts(ctx, t.Meta.ID, own)
+		if err != nil {
+			return 0, err
+		}
+		f.epoch = epochs
+	}
+	if f.epoch == nil {
+		meta, err := b.advance(ctx, t.name(id), nextEpochs)
+		if err != nil {
+			return 0, err
+		}
+		f.epoch = meta.Epochs
+	}
+	return f.epoch[id], nil
+}

@@ -59,7 +59,7 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 	if err == nil {
 		return b.replaceLocked(wide, meta, t.Set)
 	}
-	b.closeFrom(wide, len(t.partitions))
+	b.discard(wide.partitions[len(t.partitions):]...)
 	return t, err
 }
 
@@ -107,16 +107,11 @@ func (b *Broker) widen(ctx context.Context, t *Topic, meta catalog.Topic, count 
 	b.openPartitions(ctx, &wide, first)
 	for _, fault := range wide.faults[first:] {
 		if fault != nil {
-			b.closeFrom(&wide, first)
+			b.discard(wide.partitions[first:]...)
 			return nil, fault
 		}
 	}
 	return &wide, nil
-}
-
-// closeFrom closes the partitions of t whose index is at least first. They were never served.
-func (b *Broker) closeFrom(t *Topic, first int) {
-	b.closePartitions(&Topic{partitions: t.partitions[first:]})
 }
 
 // shrinkLocked removes new partitions whose creation could not be completed. It changes nothing if they are already

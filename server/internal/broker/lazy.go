@@ -2,9 +2,13 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -16,27 +20,31 @@ import (
 // lazyPartition is a partition that is opened after the start: in the background, or as soon as a request needs it. So
 // a start takes no longer with many partitions or with one that needs recovery. All versions of a topic share it.
 type lazyPartition struct {
-	opener *opener
-	queue  *openQueue
-	topic  *topicState
-	id     int
-	lazy   bool // records may have been acknowledged before they were synced
-
-	state lazyState // guarded by opener.mu
+	queue    *openQueue
+	topic    *topicState
+	name     storage.Partition
+	unsynced bool // at the start, records may have been acknowledged before they were synced
 
 	done  chan struct{}        // closed when the first attempt has ended
 	part  *commitlog.Partition // immutable once done is closed, like fault; one of them is set
 	fault *errcode.Error
+
+	// Used only by the running attempt.
+	epoch    record.Epoch // the newest leader epoch that an attempt has requested
+	advanced bool         // it has the new epoch that unsynced records require
+	reason   string       // of the last failure that was logged
 }
 
-type lazyState int
+func newLazyPartition(q *openQueue, t *Topic, id int) *lazyPartition {
+	return &lazyPartition{queue: q, topic: t.state, name: t.name(id), unsynced: t.Set.Sync != setting.SyncBatch, done: make(chan struct{})}
+}
 
-const (
-	lazyQueued lazyState = iota
-	lazyWanted           // queued before all others
-	lazyOpening
-	lazyEnded
-)
+// resolve sets the result of the first attempt. The result of a retry is a new version of the topic instead.
+func (l *lazyPartition) resolve(part *commitlog.Partition, fault *errcode.Error) {
+	l.part = part
+	l.fault = fault
+	close(l.done)
+}
 
 // now returns the partition, or the reason why it could not be opened, or neither if it is not open yet.
 func (l *lazyPartition) now() (*commitlog.Partition, *errcode.Error) {
@@ -55,245 +63,171 @@ func (l *lazyPartition) get(ctx context.Context) (*commitlog.Partition, *errcode
 	if p, fault := l.now(); p != nil || fault != nil {
 		return p, fault
 	}
-	l.opener.want(l)
+	l.queue.prioritize(l)
 	wait := &l.topic.wait
 	wait.once.Do(func() {
-		wait.until = time.Now().Add(l.opener.broker.opt.PublishTimeout)
-		for _, other := range l.topic.newest.Load().lazyPartitions {
-			if other != nil {
-				l.opener.want(other)
-			}
-		}
+		wait.until = time.Now().Add(l.topic.timeout)
+		l.queue.prioritize(l.topic.newest.Load().lazyPartitions...)
 	})
 	patience := time.NewTimer(time.Until(wait.until))
 	defer patience.Stop()
 	select {
 	case <-l.done:
 		return l.part, l.fault
-	case <-l.opener.broker.changes.over:
+	case <-l.queue.stopping:
 		return nil, errShuttingDown
 	case <-patience.C:
 	case <-ctx.Done():
 	}
-	name := l.topic.newest.Load().name(l.id)
-	return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s/%d is still being opened", name.Topic, name.ID),
+	return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("partition %s/%d is still being opened", l.name.Topic, l.name.ID),
 		"retry; the recovery of a large partition can take minutes")
 }
 
-// opener opens lazy partitions. Each store has its own queue, so that a store that hangs does not delay the others.
-//
-// Opening partitions only on request was rejected, because retention must reach quiet partitions too.
-type opener struct {
-	broker *Broker
-	mu     sync.Mutex
-	over   bool // no attempt starts any more
-	queues map[string]*openQueue
-	tries  map[*lazyPartition]*try // running attempts
-	work   sync.WaitGroup
-}
+const (
+	// reopenWait is how long an attempt waits for a descriptor.
+	reopenWait = 5 * time.Second
+	// turnWait limits how long the result of a retry waits for other changes of topics.
+	turnWait = 10 * time.Second
+)
 
-// openQueue holds the partitions of one store that wait to be opened. Guarded by opener.mu.
-type openQueue struct {
-	wanted, rest []*lazyPartition
-	workers      int
-}
-
-func newOpener(b *Broker) *opener {
-	return &opener{broker: b, queues: make(map[string]*openQueue), tries: make(map[*lazyPartition]*try)}
-}
-
-// admit queues the partitions of t and sets t.lazyPartitions. It must be called before t is served.
-func (o *opener) admit(t *Topic) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	q := o.queues[t.Meta.Store()]
-	if q == nil {
-		q = &openQueue{}
-		o.queues[t.Meta.Store()] = q
+// attempt makes one attempt for openQueue. It does not block changes of topics, because it may take as long as the disk
+// needs.
+func (b *Broker) attempt(ctx context.Context, p *lazyPartition) error {
+	if p.fault != nil {
+		return b.retry(ctx, p)
 	}
-	t.lazyPartitions = make([]*lazyPartition, len(t.partitions))
-	for i := range t.lazyPartitions {
-		if t.partitions[i] != nil { // another broker leads it
-			continue
-		}
-		t.lazyPartitions[i] = &lazyPartition{opener: o, queue: q, topic: t.state, id: i, lazy: t.Set.Sync != setting.SyncBatch, done: make(chan struct{})}
-		q.rest = append(q.rest, t.lazyPartitions[i])
+	var part *commitlog.Partition
+	var set setting.Topic
+	err := b.prepareFirst(ctx, p)
+	if err == nil {
+		part, set, err = b.openLazy(ctx, p)
 	}
-	for ; !o.over && q.workers < min(openParallel, len(q.rest)); q.workers++ {
-		o.work.Go(func() { o.run(q) })
-	}
-}
-
-// want moves a partition to the front of its queue.
-func (o *opener) want(l *lazyPartition) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if l.state == lazyQueued {
-		l.state = lazyWanted
-		l.queue.wanted = append(l.queue.wanted, l)
-	}
-}
-
-// run opens partitions until the queue is empty.
-func (o *opener) run(q *openQueue) {
-	for {
-		l, ctx := o.begin(q)
-		if l == nil {
-			return
-		}
-		o.open(ctx, l)
-		o.mu.Lock()
-		o.tries[l].cancel()
-		delete(o.tries, l)
-		o.mu.Unlock()
-	}
-}
-
-// begin returns the next partition of the queue. If the queue is empty it returns nil, and the worker ends.
-func (o *opener) begin(q *openQueue) (*lazyPartition, context.Context) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, from := range []*[]*lazyPartition{&q.wanted, &q.rest} {
-		for len(*from) > 0 && !o.over {
-			l := (*from)[0]
-			(*from)[0], *from = nil, (*from)[1:]
-			if l.state == lazyOpening || l.state == lazyEnded {
-				continue // the partition was in both lists, or its topic was deleted
-			}
-			ctx, cancel := context.WithCancel(context.Background())
-			l.state, o.tries[l] = lazyOpening, &try{cancel: cancel, done: l.done}
-			return l, ctx
-		}
-	}
-	q.workers--
-	return nil, nil
-}
-
-// open makes the first attempt to open a partition. If it fails, the reopener takes over.
-func (o *opener) open(ctx context.Context, l *lazyPartition) {
-	b, t := o.broker, l.topic.newest.Load()
-	name := t.name(l.id)
-	p := &offlinePartition{topic: l.topic, store: t.Meta.Store(), lazy: l.lazy}
-	p.schedule.Fail(time.Now())
-	part, set, err := o.attempt(ctx, t, name, p)
 	if err != nil {
-		l.fault = notServed(name, err)
-		p.schedule.IsNewReason(l.fault.Err) // this reason is logged below
-		if ctx.Err() == nil {               // otherwise the topic was deleted, or the broker is closing
-			b.log.Error("partition is offline", "partition", name.Address(), "err", err)
-			b.reopener.add(name, p)
+		p.reason = err.Error()
+		if ctx.Err() == nil { // otherwise the topic was deleted, or the broker is closing
+			b.log.Error("partition is offline", "partition", p.name.Address(), "err", err)
 		}
-		close(l.done)
-		return
+		p.resolve(nil, notServed(p.name, err))
+		return err
 	}
-	l.part = part
-	close(l.done)
-	o.catchUp(l, part, set)
+	p.resolve(part, nil)
+	// The topic may have been altered meanwhile. Later changes reach the partition like any other.
+	for t := p.topic.newest.Load(); t.Set != set; t = t.Current() {
+		set = t.Set
+		if err := settingsError(t.applyTo(part)); err != nil {
+			b.log.Error("new settings could not be applied to a partition", "partition", p.name.Address(), "err", err)
+		}
+	}
+	return nil
 }
 
-// attempt opens the partition. It also returns the settings with which the partition was opened.
-func (o *opener) attempt(ctx context.Context, t *Topic, name storage.Partition, p *offlinePartition) (*commitlog.Partition, setting.Topic, error) {
-	e, err := o.broker.plugins.Engine(ctx, p.store)
+// prepareFirst waits for the store, and gives the partition its share of the topic's new epochs if it needs one.
+func (b *Broker) prepareFirst(ctx context.Context, p *lazyPartition) error {
+	t := p.topic.newest.Load()
+	e, err := b.plugins.Engine(ctx, t.Meta.Store())
+	if err != nil {
+		return err
+	}
+	if a, _ := t.Assignment(int(p.name.ID)); a.IsInDoubt() {
+		return errInDoubt(p.name)
+	}
+	if p.unsynced || t.mayLoseRecords(e.Description()) {
+		p.epoch, err = b.firstEpoch(ctx, t, int(p.name.ID))
+		p.advanced = err == nil
+	}
+	return err
+}
+
+// retry opens an offline partition and adds it to its topic. It reports each new reason for a failure once.
+func (b *Broker) retry(ctx context.Context, p *lazyPartition) error {
+	part, set, err := b.openLazy(ctx, p)
+	if err != nil {
+		isTransient := ctx.Err() != nil || errors.Is(err, pluginpool.ErrStarting) || errors.Is(err, logio.ErrNoStore)
+		if isTransient || err.Error() == p.reason {
+			return err
+		}
+		p.reason = err.Error()
+		b.log.Error("partition is offline; will retry", "partition", p.name.Address(), "err", err)
+		_ = b.changeTopicOf(ctx, p, func(t *Topic) error { // if other changes take too long, the old reason stays
+			b.swapLocked(t, p.name, nil, notServed(p.name, err))
+			return nil
+		})
+		return err
+	}
+	err = b.changeTopicOf(ctx, p, func(t *Topic) error {
+		if t.Set != set { // the topic was altered meanwhile
+			if err := t.applyTo(part); err != nil {
+				return err
+			}
+		}
+		b.swapLocked(t, p.name, part, nil)
+		return nil
+	})
+	if err != nil { // the partition itself could be opened, so this error is not logged
+		b.discard(part)
+		return err
+	}
+	b.log.Info("partition is online again", "partition", p.name.Address())
+	return nil
+}
+
+// openLazy returns the open partition, and the settings with which it was opened.
+func (b *Broker) openLazy(ctx context.Context, p *lazyPartition) (*commitlog.Partition, setting.Topic, error) {
+	t := p.topic.newest.Load()
+	e, err := b.plugins.RunningEngine(t.Meta.Store())
 	if err != nil {
 		return nil, t.Set, err
 	}
-	if a, _ := t.Assignment(int(name.ID)); a.IsInDoubt() {
-		return nil, t.Set, errInDoubt(name)
+	a, _ := t.Assignment(int(p.name.ID))
+	if a.IsInDoubt() {
+		return nil, t.Set, errInDoubt(p.name)
 	}
-	if p.lazy || t.lazy(e.Description()) {
-		if p.epoch, err = t.state.first.get(ctx, o.broker, t, int(name.ID)); err != nil {
+	o := opening{epoch: max(p.epoch, t.Meta.Epochs[p.name.ID], a.Epoch), wait: reopenWait}
+	o.replace = b.InCluster() && t.Meta.IsInMemory() // an empty directory may have replaced that of the broker
+	if (p.unsynced || t.mayLoseRecords(e.Description())) && !p.advanced {
+		o.epoch, err = b.advanceEpoch(ctx, p.name)
+		if err != nil {
 			return nil, t.Set, err
 		}
+		p.epoch = o.epoch
 		p.advanced = true
 	}
-	return o.broker.reopener.open(ctx, name, p)
+	part, cut, err := b.openAs(ctx, e, t, p.name, o)
+	if err != nil || cut == nil || !cut.Dirty {
+		return part, t.Set, err
+	}
+	// The log may have lost acknowledged records, so it continues under a new leader epoch.
+	b.discard(part)
+	o.epoch, err = b.advanceEpoch(ctx, p.name)
+	if err != nil {
+		return nil, t.Set, err
+	}
+	p.epoch = o.epoch
+	part, _, err = b.openAs(ctx, e, t, p.name, o)
+	return part, t.Set, err
 }
 
-// catchUp applies settings that were changed while the partition was being opened. Later changes reach it like any
-// other partition.
-func (o *opener) catchUp(l *lazyPartition, part *commitlog.Partition, set setting.Topic) {
-	for {
-		t := l.topic.newest.Load()
-		if t.Set == set {
-			return
-		}
-		set = t.Set
-		if err := o.broker.apply(&Topic{Meta: t.Meta, Set: set, diskBytes: t.diskBytes, partitions: []*commitlog.Partition{part}}); err != nil {
-			o.broker.log.Error("new settings could not be applied to a partition", "partition", part.Name.Address(), "err", err)
-		}
-	}
-}
+var errGone = errors.New("topic was deleted meanwhile")
 
-// close ends all attempts. No other attempt starts afterwards.
-func (o *opener) close() {
-	o.mu.Lock()
-	o.over = true
-	var all []*lazyPartition
-	for _, q := range o.queues {
-		all = append(append(all, q.wanted...), q.rest...)
-	}
-	for l := range o.tries {
-		all = append(all, l)
-	}
-	o.mu.Unlock()
-	o.stop(all, errShuttingDown)
-	o.work.Wait()
-}
-
-// stop prevents partitions from being opened. It waits briefly for running attempts and then cancels them. On return
-// all have ended.
-func (o *opener) stop(some []*lazyPartition, reason *errcode.Error) {
-	o.mu.Lock()
-	var running []*try
-	for _, l := range some {
-		if l == nil {
-			continue
+// changeTopicOf runs f as a change of topics, with the newest version of p's topic. It fails if the topic is deleted.
+func (b *Broker) changeTopicOf(ctx context.Context, p *lazyPartition, f func(t *Topic) error) error {
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	ctx, cancel := context.WithTimeout(ctx, turnWait)
+	defer cancel()
+	watch.Go(func() {
+		select {
+		case <-p.topic.gone: // the deletion is a change that waits for this attempt
+			cancel()
+		case <-ctx.Done():
 		}
-		if t := o.tries[l]; t != nil {
-			running = append(running, t)
-		} else if l.state != lazyOpening && l.state != lazyEnded {
-			l.state, l.fault = lazyEnded, reason
-			close(l.done)
+	})
+	return b.changes.alone(ctx, func(context.Context) error {
+		select {
+		case <-p.topic.gone:
+			return errGone
+		default:
+			return f(p.topic.newest.Load())
 		}
-	}
-	o.mu.Unlock()
-	end(running, closeTimeout) // cancelling an attempt kills the store's process
-}
-
-// firstEpochs are new leader epochs for a topic that acknowledges records before they are on disk. After a start, some
-// of these records may be lost. The new epoch distinguishes new records from lost ones with the same offsets. One
-// transaction sets the epochs of all partitions.
-type firstEpochs struct {
-	turn  chan struct{} // one slot, for the caller that reads or changes epochs
-	epoch []record.Epoch
-}
-
-func (f *firstEpochs) get(ctx context.Context, b *Broker, t *Topic, id int) (record.Epoch, error) {
-	select {
-	case f.turn <- struct{}{}:
-	case <-ctx.Done():
-		return 0, context.Cause(ctx)
-	}
-	defer func() { <-f.turn }()
-	if f.epoch == nil && b.opt.Cluster != nil {
-		var own []int
-		for i := range t.partitions {
-			if b.isSole(&t.Meta, i) {
-				own = append(own, i)
-			}
-		}
-		epochs, err := b.advanceParts(ctx, t.Meta.ID, own)
-		if err != nil {
-			return 0, err
-		}
-		f.epoch = epochs
-	}
-	if f.epoch == nil {
-		meta, err := b.advance(ctx, t.name(id), nextEpochs)
-		if err != nil {
-			return 0, err
-		}
-		f.epoch = meta.Epochs
-	}
-	return f.epoch[id], nil
+	})
 }

@@ -2,12 +2,15 @@ package broker
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -144,12 +147,11 @@ func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {
 	}
 }
 
-// closePartitions closes the open partitions of a topic that will not be served. Their directories remain for the next
-// attempt.
-func (b *Broker) closePartitions(t *Topic) {
+// discard closes partitions that were never served, and ignores nil. Their directories remain for the next attempt.
+func (b *Broker) discard(partitions ...*commitlog.Partition) {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	for _, p := range t.partitions {
+	for _, p := range partitions {
 		if p == nil {
 			continue
 		}
@@ -158,4 +160,19 @@ func (b *Broker) closePartitions(t *Topic) {
 			b.log.Warn("partition was not closed", "partition", p.Name.Address(), "err", err)
 		}
 	}
+}
+
+// notServed is the error for requests to a partition that could not be opened.
+func notServed(name storage.Partition, err error) *errcode.Error {
+	code := errcode.StorageUnavailable
+	if errors.Is(err, storage.ErrFull) {
+		code = errcode.StorageFull
+	}
+	fix := "see the server's log"
+	if errors.Is(err, storage.ErrQuarantined) {
+		fix = "on the server's machine, do what the message says"
+	} else if errors.Is(err, storage.ErrDataMissing) {
+		fix = "put its files back; for the ways without them, see docs/troubleshoot.md"
+	}
+	return errcode.Wrap(code, err, fmt.Sprintf("partition %s/%d is offline: %v", name.Topic, name.ID, err), fix)
 }

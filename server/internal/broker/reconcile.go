@@ -132,7 +132,7 @@ func (b *Broker) reconcileLater() {
 	}
 }
 
-// serveLocked makes a topic available to Lookup. The partitions of an existing topic are opened later (see opener). For
+// serveLocked makes a topic available to Lookup. The partitions of an existing topic are opened later (see openQueue). For
 // a topic that is being created, all partitions are opened first, and the creation is completed here.
 func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta catalog.Topic) (*Topic, error) {
 	evaluator, err := partition.NewEvaluator(meta.Plan)
@@ -163,9 +163,9 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	t.state.newest.Store(t)
 	b.openRemote(t, 0)
 	if meta.State == catalog.Live {
-		b.opener.admit(t)
+		b.queue.add(t)
 	} else if err := b.makeLocked(ctx, store, t); err != nil {
-		b.closePartitions(t)
+		b.discard(t.partitions...)
 		return nil, err
 	}
 	b.serveCalled(t)

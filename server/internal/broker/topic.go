@@ -167,9 +167,11 @@ func (t *Topic) name(i int) storage.Partition {
 	return storage.Partition{Topic: t.Meta.Name, TopicID: t.Meta.ID, ID: partition.ID(i)}
 }
 
-// lazy reports whether a crash can lose acknowledged records of this topic. When such a topic is first opened after a
+// mayLoseRecords reports whether a crash can lose acknowledged records of this topic. When such a topic is first opened after a
 // start, it gets a new leader epoch, because its last records may be missing.
-func (t *Topic) lazy(d storage.Description) bool { return t.Set.Sync != setting.SyncBatch || d.Pinned }
+func (t *Topic) mayLoseRecords(d storage.Description) bool {
+	return t.Set.Sync != setting.SyncBatch || d.Pinned
+}
 
 // Lookup returns the topic of that name, or nil. It returns neither the broker's own topics nor those being restored.
 func (b *Broker) Lookup(name []byte) *Topic {
@@ -255,4 +257,21 @@ func (b *Broker) fresh(ctx context.Context, store metadata.Store, t *Topic) (cat
 			"nothing was changed; look with TOPIC LIST, then try again")
 	}
 	return meta, nil
+}
+
+// swapLocked replaces one partition of a topic, or the reason why it is offline.
+func (b *Broker) swapLocked(t *Topic, name storage.Partition, part *commitlog.Partition, fault *errcode.Error) {
+	next := *t
+	next.altered = make(chan struct{})
+	next.partitions, next.faults = slices.Clone(t.partitions), slices.Clone(t.faults)
+	next.partitions[name.ID], next.faults[name.ID] = part, fault
+	if t.lazyAt(int(name.ID)) != nil {
+		next.lazyPartitions = slices.Clone(t.lazyPartitions)
+		next.lazyPartitions[name.ID] = nil
+	}
+	b.mu.Lock()
+	b.topics[t.Meta.Name] = &next
+	b.changeLog.addLocked("")
+	b.mu.Unlock()
+	close(t.state.newest.Swap(&next).altered)
 }

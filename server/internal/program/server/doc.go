@@ -45,7 +45,7 @@
 //	 └── broker
 //	      ├── host.Supervisor.Run: one per plugin, with host.starter on a locked OS thread
 //	      ├── logdir.Dir.Run, stream.Dir.Run: periodic syncs, checkpoints of the journal, notes, retries, checks of files
-//	      ├── broker.opener, broker.reopener: open partitions
+//	      ├── broker.openQueue: one per attempt to open a partition
 //	      ├── broker.runRetention, cleaner.Cleaner.Run
 //	      ├── called.Set.Run: judges new partitioner processes and exchanges samples; one more goroutine saves them
 //	      ├── broker.follow: applies changes of topics that other brokers make
