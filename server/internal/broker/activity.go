@@ -2,10 +2,10 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 // Activity describes this broker, and the partitions that it leads. It calls no other process, and opens no log.
@@ -43,17 +43,11 @@ func (b *Broker) Activity() answer.Activity {
 	return a
 }
 
-// commandSurvey passes Command.Survey to the function of ServeSurveys.
-const commandSurvey = "survey"
-
-// ServeSurveys sets the function that answers Survey.
-func (b *Broker) ServeSurveys(h Handler) { b.handlers.Store(commandSurvey, h) }
-
-// Survey asks all other brokers a question. It returns their answers, and the brokers that are down, have an earlier
+// Survey makes a call at all other brokers. It returns their answers, and the brokers that are down, have an earlier
 // version, or take too long.
-func Survey[T any](ctx context.Context, b *Broker, question json.RawMessage) (all []T, unanswered []int32) {
+func Survey[A, R any](ctx context.Context, b *Broker, c call.Call[A, R], args A) (all []R, unanswered []int32) {
 	state, _ := b.ClusterState()
-	answers := askOthers[T](ctx, b, Command{Name: commandSurvey, Survey: question})
+	answers := askOthers(ctx, b, c, args)
 	for _, m := range state.Members {
 		if one, ok := answers[m.ID]; ok {
 			all = append(all, one)

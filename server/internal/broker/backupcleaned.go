@@ -74,8 +74,7 @@ func (b *Broker) askProgress(ctx context.Context, t *Topic, p *commitlog.Partiti
 		return b.leaderProgress(t.Meta.Name, p.Name.ID)
 	}
 	leader, _ := t.Leader(int(p.Name.ID))
-	err := b.opt.Cluster.Ask(ctx, leader, Command{Name: commandProgress, Topic: t.Meta.Name, Partition: p.Name.ID}, &l)
-	return l, err
+	return callProgress.Ask(ctx, b.opt.Cluster, leader, partitionArgs{Topic: t.Meta.Name, Partition: p.Name.ID})
 }
 
 // leaderProgress returns what only the leader knows about a log.

@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 // Options configure a broker.
@@ -69,7 +70,7 @@ type Broker struct {
 	// compared with the metadata store.
 	reconcileDue chan struct{}
 	idempotent   atomic.Bool // all brokers check sequence numbers
-	handlers     sync.Map    // of Handler, by the name of its command
+	calls        call.Registry
 	reported     atomic.Pointer[Reported]
 	users        atomic.Pointer[catalog.Users] // the newest that were read
 	mu           sync.RWMutex
@@ -110,6 +111,7 @@ func New(o Options) (*Broker, error) {
 		return nil, err
 	}
 	b.storeRuns = b.plugins.StoreRuns
+	b.registerCalls()
 	return b, nil
 }
 

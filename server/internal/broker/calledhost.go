@@ -52,7 +52,7 @@ func (h calledHost) Others() map[int32]int64 {
 }
 
 func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
-	err = h.opt.Cluster.Ask(ctx, broker, Command{Name: commandKeys, Keys: &q}, &a)
+	a, err = callKeys.Ask(ctx, h.opt.Cluster, broker, keysArgs{q})
 	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
 		return a, nil
 	}

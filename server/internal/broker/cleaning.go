@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -78,7 +77,7 @@ func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
 		}
 	}
 	b.ownCleaning(t.Meta.Name, true)
-	askOthers[json.RawMessage](ctx, b, Command{Name: commandCompact, Topic: t.Meta.Name})
+	askOthers(ctx, b, callCompact, topicArgs{t.Meta.Name})
 	return nil
 }
 
@@ -110,7 +109,7 @@ func (b *Broker) Cleaning(ctx context.Context, t *Topic) []answer.Cleaning {
 	if !t.isCleaned() {
 		return nil
 	}
-	byBroker := askOthers[map[int]answer.Cleaning](ctx, b, Command{Name: commandCleaning, Topic: t.Meta.Name})
+	byBroker := askOthers(ctx, b, callCleaning, topicArgs{t.Meta.Name})
 	byBroker[b.ID()] = b.ownCleaning(t.Meta.Name, false)
 	all := make([]answer.Cleaning, len(t.partitions))
 	for id := range all {

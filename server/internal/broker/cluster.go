@@ -1,22 +1,19 @@
 package broker
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog/metacopy"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/placement"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
@@ -44,6 +41,7 @@ type Members interface {
 // Cluster is what a broker needs of the others. It is safe for concurrent use.
 type Cluster interface {
 	Members
+	call.Sender
 	// Log returns the log of a partition that another broker leads.
 	Log(p storage.Partition, leader int32) commitlog.Remote
 	// Replicas returns the manager of the partitions that have several replicas.
@@ -52,8 +50,6 @@ type Cluster interface {
 	Copies() *metacopy.Saver
 	// StoredSecret returns the random secret in the metadata, which never changes. Without one it returns Secret.
 	StoredSecret() []byte
-	// Ask has another broker carry out a command, see Broker.Carry. result is nil or a pointer.
-	Ask(ctx context.Context, broker int32, c Command, result any) error
 }
 
 // ClusterState is a cluster as one of its brokers sees it.
@@ -119,90 +115,8 @@ func (b *Broker) CheckIdempotence() *errcode.Error {
 // AddressOf returns where clients reach another broker of the cluster, or "" if it does not run.
 func (b *Broker) AddressOf(broker int32) string { return b.opt.Cluster.AddressOf(broker) }
 
-// Command is a request of one broker to another about a topic.
-type Command struct {
-	Name      string           `json:"name"`
-	Topic     string           `json:"topic"`
-	Partition partition.ID     `json:"partition,omitempty"`
-	DryRun    bool             `json:"dry_run,omitempty"`
-	Groups    json.RawMessage  `json:"groups,omitempty"`
-	Survey    json.RawMessage  `json:"survey,omitempty"`
-	Plugin    request.Plugin   `json:"plugin,omitzero"`
-	Keys      *called.Question `json:"keys,omitempty"`
-}
-
-// The commands.
-const (
-	// commandMake creates the directories of the partitions that the asked broker will have.
-	commandMake = "make"
-	// commandApply makes the asked broker serve the topic as the metadata describe it.
-	commandApply = "apply"
-	// commandElect makes the asked broker serve its only replica of a partition again. The result is an Election.
-	commandElect = "elect"
-	// commandHealth asks for the broker's Health.
-	commandHealth = "health"
-	// commandUsage asks for the broker's Usage.
-	commandUsage = "usage"
-	// commandRecent asks for the recent keys of a topic.
-	commandRecent = "recent"
-	// commandKeys is a called.Question.
-	commandKeys = "keys"
-	// commandStart starts a plugin unless it runs. The result for a store is its storage.Description.
-	commandStart = "start"
-	// commandPlugins asks for the broker's plugins.
-	commandPlugins = "plugins"
-	// commandReload reloads a plugin.
-	commandReload = "reload"
-	// commandRestores does nothing. Brokers that cannot restore a backup refuse it.
-	commandRestores = "restores"
-	// commandCleaning asks for the state of the cleaner in the broker's replicas of a topic.
-	commandCleaning = "cleaning"
-	// commandCompact also requests a pass over them.
-	commandCompact = "compact"
-	// commandProgress asks the leader of a partition what a backup needs to know about its log.
-	commandProgress = "progress"
-)
-
-// Carry carries out a command of another broker, and returns its result if it has one.
-func (b *Broker) Carry(ctx context.Context, c Command) (any, error) {
-	switch c.Name {
-	case commandMake:
-		return nil, b.makeOwn(ctx, c.Topic)
-	case commandApply:
-		defer func() { _ = b.opt.Cluster.Copies().Save(ctx) }() // it is retried
-		return nil, b.apply1(ctx, c.Topic)
-	case commandElect:
-		return b.ElectUnclean(ctx, c.Topic, c.Partition, c.DryRun)
-	case commandGroups:
-		return b.handle(ctx, c.Name, c.Groups)
-	case commandSurvey:
-		return b.handle(ctx, c.Name, c.Survey)
-	case commandRestores:
-		return nil, nil
-	case commandCleaning, commandCompact:
-		return b.ownCleaning(c.Topic, c.Name == commandCompact), nil
-	case commandProgress:
-		return b.leaderProgress(c.Topic, c.Partition)
-	case commandHealth:
-		return b.Health(), nil
-	case commandUsage:
-		return b.usage(), nil
-	case commandRecent:
-		if t := b.Lookup([]byte(c.Topic)); t != nil {
-			return t.state.recent.all(), nil
-		}
-		return nil, nil
-	case commandKeys:
-		return b.called.Answer(ctx, *cmp.Or(c.Keys, &called.Question{}))
-	case commandStart:
-		return b.startPlugin(ctx, c.Plugin)
-	case commandPlugins:
-		return b.Plugins(), nil
-	case commandReload:
-		return nil, b.ReloadPlugin(ctx, b.ID(), c.Plugin)
-	}
-	return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the command %.40q", c.Name), "update all brokers to the same version")
-}
+// Sender returns the way to the other brokers, for call.Call.Ask. There must be a cluster.
+func (b *Broker) Sender() call.Sender { return b.opt.Cluster }
 
 // isSole reports whether this broker has the only replica of a partition.
 func (b *Broker) isSole(meta *catalog.Topic, id int) bool {
@@ -363,7 +277,7 @@ func (b *Broker) settle(ctx context.Context, topic string) {
 	var waits sync.WaitGroup
 	for id := range b.reachable() {
 		waits.Go(func() {
-			if err := b.opt.Cluster.Ask(short, id, Command{Name: commandApply, Topic: topic}, nil); err != nil {
+			if _, err := callApply.Ask(short, b.opt.Cluster, id, topicArgs{topic}); err != nil {
 				b.log.Debug("a broker has not applied a change yet", "topic", topic, "broker", id, "err", err)
 			}
 		})

@@ -32,7 +32,8 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 	if a, _ := t.Assignment(int(id)); a.IsInDoubt() && a.Leader != b.ID() {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		if err := b.opt.Cluster.Ask(ctx, a.Leader, Command{Name: commandElect, Topic: topic, Partition: id, DryRun: dryRun}, &e); err != nil {
+		e, err := callElect.Ask(ctx, b.opt.Cluster, a.Leader, partitionArgs{Topic: topic, Partition: id, DryRun: dryRun})
+		if err != nil {
 			return e, errcode.From(err, errcode.StorageUnavailable)
 		}
 		return e, nil

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -93,31 +92,6 @@ func (b *Broker) SpreadGroups(ctx context.Context) error {
 		}
 	}
 	return b.AlterGroupsTopic(ctx, Alteration{Partitions: count, AcceptReorder: true})
-}
-
-// commandGroups passes Command.Groups to the function of ServeGroups.
-const commandGroups = "groups"
-
-// Handler answers a request that a higher layer of another broker has sent.
-type Handler func(ctx context.Context, request json.RawMessage) (result any, _ error)
-
-// ServeGroups sets the function that answers the requests of other brokers' coordinators.
-func (b *Broker) ServeGroups(h Handler) { b.handlers.Store(commandGroups, h) }
-
-func (b *Broker) handle(ctx context.Context, command string, request json.RawMessage) (any, error) {
-	if h, ok := b.handlers.Load(command); ok {
-		return h.(Handler)(ctx, request)
-	}
-	return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d is starting", b.ID()), "try again")
-}
-
-// AskGroups sends a request to the coordinators of another broker. result is a pointer.
-func (b *Broker) AskGroups(ctx context.Context, broker int32, request, result any) error {
-	text, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	return b.opt.Cluster.Ask(ctx, broker, Command{Name: commandGroups, Groups: text}, result)
 }
 
 // Reaches reports whether a broker is this one, or runs and is connected to it.

@@ -15,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
@@ -239,7 +240,7 @@ func (b *Broker) strayLogs() (withoutTopic, movedAway []string) {
 // ClusterHealth returns the Health of all brokers that answer in time, ordered by broker.
 func (b *Broker) ClusterHealth(ctx context.Context) (all Health) {
 	all = b.Health()
-	for _, h := range askOthers[Health](ctx, b, Command{Name: commandHealth}) {
+	for _, h := range askOthers(ctx, b, callHealth, call.NoArgs{}) {
 		all.Problems, all.Lagging = append(all.Problems, h.Problems...), append(all.Lagging, h.Lagging...)
 	}
 	slices.SortStableFunc(all.Problems, func(a, b Problem) int { return int(a.Broker - b.Broker) })

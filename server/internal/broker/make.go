@@ -124,7 +124,7 @@ func (b *Broker) makeAt(ctx context.Context, id int32, meta *catalog.Topic) erro
 	if id == b.ID() {
 		return b.makeDirectories(ctx, meta, !meta.Adopt)
 	}
-	if err := b.opt.Cluster.Ask(ctx, id, Command{Name: commandMake, Topic: meta.Name}, nil); err != nil {
+	if _, err := callMake.Ask(ctx, b.opt.Cluster, id, topicArgs{meta.Name}); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d did not create its partitions of topic %s: %v", id, meta.Name, err), "try again")
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 // Plugins returns all plugins of this broker, running or not, ordered by kind and name.
@@ -50,8 +51,7 @@ func (b *Broker) PluginsOf(ctx context.Context, id int32) (all []answer.Plugin, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, applyTime+metadataTimeout) // for its first list, a broker hashes all programs
 	defer cancel()
-	err := b.askAbout(ctx, id, Command{Name: commandPlugins}, &all)
-	return all, err
+	return askAbout(ctx, b, id, callPlugins, call.NoArgs{})
 }
 
 // ReloadPlugin replaces a plugin's process at any broker, or at this one if id is request.AnyBroker.
@@ -59,7 +59,8 @@ func (b *Broker) ReloadPlugin(ctx context.Context, id int32, p request.Plugin) e
 	if !b.isThis(id) {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout+metadataTimeout)
 		defer cancel()
-		return b.askAbout(ctx, id, Command{Name: commandReload, Plugin: p}, nil)
+		_, err := askAbout(ctx, b, id, callReload, pluginArgs{p})
+		return err
 	}
 	fault := b.plugins.Reload(ctx, p.Kind, p.Name)
 	if b.opt.Cluster != nil { // also after a failure, because the configuration was read again
@@ -79,20 +80,20 @@ func (b *Broker) isThis(id int32) bool {
 }
 
 // askAbout passes an operator's request about plugins to another broker.
-func (b *Broker) askAbout(ctx context.Context, id int32, c Command, result any) error {
+func askAbout[A, R any](ctx context.Context, b *Broker, id int32, c call.Call[A, R], args A) (result R, _ error) {
 	state, _ := b.ClusterState()
 	at := slices.IndexFunc(state.Members, func(m Member) bool { return m.ID == id })
 	if at < 0 {
-		return errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", id), "CLUSTER INFO shows the brokers")
+		return result, errcode.New(errcode.BadArgs, fmt.Sprintf("there is no broker %d", id), "CLUSTER INFO shows the brokers")
 	}
 	err := state.Members[at].Down
 	if err == nil {
-		err = b.opt.Cluster.Ask(ctx, id, c, result)
+		result, err = c.Ask(ctx, b.opt.Cluster, id, args)
 	}
 	if _, answered := errors.AsType[*errcode.Error](err); err == nil || answered {
-		return err
+		return result, err
 	}
-	return errcode.Wrap(errcode.BrokerAway, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "a broker reads its plugins when it starts; CLUSTER INFO shows its state")
+	return result, errcode.Wrap(errcode.BrokerAway, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "a broker reads its plugins when it starts; CLUSTER INFO shows its state")
 }
 
 // PluginChanges compares the configuration of third-party plugins with the one in use.
@@ -143,9 +144,10 @@ func (b *Broker) describeStore(ctx context.Context, name string) (d storage.Desc
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
-		failed := b.opt.Cluster.Ask(ctx, m.ID, Command{Name: commandStart, Plugin: request.Plugin{Kind: pluginpool.KindStorage, Name: name}}, &d)
-		if cancel(); failed == nil {
-			return d, nil
+		remote, failed := callStart.Ask(ctx, b.opt.Cluster, m.ID, pluginArgs{request.Plugin{Kind: pluginpool.KindStorage, Name: name}})
+		cancel()
+		if failed == nil && remote != nil {
+			return *remote, nil
 		}
 	}
 	return d, err
@@ -162,9 +164,10 @@ func (b *Broker) ownStore(ctx context.Context, name string) (d storage.Descripti
 }
 
 // startPlugin starts a store or partitioner for another broker. A partitioner that is still starting is no error.
-func (b *Broker) startPlugin(ctx context.Context, p request.Plugin) (any, error) {
+func (b *Broker) startPlugin(ctx context.Context, p request.Plugin) (*storage.Description, error) {
 	if p.Kind == pluginpool.KindStorage {
-		return b.ownStore(ctx, p.Name)
+		d, err := b.ownStore(ctx, p.Name)
+		return &d, err
 	}
 	plugin, fault := b.plugins.Partitioner(p.Name)
 	if fault != nil {
@@ -197,7 +200,8 @@ func (b *Broker) requirePartitioner(ctx context.Context, name string) error {
 			continue
 		}
 		asks.Go(func() {
-			fault, answered := errors.AsType[*errcode.Error](b.opt.Cluster.Ask(ctx, m.ID, Command{Name: commandStart, Plugin: plugin}, nil))
+			_, err := callStart.Ask(ctx, b.opt.Cluster, m.ID, pluginArgs{plugin})
+			fault, answered := errors.AsType[*errcode.Error](err)
 			mu.Lock()
 			defer mu.Unlock()
 			if answered && fault.Code == errcode.UnknownPlugin {

@@ -87,7 +87,7 @@ func (b *Broker) mayMove(ctx context.Context, t *Topic, next nextPlan, accepted 
 // recentKeys returns the recent keys of a topic at all brokers that answer, each once.
 func (b *Broker) recentKeys(ctx context.Context, t *Topic) *partition.Keys {
 	all := t.state.recent.all()
-	for _, more := range askOthers[[][]byte](ctx, b, Command{Name: commandRecent, Topic: t.Meta.Name}) {
+	for _, more := range askOthers(ctx, b, callRecent, topicArgs{t.Meta.Name}) {
 		all = append(all, more...)
 	}
 	slices.SortFunc(all, bytes.Compare)

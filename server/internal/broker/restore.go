@@ -19,6 +19,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 // A topic that is being restored is an ordinary one for replication, moves and deletion. Only Lookup and Topics hide it.
@@ -58,7 +59,7 @@ func (b *Broker) CheckBrokersRestore(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	for id := range b.reachable() {
-		if err := b.opt.Cluster.Ask(ctx, id, Command{Name: commandRestores}, nil); errors.Is(err, errcode.Of(errcode.NotSupported)) {
+		if _, err := callRestores.Ask(ctx, b.opt.Cluster, id, call.NoArgs{}); errors.Is(err, errcode.Of(errcode.NotSupported)) {
 			return errcode.New(errcode.NotSupported, fmt.Sprintf("the version of broker %d cannot restore a backup", id), "upgrade all brokers")
 		} else if err != nil {
 			return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "try again")

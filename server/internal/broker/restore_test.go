@@ -23,7 +23,7 @@ func (besideOne) ClusterState() ClusterState {
 	return ClusterState{Members: []Member{{LiveBroker: catalog.LiveBroker{ID: 2}, Registered: true}}}
 }
 
-func (c besideOne) Ask(context.Context, int32, Command, any) error { return c.answer }
+func (c besideOne) Ask(context.Context, int32, []byte, any) error { return c.answer }
 
 func TestRestoreNeedsAllBrokersToSupportIt(t *testing.T) {
 	var b Broker

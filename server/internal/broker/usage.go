@@ -9,17 +9,18 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 // askTime limits the wait for the answers of all other brokers.
 const askTime = time.Second
 
-// askOthers returns the results of a command, by the other brokers that answer in time. Earlier versions may refuse it.
-func askOthers[T any](ctx context.Context, b *Broker, c Command) map[int32]T {
+// askOthers returns the results of a call, by the other brokers that answer in time. Earlier versions may refuse it.
+func askOthers[A, R any](ctx context.Context, b *Broker, c call.Call[A, R], args A) map[int32]R {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	state, _ := b.ClusterState()
-	all := make(map[int32]T)
+	all := make(map[int32]R)
 	var mu sync.Mutex
 	var asks sync.WaitGroup
 	for _, m := range state.Members {
@@ -27,8 +28,8 @@ func askOthers[T any](ctx context.Context, b *Broker, c Command) map[int32]T {
 			continue
 		}
 		asks.Go(func() {
-			var result T
-			if b.opt.Cluster.Ask(ctx, m.ID, c, &result) == nil {
+			result, err := c.Ask(ctx, b.opt.Cluster, m.ID, args)
+			if err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				all[m.ID] = result
@@ -105,7 +106,7 @@ func (b *Broker) whyUncopyable(t *Topic, id partition.ID) string {
 
 // ClusterUsage returns the Usage of all brokers that answer in time. There must be a cluster.
 func (b *Broker) ClusterUsage(ctx context.Context) map[int32]Usage {
-	all := askOthers[Usage](ctx, b, Command{Name: commandUsage})
+	all := askOthers(ctx, b, callUsage, call.NoArgs{})
 	all[b.ID()] = b.usage()
 	return all
 }

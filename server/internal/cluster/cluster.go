@@ -16,9 +16,7 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -330,7 +328,7 @@ func (n *Node) serve(r *peer.Request) {
 	case peer.KindCall:
 		n.tasks.Go(func() {
 			defer r.Free()
-			r.Answer(n.carry(r.Body))
+			r.Answer(n.answerCommand(r.Body))
 		})
 	case peer.KindAppend, peer.KindRead, peer.KindState, peer.KindSince, peer.KindFollow, peer.KindTrim, peer.KindAsk:
 		n.own.Serve(r)
@@ -356,82 +354,6 @@ func (n *Node) event(from int32, m peer.Message) {
 		n.logs.Moved(from, &m)
 	}
 	m.Free()
-}
-
-// outcome is the answer to a command. An empty answer means success without a result.
-type outcome struct {
-	Code   errcode.Code `json:"code"`
-	What   string       `json:"what"`
-	Hint   string       `json:"hint,omitempty"`
-	Result any          `json:"result,omitempty"` // without a Code: of a command that has succeeded
-}
-
-// carryTime limits the work for a command of another broker.
-const carryTime = 30 * time.Second
-
-func (n *Node) carry(body []byte) []byte {
-	var c broker.Command
-	var o outcome
-	err := json.Unmarshal(body, &c)
-	if err == nil {
-		ctx, cancel := context.WithTimeout(context.Background(), carryTime)
-		defer cancel()
-		o.Result, err = n.broker.Carry(ctx, c)
-	}
-	if err != nil {
-		e := errcode.From(err, errcode.StorageUnavailable)
-		o = outcome{Code: e.Code, What: e.Text()}
-	} else if o.Result == nil {
-		return nil
-	}
-	text, _ := json.Marshal(o) // texts and numbers: this cannot fail
-	return text
-}
-
-// connectTime is how long a command waits for the connection to another broker, which may just be starting.
-const connectTime = 3 * time.Second
-
-// connected returns the link to a broker when it has a connection.
-func (n *Node) connected(ctx context.Context, id int32) (*peer.Link, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTime)
-	defer cancel()
-	for {
-		to := n.link(id)
-		if to == nil {
-			return nil, fmt.Errorf("broker %d is not running", id)
-		}
-		if err := to.Connected(ctx); err == nil || ctx.Err() != nil || n.link(id) == to { // otherwise the broker has a new address
-			return to, err
-		}
-	}
-}
-
-// Ask implements broker.Cluster.
-func (n *Node) Ask(ctx context.Context, id int32, c broker.Command, result any) error {
-	text, err := json.Marshal(c)
-	if err != nil {
-		return err
-	}
-	to, err := n.connected(ctx, id)
-	if err != nil {
-		return err
-	}
-	m, err := to.Call(ctx, peer.KindCall, text)
-	if err != nil {
-		return err
-	}
-	defer m.Free()
-	if len(m.Body) == 0 {
-		return nil
-	}
-	f := outcome{Result: result}
-	if err := json.Unmarshal(m.Body, &f); err != nil {
-		return fmt.Errorf("the answer of broker %d cannot be read: %w", id, err)
-	}
-	if f.Code == "" {
-		return nil
-	}
-	return errcode.New(f.Code, f.What, f.Hint)
 }
 
 // store returns the metadata store, as soon as its plugin runs.

@@ -86,7 +86,7 @@ func (n *Node) serveJetStream(r *peer.Request) {
 		n.tasks.Go(func() {
 			defer r.Free()
 			n.awaitInterest(r.From.Broker)
-			ctx, cancel := context.WithTimeout(context.Background(), carryTime)
+			ctx, cancel := context.WithTimeout(context.Background(), commandTime)
 			defer cancel()
 			n.clients.ServeJetStream(ctx, r.From.Broker, m)
 		})
@@ -97,7 +97,7 @@ func (n *Node) serveJetStream(r *peer.Request) {
 // which therefore sees their effect.
 func (n *Node) serveAcks(r *peer.Request, m *jetstream.Message) {
 	defer r.Free()
-	ctx, cancel := context.WithTimeout(context.Background(), carryTime)
+	ctx, cancel := context.WithTimeout(context.Background(), commandTime)
 	defer cancel()
 	n.clients.ServeAcks(ctx, r.From.Broker, func(yield func(*jetstream.Message) bool) {
 		if !yield(m) {

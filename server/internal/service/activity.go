@@ -3,12 +3,13 @@ package service
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
@@ -17,38 +18,23 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/service/history"
 )
 
-// question is what one broker asks all others for a client.
-type question struct {
-	About  string `json:"about"`
+// The calls that one broker makes at all others for a client.
+var (
+	callActivity    = call.New[call.NoArgs, answer.Activity](call.Service, "activity")
+	callHistory     = call.New[historyArgs, history.Excerpt](call.Service, "history")
+	callConnections = call.New[call.NoArgs, []answer.Connection](call.Service, "connections")
+)
+
+type historyArgs struct {
 	Series string `json:"series,omitempty"`
 }
 
-const (
-	aboutActivity    = "activity"
-	aboutHistory     = "history"
-	aboutConnections = "connections"
-)
-
-// survey returns the answers of the other brokers, and the brokers without one.
-func survey[T any](ctx context.Context, s *Service, q question) ([]T, []int32) {
-	text, _ := json.Marshal(q) // two texts: this cannot fail
-	return broker.Survey[T](ctx, s.opt.Broker, text)
-}
-
-func (s *Service) answerSurvey(_ context.Context, text json.RawMessage) (any, error) {
-	var q question
-	if err := json.Unmarshal(text, &q); err != nil {
-		return nil, err
-	}
-	switch q.About {
-	case aboutActivity:
-		return s.activity(), nil
-	case aboutHistory:
-		return s.history.Get(q.Series), nil
-	case aboutConnections:
-		return s.opt.Connections(), nil
-	}
-	return nil, errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the question %.40q", q.About), "update all brokers to the same version")
+func (s *Service) registerCalls() {
+	s.opt.Broker.Calls().Register(
+		callActivity.Handler(func(context.Context, call.NoArgs) (answer.Activity, error) { return s.activity(), nil }),
+		callHistory.Handler(func(_ context.Context, a historyArgs) (history.Excerpt, error) { return s.history.Get(a.Series), nil }),
+		callConnections.Handler(func(context.Context, call.NoArgs) ([]answer.Connection, error) { return s.opt.Connections(), nil }),
+	)
 }
 
 // activity describes this broker.
@@ -69,7 +55,7 @@ func (c *Client) OwnActivity() answer.Activity { return c.describableActivity(c.
 // Activity describes the topics that the client may describe, and the brokers if it may describe the cluster. Topics
 // that are not open may be missing. With an error it returns what the other brokers have answered.
 func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
-	others, unanswered := survey[answer.Activity](ctx, c.svc, question{About: aboutActivity})
+	others, unanswered := broker.Survey(ctx, c.broker, callActivity, call.NoArgs{})
 	all := c.svc.activity()
 	for _, a := range others {
 		all.Brokers = append(all.Brokers, a.Brokers...)
@@ -101,7 +87,7 @@ func (c *Client) describableActivity(a answer.Activity) answer.Activity {
 
 // listClients lists the clients of all brokers.
 func (c *Client) listClients(ctx context.Context, _ request.ListClients) (answer.Connections, *errcode.Error) {
-	lists, unanswered := survey[[]answer.Connection](ctx, c.svc, question{About: aboutConnections})
+	lists, unanswered := broker.Survey(ctx, c.broker, callConnections, call.NoArgs{})
 	all := append(c.svc.opt.Connections(), slices.Concat(lists...)...)
 	slices.SortFunc(all, func(a, b answer.Connection) int {
 		return cmp.Or(cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.ID, b.ID))
@@ -127,7 +113,7 @@ func (c *Client) History(ctx context.Context, on Resource) (answer.History, *err
 	if err := c.Authorize(Describe, on); err != nil {
 		return answer.History{}, err
 	}
-	others, unanswered := survey[history.Excerpt](ctx, c.svc, question{About: aboutHistory, Series: seriesOf(on)})
+	others, unanswered := broker.Survey(ctx, c.broker, callHistory, historyArgs{Series: seriesOf(on)})
 	h := history.Sum(c.svc.history.Get(seriesOf(on)), others)
 	h.Incomplete = h.Incomplete || len(unanswered) > 0
 	return h, nil

@@ -78,7 +78,7 @@ func New(o Options) *Service {
 	s.creations = newCreations()
 	s.tuned.Store(&Tuning{})
 	if o.Broker != nil { // tests of live subjects have none
-		o.Broker.ServeSurveys(s.answerSurvey)
+		s.registerCalls()
 	}
 	return s
 }

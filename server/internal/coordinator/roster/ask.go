@@ -3,94 +3,83 @@ package roster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
 )
 
-// request is for the coordinator of a partition. Between brokers it is JSON.
-type request struct {
-	Kind      string        `json:"kind"`
-	Partition partition.ID  `json:"home"`
-	Name      string        `json:"name,omitempty"` // of a group or topic
-	Last      partition.ID  `json:"last,omitempty"` // the highest partition that the sender knows of
-	Trim      *trim         `json:"trim,omitempty"`
-	Group     *backup.Group `json:"group,omitempty"`
+// coordinatorCall is a call to the coordinator of a partition, at this broker or another one.
+type coordinatorCall[A arguments, R any] struct {
+	remote call.Call[A, R]
+	// serve uses this broker's coordinator c, which refuses the call unless it runs the groups.
+	serve func(ctx context.Context, r *Roster, c *term, args A) (R, *errcode.Error)
 }
 
-// The kinds of requests.
-const (
-	askList          = "list"
-	askRestore       = "restore"
-	askPositions     = "positions"
-	askReadersChange = "readers_change"
-	askAnnounce      = "announce"
-	askStamp         = "stamp"
-	askReadings      = "readings"
-	askPrepareTrim   = "prepare_trim"
-	askExport        = "export"
-	askImport        = "import"
-	askLinks         = "links"
-)
+func newCall[A arguments, R any](name string, serve func(context.Context, *Roster, *term, A) (R, *errcode.Error)) coordinatorCall[A, R] {
+	return coordinatorCall[A, R]{call.New[A, R](call.Groups, name), serve}
+}
 
-// reply has the results of all kinds of requests.
-type reply struct {
-	Term       uint64                 `json:"term"`
-	Changes    uint64                 `json:"changes,omitempty"`
-	Groups     []answer.Summary       `json:"groups,omitempty"`
-	Restored   []answer.RestoredGroup `json:"restored,omitempty"`
-	InService  bool                   `json:"in_service,omitempty"` // there was nothing to restore
-	Positions  []group.StoredPosition `json:"positions,omitempty"`
-	Readings   []coordinator.Reading  `json:"readings,omitempty"`
-	Exported   backup.Group           `json:"exported,omitzero"`
-	Imported   backup.RestoreGroup    `json:"imported,omitzero"`
-	ReachesAll bool                   `json:"reaches_all,omitempty"`
+// handler answers other brokers.
+func (c coordinatorCall[A, R]) handler(r *Roster) call.Handler {
+	return c.remote.Handler(func(ctx context.Context, args A) (got R, _ error) {
+		id, last := args.partitions()
+		if min(id, last) < 0 || max(id, last) >= catalog.Slots {
+			return got, fmt.Errorf("a request names the homes %d and %d", id, last)
+		}
+		got, fault := c.serve(ctx, r, r.partition(id).current.Load(), args)
+		if fault != nil {
+			return got, fault
+		}
+		return got, nil
+	})
 }
 
 // askTime limits a request to another broker on behalf of a client.
 const askTime = 20 * time.Second
 
-// ask passes a request to the coordinator of the partition, at whichever broker.
-func (cp *Partition) ask(ctx context.Context, q request) (got reply, _ *errcode.Error) {
-	b := cp.roster.broker
-	q.Partition = cp.id
+// ask makes the call at the broker that leads the partition in args.
+func (c coordinatorCall[A, R]) ask(ctx context.Context, r *Roster, args A) (got R, _ *errcode.Error) {
+	id, _ := args.partitions()
+	cp := r.partition(id)
 	at, elsewhere, fault := cp.Elsewhere(ctx)
 	switch {
 	case fault != nil:
 		return got, fault
 	case !elsewhere:
-		return cp.serve(ctx, q, false)
-	case !b.Reaches(at.Broker):
+		return c.serve(ctx, r, cp.current.Load(), args)
+	case !r.broker.Reaches(at.Broker):
 		return got, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d, which runs the consumer groups of %s, cannot be reached", at.Broker, cp), "try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	if err := b.AskGroups(ctx, at.Broker, q, &got); err != nil {
+	got, err := c.remote.Ask(ctx, r.broker.Sender(), at.Broker, args)
+	if err != nil {
 		return got, errcode.From(fmt.Errorf("ask broker %d, which runs the consumer groups of %s: %w", at.Broker, cp, err), errcode.StorageUnavailable)
 	}
 	return got, nil
 }
 
 // askPatiently first waits through a failover.
-func (cp *Partition) askPatiently(ctx context.Context, q request) (reply, *errcode.Error) {
-	cp.AwaitLeader(ctx)
-	return cp.ask(ctx, q)
+func (c coordinatorCall[A, R]) askPatiently(ctx context.Context, r *Roster, args A) (R, *errcode.Error) {
+	id, _ := args.partitions()
+	r.partition(id).AwaitLeader(ctx)
+	return c.ask(ctx, r, args)
 }
 
 // askEach calls ask for the partitions at the same time, and returns the replies and the first error.
-func askEach(partitions []*Partition, ask func(*Partition) (reply, *errcode.Error)) ([]reply, *errcode.Error) {
-	all, faults := make([]reply, len(partitions)), make([]*errcode.Error, len(partitions))
+func askEach[R any](partitions []*Partition, ask func(*Partition) (R, *errcode.Error)) ([]R, *errcode.Error) {
+	all, faults := make([]R, len(partitions)), make([]*errcode.Error, len(partitions))
 	var asks sync.WaitGroup
 	for i, cp := range partitions {
 		asks.Go(func() { all[i], faults[i] = ask(cp) })
@@ -99,74 +88,22 @@ func askEach(partitions []*Partition, ask func(*Partition) (reply, *errcode.Erro
 	return all, cmp.Or(faults...)
 }
 
-// serveRemote answers the request of another broker.
-func (r *Roster) serveRemote(ctx context.Context, text json.RawMessage) (any, error) {
-	var q request
-	if err := json.Unmarshal(text, &q); err != nil {
-		return nil, err
-	}
-	if min(q.Partition, q.Last) < 0 || max(q.Partition, q.Last) >= catalog.Slots {
-		return nil, fmt.Errorf("a request names the homes %d and %d", q.Partition, q.Last)
-	}
-	got, fault := r.partition(q.Partition).serve(ctx, q, true)
-	if fault != nil {
-		return nil, fault
-	}
-	return got, nil
-}
-
-// serve answers a request with this broker's coordinator, which refuses it unless it runs the groups.
-func (cp *Partition) serve(ctx context.Context, q request, remote bool) (got reply, fault *errcode.Error) {
-	c := cp.current.Load()
-	got.Term = c.id
-	switch q.Kind {
-	case askList:
-		got.Groups, fault = c.List(ctx)
-	case askRestore:
-		if got.Restored, fault = c.Restore(ctx); fault == coordinator.ErrInService {
-			got.InService, fault = true, nil
-		}
-	case askPositions:
-		got.Positions, fault = c.StoredPositions(ctx, q.Name)
-	case askReadersChange:
-		fault = c.ReadersChange(ctx, q.Name)
-	case askAnnounce:
-		cp.roster.slots.widen(q.Last)
-		if fault = c.Wait(ctx); fault == nil {
-			fault = c.Confirm(ctx)
-		}
-	case askExport:
-		got.Exported, fault = c.Export(ctx, q.Name)
-	case askImport:
-		got.Imported, fault = c.Import(ctx, cmp.Or(q.Group, &backup.Group{}))
-	case askLinks:
-		got.ReachesAll = cp.roster.broker.ReachesAll()
-	case askStamp:
-		got.Changes = c.Changes()
-	case askReadings, askPrepareTrim:
-		got.Readings, fault = cp.serveTrim(ctx, c, q, remote)
-	default:
-		fault = errcode.New(errcode.NotSupported, fmt.Sprintf("this broker does not know the request %.40q", q.Kind), "update all brokers to the same version")
-	}
-	return got, fault
-}
-
 // List returns the groups of all partitions by name. It fails if a partition does not answer.
 func (r *Roster) List(ctx context.Context) ([]answer.Summary, *errcode.Error) {
-	return list(r.Partitions(), func(cp *Partition) (reply, *errcode.Error) { return cp.askPatiently(ctx, request{Kind: askList}) })
+	return list(r.Partitions(), func(cp *Partition) (listReply, *errcode.Error) { return callList.askPatiently(ctx, r, target{cp.id}) })
 }
 
 // ListOwn returns the groups that this broker runs.
 func (r *Roster) ListOwn(ctx context.Context) ([]answer.Summary, *errcode.Error) {
-	return list(r.Partitions(), func(cp *Partition) (reply, *errcode.Error) {
+	return list(r.Partitions(), func(cp *Partition) (listReply, *errcode.Error) {
 		if r.broker.InCluster() && !cp.Runs() {
-			return reply{}, nil
+			return listReply{}, nil
 		}
-		return cp.serve(ctx, request{Kind: askList}, false)
+		return serveList(ctx, r, cp.current.Load(), target{cp.id})
 	})
 }
 
-func list(partitions []*Partition, ask func(*Partition) (reply, *errcode.Error)) ([]answer.Summary, *errcode.Error) {
+func list(partitions []*Partition, ask func(*Partition) (listReply, *errcode.Error)) ([]answer.Summary, *errcode.Error) {
 	all := []answer.Summary{}
 	replies, fault := askEach(partitions, ask)
 	for _, got := range replies {
@@ -178,8 +115,8 @@ func list(partitions []*Partition, ask func(*Partition) (reply, *errcode.Error))
 
 // Restore restores the groups of all partitions whose logs cannot be read, see the method of Coordinator.
 func (r *Roster) Restore(ctx context.Context) ([]answer.RestoredGroup, *errcode.Error) {
-	replies, fault := askEach(r.Partitions(), func(cp *Partition) (reply, *errcode.Error) { return cp.ask(ctx, request{Kind: askRestore}) })
-	if fault == nil && !slices.ContainsFunc(replies, func(got reply) bool { return !got.InService }) {
+	replies, fault := askEach(r.Partitions(), func(cp *Partition) (restoreReply, *errcode.Error) { return callRestore.ask(ctx, r, target{cp.id}) })
+	if fault == nil && !slices.ContainsFunc(replies, func(got restoreReply) bool { return !got.InService }) {
 		fault = coordinator.ErrInService
 	}
 	all := []answer.RestoredGroup{}
@@ -192,7 +129,7 @@ func (r *Roster) Restore(ctx context.Context) ([]answer.RestoredGroup, *errcode.
 
 // Export returns a group for a backup, from whichever broker runs it.
 func (r *Roster) Export(ctx context.Context, name string) (backup.Group, *errcode.Error) {
-	got, fault := r.askCoordinatorOf(ctx, name, request{Kind: askExport, Name: name})
+	got, fault := askCoordinatorOf(ctx, r, name, callExport, name)
 	return got.Exported, fault
 }
 
@@ -202,13 +139,13 @@ func (r *Roster) Import(ctx context.Context, g *backup.Group) (backup.RestoreGro
 	if fault != nil {
 		return backup.RestoreGroup{}, fault
 	}
-	got, fault := cp.askPatiently(ctx, request{Kind: askImport, Group: g})
+	got, fault := callImport.askPatiently(ctx, r, importArgs{target{cp.id}, g})
 	return got.Imported, fault
 }
 
 // PositionsOf implements coordinator.Home.
 func (cp *Partition) PositionsOf(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
-	got, fault := cp.roster.askCoordinatorOf(ctx, name, request{Kind: askPositions, Name: name})
+	got, fault := askCoordinatorOf(ctx, cp.roster, name, callPositions, name)
 	return got.Positions, fault
 }
 
@@ -217,14 +154,15 @@ func (cp *Partition) ReadersChange(ctx context.Context, topic string) *errcode.E
 	if t := cp.roster.broker.Lookup([]byte(topic)); t == nil || !t.Meta.IsQueue() {
 		return nil
 	}
-	_, fault := cp.roster.askCoordinatorOf(ctx, catalog.StreamGroups(topic), request{Kind: askReadersChange, Name: topic})
+	_, fault := askCoordinatorOf(ctx, cp.roster, catalog.StreamGroups(topic), callReadersChange, topic)
 	return fault
 }
 
-func (r *Roster) askCoordinatorOf(ctx context.Context, group string, q request) (reply, *errcode.Error) {
+// askCoordinatorOf makes a call about a name at the coordinator of a group.
+func askCoordinatorOf[R any](ctx context.Context, r *Roster, group string, c coordinatorCall[nameArgs, R], name string) (got R, _ *errcode.Error) {
 	cp, fault := r.Locate(ctx, group, false)
 	if fault != nil {
-		return reply{}, fault
+		return got, fault
 	}
-	return cp.askPatiently(ctx, q)
+	return c.askPatiently(ctx, r, nameArgs{target{cp.id}, name})
 }

@@ -39,9 +39,8 @@ func (cp *Partition) yield(ctx context.Context) {
 		if b.GroupsLeader(cp.id) != b.ID() || m.ID == b.ID() || !m.Runs() {
 			continue
 		}
-		var got reply
 		limited, cancel := context.WithTimeout(ctx, linksCheck)
-		err := b.AskGroups(limited, m.ID, request{Kind: askLinks, Partition: cp.id}, &got)
+		got, err := callLinks.remote.Ask(limited, b.Sender(), m.ID, target{cp.id})
 		cancel()
 		if err == nil && got.ReachesAll {
 			b.YieldGroups(ctx, cp.id, m.ID)

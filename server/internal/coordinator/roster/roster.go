@@ -57,7 +57,7 @@ func New(o coordinator.Options) *Roster {
 	r.partitions.Store(new([]*Partition))
 	r.partition(0)
 	if r.broker.InCluster() {
-		r.broker.ServeGroups(r.serveRemote)
+		r.registerCalls()
 		r.tasks.Go(r.followLeaders)
 		r.tasks.Go(r.followSlots)
 		r.tasks.Go(r.followLinks)

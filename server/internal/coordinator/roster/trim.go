@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // This file collects the readers of a partition from all coordinator partitions, for the streams that delete
@@ -39,8 +38,8 @@ type Readers struct {
 	All []coordinator.Reading
 
 	partitions []*Partition
-	first      request
-	replies    []reply // by coordinator partition
+	first      trimArgs
+	replies    []readingsReply // by coordinator partition
 }
 
 // Readers returns the readers of a partition. It fails unless all groups and their positions are known.
@@ -49,11 +48,16 @@ func (r *Roster) Readers(ctx context.Context, t *broker.Topic, id partition.ID) 
 	defer cancel()
 	a, _ := t.Assignment(int(id))
 	all := &Readers{partitions: r.Partitions()}
-	all.first = request{
-		Kind: askReadings, Name: t.Meta.Name, Last: partition.ID(len(all.partitions) - 1), Trim: &trim{TopicID: t.Meta.ID, Partition: id, Unclean: a.Unclean},
+	all.first = trimArgs{
+		Topic: t.Meta.Name, Last: partition.ID(len(all.partitions) - 1), isRefreshed: true,
+		Trim: trim{TopicID: t.Meta.ID, Partition: id, Unclean: a.Unclean},
 	}
 	var fault *errcode.Error
-	all.replies, fault = askEach(all.partitions, func(cp *Partition) (reply, *errcode.Error) { return cp.ask(ctx, all.first) })
+	all.replies, fault = askEach(all.partitions, func(cp *Partition) (readingsReply, *errcode.Error) {
+		args := all.first
+		args.Partition = cp.id
+		return callReadings.ask(ctx, r, args)
+	})
 	for _, got := range all.replies {
 		all.All = append(all.All, got.Readings...)
 	}
@@ -62,14 +66,15 @@ func (r *Roster) Readers(ctx context.Context, t *broker.Topic, id partition.ID) 
 
 // PrepareTrim returns nil if the records below finished may be deleted, see the method of Coordinator.
 func (r *Readers) PrepareTrim(ctx context.Context, finished record.Offset) *errcode.Error {
-	_, fault := askEach(r.partitions, func(cp *Partition) (reply, *errcode.Error) {
-		q, second := r.first, *r.first.Trim
-		second.Term, second.Finished = r.replies[cp.id].Term, finished
+	_, fault := askEach(r.partitions, func(cp *Partition) (termReply, *errcode.Error) {
+		args := r.first
+		args.Partition = cp.id
+		args.Trim.Term = r.replies[cp.id].Term
+		args.Trim.Finished = finished
 		for _, one := range r.replies[cp.id].Readings {
-			second.Groups = append(second.Groups, one.Group)
+			args.Trim.Groups = append(args.Trim.Groups, one.Group)
 		}
-		q.Kind, q.Trim = askPrepareTrim, &second
-		return cp.ask(ctx, q)
+		return callPrepareTrim.ask(ctx, cp.roster, args)
 	})
 	return fault
 }
@@ -77,35 +82,51 @@ func (r *Readers) PrepareTrim(ctx context.Context, finished record.Offset) *errc
 // errUncertain refuses a round of a trim.
 var errUncertain = errcode.New(errcode.StorageUnavailable, "the readers of the partition are not certain now", "try again")
 
-// serveTrim answers both rounds. The sender has just refreshed its own view of the log.
-func (cp *Partition) serveTrim(ctx context.Context, c *term, q request, remote bool) ([]coordinator.Reading, *errcode.Error) {
-	t := cp.roster.broker.Lookup([]byte(q.Name))
-	if q.Trim == nil || t == nil || t.Meta.ID != q.Trim.TopicID || !c.Runs() || int32(q.Last) < cp.roster.slots.width()-1 {
-		return nil, errUncertain
+// serveReadings answers the first round.
+func serveReadings(ctx context.Context, r *Roster, c *term, a trimArgs) (readingsReply, *errcode.Error) {
+	_, all, fault := r.readings(ctx, c, a)
+	return readingsReply{c.id, all}, fault
+}
+
+// servePrepareTrim answers the second round.
+func servePrepareTrim(ctx context.Context, r *Roster, c *term, a trimArgs) (termReply, *errcode.Error) {
+	a.isRefreshed = true // by the first round
+	t, all, fault := r.readings(ctx, c, a)
+	if fault != nil {
+		return termReply{}, fault
 	}
-	var all []coordinator.Reading
-	var log *commitlog.Partition // nil: no group of this coordinator partition reads it
-	if c.Reads(t) {
-		var fault *errcode.Error
-		if log, fault = t.Partition(q.Trim.Partition); fault == nil && remote && q.Kind == askReadings {
-			fault = log.Refresh(ctx)
-		}
-		if fault != nil {
-			return nil, fault
-		}
-		a, _ := t.Assignment(int(q.Trim.Partition)) // until this broker sees an unclean election, its positions count lost records
-		var ok bool
-		if all, ok = c.Readings(t, log); !ok || a.Unclean < q.Trim.Unclean {
-			return nil, errUncertain
-		}
+	hasNewReader := slices.ContainsFunc(all, func(one coordinator.Reading) bool { return !slices.Contains(a.Trim.Groups, one.Group) })
+	if c.id != a.Trim.Term || hasNewReader {
+		return termReply{}, errUncertain
 	}
-	switch {
-	case q.Kind == askReadings:
-		return all, nil
-	case c.id != q.Trim.Term || slices.ContainsFunc(all, func(one coordinator.Reading) bool { return !slices.Contains(q.Trim.Groups, one.Group) }):
-		return nil, errUncertain
+	return termReply{c.id}, c.PrepareTrim(ctx, t, a.Trim.Partition, a.Trim.Finished)
+}
+
+// readings returns the topic of a trim, and the groups of c that read its partition.
+func (r *Roster) readings(ctx context.Context, c *term, a trimArgs) (*broker.Topic, []coordinator.Reading, *errcode.Error) {
+	t := r.broker.Lookup([]byte(a.Topic))
+	if t == nil || t.Meta.ID != a.Trim.TopicID || !c.Runs() {
+		return nil, nil, errUncertain
 	}
-	return nil, c.PrepareTrim(ctx, t, q.Trim.Partition, q.Trim.Finished)
+	if int32(a.Last) < r.slots.width()-1 { // the sender leaves a coordinator out
+		return nil, nil, errUncertain
+	}
+	if !c.Reads(t) {
+		return t, nil, nil
+	}
+	log, fault := t.Partition(a.Trim.Partition)
+	if fault == nil && !a.isRefreshed {
+		fault = log.Refresh(ctx)
+	}
+	if fault != nil {
+		return nil, nil, fault
+	}
+	assignment, _ := t.Assignment(int(a.Trim.Partition))
+	all, ok := c.Readings(t, log)
+	if !ok || assignment.Unclean < a.Trim.Unclean { // until this broker sees an unclean election, its positions count lost records
+		return nil, nil, errUncertain
+	}
+	return t, all, nil
 }
 
 // Announce implements coordinator.Home. A broker that trims a stream may not have seen a new coordinator partition yet,
@@ -115,7 +136,7 @@ func (cp *Partition) Announce(ctx context.Context) *errcode.Error {
 	if cp.id == 0 || cp.announced.Load() {
 		return nil
 	}
-	_, fault := cp.roster.partition(0).askPatiently(ctx, request{Kind: askAnnounce, Last: cp.id})
+	_, fault := callAnnounce.askPatiently(ctx, cp.roster, announceArgs{target: target{0}, Last: cp.id})
 	cp.announced.Store(fault == nil)
 	return fault
 }
@@ -152,7 +173,7 @@ func (r *Roster) Changes(ctx context.Context) (sum uint64) {
 	if due {
 		ctx, cancel := context.WithTimeout(ctx, stampTime)
 		defer cancel()
-		replies, _ := askEach(others, func(cp *Partition) (reply, *errcode.Error) { return cp.ask(ctx, request{Kind: askStamp}) }) // a failure is a change
+		replies, _ := askEach(others, func(cp *Partition) (stampReply, *errcode.Error) { return callStamp.ask(ctx, r, target{cp.id}) }) // a failure is a change
 		remote = 0
 		for _, got := range replies {
 			remote += got.Term + got.Changes

@@ -1,0 +1,113 @@
+package broker
+
+import (
+	"context"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/internal/request/backup"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+)
+
+// The calls that this package answers.
+var (
+	// callMake creates the directories of the partitions that the asked broker will have.
+	callMake = call.New[topicArgs, call.NoResult](call.Broker, "make")
+	// callApply makes the asked broker serve the topic as the metadata describe it.
+	callApply = call.New[topicArgs, call.NoResult](call.Broker, "apply")
+	// callElect makes the asked broker serve its only replica of a partition again.
+	callElect = call.New[partitionArgs, Election](call.Broker, "elect")
+	// callRecent returns the recent keys of a topic.
+	callRecent = call.New[topicArgs, [][]byte](call.Broker, "recent")
+	// callStart starts a plugin unless it runs. Only a store has a result.
+	callStart = call.New[pluginArgs, *storage.Description](call.Broker, "start")
+	// callRestores does nothing. Brokers that cannot restore a backup refuse it.
+	callRestores = call.New[call.NoArgs, call.NoResult](call.Broker, "restores")
+	// callCleaning returns the state of the cleaner in the broker's replicas of a topic.
+	callCleaning = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "cleaning")
+	// callCompact also requests a pass over them.
+	callCompact = call.New[topicArgs, map[int]answer.Cleaning](call.Broker, "compact")
+	// callProgress returns what a backup needs from the leader of a partition.
+	callProgress = call.New[partitionArgs, backup.CleanedLog](call.Broker, "progress")
+
+	callHealth  = call.New[call.NoArgs, Health](call.Broker, "health")
+	callUsage   = call.New[call.NoArgs, Usage](call.Broker, "usage")
+	callKeys    = call.New[keysArgs, called.Answer](call.Broker, "keys")
+	callPlugins = call.New[call.NoArgs, []answer.Plugin](call.Broker, "plugins")
+	callReload  = call.New[pluginArgs, call.NoResult](call.Broker, "reload")
+)
+
+type topicArgs struct {
+	Topic string `json:"topic"`
+}
+
+type partitionArgs struct {
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition,omitempty"`
+	DryRun    bool         `json:"dry_run,omitempty"` // only for callElect
+}
+
+type pluginArgs struct {
+	Plugin request.Plugin `json:"plugin,omitzero"`
+}
+
+type keysArgs struct {
+	Question called.Question `json:"keys"`
+}
+
+// Calls returns the handlers for the calls of other brokers. Higher layers add theirs.
+func (b *Broker) Calls() *call.Registry { return &b.calls }
+
+func (b *Broker) registerCalls() {
+	b.calls.Register(
+		callMake.Handler(func(ctx context.Context, a topicArgs) (call.NoResult, error) {
+			return nil, b.makeOwn(ctx, a.Topic)
+		}),
+		callApply.Handler(func(ctx context.Context, a topicArgs) (call.NoResult, error) {
+			defer func() { _ = b.opt.Cluster.Copies().Save(ctx) }() // it is retried
+			return nil, b.apply1(ctx, a.Topic)
+		}),
+		callElect.Handler(func(ctx context.Context, a partitionArgs) (Election, error) {
+			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun)
+		}),
+		callRecent.Handler(func(_ context.Context, a topicArgs) ([][]byte, error) {
+			if t := b.Lookup([]byte(a.Topic)); t != nil {
+				return t.state.recent.all(), nil
+			}
+			return nil, nil
+		}),
+		callStart.Handler(func(ctx context.Context, a pluginArgs) (*storage.Description, error) {
+			return b.startPlugin(ctx, a.Plugin)
+		}),
+		callRestores.Handler(func(context.Context, call.NoArgs) (call.NoResult, error) {
+			return nil, nil
+		}),
+		callCleaning.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Cleaning, error) {
+			return b.ownCleaning(a.Topic, false), nil
+		}),
+		callCompact.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Cleaning, error) {
+			return b.ownCleaning(a.Topic, true), nil
+		}),
+		callProgress.Handler(func(_ context.Context, a partitionArgs) (backup.CleanedLog, error) {
+			return b.leaderProgress(a.Topic, a.Partition)
+		}),
+		callHealth.Handler(func(context.Context, call.NoArgs) (Health, error) {
+			return b.Health(), nil
+		}),
+		callUsage.Handler(func(context.Context, call.NoArgs) (Usage, error) {
+			return b.usage(), nil
+		}),
+		callKeys.Handler(func(ctx context.Context, a keysArgs) (called.Answer, error) {
+			return b.called.Answer(ctx, a.Question)
+		}),
+		callPlugins.Handler(func(context.Context, call.NoArgs) ([]answer.Plugin, error) {
+			return b.Plugins(), nil
+		}),
+		callReload.Handler(func(ctx context.Context, a pluginArgs) (call.NoResult, error) {
+			return nil, b.ReloadPlugin(ctx, b.ID(), a.Plugin)
+		}),
+	)
+}

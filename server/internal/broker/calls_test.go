@@ -1,0 +1,33 @@
+package broker
+
+import (
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
+)
+
+func TestCallsKeepTheirReleasedJSON(t *testing.T) {
+	calltest.Command(t, callMake, topicArgs{"t"}, `{"name":"make","topic":"t"}`)
+	calltest.Command(t, callApply, topicArgs{"t"}, `{"name":"apply","topic":"t"}`)
+	calltest.Command(t, callElect, partitionArgs{Topic: "t"}, `{"name":"elect","topic":"t"}`)
+	calltest.Command(t, callRecent, topicArgs{"t"}, `{"name":"recent","topic":"t"}`)
+	calltest.Command(t, callStart, pluginArgs{request.Plugin{Kind: "k", Name: "n"}}, `{"name":"start","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
+	calltest.Command(t, callRestores, call.NoArgs{}, `{"name":"restores","topic":""}`)
+	calltest.Command(t, callCleaning, topicArgs{"t"}, `{"name":"cleaning","topic":"t"}`)
+	calltest.Command(t, callCompact, topicArgs{"t"}, `{"name":"compact","topic":"t"}`)
+	calltest.Command(t, callProgress, partitionArgs{Topic: "t"}, `{"name":"progress","topic":"t"}`)
+	calltest.Command(t, callHealth, call.NoArgs{}, `{"name":"health","topic":""}`)
+	calltest.Command(t, callUsage, call.NoArgs{}, `{"name":"usage","topic":""}`)
+	calltest.Command(t, callKeys, keysArgs{}, `{"name":"keys","topic":"","keys":{"id":"","topic":"","partitioner":"","partitions":0,"since":0}}`)
+	calltest.Command(t, callPlugins, call.NoArgs{}, `{"name":"plugins","topic":""}`)
+	calltest.Command(t, callReload, pluginArgs{request.Plugin{Kind: "k", Name: "n"}}, `{"name":"reload","topic":"","plugin":{"Kind":"k","Name":"n"}}`)
+	calltest.Command(t, callElect, partitionArgs{"t", 3, true}, `{"name":"elect","topic":"t","partition":3,"dry_run":true}`)
+
+	calltest.Result(t, callMake, nil, ``)
+	calltest.Result(t, callStart, nil, ``)
+	calltest.Result(t, callRecent, [][]byte{[]byte("k")}, `["aw=="]`)
+	calltest.Result(t, callHealth, Health{}, `{"problems":null,"lagging":null}`)
+	calltest.Result(t, callUsage, Usage{1, map[string][]int64{"id": {2}}, map[string]string{"t/0": "x"}}, `{"room":1,"logs":{"id":[2]},"faults":{"t/0":"x"}}`)
+}

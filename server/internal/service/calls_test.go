@@ -1,0 +1,16 @@
+package service
+
+import (
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
+	"github.com/trunkline-mq/trunkline/server/internal/peer/call/calltest"
+)
+
+func TestCallsKeepTheirReleasedJSON(t *testing.T) {
+	calltest.Command(t, callActivity, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"activity"}}`)
+	calltest.Command(t, callConnections, call.NoArgs{}, `{"name":"survey","topic":"","survey":{"about":"connections"}}`)
+	calltest.Command(t, callHistory, historyArgs{}, `{"name":"survey","topic":"","survey":{"about":"history"}}`)
+	calltest.Command(t, callHistory, historyArgs{"s"}, `{"name":"survey","topic":"","survey":{"about":"history","series":"s"}}`)
+
+}
