@@ -35,7 +35,7 @@ func prepareAdoption(ctx context.Context, from pluginpool.Logs, meta *catalog.To
 
 // adopts reports whether this broker has begun to adopt a topic, and has not finished.
 func (b *Broker) adopts(meta *catalog.Topic) bool {
-	return meta.State == catalog.Creating && meta.Adopt && (meta.Creator == nil || b.opt.Cluster == nil || meta.Creator.Broker == b.ID())
+	return meta.State == catalog.Creating && meta.Adopt && (meta.Creator == nil || !b.InCluster() || meta.Creator.Broker == b.ID())
 }
 
 // continueAdoptionLocked completes an adoption for a request to create its topic, which may be one to adopt it again.
@@ -57,6 +57,6 @@ func (b *Broker) giveUpAdoptionLocked(ctx context.Context, name string) bool {
 	if err != nil {
 		return false
 	}
-	half, err := b.topicMeta(ctx, store, name)
+	half, err := b.metadata.read(ctx, store, name)
 	return err == nil && b.adopts(&half) && b.removeHalfMade(ctx, store, half)
 }

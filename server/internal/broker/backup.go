@@ -2,25 +2,37 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// BackupTopics describes all topics for a backup. It takes their names from the metadata store, and fails if a topic or
+// Backups describes and reads topics for a backup. It changes nothing.
+type Backups struct {
+	topics   *Table
+	peers    *Peers
+	metadata *topicStore
+}
+
+// Topics describes all topics for a backup. It takes their names from the metadata store, and fails if a topic or
 // a partition is offline, so nothing is left out silently. Without cleaned, it refuses logs whose copy by FETCH could
 // bring removed records back.
-func (b *Broker) BackupTopics(ctx context.Context, cleaned bool) (all backup.Topics, _ error) {
-	store, err := b.Metadata(ctx)
+func (bk *Backups) Topics(ctx context.Context, cleaned bool) (all backup.Topics, _ error) {
+	store, err := bk.metadata.connect(ctx)
 	if err != nil {
 		return all, err
 	}
@@ -31,14 +43,14 @@ func (b *Broker) BackupTopics(ctx context.Context, cleaned bool) (all backup.Top
 	all.Topics = make([]backup.Topic, 0, len(contents.Topics))
 	var topics []*Topic
 	for _, meta := range contents.Topics {
-		switch t := b.lookup([]byte(meta.Name)); {
+		switch t := bk.topics.lookup([]byte(meta.Name)); {
 		case isInternal(meta.Name) || meta.State != catalog.Live:
 		case t == nil || t.Meta.ID != meta.ID || t.Meta.Partitions < meta.Partitions:
 			return all, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is not served by this broker", meta.Name), "try again; the server's log says if it is offline")
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:
-			topics, all.Topics = append(topics, t), append(all.Topics, b.backupTopic(ctx, t))
+			topics, all.Topics = append(topics, t), append(all.Topics, bk.describe(ctx, t))
 		}
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
@@ -60,17 +72,17 @@ func (b *Broker) BackupTopics(ctx context.Context, cleaned bool) (all backup.Top
 	return all, tasks.Wait()
 }
 
-func (b *Broker) backupTopic(ctx context.Context, t *Topic) backup.Topic {
+func (bk *Backups) describe(ctx context.Context, t *Topic) backup.Topic {
 	d := backup.Topic{
 		Name: t.Meta.Name, ID: t.Meta.ID, Storage: t.Meta.Store(), Settings: t.Set.Text(), Plan: t.Meta.Plan, Stream: t.Meta.Stream,
 		Logs: make([]backup.Log, t.Meta.Partitions), Bridging: t.Meta.Bridging,
 		Seal: t.Meta.Seal,
 	}
-	if b.InCluster() {
+	if bk.peers.inCluster() {
 		d.Settings["replicas"] = strconv.Itoa(t.Set.Replicas)
 	}
 	if t.remote != nil {
-		d.Sample = b.samplePlacement(ctx, t)
+		d.Sample = bk.samplePlacement(ctx, t)
 	}
 	return d
 }
@@ -82,9 +94,9 @@ const (
 )
 
 // samplePlacement returns the answers of a called partitioner for some keys, or nil if it does not answer.
-func (b *Broker) samplePlacement(ctx context.Context, t *Topic) (sample []backup.PlacedKey) {
+func (bk *Backups) samplePlacement(ctx context.Context, t *Topic) (sample []backup.PlacedKey) {
 	keys := &partition.Keys{}
-	for _, key := range b.recentKeys(ctx, t).All() {
+	for _, key := range t.gatherRecentKeys(ctx, bk.peers).All() {
 		if keys.Len() < sampleKeys && len(key) <= sampleKeyBytes {
 			keys.Append(key)
 		}
@@ -100,18 +112,6 @@ func (b *Broker) samplePlacement(ctx context.Context, t *Topic) (sample []backup
 		sample = append(sample, backup.PlacedKey{Key: key, Partition: to[i]})
 	}
 	return sample
-}
-
-// present returns a partition whose high watermark includes everything that was acknowledged before the call.
-func (t *Topic) present(ctx context.Context, id partition.ID) (*commitlog.Partition, *errcode.Error) {
-	p, fault := t.Partition(id)
-	if fault == nil && p.NeedsRefresh() {
-		fault = p.Refresh(ctx)
-	}
-	if fault == nil {
-		fault = p.Down()
-	}
-	return p, fault
 }
 
 func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _ error) {
@@ -131,4 +131,111 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	l.Start = min(p.Log().Stats().LogStart, l.End)
 	err := t.addImports(ctx, p, &l)
 	return l, err
+}
+
+// hasHoles reports whether records may have left the middle of a log. In a queue, its groups have that information too.
+func (t *Topic) hasHoles(id partition.ID) bool {
+	p := t.at(int(id))
+	if set := p.Removed(); set != nil && !t.Meta.IsQueue() {
+		end := p.HighWatermark()
+		first := min(set.Next(p.Log().LogStart()), end)
+		return t.Set.UsesCompaction || set.Live(first, end) < int64(end-first)
+	}
+	return t.Set.UsesCompaction
+}
+
+func (bk *Backups) find(ctx context.Context, topicID string, id partition.ID) (*Topic, *commitlog.Partition, *errcode.Error) {
+	t := bk.topics.ByID(topicID)
+	if t == nil || bk.topics.Lookup([]byte(t.Meta.Name)) == nil {
+		return nil, nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("no topic has the id %q", request.Clip(topicID)), "BACKUP TOPICS lists them")
+	}
+	p, fault := t.present(ctx, id)
+	return t, p, fault
+}
+
+// Log describes a log that the cleaner may change.
+func (bk *Backups) Log(ctx context.Context, topicID string, id partition.ID) (l backup.CleanedLog, _ *errcode.Error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	t, p, fault := bk.find(ctx, topicID, id)
+	if fault != nil {
+		return l, fault
+	}
+	var err error
+	var removed backup.Ranges
+	if set := p.Removed(); set != nil { // before the end, which then includes the records that have caused the removals
+		removed = backup.Missing(set, p.Log().LogStart(), p.HighWatermark())
+	}
+	if t.Set.UsesCompaction {
+		l, err = bk.askProgress(ctx, t, p)
+	}
+	if err == nil {
+		l.Log, err = t.backupLog(ctx, id)
+	}
+	if err == nil && t.Set.IsExact() { // after the end, so that all records have their arrivals
+		var noted backup.CleanedLog
+		noted, err = bk.askProgress(ctx, t, p)
+		l.TTLsFrom = min(noted.TTLsFrom, l.End)
+		l.Arrivals = noted.Arrivals
+	}
+	if err != nil {
+		return l, errcode.From(err, errcode.StorageUnavailable)
+	}
+	l.Removed = removed
+	l.Bytes = p.Log().Stats().Bytes
+	return l, nil
+}
+
+// askProgress calls leaderProgress at the leader.
+func (bk *Backups) askProgress(ctx context.Context, t *Topic, p *commitlog.Partition) (l backup.CleanedLog, _ error) {
+	if !p.IsRemote() {
+		return bk.leaderProgress(t.Meta.Name, p.Name.ID)
+	}
+	leader, _ := t.Leader(int(p.Name.ID))
+	return callProgress.Ask(ctx, bk.peers.cluster, leader, partitionArgs{Topic: t.Meta.Name, Partition: p.Name.ID})
+}
+
+// leaderProgress returns what only the leader knows about a log.
+func (bk *Backups) leaderProgress(topic string, id partition.ID) (l backup.CleanedLog, _ error) {
+	t := bk.topics.Lookup([]byte(topic))
+	if t == nil {
+		return l, request.UnknownTopic(topic)
+	}
+	p, fault := t.Partition(id)
+	if fault != nil {
+		return l, fault
+	}
+	return p.DescribeForBackup(t.Set.UsesCompaction)
+}
+
+// backupReadBytes is the size after which Read adds no further batch.
+const backupReadBytes = 2 << 20
+
+// Read returns committed batches, from the one that contains an offset on. Unlike FETCH, it includes removed
+// messages. Otherwise a message that is replaced during a backup would be missing, together with its successor.
+func (bk *Backups) Read(ctx context.Context, topicID string, id partition.ID, from record.Offset) (all backup.Batches, _ *errcode.Error) {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, p, fault := bk.find(ctx, topicID, id)
+	if fault != nil {
+		return nil, fault
+	}
+	for end := p.HighWatermark(); from < end; {
+		r, err := p.Records(ctx, from)
+		for err == nil && len(all) < backupReadBytes {
+			var batch record.Batch
+			if batch, err = r.Next(ctx, end); err == nil {
+				all = append(all, batch...)
+			}
+		}
+		if r != nil {
+			r.Idle()
+		}
+		if len(all) > 0 || errors.Is(err, logio.ErrEnd) { // the next call meets the error again
+			break
+		} else if !errors.Is(err, logio.ErrMoved) || ctx.Err() != nil {
+			return nil, cursor.ReadFailed(p, err)
+		}
+	}
+	return all, nil
 }

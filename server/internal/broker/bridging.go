@@ -32,7 +32,7 @@ const (
 
 // StoreFlow stores the state of an import or export with its topic.
 func (b *Broker) StoreFlow(ctx context.Context, t *Topic, c bridging.Change) error {
-	fault := b.PrepareLevel7(BridgeState)
+	fault := b.levels.Prepare(Level7, BridgeState)
 	if fault != nil {
 		return fault
 	}

@@ -11,15 +11,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
-	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
 // Options configure a broker.
@@ -56,83 +55,52 @@ type settings struct {
 // Tune changes how topics are created from now on.
 func (b *Broker) Tune(c Creation) { b.opt.creation.Store(&c) }
 
-// Broker is a running broker.
+// Broker creates, alters and deletes topics, and keeps the served ones equal to the metadata. It starts and stops the
+// parts that do its other jobs; see parts.go.
 type Broker struct {
-	opt       settings
-	log       *slog.Logger
-	plugins   *pluginpool.Pool
-	called    *called.Set
-	storeRuns func(name string) bool // plugins.StoreRuns; tests replace it
+	opt settings
+	log *slog.Logger
 
-	changes changes
-	queue   *openQueue
-	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
-	// compared with the metadata store.
-	reconcileDue chan struct{}
-	idempotent   atomic.Bool // all brokers check sequence numbers
-	calls        call.Registry
-	reported     atomic.Pointer[Reported]
-	users        atomic.Pointer[catalog.Users] // the newest that were read
-	mu           sync.RWMutex
-	topics       map[string]*Topic
-	ids          map[string]*topicState // by topic id; also topics whose files are being deleted
-	changeLog    changeLog              // changes of topics
-	recordings   recordings
+	topics       *Table
+	changes      *changes
+	metadata     *topicStore
+	partitioners *partitioners
+	provisioner  *provisioner
+	opener       *opener
+	queue        *openQueue
+	pool         *pluginpool.Pool
+	called       *called.Set
+
+	peers   *Peers
+	levels  *Levels
+	users   *Users
+	plugins *Plugins
+	health  *HealthCheck
+	groups  *Groups
 
 	ready  chan struct{} // closed when Start is done
 	cancel context.CancelCauseFunc
 	tasks  errgroup.Group
 }
 
-// New returns a broker that is not started.
-func New(o Options) (*Broker, error) {
-	if o.Cleaner == nil {
-		o.Cleaner = cleaner.New(o.Logger, cleaner.Limits{Memory: 1 << 20})
-	}
-	b := &Broker{
-		opt: settings{Options: o}, log: o.Logger,
-		changes: changes{token: make(chan struct{}, 1), over: make(chan struct{})}, reconcileDue: make(chan struct{}, 1), ready: make(chan struct{}),
-		topics: make(map[string]*Topic), ids: make(map[string]*topicState), changeLog: changeLog{changed: make(chan struct{})},
-		recordings: recordings{router: live.NewRouter(), byTopic: make(map[string]recording)},
-	}
-	b.Tune(o.Creation)
-	b.queue = newOpenQueue(b.attempt, b.changes.over)
-	b.called = called.New(calledHost{b}, o.Plugins.Data, o.Logger)
-	plugins := o.Plugins
-	plugins.Secret, plugins.Vet = b.secret, b.called.Vet
-	plugins.Logger, plugins.Unsettled, plugins.MetadataUp = o.Logger, b.requestReconcile, b.reconcileLater
-	plugins.StoreUp = func(name string) {
-		b.queue.retryNow(name)
-		// Continue deletions and creations that waited for the store, or that were interrupted when its process ended.
-		b.reconcileLater()
-	}
-	var err error
-	if b.plugins, err = pluginpool.New(plugins); err != nil {
-		return nil, err
-	}
-	b.storeRuns = b.plugins.StoreRuns
-	b.registerCalls()
-	return b, nil
-}
-
 // Start starts the plugins and serves every topic. When it returns, the broker accepts requests. Partitions are opened
 // in the background, first those that a request needs.
 func (b *Broker) Start(ctx context.Context) error {
-	err := b.plugins.Start(ctx)
-	if b.opt.Cluster != nil && !b.opt.Cluster.Joined() {
-		b.opt.Cluster = nil
+	err := b.pool.Start(ctx)
+	if b.InCluster() && !b.peers.cluster.Joined() {
+		b.peers.cluster = nil
 	}
 	b.run()
 	if err == nil {
-		err = b.plugins.RetryStart(ctx, b.reconcile)
+		err = b.pool.RetryStart(ctx, b.reconcile)
 	}
 	if err == nil {
-		err = b.plugins.RetryStart(ctx, func(ctx context.Context) error { _, _, err := b.readUsers(ctx); return err })
+		err = b.pool.RetryStart(ctx, func(ctx context.Context) error { _, _, err := b.users.read(ctx); return err })
 	}
 	if err != nil {
 		return errors.Join(err, b.Close())
 	}
-	b.markUsers()
+	b.users.mark()
 	close(b.ready)
 	return nil
 }
@@ -141,8 +109,8 @@ func (b *Broker) Start(ctx context.Context) error {
 func (b *Broker) run() {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	b.cancel = cancel
-	tasks := []func(context.Context) error{b.runRetention, b.runCleaner, b.reconcileLoop, b.called.Run}
-	if b.opt.Cluster != nil {
+	tasks := []func(context.Context) error{b.newRetention().run, b.Cleaning().run, b.reconcileLoop, b.called.Run}
+	if b.InCluster() {
 		tasks = append(tasks, b.follow)
 	}
 	for _, task := range tasks {
@@ -159,14 +127,10 @@ const closeTimeout = 2 * time.Second
 func (b *Broker) Close() error {
 	b.EndChanges() // so that no partition is opened during Close
 	b.queue.close()
-	if b.opt.Cluster != nil {
-		b.opt.Cluster.Replicas().Close()
+	if b.InCluster() {
+		b.peers.cluster.Replicas().Close()
 	}
-	b.mu.Lock()
-	topics := b.topics
-	b.topics = make(map[string]*Topic)
-	b.changeLog.addLocked("")
-	b.mu.Unlock()
+	topics := b.topics.clear()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	var logs sync.WaitGroup
@@ -182,7 +146,7 @@ func (b *Broker) Close() error {
 	}
 	logs.Wait()
 	b.cancel(errors.New("broker is closing"))
-	return errors.Join(b.tasks.Wait(), b.plugins.Close())
+	return errors.Join(b.tasks.Wait(), b.pool.Close())
 }
 
 // Ready returns why the broker cannot serve, or nil.
@@ -192,6 +156,20 @@ func (b *Broker) Ready() error {
 	default:
 		return errors.New("starting")
 	}
-	state, _ := b.ClusterState()
-	return cmp.Or(b.plugins.Healthy(), state.Unreachable)
+	state, _ := b.peers.State()
+	return cmp.Or(b.pool.Healthy(), state.Unreachable)
 }
+
+// ID returns the number of this broker in its cluster, or catalog.NoBroker.
+func (b *Broker) ID() int32 { return b.peers.id() }
+
+// InCluster reports whether there may be other brokers.
+func (b *Broker) InCluster() bool { return b.peers.inCluster() }
+
+// Metadata returns the metadata store. It waits a few seconds for its plugin.
+func (b *Broker) Metadata(ctx context.Context) (metadata.Store, error) {
+	return b.metadata.connect(ctx)
+}
+
+// Data returns the data directory.
+func (b *Broker) Data() *datadir.Dir { return b.opt.Plugins.Data }

@@ -6,39 +6,47 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// calledHost is a broker as a called.Host.
-type calledHost struct{ *Broker }
+// calledHost implements called.Host.
+type calledHost struct {
+	topics   *Table
+	peers    *Peers
+	metadata *topicStore
+	pool     *pluginpool.Pool
+	data     *datadir.Dir
+}
 
-func (h calledHost) Name() string {
-	if !h.InCluster() {
+func (h *calledHost) Name() string {
+	if !h.peers.inCluster() {
 		return "the server"
 	}
-	return fmt.Sprint("broker ", h.ID())
+	return fmt.Sprint("broker ", h.peers.id())
 }
 
-func (h calledHost) Flag() string {
-	if !h.InCluster() || h.AddressOf(h.ID()) == "" {
-		return ""
-	}
-	return " -s " + h.AddressOf(h.ID())
+func (h *calledHost) Flag() string { return h.peers.serverFlag() }
+
+func (h *calledHost) Metadata(ctx context.Context) (metadata.Store, error) {
+	return h.metadata.connect(ctx)
 }
 
-func (h calledHost) Partitioner(name string) (called.Plugin, bool) {
-	p, fault := h.plugins.Partitioner(name)
+func (h *calledHost) Partitioner(name string) (called.Plugin, bool) {
+	p, fault := h.pool.Partitioner(name)
 	return p, fault == nil
 }
 
-func (h calledHost) Others() map[int32]int64 {
+func (h *calledHost) Others() map[int32]int64 {
 	others := make(map[int32]int64)
-	state, joined := h.ClusterState()
+	state, joined := h.peers.State()
 	if joined && len(state.Members) == 0 { // they are not known yet
 		others[catalog.NoBroker] = 0
 	}
@@ -47,12 +55,12 @@ func (h calledHost) Others() map[int32]int64 {
 			others[m.ID] = max(m.Incarnation, 1) // it may answer a moment before it is registered
 		}
 	}
-	delete(others, int32(h.opt.Plugins.Data.BrokerID))
+	delete(others, int32(h.data.BrokerID))
 	return others
 }
 
-func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
-	a, err = callKeys.Ask(ctx, h.opt.Cluster, broker, keysArgs{q})
+func (h *calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a called.Answer, err error) {
+	a, err = callKeys.Ask(ctx, h.peers.cluster, broker, keysArgs{q})
 	if errors.Is(err, errcode.Of(errcode.NotSupported)) { // an earlier version has no sample, and no digests
 		return a, nil
 	}
@@ -62,10 +70,10 @@ func (h calledHost) Ask(ctx context.Context, broker int32, q called.Question) (a
 // storedPerPartition is the number of records at the end of each log whose keys StoredKeys takes.
 const storedPerPartition = 32
 
-func (h calledHost) StoredKeys(ctx context.Context, topic string) (keys []called.Entry, ok bool) {
+func (h *calledHost) StoredKeys(ctx context.Context, topic string) (keys []called.Entry, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	t := h.Lookup([]byte(topic))
+	t := h.topics.Lookup([]byte(topic))
 	ok = t != nil
 	for id := 0; t != nil && id < len(t.partitions) && len(keys)+storedPerPartition <= KeyBatchMax; id++ {
 		p := t.at(id)

@@ -58,56 +58,53 @@ type keysArgs struct {
 	Question called.Question `json:"keys"`
 }
 
-// Calls returns the handlers for the calls of other brokers. Higher layers add theirs.
-func (b *Broker) Calls() *call.Registry { return &b.calls }
-
 func (b *Broker) registerCalls() {
-	b.calls.Register(
+	b.peers.calls.Register(
 		callMake.Handler(func(ctx context.Context, a topicArgs) (call.NoResult, error) {
-			return nil, b.makeOwn(ctx, a.Topic)
+			return nil, b.provisioner.makeOwn(ctx, a.Topic)
 		}),
 		callApply.Handler(func(ctx context.Context, a topicArgs) (call.NoResult, error) {
-			defer func() { _ = b.opt.Cluster.Copies().Save(ctx) }() // it is retried
-			return nil, b.apply1(ctx, a.Topic)
+			defer func() { _ = b.peers.cluster.Copies().Save(ctx) }() // it is retried
+			return nil, b.applyStored(ctx, a.Topic)
 		}),
 		callElect.Handler(func(ctx context.Context, a partitionArgs) (Election, error) {
 			return b.ElectUnclean(ctx, a.Topic, a.Partition, a.DryRun)
 		}),
 		callRecent.Handler(func(_ context.Context, a topicArgs) ([][]byte, error) {
-			if t := b.Lookup([]byte(a.Topic)); t != nil {
+			if t := b.topics.Lookup([]byte(a.Topic)); t != nil {
 				return t.state.recent.all(), nil
 			}
 			return nil, nil
 		}),
 		callStart.Handler(func(ctx context.Context, a pluginArgs) (*storage.Description, error) {
-			return b.startPlugin(ctx, a.Plugin)
+			return b.plugins.start(ctx, a.Plugin)
 		}),
 		callRestores.Handler(func(context.Context, call.NoArgs) (call.NoResult, error) {
 			return nil, nil
 		}),
 		callCleaning.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Cleaning, error) {
-			return b.ownCleaning(a.Topic, false), nil
+			return b.Cleaning().ownStatus(a.Topic, false), nil
 		}),
 		callCompact.Handler(func(_ context.Context, a topicArgs) (map[int]answer.Cleaning, error) {
-			return b.ownCleaning(a.Topic, true), nil
+			return b.Cleaning().ownStatus(a.Topic, true), nil
 		}),
 		callProgress.Handler(func(_ context.Context, a partitionArgs) (backup.CleanedLog, error) {
-			return b.leaderProgress(a.Topic, a.Partition)
+			return b.Backups().leaderProgress(a.Topic, a.Partition)
 		}),
 		callHealth.Handler(func(context.Context, call.NoArgs) (Health, error) {
-			return b.Health(), nil
+			return b.health.Own(), nil
 		}),
 		callUsage.Handler(func(context.Context, call.NoArgs) (Usage, error) {
-			return b.usage(), nil
+			return b.Meter().usage(), nil
 		}),
 		callKeys.Handler(func(ctx context.Context, a keysArgs) (called.Answer, error) {
 			return b.called.Answer(ctx, a.Question)
 		}),
 		callPlugins.Handler(func(context.Context, call.NoArgs) ([]answer.Plugin, error) {
-			return b.Plugins(), nil
+			return b.plugins.listOwn(), nil
 		}),
 		callReload.Handler(func(ctx context.Context, a pluginArgs) (call.NoResult, error) {
-			return nil, b.ReloadPlugin(ctx, b.ID(), a.Plugin)
+			return nil, b.plugins.Reload(ctx, b.ID(), a.Plugin)
 		}),
 	)
 }

@@ -19,7 +19,10 @@ type changes struct {
 	over  chan struct{}                           // closed by close
 	once  iolock.Once                             // for close
 
-	incomplete atomic.Bool // some changes are not applied yet; reconcileLoop retries
+	// reconcileDue holds a token after a change with an unknown outcome or a restart of a plugin, until topics were
+	// compared with the metadata store.
+	reconcileDue chan struct{}
+	incomplete   atomic.Bool // some changes are not applied yet; reconcileLoop retries
 }
 
 // EndChanges waits for the running change and cancels it if it takes long. No other change starts afterwards. Close
@@ -66,45 +69,18 @@ func (c *changes) close() {
 	c.token <- struct{}{}
 }
 
-// newsKept is the number of created and deleted topics whose names are kept.
-const newsKept = 1024
-
-// changeLog records changes of the served topics. Guarded by Broker.mu, except version.
-type changeLog struct {
-	version atomic.Uint64 // counts all changes
-	changed chan struct{} // closed and replaced by each change
-	names   []string      // names of the last created and deleted topics, as a ring buffer
-	count   uint64        // number of all names so far
+// run runs f when no other change of topics is running, for at most changeTimeout.
+func (c *changes) run(ctx context.Context, f func(ctx context.Context) error) error {
+	// A change continues if the client disconnects.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
+	defer cancel()
+	return c.alone(ctx, f)
 }
 
-// addLocked records a change. name is the topic that was added or removed; it is empty if the set of topics is the
-// same.
-func (n *changeLog) addLocked(name string) {
-	if name != "" && !isInternal(name) {
-		if len(n.names) < newsKept {
-			n.names = append(n.names, name)
-		} else {
-			n.names[n.count%newsKept] = name
-		}
-		n.count++
+// requestReconcile requests a comparison of the topics with the metadata, which runs in the background.
+func (c *changes) requestReconcile() {
+	select {
+	case c.reconcileDue <- struct{}{}:
+	default: // a request is pending already
 	}
-	n.version.Add(1)
-	close(n.changed)
-	n.changed = make(chan struct{})
-}
-
-// ChangedTopics returns the names of topics that were created or deleted after the first n changes. It also returns the
-// value of n for the next call, and a channel that is closed at the next change. If ok is false, the names are no
-// longer known, and any topic may have changed.
-func (b *Broker) ChangedTopics(n uint64) (names []string, next uint64, changed <-chan struct{}, ok bool) {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	next, changed = b.changeLog.count, b.changeLog.changed
-	if next-n > uint64(len(b.changeLog.names)) {
-		return nil, next, changed, false
-	}
-	for ; n < next; n++ {
-		names = append(names, b.changeLog.names[n%newsKept])
-	}
-	return names, next, changed, true
 }

@@ -7,13 +7,22 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/compact"
 )
 
+// Cleaning gives the cleaner its partitions and their rules, and controls it at all brokers.
+type Cleaning struct {
+	topics  *Table
+	peers   *Peers
+	data    *datadir.Dir
+	cleaner *cleaner.Cleaner
+}
+
 // Cleaner returns the cleaner of this broker's replicas.
-func (b *Broker) Cleaner() *cleaner.Cleaner { return b.opt.Cleaner }
+func (cl *Cleaning) Cleaner() *cleaner.Cleaner { return cl.cleaner }
 
 // cleaningJob returns the rules for a partition of t, or false if the cleaner has nothing to do with it.
 func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
@@ -38,17 +47,17 @@ func (t *Topic) cleanedPartitions() (all []*commitlog.Partition) {
 	return all
 }
 
-func (b *Broker) runCleaner(ctx context.Context) error {
-	b.opt.Cleaner.Run(ctx, func() (all []*commitlog.Partition) {
-		for _, t := range b.allTopics() {
+func (cl *Cleaning) run(ctx context.Context) error {
+	cl.cleaner.Run(ctx, func() (all []*commitlog.Partition) {
+		for _, t := range cl.topics.withInternal() {
 			all = append(all, t.cleanedPartitions()...)
 		}
 		return all
 	}, func(p *commitlog.Partition) (cleaner.Job, bool) {
-		if t := b.lookup([]byte(p.Name.Topic)); t != nil && t.Meta.ID == p.Name.TopicID && !b.RetentionPaused() {
+		if t := cl.topics.lookup([]byte(p.Name.Topic)); t != nil && t.Meta.ID == p.Name.TopicID && !cl.peers.RetentionPaused() {
 			job, ok := cleaningJob(t, p)
 			if t.diskBytes > 0 {
-				job.Disk = b.opt.Plugins.Data
+				job.Disk = cl.data
 			}
 			return job, ok
 		}
@@ -58,7 +67,7 @@ func (b *Broker) runCleaner(ctx context.Context) error {
 }
 
 // Compact requests a pass over the replicas of a topic, at all brokers that answer.
-func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
+func (cl *Cleaning) Compact(ctx context.Context, t *Topic) *errcode.Error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	t.RefreshAll(ctx)
@@ -66,7 +75,7 @@ func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
 		return errcode.New(errcode.BadSetting, fmt.Sprintf("topic %s is not compacted, and has no removed messages", t.Meta.Name),
 			"to keep only the newest record of each key, set cleanup=compact")
 	}
-	if b.RetentionPaused() {
+	if cl.peers.RetentionPaused() {
 		return errcode.New(errcode.BadSetting, "the cleaner is paused, because the recovered metadata may have old settings", "check them, then run trunkline cluster confirm")
 	}
 	for p := range t.open() {
@@ -76,8 +85,8 @@ func (b *Broker) Compact(ctx context.Context, t *Topic) *errcode.Error {
 			}
 		}
 	}
-	b.ownCleaning(t.Meta.Name, true)
-	askOthers(ctx, b, callCompact, topicArgs{t.Meta.Name})
+	cl.ownStatus(t.Meta.Name, true)
+	askOthers(ctx, cl.peers, callCompact, topicArgs{t.Meta.Name})
 	return nil
 }
 
@@ -85,18 +94,18 @@ func (t *Topic) isCleaned() bool {
 	return t.Set.IsCompacted() || t.Set.IsExact() || len(t.cleanedPartitions()) > 0
 }
 
-// ownCleaning returns the states of this broker's replicas by partition. With start, it first requests a pass.
-func (b *Broker) ownCleaning(topic string, start bool) map[int]answer.Cleaning {
+// ownStatus returns the states of this broker's replicas by partition. With start, it first requests a pass.
+func (cl *Cleaning) ownStatus(topic string, start bool) map[int]answer.Cleaning {
 	all := make(map[int]answer.Cleaning)
-	if t := b.Lookup([]byte(topic)); t != nil {
+	if t := cl.topics.Lookup([]byte(topic)); t != nil {
 		for _, p := range t.cleanedPartitions() {
-			if a, ok := t.Assignment(int(p.Name.ID)); ok && !slices.Contains(a.Replicas, b.ID()) {
+			if a, ok := t.Assignment(int(p.Name.ID)); ok && !slices.Contains(a.Replicas, cl.peers.id()) {
 				continue
 			}
 			if start {
-				b.opt.Cleaner.Request(p)
+				cl.cleaner.Request(p)
 			}
-			if s, ok := b.opt.Cleaner.Status(p); ok {
+			if s, ok := cl.cleaner.Status(p); ok {
 				all[int(p.Name.ID)] = s
 			}
 		}
@@ -104,19 +113,19 @@ func (b *Broker) ownCleaning(topic string, start bool) map[int]answer.Cleaning {
 	return all
 }
 
-// Cleaning returns the state of each partition at all brokers that answer, or nil if the topic is not cleaned.
-func (b *Broker) Cleaning(ctx context.Context, t *Topic) []answer.Cleaning {
+// Status returns the state of each partition at all brokers that answer, or nil if the topic is not cleaned.
+func (cl *Cleaning) Status(ctx context.Context, t *Topic) []answer.Cleaning {
 	if !t.isCleaned() {
 		return nil
 	}
-	byBroker := askOthers(ctx, b, callCleaning, topicArgs{t.Meta.Name})
-	byBroker[b.ID()] = b.ownCleaning(t.Meta.Name, false)
+	byBroker := askOthers(ctx, cl.peers, callCleaning, topicArgs{t.Meta.Name})
+	byBroker[cl.peers.id()] = cl.ownStatus(t.Meta.Name, false)
 	all := make([]answer.Cleaning, len(t.partitions))
 	for id := range all {
 		var replicas []answer.Cleaning
 		for broker, states := range byBroker {
 			if s, ok := states[id]; ok {
-				if s.Error != "" && b.InCluster() {
+				if s.Error != "" && cl.peers.inCluster() {
 					s.Error = fmt.Sprintf("broker %d: %s", broker, s.Error)
 				}
 				replicas = append(replicas, s)

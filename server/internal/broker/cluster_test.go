@@ -6,10 +6,8 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/embedded"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
@@ -17,7 +15,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/live"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -31,6 +28,7 @@ type others struct {
 func (o *others) Self() catalog.BrokerIncarnation {
 	return catalog.BrokerIncarnation{Broker: 1, Incarnation: 1}
 }
+
 func (o *others) Running() ([]int32, bool) { return o.running, o.listed }
 
 // brokerAmong returns a broker that is not started, and a metadata store.
@@ -42,7 +40,8 @@ func brokerAmong(t *testing.T, o *others) (*Broker, metadata.Store) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.Close() })
-	return &Broker{opt: settings{Options: Options{Cluster: o}}, log: quiet}, s
+	peers := &Peers{cluster: o}
+	return &Broker{peers: peers, metadata: &topicStore{peers: peers}, topics: newTable(nil), log: quiet}, s
 }
 
 func TestOnlyTheCreatorFinishesAChangeWhileItMayRun(t *testing.T) {
@@ -57,7 +56,7 @@ func TestOnlyTheCreatorFinishesAChangeWhileItMayRun(t *testing.T) {
 		"the maker has ended or crashed": {2, others{running: []int32{3}, listed: true}, true},
 	} {
 		b, _ := brokerAmong(t, &row.others)
-		if got := b.mayFinish(&catalog.Topic{Creator: &catalog.BrokerIncarnation{Broker: row.creator}}); got != row.want {
+		if got := b.peers.mayFinish(&catalog.Topic{Creator: &catalog.BrokerIncarnation{Broker: row.creator}}); got != row.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -78,7 +77,7 @@ func TestChangeOfAnotherBrokerIsNotOverwritten(t *testing.T) {
 	if err := catalog.Update(t.Context(), store, &meta); err != nil {
 		t.Fatal(err)
 	}
-	_, err := b.rewrite(t.Context(), store, stale, func(m *catalog.Topic) { t.Errorf("the growth of %s is completed again", m.Name) })
+	_, err := b.metadata.rewrite(t.Context(), store, stale, func(m *catalog.Topic) { t.Errorf("the growth of %s is completed again", m.Name) })
 	if !errors.Is(err, errOvertaken) {
 		t.Error(err)
 	}
@@ -91,7 +90,9 @@ type remoteLog struct {
 }
 
 func (l *remoteLog) Bind(*commitlog.Partition) {}
-func (l *remoteLog) Stats() logio.Stats        { return logio.Stats{} }
+
+func (l *remoteLog) Stats() logio.Stats { return logio.Stats{} }
+
 func (l *remoteLog) Close(context.Context) error {
 	l.closed = true
 	return nil
@@ -100,44 +101,13 @@ func (l *remoteLog) Close(context.Context) error {
 func TestDeletedTopicClosesItsLogsAtOtherBrokers(t *testing.T) {
 	b, _ := brokerAmong(t, &others{})
 	b.queue = newOpenQueue(nil, nil)
-	b.called = called.New(calledHost{b}, nil, nil)
-	b.changeLog.changed, b.recordings.router = make(chan struct{}), live.NewRouter()
+	b.called = called.New(&calledHost{}, nil, nil)
 	l, state := &remoteLog{}, newTopicState()
 	topic := &Topic{Meta: catalog.Topic{Name: "orders"}, state: state, partitions: []*commitlog.Partition{commitlog.OpenRemote(storage.Partition{}, l, commitlog.Options{})}}
 	state.newest.Store(topic)
-	b.topics = map[string]*Topic{"orders": topic}
+	b.topics.put(topic)
 	b.dropLocked(topic)
-	if !l.closed || b.lookup([]byte("orders")) != nil {
+	if !l.closed || b.topics.lookup([]byte("orders")) != nil {
 		t.Errorf("the log is closed: %v", l.closed)
-	}
-}
-
-// clusterOfLevel is a cluster that only reports its level.
-type clusterOfLevel struct {
-	Cluster
-	level int
-}
-
-func (c clusterOfLevel) ClusterState() ClusterState { return ClusterState{Level: c.level} }
-
-func TestIdempotenceWaitsForTheLevelOfTheCluster(t *testing.T) {
-	b := &Broker{}
-	for _, level := range []int{1, 1, 2} {
-		b.opt.Cluster = clusterOfLevel{level: level}
-		if err := b.CheckIdempotence(); (err == nil) != (level == 2) {
-			t.Errorf("level %d: %v", level, err)
-		}
-	}
-}
-
-func TestNamesAndSettingsOfKafkaWaitForTheLevelOfTheCluster(t *testing.T) {
-	b := &Broker{}
-	for _, level := range []int{KafkaLevel - 1, KafkaLevel} {
-		b.opt.Cluster = clusterOfLevel{level: level}
-		for name, set := range map[string]setting.Topic{"__x": {}, "a..b": {}, "stored": {Kafka: setting.Kafka{Query: "flush.ms=1"}}, "lag": {CompactLagMax: time.Hour}, "plain": {}, GroupsTopic: {}} {
-			if err := admit(name, &set, nil, b.prepareLevel); (err == nil) != (level == KafkaLevel || name == "plain" || name == GroupsTopic) {
-				t.Errorf("%s at level %d: %v", name, level, err)
-			}
-		}
 	}
 }

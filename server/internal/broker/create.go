@@ -22,7 +22,7 @@ import (
 
 // InternalTopic returns a topic for the broker's own data, which it creates if necessary.
 func (b *Broker) InternalTopic(ctx context.Context, name string, set setting.Topic) (*Topic, error) {
-	t := b.lookup([]byte(name))
+	t := b.topics.lookup([]byte(name))
 	if t != nil {
 		return t, nil
 	}
@@ -38,22 +38,22 @@ func (b *Broker) ensure(ctx context.Context, name string, createLocked func(ctx 
 	defer cancel()
 	for {
 		var t *Topic
-		err := b.change(ctx, func(ctx context.Context) (err error) {
-			if t = b.lookup([]byte(name)); t == nil {
+		err := b.changes.run(ctx, func(ctx context.Context) (err error) {
+			if t = b.topics.lookup([]byte(name)); t == nil {
 				t, err = createLocked(ctx)
 			}
 			return err
 		})
 		if t != nil {
 			err = nil // an adoption was completed
-		} else if b.opt.Cluster != nil && errors.Is(err, errcode.Of(errcode.TopicExists)) {
+		} else if b.InCluster() && errors.Is(err, errcode.Of(errcode.TopicExists)) {
 			if t, err = b.fromElsewhere(ctx, name); t == nil && err == nil {
 				continue
 			}
 			return t, err
 		}
 		if err == nil {
-			b.settle(ctx, name)
+			b.peers.awaitApplied(ctx, name)
 		}
 		return t, err
 	}
@@ -78,22 +78,20 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 		return nil, err
 	}
 	var t *Topic
-	err := b.change(ctx, func(ctx context.Context) error {
+	err := b.changes.run(ctx, func(ctx context.Context) error {
 		var err error
 		t, err = b.createLocked(ctx, name, n)
 		return err
 	})
 	if err == nil {
-		b.settle(ctx, name)
+		b.peers.awaitApplied(ctx, name)
 	}
 	return t, err
 }
 
 // HasRoomForTopic reports whether a publish may create one more topic.
 func (b *Broker) HasRoomForTopic() bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return len(b.topics) < b.opt.creation.Load().Max
+	return b.topics.count() < b.opt.creation.Load().Max
 }
 
 // EnsureTopic returns the topic of that name, and creates it for a publish if it is missing. It returns UNKNOWN_TOPIC
@@ -105,7 +103,7 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 	if err := address.ValidTopic(name); err != nil {
 		return nil, err
 	}
-	if err := b.CheckRestoring(name); err != nil {
+	if err := b.topics.CheckRestoring(name); err != nil {
 		return nil, err
 	}
 	if !b.opt.creation.Load().Auto {
@@ -116,11 +114,11 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 			"create it with TOPIC CREATE "+name+" partitions=N")
 	}
 	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
-		if n, limit := len(b.Topics()), b.opt.creation.Load().Max; n >= limit {
+		if n, limit := len(b.topics.All()), b.opt.creation.Load().Max; n >= limit {
 			return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("there are %d topics and topics.auto_create_max is %d", n, limit),
 				"create it with TOPIC CREATE, or raise the limit")
 		}
-		keep, err := b.plugins.Engine(ctx, catalog.DefaultStore)
+		keep, err := b.pool.Engine(ctx, catalog.DefaultStore)
 		if err != nil {
 			return nil, err
 		}
@@ -137,36 +135,36 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 }
 
 func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*Topic, error) {
-	if err := b.checkNew(name, &n); err != nil {
+	if err := b.topics.checkNew(name, &n); err != nil {
 		return nil, err
 	}
 	store, err := b.Metadata(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if stored, err := b.topicMeta(ctx, store, name); err == nil && b.adopts(&stored) {
+	if stored, err := b.metadata.read(ctx, store, name); err == nil && b.adopts(&stored) {
 		return b.continueAdoptionLocked(ctx, store, stored, n.Adopt)
-	} else if err == nil && b.opt.Cluster != nil && !b.clearHalfMade(ctx, store, name) { // another broker has created it
+	} else if err == nil && b.InCluster() && !b.clearHalfMade(ctx, store, name) { // another broker has created it
 		return nil, errExists(name)
 	}
 	meta := catalog.Topic{
 		Name: name, ID: datadir.RandomID(), Partitions: n.Partitions, Storage: cmp.Or(n.Storage, catalog.DefaultStore),
 		Adopt: n.Adopt, Stream: n.Stream,
 	}
-	d, err := b.describeStore(ctx, meta.Storage)
+	d, err := b.plugins.describeStore(ctx, meta.Storage)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.prepareStream(setting.ParseStream(n.Stream), n.Partitions); err != nil {
+	if err := b.levels.prepareStream(setting.ParseStream(n.Stream), n.Partitions); err != nil {
 		return nil, err
 	}
 	if err := fits(d, n.Set); err != nil {
 		return nil, err
 	}
-	if err := admit(name, &n.Set, n.Stream, b.prepareLevel); err != nil {
+	if err := admit(name, &n.Set, n.Stream, b.levels.Prepare); err != nil {
 		return nil, err
 	}
-	if err := b.chooseReplicas(ctx, store, d, name, &n); err != nil {
+	if err := b.provisioner.chooseReplicas(ctx, store, d, name, &n); err != nil {
 		return nil, err
 	}
 	meta.Settings = n.Set.Text()
@@ -175,7 +173,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Epochs = make([]record.Epoch, meta.Partitions)
 	if n.Adopt {
-		keep, err := b.plugins.Engine(ctx, meta.Storage)
+		keep, err := b.pool.Engine(ctx, meta.Storage)
 		if err == nil {
 			err = prepareAdoption(ctx, keep, &meta, n.Partitions)
 		}
@@ -183,7 +181,7 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 			return nil, err
 		}
 	}
-	first, err := b.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
+	first, err := b.partitioners.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
 	if err == nil && n.restored != nil {
 		meta.Bridging = restoredBridging(&n.restored.Topic)
 		meta.Origin, meta.TTLsFrom, err = n.restored.Origin, n.restored.TTLsFrom(), checkPlacement(ctx, &n.restored.Topic, first)
@@ -192,11 +190,11 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		return nil, err
 	}
 	meta.Plan, meta.Reference = first.Plan, first.reference
-	meta.Seal = b.firstSeal(&n)
-	if b.opt.Cluster != nil {
-		meta.State, meta.Creator = catalog.Creating, b.creator()
-		if err := b.assign(ctx, store, &meta); err != nil {
-			b.unassign(ctx, store, meta, err)
+	meta.Seal = b.Seals().firstSeal(&n)
+	if b.InCluster() {
+		meta.State, meta.Creator = catalog.Creating, b.peers.creator()
+		if err := b.provisioner.assign(ctx, store, &meta); err != nil {
+			b.metadata.unassign(ctx, store, meta, err)
 			if errors.Is(err, catalog.ErrUnknown) && !meta.Adopt { // another broker was faster
 				return nil, errExists(name)
 			}
@@ -211,26 +209,14 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 		err = catalog.Create(ctx, store, &meta)
 	}
 	if err != nil {
-		b.unassign(ctx, store, meta, err)
+		b.metadata.unassign(ctx, store, meta, err)
 		return nil, createFailed(name, err)
 	}
 	t, err := b.serveLocked(ctx, store, meta)
-	if err != nil && b.opt.Cluster != nil && !meta.Adopt {
+	if err != nil && b.InCluster() && !meta.Adopt {
 		b.abandonLocked(ctx, store, meta)
 	}
 	return t, err
-}
-
-// unassign deletes the assignments of a topic that the catalog has refused for a reason. After an unknown outcome they
-// stay, because the topic may exist. An adopted topic may have the id of one that exists.
-func (b *Broker) unassign(ctx context.Context, store metadata.Store, refused catalog.Topic, reason error) {
-	known := errors.Is(reason, catalog.ErrExists) || errors.Is(reason, catalog.ErrCollision) || errors.Is(reason, catalog.ErrUnknown)
-	if b.opt.Cluster == nil || refused.Adopt || !known {
-		return
-	}
-	if err := catalog.DeleteParts(ctx, store, refused.ID); err != nil {
-		b.log.Warn("the brokers of a topic that was not created remain in the metadata", "topic", refused.Name, "id", refused.ID, "err", err)
-	}
 }
 
 // abandonLocked deletes a topic whose creation has failed, so that every broker can use its name.
@@ -238,15 +224,15 @@ func (b *Broker) abandonLocked(ctx context.Context, store metadata.Store, half c
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), metadataTimeout) // ctx may be the reason for the failure
 	defer cancel()
 	if !b.removeHalfMade(ctx, store, half) {
-		b.requestReconcile()
+		b.changes.requestReconcile()
 	}
 }
 
 // clearHalfMade deletes a topic whose creation was interrupted. No client has got an answer that this topic exists. It
 // leaves adopted topics, because their directories have records.
 func (b *Broker) clearHalfMade(ctx context.Context, store metadata.Store, name string) bool {
-	half, err := b.topicMeta(ctx, store, name)
-	if err != nil || half.State != catalog.Creating || !b.mayFinish(&half) || half.Adopt {
+	half, err := b.metadata.read(ctx, store, name)
+	if err != nil || half.State != catalog.Creating || !b.peers.mayFinish(&half) || half.Adopt {
 		return false
 	}
 	return b.removeHalfMade(ctx, store, half)
@@ -278,3 +264,43 @@ func createFailed(name string, err error) error {
 	}
 	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", name, because(err)), "look with TOPIC LIST, then try again")
 }
+
+// checkNew returns the errors of a creation that the served topics decide.
+func (tt *Table) checkNew(name string, n *NewTopic) error {
+	switch t := tt.lookup([]byte(name)); {
+	case t != nil && t.Set.Restoring:
+		return errcode.New(errcode.TopicExists, errRestoring(name).What, errRestoring(name).Hint)
+	case t != nil:
+		return errExists(name)
+	case !isInternal(name) && isInternal(address.Fold(name)): // even before that topic exists
+		return createFailed(name, fmt.Errorf("%w with %s", catalog.ErrCollision, GroupsTopic))
+	}
+	return tt.checkSubjects(name, n.Set)
+}
+
+// CheckTopic returns the reason why CreateTopic would refuse a topic with the default partitioner, as far as that is
+// known without a change. It sets the numbers of partitions and replicas that n leaves to the broker.
+func (b *Broker) CheckTopic(ctx context.Context, name string, n *NewTopic) error {
+	if err := cmp.Or(address.ValidTopic(name), b.topics.checkNew(name, n)); err != nil {
+		return err
+	}
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return err
+	}
+	if err := catalog.CheckCollision(ctx, store, name); err != nil {
+		return createFailed(name, err)
+	}
+	d, err := b.plugins.describeStore(ctx, cmp.Or(n.Storage, catalog.DefaultStore))
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(fits(d, n.Set), admit(name, &n.Set, n.Stream, b.levels.Check)); err != nil {
+		return err
+	}
+	n.Partitions = cmp.Or(n.Partitions, b.Creation().Partitions)
+	return b.provisioner.chooseReplicas(ctx, store, d, name, n)
+}
+
+// Creation returns how topics are created now.
+func (b *Broker) Creation() Creation { return *b.opt.creation.Load() }

@@ -26,8 +26,8 @@ func (b *Broker) DeleteTopic(ctx context.Context, name string) error {
 
 // DeleteTopicWithID is DeleteTopic that spares a topic with another id, unless id is empty.
 func (b *Broker) DeleteTopicWithID(ctx context.Context, name, id string) error {
-	err := b.change(ctx, func(ctx context.Context) error {
-		if t := b.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
+	err := b.changes.run(ctx, func(ctx context.Context) error {
+		if t := b.topics.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
 			return b.deleteLocked(ctx, t)
 		} else if id == "" && b.giveUpAdoptionLocked(ctx, name) {
 			return nil
@@ -35,15 +35,15 @@ func (b *Broker) DeleteTopicWithID(ctx context.Context, name, id string) error {
 		return errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "TOPIC LIST shows what does")
 	})
 	if err == nil {
-		b.settle(ctx, name)
+		b.peers.awaitApplied(ctx, name)
 	}
 	return err
 }
 
 // RenewInternalTopic deletes one of the broker's own topics, which may be offline, and creates it again.
 func (b *Broker) RenewInternalTopic(ctx context.Context, name string, set setting.Topic) (*Topic, error) {
-	err := b.change(ctx, func(ctx context.Context) error {
-		if t := b.lookup([]byte(name)); t != nil {
+	err := b.changes.run(ctx, func(ctx context.Context) error {
+		if t := b.topics.lookup([]byte(name)); t != nil {
 			return b.deleteLocked(ctx, t)
 		}
 		return nil
@@ -62,7 +62,7 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 	name := t.Meta.Name
 	var grave catalog.Tombstone
 	for try := 1; ; try++ {
-		fresh, err := b.fresh(ctx, store, t)
+		fresh, err := b.metadata.reread(ctx, store, t)
 		if err != nil {
 			return err
 		}
@@ -80,20 +80,14 @@ func (b *Broker) deleteLocked(ctx context.Context, t *Topic) error {
 		b.changes.incomplete.Store(true) // the topic is deleted for all clients
 		b.log.Warn("files of a deleted topic remain; will retry", "topic", name, "id", grave.ID, "err", err)
 	}
-	b.forget(t)
+	b.topics.forget(t)
 	return nil
 }
 
 // dropLocked removes t from the served topics. Pending publishes and readers get TOPIC_DELETED. The caller deletes the
 // files and then calls forget.
 func (b *Broker) dropLocked(t *Topic) {
-	b.mu.Lock()
-	if b.topics[t.Meta.Name] == t {
-		delete(b.topics, t.Meta.Name)
-		b.recordings.setLocked(t.Meta.Name, setting.Topic{})
-		b.changeLog.addLocked(t.Meta.Name)
-	}
-	b.mu.Unlock()
+	b.topics.remove(t)
 	close(t.state.gone)
 	deleted := errcode.New(errcode.TopicDeleted, fmt.Sprintf("topic %s was deleted", t.Meta.Name), "create it again, or use another")
 	b.queue.removeTopic(t, deleted)
@@ -112,25 +106,15 @@ func (b *Broker) dropLocked(t *Topic) {
 	}
 }
 
-// forget ends the deletion of a topic that dropLocked has removed.
-func (b *Broker) forget(t *Topic) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ids[t.Meta.ID] == t.state {
-		delete(b.ids, t.Meta.ID)
-		b.changeLog.addLocked("")
-	}
-}
-
 // finishDeletionLocked removes the files of a deleted topic, and then its tombstone.
 func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store, grave catalog.Tombstone) error {
 	self := catalog.NoBroker
-	if len(grave.Brokers) > 0 && b.opt.Cluster != nil {
-		if self = b.opt.Cluster.Self().Broker; !slices.Contains(grave.Brokers, self) {
+	if len(grave.Brokers) > 0 && b.InCluster() {
+		if self = b.peers.cluster.Self().Broker; !slices.Contains(grave.Brokers, self) {
 			return nil
 		}
 	}
-	keep, err := b.plugins.Engine(ctx, grave.Store())
+	keep, err := b.pool.Engine(ctx, grave.Store())
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,18 @@
 // Start starts everything and Close stops it in reverse order. Changes to topics (create, delete, alter, reconcile)
 // happen one at a time; look-ups never wait for them.
 //
+// # Parts
+//
+// Broker itself makes the changes: create.go, alter.go, grow.go, delete.go, and reconcile.go and follow.go for those
+// that it finds in the metadata. Each other job has a type, and parts.go connects them:
+//   - Table has the served topics, and topicStore the stored ones.
+//   - Peers reaches the other brokers with the calls in calls.go. Levels says what all of them support.
+//   - A new partition needs a plan (partitioners), brokers and directories (provisioner), and its log (opener).
+//   - openQueue and lazyOpener open the partitions of existing topics.
+//   - retention and Cleaning remove records in the background.
+//   - Groups, Restores and Seals request changes of topics, each through a small interface.
+//   - Users, Plugins, HealthCheck, Meter and Backups change no topic.
+//
 // # A partition cannot be opened
 //
 // The others are not affected. openQueue retries partitions that were never open; logdir/reopen.go and
@@ -18,7 +30,7 @@
 // # Backups
 //
 // clients/cli/backupcmd reads groups, then the ends of the logs (backup.go), then batches with FETCH. A restore
-// creates ordinary topics that Broker.Lookup hides (restore.go). Their stored settings have the key restoring,
+// creates ordinary topics that Table.Lookup hides (restore.go). Their stored settings have the key restoring,
 // which earlier versions refuse, so no level or format is needed. Batches take the path of PRODUCE, and the leader
 // checks their offsets (record.KeepOffsets). Empty batches and a trim move a log to its start. Groups get their
 // positions before the topics are served (coordinator/backup.go). Logs that the cleaner may change are read with their
@@ -51,13 +63,13 @@
 //   - a replica's log, after a move (replication/move.go): its removal in the assignment, and in the broker's copy of
 //     the metadata
 //   - the logs of a topic (delete.go): a tombstone with the topic's id in the metadata
-//   - the logs of an unfinished creation or growth (create.go, make.go, grow.go): the topic's state in the
+//   - the logs of an unfinished creation or growth (create.go, provision.go, grow.go): the topic's state in the
 //     metadata, in which they never took a record
 //   - a log of __groups (trunkline group restore): the operator's command
 //
 // # Lock order
 //
-//   - Broker.changes, held during a change of topics → Broker.mu or openQueue.mu, never both
+//   - Broker.changes, held during a change of topics → Table.mu or openQueue.mu, never both
 //
 // # Terms
 //

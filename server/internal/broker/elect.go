@@ -2,14 +2,11 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
@@ -19,7 +16,7 @@ type Election = replication.Election
 
 // ElectUnclean gives a partition without a leader one that may lack records. With dryRun it changes nothing.
 func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID, dryRun bool) (e Election, _ error) {
-	t := b.lookup([]byte(topic))
+	t := b.topics.lookup([]byte(topic))
 	switch {
 	case t == nil:
 		return e, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", topic), "TOPIC LIST shows what does")
@@ -32,13 +29,13 @@ func (b *Broker) ElectUnclean(ctx context.Context, topic string, id partition.ID
 	if a, _ := t.Assignment(int(id)); a.IsInDoubt() && a.Leader != b.ID() {
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
-		e, err := callElect.Ask(ctx, b.opt.Cluster, a.Leader, partitionArgs{Topic: topic, Partition: id, DryRun: dryRun})
+		e, err := callElect.Ask(ctx, b.peers.cluster, a.Leader, partitionArgs{Topic: topic, Partition: id, DryRun: dryRun})
 		if err != nil {
 			return e, errcode.From(err, errcode.StorageUnavailable)
 		}
 		return e, nil
 	} else if a.IsInDoubt() {
-		err := b.change(ctx, func(ctx context.Context) (err error) {
+		err := b.changes.run(ctx, func(ctx context.Context) (err error) {
 			e, err = b.acceptOnlyCopyLocked(ctx, t, int(id), dryRun)
 			return err
 		})
@@ -62,7 +59,7 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 	if !a.IsInDoubt() { // another election was faster
 		return e, replication.ErrSingleReplica
 	}
-	end, err := b.endOfClosedLog(ctx, t, id, a.Epoch, !dryRun)
+	end, err := b.opener.endOfClosedLog(ctx, t, id, a.Epoch, !dryRun)
 	if err != nil {
 		return e, notServed(t.name(id), err)
 	}
@@ -74,7 +71,7 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 	if err != nil {
 		return e, err
 	}
-	a.ISR = []catalog.InSync{{Broker: a.Leader, Incarnation: b.opt.Cluster.Self().Incarnation}}
+	a.ISR = []catalog.InSync{{Broker: a.Leader, Incarnation: b.peers.cluster.Self().Incarnation}}
 	a.Epoch, a.Unclean, a.UncleanEnd = e.Epoch, e.Epoch, end
 	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a}}
 	if err := catalog.ChangeParts(ctx, store, change); err != nil {
@@ -84,20 +81,4 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 	b.log.Warn("unclean election: records beyond the only copy are lost", "partition", t.name(id).Address(), "log_end", int64(end))
 	b.queue.retryNow(t.Meta.Store())
 	return e, nil
-}
-
-// endOfClosedLog returns the end of a log that is not served. A missing log ends at 0, and is created if create is true.
-func (b *Broker) endOfClosedLog(ctx context.Context, t *Topic, id int, epoch record.Epoch, create bool) (record.Offset, error) {
-	engine, err := b.plugins.Engine(ctx, t.Meta.Store())
-	if err != nil {
-		return 0, err
-	}
-	l, cut, err := engine.OpenLog(ctx, t.name(id), logdir.OpenOptions{Create: create, Epoch: epoch, Settings: logSettings(t)})
-	if errors.Is(err, storage.ErrDataMissing) && !create {
-		return 0, nil
-	} else if err != nil {
-		return 0, err
-	}
-	b.logCut(t.name(id), cut)
-	return l.End(), l.Close(ctx)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
@@ -24,15 +23,15 @@ func nextEpochs(epochs []record.Epoch) []record.Epoch {
 const advanceTries = 5
 
 // advanceEpoch gives one partition of a served topic a new leader epoch.
-func (b *Broker) advanceEpoch(ctx context.Context, name storage.Partition) (record.Epoch, error) {
-	if b.opt.Cluster != nil {
-		epochs, err := b.advanceParts(ctx, name.TopicID, []int{int(name.ID)})
+func (ts *topicStore) advanceEpoch(ctx context.Context, name storage.Partition) (record.Epoch, error) {
+	if ts.peers.inCluster() {
+		epochs, err := ts.advanceParts(ctx, name.TopicID, []int{int(name.ID)})
 		if err != nil {
 			return 0, err
 		}
 		return epochs[name.ID], nil
 	}
-	meta, err := b.advance(ctx, name, func(epochs []record.Epoch) []record.Epoch {
+	meta, err := ts.advance(ctx, name, func(epochs []record.Epoch) []record.Epoch {
 		epochs[name.ID]++
 		return epochs
 	})
@@ -43,8 +42,8 @@ func (b *Broker) advanceEpoch(ctx context.Context, name storage.Partition) (reco
 }
 
 // advanceParts gives partitions new leader epochs in a cluster, and returns the epochs of all partitions of the topic.
-func (b *Broker) advanceParts(ctx context.Context, topicID string, ids []int) ([]record.Epoch, error) {
-	store, err := b.Metadata(ctx)
+func (ts *topicStore) advanceParts(ctx context.Context, topicID string, ids []int) ([]record.Epoch, error) {
+	store, err := ts.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -58,8 +57,8 @@ func (b *Broker) advanceParts(ctx context.Context, topicID string, ids []int) ([
 // advance changes the leader epochs of a partition's topic. It does not wait for a running change of topics, because
 // that change may be waiting for the plugin that is being attached. If the metadata changes at the same time, the
 // transaction fails and is repeated.
-func (b *Broker) advance(ctx context.Context, name storage.Partition, change func([]record.Epoch) []record.Epoch) (catalog.Topic, error) {
-	store, err := b.Metadata(ctx)
+func (ts *topicStore) advance(ctx context.Context, name storage.Partition, change func([]record.Epoch) []record.Epoch) (catalog.Topic, error) {
+	store, err := ts.connect(ctx)
 	if err != nil {
 		return catalog.Topic{}, err
 	}
@@ -82,39 +81,6 @@ func (b *Broker) advance(ctx context.Context, name storage.Partition, change fun
 	return catalog.Topic{}, fmt.Errorf("give %s a new epoch: %w", name, err)
 }
 
-// advanceEpochs handles partitions that may have lost records. It opens them again under a new leader epoch, so that
-// new records can be distinguished from lost ones with the same offsets. If that fails, the partition is offline.
-func (b *Broker) advanceEpochs(ctx context.Context, store metadata.Store, t *Topic, dirty []int) error {
-	t.Meta.Epochs = append([]record.Epoch(nil), t.Meta.Epochs...)
-	for _, i := range dirty {
-		t.Meta.Epochs[i]++
-		p := t.partitions[i]
-		t.partitions[i] = nil
-		p.Close(errShuttingDown)
-		if err := p.Log().Close(ctx); err != nil {
-			b.markOffline(t, i, fmt.Errorf("close %s to open it under a new epoch: %w", p.Name, err))
-		}
-	}
-	var err error
-	if b.opt.Cluster != nil {
-		t.Meta.Epochs, err = b.advanceParts(ctx, t.Meta.ID, dirty)
-	} else {
-		err = catalog.Update(ctx, store, &t.Meta)
-	}
-	if err != nil {
-		return fmt.Errorf("write new epochs of %s: %w", t.Meta.Name, err)
-	}
-	for _, i := range dirty {
-		if t.faults[i] != nil {
-			continue
-		}
-		if _, err := b.openPartition(ctx, t, i); err != nil {
-			b.markOffline(t, i, err)
-		}
-	}
-	return nil
-}
-
 // firstEpochs are new leader epochs for a topic that acknowledges records before they are on disk. After a start, some
 // of these records may be lost. The new epoch distinguishes new records from lost ones with the same offsets. One
 // transaction sets the epochs of all partitions.
@@ -124,7 +90,7 @@ type firstEpochs struct {
 }
 
 // firstEpoch returns the new epoch of a partition. The first call stores those of the whole topic.
-func (b *Broker) firstEpoch(ctx context.Context, t *Topic, id int) (record.Epoch, error) {
+func (ts *topicStore) firstEpoch(ctx context.Context, t *Topic, id int) (record.Epoch, error) {
 	f := &t.state.first
 	select {
 	case f.turn <- struct{}{}:
@@ -132,21 +98,21 @@ func (b *Broker) firstEpoch(ctx context.Context, t *Topic, id int) (record.Epoch
 		return 0, context.Cause(ctx)
 	}
 	defer func() { <-f.turn }()
-	if f.epoch == nil && b.opt.Cluster != nil {
+	if f.epoch == nil && ts.peers.inCluster() {
 		var own []int
 		for i := range t.partitions {
-			if b.isSole(&t.Meta, i) {
+			if ts.peers.isSole(&t.Meta, i) {
 				own = append(own, i)
 			}
 		}
-		epochs, err := b.advanceParts(ctx, t.Meta.ID, own)
+		epochs, err := ts.advanceParts(ctx, t.Meta.ID, own)
 		if err != nil {
 			return 0, err
 		}
 		f.epoch = epochs
 	}
 	if f.epoch == nil {
-		meta, err := b.advance(ctx, t.name(id), nextEpochs)
+		meta, err := ts.advance(ctx, t.name(id), nextEpochs)
 		if err != nil {
 			return 0, err
 		}

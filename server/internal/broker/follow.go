@@ -38,26 +38,26 @@ func (b *Broker) follow(ctx context.Context) error {
 func (b *Broker) applyEvents(ctx context.Context, events []metadata.Event) error {
 	for _, e := range events {
 		name := strings.TrimPrefix(e.Key, catalog.TopicsPrefix)
-		if t := b.lookup([]byte(name)); !e.Deleted && t != nil && t.Meta.Version >= e.Version {
+		if t := b.topics.lookup([]byte(name)); !e.Deleted && t != nil && t.Meta.Version >= e.Version {
 			continue // it is applied already
 		}
-		if err := b.apply1(ctx, name); err != nil {
+		if err := b.applyStored(ctx, name); err != nil {
 			b.log.Warn("a change of a topic is not applied yet; will retry", "topic", name, "err", err)
-			b.requestReconcile()
+			b.changes.requestReconcile()
 		}
 	}
 	return nil
 }
 
-// apply1 makes the served topic of a name equal to its metadata.
-func (b *Broker) apply1(ctx context.Context, name string) error {
-	return b.change(ctx, func(ctx context.Context) error {
+// applyStored makes the served topic of a name equal to its metadata.
+func (b *Broker) applyStored(ctx context.Context, name string) error {
+	return b.changes.run(ctx, func(ctx context.Context) error {
 		store, err := b.Metadata(ctx)
 		if err != nil {
 			return err
 		}
-		t := b.lookup([]byte(name))
-		meta, err := b.topicMeta(ctx, store, name)
+		t := b.topics.lookup([]byte(name))
+		meta, err := b.metadata.read(ctx, store, name)
 		gone := errors.Is(err, catalog.ErrUnknown)
 		if err != nil && !gone {
 			return err
@@ -65,7 +65,7 @@ func (b *Broker) apply1(ctx context.Context, name string) error {
 		replaced := t != nil && t.Meta.ID != meta.ID
 		if replaced {
 			b.dropLocked(t)
-			defer b.forget(t)
+			defer b.topics.forget(t)
 		}
 		if gone || replaced { // there may also be files of a topic that was never served, because its creation has failed
 			graves, err := catalog.Tombstones(ctx, store)
@@ -84,10 +84,10 @@ func (b *Broker) apply1(ctx context.Context, name string) error {
 // fromElsewhere returns a topic that another broker has created. If there is none yet, it returns nil after a short
 // pause.
 func (b *Broker) fromElsewhere(ctx context.Context, name string) (*Topic, error) {
-	if err := b.apply1(ctx, name); err != nil {
+	if err := b.applyStored(ctx, name); err != nil {
 		return nil, err
 	}
-	if t := b.lookup([]byte(name)); t != nil {
+	if t := b.topics.lookup([]byte(name)); t != nil {
 		return t, nil
 	}
 	pause := time.NewTimer(elsewherePause)

@@ -20,8 +20,8 @@ import (
 // writes the result. If it is interrupted, catchUpLocked continues. If the directories cannot be created, the change is
 // undone.
 func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, set setting.Topic, next nextPlan) error {
-	meta, err := b.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Settings, m.Grow, m.GrowReference, m.Creator = set.Text(), &next.Plan, next.reference, b.creator()
+	meta, err := b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
+		m.Settings, m.Grow, m.GrowReference, m.Creator = set.Text(), &next.Plan, next.reference, b.peers.creator()
 	})
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic,
 // finishGrowthLocked creates the partitions in meta.Grow and serves them.
 func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic) (*Topic, error) {
 	count := meta.Grow.Partitions
-	if b.opt.Cluster != nil {
+	if b.InCluster() {
 		var err error
 		if t, meta, err = b.takeOverLocked(ctx, store, t, meta); err != nil {
 			return t, err
@@ -51,7 +51,7 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 	if err != nil {
 		return t, err
 	}
-	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) {
+	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Epochs = append(m.Epochs, make([]record.Epoch, count-m.Partitions)...)
 		m.Partitions, m.Plan, m.Grow, m.Creator = count, *m.Grow, nil, nil
 		m.Reference, m.GrowReference = m.GrowReference, catalog.Reference{}
@@ -59,23 +59,23 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 	if err == nil {
 		return b.replaceLocked(wide, meta, t.Set)
 	}
-	b.discard(wide.partitions[len(t.partitions):]...)
+	b.opener.discard(wide.partitions[len(t.partitions):]...)
 	return t, err
 }
 
 // takeOverLocked makes this broker the one that adds the partitions in meta.Grow, and chooses their brokers. If another
 // broker was adding them, its next write fails, because the topic has changed.
 func (b *Broker) takeOverLocked(ctx context.Context, store metadata.Store, t *Topic, meta catalog.Topic) (*Topic, catalog.Topic, error) {
-	if self := b.creator(); meta.Creator == nil || *meta.Creator != *self {
+	if self := b.peers.creator(); meta.Creator == nil || *meta.Creator != *self {
 		var err error
-		if meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Creator = self }); err != nil {
+		if meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Creator = self }); err != nil {
 			return t, meta, err
 		}
 		if t, err = b.replaceLocked(t, meta, t.Set); err != nil {
 			return t, meta, err
 		}
 	}
-	err := b.assign(ctx, store, &meta)
+	err := b.provisioner.assign(ctx, store, &meta)
 	if errors.Is(err, catalog.ErrUnknown) {
 		err = errOvertaken
 	} else if err != nil {
@@ -99,15 +99,15 @@ func (b *Broker) widen(ctx context.Context, t *Topic, meta catalog.Topic, count 
 		wide.lazyPartitions = append(slices.Clone(t.lazyPartitions), make([]*lazyPartition, more)...)
 	}
 	if len(wide.Meta.Parts) > 0 && int(count) > int(meta.Partitions) {
-		if err := b.makeEverywhere(ctx, &wide.Meta, first); err != nil {
+		if err := b.provisioner.makeEverywhere(ctx, &wide.Meta, first); err != nil {
 			return nil, err
 		}
 	}
-	b.openRemote(&wide, first)
-	b.openPartitions(ctx, &wide, first)
+	b.opener.openRemote(&wide, first)
+	b.opener.openPartitions(ctx, &wide, first)
 	for _, fault := range wide.faults[first:] {
 		if fault != nil {
-			b.discard(wide.partitions[first:]...)
+			b.opener.discard(wide.partitions[first:]...)
 			return nil, fault
 		}
 	}
@@ -117,12 +117,12 @@ func (b *Broker) widen(ctx context.Context, t *Topic, meta catalog.Topic, count 
 // shrinkLocked removes new partitions whose creation could not be completed. It changes nothing if they are already
 // part of the topic. In a cluster, their empty directories stay until the topic grows again or is deleted.
 func (b *Broker) shrinkLocked(ctx context.Context, store metadata.Store, t *Topic, count int32) error {
-	meta, err := b.fresh(ctx, store, t)
+	meta, err := b.metadata.reread(ctx, store, t)
 	if err != nil || meta.Grow == nil {
 		return err
 	}
-	for i := t.Meta.Partitions; i < count && b.opt.Cluster == nil; i++ { // in a cluster, another broker may use them by now
-		keep, err := b.plugins.Engine(ctx, t.Meta.Store())
+	for i := t.Meta.Partitions; i < count && !b.InCluster(); i++ { // in a cluster, another broker may use them by now
+		keep, err := b.pool.Engine(ctx, t.Meta.Store())
 		if err != nil {
 			return err
 		}
@@ -130,7 +130,7 @@ func (b *Broker) shrinkLocked(ctx context.Context, store metadata.Store, t *Topi
 			return err
 		}
 	}
-	meta, err = b.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.GrowReference, m.Creator = nil, catalog.Reference{}, nil })
+	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.GrowReference, m.Creator = nil, catalog.Reference{}, nil })
 	if err != nil {
 		return err
 	}

@@ -6,15 +6,18 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-
-	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
@@ -80,95 +83,129 @@ type Reported struct {
 	OpenStoreIsNote         bool               // it endangers no users yet
 }
 
-// Report replaces them.
-func (b *Broker) Report(r Reported) { b.reported.Store(&r) }
+// HealthCheck finds the problems that need an operator.
+type HealthCheck struct {
+	topics  *Table
+	peers   *Peers
+	plugins *Plugins
+	pool    *pluginpool.Pool
+	called  *called.Set
+	data    *datadir.Dir
+	cleaner *cleaner.Cleaner
 
-// Health examines this broker. It calls no other process.
-func (b *Broker) Health() (h Health) {
-	add := func(kind string, failed bool, all []string, fix string) {
-		if len(all) == 0 {
-			return
-		}
-		what := all[0]
-		if len(all) > 1 {
-			what += fmt.Sprintf(" (and %d more)", len(all)-1)
-		}
-		h.Problems = append(h.Problems, Problem{Kind: kind, Broker: int32(b.opt.Plugins.Data.BrokerID), Count: len(all), Failed: failed, What: errcode.Clean(what), Fix: fix})
+	reported atomic.Pointer[Reported]
+}
+
+// Report replaces the problems that other parts of the server have found.
+func (hc *HealthCheck) Report(r Reported) { hc.reported.Store(&r) }
+
+// findings collects the Health of one broker.
+type findings struct {
+	broker int32
+	health Health
+}
+
+// add adds one problem for all cases of a kind, if there are any.
+func (f *findings) add(kind string, failed bool, all []string, fix string) {
+	if len(all) == 0 {
+		return
 	}
-	addError := func(kind string, failed bool, err error, fix string) {
-		if err != nil {
-			add(kind, failed, []string{err.Error()}, fix)
-		}
+	what := all[0]
+	if len(all) > 1 {
+		what += fmt.Sprintf(" (and %d more)", len(all)-1)
 	}
-	disk := b.plugins.Healthy()
+	f.health.Problems = append(f.health.Problems, Problem{Kind: kind, Broker: f.broker, Count: len(all), Failed: failed, What: errcode.Clean(what), Fix: fix})
+}
+
+func (f *findings) addError(kind string, failed bool, err error, fix string) {
+	if err != nil {
+		f.add(kind, failed, []string{err.Error()}, fix)
+	}
+}
+
+func (f *findings) addReported(r *Reported) {
+	f.add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
+	f.add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
+	f.add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file and send the server HUP; see docs/tls.md")
+	if w := r.OpenStore; r.OpenStoreIsNote {
+		f.health.Notes = append(f.health.Notes, Problem{Kind: problemOpenStore, Broker: f.broker, Count: 1, What: w.What, Fix: w.Fix})
+	} else if w.What != "" {
+		f.add(problemOpenStore, false, []string{w.What}, w.Fix)
+	}
+	for _, w := range r.Metadata {
+		f.add(problemBackend, false, []string{w.What}, w.Fix)
+	}
+	for _, w := range r.Access {
+		f.add(ProblemAccess, false, []string{w.What}, w.Fix)
+	}
+}
+
+// Own examines this broker. It calls no other process.
+func (hc *HealthCheck) Own() Health {
+	f := &findings{broker: int32(hc.data.BrokerID)}
+	hc.examineDisk(f)
+	if r := hc.reported.Load(); r != nil {
+		f.addReported(r)
+	}
+	f.add(problemCleaner, false, hc.cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
+	f.add(problemLimits, true, hc.failedLimits(), "it is retried by itself; check the disk")
+	missing, disagreeing := hc.called.Problems()
+	f.add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
+	f.add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
+		"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+hc.peers.serverFlag())
+	state, joined := hc.peers.State()
+	if !joined || state.Controller == hc.peers.id() {
+		f.add(problemRestoring, false, hc.unfinishedRestores(), errRestoring("").Hint)
+	}
+	if joined {
+		hc.examineCluster(f, state)
+	}
+	return f.health
+}
+
+func (hc *HealthCheck) examineDisk(f *findings) {
+	disk := hc.pool.Healthy()
 	switch _, full := errors.AsType[*logio.FullError](disk); {
 	case full:
-		addError(problemDiskFull, true, disk, "add space, or delete other files on that disk")
+		f.addError(problemDiskFull, true, disk, "add space, or delete other files on that disk")
 	case errors.Is(disk, logdir.ErrFrozen):
-		addError(problemDiskFrozen, true, disk, "thaw or repair the disk, or stop the broker")
+		f.addError(problemDiskFrozen, true, disk, "thaw or repair the disk, or stop the broker")
 	default:
-		addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
+		f.addError(problemDiskFailed, true, disk, "check the disk; the broker's log says more")
 	}
 	if !errors.Is(disk, logdir.ErrFrozen) { // otherwise reading may block
-		add(problemMissingFiles, true, b.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
-		add(problemQuarantine, false, describe(b.opt.Plugins.Data.Quarantined(), "%s in the data directory is a log that was set aside"),
+		f.add(problemMissingFiles, true, hc.missingFiles(), "stop the server and put the files back; for the ways without them, see docs/troubleshoot.md")
+		f.add(problemQuarantine, false, describe(hc.data.Quarantined(), "%s in the data directory is a log that was set aside"),
 			"trunkline log repair copies its valid records; delete it if its partition works and has them")
-		add(problemOutdated, false, b.plugins.Outdated(), "run trunkline plugin reload with --all, or undo the change; the next start of the broker takes it")
-		withoutTopic, movedAway := b.strayLogs()
-		add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old copy of a partition that is on other brokers"),
+		f.add(problemOutdated, false, hc.pool.Outdated(), "run trunkline plugin reload with --all, or undo the change; the next start of the broker takes it")
+		withoutTopic, movedAway := hc.strayLogs()
+		f.add(problemMovedAway, false, describe(movedAway, "%s in the data directory is an old copy of a partition that is on other brokers"),
 			"delete it if the partition works and has its records")
-		add(problemNoTopic, false, describe(withoutTopic, "%s in the data directory has records, but no topic"),
+		f.add(problemNoTopic, false, describe(withoutTopic, "%s in the data directory has records, but no topic"),
 			"to use them, move the topic's directories to adopt, and run trunkline topic create NAME --set adopt=true, "+
 				"after renaming them if that topic exists; otherwise delete them")
 	}
-	if r := b.reported.Load(); r != nil {
-		add(problemBridge, true, r.StalledBridges, "it is retried by itself; trunkline bridge info says more")
-		add(problemGivenUp, false, r.GivenUp, "trunkline doctor names the dead letters")
-		add(problemCertificate, len(r.Expired) > 0, slices.Concat(r.Expired, r.Expiring), "replace the file and send the server HUP; see docs/tls.md")
-		if w := r.OpenStore; r.OpenStoreIsNote {
-			h.Notes = append(h.Notes, Problem{Kind: problemOpenStore, Broker: int32(b.opt.Plugins.Data.BrokerID), Count: 1, What: w.What, Fix: w.Fix})
-		} else if w.What != "" {
-			add(problemOpenStore, false, []string{w.What}, w.Fix)
-		}
-		for _, w := range r.Metadata {
-			add(problemBackend, false, []string{w.What}, w.Fix)
-		}
-		for _, w := range r.Access {
-			add(ProblemAccess, false, []string{w.What}, w.Fix)
-		}
-	}
-	add(problemCleaner, false, b.opt.Cleaner.Problems(), "it is retried by itself, and the log grows meanwhile; see docs/compaction.md")
-	add(problemLimits, true, b.failedLimits(), "it is retried by itself; check the disk")
-	missing, disagreeing := b.called.Problems()
-	add(problemPartitioner, true, missing, "install and configure it there and run trunkline plugin reload, or alter the topic to another partitioner with accept_reorder=true")
-	add(problemMovedKeys, true, disagreeing, "restore its file and configuration there, as the brokers that work have them, and run trunkline plugin reload; "+
-		"or let the keys move: trunkline topic alter NAME --set accept_reorder=true"+calledHost{b}.Flag())
-	state, joined := b.ClusterState()
-	if !joined || state.Controller == b.ID() {
-		add(problemRestoring, false, b.unfinishedRestores(), errRestoring("").Hint)
-	}
-	if !joined {
-		return h
-	}
-	add(problemStore, false, b.missingStores(), "install and configure it there and run trunkline plugin reload; until then the broker gets no partitions on that store")
-	replicas := b.opt.Cluster.Replicas().Trouble()
-	h.Lagging = replicas.Lagging
-	add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
-	add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
-	add(problemInDoubt, true, b.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
-	add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
-	addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
+}
+
+func (hc *HealthCheck) examineCluster(f *findings, state ClusterState) {
+	f.add(problemStore, false, hc.missingStores(), "install and configure it there and run trunkline plugin reload; until then the broker gets no partitions on that store")
+	replicas := hc.peers.cluster.Replicas().Trouble()
+	f.health.Lagging = replicas.Lagging
+	f.add(problemRefusing, true, replicas.Refusing, "start the brokers that are down, and look at the disks and logs of the others")
+	f.add(problemReplica, false, replicas.Offline, "it is retried by itself; if this stays, check the disk and the broker's log")
+	f.add(problemInDoubt, true, hc.inDoubt(), "put the newest data directory back if there is one; then trunkline cluster elect --unclean continues with what it has")
+	f.add(problemMoves, false, state.Stalled, "trunkline cluster moves lists them")
+	f.addError(problemUnreachable, true, state.Unreachable, "check its advertise address, its cluster.secret_file and the firewall")
 	if state.Lost {
-		addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
+		f.addError(problemMetadataLost, true, state.Away, "meanwhile publishing and reading go on; a broker that stops cannot start again before that")
 	}
-	if err := b.opt.Cluster.Copies().Unsaved(); err != nil {
-		add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")
+	if err := hc.peers.cluster.Copies().Unsaved(); err != nil {
+		f.add(problemCopy, false, []string{"its copy of the metadata is out of date: " + err.Error()}, "check the disk")
 	}
-	if b.RetentionPaused() {
-		add(problemUnconfirmed, false, []string{"retention is paused, because the metadata were recovered without the changes of some brokers, and may have old settings"},
+	if hc.peers.RetentionPaused() {
+		f.add(problemUnconfirmed, false, []string{"retention is paused, because the metadata were recovered without the changes of some brokers, and may have old settings"},
 			"check the settings of all topics, then run trunkline cluster confirm")
 	}
-	return h
 }
 
 func describe(names []string, format string) []string {
@@ -179,8 +216,8 @@ func describe(names []string, format string) []string {
 }
 
 // missingFiles describes the files that logs without other replicas have lost.
-func (b *Broker) missingFiles() (all []string) {
-	for _, t := range b.allTopics() {
+func (hc *HealthCheck) missingFiles() (all []string) {
+	for _, t := range hc.topics.withInternal() {
 		for p := range t.open() {
 			if missing := p.MissingFiles(); missing != nil {
 				all = append(all, missing.Error())
@@ -200,10 +237,10 @@ func (b *Broker) missingFiles() (all []string) {
 }
 
 // inDoubt describes the partitions whose only copy is on this broker and may lack records.
-func (b *Broker) inDoubt() (all []string) {
-	for _, t := range b.allTopics() {
+func (hc *HealthCheck) inDoubt() (all []string) {
+	for _, t := range hc.topics.withInternal() {
 		for id := range t.partitions {
-			if a, _ := t.Assignment(id); a.IsInDoubt() && a.Leader == b.ID() {
+			if a, _ := t.Assignment(id); a.IsInDoubt() && a.Leader == hc.peers.id() {
 				all = append(all, fmt.Sprintf("%s/%d is offline: %v", t.Meta.Name, id, errInDoubt(t.name(id))))
 			}
 		}
@@ -214,58 +251,67 @@ func (b *Broker) inDoubt() (all []string) {
 
 // strayLogs returns the paths of logs with records that belong to no partition of a topic, and of those that have moved
 // to other brokers. These are left after a restore.
-func (b *Broker) strayLogs() (withoutTopic, movedAway []string) {
-	data := b.opt.Plugins.Data
+func (hc *HealthCheck) strayLogs() (withoutTopic, movedAway []string) {
+	data := hc.data
 	logs, _ := data.Logs() // the store reports why it cannot use the directory
 	topics := make(map[string]*Topic)
-	b.mu.RLock()
-	for _, state := range b.ids {
-		if t := state.newest.Load(); topics[t.Meta.Name] == nil || t.Meta.Partitions > topics[t.Meta.Name].Meta.Partitions {
+	for _, t := range hc.topics.withDeleted() {
+		if other := topics[t.Meta.Name]; other == nil || t.Meta.Partitions > other.Meta.Partitions {
 			topics[t.Meta.Name] = t
 		}
 	}
-	b.mu.RUnlock()
 	for _, l := range logs {
 		if t := topics[l.Topic]; t == nil || int32(l.Partition) >= t.Meta.Partitions {
 			if !data.IsEmpty(l) {
 				withoutTopic = append(withoutTopic, l.Path)
 			}
-		} else if a, ok := t.Assignment(int(l.Partition)); ok && !slices.Contains(a.Replicas, b.ID()) && !slices.Contains(a.Removed, b.ID()) && !data.IsEmpty(l) {
+		} else if a, ok := t.Assignment(int(l.Partition)); ok && !slices.Contains(a.Replicas, hc.peers.id()) && !slices.Contains(a.Removed, hc.peers.id()) && !data.IsEmpty(l) {
 			movedAway = append(movedAway, l.Path)
 		}
 	}
 	return append(withoutTopic, data.Adoptable()...), movedAway
 }
 
-// ClusterHealth returns the Health of all brokers that answer in time, ordered by broker.
-func (b *Broker) ClusterHealth(ctx context.Context) (all Health) {
-	all = b.Health()
-	for _, h := range askOthers(ctx, b, callHealth, call.NoArgs{}) {
+// Cluster returns the Health of all brokers that answer in time, ordered by broker.
+func (hc *HealthCheck) Cluster(ctx context.Context) (all Health) {
+	all = hc.Own()
+	for _, h := range askOthers(ctx, hc.peers, callHealth, call.NoArgs{}) {
 		all.Problems, all.Lagging = append(all.Problems, h.Problems...), append(all.Lagging, h.Lagging...)
 	}
 	slices.SortStableFunc(all.Problems, func(a, b Problem) int { return int(a.Broker - b.Broker) })
 	return all
 }
 
-// RetentionPaused reports whether limits of age and size delete nothing, because their settings may be old ones.
-func (b *Broker) RetentionPaused() bool {
-	return b.opt.Cluster != nil && b.opt.Cluster.Copies().IsUnconfirmed()
+// missingStores describes the stores of topics that this broker cannot run.
+func (hc *HealthCheck) missingStores() (all []string) {
+	usable := hc.plugins.Usable()
+	for _, t := range hc.topics.All() {
+		if name := pluginpool.KindStorage + "/" + t.Meta.Store(); !slices.Contains(usable, name) {
+			all = append(all, fmt.Sprintf("%s of topic %s is missing or does not start", name, t.Meta.Name))
+		}
+	}
+	slices.Sort(all)
+	return all
 }
 
-// Confirm accepts the settings of a recovery, so that retention continues. It reports whether it was paused.
-func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
-	if !b.RetentionPaused() {
-		return false, nil
+func (hc *HealthCheck) failedLimits() (all []string) {
+	for _, t := range hc.topics.withInternal() {
+		for p := range t.open() {
+			if err := p.LimitsFailed(); err != nil {
+				all = append(all, err.Error())
+			}
+		}
 	}
-	store, err := b.Metadata(ctx)
-	if err != nil {
-		return true, err
+	slices.Sort(all)
+	return all
+}
+
+func (hc *HealthCheck) unfinishedRestores() (all []string) {
+	for _, t := range hc.topics.Stored() {
+		if t.Set.Restoring {
+			all = append(all, errRestoring(t.Meta.Name).What)
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
-	defer cancel()
-	if err := catalog.Confirm(ctx, store); err != nil {
-		return true, errcode.Wrap(errcode.MetadataUnavailable, err, "the confirmation could not be written to metadata"+because(err), "try again")
-	}
-	_ = b.opt.Cluster.Copies().Save(ctx) // it is retried
-	return true, nil
+	slices.Sort(all)
+	return all
 }

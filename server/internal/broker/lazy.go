@@ -4,16 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
-
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -90,22 +90,33 @@ const (
 	turnWait = 10 * time.Second
 )
 
+// lazyOpener makes the attempts that openQueue schedules, and publishes their results.
+type lazyOpener struct {
+	topics   *Table
+	peers    *Peers
+	metadata *topicStore
+	opener   *opener
+	changes  *changes
+	pool     *pluginpool.Pool
+	log      *slog.Logger
+}
+
 // attempt makes one attempt for openQueue. It does not block changes of topics, because it may take as long as the disk
 // needs.
-func (b *Broker) attempt(ctx context.Context, p *lazyPartition) error {
+func (lz *lazyOpener) attempt(ctx context.Context, p *lazyPartition) error {
 	if p.fault != nil {
-		return b.retry(ctx, p)
+		return lz.retry(ctx, p)
 	}
 	var part *commitlog.Partition
 	var set setting.Topic
-	err := b.prepareFirst(ctx, p)
+	err := lz.prepareFirst(ctx, p)
 	if err == nil {
-		part, set, err = b.openLazy(ctx, p)
+		part, set, err = lz.open(ctx, p)
 	}
 	if err != nil {
 		p.reason = err.Error()
 		if ctx.Err() == nil { // otherwise the topic was deleted, or the broker is closing
-			b.log.Error("partition is offline", "partition", p.name.Address(), "err", err)
+			lz.log.Error("partition is offline", "partition", p.name.Address(), "err", err)
 		}
 		p.resolve(nil, notServed(p.name, err))
 		return err
@@ -115,16 +126,16 @@ func (b *Broker) attempt(ctx context.Context, p *lazyPartition) error {
 	for t := p.topic.newest.Load(); t.Set != set; t = t.Current() {
 		set = t.Set
 		if err := settingsError(t.applyTo(part)); err != nil {
-			b.log.Error("new settings could not be applied to a partition", "partition", p.name.Address(), "err", err)
+			lz.log.Error("new settings could not be applied to a partition", "partition", p.name.Address(), "err", err)
 		}
 	}
 	return nil
 }
 
 // prepareFirst waits for the store, and gives the partition its share of the topic's new epochs if it needs one.
-func (b *Broker) prepareFirst(ctx context.Context, p *lazyPartition) error {
+func (lz *lazyOpener) prepareFirst(ctx context.Context, p *lazyPartition) error {
 	t := p.topic.newest.Load()
-	e, err := b.plugins.Engine(ctx, t.Meta.Store())
+	e, err := lz.pool.Engine(ctx, t.Meta.Store())
 	if err != nil {
 		return err
 	}
@@ -132,49 +143,49 @@ func (b *Broker) prepareFirst(ctx context.Context, p *lazyPartition) error {
 		return errInDoubt(p.name)
 	}
 	if p.unsynced || t.mayLoseRecords(e.Description()) {
-		p.epoch, err = b.firstEpoch(ctx, t, int(p.name.ID))
+		p.epoch, err = lz.metadata.firstEpoch(ctx, t, int(p.name.ID))
 		p.advanced = err == nil
 	}
 	return err
 }
 
 // retry opens an offline partition and adds it to its topic. It reports each new reason for a failure once.
-func (b *Broker) retry(ctx context.Context, p *lazyPartition) error {
-	part, set, err := b.openLazy(ctx, p)
+func (lz *lazyOpener) retry(ctx context.Context, p *lazyPartition) error {
+	part, set, err := lz.open(ctx, p)
 	if err != nil {
 		isTransient := ctx.Err() != nil || errors.Is(err, pluginpool.ErrStarting) || errors.Is(err, logio.ErrNoStore)
 		if isTransient || err.Error() == p.reason {
 			return err
 		}
 		p.reason = err.Error()
-		b.log.Error("partition is offline; will retry", "partition", p.name.Address(), "err", err)
-		_ = b.changeTopicOf(ctx, p, func(t *Topic) error { // if other changes take too long, the old reason stays
-			b.swapLocked(t, p.name, nil, notServed(p.name, err))
+		lz.log.Error("partition is offline; will retry", "partition", p.name.Address(), "err", err)
+		_ = lz.changeTopicOf(ctx, p, func(t *Topic) error { // if other changes take too long, the old reason stays
+			lz.topics.replacePartition(t, p.name, nil, notServed(p.name, err))
 			return nil
 		})
 		return err
 	}
-	err = b.changeTopicOf(ctx, p, func(t *Topic) error {
+	err = lz.changeTopicOf(ctx, p, func(t *Topic) error {
 		if t.Set != set { // the topic was altered meanwhile
 			if err := t.applyTo(part); err != nil {
 				return err
 			}
 		}
-		b.swapLocked(t, p.name, part, nil)
+		lz.topics.replacePartition(t, p.name, part, nil)
 		return nil
 	})
 	if err != nil { // the partition itself could be opened, so this error is not logged
-		b.discard(part)
+		lz.opener.discard(part)
 		return err
 	}
-	b.log.Info("partition is online again", "partition", p.name.Address())
+	lz.log.Info("partition is online again", "partition", p.name.Address())
 	return nil
 }
 
-// openLazy returns the open partition, and the settings with which it was opened.
-func (b *Broker) openLazy(ctx context.Context, p *lazyPartition) (*commitlog.Partition, setting.Topic, error) {
+// open returns the open partition, and the settings with which it was opened.
+func (lz *lazyOpener) open(ctx context.Context, p *lazyPartition) (*commitlog.Partition, setting.Topic, error) {
 	t := p.topic.newest.Load()
-	e, err := b.plugins.RunningEngine(t.Meta.Store())
+	e, err := lz.pool.RunningEngine(t.Meta.Store())
 	if err != nil {
 		return nil, t.Set, err
 	}
@@ -183,34 +194,34 @@ func (b *Broker) openLazy(ctx context.Context, p *lazyPartition) (*commitlog.Par
 		return nil, t.Set, errInDoubt(p.name)
 	}
 	o := opening{epoch: max(p.epoch, t.Meta.Epochs[p.name.ID], a.Epoch), wait: reopenWait}
-	o.replace = b.InCluster() && t.Meta.IsInMemory() // an empty directory may have replaced that of the broker
+	o.replace = lz.peers.inCluster() && t.Meta.IsInMemory() // an empty directory may have replaced that of the broker
 	if (p.unsynced || t.mayLoseRecords(e.Description())) && !p.advanced {
-		o.epoch, err = b.advanceEpoch(ctx, p.name)
+		o.epoch, err = lz.metadata.advanceEpoch(ctx, p.name)
 		if err != nil {
 			return nil, t.Set, err
 		}
 		p.epoch = o.epoch
 		p.advanced = true
 	}
-	part, cut, err := b.openAs(ctx, e, t, p.name, o)
+	part, cut, err := lz.opener.openAs(ctx, e, t, p.name, o)
 	if err != nil || cut == nil || !cut.Dirty {
 		return part, t.Set, err
 	}
 	// The log may have lost acknowledged records, so it continues under a new leader epoch.
-	b.discard(part)
-	o.epoch, err = b.advanceEpoch(ctx, p.name)
+	lz.opener.discard(part)
+	o.epoch, err = lz.metadata.advanceEpoch(ctx, p.name)
 	if err != nil {
 		return nil, t.Set, err
 	}
 	p.epoch = o.epoch
-	part, _, err = b.openAs(ctx, e, t, p.name, o)
+	part, _, err = lz.opener.openAs(ctx, e, t, p.name, o)
 	return part, t.Set, err
 }
 
 var errGone = errors.New("topic was deleted meanwhile")
 
 // changeTopicOf runs f as a change of topics, with the newest version of p's topic. It fails if the topic is deleted.
-func (b *Broker) changeTopicOf(ctx context.Context, p *lazyPartition, f func(t *Topic) error) error {
+func (lz *lazyOpener) changeTopicOf(ctx context.Context, p *lazyPartition, f func(t *Topic) error) error {
 	var watch sync.WaitGroup
 	defer watch.Wait()
 	ctx, cancel := context.WithTimeout(ctx, turnWait)
@@ -222,7 +233,7 @@ func (b *Broker) changeTopicOf(ctx context.Context, p *lazyPartition, f func(t *
 		case <-ctx.Done():
 		}
 	})
-	return b.changes.alone(ctx, func(context.Context) error {
+	return lz.changes.alone(ctx, func(context.Context) error {
 		select {
 		case <-p.topic.gone:
 			return errGone

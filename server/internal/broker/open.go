@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -15,14 +17,24 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
 
 // openParallel is the number of partitions of a topic that are opened concurrently.
 const openParallel = 32
 
+// opener makes open partitions from the logs of stores and of other brokers.
+type opener struct {
+	peers    *Peers
+	metadata *topicStore
+	pool     *pluginpool.Pool
+	common   commitlog.Options // for all partitions
+	log      *slog.Logger
+}
+
 // openPartitions opens the partitions of t whose index is at least first. It returns the indexes of those whose
 // recovery may have lost acknowledged records.
-func (b *Broker) openPartitions(ctx context.Context, t *Topic, first int) (dirty []int) {
+func (op *opener) openPartitions(ctx context.Context, t *Topic, first int) (dirty []int) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	slots := make(chan struct{}, openParallel)
@@ -33,9 +45,9 @@ func (b *Broker) openPartitions(ctx context.Context, t *Topic, first int) (dirty
 		slots <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			cut, err := b.openPartition(ctx, t, i)
+			cut, err := op.openPartition(ctx, t, i)
 			if err != nil {
-				b.markOffline(t, i, err)
+				op.markOffline(t, i, err)
 			}
 			if cut != nil && cut.Dirty {
 				mu.Lock()
@@ -49,17 +61,17 @@ func (b *Broker) openPartitions(ctx context.Context, t *Topic, first int) (dirty
 }
 
 // markOffline logs and stores the reason why partition i of t is not open.
-func (b *Broker) markOffline(t *Topic, i int, err error) {
-	b.log.Error("partition is offline", "partition", t.name(i).Address(), "err", err)
+func (op *opener) markOffline(t *Topic, i int, err error) {
+	op.log.Error("partition is offline", "partition", t.name(i).Address(), "err", err)
 	t.faults[i] = notServed(t.name(i), err)
 }
 
-func (b *Broker) openPartition(ctx context.Context, t *Topic, i int) (*storage.Cut, error) {
-	keep, err := b.plugins.Engine(ctx, t.Meta.Store())
+func (op *opener) openPartition(ctx context.Context, t *Topic, i int) (*storage.Cut, error) {
+	keep, err := op.pool.Engine(ctx, t.Meta.Store())
 	if err != nil {
 		return nil, err
 	}
-	part, cut, err := b.openAs(ctx, keep, t, t.name(i), opening{
+	part, cut, err := op.openAs(ctx, keep, t, t.name(i), opening{
 		create: t.Meta.State == catalog.Creating || i >= int(t.Meta.Partitions), adopt: t.Meta.Adopt, epoch: t.Meta.Epochs[i],
 	})
 	if err != nil {
@@ -79,29 +91,25 @@ type opening struct {
 }
 
 // openAs opens a partition of t. If recovery has cut the log, it also returns a description of the removed records.
-func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
+func (op *opener) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
 	var reopened reopened
 	l, cut, err := keep.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
-		Advance:  func(ctx context.Context) (record.Epoch, error) { return b.advanceEpoch(ctx, name) },
-		Reopened: reopened.tell, CheckTrim: reopened.checkTrim, BeforeTrim: reopened.beforeTrim, KeepAll: b.RetentionPaused, Wait: o.wait,
+		Advance:  func(ctx context.Context) (record.Epoch, error) { return op.metadata.advanceEpoch(ctx, name) },
+		Reopened: reopened.tell, CheckTrim: reopened.checkTrim, BeforeTrim: reopened.beforeTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	b.logCut(name, cut)
+	op.logCut(name, cut)
 	p := o.served
 	if p != nil {
 		p.TakeOver(l)
 	} else {
-		p = commitlog.Open(name, l, commitlog.Options{
-			PublishTimeout: b.opt.PublishTimeout, Durable: keep.Description().Durability, Set: partitionSettings(t), Logger: b.log,
-			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
-			Removals: b.opt.Removals, KeepLimits: b.RetentionPaused, Budget: b.opt.Budget,
-		})
+		p = commitlog.Open(name, l, op.optionsFor(t, keep.Description().Durability))
 	}
 	if missing := p.MissingFiles(); missing != nil {
-		b.log.Error("records are missing", "partition", name.Address(), "err", missing)
+		op.log.Error("records are missing", "partition", name.Address(), "err", missing)
 	}
 	reopened.log = l
 	reopened.part.Store(p)
@@ -110,13 +118,13 @@ func (b *Broker) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, n
 }
 
 // logCut logs what recovery has removed, if anything.
-func (b *Broker) logCut(name storage.Partition, cut *storage.Cut) {
+func (op *opener) logCut(name storage.Partition, cut *storage.Cut) {
 	if cut == nil {
 		return
 	}
-	level := b.log.Warn
+	level := op.log.Warn
 	if cut.Dirty {
-		level = b.log.Error
+		level = op.log.Error
 	}
 	level("recovery cut the end of a partition", "partition", name.Address(), "offset", int64(cut.Offset), "bytes", cut.Bytes,
 		"reason", cut.Reason, "saved", cut.SavedAs, "acknowledged records may be missing", cut.Dirty)
@@ -148,7 +156,7 @@ func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {
 }
 
 // discard closes partitions that were never served, and ignores nil. Their directories remain for the next attempt.
-func (b *Broker) discard(partitions ...*commitlog.Partition) {
+func (op *opener) discard(partitions ...*commitlog.Partition) {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	for _, p := range partitions {
@@ -157,7 +165,7 @@ func (b *Broker) discard(partitions ...*commitlog.Partition) {
 		}
 		p.Close(errShuttingDown)
 		if err := p.Log().Close(ctx); err != nil {
-			b.log.Warn("partition was not closed", "partition", p.Name.Address(), "err", err)
+			op.log.Warn("partition was not closed", "partition", p.Name.Address(), "err", err)
 		}
 	}
 }
@@ -175,4 +183,143 @@ func notServed(name storage.Partition, err error) *errcode.Error {
 		fix = "put its files back; for the ways without them, see docs/troubleshoot.md"
 	}
 	return errcode.Wrap(code, err, fmt.Sprintf("partition %s/%d is offline: %v", name.Topic, name.ID, err), fix)
+}
+
+// relocated returns the partitions of t whose requests still go to their former broker. A partition in memory gets
+// another broker when its own is removed. Otherwise an only replica stays where it is.
+func (t *Topic) relocated() (all []*commitlog.Partition) {
+	if !t.Meta.IsInMemory() {
+		return nil
+	}
+	for p := range t.open() {
+		remote, isRemote := p.Log().(interface{ Leader() int32 })
+		if leader, _ := t.Leader(int(p.Name.ID)); isRemote && remote.Leader() != leader {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// relocateLocked sends the requests for these partitions to their new broker, or opens them here.
+func (op *opener) relocateLocked(ctx context.Context, t *Topic) {
+	for _, p := range t.relocated() {
+		a, _ := t.Assignment(int(p.Name.ID))
+		if a.Leader != op.peers.id() {
+			p.SetLeader(commitlog.Leader{Broker: a.Leader, Epoch: a.Epoch})
+			continue
+		}
+		engine, err := op.pool.Engine(ctx, t.Meta.Store())
+		if err == nil {
+			_, _, err = op.openAs(ctx, engine, t, p.Name, opening{replace: true, epoch: a.Epoch, wait: reopenWait, served: p})
+		}
+		if err != nil {
+			op.log.Error("partition of a removed broker is offline; will retry", "partition", p.Address(), "err", err)
+		}
+	}
+}
+
+func (op *opener) optionsFor(t *Topic, durable string) commitlog.Options {
+	o := op.common
+	o.Set = partitionSettings(t)
+	o.Durable = durable
+	return o
+}
+
+// openRemote opens the partitions of t from first on that other brokers can lead. The replication opens the logs
+// that this broker has of them.
+func (op *opener) openRemote(t *Topic, first int) {
+	durable := "disk" // only stores on disk have replicas
+	if t.Meta.IsInMemory() {
+		durable = "memory"
+	}
+	for i := first; i < len(t.partitions); i++ {
+		if !op.peers.isSole(&t.Meta, i) {
+			name := t.name(i)
+			t.partitions[i] = commitlog.OpenRemote(name, op.peers.cluster.Log(name, t.Meta.Parts[i].Leader), op.optionsFor(t, durable))
+		}
+	}
+}
+
+// advanceEpochs handles partitions that may have lost records. It opens them again under a new leader epoch, so that
+// new records can be distinguished from lost ones with the same offsets. If that fails, the partition is offline.
+func (op *opener) advanceEpochs(ctx context.Context, store metadata.Store, t *Topic, dirty []int) error {
+	t.Meta.Epochs = append([]record.Epoch(nil), t.Meta.Epochs...)
+	for _, i := range dirty {
+		t.Meta.Epochs[i]++
+		p := t.partitions[i]
+		t.partitions[i] = nil
+		p.Close(errShuttingDown)
+		if err := p.Log().Close(ctx); err != nil {
+			op.markOffline(t, i, fmt.Errorf("close %s to open it under a new epoch: %w", p.Name, err))
+		}
+	}
+	var err error
+	if op.peers.inCluster() {
+		t.Meta.Epochs, err = op.metadata.advanceParts(ctx, t.Meta.ID, dirty)
+	} else {
+		err = catalog.Update(ctx, store, &t.Meta)
+	}
+	if err != nil {
+		return fmt.Errorf("write new epochs of %s: %w", t.Meta.Name, err)
+	}
+	for _, i := range dirty {
+		if t.faults[i] != nil {
+			continue
+		}
+		if _, err := op.openPartition(ctx, t, i); err != nil {
+			op.markOffline(t, i, err)
+		}
+	}
+	return nil
+}
+
+// replicate passes a version of a topic to the replication, before it is served.
+func (op *opener) replicate(t *Topic) error {
+	if t.state.replicas == nil {
+		return nil
+	}
+	return t.state.replicas.SetTopic(&replication.Topic{
+		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
+		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
+		IsUnfit: func() bool { return t.Meta.Name == GroupsTopic && !op.peers.ReachesAll() },
+		Partition: func(id int) *commitlog.Partition {
+			if newest := t.Current(); id < len(newest.partitions) {
+				return newest.at(id)
+			}
+			return t.at(id)
+		},
+		OpenLog: func(ctx context.Context, name storage.Partition, o logdir.OpenOptions) (commitlog.Log, *storage.Cut, error) {
+			e, err := op.pool.Engine(ctx, t.Meta.Store())
+			if err != nil {
+				return nil, nil, err
+			}
+			o.KeepAll = op.peers.RetentionPaused
+			l, cut, err := e.OpenLog(ctx, name, o)
+			op.logCut(name, cut)
+			return l, cut, err
+		},
+		DeleteLog: func(ctx context.Context, name storage.Partition) error {
+			e, err := op.pool.Engine(ctx, t.Meta.Store())
+			if err != nil {
+				return err
+			}
+			return errors.Join(e.Delete(ctx, name), op.common.Snapshots.RemovePartition(name))
+		},
+	})
+}
+
+// endOfClosedLog returns the end of a log that is not served. A missing log ends at 0, and is created if create is true.
+func (op *opener) endOfClosedLog(ctx context.Context, t *Topic, id int, epoch record.Epoch, create bool) (record.Offset, error) {
+	engine, err := op.pool.Engine(ctx, t.Meta.Store())
+	if err != nil {
+		return 0, err
+	}
+	l, cut, err := engine.OpenLog(ctx, t.name(id), logdir.OpenOptions{Create: create, Epoch: epoch, Settings: logSettings(t)})
+	if errors.Is(err, storage.ErrDataMissing) && !create {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	op.logCut(t.name(id), cut)
+	return l.End(), l.Close(ctx)
 }

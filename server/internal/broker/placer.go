@@ -23,16 +23,16 @@ type placer struct {
 	existing []placement.Partition
 }
 
-func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed []int32) (*placer, error) {
+func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed []int32) (*placer, error) {
 	set, err := setting.Parse(meta.Settings)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.opt.Cluster.ClusterState().Unreachable; err != nil {
+	if err := pv.peers.cluster.ClusterState().Unreachable; err != nil {
 		return nil, errcode.Wrap(errcode.StorageUnavailable, err, err.Error(), "use another broker")
 	}
-	self := b.opt.Cluster.Self()
-	p := &placer{replicas: set.Replicas, leader: catalog.NoBroker, running: b.reachable()}
+	self := pv.peers.cluster.Self()
+	p := &placer{replicas: set.Replicas, leader: catalog.NoBroker, running: pv.peers.reachable()}
 	p.running[self.Broker] = self.Incarnation
 	for _, id := range failed {
 		delete(p.running, id)
@@ -50,12 +50,12 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 	if err != nil {
 		return nil, err
 	}
-	lacking, down, err := b.lackingStore(ctx, roster, meta.Store())
+	lacking, down, err := pv.plugins.lackingStore(ctx, roster, meta.Store())
 	if err != nil {
 		return nil, err
 	}
 	p.lacking = append(lacking, down...)
-	seen := b.opt.Cluster.Brokers()
+	seen := pv.peers.cluster.Brokers()
 	for _, one := range roster {
 		next := placement.Broker{ID: one.ID, Rack: one.Rack}
 		next.Full = slices.ContainsFunc(seen, func(s placement.Broker) bool { return s.ID == one.ID && s.Full })
@@ -69,7 +69,7 @@ func (b *Broker) newPlacer(ctx context.Context, store metadata.Store, meta *cata
 		}
 		p.brokers = append(p.brokers, next)
 	}
-	p.existing = b.opt.Cluster.Replicas().Partitions()
+	p.existing = pv.peers.cluster.Replicas().Partitions()
 	if meta.Adopt { // also on a broker that is being drained
 		p.brokers, p.active = []placement.Broker{{ID: self.Broker}}, []int32{self.Broker}
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
@@ -25,7 +24,7 @@ func (b *Broker) reconcile(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		contents, err := b.loadMetadata(ctx, store)
+		contents, err := b.metadata.readAll(ctx, store)
 		if err != nil {
 			return fmt.Errorf("read topics from metadata: %w", err)
 		}
@@ -34,10 +33,10 @@ func (b *Broker) reconcile(ctx context.Context) error {
 			known[meta.Name], ids[meta.ID] = meta.ID, true
 		}
 		b.changes.incomplete.Store(false)
-		for _, t := range b.allTopics() {
+		for _, t := range b.topics.withInternal() {
 			if known[t.Meta.Name] != t.Meta.ID {
 				b.dropLocked(t)
-				defer b.forget(t)
+				defer b.topics.forget(t)
 			}
 		}
 		if err := errors.Join(b.opt.Snapshots.Retain(ids), b.opt.Progress.Retain(ids)); err != nil {
@@ -50,33 +49,10 @@ func (b *Broker) reconcile(ctx context.Context) error {
 	})
 }
 
-func (b *Broker) loadMetadata(ctx context.Context, store metadata.Store) (catalog.Contents, error) {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	contents, err := catalog.Load(ctx, store)
-	if err != nil || b.opt.Cluster == nil {
-		return contents, err
-	}
-	parts, err := catalog.AllParts(ctx, store)
-	if err != nil {
-		return contents, err
-	}
-	topics := contents.Topics[:0]
-	for _, meta := range contents.Topics {
-		if err := b.addLeaders(&meta, parts[meta.ID]); err != nil {
-			b.log.Error("topic is offline", "topic", meta.Name, "err", err)
-			continue
-		}
-		topics = append(topics, meta)
-	}
-	contents.Topics = topics
-	return contents, nil
-}
-
 // buryLocked deletes this broker's files of deleted topics. It logs errors and continues with the next topic.
 func (b *Broker) buryLocked(ctx context.Context, store metadata.Store, graves []catalog.Tombstone) {
 	for _, grave := range graves {
-		if t := b.lookup([]byte(grave.Name)); t != nil && t.Meta.ID == grave.ID {
+		if t := b.topics.lookup([]byte(grave.Name)); t != nil && t.Meta.ID == grave.ID {
 			continue // its deletion is applied soon
 		}
 		if err := b.finishDeletionLocked(ctx, store, grave); err != nil {
@@ -90,9 +66,9 @@ func (b *Broker) buryLocked(ctx context.Context, store metadata.Store, graves []
 // continues with the next topic.
 func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topics []catalog.Topic) {
 	for _, meta := range topics {
-		t := b.lookup([]byte(meta.Name))
+		t := b.topics.lookup([]byte(meta.Name))
 		if t == nil && meta.State == catalog.Creating && meta.Creator != nil {
-			if meta.Creator.Broker != b.opt.Cluster.Self().Broker {
+			if meta.Creator.Broker != b.peers.cluster.Self().Broker {
 				continue // that broker creates it
 			}
 			if !meta.Adopt { // otherwise there are records, and the creation is completed
@@ -111,7 +87,7 @@ func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topic
 			meta = t.Meta
 		}
 		_, err := b.catchUpLocked(ctx, store, t, meta)
-		b.relocateLocked(ctx, t.Current())
+		b.opener.relocateLocked(ctx, t.Current())
 		if errors.Is(err, errOvertaken) { // the other change is applied soon
 			continue
 		}
@@ -127,7 +103,7 @@ func (b *Broker) serveAllLocked(ctx context.Context, store metadata.Store, topic
 func (b *Broker) reconcileLater() {
 	select {
 	case <-b.ready:
-		b.requestReconcile()
+		b.changes.requestReconcile()
 	default:
 	}
 }
@@ -145,7 +121,7 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		return nil, err
 	}
 	if set.Stream = setting.ParseStream(meta.Stream); meta.State != catalog.Live {
-		if err := b.makeEverywhere(ctx, &meta, 0); err != nil {
+		if err := b.provisioner.makeEverywhere(ctx, &meta, 0); err != nil {
 			return nil, err
 		}
 	}
@@ -157,32 +133,28 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 		_, t.diskBytes = b.opt.Plugins.Data.LogDisk()
 	}
 	t.state.timeout = b.opt.PublishTimeout
-	if b.opt.Cluster != nil {
-		t.state.replicas = b.opt.Cluster.Replicas()
+	if b.InCluster() {
+		t.state.replicas = b.peers.cluster.Replicas()
 	}
 	t.state.newest.Store(t)
-	b.openRemote(t, 0)
+	b.opener.openRemote(t, 0)
 	if meta.State == catalog.Live {
 		b.queue.add(t)
 	} else if err := b.makeLocked(ctx, store, t); err != nil {
-		b.discard(t.partitions...)
+		b.opener.discard(t.partitions...)
 		return nil, err
 	}
 	b.serveCalled(t)
-	_ = b.replicate(t) // only a change of settings can fail
-	b.mu.Lock()
-	b.topics[meta.Name], b.ids[meta.ID] = t, t.state
-	b.recordings.setLocked(meta.Name, set)
-	b.changeLog.addLocked(meta.Name)
-	b.mu.Unlock()
+	_ = b.opener.replicate(t) // only a change of settings can fail
+	b.topics.put(t)
 	return t, nil
 }
 
 // makeLocked opens all partitions of a topic that is being created. Then it records in the metadata that the topic is
 // complete (catalog.Live).
 func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic) error {
-	if dirty := b.openPartitions(ctx, t, 0); len(dirty) > 0 {
-		if err := b.advanceEpochs(ctx, store, t, dirty); err != nil {
+	if dirty := b.opener.openPartitions(ctx, t, 0); len(dirty) > 0 {
+		if err := b.opener.advanceEpochs(ctx, store, t, dirty); err != nil {
 			return err
 		}
 	}
@@ -197,14 +169,6 @@ func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic)
 			"look with TOPIC LIST, then try again")
 	}
 	return nil
-}
-
-// requestReconcile requests a comparison of the topics with the metadata, which runs in the background.
-func (b *Broker) requestReconcile() {
-	select {
-	case b.reconcileDue <- struct{}{}:
-	default: // a request is pending already
-	}
 }
 
 const (
@@ -226,7 +190,7 @@ func (b *Broker) reconcileLoop(ctx context.Context) error {
 	defer retry.Stop()
 	for {
 		select {
-		case <-b.reconcileDue:
+		case <-b.changes.reconcileDue:
 		case <-retry.C:
 			if !b.changes.incomplete.Load() {
 				continue
@@ -249,13 +213,4 @@ func (b *Broker) reconcileLoop(ctx context.Context) error {
 			}
 		}
 	}
-}
-
-// because returns the text of the metadata backend's error for a client, if the error may disappear without an
-// operator.
-func because(err error) string {
-	if pluginpool.Temporary(err) {
-		return " (" + err.Error() + ")"
-	}
-	return ""
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/live"
 )
 
-// recordings finds the topics that record subjects. Guarded by Broker.mu.
+// recordings finds the topics that record subjects. Guarded by Table.mu.
 type recordings struct {
 	router  *live.Router
 	byTopic map[string]recording
@@ -50,34 +50,34 @@ func (r *recordings) setLocked(topic string, set setting.Topic) {
 }
 
 // Recorder returns the topic that records a subject, and which of its patterns matches. It returns nil if there is none.
-func (b *Broker) Recorder(subject []byte) (t *Topic, pattern string) {
-	if t, pattern = b.recorder(subject); t != nil && t.Set.Restoring {
+func (tt *Table) Recorder(subject []byte) (t *Topic, pattern string) {
+	if t, pattern = tt.recorder(subject); t != nil && t.Set.Restoring {
 		return nil, ""
 	}
 	return t, pattern
 }
 
 // recorder is Recorder that also finds a topic that is being restored.
-func (b *Broker) recorder(subject []byte) (t *Topic, pattern string) {
-	if b.recordings.router.Len() == 0 {
+func (tt *Table) recorder(subject []byte) (t *Topic, pattern string) {
+	if tt.recordings.router.Len() == 0 {
 		return nil, ""
 	}
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	b.recordings.router.Visit(subject, func(s live.Subscriber) {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	tt.recordings.router.Visit(subject, func(s live.Subscriber) {
 		if r := s.(recorder); address.Records(r.pattern, subject) {
-			t, pattern = b.topics[r.topic], r.pattern
+			t, pattern = tt.byName[r.topic], r.pattern
 		}
 	})
 	return t, pattern
 }
 
 // Recorders returns the topics that record subjects which match a pattern, by name.
-func (b *Broker) Recorders(pattern string) []*Topic {
-	if b.recordings.router.Len() == 0 {
+func (tt *Table) Recorders(pattern string) []*Topic {
+	if tt.recordings.router.Len() == 0 {
 		return nil
 	}
-	found := slices.DeleteFunc(b.Topics(), func(t *Topic) bool { return !t.Records(pattern) })
+	found := slices.DeleteFunc(tt.All(), func(t *Topic) bool { return !t.Records(pattern) })
 	slices.SortFunc(found, func(x, y *Topic) int { return strings.Compare(x.Meta.Name, y.Meta.Name) })
 	return found
 }
@@ -89,14 +89,14 @@ func (t *Topic) Records(pattern string) bool { return address.RecordsSome(t.Set.
 func (t *Topic) IsRecording() bool { return t.Set.Subjects != "" }
 
 // checkSubjects returns an error if a topic cannot record its subjects, or if another topic records its name.
-func (b *Broker) checkSubjects(name string, set setting.Topic) error {
+func (tt *Table) checkSubjects(name string, set setting.Topic) error {
 	if set.Subjects == "" {
-		if t, pattern := b.recorder([]byte(name)); t != nil && !isInternal(name) {
+		if t, pattern := tt.recorder([]byte(name)); t != nil && !isInternal(name) {
 			return setting.NameRecorded(name, t.Meta.Name, pattern)
 		}
 		return nil
 	}
-	topics := b.StoredTopics()
+	topics := tt.Stored()
 	slices.SortFunc(topics, func(x, y *Topic) int { return strings.Compare(x.Meta.Name, y.Meta.Name) }) // the error names the first one
 	for _, t := range topics {
 		if t.Meta.Name == name {

@@ -4,10 +4,15 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/plugins/partitioner"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -24,18 +29,24 @@ type nextPlan struct {
 	movesKeys bool // reference replaces that of the topic, whose sample of keys then ends
 }
 
+// partitioners gets the plans of new and altered topics, and refuses those that would move keys unasked.
+type partitioners struct {
+	peers *Peers
+	pool  *pluginpool.Pool
+}
+
 // plan requests a plan from a partitioner. If that is called, every running broker must have it.
-func (b *Broker) plan(ctx context.Context, topic, by string, partitions int32) (next nextPlan, err error) {
-	next.Plan, next.process, err = b.plugins.Plan(ctx, topic, by, partitions)
+func (pt *partitioners) plan(ctx context.Context, topic, by string, partitions int32) (next nextPlan, err error) {
+	next.Plan, next.process, err = pt.pool.Plan(ctx, topic, by, partitions)
 	if err != nil || next.Kind != partition.KindCalled {
 		return next, err
 	}
 	next.reference.Digests = next.process.Digests
-	return next, b.requirePartitioner(ctx, by)
+	return next, pt.requireEverywhere(ctx, by)
 }
 
 // replan returns the topic's plan after the alteration a, which may be the present one.
-func (b *Broker) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, error) {
+func (pt *partitioners) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, error) {
 	now := nextPlan{Plan: t.Meta.Plan}
 	by, count := cmp.Or(a.Partitioner, now.By()), cmp.Or(a.Partitions, t.Meta.Partitions)
 	mayAdopt := a.AcceptReorder && t.remote != nil // the answers of this broker's process may become those that count
@@ -46,7 +57,7 @@ func (b *Broker) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, 
 	case a.Partitioner == "" && count == t.Meta.Partitions && !mayAdopt:
 		return now, nil
 	}
-	next, err := b.plan(ctx, t.Meta.Name, by, count)
+	next, err := pt.plan(ctx, t.Meta.Name, by, count)
 	if err != nil {
 		return now, err
 	}
@@ -58,15 +69,15 @@ func (b *Broker) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, 
 	if next.Version++; next.Kind == partition.KindCalled {
 		next.reference.Since = next.Version
 	}
-	return next, b.mayMove(ctx, t, next, a.AcceptReorder)
+	return next, pt.mayMove(ctx, t, next, a.AcceptReorder)
 }
 
 // mayMove returns an error with the number of recent keys that a plan would move, unless that is accepted.
-func (b *Broker) mayMove(ctx context.Context, t *Topic, next nextPlan, accepted bool) error {
+func (pt *partitioners) mayMove(ctx context.Context, t *Topic, next nextPlan, accepted bool) error {
 	if accepted || !t.Meta.Plan.Keyed() || t.Meta.Plan.Places(next.Plan) {
 		return nil
 	}
-	keys := b.recentKeys(ctx, t)
+	keys := t.gatherRecentKeys(ctx, pt.peers)
 	moved, err := moved(ctx, t, next, keys)
 	what := ""
 	switch {
@@ -84,10 +95,10 @@ func (b *Broker) mayMove(ctx context.Context, t *Topic, next nextPlan, accepted 
 	return errcode.New(errcode.BadSetting, what, "add the setting accept_reorder=true to accept that")
 }
 
-// recentKeys returns the recent keys of a topic at all brokers that answer, each once.
-func (b *Broker) recentKeys(ctx context.Context, t *Topic) *partition.Keys {
+// gatherRecentKeys returns the recent keys of a topic at all brokers that answer, each once.
+func (t *Topic) gatherRecentKeys(ctx context.Context, ps *Peers) *partition.Keys {
 	all := t.state.recent.all()
-	for _, more := range askOthers(ctx, b, callRecent, topicArgs{t.Meta.Name}) {
+	for _, more := range askOthers(ctx, ps, callRecent, topicArgs{t.Meta.Name}) {
 		all = append(all, more...)
 	}
 	slices.SortFunc(all, bytes.Compare)
@@ -116,4 +127,44 @@ func moved(ctx context.Context, t *Topic, next nextPlan, keys *partition.Keys) (
 		return nil
 	})
 	return called.CountMoved(from, to), fault
+}
+
+// requireEverywhere starts a partitioner on all running brokers, and returns an error if some lack it. Brokers of
+// earlier versions cannot be asked. Those that do not answer count by what they have announced.
+func (pt *partitioners) requireEverywhere(ctx context.Context, name string) error {
+	if pluginpool.IsShipped(pluginpool.KindPartitioner, name) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, startWait+askTime)
+	defer cancel()
+	state, _ := pt.peers.State()
+	plugin, lacking := request.Plugin{Kind: pluginpool.KindPartitioner, Name: name}, make(map[int32]string)
+	var mu sync.Mutex
+	var asks sync.WaitGroup
+	for _, m := range state.Members {
+		if m.ID == pt.peers.id() || m.Down != nil {
+			continue
+		}
+		asks.Go(func() {
+			_, err := callStart.Ask(ctx, pt.peers.cluster, m.ID, pluginArgs{plugin})
+			fault, answered := errors.AsType[*errcode.Error](err)
+			mu.Lock()
+			defer mu.Unlock()
+			if answered && fault.Code == errcode.UnknownPlugin {
+				lacking[m.ID] = fault.What
+			} else if ctx.Err() != nil && m.Plugins != nil && !slices.Contains(m.Plugins, plugin.String()) {
+				lacking[m.ID] = "it is not announced"
+			}
+		})
+	}
+	if asks.Wait(); len(lacking) == 0 {
+		return nil
+	}
+	var names []string
+	ids := slices.Sorted(maps.Keys(lacking))
+	for _, id := range ids {
+		names = append(names, fmt.Sprint("broker ", id))
+	}
+	return errcode.New(errcode.BadSetting, fmt.Sprintf("%s is missing on %s: %s", plugin, strings.Join(names, " and "), lacking[ids[0]]),
+		fmt.Sprintf("nothing was changed; install and configure it on every broker, then run trunkline plugin reload %s --all", plugin))
 }

@@ -2,31 +2,17 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
-	"github.com/trunkline-mq/trunkline/server/internal/replication"
 )
-
-// ReplicasLevel is the level of a cluster from which all its brokers support replicas and producer ids.
-const ReplicasLevel = 2
-
-// GrowthLevel is the level of a cluster from which replicas move, brokers are removed, leaders are elected early, and
-// consumer groups are spread over the brokers.
-const GrowthLevel = 3
-
-// SecurityLevel is the level of a cluster from which it can have users, and its brokers trust only each other.
-const SecurityLevel = 4
 
 // replicasDefault is the number of replicas in a cluster with that many brokers.
 const replicasDefault = 3
@@ -40,8 +26,8 @@ func DefaultReplicas(brokers int) int {
 }
 
 // replicasMax returns how many replicas a topic on a store can have, and the error for a higher number.
-func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
-	switch state, joined := b.ClusterState(); {
+func (pv *provisioner) replicasMax(ctx context.Context, store metadata.Store, d storage.Description) (int, *errcode.Error, error) {
+	switch state, joined := pv.peers.State(); {
 	case !joined:
 		return 1, setting.NoCluster(), nil
 	case !d.Replicated:
@@ -53,7 +39,7 @@ func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storag
 	brokers = slices.DeleteFunc(brokers, catalog.Broker.IsLeaving)
 	var lacking []int32
 	if err == nil {
-		lacking, _, err = b.lackingStore(ctx, brokers, d.Name)
+		lacking, _, err = pv.plugins.lackingStore(ctx, brokers, d.Name)
 	}
 	if err != nil {
 		return 0, nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the brokers could not be read from metadata"+because(err), "nothing was changed; try again")
@@ -66,8 +52,8 @@ func (b *Broker) replicasMax(ctx context.Context, store metadata.Store, d storag
 }
 
 // chooseReplicas sets the default number of replicas of a new topic, or checks the number that it has.
-func (b *Broker) chooseReplicas(ctx context.Context, store metadata.Store, d storage.Description, name string, n *NewTopic) error {
-	most, tooMany, err := b.replicasMax(ctx, store, d)
+func (pv *provisioner) chooseReplicas(ctx context.Context, store metadata.Store, d storage.Description, name string, n *NewTopic) error {
+	most, tooMany, err := pv.replicasMax(ctx, store, d)
 	switch set := &n.Set; {
 	case err != nil:
 		return err
@@ -82,9 +68,9 @@ func (b *Broker) chooseReplicas(ctx context.Context, store metadata.Store, d sto
 }
 
 // checkReplicaChange returns an error if a topic cannot get the replicas in set.
-func (b *Broker) checkReplicaChange(ctx context.Context, store metadata.Store, d storage.Description, t *Topic, set *setting.Topic) error {
+func (pv *provisioner) checkReplicaChange(ctx context.Context, store metadata.Store, d storage.Description, t *Topic, set *setting.Topic) error {
 	if set.Replicas > t.Set.Replicas {
-		most, tooMany, err := b.replicasMax(ctx, store, d)
+		most, tooMany, err := pv.replicasMax(ctx, store, d)
 		if err != nil {
 			return err
 		}
@@ -92,59 +78,10 @@ func (b *Broker) checkReplicaChange(ctx context.Context, store metadata.Store, d
 			return tooMany
 		}
 	}
-	if state, _ := b.ClusterState(); set.Replicas < t.Set.Replicas && state.Level < GrowthLevel {
+	if state, _ := pv.peers.State(); set.Replicas < t.Set.Replicas && state.Level < GrowthLevel {
 		return errcode.New(errcode.BadSetting, "a broker of the cluster does not support lowering replicas", "update and start all brokers")
 	}
 	return set.CheckReplicas()
-}
-
-// ReplicateGroups adapts the replicas of the consumer groups to the number of brokers that are not drained.
-func (b *Broker) ReplicateGroups(ctx context.Context, state ClusterState) error {
-	want := min(len(slices.DeleteFunc(state.Members, func(m Member) bool { return m.Draining })), replicasDefault)
-	if t := b.LookupGroups(); t == nil || want == 0 || t.Set.Replicas == want {
-		return nil
-	}
-	return b.change(ctx, func(ctx context.Context) error {
-		return b.alterLocked(ctx, b.lookup([]byte(GroupsTopic)), GroupsTopic, Alteration{Settings: func(s *setting.Topic) *errcode.Error {
-			s.Replicas, s.MinInSync = want, min(s.MinInSync, want)
-			return nil
-		}})
-	})
-}
-
-// replicate passes a version of a topic to the replication, before it is served.
-func (b *Broker) replicate(t *Topic) error {
-	if t.state.replicas == nil {
-		return nil
-	}
-	return t.state.replicas.SetTopic(&replication.Topic{
-		ID: t.Meta.ID, MinInSync: t.Set.InSyncMin(), Log: logSettings(t),
-		Sticky: isInternal(t.Meta.Name) && t.Meta.Partitions == 1, Assignments: t.Meta.Parts[:len(t.partitions)],
-		IsUnfit: func() bool { return t.Meta.Name == GroupsTopic && !b.ReachesAll() },
-		Partition: func(id int) *commitlog.Partition {
-			if newest := t.Current(); id < len(newest.partitions) {
-				return newest.at(id)
-			}
-			return t.at(id)
-		},
-		OpenLog: func(ctx context.Context, name storage.Partition, o logdir.OpenOptions) (commitlog.Log, *storage.Cut, error) {
-			e, err := b.plugins.Engine(ctx, t.Meta.Store())
-			if err != nil {
-				return nil, nil, err
-			}
-			o.KeepAll = b.RetentionPaused
-			l, cut, err := e.OpenLog(ctx, name, o)
-			b.logCut(name, cut)
-			return l, cut, err
-		},
-		DeleteLog: func(ctx context.Context, name storage.Partition) error {
-			e, err := b.plugins.Engine(ctx, t.Meta.Store())
-			if err != nil {
-				return err
-			}
-			return errors.Join(e.Delete(ctx, name), b.opt.Snapshots.RemovePartition(name))
-		},
-	})
 }
 
 // Assignment returns the present brokers of a partition. ok is false if there is no cluster.

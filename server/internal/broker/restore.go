@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
@@ -22,44 +21,40 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
 
-// A topic that is being restored is an ordinary one for replication, moves and deletion. Only Lookup and Topics hide it.
-
 func errRestoring(name string) *errcode.Error {
 	return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s is being restored from a backup", name),
 		"wait for trunkline restore, or run it again if it was interrupted; trunkline topic rm gives the topic up")
 }
 
-func (b *Broker) unfinishedRestores() (all []string) {
-	for _, t := range b.StoredTopics() {
-		if t.Set.Restoring {
-			all = append(all, errRestoring(t.Meta.Name).What)
-		}
-	}
-	slices.Sort(all)
-	return all
+// Restores creates topics from a backup. Until End, Table.Lookup and Table.All hide such a topic. For replication,
+// moves and deletion it is an ordinary one.
+type Restores struct {
+	topics         *Table
+	peers          *Peers
+	levels         *Levels
+	metadata       *topicStore
+	plugins        *Plugins
+	provisioner    *provisioner
+	publishTimeout time.Duration
+	changer        restoreChanger
 }
 
-// CheckRestoring returns an error if a topic is being restored, or the one that records a subject.
-func (b *Broker) CheckRestoring(name string) *errcode.Error {
-	t := b.LookupStored([]byte(name))
-	if t == nil {
-		t, _ = b.recorder([]byte(name))
-	}
-	if t != nil && t.Set.Restoring {
-		return errRestoring(name)
-	}
-	return nil
+// restoreChanger makes the changes of topics that Restores needs. A Broker is one.
+type restoreChanger interface {
+	alter(ctx context.Context, lookup func([]byte) *Topic, name string, a Alteration) error
+	createLocked(ctx context.Context, name string, n NewTopic) (*Topic, error)
+	ensure(ctx context.Context, name string, createLocked func(ctx context.Context) (*Topic, error)) (*Topic, error)
 }
 
-// CheckBrokersRestore returns an error if a running broker has a version that cannot restore.
-func (b *Broker) CheckBrokersRestore(ctx context.Context) error {
-	if !b.InCluster() {
+// CheckBrokers returns an error if a running broker has a version that cannot restore.
+func (rs *Restores) CheckBrokers(ctx context.Context) error {
+	if !rs.peers.inCluster() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	for id := range b.reachable() {
-		if _, err := callRestores.Ask(ctx, b.opt.Cluster, id, call.NoArgs{}); errors.Is(err, errcode.Of(errcode.NotSupported)) {
+	for id := range rs.peers.reachable() {
+		if _, err := callRestores.Ask(ctx, rs.peers.cluster, id, call.NoArgs{}); errors.Is(err, errcode.Of(errcode.NotSupported)) {
 			return errcode.New(errcode.NotSupported, fmt.Sprintf("the version of broker %d cannot restore a backup", id), "upgrade all brokers")
 		} else if err != nil {
 			return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d does not answer: %v", id, err), "try again")
@@ -68,23 +63,23 @@ func (b *Broker) CheckBrokersRestore(ctx context.Context) error {
 	return nil
 }
 
-// CheckRestore returns the reason why BeginRestore would refuse a topic with these settings, as far as that is known
+// Check returns the reason why Begin would refuse a topic with these settings, as far as that is known
 // without a change.
-func (b *Broker) CheckRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) error {
+func (rs *Restores) Check(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) error {
 	if n := len(r.Logs); r.Origin == "" || n < 1 || n > partition.CountMax {
 		return errcode.New(errcode.BadArgs, fmt.Sprintf("topic %s has no origin, or %d partitions", r.Name, n), "use trunkline restore")
 	}
-	if t := b.lookup([]byte(r.Name)); t != nil {
+	if t := rs.topics.lookup([]byte(r.Name)); t != nil {
 		return checkOrigin(t, r)
 	}
-	d, err := b.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
+	d, err := rs.plugins.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
 	if err != nil {
 		return err
 	}
 	if err := fits(d, set); err != nil {
 		return err
 	}
-	return b.checkSubjects(r.Name, set)
+	return rs.topics.checkSubjects(r.Name, set)
 }
 
 func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
@@ -100,17 +95,17 @@ func checkOrigin(t *Topic, r *backup.RestoreTopic) error {
 // restoreWriteBytes is the size of a group of records in the log.
 const restoreWriteBytes = 1 << 20
 
-// BeginRestore creates a hidden topic for a backup unless an earlier call has done so, and returns its state.
-func (b *Broker) BeginRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
-	if err := b.CheckRestore(ctx, r, set); err != nil {
+// Begin creates a hidden topic for a backup unless an earlier call has done so, and returns its state.
+func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
+	if err := rs.Check(ctx, r, set); err != nil {
 		return s, err
 	}
 	if r.Target != "" {
-		if fault := b.CheckRestoringID(r.Name, r.Target); fault != nil {
+		if fault := rs.CheckTarget(r.Name, r.Target); fault != nil {
 			return s, fault
 		}
 	}
-	t, err := b.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) { return b.createRestoredLocked(ctx, r, set) })
+	t, err := rs.changer.ensure(ctx, r.Name, func(ctx context.Context) (*Topic, error) { return rs.createHiddenLocked(ctx, r, set) })
 	if err == nil {
 		err = checkOrigin(t, r)
 	}
@@ -120,7 +115,7 @@ func (b *Broker) BeginRestore(ctx context.Context, r *backup.RestoreTopic, set s
 	if s.ID, s.Served = t.Meta.ID, !t.Set.Restoring; s.Served {
 		return s, nil
 	}
-	d, err := b.describeStore(ctx, t.Meta.Store())
+	d, err := rs.plugins.describeStore(ctx, t.Meta.Store())
 	if err != nil {
 		return s, err
 	}
@@ -145,23 +140,23 @@ func (b *Broker) BeginRestore(ctx context.Context, r *backup.RestoreTopic, set s
 	return s, nil
 }
 
-// createRestoredLocked creates the topic with settings that keep every record, and keep it as it is. EndRestore
+// createHiddenLocked creates the topic with settings that keep every record, and keep it as it is. End
 // replaces them.
-func (b *Broker) createRestoredLocked(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (*Topic, error) {
-	store, err := b.Metadata(ctx)
+func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (*Topic, error) {
+	store, err := rs.metadata.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	d, err := b.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
+	d, err := rs.plugins.describeStore(ctx, cmp.Or(r.Storage, catalog.DefaultStore))
 	if err != nil {
 		return nil, err
 	}
-	most, _, err := b.replicasMax(ctx, store, d)
+	most, _, err := rs.provisioner.replicasMax(ctx, store, d)
 	if err != nil {
 		return nil, err
 	}
 	if len(r.Bridging.Flows) > 0 {
-		fault := b.PrepareLevel7(BridgeState)
+		fault := rs.levels.Prepare(Level7, BridgeState)
 		if fault != nil {
 			return nil, fault
 		}
@@ -175,7 +170,7 @@ func (b *Broker) createRestoredLocked(ctx context.Context, r *backup.RestoreTopi
 	if !d.Pinned {
 		set.RetentionBytes = -1
 	}
-	return b.createLocked(ctx, r.Name, NewTopic{Partitions: int32(len(r.Logs)), Partitioner: r.Plan.By(), Storage: r.Storage, Set: set, Stream: r.Stream, restored: r})
+	return rs.changer.createLocked(ctx, r.Name, NewTopic{Partitions: int32(len(r.Logs)), Partitioner: r.Plan.By(), Storage: r.Storage, Set: set, Stream: r.Stream, restored: r})
 }
 
 // checkPlacement returns an error if a plan would put keys into other partitions than the topic of a backup did.
@@ -204,8 +199,8 @@ func checkPlacement(ctx context.Context, of *backup.Topic, next nextPlan) error 
 }
 
 // restoring returns a topic that is being restored.
-func (b *Broker) restoring(name, id string) (*Topic, *errcode.Error) {
-	t := b.LookupStored([]byte(name))
+func (rs *Restores) restoring(name, id string) (*Topic, *errcode.Error) {
+	t := rs.topics.LookupStored([]byte(name))
 	switch {
 	case t == nil || t.Meta.ID != id:
 		return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("topic %s was deleted during its restore, or this broker does not have it yet", request.Clip(name)), "try again")
@@ -215,15 +210,15 @@ func (b *Broker) restoring(name, id string) (*Topic, *errcode.Error) {
 	return t, nil
 }
 
-// CheckRestoringID returns an error unless the topic with this name and id is being restored.
-func (b *Broker) CheckRestoringID(name, id string) *errcode.Error {
-	_, fault := b.restoring(name, id)
+// CheckTarget returns an error unless the topic with this name and id is being restored.
+func (rs *Restores) CheckTarget(name, id string) *errcode.Error {
+	_, fault := rs.restoring(name, id)
 	return fault
 }
 
-// WriteRestored appends batches with their offsets, which must continue the log. They are committed on return.
-func (b *Broker) WriteRestored(ctx context.Context, w *request.RestoredBatches) *errcode.Error {
-	t, fault := b.restoring(w.Topic, w.TopicID)
+// Write appends batches with their offsets, which must continue the log. They are committed on return.
+func (rs *Restores) Write(ctx context.Context, w *request.RestoredBatches) *errcode.Error {
+	t, fault := rs.restoring(w.Topic, w.TopicID)
 	if fault != nil {
 		return fault
 	}
@@ -240,26 +235,26 @@ func (b *Broker) WriteRestored(ctx context.Context, w *request.RestoredBatches) 
 		if o.Err != nil {
 			return o.Err
 		}
-		return b.trimRestored(ctx, p, min(w.Start, o.Base+record.Offset(o.N)))
+		return trimRestored(ctx, p, min(w.Start, o.Base+record.Offset(o.N)))
 	case <-ctx.Done():
-	case <-time.After(b.opt.PublishTimeout):
+	case <-time.After(rs.publishTimeout):
 	}
 	return errcode.New(errcode.StorageUnknown, fmt.Sprintf("%s has not confirmed the batches", p.Address()), "try again")
 }
 
 // trimRestored removes the empty batches that have moved a new log to its start.
-func (b *Broker) trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offset) *errcode.Error {
+func trimRestored(ctx context.Context, p *commitlog.Partition, start record.Offset) *errcode.Error {
 	if p.Log().Stats().LogStart < start {
-		if _, err := b.Trim(ctx, p, start); err != nil {
+		if _, err := Trim(ctx, p, start); err != nil {
 			return errcode.From(err, errcode.StorageUnavailable)
 		}
 	}
 	return nil
 }
 
-// EndRestore gives a topic its settings and serves it, if its logs end where those of the backup do.
-func (b *Broker) EndRestore(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
-	t := b.LookupStored([]byte(r.Name))
+// End gives a topic its settings and serves it, if its logs end where those of the backup do.
+func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting.Topic) (s backup.RestoreProgress, _ error) {
+	t := rs.topics.LookupStored([]byte(r.Name))
 	if t == nil {
 		return s, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the restore of topic %s has not begun", request.Clip(r.Name)), "try again")
 	}
@@ -273,7 +268,7 @@ func (b *Broker) EndRestore(ctx context.Context, r *backup.RestoreTopic, set set
 			fault = errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, and in the backup at %d", p.Address(), p.HighWatermark(), want.End), "continue the restore")
 		}
 		if fault == nil {
-			fault = b.trimRestored(ctx, p, want.Start)
+			fault = trimRestored(ctx, p, want.Start)
 		}
 		if fault != nil {
 			return s, fault
@@ -283,12 +278,12 @@ func (b *Broker) EndRestore(ctx context.Context, r *backup.RestoreTopic, set set
 		}
 	}
 	same := func(name []byte) *Topic {
-		if now := b.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
+		if now := rs.topics.lookup(name); now != nil && now.Meta.ID == t.Meta.ID {
 			return now
 		}
 		return nil
 	}
-	return s, b.alter(ctx, same, r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
+	return s, rs.changer.alter(ctx, same, r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
 		if now.Restoring { // otherwise another request was faster
 			set.Replicas, set.MinInSync = now.Replicas, now.MinInSync
 			*now = set

@@ -26,7 +26,6 @@ func (besideOne) ClusterState() ClusterState {
 func (c besideOne) Ask(context.Context, int32, []byte, any) error { return c.answer }
 
 func TestRestoreNeedsAllBrokersToSupportIt(t *testing.T) {
-	var b Broker
 	for _, c := range []struct {
 		name         string
 		answer, want error
@@ -35,8 +34,8 @@ func TestRestoreNeedsAllBrokersToSupportIt(t *testing.T) {
 		{"older version", errcode.New(errcode.NotSupported, "unknown command", ""), errcode.Of(errcode.NotSupported)},
 		{"no answer", io.EOF, errcode.Of(errcode.StorageUnavailable)},
 	} {
-		b.opt.Cluster = besideOne{answer: c.answer}
-		if err := b.CheckBrokersRestore(t.Context()); !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), "broker 2") {
+		restores := &Restores{peers: &Peers{cluster: besideOne{answer: c.answer}}}
+		if err := restores.CheckBrokers(t.Context()); !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), "broker 2") {
 			t.Errorf("%s: got %v", c.name, err)
 		}
 	}

@@ -2,11 +2,16 @@ package broker
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -20,9 +25,17 @@ const (
 	expirePauseMax = time.Minute
 )
 
-// runRetention ends aged segments and applies retention until ctx ends. Each store is handled separately, so that a
+// retention deletes the starts of logs by age and size.
+type retention struct {
+	topics    *Table
+	changes   *changes
+	storeRuns func(name string) bool
+	log       *slog.Logger
+}
+
+// run ends aged segments and applies retention until ctx ends. Each store is handled separately, so that a
 // slow store delays only its own topics.
-func (b *Broker) runRetention(ctx context.Context) error {
+func (rt *retention) run(ctx context.Context) error {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
 	workers := make(map[string]*retentionWorker)
@@ -35,21 +48,21 @@ func (b *Broker) runRetention(ctx context.Context) error {
 		case <-tick.C:
 		}
 		topics := make(map[string][]*Topic)
-		for _, t := range b.allTopics() {
+		for _, t := range rt.topics.withInternal() {
 			for p := range t.open() {
 				if p.NeedsTick() {
 					p.Tick()
 				}
 			}
 			if len(t.relocated()) > 0 {
-				b.requestReconcile()
+				rt.changes.requestReconcile()
 			}
 			topics[t.Meta.Store()] = append(topics[t.Meta.Store()], t)
 		}
 		for store, all := range topics {
 			w := workers[store]
 			if w == nil {
-				w = &retentionWorker{broker: b, store: store}
+				w = &retentionWorker{retention: rt, store: store}
 				workers[store] = w
 			}
 			if w.busy.CompareAndSwap(false, true) {
@@ -64,10 +77,10 @@ func (b *Broker) runRetention(ctx context.Context) error {
 
 // retentionWorker applies retention to the topics of one store.
 type retentionWorker struct {
-	broker *Broker
-	store  string
-	busy   atomic.Bool
-	checks map[*commitlog.Partition]retentionCheck // results of the previous round; used by the running round only
+	retention *retention
+	store     string
+	busy      atomic.Bool
+	checks    map[*commitlog.Partition]retentionCheck // results of the previous round; used by the running round only
 }
 
 // retentionCheck is the state of a partition at the last call of Expire.
@@ -87,7 +100,7 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 			if rule.Time == 0 && rule.Bytes < 0 || p.IsRemote() {
 				continue
 			}
-			if ctx.Err() != nil || !w.broker.storeRuns(w.store) {
+			if ctx.Err() != nil || !w.retention.storeRuns(w.store) {
 				return // the next round starts over
 			}
 			s := p.Log().Stats()
@@ -102,7 +115,7 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 				checks[p] = last
 				continue
 			}
-			if w.broker.expire(ctx, t, p) {
+			if w.retention.expire(ctx, t, p) {
 				now.next = time.Now().Add(min(max(rule.Time/expirePart, retentionTick), expirePauseMax))
 			}
 			checks[p] = now
@@ -121,16 +134,54 @@ func retentionBytes(t *Topic) int64 {
 }
 
 // expire applies retention to p and reports whether the store has answered.
-func (b *Broker) expire(ctx context.Context, t *Topic, p *commitlog.Partition) bool {
+func (rt *retention) expire(ctx context.Context, t *Topic, p *commitlog.Partition) bool {
 	ctx, cancel := context.WithTimeout(ctx, expireTimeout)
 	defer cancel()
 	before := p.Log().Stats().LogStart
 	start, err := p.Expire(ctx, logdir.Retention{Time: t.Set.StoreAge(), Bytes: retentionBytes(t)})
 	switch {
 	case err != nil && ctx.Err() == nil:
-		b.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)
+		rt.log.Warn("retention failed; will retry", "partition", p.Name.Address(), "err", err)
 	case err == nil && start > before:
-		b.log.Info("retention moved the log start", "partition", p.Name.Address(), "from", int64(before), "to", int64(start))
+		rt.log.Info("retention moved the log start", "partition", p.Name.Address(), "from", int64(before), "to", int64(start))
 	}
 	return err == nil
+}
+
+// Confirm accepts the settings of a recovery, so that retention continues. It reports whether it was paused.
+func (b *Broker) Confirm(ctx context.Context) (wasPaused bool, _ error) {
+	if !b.peers.RetentionPaused() {
+		return false, nil
+	}
+	store, err := b.Metadata(ctx)
+	if err != nil {
+		return true, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
+	defer cancel()
+	if err := catalog.Confirm(ctx, store); err != nil {
+		return true, errcode.Wrap(errcode.MetadataUnavailable, err, "the confirmation could not be written to metadata"+because(err), "try again")
+	}
+	_ = b.peers.cluster.Copies().Save(ctx) // it is retried
+	return true, nil
+}
+
+// Trim deletes a partition's records below off, which must not be above the high watermark. See
+// commitlog.Partition.Trim.
+func Trim(ctx context.Context, p *commitlog.Partition, off record.Offset) (record.Offset, error) {
+	if end := p.HighWatermark(); off > end {
+		return 0, errcode.New(errcode.OffsetOutOfRange, fmt.Sprintf("%s ends at %d, before %d", p.Address(), end, off), "trim to @latest at most")
+	}
+	// If the client disconnects, the call must complete anyway, because an unanswered call ends the plugin.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
+	defer cancel()
+	start, err := p.Trim(ctx, off)
+	if err != nil && p.IsReplicated() {
+		what := fmt.Sprintf("the trim of %s is not confirmed: %s", p.Address(), errcode.From(err, errcode.StorageUnknown).What)
+		return 0, errcode.Wrap(errcode.StorageUnknown, err, what, "the records may be deleted or not; try again")
+	}
+	if err != nil {
+		return 0, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s could not be trimmed", p.Address()), "see the server's log, then try again")
+	}
+	return start, nil
 }

@@ -42,17 +42,17 @@ func (l *keptLog) Expire(ctx context.Context, _ time.Duration, _ int64, _ record
 func TestStoreThatHangsDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logs := map[string]*keptLog{"archive": {hangs: true}, "filelog": {}}
-		b := &Broker{log: slog.New(slog.DiscardHandler), topics: make(map[string]*Topic), storeRuns: func(string) bool { return true }}
+		rt := &retention{log: slog.New(slog.DiscardHandler), topics: newTable(nil), storeRuns: func(string) bool { return true }}
 		for name, l := range logs {
 			set := setting.Defaults()
 			set.RetentionTime = time.Second
 			p := commitlog.Open(storage.Partition{Topic: name}, l, commitlog.Options{PublishTimeout: time.Second})
 			defer p.Close(errcode.New(errcode.ShuttingDown, "", ""))
-			b.topics[name] = &Topic{Meta: catalog.Topic{Name: name, Storage: name}, Set: set, partitions: []*commitlog.Partition{p}, faults: make([]*errcode.Error, 1)}
+			rt.topics.byName[name] = &Topic{Meta: catalog.Topic{Name: name, Storage: name}, Set: set, partitions: []*commitlog.Partition{p}, faults: make([]*errcode.Error, 1)}
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 9500*time.Millisecond)
 		defer cancel()
-		if err := b.runRetention(ctx); err != nil {
+		if err := rt.run(ctx); err != nil {
 			t.Error(err)
 		}
 		for name, want := range map[string]int64{"archive": 1, "filelog": 9} {

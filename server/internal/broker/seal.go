@@ -16,13 +16,27 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
+// Seals maintains the group.Seal of each topic, with which its dead letters are signed.
+type Seals struct {
+	topics  *Table
+	peers   *Peers
+	levels  *Levels
+	data    *datadir.Dir
+	changer sealChanger
+}
+
+// sealChanger makes the changes of topics that Seals needs. A Broker is one.
+type sealChanger interface {
+	AlterTopic(ctx context.Context, name string, a Alteration) error
+}
+
 // signsLetters reports whether all brokers sign their dead letters.
-func (b *Broker) signsLetters() bool { return b.CheckLevel7("a signed dead letter") == nil }
+func (sl *Seals) signsLetters() bool { return sl.levels.Check(Level7, "a signed dead letter") == nil }
 
 // firstSeal returns the seal of a new topic.
-func (b *Broker) firstSeal(n *NewTopic) group.Seal {
+func (sl *Seals) firstSeal(n *NewTopic) group.Seal {
 	switch {
-	case n.Adopt || !b.signsLetters():
+	case n.Adopt || !sl.signsLetters():
 		return group.Seal{}
 	case n.restored != nil:
 		return n.restored.Seal
@@ -31,53 +45,53 @@ func (b *Broker) firstSeal(n *NewTopic) group.Seal {
 }
 
 // lacksSeal reports whether Seal would change a topic.
-func (b *Broker) lacksSeal(t *Topic) bool { return t.Meta.Seal.Key == "" && b.signsLetters() }
+func (sl *Seals) lacksSeal(t *Topic) bool { return t.Meta.Seal.Key == "" && sl.signsLetters() }
 
-// SealKey returns the key of a topic's seal, or the key that it will get. So a letter stays valid if another broker
+// Key returns the key of a topic's seal, or the key that it will get. So a letter stays valid if another broker
 // sees the new level first, and seals the topic meanwhile. A single server seals a topic before it signs.
-func (b *Broker) SealKey(t *Topic) string {
+func (sl *Seals) Key(t *Topic) string {
 	switch {
 	case t.Meta.Seal.Key != "":
 		return t.Meta.Seal.Key
-	case !b.InCluster():
+	case !sl.peers.inCluster():
 		return datadir.RandomID()
 	}
-	mac := hmac.New(sha256.New, b.opt.Cluster.StoredSecret())
+	mac := hmac.New(sha256.New, sl.peers.cluster.StoredSecret())
 	mac.Write([]byte("seal of topic " + t.Meta.ID))
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
 // Seal gives a topic of an earlier version its seal, if the cluster's level allows that. It returns the changed topic.
-func (b *Broker) Seal(ctx context.Context, t *Topic) (*Topic, error) {
-	if !b.lacksSeal(t) {
+func (sl *Seals) Seal(ctx context.Context, t *Topic) (*Topic, error) {
+	if !sl.lacksSeal(t) {
 		return t, nil
 	}
-	return b.sealFromEnd(ctx, t)
+	return sl.sealFromEnd(ctx, t)
 }
 
 // PrepareLetters keeps earlier versions away from a single server, because their dead letters would lack the signature.
-func (b *Broker) PrepareLetters() *errcode.Error {
-	if b.InCluster() {
+func (sl *Seals) PrepareLetters() *errcode.Error {
+	if sl.peers.inCluster() {
 		return nil
 	}
-	return b.PrepareLevel7("a signed dead letter")
+	return sl.levels.Prepare(Level7, "a signed dead letter")
 }
 
 // AcceptEarlierLetters is called at the start for a topic with dead letters. Before PrepareLetters, an earlier version
 // may have run in between, and added letters.
-func (b *Broker) AcceptEarlierLetters(ctx context.Context, topic string) error {
-	t := b.Lookup([]byte(topic))
-	if t == nil || t.Meta.Seal.Key == "" || b.InCluster() || b.opt.Plugins.Data.HasRaised(Level7) {
+func (sl *Seals) AcceptEarlierLetters(ctx context.Context, topic string) error {
+	t := sl.topics.Lookup([]byte(topic))
+	if t == nil || t.Meta.Seal.Key == "" || sl.peers.inCluster() || sl.data.HasRaised(Level7) {
 		return nil
 	}
-	_, err := b.sealFromEnd(ctx, t)
+	_, err := sl.sealFromEnd(ctx, t)
 	return err
 }
 
-func (b *Broker) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
+func (sl *Seals) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	seal := group.Seal{Key: b.SealKey(t), From: make(map[partition.ID]record.Offset)}
+	seal := group.Seal{Key: sl.Key(t), From: make(map[partition.ID]record.Offset)}
 	for id := range partition.ID(t.Meta.Partitions) {
 		p, fault := t.Partition(id)
 		if fault == nil {
@@ -91,7 +105,7 @@ func (b *Broker) sealFromEnd(ctx context.Context, t *Topic) (*Topic, error) {
 	if maps.Equal(seal.From, t.Meta.Seal.From) {
 		return t, nil
 	}
-	err := b.AlterTopic(ctx, t.Meta.Name, Alteration{seal: seal})
+	err := sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{seal: seal})
 	return t.Current(), err
 }
 
@@ -100,10 +114,10 @@ const marksBytesMax = 256 << 10
 
 // StoreMarks replaces the marks of one group in a topic's seal. It does nothing below Level7. If the seal is full, it
 // drops the marks whose letters are deleted. It returns LIMIT_EXCEEDED if that is not enough.
-func (b *Broker) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) error {
+func (sl *Seals) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	t, err := b.Seal(ctx, t)
+	t, err := sl.Seal(ctx, t)
 	if err != nil || t.Meta.Seal.Key == "" {
 		return err
 	}
@@ -119,7 +133,7 @@ func (b *Broker) StoreMarks(ctx context.Context, t *Topic, marks []group.Mark) e
 		return errcode.New(errcode.LimitExceeded, "the group's topic for dead letters stores the progress of too many deleted groups",
 			"remove its old letters with TOPIC TRIM, then try again")
 	}
-	return b.AlterTopic(ctx, t.Meta.Name, Alteration{marks: change})
+	return sl.changer.AlterTopic(ctx, t.Meta.Name, Alteration{marks: change})
 }
 
 func fitsSeal(marks []group.Mark) bool {

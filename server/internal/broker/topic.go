@@ -2,10 +2,8 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/setting"
-	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -173,105 +170,29 @@ func (t *Topic) mayLoseRecords(d storage.Description) bool {
 	return t.Set.Sync != setting.SyncBatch || d.Pinned
 }
 
-// Lookup returns the topic of that name, or nil. It returns neither the broker's own topics nor those being restored.
-func (b *Broker) Lookup(name []byte) *Topic {
-	if t := b.LookupStored(name); t != nil && !t.Set.Restoring {
-		return t
-	}
-	return nil
-}
-
-// LookupStored is Lookup that also returns a topic that is being restored.
-func (b *Broker) LookupStored(name []byte) *Topic {
-	if isInternal(name) {
-		return nil
-	}
-	return b.lookup(name)
-}
-
-func (b *Broker) lookup(name []byte) *Topic {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return b.topics[string(name)]
-}
-
-// Version counts changes of the served topics. A result of Lookup may be cached until Version changes.
-func (b *Broker) Version() uint64 { return b.changeLog.version.Load() }
-
-// Topics returns every served topic, without the broker's own.
-func (b *Broker) Topics() []*Topic {
-	return slices.DeleteFunc(b.StoredTopics(), func(t *Topic) bool { return t.Set.Restoring })
-}
-
-// StoredTopics is Topics with those that are being restored.
-func (b *Broker) StoredTopics() []*Topic {
-	all := b.allTopics()
-	return slices.DeleteFunc(all, func(t *Topic) bool { return isInternal(t.Meta.Name) })
-}
-
-func (b *Broker) allTopics() []*Topic {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	all := make([]*Topic, 0, len(b.topics))
-	for _, t := range b.topics {
-		all = append(all, t)
-	}
-	return all
-}
-
 // isInternal reports whether a topic holds the broker's own data. Clients cannot use its name.
 func isInternal[T string | []byte](name T) bool {
 	return string(name) == GroupsTopic
 }
 
-// change runs f when no other change of topics is running, for at most changeTimeout.
-func (b *Broker) change(ctx context.Context, f func(ctx context.Context) error) error {
-	// A change continues if the client disconnects.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
-	defer cancel()
-	return b.changes.alone(ctx, f)
+// Refreshable returns the partitions that other brokers lead or replicate.
+func (t *Topic) Refreshable() (all []*commitlog.Partition) {
+	for p := range t.open() {
+		if p.NeedsRefresh() {
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
-// Metadata returns the metadata store. It waits a few seconds for its plugin.
-func (b *Broker) Metadata(ctx context.Context) (metadata.Store, error) {
-	ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
-	defer cancel()
-	s, err := b.plugins.Metadata(ctx)
-	if err != nil {
-		return nil, errcode.Wrap(errcode.MetadataUnavailable, err, "the metadata plugin does not answer", "nothing was changed; try again")
+// present returns a partition whose high watermark includes everything that was acknowledged before the call.
+func (t *Topic) present(ctx context.Context, id partition.ID) (*commitlog.Partition, *errcode.Error) {
+	p, fault := t.Partition(id)
+	if fault == nil && p.NeedsRefresh() {
+		fault = p.Refresh(ctx)
 	}
-	return s, nil
-}
-
-// fresh reads the current metadata of a served topic. A leader epoch may have changed since the last read.
-func (b *Broker) fresh(ctx context.Context, store metadata.Store, t *Topic) (catalog.Topic, error) {
-	meta, err := b.topicMeta(ctx, store, t.Meta.Name)
-	if err == nil && meta.ID != t.Meta.ID {
-		err = catalog.ErrUnknown
+	if fault == nil {
+		fault = p.Down()
 	}
-	if errors.Is(err, catalog.ErrUnknown) && b.opt.Cluster != nil {
-		return meta, errcode.Wrap(errcode.UnknownTopic, err, fmt.Sprintf("topic %s was deleted at another broker", t.Meta.Name), "TOPIC LIST shows what exists")
-	}
-	if err != nil {
-		return meta, errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be read from metadata%s", t.Meta.Name, because(err)),
-			"nothing was changed; look with TOPIC LIST, then try again")
-	}
-	return meta, nil
-}
-
-// swapLocked replaces one partition of a topic, or the reason why it is offline.
-func (b *Broker) swapLocked(t *Topic, name storage.Partition, part *commitlog.Partition, fault *errcode.Error) {
-	next := *t
-	next.altered = make(chan struct{})
-	next.partitions, next.faults = slices.Clone(t.partitions), slices.Clone(t.faults)
-	next.partitions[name.ID], next.faults[name.ID] = part, fault
-	if t.lazyAt(int(name.ID)) != nil {
-		next.lazyPartitions = slices.Clone(t.lazyPartitions)
-		next.lazyPartitions[name.ID] = nil
-	}
-	b.mu.Lock()
-	b.topics[t.Meta.Name] = &next
-	b.changeLog.addLocked("")
-	b.mu.Unlock()
-	close(t.state.newest.Swap(&next).altered)
+	return p, fault
 }

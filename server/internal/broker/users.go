@@ -3,31 +3,44 @@ package broker
 import (
 	"context"
 	"errors"
-	"fmt"
+	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
-// Users returns the newest users that the broker has read. If it has had users and finds none, only access.Local remains.
-func (b *Broker) Users() *access.Set {
+// Users keeps the newest users of the metadata store in memory, and changes them.
+type Users struct {
+	peers    *Peers
+	levels   *Levels
+	metadata *topicStore
+	data     *datadir.Dir
+	log      *slog.Logger
+
+	newest atomic.Pointer[catalog.Users]
+}
+
+// Current returns the newest users that the broker has read. If it has had users and finds none, only access.Local remains.
+func (us *Users) Current() *access.Set {
 	var set *access.Set
-	if users := b.users.Load(); users != nil {
+	if users := us.newest.Load(); users != nil {
 		set = users.Set
 	}
-	if set.IsEmpty() && b.opt.Plugins.Data.HasUsers() {
+	if set.IsEmpty() && us.data.HasUsers() {
 		return access.OnlyLocal
 	}
 	return set
 }
 
-// readUsers reads the users, and keeps them unless a concurrent read was newer.
-func (b *Broker) readUsers(ctx context.Context) (metadata.Store, catalog.Users, error) {
-	store, err := b.Metadata(ctx)
+// read reads the users, and keeps them unless a concurrent read was newer.
+func (us *Users) read(ctx context.Context) (metadata.Store, catalog.Users, error) {
+	store, err := us.metadata.connect(ctx)
 	if err != nil {
 		return nil, catalog.Users{}, err
 	}
@@ -37,31 +50,31 @@ func (b *Broker) readUsers(ctx context.Context) (metadata.Store, catalog.Users, 
 	if err != nil {
 		return nil, users, err
 	}
-	for old := b.users.Load(); old == nil || old.Version < users.Version; old = b.users.Load() {
-		b.users.CompareAndSwap(old, &users)
+	for old := us.newest.Load(); old == nil || old.Version < users.Version; old = us.newest.Load() {
+		us.newest.CompareAndSwap(old, &users)
 	}
 	return store, users, nil
 }
 
-// markUsers records in the data directory that there are users. It returns false if that must be retried. Users take effect
+// mark records in the data directory that there are users. It returns false if that must be retried. Users take effect
 // without it, and a broker that starts reads them before it admits a client.
-func (b *Broker) markUsers() bool {
-	data := b.opt.Plugins.Data
-	if data.HasUsers() || b.Users().IsEmpty() {
+func (us *Users) mark() bool {
+	data := us.data
+	if data.HasUsers() || us.Current().IsEmpty() {
 		return true
 	}
 	err := data.MarkUsers()
 	if err != nil {
-		b.log.Warn("the data directory does not record yet that there are users; will retry", "err", err)
+		us.log.Warn("the data directory does not record yet that there are users; will retry", "err", err)
 	}
 	return err == nil
 }
 
-// markPause is the pause after markUsers has failed.
+// markPause is the pause after mark has failed.
 const markPause = 5 * time.Second
 
-// keepUsersMarked calls markUsers when that is due, until ctx ends.
-func (b *Broker) keepUsersMarked(ctx context.Context, due <-chan struct{}) {
+// keepMarked calls mark when that is due, until ctx ends.
+func (us *Users) keepMarked(ctx context.Context, due <-chan struct{}) {
 	var retry <-chan time.Time
 	for {
 		select {
@@ -70,24 +83,24 @@ func (b *Broker) keepUsersMarked(ctx context.Context, due <-chan struct{}) {
 		case <-ctx.Done():
 			return
 		}
-		done := b.markUsers()
+		done := us.mark()
 		if !done {
 			retry = time.After(markPause)
 		}
 	}
 }
 
-// FollowUsers calls changed after the users may have changed, until ctx ends.
-func (b *Broker) FollowUsers(ctx context.Context, changed func()) {
+// Follow calls changed after the users may have changed, until ctx ends.
+func (us *Users) Follow(ctx context.Context, changed func()) {
 	due := make(chan struct{}, 1)
 	var marker sync.WaitGroup
 	defer marker.Wait()
-	marker.Go(func() { b.keepUsersMarked(ctx, due) })
+	marker.Go(func() { us.keepMarked(ctx, due) })
 	catalog.Watch(ctx, catalog.WatchOptions{
 		Prefixes: []string{catalog.UsersPrefix},
-		Store:    b.Metadata,
+		Store:    us.metadata.connect,
 		Load: func(ctx context.Context, _ metadata.Store) (metadata.Revision, error) {
-			_, users, err := b.readUsers(ctx)
+			_, users, err := us.read(ctx)
 			if err != nil {
 				return 0, err
 			}
@@ -98,7 +111,7 @@ func (b *Broker) FollowUsers(ctx context.Context, changed func()) {
 			}
 			return users.Revision, nil
 		},
-		Failed: func(err error) { b.log.Debug("the users are read again", "err", err) },
+		Failed: func(err error) { us.log.Debug("the users are read again", "err", err) },
 		Pause:  usersPause,
 	})
 }
@@ -109,15 +122,15 @@ const usersPause = 250 * time.Millisecond
 // usersCopyTime limits how long a change of users waits for the disk of a broker in a cluster.
 const usersCopyTime = 2 * time.Second
 
-// ChangeUser stores what change returns as the user of a name; nil deletes it. change is called again if another broker
+// Change stores what change returns as the user of a name; nil deletes it. change is called again if another broker
 // was faster.
-func (b *Broker) ChangeUser(ctx context.Context, name string, change func(*access.Set) (*access.User, *errcode.Error)) *errcode.Error {
+func (us *Users) Change(ctx context.Context, name string, change func(*access.Set) (*access.User, *errcode.Error)) *errcode.Error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 	for stored := false; !stored; {
-		store, users, err := b.readUsers(ctx)
+		store, users, err := us.read(ctx)
 		if err == nil && users.IsEmpty() {
-			err = b.checkSecurityLevel(ctx, store)
+			err = us.levels.checkFirstUser(ctx, store)
 		}
 		if err != nil {
 			return usersUnavailable(err)
@@ -129,8 +142,8 @@ func (b *Broker) ChangeUser(ctx context.Context, name string, change func(*acces
 		if refusal != nil {
 			return refusal
 		}
-		if b.opt.Cluster == nil { // first, because earlier versions would open the directory and admit everybody
-			if err := b.opt.Plugins.Data.MarkUsers(); err != nil {
+		if !us.peers.inCluster() { // first, because earlier versions would open the directory and admit everybody
+			if err := us.data.MarkUsers(); err != nil {
 				return errcode.New(errcode.StorageUnavailable, err.Error(), "nothing was changed; check the disk")
 			}
 		}
@@ -138,11 +151,11 @@ func (b *Broker) ChangeUser(ctx context.Context, name string, change func(*acces
 			return usersUnavailable(err)
 		}
 	}
-	_, _, _ = b.readUsers(ctx) // FollowUsers retries
-	if b.opt.Cluster != nil {
+	_, _, _ = us.read(ctx) // Follow retries
+	if us.peers.inCluster() {
 		short, cancel := context.WithTimeout(ctx, usersCopyTime)
 		defer cancel()
-		_ = b.opt.Cluster.Copies().Save(short) // it is retried
+		_ = us.peers.cluster.Copies().Save(short) // it is retried
 	}
 	return nil
 }
@@ -152,17 +165,4 @@ func usersUnavailable(err error) *errcode.Error {
 		return refusal
 	}
 	return errcode.New(errcode.MetadataUnavailable, "the change may not be stored: "+err.Error(), "look with USER LIST or ACL LIST, then try again")
-}
-
-// checkSecurityLevel refuses the first user while a broker may admit everybody.
-func (b *Broker) checkSecurityLevel(ctx context.Context, store metadata.Store) error {
-	if b.opt.Cluster == nil {
-		return nil
-	}
-	c, err := catalog.ReadCluster(ctx, store)
-	if err == nil && c.Level < SecurityLevel {
-		return errcode.New(errcode.NotSupported, fmt.Sprintf("users need cluster level %d, and the cluster has level %d", SecurityLevel, c.Level),
-			"upgrade and start all brokers; trunkline cluster info shows them")
-	}
-	return err
 }

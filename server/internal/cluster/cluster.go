@@ -141,7 +141,9 @@ func New(o Options) (n *Node, err error) {
 		func(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
 			return n.broker.OwnPartition(ctx, topicID, id)
 		},
-		func(topicID string, id partition.ID) *commitlog.Partition { return n.broker.OpenPartition(topicID, id) },
+		func(topicID string, id partition.ID) *commitlog.Partition {
+			return n.broker.Topics().OpenPartition(topicID, id)
+		},
 	)
 	return n, err
 }

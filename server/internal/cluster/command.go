@@ -27,7 +27,7 @@ const commandTime = 30 * time.Second
 func (n *Node) answerCommand(body []byte) []byte {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTime)
 	defer cancel()
-	result, err := n.broker.Calls().HandleCommand(ctx, body)
+	result, err := n.broker.Peers().Calls().HandleCommand(ctx, body)
 	if errors.Is(err, call.ErrStarting) {
 		err = errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d is starting", n.Self().Broker), "try again")
 	}

@@ -94,7 +94,7 @@ func (n *Node) maintain(ctx context.Context) {
 			err = n.followLevel(ctx, controls)
 		}
 		if controls && state.Level >= broker.ReplicasLevel {
-			err = cmp.Or(n.broker.ReplicateGroups(ctx, state), n.broker.SpreadGroups(ctx))
+			err = cmp.Or(n.broker.Groups().Replicate(ctx, state), n.broker.Groups().Spread(ctx))
 		}
 		if err != nil {
 			n.log.Debug("the cluster is not adapted to its brokers yet", "err", err)

@@ -119,7 +119,7 @@ func (n *Node) StoredSecret() []byte {
 // updateEntry stores in the broker's entry whether its disk is nearly full, and which plugins it has.
 func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {
 	next := *entry
-	next.Full, next.Plugins = n.opt.Data.Room() < 0, n.broker.UsablePlugins()
+	next.Full, next.Plugins = n.opt.Data.Room() < 0, n.broker.Plugins().Usable()
 	if next.Full == entry.Full && slices.Equal(next.Plugins, entry.Plugins) {
 		return
 	}
@@ -169,7 +169,7 @@ func (n *Node) register(ctx context.Context, before metadata.SessionID) (_ metad
 	entry = catalog.LiveBroker{
 		ID: me.ID, Incarnation: me.Incarnation, Address: n.opt.Addresses.Clients, Peers: n.opt.Addresses.Peers, HTTP: n.opt.Addresses.HTTP, Kafka: n.opt.Addresses.Kafka,
 		Level: Level, Software: n.opt.Software,
-		Session: session.ID(), Plugins: n.broker.UsablePlugins(),
+		Session: session.ID(), Plugins: n.broker.Plugins().Usable(),
 	}
 	owner := metadata.NoSession
 	if at >= 0 {

@@ -135,7 +135,7 @@ func (s *sharing) applyDeferred() {
 	for i := 0; i < len(s.deferred); i++ { // the list grows while the group is unlocked
 		a := s.deferred[i]
 		topic := s.streams[a.Of.Stream]
-		if t := c.broker.Lookup([]byte(topic)); t != nil && !tried[topic] {
+		if t := c.broker.Topics().Lookup([]byte(topic)); t != nil && !tried[topic] {
 			tried[topic] = true
 			s.group.mu.Unlock()
 			c.refreshTopic(t)
@@ -225,7 +225,7 @@ func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
 		return p
 	}
 	at := p.at
-	t := s.group.coordinator.broker.Lookup([]byte(at.Topic))
+	t := s.group.coordinator.broker.Topics().Lookup([]byte(at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || int32(at.ID) >= t.Meta.Partitions {
 		return p
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
@@ -42,7 +43,7 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	}
 	state := recode[backup.State](e)
 	for i, p := range e.Positions {
-		if t := c.broker.Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
+		if t := c.broker.Topics().Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
 			if a, _ := t.Assignment(int(p.Partition)); p.Epoch < a.Unclean { // the group has not followed that election yet
 				state.Positions[i].Cut(a.UncleanEnd)
 			}
@@ -58,7 +59,7 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 	positions := g.state.Positions()
 	g.mu.Unlock()
 	for _, p := range positions {
-		t := c.broker.Lookup([]byte(p.Topic))
+		t := c.broker.Topics().Lookup([]byte(p.Topic))
 		if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
 			continue
 		}
@@ -103,12 +104,12 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 		return result, errcode.From(err, errcode.BadSetting)
 	}
 	if slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool { return p.Metadata != "" }) {
-		if fault := c.broker.PrepareKafka("the metadata of group " + from.Name); fault != nil {
+		if fault := c.broker.Levels().Prepare(broker.KafkaLevel, "the metadata of group "+from.Name); fault != nil {
 			return result, fault
 		}
 	}
 	if from.State.NeedsLevel7() {
-		if fault := c.broker.PrepareLevel7(strayFeature); fault != nil {
+		if fault := c.broker.Levels().Prepare(broker.Level7, strayFeature); fault != nil {
 			return result, fault
 		}
 	}
@@ -152,7 +153,7 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 		if g.state.HasPosition(at, p.TopicID) {
 			continue
 		}
-		if fault := g.coordinator.broker.CheckRestoringID(at.Topic, p.TopicID); fault != nil {
+		if fault := g.coordinator.broker.Restores().CheckTarget(at.Topic, p.TopicID); fault != nil {
 			return fault
 		}
 		positions = append(positions, p)

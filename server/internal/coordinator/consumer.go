@@ -10,6 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
@@ -70,11 +71,11 @@ func (c *Coordinator) prepareConsumer(meta *catalog.Group) *errcode.Error {
 	switch a := newAPIConsumer(meta); {
 	case meta.Volatile:
 	case a.acksAll:
-		return c.broker.PrepareRemovals("ack_policy all")
+		return c.broker.Levels().Prepare(broker.RemovalLevel, "ack_policy all")
 	case a.ends != nil:
-		return c.broker.PrepareRemovals("last_per_subject")
+		return c.broker.Levels().Prepare(broker.RemovalLevel, "last_per_subject")
 	case !a.pauseEnd.IsZero():
-		return c.broker.PrepareRemovals("pausing a consumer")
+		return c.broker.Levels().Prepare(broker.RemovalLevel, "pausing a consumer")
 	}
 	return nil
 }
@@ -86,7 +87,7 @@ const FailedSuffix = "_failed"
 func (c *Coordinator) keepFailed(name string, set *group.Settings) {
 	topic, _, _ := strings.Cut(name, ":")
 	if r := &set.Records; r.Explicit && r.DeliverMax > 0 && r.DeadLetter == "" {
-		if t := c.broker.Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
+		if t := c.broker.Topics().Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
 			r.DeadLetter = topic + FailedSuffix
 		}
 	}

@@ -340,7 +340,7 @@ func (c *Coordinator) beginNow(ctx context.Context, name string) {
 		return
 	}
 	r := request.Seek{Name: name}
-	for _, t := range c.broker.Topics() {
+	for _, t := range c.broker.Topics().All() {
 		if address.Match(pattern, t.Meta.Name) {
 			r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
 		}
@@ -398,13 +398,13 @@ func (c *Coordinator) register(ctx context.Context, meta catalog.Group) (catalog
 	}
 	fault := c.prepareConsumer(&meta)
 	if fault == nil && (meta.Transient || group.IsExtended(meta.Name)) {
-		fault = c.broker.PrepareKafka("group " + meta.Name)
+		fault = c.broker.Levels().Prepare(broker.KafkaLevel, "group "+meta.Name)
 	}
 	if fault == nil && meta.Settings["dead_letter"] != "" {
-		fault = c.broker.PrepareLetters()
+		fault = c.broker.Seals().PrepareLetters()
 	}
 	if fault == nil && group.IsLong(meta.Name) {
-		fault = c.broker.PrepareLevel7("a group with such a long name")
+		fault = c.broker.Levels().Prepare(broker.Level7, "a group with such a long name")
 	}
 	if fault == nil {
 		fault = c.claim(ctx, &meta)
@@ -492,7 +492,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	}
 	g.mu.Unlock()
 	if fault == nil && set.Records.DeadLetter != "" {
-		fault = c.broker.PrepareLetters()
+		fault = c.broker.Seals().PrepareLetters()
 	}
 	if fault != nil {
 		return fault
@@ -664,7 +664,7 @@ func (c *Coordinator) all() []*Group {
 // watchTopics updates the groups when topics are created, deleted or grow, until the term ends. At first it looks for
 // topics that were deleted before the groups were loaded.
 func (c *Coordinator) watchTopics() {
-	_, seen, changed, _ := c.broker.ChangedTopics(0)
+	_, seen, changed, _ := c.broker.Topics().Changed(0)
 	gone := make(map[topicRef]bool) // topics that may be deleted
 	c.missing(gone, nil)
 	for {
@@ -686,7 +686,7 @@ func (c *Coordinator) watchTopics() {
 		}
 		var names []string
 		var ok bool
-		names, seen, changed, ok = c.broker.ChangedTopics(seen)
+		names, seen, changed, ok = c.broker.Topics().Changed(seen)
 		for _, g := range c.all() {
 			g.topicsChanged(names, !ok || len(names) == 0)
 		}

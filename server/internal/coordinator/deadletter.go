@@ -204,7 +204,7 @@ func (c *Coordinator) acceptEarlierLetters() {
 		g.mu.Lock()
 		topic := g.set.Records.DeadLetter
 		g.mu.Unlock()
-		if err := c.broker.AcceptEarlierLetters(c.ctx, topic); err != nil {
+		if err := c.broker.Seals().AcceptEarlierLetters(c.ctx, topic); err != nil {
 			c.log.Warn("a redrive may ignore the dead letters of an earlier version", "topic", topic, "err", err, "do", "correct the cause, and restart")
 		}
 	}

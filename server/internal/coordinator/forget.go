@@ -27,7 +27,7 @@ const (
 func (c *Coordinator) missing(all map[topicRef]bool, names []string) {
 	only := make(map[string]bool, len(names))
 	for _, name := range names {
-		if t := c.broker.Lookup([]byte(name)); t == nil || c.knows(name, t.Meta.ID) {
+		if t := c.broker.Topics().Lookup([]byte(name)); t == nil || c.knows(name, t.Meta.ID) {
 			only[name] = true
 		}
 	}
@@ -40,7 +40,7 @@ func (c *Coordinator) missing(all map[topicRef]bool, names []string) {
 			if len(only) > 0 && !only[p.Topic] {
 				continue
 			}
-			if t := c.broker.Lookup([]byte(p.Topic)); t == nil || t.Meta.ID != p.TopicID {
+			if t := c.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Meta.ID != p.TopicID {
 				all[topicRef{p.Topic, p.TopicID}] = true
 			}
 		}
@@ -88,7 +88,7 @@ func (c *Coordinator) forget(all map[topicRef]bool) {
 
 // isDeleted asks the metadata store, because a topic that exists may not be served.
 func (c *Coordinator) isDeleted(ref topicRef) (bool, error) {
-	if t := c.broker.Lookup([]byte(ref.name)); t != nil {
+	if t := c.broker.Topics().Lookup([]byte(ref.name)); t != nil {
 		return t.Meta.ID != ref.id, nil
 	}
 	id, err := c.storedTopicID(c.ctx, ref.name)

@@ -358,7 +358,7 @@ func (g *Group) checkEnds(positions []group.Position) (starts []group.Position, 
 	ctx, cancel := context.WithTimeout(g.coordinator.ctx, refreshTime)
 	defer cancel()
 	for _, p := range positions {
-		t := g.coordinator.broker.Lookup([]byte(p.Topic))
+		t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue // the group does not own it either
 		}

@@ -234,7 +234,7 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 		}
 		g.mu.Unlock()
 		for _, p := range positions {
-			t := c.broker.Lookup([]byte(p.Topic))
+			t := c.broker.Topics().Lookup([]byte(p.Topic))
 			if seen[p.Partition] || t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
 				continue
 			}
@@ -251,7 +251,7 @@ func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
 
 // partitionLag compares a position with the extent of the partition, which it returns if it is open.
 func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
-	t := g.coordinator.broker.Lookup([]byte(p.Topic))
+	t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
 	exists := t != nil && t.Meta.ID == p.TopicID && int32(p.ID) < t.Meta.Partitions
 	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: cmp.Or(g.state.Owner(p.Partition), g.kafka.owner(p.Partition)), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
@@ -303,7 +303,7 @@ func (g *Group) reportedLocked() []group.StoredPosition {
 		delete(missing, p.Partition)
 	}
 	for at := range missing {
-		t := g.coordinator.broker.Lookup([]byte(at.Topic))
+		t := g.coordinator.broker.Topics().Lookup([]byte(at.Topic))
 		if t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions && g.kafka.owner(at) != "" {
 			all = append(all, group.StoredPosition{Position: group.Position{Partition: at, Next: answer.Unknown}, TopicID: t.Meta.ID})
 		}

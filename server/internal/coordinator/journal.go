@@ -91,7 +91,7 @@ func (j *journal) partition(ctx context.Context) (*commitlog.Partition, error) {
 	if j.part != nil && j.coordinator.Runs() { // before, another broker may have replaced the topic
 		return j.part, nil
 	}
-	t, err := j.coordinator.broker.EnsureGroups(ctx, j.coordinator.home.ID(), TopicSettings())
+	t, err := j.coordinator.broker.Groups().Ensure(ctx, j.coordinator.home.ID(), TopicSettings())
 	if err != nil {
 		return nil, fmt.Errorf("open topic %s: %w", topicName, err)
 	}
@@ -116,7 +116,7 @@ func TopicSettings() setting.Topic {
 
 // hasSiblings reports whether __groups has several partitions.
 func (j *journal) hasSiblings() bool {
-	t := j.coordinator.broker.LookupGroups()
+	t := j.coordinator.broker.Groups().Topic()
 	return t != nil && t.Meta.Partitions > 1
 }
 
@@ -125,7 +125,7 @@ func (j *journal) renew(ctx context.Context) error {
 	if j.hasSiblings() {
 		p, err := j.partition(ctx)
 		if err == nil {
-			_, err = j.coordinator.broker.Trim(ctx, p, p.HighWatermark())
+			_, err = broker.Trim(ctx, p, p.HighWatermark())
 		}
 		return err
 	}
@@ -311,7 +311,7 @@ func (j *journal) snapshot() error {
 		}
 	}
 	j.limit.Store(max(snapshotBytes, 2*j.written.Load())) // it has counted the snapshot itself
-	_, err = j.coordinator.broker.Trim(j.coordinator.ctx, p, begin)
+	_, err = broker.Trim(j.coordinator.ctx, p, begin)
 	return err
 }
 
@@ -445,7 +445,7 @@ func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
 			e.Delay = until.UnixMilli()
 		}
 	}
-	if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
+	if t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		e.Epoch = g.epochLocked(t, p.Partition)
 		if t.Meta.Store() != catalog.DefaultStore {
 			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
@@ -515,7 +515,7 @@ func (g *Group) restore(s *entry.State) {
 		g.epochs = s.Epochs
 	}
 	for _, p := range positions {
-		if t := g.coordinator.broker.Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0 {
+		if t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0 {
 			g.restored[p.Partition] = true
 		}
 	}
@@ -527,7 +527,7 @@ func (g *Group) restore(s *entry.State) {
 	}
 	if len(s.Topics) > 0 && !g.sharesRecords() {
 		g.patterns = map[string][]string{"": s.Topics}
-		for _, t := range g.coordinator.broker.Topics() { // created while the groups were not loaded
+		for _, t := range g.coordinator.broker.Topics().All() { // created while the groups were not loaded
 			if _, ok := g.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && g.set.Start == group.Latest && g.readsLocked(t.Meta.Name) {
 				g.noteCreatedLocked(t.Meta.ID)
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/classic"
 )
@@ -146,7 +147,7 @@ func (g *Group) expelKafkaLocked(match func(*classic.Member) bool) {
 func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (*Group, *errcode.Error) {
 	g, err := c.lookup(ctx, name)
 	if err == nil {
-		return g, c.broker.PrepareKafka("a group of Kafka's clients")
+		return g, c.broker.Levels().Prepare(broker.KafkaLevel, "a group of Kafka's clients")
 	}
 	if err.Code != errcode.UnknownGroup || !create {
 		return nil, err

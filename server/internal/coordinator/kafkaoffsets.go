@@ -92,7 +92,7 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 
 // openLog returns the log of a position, or nil if it is not open.
 func (g *Group) openLog(p group.StoredPosition) *commitlog.Partition {
-	t := g.coordinator.broker.Lookup([]byte(p.Topic))
+	t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
 	if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
 		return nil
 	}

@@ -112,7 +112,7 @@ func (g *Group) takeElectionLocked(at group.Partition) (end record.Offset, cut b
 	if g.epochs == nil {
 		return 0, false
 	}
-	t := g.coordinator.broker.Lookup([]byte(at.Topic))
+	t := g.coordinator.broker.Topics().Lookup([]byte(at.Topic))
 	if t == nil {
 		return 0, false
 	}
@@ -188,7 +188,7 @@ func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
 func (s *sharing) retryRestoredLocked() {
 	for at := range s.group.restored {
 		if p := s.parts[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
-			if t := s.group.coordinator.broker.Lookup([]byte(at.Topic)); t != nil {
+			if t := s.group.coordinator.broker.Topics().Lookup([]byte(at.Topic)); t != nil {
 				s.group.openTopicLocked(t)
 			}
 		}
@@ -229,7 +229,7 @@ func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 // aboveLogStartLocked moves positions up whose records were deleted before the group read them.
 func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
 	for i, p := range positions {
-		t := g.coordinator.broker.Lookup([]byte(p.Topic))
+		t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue
 		}

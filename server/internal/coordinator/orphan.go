@@ -16,7 +16,7 @@ import (
 // streamID returns the id of the topic in a consumer's name, or "" if this broker does not know one.
 func (c *Coordinator) streamID(name string) string {
 	topic, _, _ := strings.Cut(name, ":")
-	if t := c.broker.LookupStored([]byte(topic)); t != nil {
+	if t := c.broker.Topics().LookupStored([]byte(topic)); t != nil {
 		return t.Meta.ID
 	}
 	return ""

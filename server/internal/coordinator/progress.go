@@ -233,7 +233,7 @@ func (s *sharing) setMembers() {
 	set := &s.group.set.Records
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
-	t := s.group.coordinator.broker.Lookup([]byte(topic))
+	t := s.group.coordinator.broker.Topics().Lookup([]byte(topic))
 	if f := source.NewFilter(set, s.ends, s.consumer != "" && t != nil && t.Set.UsesCompaction, s.group.coordinator.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}
@@ -275,7 +275,7 @@ func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
 		if !which(p.at.Topic) {
 			continue
 		}
-		if t := s.group.coordinator.broker.LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
+		if t := s.group.coordinator.broker.Topics().LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
 			s.removeWithTopicLocked(p)
 		}
 	}

@@ -225,7 +225,7 @@ const passedMax = 100_000
 // findPassed returns the jobs that are done and that only the patterns after a change select.
 func (g *Group) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
 	c := g.coordinator
-	t := c.broker.Lookup([]byte(p.at.Topic))
+	t := c.broker.Topics().Lookup([]byte(p.at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || t.Meta.Retention() != catalog.RetentionWork {
 		return nil, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/deadletter"
 )
 
@@ -109,7 +110,7 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 	}
 	if slices.Contains(fates, spareOffset) {
 		g.mu.Unlock()
-		fault := g.coordinator.broker.PrepareLevel7(strayFeature)
+		fault := g.coordinator.broker.Levels().Prepare(broker.Level7, strayFeature)
 		g.mu.Lock()
 		if fault != nil {
 			done(fault)
@@ -151,7 +152,7 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 func (r *redrive) planLocked() []fate {
 	clear(r.taken)
 	r.result.Records, r.result.Deleted = 0, 0
-	hasSpares := r.group.coordinator.broker.CheckLevel7(strayFeature) == nil
+	hasSpares := r.group.coordinator.broker.Levels().Check(broker.Level7, strayFeature) == nil
 	seen := make(map[deadletter.Digest]bool)
 	fates := make([]fate, len(r.scan.Letters))
 	for i, l := range r.scan.Letters {
@@ -241,7 +242,7 @@ func (s *sharing) followLettersLocked() {
 	var lost []group.Copy
 	for _, p := range s.list {
 		for off, c := range p.records.Copies() {
-			t := box.Broker.Lookup([]byte(c.Topic))
+			t := box.Broker.Topics().Lookup([]byte(c.Topic))
 			if t != nil && t.Meta.ID == c.TopicID {
 				continue
 			}
@@ -255,7 +256,7 @@ func (s *sharing) followLettersLocked() {
 		}
 	}
 	box.Ends = box.Ends.WithWaiting(lost)
-	ends := box.EndsIn(box.Broker.Lookup([]byte(box.Topic)))
+	ends := box.EndsIn(box.Broker.Topics().Lookup([]byte(box.Topic)))
 	if !slices.EqualFunc(ends, s.redriven, func(a, b deadletter.End) bool { return slices.Equal(a.Waiting, b.Waiting) }) {
 		s.redriven = ends
 		s.unsaved = true

@@ -155,7 +155,7 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 	}
 	for i := range r.To {
 		addr := &r.To[i]
-		t := c.broker.Lookup(addr.Topic)
+		t := c.broker.Topics().Lookup(addr.Topic)
 		if t == nil {
 			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows what there is")
 		}

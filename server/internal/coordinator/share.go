@@ -297,7 +297,7 @@ func (g *Group) noteCreatedSinceLocked(r *QueueRequest) (any bool) {
 	for _, id := range r.Existing {
 		existing[id] = true
 	}
-	for _, t := range g.coordinator.broker.Topics() {
+	for _, t := range g.coordinator.broker.Topics().All() {
 		if !existing[t.Meta.ID] && address.Match(r.Pattern, t.Meta.Name) && !g.created[t.Meta.ID] {
 			g.noteCreatedLocked(t.Meta.ID)
 			any = true
@@ -309,7 +309,7 @@ func (g *Group) noteCreatedSinceLocked(r *QueueRequest) (any bool) {
 // open opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that are offline
 // join the group later.
 func (c *Coordinator) open(pattern string) {
-	for _, t := range c.broker.Topics() {
+	for _, t := range c.broker.Topics().All() {
 		if !address.Match(pattern, t.Meta.Name) {
 			continue
 		}

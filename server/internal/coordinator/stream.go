@@ -177,7 +177,7 @@ func (g *Group) logOf(p *sharedPartition) *commitlog.Partition {
 	if p.log != nil {
 		return p.log
 	}
-	t := g.coordinator.broker.Lookup([]byte(p.at.Topic))
+	t := g.coordinator.broker.Topics().Lookup([]byte(p.at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || int32(p.at.ID) >= t.Meta.Partitions {
 		return nil
 	}

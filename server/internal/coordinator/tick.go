@@ -214,7 +214,7 @@ func (g *Group) topicsChanged(names []string, others bool) {
 			continue
 		}
 		g.noteTopicLocked(name, 0)
-		if t := g.coordinator.broker.Lookup([]byte(name)); t != nil {
+		if t := g.coordinator.broker.Topics().Lookup([]byte(name)); t != nil {
 			g.noteCreatedLocked(t.Meta.ID)
 		}
 	}
@@ -254,14 +254,14 @@ func (g *Group) updateTopicsLocked(now time.Time) {
 		for _, p := range patterns {
 			if address.HasWildcard(p) {
 				wildcard = true
-			} else if t := g.coordinator.broker.Lookup([]byte(p)); t != nil && !named[p] && !g.hasLostStreamLocked() {
+			} else if t := g.coordinator.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !g.hasLostStreamLocked() {
 				named[p] = true
 				found = append(found, t)
 			}
 		}
 	}
 	if wildcard {
-		found = slices.DeleteFunc(g.coordinator.broker.Topics(), func(t *broker.Topic) bool { return !g.readsLocked(t.Meta.Name) })
+		found = slices.DeleteFunc(g.coordinator.broker.Topics().All(), func(t *broker.Topic) bool { return !g.readsLocked(t.Meta.Name) })
 	}
 	slices.SortFunc(found, func(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) })
 	effects, _ := g.state.Step(now, group.Topics{Topics: g.startsLocked(found)}) // cannot fail
@@ -279,7 +279,7 @@ func (g *Group) changeTopicsLocked(now time.Time) {
 	news := g.news
 	g.news = nil
 	for _, name := range slices.Sorted(maps.Keys(news)) {
-		if t := g.coordinator.broker.Lookup([]byte(name)); t != nil && g.readsLocked(name) {
+		if t := g.coordinator.broker.Topics().Lookup([]byte(name)); t != nil && g.readsLocked(name) {
 			found = append(found, t)
 		} else {
 			change.Removed = append(change.Removed, name)

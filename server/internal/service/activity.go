@@ -30,7 +30,7 @@ type historyArgs struct {
 }
 
 func (s *Service) registerCalls() {
-	s.opt.Broker.Calls().Register(
+	s.opt.Broker.Peers().Calls().Register(
 		callActivity.Handler(func(context.Context, call.NoArgs) (answer.Activity, error) { return s.activity(), nil }),
 		callHistory.Handler(func(_ context.Context, a historyArgs) (history.Excerpt, error) { return s.history.Get(a.Series), nil }),
 		callConnections.Handler(func(context.Context, call.NoArgs) ([]answer.Connection, error) { return s.opt.Connections(), nil }),
@@ -39,7 +39,7 @@ func (s *Service) registerCalls() {
 
 // activity describes this broker.
 func (s *Service) activity() answer.Activity {
-	a := s.opt.Broker.Activity()
+	a := s.opt.Broker.Meter().Activity()
 	if rates := s.rates.Load(); rates != nil {
 		for name, t := range a.Topics {
 			t.Rate = float64((*rates)[seriesOf(Topic(name))].Records)
@@ -55,7 +55,7 @@ func (c *Client) OwnActivity() answer.Activity { return c.describableActivity(c.
 // Activity describes the topics that the client may describe, and the brokers if it may describe the cluster. Topics
 // that are not open may be missing. With an error it returns what the other brokers have answered.
 func (c *Client) Activity(ctx context.Context) (answer.Activity, *errcode.Error) {
-	others, unanswered := broker.Survey(ctx, c.broker, callActivity, call.NoArgs{})
+	others, unanswered := broker.Survey(ctx, c.broker.Peers(), callActivity, call.NoArgs{})
 	all := c.svc.activity()
 	for _, a := range others {
 		all.Brokers = append(all.Brokers, a.Brokers...)
@@ -87,7 +87,7 @@ func (c *Client) describableActivity(a answer.Activity) answer.Activity {
 
 // listClients lists the clients of all brokers.
 func (c *Client) listClients(ctx context.Context, _ request.ListClients) (answer.Connections, *errcode.Error) {
-	lists, unanswered := broker.Survey(ctx, c.broker, callConnections, call.NoArgs{})
+	lists, unanswered := broker.Survey(ctx, c.broker.Peers(), callConnections, call.NoArgs{})
 	all := append(c.svc.opt.Connections(), slices.Concat(lists...)...)
 	slices.SortFunc(all, func(a, b answer.Connection) int {
 		return cmp.Or(cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.ID, b.ID))
@@ -113,7 +113,7 @@ func (c *Client) History(ctx context.Context, on Resource) (answer.History, *err
 	if err := c.Authorize(Describe, on); err != nil {
 		return answer.History{}, err
 	}
-	others, unanswered := broker.Survey(ctx, c.broker, callHistory, historyArgs{Series: seriesOf(on)})
+	others, unanswered := broker.Survey(ctx, c.broker.Peers(), callHistory, historyArgs{Series: seriesOf(on)})
 	h := history.Sum(c.svc.history.Get(seriesOf(on)), others)
 	h.Incomplete = h.Incomplete || len(unanswered) > 0
 	return h, nil
@@ -137,7 +137,7 @@ func (s *Service) recordHistory(ctx context.Context) {
 		case <-time.After(time.Until(time.Now().Add(time.Second).Truncate(history.Step).Add(history.Step))):
 		}
 		now := time.Now()
-		topics := s.opt.Broker.Activity().Topics
+		topics := s.opt.Broker.Meter().Activity().Topics
 		values := make(map[string]history.Value)
 		total := history.Value{}
 		for name, t := range topics {
@@ -180,7 +180,7 @@ func (s *Service) ownGroups(ctx context.Context, earlier []answer.Summary) []ans
 
 // errUnanswered explains why the numbers of some brokers are missing.
 func (s *Service) errUnanswered(ids []int32) *errcode.Error {
-	state, _ := s.opt.Broker.ClusterState()
+	state, _ := s.opt.Broker.Peers().State()
 	var reasons []string
 	for _, id := range ids {
 		reason := "is down"

@@ -86,10 +86,10 @@ func (s *Service) topicName(stream string) string {
 
 // StreamTopic returns the topic of a stream, or nil. It also accepts the topic's own name.
 func (s *Service) StreamTopic(stream string) *broker.Topic {
-	if t := s.opt.Broker.Lookup([]byte(stream)); t != nil || !strings.Contains(stream, "_") {
+	if t := s.opt.Broker.Topics().Lookup([]byte(stream)); t != nil || !strings.Contains(stream, "_") {
 		return t
 	}
-	for _, t := range s.opt.Broker.Topics() {
+	for _, t := range s.opt.Broker.Topics().All() {
 		if address.Fold(t.Meta.Name) == stream {
 			return t
 		}

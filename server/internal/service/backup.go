@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -41,15 +42,15 @@ func (c *Client) Backup(ctx context.Context, r request.Backup) (any, *errcode.Er
 	case "GROUP":
 		return c.exportGroup(ctx, r.Group)
 	case "TOPICS":
-		all, err := c.broker.BackupTopics(ctx, r.Cleaned)
+		all, err := c.broker.Backups().Topics(ctx, r.Cleaned)
 		for i := range all.Topics {
 			translateFlowOwners(&all.Topics[i].Bridging, c.svc.users.Load().Export)
 		}
 		return all, metadataError(err)
 	case "LOG":
-		return c.broker.BackupLog(ctx, r.TopicID, r.Partition)
+		return c.broker.Backups().Log(ctx, r.TopicID, r.Partition)
 	case "READ":
-		return c.broker.BackupRead(ctx, r.TopicID, r.Partition, r.From)
+		return c.broker.Backups().Read(ctx, r.TopicID, r.Partition, r.From)
 	}
 	list, err := c.backupList(ctx)
 	c.audit("BACKUP LIST", metadataError(err))
@@ -102,7 +103,7 @@ func (c *Client) Restore(ctx context.Context, r request.Restore) (any, *errcode.
 		if err != nil {
 			return nil, err
 		}
-		return "", c.broker.WriteRestored(ctx, &w)
+		return "", c.broker.Restores().Write(ctx, &w)
 	case "CHECK":
 		return "", c.checkRestore(ctx, &r)
 	case "BEGIN", "END":
@@ -124,7 +125,7 @@ func (c *Client) checkRestore(ctx context.Context, r *request.Restore) *errcode.
 	for i := range plan.Topics {
 		set, err := c.restoredSettings(&plan.Topics[i])
 		if err == nil {
-			err = metadataError(c.broker.CheckRestore(ctx, &plan.Topics[i], set))
+			err = metadataError(c.broker.Restores().Check(ctx, &plan.Topics[i], set))
 		}
 		if err != nil {
 			return err
@@ -133,7 +134,7 @@ func (c *Client) checkRestore(ctx context.Context, r *request.Restore) *errcode.
 	if _, err := c.restoredUsers(plan.Users); err != nil {
 		return err
 	}
-	return metadataError(c.broker.CheckBrokersRestore(ctx))
+	return metadataError(c.broker.Restores().CheckBrokers(ctx))
 }
 
 // restoredSettings returns the settings of a topic in a backup, if this server accepts them.
@@ -168,9 +169,9 @@ func (c *Client) restoreTopic(ctx context.Context, r *request.Restore) (s backup
 		return s, fault
 	}
 	translateFlowOwners(&t.Bridging, c.svc.users.Load().Adopt) // without its position, an import would leave a gap
-	step := c.broker.BeginRestore
+	step := c.broker.Restores().Begin
 	if r.Word == "END" {
-		step = c.broker.EndRestore
+		step = c.broker.Restores().End
 	}
 	s, err := step(ctx, &t, set)
 	return s, metadataError(err)
@@ -246,7 +247,7 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 	}
 	for _, u := range all {
 		var existing *access.User
-		err := c.broker.ChangeUser(ctx, u.Name, func(newest *access.Set) (*access.User, *errcode.Error) {
+		err := c.broker.Users().Change(ctx, u.Name, func(newest *access.Set) (*access.User, *errcode.Error) {
 			if err := c.needAdmin(newest, ""); err != nil && (result.Added == 0 || !result.First) { // another client has added the first user
 				return nil, err
 			}
@@ -255,7 +256,7 @@ func (c *Client) restoreUsers(ctx context.Context, r *request.Restore) (result b
 				return nil, errcode.New(errcode.UserExists, "it exists", "")
 			}
 			if u.ID != "" {
-				return u, c.broker.PrepareLevel7(userIDFeature)
+				return u, c.broker.Levels().Prepare(broker.Level7, userIDFeature)
 			}
 			return u, nil
 		})

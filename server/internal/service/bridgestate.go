@@ -87,13 +87,13 @@ func (c *Client) storeFlow(ctx context.Context, r request.StoreFlow) (bridging.S
 func (c *Client) restoredTopics(_ context.Context, r request.RestoredTopics) (bridging.Restored, *errcode.Error) {
 	list := bridging.Restored{Topics: []string{}}
 	owner := c.flowOwner()
-	for _, t := range c.broker.Topics() {
+	for _, t := range c.broker.Topics().All() {
 		f, _ := t.Meta.Bridging.Find(owner, r.Name)
 		if f.Import != nil && f.Import.Restored && c.May(Describe, Topic(t.Meta.Name)) {
 			list.Topics = append(list.Topics, t.Meta.Name)
 		}
 	}
-	return list, c.broker.CheckLevel7(broker.BridgeState)
+	return list, c.broker.Levels().Check(broker.Level7, broker.BridgeState)
 }
 
 // checkImport refuses the producer id of another user's import. With it, a client could move that import's position.

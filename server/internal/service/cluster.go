@@ -18,7 +18,7 @@ import (
 // brokers returns the running brokers with the addresses for clients. The client has reached this one at host and port.
 func (s *Service) brokers(host string, port int) []answer.Broker {
 	all := []answer.Broker{{ID: s.opt.BrokerID, Host: host, Port: port}}
-	state, _ := s.opt.Broker.ClusterState()
+	state, _ := s.opt.Broker.Peers().State()
 	for _, m := range state.Members {
 		if m.Registered && int(m.ID) != s.opt.BrokerID {
 			host, port := splitAddress(m.Address)
@@ -44,9 +44,9 @@ func (c *Client) clusterInfo(ctx context.Context, _ request.ClusterInfo) (answer
 }
 
 func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {
-	health := s.opt.Broker.ClusterHealth(ctx)
+	health := s.opt.Broker.Health().Cluster(ctx)
 	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
-	state, joined := s.opt.Broker.ClusterState()
+	state, joined := s.opt.Broker.Peers().State()
 	c.Level = state.Level
 	if joined && state.Controller >= 0 {
 		id := int(state.Controller)
@@ -56,8 +56,8 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 		c.MetadataError = errcode.Clean(state.Away.Error())
 		c.MetadataStore = state.Store
 	}
-	topics := slices.SortedFunc(slices.Values(s.opt.Broker.StoredTopics()), compareNames)
-	if t := s.opt.Broker.LookupGroups(); t != nil && joined {
+	topics := slices.SortedFunc(slices.Values(s.opt.Broker.Topics().Stored()), compareNames)
+	if t := s.opt.Broker.Groups().Topic(); t != nil && joined {
 		topics = slices.Insert(topics, 0, t) // first, so that no limit hides it
 		if t.Set.Replicas >= 3 {
 			c.GroupsMinInSync = t.Set.InSyncMin()

@@ -43,7 +43,7 @@ const MetadataWait = 3 * time.Second
 var errMetadataAway = errcode.New(errcode.MetadataUnavailable, "nothing can be created while the metadata store is away", "try again when it is back")
 
 func (c *Client) isMetadataAway() bool {
-	state, _ := c.broker.ClusterState()
+	state, _ := c.broker.Peers().State()
 	return state.Away != nil
 }
 

@@ -34,7 +34,7 @@
 //
 //   - Service.applying → all others, and gate.Gate.mu. A restore holds applying while it stores the first users, so
 //     that its session lasts until the answer
-//   - Subscription.reviewing → broker.Broker.mu, and those of the next line
+//   - Subscription.reviewing → broker.Table.mu, and those of the next line
 //   - live.Router.mu, text.subscriptions.mu or Subscription.mu, never two of them → echo.Filter.mu → outbox.Outbox.mu
 //
 // # Terms

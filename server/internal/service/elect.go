@@ -11,7 +11,7 @@ import (
 
 // elect gives a partition a leader that is not in sync.
 func (c *Client) elect(ctx context.Context, r request.Elect) (answer.Election, *errcode.Error) {
-	t := c.broker.LookupGroups()
+	t := c.broker.Groups().Topic()
 	fault := (*errcode.Error)(nil)
 	if t == nil || r.Topic != broker.GroupsTopic {
 		t, fault = c.topic(Alter, r.Topic)

@@ -80,7 +80,7 @@ func (c *Client) fetchFrom(it *request.FetchItem) (*broker.Topic, errcode.Code) 
 	if err := c.Authorize(Consume, Topic(it.Topic)); err != nil {
 		return nil, err.Code
 	}
-	t := c.broker.Lookup([]byte(it.Topic))
+	t := c.broker.Topics().Lookup([]byte(it.Topic))
 	if t == nil {
 		return nil, errcode.UnknownTopic
 	}

@@ -97,7 +97,7 @@ func (c *Client) AuthorizeNewLetters(group, topic string) *errcode.Error {
 	}
 	box := deadletter.Box{Broker: c.broker, Topic: topic}
 	pattern, _, _ := strings.Cut(group, ":")
-	for _, t := range c.broker.Topics() {
+	for _, t := range c.broker.Topics().All() {
 		if address.Match(pattern, t.Meta.Name) {
 			box.Sources = append(box.Sources, t.Meta.Name)
 		}
@@ -125,7 +125,7 @@ func (s *Service) checkLetters(check func(Action, ...Resource) *errcode.Error, g
 		return nil
 	}
 	pattern, _, _ := strings.Cut(group, ":")
-	t := s.opt.Broker.Lookup([]byte(topic))
+	t := s.opt.Broker.Topics().Lookup([]byte(topic))
 	err := check(Consume, Topic(pattern))
 	if err == nil {
 		err = check(Produce, written(topic, t)...)

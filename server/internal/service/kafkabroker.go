@@ -18,7 +18,7 @@ func (s *Service) BrokerID() int32 { return int32(s.opt.BrokerID) }
 
 // brokerConfigs describes this broker under Kafka's names, for tools that look for defaults and features there.
 func (c *Client) brokerConfigs(_ context.Context, _ BrokerConfigs) (all []setting.KafkaConfig, _ *errcode.Error) {
-	state, _ := c.broker.ClusterState()
+	state, _ := c.broker.Peers().State()
 	topic := setting.Defaults()
 	rack := ""
 	topic.Replicas = broker.DefaultReplicas(len(slices.DeleteFunc(slices.Clone(state.Members), func(m broker.Member) bool { return m.Draining })))

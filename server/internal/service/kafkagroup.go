@@ -32,7 +32,7 @@ func (c *Client) FindCoordinator(ctx context.Context, name string) (int32, *errc
 	if err := c.Authorize(Describe, Group(name)); err != nil {
 		return 0, err
 	}
-	if c.broker.LookupGroups() == nil && c.isMetadataAway() {
+	if c.broker.Groups().Topic() == nil && c.isMetadataAway() {
 		return 0, errMetadataAway
 	}
 	valid := group.CheckName(name) == nil
@@ -217,7 +217,7 @@ func (c *Client) FetchOffsets(ctx context.Context, name string, asked []group.Pa
 	}
 	found := make(map[group.Partition]Offset)
 	for _, p := range stored {
-		t := c.broker.Lookup([]byte(p.Topic))
+		t := c.broker.Topics().Lookup([]byte(p.Topic))
 		if t != nil && t.Meta.ID != p.TopicID || c.isHidden(p.Topic) {
 			continue
 		}

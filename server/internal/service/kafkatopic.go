@@ -127,7 +127,7 @@ func (c *Client) deleteRecords(ctx context.Context, r DeleteRecords) (record.Off
 	case below <= start:
 		below = 0 // the followers may still lack that start
 	}
-	start, failure := c.broker.Trim(ctx, p, below)
+	start, failure := broker.Trim(ctx, p, below)
 	return start, metadataError(failure)
 }
 

@@ -41,11 +41,11 @@ func (c *Client) NewKeyReader(start func(call func(context.Context))) *KeyReader
 	var topic *broker.Topic
 	var version, rules uint64
 	topicOf := func(name []byte) *broker.Topic { // takes the broker's lock only if the name, the topics or the rules have changed
-		if v, now := c.broker.Version(), c.svc.changes.count.Load(); v != version || now != rules || !bytes.Equal(name, last) {
+		if v, now := c.broker.Topics().Version(), c.svc.changes.count.Load(); v != version || now != rules || !bytes.Equal(name, last) {
 			last = append(last[:0], name...)
 			version = v
 			rules = now
-			topic = c.broker.Lookup(name)
+			topic = c.broker.Topics().Lookup(name)
 			if topic != nil && (!topic.HasRemotePartitioner() || !c.May(Produce, Topic(topic.Meta.Name))) {
 				topic = nil
 			}
@@ -92,7 +92,7 @@ func (c *Client) LocateKeys(ctx context.Context, r *request.Locate) (answer.Loca
 	if err := c.Authorize(Produce, Topic(string(r.Topic))); err != nil {
 		return answer.Located{}, err
 	}
-	t := c.broker.Lookup(r.Topic)
+	t := c.broker.Topics().Lookup(r.Topic)
 	if t == nil {
 		return answer.Located{}, request.UnknownTopic(r.Topic)
 	}

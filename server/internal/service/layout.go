@@ -22,7 +22,7 @@ type KafkaBroker struct {
 // KafkaBrokers returns the running brokers that have such a port, and one of them for administration. own is the
 // address of this one, unless it has registered one.
 func (s *Service) KafkaBrokers(own string) (all []KafkaBroker, controller int32) {
-	state, _ := s.opt.Broker.ClusterState()
+	state, _ := s.opt.Broker.Peers().State()
 	controller = int32(s.opt.BrokerID)
 	for _, m := range s.members(state) {
 		isSelf := int(m.ID) == s.opt.BrokerID
@@ -91,7 +91,7 @@ func (s *Service) placementOf(t *broker.Topic, id partition.ID) Placement {
 
 // TopicName returns the name of the topic with an id. One that the client may not describe is unknown.
 func (c *Client) TopicName(id string) (string, *errcode.Error) {
-	if t := c.broker.ByID(id); t != nil && c.broker.Lookup([]byte(t.Meta.Name)) != nil && !c.isHidden(t.Meta.Name) {
+	if t := c.broker.Topics().ByID(id); t != nil && c.broker.Topics().Lookup([]byte(t.Meta.Name)) != nil && !c.isHidden(t.Meta.Name) {
 		return t.Meta.Name, nil
 	}
 	return "", errcode.New(errcode.UnknownTopic, "no topic has the id "+id, "")

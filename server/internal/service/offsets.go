@@ -14,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 	"github.com/trunkline-mq/trunkline/server/internal/service/topiccursor"
@@ -87,7 +88,7 @@ func (c *Client) trimTopic(ctx context.Context, r request.TrimTopic) (address.Ad
 	if fault != nil {
 		return address.Address{}, fault
 	}
-	start, err := c.broker.Trim(ctx, p, to)
+	start, err := broker.Trim(ctx, p, to)
 	if err != nil {
 		return address.Address{}, errcode.From(err, errcode.StorageUnavailable)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/access"
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
@@ -33,11 +34,11 @@ const userIDFeature = "a user with an id"
 // newUser returns a user that is about to be added. It gets no id while a broker of the cluster would drop that.
 func (c *Client) newUser(users *access.Set, name string) (*access.User, *errcode.Error) {
 	u := &access.User{Name: name}
-	if users.IsEmpty() || c.broker.CheckLevel7(userIDFeature) != nil {
+	if users.IsEmpty() || c.broker.Levels().Check(broker.Level7, userIDFeature) != nil {
 		return u, c.checkFirstUser(users, name)
 	}
 	u.ID = access.NewID(name, datadir.RandomID())
-	return u, c.broker.PrepareLevel7(userIDFeature)
+	return u, c.broker.Levels().Prepare(broker.Level7, userIDFeature)
 }
 
 // exportGroup returns a group for a backup.

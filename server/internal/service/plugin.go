@@ -12,7 +12,7 @@ import (
 
 // listPlugins returns all plugins of a broker.
 func (c *Client) listPlugins(ctx context.Context, r request.ListPlugins) (answer.Plugins, *errcode.Error) {
-	all, err := c.broker.PluginsOf(ctx, r.Broker)
+	all, err := c.broker.Plugins().List(ctx, r.Broker)
 	if err != nil {
 		return answer.Plugins{}, errcode.From(err, errcode.BrokerAway)
 	}
@@ -24,7 +24,7 @@ func (c *Client) PluginStates() ([]pluginpool.Plugin, *errcode.Error) {
 	if err := c.Authorize(Describe, Cluster()); err != nil {
 		return nil, err
 	}
-	return c.broker.PluginStates(), nil
+	return c.broker.Plugins().States(), nil
 }
 
 func (c *Client) pluginInfo(ctx context.Context, r request.PluginInfo) (answer.Plugin, *errcode.Error) {
@@ -40,7 +40,7 @@ func (c *Client) pluginInfo(ctx context.Context, r request.PluginInfo) (answer.P
 
 // reloadPlugin replaces the process of a plugin. It returns when the new one is ready.
 func (c *Client) reloadPlugin(ctx context.Context, r request.ReloadPlugin) *errcode.Error {
-	if err := c.broker.ReloadPlugin(ctx, r.Broker, r.Plugin); err != nil {
+	if err := c.broker.Plugins().Reload(ctx, r.Broker, r.Plugin); err != nil {
 		return errcode.From(err, errcode.PluginNotReplaced)
 	}
 	return nil

@@ -82,7 +82,7 @@ func (c *Client) ProducerID(args [][]byte) (string, *errcode.Error) {
 		return "", access.ErrNoLogin
 	}
 	granted, err := sequence.GrantTo(c.Reference(), args, rand.Uint64()) // the generator is seeded by the operating system
-	return granted, cmp.Or(err, c.broker.CheckIdempotence())
+	return granted, cmp.Or(err, c.broker.Levels().CheckIdempotence())
 }
 
 // NewProducerID returns an id as PRODUCERID does without arguments.

@@ -52,10 +52,10 @@ func (c *Client) source(action Action, name []byte) (source, *errcode.Error) {
 	if err := c.Authorize(action, Topic(string(name))); err != nil {
 		return source{}, err
 	}
-	if t := c.broker.Lookup(name); t != nil && (action != Consume || !address.IsLive(name, c.svc.opt.LiveSubjects)) {
+	if t := c.broker.Topics().Lookup(name); t != nil && (action != Consume || !address.IsLive(name, c.svc.opt.LiveSubjects)) {
 		return source{topic: t}, nil
 	}
-	found := c.broker.Recorders(string(name))
+	found := c.broker.Topics().Recorders(string(name))
 	switch {
 	case len(found) == 1:
 		return source{found[0], string(name), c.svc.opt.Subjects}, c.AuthorizeFound(action, string(name), found[0])
@@ -65,7 +65,7 @@ func (c *Client) source(action Action, name []byte) (source, *errcode.Error) {
 	case address.HasWildcard(name):
 		return source{}, errcode.New(errcode.NotSupported, fmt.Sprintf("no topic records subjects that match %s", request.Clip(name)), "name one topic")
 	}
-	if err := c.broker.CheckRestoring(string(name)); err != nil {
+	if err := c.broker.Topics().CheckRestoring(string(name)); err != nil {
 		return source{}, err
 	}
 	return source{}, request.UnknownTopic(name)

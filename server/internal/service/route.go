@@ -100,7 +100,7 @@ func (k *routeCache) remember(subject string, r Route) Route {
 // Resolve returns the route of a subject or topic.
 func (c *Client) Resolve(subject []byte) (Route, *errcode.Error) {
 	k := c.cache()
-	if v := c.broker.Version(); k.version != v {
+	if v := c.broker.Topics().Version(); k.version != v {
 		k.reset()
 		k.version = v
 	}
@@ -161,18 +161,18 @@ func (c *Client) AuthorizeReply(reply []byte) *errcode.Error {
 // IsStored reports whether a topic stores the messages of a subject. Otherwise a message with a reply subject is a
 // request for another client.
 func (c *Client) IsStored(subject []byte) bool {
-	recorder, _ := c.broker.Recorder(subject)
-	return recorder != nil || c.broker.Lookup(subject) != nil
+	recorder, _ := c.broker.Topics().Recorder(subject)
+	return recorder != nil || c.broker.Topics().Lookup(subject) != nil
 }
 
 // HasTopic reports whether a topic exists that the client may describe.
 func (c *Client) HasTopic(name []byte) bool {
-	return c.broker.Lookup(name) != nil && c.May(Describe, Topic(string(name)))
+	return c.broker.Topics().Lookup(name) != nil && c.May(Describe, Topic(string(name)))
 }
 
 // lookup finds and caches a route.
 func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
-	recorder, pattern := c.broker.Recorder(subject)
+	recorder, pattern := c.broker.Topics().Recorder(subject)
 	r := Route{client: c, topic: recorder, recorded: recorder != nil}
 	if r.recorded && c.May(Produce, Topic(pattern)) {
 		c.routes.recorder = recorder
@@ -191,7 +191,7 @@ func (c *Client) lookup(subject []byte) (Route, *errcode.Error) {
 	}
 	r.live = address.IsLive(subject, c.svc.opt.LiveSubjects)
 	if !r.live {
-		r.topic = c.broker.Lookup(subject)
+		r.topic = c.broker.Topics().Lookup(subject)
 		r.live = r.topic == nil && !address.IsPlain(subject)
 	}
 	if r.topic != nil && r.topic.IsRecording() && c.dialect.SubjectsOnly {

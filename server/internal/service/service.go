@@ -88,7 +88,7 @@ func New(o Options) *Service {
 func (s *Service) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	tasks.Go(func() { s.opt.Broker.FollowUsers(ctx, s.applyUsers) })
+	tasks.Go(func() { s.opt.Broker.Users().Follow(ctx, s.applyUsers) })
 	tasks.Go(func() { s.recordHistory(ctx) })
 	tasks.Go(func() { s.creations.run(ctx) })
 	s.watchTopics(ctx)
@@ -109,7 +109,7 @@ func (s *Service) Ready() error { return s.opt.Broker.Ready() }
 
 // Addresses returns where clients reach the running brokers of the cluster.
 func (s *Service) Addresses(withOwn bool) (all []string) {
-	state, _ := s.opt.Broker.ClusterState()
+	state, _ := s.opt.Broker.Peers().State()
 	for _, m := range state.Members {
 		if m.Registered && (withOwn || int(m.ID) != s.opt.BrokerID) {
 			all = append(all, m.Address)

@@ -106,7 +106,7 @@ func (c *Client) alterGroupsTopic(ctx context.Context, r request.AlterTopic) *er
 		return errcode.New(errcode.BadSetting, "only min.insync can be set for "+broker.GroupsTopic, "leave the other settings out")
 	}
 	change := broker.Alteration{Settings: func(t *setting.Topic) *errcode.Error { return r.Settings.Apply(t.Set) }}
-	return metadataError(c.broker.AlterGroupsTopic(ctx, change))
+	return metadataError(c.broker.Groups().Alter(ctx, change))
 }
 
 // compactTopic starts a pass of the cleaner over all replicas of a topic. It removes only what the settings allow.
@@ -115,7 +115,7 @@ func (c *Client) compactTopic(ctx context.Context, r request.CompactTopic) *errc
 	if err != nil {
 		return err
 	}
-	return c.broker.Compact(ctx, t)
+	return c.broker.Cleaning().Compact(ctx, t)
 }
 
 func (c *Client) deleteTopic(ctx context.Context, r request.DeleteTopic) *errcode.Error {
@@ -133,7 +133,7 @@ func metadataError(err error) *errcode.Error {
 // checkNewName refuses a name that a client cannot give to a new topic. A backup may have Kafka's internal ones.
 func (c *Client) checkNewName(name string) *errcode.Error {
 	isKafkas := name == "__consumer_offsets" || name == "__transaction_state"
-	if isKafkas && c.broker.Lookup([]byte(name)) == nil {
+	if isKafkas && c.broker.Topics().Lookup([]byte(name)) == nil {
 		return errcode.New(errcode.BadName, name+" is an internal topic of Kafka, and would stay empty here",
 			"for lag, use the metric trunkline_group_lag_records, trunkline group lag, or OffsetFetch")
 	}

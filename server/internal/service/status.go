@@ -22,13 +22,13 @@ func (c *Client) Status() (Status, *errcode.Error) {
 	if err := c.Authorize(Describe, Cluster()); err != nil {
 		return Status{}, err
 	}
-	all := c.broker.Topics()
-	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster(), Cleaner: c.broker.Cleaner().Totals()}
+	all := c.broker.Topics().All()
+	s := Status{Topics: len(all), Problems: make(map[string]int), InCluster: c.broker.InCluster(), Cleaner: c.broker.Cleaning().Cleaner().Totals()}
 	s.Partitions, s.StoredBytes = c.countPartitions(all)
 	for _, kind := range broker.ProblemKinds() {
 		s.Problems[kind] = 0
 	}
-	for _, p := range c.broker.Health().Problems {
+	for _, p := range c.broker.Health().Own().Problems {
 		s.Problems[p.Kind] += p.Count
 	}
 	return s, nil

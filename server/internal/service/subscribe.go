@@ -73,7 +73,7 @@ func (c *Client) Subscribe(r *request.Sub, o SubscribeOptions, to Subscriber) (*
 	err := s.refusal(c.Authorize)
 	never := neverTopic(name, c.svc.opt.LiveSubjects)
 	if err == nil && !r.IsBare() {
-		err = r.CheckPosition(!never || len(c.broker.Recorders(name)) > 0)
+		err = r.CheckPosition(!never || len(c.broker.Topics().Recorders(name)) > 0)
 	}
 	if err != nil {
 		return nil, err
@@ -197,17 +197,17 @@ func (s *Subscription) matching() (found []*broker.Topic) {
 		return nil
 	}
 	if !wild {
-		if t := b.Lookup(s.ask.From.Topic); t != nil && s.reads(t) {
+		if t := b.Topics().Lookup(s.ask.From.Topic); t != nil && s.reads(t) {
 			return []*broker.Topic{t}
 		}
 	}
 	if !s.ask.IsBare() {
-		found = b.Recorders(s.name)
+		found = b.Topics().Recorders(s.name)
 	}
 	if !wild {
 		return found
 	}
-	for _, t := range b.Topics() {
+	for _, t := range b.Topics().All() {
 		if name := []byte(t.Meta.Name); !t.IsRecording() && address.Match(s.name, name) && !address.IsLive(name, s.client.svc.opt.LiveSubjects) {
 			found = append(found, t)
 		}
@@ -230,14 +230,14 @@ func (s *Subscription) reads(t *broker.Topic) bool {
 	if s.dialect.SubjectsOnly || address.HasWildcard(s.name) {
 		return false
 	}
-	recorder, _ := s.client.broker.Recorder(s.ask.From.Topic)
+	recorder, _ := s.client.broker.Topics().Recorder(s.ask.From.Topic)
 	return recorder == nil
 }
 
 // Expect starts the feed of a topic now, if the subscription reads it and has not noticed it yet.
 func (s *Subscription) Expect(topic string) {
 	if s.topicSub != nil && s.ask.Queue == "" && address.Match(s.name, topic) {
-		if t := s.client.broker.Lookup([]byte(topic)); t != nil {
+		if t := s.client.broker.Topics().Lookup([]byte(topic)); t != nil {
 			s.addTopic(t)
 		}
 	}

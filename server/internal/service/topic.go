@@ -50,7 +50,7 @@ func (c *Client) topicInfo(_ context.Context, r request.TopicInfo) (answer.Topic
 	if err != nil {
 		return answer.Topic{}, err
 	}
-	states := c.broker.Cleaning(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
+	states := c.broker.Cleaning().Status(context.Background(), t) // first, so that the sizes include a pass that has ended; it has a time limit
 	d := c.svc.describe(t, refresh(t), t.Partition)
 	for i := range states {
 		d.Partitions[i].Cleaning = &states[i]
@@ -85,13 +85,13 @@ func (c *Client) topic(action Action, name string) (*broker.Topic, *errcode.Erro
 
 // existingTopic returns a topic whose name is authorised already.
 func (c *Client) existingTopic(name string) (*broker.Topic, *errcode.Error) {
-	if t := c.broker.Lookup([]byte(name)); t != nil {
+	if t := c.broker.Topics().Lookup([]byte(name)); t != nil {
 		return t, nil
 	}
-	if err := c.broker.CheckRestoring(name); err != nil {
+	if err := c.broker.Topics().CheckRestoring(name); err != nil {
 		return nil, err
 	}
-	if t, _ := c.broker.Recorder([]byte(name)); t != nil {
+	if t, _ := c.broker.Topics().Recorder([]byte(name)); t != nil {
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("%s is a subject that topic %s records", request.Clip(name), c.mention(t)),
 			"name the topic; GET and SUB also read single subjects")
 	}
@@ -100,7 +100,7 @@ func (c *Client) existingTopic(name string) (*broker.Topic, *errcode.Error) {
 
 // visibleTopics returns the topics that the client may describe, ordered by name.
 func (c *Client) visibleTopics() []*broker.Topic {
-	all := slices.DeleteFunc(c.broker.Topics(), func(t *broker.Topic) bool { return !c.May(Describe, Topic(t.Meta.Name)) })
+	all := slices.DeleteFunc(c.broker.Topics().All(), func(t *broker.Topic) bool { return !c.May(Describe, Topic(t.Meta.Name)) })
 	slices.SortFunc(all, compareNames)
 	return all
 }

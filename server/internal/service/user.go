@@ -21,7 +21,7 @@ func (s *Service) Gate() *gate.Gate { return s.gate }
 func (s *Service) applyUsers() {
 	s.applying.Lock()
 	defer s.applying.Unlock()
-	users := s.opt.Broker.Users()
+	users := s.opt.Broker.Users().Current()
 	anonymous := s.tuned.Load().Anonymous
 	if anonymous == s.gate.Anonymous() && (users.IsEmpty() || users == s.users.Load()) {
 		return
@@ -103,7 +103,7 @@ func (c *Client) changeUser(ctx context.Context, name, self string, change func(
 		return err
 	}
 	defer c.svc.applyUsers()
-	return c.broker.ChangeUser(ctx, name, func(newest *access.Set) (*access.User, *errcode.Error) {
+	return c.broker.Users().Change(ctx, name, func(newest *access.Set) (*access.User, *errcode.Error) {
 		if err := c.needAdmin(newest, self); err != nil { // such as the second of two clients that add the first user
 			return nil, err
 		}
@@ -192,7 +192,7 @@ func (c *Client) deleteUser(ctx context.Context, r request.DeleteUser) *errcode.
 // AddFirstAdmin adds an administrator if there are no users.
 func (s *Service) AddFirstAdmin(ctx context.Context, name, password string) *errcode.Error {
 	defer s.applyUsers()
-	err := s.opt.Broker.ChangeUser(ctx, name, func(users *access.Set) (*access.User, *errcode.Error) {
+	err := s.opt.Broker.Users().Change(ctx, name, func(users *access.Set) (*access.User, *errcode.Error) {
 		if !users.IsEmpty() {
 			return nil, errcode.New(errcode.UserExists, "there are users", "")
 		}

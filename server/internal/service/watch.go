@@ -93,11 +93,11 @@ func (s *Service) watchTopics(ctx context.Context) {
 		}
 	}
 	for seen, first := uint64(0), true; ; first = false {
-		names, next, changed, ok := s.opt.Broker.ChangedTopics(seen)
+		names, next, changed, ok := s.opt.Broker.Topics().Changed(seen)
 		if first || !ok {
 			before := known
 			known = make(map[string]string, len(before))
-			for _, t := range s.opt.Broker.Topics() {
+			for _, t := range s.opt.Broker.Topics().All() {
 				if id := before[t.Meta.Name]; id == t.Meta.ID {
 					known[t.Meta.Name] = id
 				}
@@ -105,7 +105,7 @@ func (s *Service) watchTopics(ctx context.Context) {
 			}
 		}
 		for _, name := range names {
-			if t := s.opt.Broker.Lookup([]byte(name)); t != nil {
+			if t := s.opt.Broker.Topics().Lookup([]byte(name)); t != nil {
 				look(t)
 			} else {
 				delete(known, name)

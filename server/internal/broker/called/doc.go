@@ -13,7 +13,7 @@
 // and only checked answers enter the sample. The sample holds the keys with the lowest hashes, so brokers merge theirs
 // in any order (sample.go). The Go producer gets partitions with LOCATE, and then numbers its batches as for any
 // plan (producer/locate.go). Brokers announce their plugins in their entries below /live, for the planner. Before a
-// topic gets a called partitioner, they are asked to start it (broker/plugins.go).
+// topic gets a called partitioner, they are asked to start it (broker/replan.go).
 //
 // # Lock order
 //

@@ -91,12 +91,12 @@ func (b *Balancer) Run(ctx context.Context) {
 	failures := 0 // in a row
 	for backoff.Sleep(ctx, reviewEvery) == nil {
 		state, settings := b.cluster.ClusterState(), *b.settings.Load()
-		now := inputs{fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Version(), b.cluster.Replicas().Changes(), settings, state.Level, false}
+		now := inputs{fmt.Sprint(brokersOf(state.Members, settings.deadAfter())), b.broker.Topics().Version(), b.cluster.Replicas().Changes(), settings, state.Level, false}
 		if now.brokers != seen.brokers || now.level != seen.level {
 			changed = time.Now()
 		}
 		now.settled, seen = time.Since(changed) > settleTime, now
-		if state.Level >= broker.GrowthLevel && state.Controller != b.broker.ID() || state.Away != nil || b.broker.RetentionPaused() {
+		if state.Level >= broker.GrowthLevel && state.Controller != b.broker.ID() || state.Away != nil || b.broker.Peers().RetentionPaused() {
 			b.stalled.Store(new([]string))
 			planned = inputs{}
 			continue
@@ -143,7 +143,7 @@ func (b *Balancer) review(ctx context.Context, even bool) (busy bool, _ error) {
 	}
 	moves, stuck := s.propose(goal)
 	if busy = len(moves) > 0 || slices.ContainsFunc(s.parts, func(p part) bool { return p.Target != nil }); busy { // only now the sizes matter
-		s.usage = b.broker.ClusterUsage(ctx)
+		s.usage = b.broker.Meter().ClusterUsage(ctx)
 		s.plan(goal)
 	} else {
 		s.noteStuck(stuck)

@@ -41,7 +41,7 @@ func (b *Balancer) Do(ctx context.Context, r request.Move) (answer.ReplicaMoves,
 
 func (b *Balancer) try(ctx context.Context, r request.Move, repeated bool) (moves answer.ReplicaMoves, _ error) {
 	changes := r.Action != request.ListMoves
-	if changes && b.broker.RetentionPaused() {
+	if changes && b.broker.Peers().RetentionPaused() {
 		return moves, errcode.New(errcode.BadArgs, "moves are paused, because the metadata were recovered without some brokers", "check the settings of all topics, then use CLUSTER CONFIRM")
 	}
 	s, err := b.freshSnapshot(ctx, changes)
@@ -55,7 +55,7 @@ func (b *Balancer) try(ctx context.Context, r request.Move, repeated bool) (move
 			}
 		}
 	}
-	s.usage, s.repeated = b.broker.ClusterUsage(ctx), repeated
+	s.usage, s.repeated = b.broker.Meter().ClusterUsage(ctx), repeated
 	hold := s.hold
 	if err := s.decide(r); err != nil {
 		return moves, err

@@ -27,7 +27,7 @@ func (b *Balancer) RestartCheck(ctx context.Context, r request.RestartCheck) (an
 		return answer.RestartCheck{}, errNoBroker(r.Broker)
 	}
 	lagging := make(map[catalog.PartID][]int32)
-	for _, lag := range b.broker.ClusterHealth(ctx).Lagging {
+	for _, lag := range b.broker.Health().Cluster(ctx).Lagging {
 		lagging[lag.PartID] = lag.Brokers
 	}
 	return s.restartCheck(r, lagging), nil

@@ -85,8 +85,8 @@ func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 			s.members = append(s.members, m)
 		}
 	}
-	topics := slices.SortedFunc(slices.Values(b.broker.StoredTopics()), func(a, b *broker.Topic) int { return cmp.Compare(a.Meta.Name, b.Meta.Name) })
-	if t := b.broker.LookupGroups(); t != nil {
+	topics := slices.SortedFunc(slices.Values(b.broker.Topics().Stored()), func(a, b *broker.Topic) int { return cmp.Compare(a.Meta.Name, b.Meta.Name) })
+	if t := b.broker.Groups().Topic(); t != nil {
 		topics = append(topics, t)
 	}
 	fixed := make(map[string]error) // by store; another broker may have to be asked
@@ -96,7 +96,7 @@ func (b *Balancer) snapshot(ctx context.Context) (*snapshot, error) {
 		if t.Set.Replicas > 1 {
 			unmovable = nil
 		} else if !known {
-			unmovable = b.broker.CheckMovable(ctx, store)
+			unmovable = b.broker.Plugins().CheckMovable(ctx, store)
 			fixed[store] = unmovable
 		}
 		var lacking []int32

@@ -60,11 +60,11 @@ func (b Box) StoreMarks(ctx context.Context) error {
 		}
 	}
 	for key, all := range marks {
-		t := b.Broker.Lookup([]byte(key.name))
+		t := b.Broker.Topics().Lookup([]byte(key.name))
 		if t == nil || t.Meta.ID != key.id {
 			continue
 		}
-		if err := b.Broker.StoreMarks(ctx, t, all); err != nil {
+		if err := b.Broker.Seals().StoreMarks(ctx, t, all); err != nil {
 			return err
 		}
 	}

@@ -22,7 +22,7 @@ import (
 
 // Open returns the log with a dead letter. It returns nil without an error if the letter was deleted.
 func Open(ctx context.Context, b *broker.Broker, at group.Copy) (*commitlog.Partition, error) {
-	t := b.Lookup([]byte(at.Topic))
+	t := b.Topics().Lookup([]byte(at.Topic))
 	if t == nil || t.Meta.ID != at.TopicID {
 		return nil, nil
 	}
@@ -48,7 +48,7 @@ var (
 // CheckCopy returns an error unless the record at a letter's place is that letter. A log that has lost its tail may have
 // any record there.
 func CheckCopy(b *broker.Broker, groupName string, at group.Copy, r *record.Record) error {
-	t := b.Lookup([]byte(at.Topic))
+	t := b.Topics().Lookup([]byte(at.Topic))
 	if t == nil || lastHeader(r, group.HeaderGroup) != groupName {
 		return errNoLetter
 	}
@@ -97,7 +97,7 @@ type Scan struct {
 
 // Read sets Letters to those that were not redriven.
 func (s *Scan) Read(ctx context.Context) *errcode.Error {
-	t := s.Broker.Lookup([]byte(s.Topic))
+	t := s.Broker.Topics().Lookup([]byte(s.Topic))
 	if t == nil {
 		return nil // it is created with the first dead letter
 	}
@@ -217,7 +217,7 @@ func (s *Scan) add(ctx context.Context, from *cursor.Cursor, rec *record.Record,
 	content := digest(sha256.New(), rec)
 	*rec = record.Record{}
 	from.Yield() // compare may wait for memory
-	if t := s.Broker.Lookup(addr.Topic); t != nil {
+	if t := s.Broker.Topics().Lookup(addr.Topic); t != nil {
 		l.ComparedWith = t.Meta.ID
 		mayBePresent := origin.topicID == "" || origin.MayBeOf(t, math.MinInt64)
 		if mayBePresent && int32(l.Source.ID) < t.Meta.Partitions {

@@ -108,7 +108,7 @@ func (b Box) write(ctx context.Context, from *cursor.Cursor, f *Failed, t *broke
 	}
 	origin.timestamp = r.Timestamp
 	origin.floor = max(to.HighWatermark(), b.Ends.Next(t.Meta.ID, id))
-	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: sign(b.Broker.SealKey(t), id, &r, origin)})
+	r.Headers = append(r.Headers, record.Header{Key: []byte(group.HeaderID), Value: sign(b.Broker.Seals().Key(t), id, &r, origin)})
 	if !fitsBatch(&r) {
 		return nil, fmt.Errorf("the letter of %s exceeds %d bytes; skip the record with GROUP SEEK", origin.Address, record.BatchBytesMax)
 	}
@@ -180,18 +180,18 @@ func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
 	if err := b.Check(false); err != nil {
 		return nil, err
 	}
-	if err := b.Broker.PrepareLetters(); err != nil {
+	if err := b.Broker.Seals().PrepareLetters(); err != nil {
 		return nil, err
 	}
-	if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
+	if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
 		b.raiseRetention(ctx)
-		return b.Broker.Seal(ctx, t)
+		return b.Broker.Seals().Seal(ctx, t)
 	}
 	set := setting.Defaults()
 	set.RetentionTime = b.retention(set.RetentionTime)
 	t, err := b.Broker.CreateTopic(ctx, b.Topic, broker.NewTopic{Set: set})
 	if fault, ok := errors.AsType[*errcode.Error](err); ok && fault.Code == errcode.TopicExists {
-		if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
+		if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
 			return t, nil
 		}
 	}
@@ -201,7 +201,7 @@ func (b Box) ensure(ctx context.Context) (*broker.Topic, error) {
 // retention returns the longest retention.time of the sources, and at least d. 0 is for ever.
 func (b Box) retention(d time.Duration) time.Duration {
 	for _, name := range b.Sources {
-		if t := b.Broker.Lookup([]byte(name)); t != nil && d > 0 && (t.Set.RetentionTime == 0 || t.Set.RetentionTime > d) {
+		if t := b.Broker.Topics().Lookup([]byte(name)); t != nil && d > 0 && (t.Set.RetentionTime == 0 || t.Set.RetentionTime > d) {
 			d = t.Set.RetentionTime
 		}
 	}
@@ -210,14 +210,14 @@ func (b Box) retention(d time.Duration) time.Duration {
 
 // ExpiresEarly reports whether the topic exists, and has a shorter retention.time than a source.
 func (b Box) ExpiresEarly() bool {
-	t := b.Broker.Lookup([]byte(b.Topic))
+	t := b.Broker.Topics().Lookup([]byte(b.Topic))
 	return t != nil && b.retention(t.Set.RetentionTime) != t.Set.RetentionTime
 }
 
 // Keep prepares the topic for letters, if it exists.
 func (b Box) Keep(ctx context.Context) {
-	if t := b.Broker.Lookup([]byte(b.Topic)); t != nil {
-		_, _ = b.Broker.Seal(ctx, t) // Store retries, and reports a failure
+	if t := b.Broker.Topics().Lookup([]byte(b.Topic)); t != nil {
+		_, _ = b.Broker.Seals().Seal(ctx, t) // Store retries, and reports a failure
 		b.raiseRetention(ctx)
 	}
 }

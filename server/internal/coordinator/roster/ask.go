@@ -58,12 +58,12 @@ func (c coordinatorCall[A, R]) ask(ctx context.Context, r *Roster, args A) (got 
 		return got, fault
 	case !elsewhere:
 		return c.serve(ctx, r, cp.current.Load(), args)
-	case !r.broker.Reaches(at.Broker):
+	case !r.broker.Peers().Reaches(at.Broker):
 		return got, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d, which runs the consumer groups of %s, cannot be reached", at.Broker, cp), "try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
-	got, err := c.remote.Ask(ctx, r.broker.Sender(), at.Broker, args)
+	got, err := c.remote.Ask(ctx, r.broker.Peers().Sender(), at.Broker, args)
 	if err != nil {
 		return got, errcode.From(fmt.Errorf("ask broker %d, which runs the consumer groups of %s: %w", at.Broker, cp, err), errcode.StorageUnavailable)
 	}
@@ -151,7 +151,7 @@ func (cp *Partition) PositionsOf(ctx context.Context, name string) ([]group.Stor
 
 // ReadersChange implements coordinator.Home.
 func (cp *Partition) ReadersChange(ctx context.Context, topic string) *errcode.Error {
-	if t := cp.roster.broker.Lookup([]byte(topic)); t == nil || !t.Meta.IsQueue() {
+	if t := cp.roster.broker.Topics().Lookup([]byte(topic)); t == nil || !t.Meta.IsQueue() {
 		return nil
 	}
 	_, fault := askCoordinatorOf(ctx, cp.roster, catalog.StreamGroups(topic), callReadersChange, topic)

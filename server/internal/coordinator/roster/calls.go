@@ -28,7 +28,7 @@ var (
 )
 
 func (r *Roster) registerCalls() {
-	r.broker.Calls().Register(
+	r.broker.Peers().Calls().Register(
 		callList.handler(r),
 		callRestore.handler(r),
 		callPositions.handler(r),
@@ -175,5 +175,5 @@ type linksReply struct {
 }
 
 func serveLinks(_ context.Context, r *Roster, c *term, _ target) (linksReply, *errcode.Error) {
-	return linksReply{c.id, r.broker.ReachesAll()}, nil
+	return linksReply{c.id, r.broker.Peers().ReachesAll()}, nil
 }

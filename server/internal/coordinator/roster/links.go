@@ -19,7 +19,7 @@ const (
 func (r *Roster) followLinks() {
 	complete := time.Now()
 	for backoff.Sleep(r.ctx, linksCheck) == nil {
-		if r.broker.ReachesAll() {
+		if r.broker.Peers().ReachesAll() {
 			complete = time.Now()
 		}
 		if time.Since(complete) < cutTime {
@@ -34,16 +34,16 @@ func (r *Roster) followLinks() {
 // yield hands the partition over to a broker that reaches all others. If there is none, a move would gain nothing.
 func (cp *Partition) yield(ctx context.Context) {
 	b := cp.roster.broker
-	state, _ := b.ClusterState()
+	state, _ := b.Peers().State()
 	for _, m := range state.Members {
-		if b.GroupsLeader(cp.id) != b.ID() || m.ID == b.ID() || !m.Runs() {
+		if b.Groups().Leader(cp.id) != b.ID() || m.ID == b.ID() || !m.Runs() {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, linksCheck)
-		got, err := callLinks.remote.Ask(limited, b.Sender(), m.ID, target{cp.id})
+		got, err := callLinks.remote.Ask(limited, b.Peers().Sender(), m.ID, target{cp.id})
 		cancel()
 		if err == nil && got.ReachesAll {
-			b.YieldGroups(ctx, cp.id, m.ID)
+			b.Groups().Yield(ctx, cp.id, m.ID)
 		}
 	}
 }

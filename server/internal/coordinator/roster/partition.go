@@ -85,7 +85,7 @@ func (cp *Partition) Runs() bool { return cp.Current().Runs() }
 func (cp *Partition) Leader() (int32, <-chan struct{}) {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
-	if leader := cp.roster.broker.GroupsLeader(cp.id); leader != cp.leader {
+	if leader := cp.roster.broker.Groups().Leader(cp.id); leader != cp.leader {
 		close(cp.moved)
 		cp.leader, cp.moved = leader, make(chan struct{})
 		if leader != catalog.NoBroker {
@@ -106,7 +106,7 @@ func (cp *Partition) Elected() <-chan struct{} {
 
 // AwaitLeader waits through a failover, as long as a publish would.
 func (cp *Partition) AwaitLeader(ctx context.Context) {
-	if t := cp.roster.broker.LookupGroups(); t != nil && t.Set.Replicas > 1 && !cp.Runs() {
+	if t := cp.roster.broker.Groups().Topic(); t != nil && t.Set.Replicas > 1 && !cp.Runs() {
 		if p, _ := t.Partition(cp.id); p != nil {
 			_ = p.Refresh(ctx) // the request itself reports a failure
 		}
@@ -126,7 +126,7 @@ func (cp *Partition) Elsewhere(ctx context.Context) (_ Remote, elsewhere bool, _
 	if cp.Runs() || !b.InCluster() {
 		return Remote{}, false, nil
 	}
-	if _, err := b.EnsureGroups(ctx, cp.id, coordinator.TopicSettings()); err != nil {
+	if _, err := b.Groups().Ensure(ctx, cp.id, coordinator.TopicSettings()); err != nil {
 		return Remote{}, false, errcode.From(err, errcode.MetadataUnavailable)
 	}
 	leader, moved := cp.Leader()
@@ -137,7 +137,7 @@ func (cp *Partition) Elsewhere(ctx context.Context) (_ Remote, elsewhere bool, _
 		return Remote{}, false, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("no broker runs the consumer groups of %s, because it has no leader", cp),
 			"try again; CLUSTER INFO shows which brokers are down")
 	}
-	if address := b.AddressOf(leader); address != "" {
+	if address := b.Peers().AddressOf(leader); address != "" {
 		return Remote{leader, address, moved}, true, nil
 	}
 	return Remote{}, false, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d, which runs the consumer groups of %s, is not running", leader, cp), "start it, or try again")

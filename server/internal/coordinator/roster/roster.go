@@ -10,7 +10,7 @@
 //
 // # Lock order
 //
-//   - streams.Role.mu, Roster.adding and Partition.mu → Roster.mu and broker.Broker.mu
+//   - streams.Role.mu, Roster.adding and Partition.mu → Roster.mu and broker.Table.mu
 package roster
 
 import (
@@ -104,7 +104,7 @@ func (r *Roster) partition(id partition.ID) *Partition {
 // Partitions returns all coordinator partitions that this broker knows of. The caller must not change the slice.
 func (r *Roster) Partitions() []*Partition {
 	count := r.slots.width()
-	if t := r.broker.LookupGroups(); t != nil {
+	if t := r.broker.Groups().Topic(); t != nil {
 		count = max(count, t.Meta.Partitions)
 	}
 	r.partition(partition.ID(count - 1))
@@ -169,7 +169,7 @@ func (r *Roster) Find(ctx context.Context, group string, create bool) (*Partitio
 	if id, ok := r.slots.get(slot); ok && group != "" || !r.broker.InCluster() {
 		return r.partition(id), nil
 	}
-	t, err := r.broker.EnsureGroups(ctx, 0, coordinator.TopicSettings())
+	t, err := r.broker.Groups().Ensure(ctx, 0, coordinator.TopicSettings())
 	switch {
 	case err != nil:
 		return nil, errcode.From(err, errcode.MetadataUnavailable)

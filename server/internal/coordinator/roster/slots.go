@@ -99,7 +99,7 @@ const (
 
 // findPartition asks the metadata store for the partition of a slot, and caches it if there is one.
 func (r *Roster) findPartition(ctx context.Context, slot catalog.Slot, create bool) error {
-	if state, _ := r.broker.ClusterState(); state.Away != nil {
+	if state, _ := r.broker.Peers().State(); state.Away != nil {
 		return errPartitionUnknown
 	}
 	ctx, cancel := context.WithTimeout(ctx, findTime)
@@ -109,7 +109,7 @@ func (r *Roster) findPartition(ctx context.Context, slot catalog.Slot, create bo
 		for _, cp := range r.Partitions() {
 			if leader, _ := cp.Leader(); leader == r.broker.ID() { // among equal partitions, these need no relay for this client
 				running = slices.Insert(running, 0, cp.id)
-			} else if r.broker.Reaches(leader) {
+			} else if r.broker.Peers().Reaches(leader) {
 				running = append(running, cp.id)
 			}
 		}

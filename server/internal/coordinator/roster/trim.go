@@ -104,7 +104,7 @@ func servePrepareTrim(ctx context.Context, r *Roster, c *term, a trimArgs) (term
 
 // readings returns the topic of a trim, and the groups of c that read its partition.
 func (r *Roster) readings(ctx context.Context, c *term, a trimArgs) (*broker.Topic, []coordinator.Reading, *errcode.Error) {
-	t := r.broker.Lookup([]byte(a.Topic))
+	t := r.broker.Topics().Lookup([]byte(a.Topic))
 	if t == nil || t.Meta.ID != a.Trim.TopicID || !c.Runs() {
 		return nil, nil, errUncertain
 	}

@@ -46,7 +46,7 @@
 //	      ├── host.Supervisor.Run: one per plugin, with host.starter on a locked OS thread
 //	      ├── logdir.Dir.Run, stream.Dir.Run: periodic syncs, checkpoints of the journal, notes, retries, checks of files
 //	      ├── broker.openQueue: one per attempt to open a partition
-//	      ├── broker.runRetention, cleaner.Cleaner.Run
+//	      ├── broker.retention.run, cleaner.Cleaner.Run
 //	      ├── called.Set.Run: judges new partitioner processes and exchanges samples; one more goroutine saves them
 //	      ├── broker.follow: applies changes of topics that other brokers make
 //	      ├── dedup.Tracker: one per partition, only while its producers and ids are rebuilt

@@ -41,7 +41,7 @@ func readiness(b *broker.Broker) error {
 		return err
 	}
 	var warnings web.Warnings
-	for _, p := range b.Health().Problems {
+	for _, p := range b.Health().Own().Problems {
 		if p.Kind != broker.ProblemAccess { // a stranger must not learn that
 			warnings = append(warnings, p.What)
 		}

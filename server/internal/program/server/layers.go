@@ -115,7 +115,7 @@ type clusterClients struct {
 // recordingTopics returns the topics that record subjects, with their open partitions that this broker leads.
 func recordingTopics(b *broker.Broker) []subjectindex.Topic {
 	var all []subjectindex.Topic
-	for _, t := range b.Topics() {
+	for _, t := range b.Topics().All() {
 		if !t.IsRecording() {
 			continue
 		}

@@ -50,16 +50,16 @@ func (s *Server) reportProblems(ctx context.Context) {
 		for i, name := range givenUp {
 			givenUp[i] = fmt.Sprintf("%s has given up records, %d so far", name, counts[name])
 		}
-		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users())}
+		found := broker.Reported{StalledBridges: stalled, GivenUp: givenUp, Metadata: metadataWarnings(ctx, b), Access: s.accessWarnings(b.Users().Current())}
 		found.Expiring, found.Expired = s.certs.problems(time.Now())
 		found.OpenStore, found.OpenStoreIsNote = store.Warning, store.isNote(s.service.Gate().HasUsers())
-		b.Report(found)
+		b.Health().Report(found)
 	}
 }
 
 // metadataWarnings returns what the metadata plugin of a cluster has found in its backend.
 func metadataWarnings(ctx context.Context, b *broker.Broker) []metadata.Warning {
-	if _, joined := b.ClusterState(); !joined {
+	if _, joined := b.Peers().State(); !joined {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, problemsPause)

@@ -114,7 +114,7 @@ func (s *Server) Reload(next config.Reading) {
 	cfg := next.Config
 	s.cfg = cfg
 	s.broker.Tune(creation(cfg))
-	s.broker.Cleaner().Tune(cleanerLimits(cfg))
+	s.broker.Cleaning().Cleaner().Tune(cleanerLimits(cfg))
 	s.tune(cfg, s.log)
 	for _, c := range next.Changes {
 		s.log.Info("configuration changed", "key", c.Key, "old", c.Old, "new", c.New)

@@ -41,11 +41,11 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.startLayers(identity); err != nil {
 		return err
 	}
-	if err := s.addFirstAdmin(ctx, s.cfg.Auth, s.broker.Users()); err != nil {
+	if err := s.addFirstAdmin(ctx, s.cfg.Auth, s.broker.Users().Current()); err != nil {
 		s.streams.Close()
 		return err
 	}
-	for _, w := range s.accessWarnings(s.broker.Users()) {
+	for _, w := range s.accessWarnings(s.broker.Users().Current()) {
 		s.log.Warn(w.What, "do", w.Fix)
 	}
 	s.addMonitoring(identity, begin)

@@ -41,7 +41,7 @@ func (s *Server) logPluginChanges() {
 		s.log.Error("plugins in the configuration cannot be read", "err", err)
 		return
 	}
-	for _, c := range s.broker.PluginChanges(named) {
+	for _, c := range s.broker.Plugins().Changes(named) {
 		do := "trunkline plugin reload " + c.Kind + "/" + c.Name
 		if c.What == "removed" {
 			do = "restart the server"

@@ -89,7 +89,7 @@ func (s *Service) advise(g coordinator.GivenUp) {
 	subject := "$JS.EVENT.ADVISORY.CONSUMER." + event + "." + a.Stream + "." + a.Consumer
 	text, _ := json.Marshal(a) // cannot fail for fields of these types
 	s.reply(subject, nil, text)
-	t, _ := s.broker.Recorder([]byte(subject))
+	t, _ := s.broker.Topics().Recorder([]byte(subject))
 	if t == nil {
 		return
 	}

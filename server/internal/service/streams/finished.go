@@ -110,7 +110,7 @@ func (s *Service) openSwept(ctx context.Context, c *service.Client, action servi
 // Acknowledged implements coordinator.Streams. If a queue refuses or replaces messages when it is full, the finished jobs
 // are removed at once, and before the answer. Otherwise a client would find no room for its next message.
 func (s *Service) Acknowledged(topic string, answer func()) {
-	t := s.broker.Lookup([]byte(topic))
+	t := s.broker.Topics().Lookup([]byte(topic))
 	if t == nil || !isQueue(t) || !t.Set.IsExact() || !limitsPublishes(t) {
 		answer()
 		return
@@ -153,7 +153,7 @@ func (q *queues) forget(b *broker.Broker) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	maps.DeleteFunc(q.swept, func(p storage.Partition, _ *sweep) bool {
-		t := b.Lookup([]byte(p.Topic))
+		t := b.Topics().Lookup([]byte(p.Topic))
 		return t == nil || t.Meta.ID != p.TopicID
 	})
 }
@@ -177,7 +177,7 @@ func (s *Service) sweepPatiently(ctx context.Context, t *broker.Topic) (done boo
 
 // mayRepeatJobs reports whether a work queue may still have jobs that only the progress of its consumers marks as finished.
 func (s *Service) mayRepeatJobs(t *broker.Topic) bool {
-	if t.Set.Stream.Config.Retention != retentionWork || s.broker.RetentionPaused() || !s.groups.Reads(t) {
+	if t.Set.Stream.Config.Retention != retentionWork || s.broker.Peers().RetentionPaused() || !s.groups.Reads(t) {
 		return false
 	}
 	for id := range partition.ID(t.Meta.Partitions) {

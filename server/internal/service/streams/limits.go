@@ -33,12 +33,12 @@ func (s *Service) keepLimits() {
 	checked := make(map[string]string)    // what the limits depend on, by topic id
 	retryAt := make(map[string]time.Time) // after a failure or a long check, by topic id
 	for version := uint64(0); ; {
-		if now := s.broker.Version() + 1; now != version {
+		if now := s.broker.Topics().Version() + 1; now != version {
 			version, limited = now, limited[:0]
 			clear(checked)
 			clear(retryAt)
 			s.queues.forget(s.broker)
-			for _, t := range s.broker.Topics() {
+			for _, t := range s.broker.Topics().All() {
 				if len(t.Meta.Stream) > 0 && hasLimits(t) {
 					limited = append(limited, t)
 				}
@@ -109,7 +109,7 @@ func (s *Service) applyLimits(ctx context.Context, t *broker.Topic) (done bool) 
 	if !hasLimits(t) {
 		return true
 	}
-	if s.broker.RetentionPaused() {
+	if s.broker.Peers().RetentionPaused() {
 		return false
 	}
 	all := extents(ctx, t)
@@ -174,7 +174,7 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 	case groups != nil && groups.PrepareTrim(ctx, finished) != nil:
 		return errNotReady
 	}
-	_, err := s.broker.Trim(ctx, p.log, to)
+	_, err := broker.Trim(ctx, p.log, to)
 	return cmp.Or(err, failed)
 }
 
@@ -182,7 +182,7 @@ func (s *Service) limit(ctx context.Context, t *broker.Topic, p extent) error {
 // They would then be delivered again, and evict open ones. If they cannot be removed, the records that exist now no longer
 // count for the limits.
 func (s *Service) ReadersChange(ctx context.Context, topic string) *errcode.Error {
-	t := s.broker.Lookup([]byte(topic))
+	t := s.broker.Topics().Lookup([]byte(topic))
 	if t == nil || !isQueue(t) {
 		return nil
 	}

@@ -230,7 +230,7 @@ func (s *Service) firstSince(ctx context.Context, t *broker.Topic, subject strin
 // advisory, because JetStream keeps it in the stream. The search reads all dead letters.
 func (s *Service) failed(ctx context.Context, t *broker.Topic, seq uint64) (Message, *Fault) {
 	newest, found := Message{}, ErrNoMessage
-	letters := s.broker.Lookup([]byte(t.Meta.Name + coordinator.FailedSuffix))
+	letters := s.broker.Topics().Lookup([]byte(t.Meta.Name + coordinator.FailedSuffix))
 	if letters == nil {
 		return newest, found
 	}

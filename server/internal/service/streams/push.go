@@ -182,7 +182,7 @@ func (s *Service) runPushes() {
 			if fault == nil {
 				g, fault = s.consumer(s.ctx, id)
 			}
-			if fault == ErrNoConsumer || fault == ErrNoStream && s.broker.LookupStored([]byte(id.topic)) == nil {
+			if fault == ErrNoConsumer || fault == ErrNoStream && s.broker.Topics().LookupStored([]byte(id.topic)) == nil {
 				s.removePush(id)
 			}
 			if fault != nil {

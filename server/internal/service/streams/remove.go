@@ -16,7 +16,7 @@ import (
 
 // wantsExact reports whether a configuration makes its stream exact. Other streams become so with their first removal.
 func (s *Service) wantsExact(c *StreamConfig) bool {
-	return c.removes() && s.broker.CheckRemovals("") == nil
+	return c.removes() && s.broker.Levels().Check(broker.RemovalLevel, "") == nil
 }
 
 // makeExact lets records leave the middle of a stream's log.
@@ -27,7 +27,7 @@ func (s *Service) makeExact(ctx context.Context, t *broker.Topic) *Fault {
 	if len(t.Meta.Stream) == 0 {
 		return Refused("removing single messages from a topic that was not created as a stream is", "purge up to a sequence, or use trunkline topic trim")
 	}
-	if err := s.broker.CheckRemovals("removing single messages"); err != nil {
+	if err := s.broker.Levels().Check(broker.RemovalLevel, "removing single messages"); err != nil {
 		return faultOf(err)
 	}
 	s.altering.Lock()
@@ -155,7 +155,7 @@ func (s *Service) purgeStart(ctx context.Context, p extent, ask PurgeRequest) (i
 	if to <= p.start {
 		to = 0 // the followers may still lack that start
 	}
-	_, err := s.broker.Trim(ctx, p.log, to)
+	_, err := broker.Trim(ctx, p.log, to)
 	if err != nil {
 		return 0, removalFault(err)
 	}

@@ -114,7 +114,7 @@ func (s *Service) checkStream(c *StreamConfig) *Fault {
 	c.setDefaults()
 	fault := c.check()
 	if fault == nil && c.needsExact() {
-		fault = faultOf(s.broker.CheckRemovals("a stream with rules for subjects, rollups, times to live or discard new"))
+		fault = faultOf(s.broker.Levels().Check(broker.RemovalLevel, "a stream with rules for subjects, rollups, times to live or discard new"))
 	}
 	if fault == nil && c.Replicas > 1 && !s.broker.InCluster() {
 		fault = newFault(500, codeReplicas, "replicas > 1 not supported in non-clustered mode")
@@ -273,7 +273,7 @@ func (s *Service) StreamWithConsumers(ctx context.Context, c *service.Client, st
 	case fault != nil:
 	case !s.broker.InCluster() || s.groups.Runs() || leader == s.broker.ID():
 		all, fault = s.Consumers(ctx, c, t.Meta.Name)
-	case s.broker.LookupGroups() != nil: // otherwise no group was created yet
+	case s.broker.Groups().Topic() != nil: // otherwise no group was created yet
 		all, err = ask(ctx, leader, streamName(t))
 	}
 	if fault != nil {
@@ -307,7 +307,7 @@ func (s *Service) Topics(c *service.Client, subject string) (names []string) {
 
 // visible returns the topics that the client may describe.
 func (s *Service) visible(c *service.Client) []*broker.Topic {
-	return slices.DeleteFunc(s.broker.Topics(), func(t *broker.Topic) bool { return !c.May(service.Describe, service.Topic(t.Meta.Name)) })
+	return slices.DeleteFunc(s.broker.Topics().All(), func(t *broker.Topic) bool { return !c.May(service.Describe, service.Topic(t.Meta.Name)) })
 }
 
 // records reports whether a topic stores records of a subject or pattern.

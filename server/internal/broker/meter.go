@@ -3,42 +3,13 @@ package broker
 import (
 	"context"
 	"fmt"
-	"sync"
-	"time"
 
+	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/peer/call"
 )
-
-// askTime limits the wait for the answers of all other brokers.
-const askTime = time.Second
-
-// askOthers returns the results of a call, by the other brokers that answer in time. Earlier versions may refuse it.
-func askOthers[A, R any](ctx context.Context, b *Broker, c call.Call[A, R], args A) map[int32]R {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
-	defer cancel()
-	state, _ := b.ClusterState()
-	all := make(map[int32]R)
-	var mu sync.Mutex
-	var asks sync.WaitGroup
-	for _, m := range state.Members {
-		if m.ID == b.ID() || m.Down != nil {
-			continue
-		}
-		asks.Go(func() {
-			result, err := c.Ask(ctx, b.opt.Cluster, m.ID, args)
-			if err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				all[m.ID] = result
-			}
-		})
-	}
-	asks.Wait()
-	return all
-}
 
 // Usage is what one broker has on its disk.
 type Usage struct {
@@ -56,13 +27,20 @@ func (u Usage) Bytes(id catalog.PartID) int64 {
 	return 0
 }
 
-func (b *Broker) usage() Usage {
-	u := Usage{Room: b.opt.Plugins.Data.Room(), Logs: make(map[string][]int64), Faults: make(map[string]string)}
-	for _, t := range b.allTopics() {
+// Meter measures the logs of brokers, for operators and for planning moves.
+type Meter struct {
+	topics *Table
+	peers  *Peers
+	data   *datadir.Dir
+}
+
+func (mt *Meter) usage() Usage {
+	u := Usage{Room: mt.data.Room(), Logs: make(map[string][]int64), Faults: make(map[string]string)}
+	for _, t := range mt.topics.withInternal() {
 		logs := make([]int64, len(t.partitions))
 		for i := range logs {
 			logs[i] = t.StoredBytes(i)
-			if why := b.whyUncopyable(t, partition.ID(i)); why != "" {
+			if why := mt.whyUncopyable(t, partition.ID(i)); why != "" {
 				u.Faults[t.name(i).Address()] = why
 			}
 		}
@@ -82,13 +60,10 @@ func (t *Topic) StoredBytes(id int) int64 {
 	return 0
 }
 
-// Data returns the data directory.
-func (b *Broker) Data() *datadir.Dir { return b.opt.Plugins.Data }
-
 // whyUncopyable returns why this broker, as the leader, cannot send a partition to a new replica, or "".
-func (b *Broker) whyUncopyable(t *Topic, id partition.ID) string {
+func (mt *Meter) whyUncopyable(t *Topic, id partition.ID) string {
 	a, _ := t.Assignment(int(id))
-	if a.Leader != b.ID() {
+	if a.Leader != mt.peers.id() {
 		return ""
 	}
 	if at, found := t.Damage(id); found {
@@ -105,17 +80,43 @@ func (b *Broker) whyUncopyable(t *Topic, id partition.ID) string {
 }
 
 // ClusterUsage returns the Usage of all brokers that answer in time. There must be a cluster.
-func (b *Broker) ClusterUsage(ctx context.Context) map[int32]Usage {
-	all := askOthers(ctx, b, callUsage, call.NoArgs{})
-	all[b.ID()] = b.usage()
+func (mt *Meter) ClusterUsage(ctx context.Context) map[int32]Usage {
+	all := askOthers(ctx, mt.peers, callUsage, call.NoArgs{})
+	all[mt.peers.id()] = mt.usage()
 	return all
 }
 
-// CheckMovable returns why partitions on a store cannot move to other brokers, or nil.
-func (b *Broker) CheckMovable(ctx context.Context, store string) error {
-	d, err := b.describeStore(ctx, store)
-	if err == nil && !d.Replicated {
-		err = fmt.Errorf("its store, %s, cannot copy records to other brokers; use trunkline topic copy, and delete the topic", store)
+// Activity describes this broker, and the partitions that it leads. It calls no other process, and opens no log.
+func (mt *Meter) Activity() answer.Activity {
+	own := answer.BrokerActivity{ID: int32(mt.data.BrokerID)}
+	own.DiskFree, own.DiskSize = mt.data.Disk()
+	a := answer.Activity{Topics: make(map[string]answer.TopicActivity)}
+	for _, t := range mt.topics.withInternal() {
+		sum, leads := answer.TopicActivity{}, false
+		for i := range t.partitions {
+			p := t.at(i)
+			if p == nil {
+				continue
+			}
+			if _, found := t.Damage(partition.ID(i)); found {
+				own.Damaged++
+			}
+			records, bytes := p.Written()
+			sum.WrittenRecords += records
+			sum.WrittenBytes += bytes
+			stored := t.StoredBytes(i)
+			if own.Stored += stored; !p.IsRemote() {
+				sum.Records += max(0, int64(p.HighWatermark()-p.Log().LogStart()))
+				sum.Bytes, leads = sum.Bytes+stored, true
+			}
+		}
+		if t.Meta.Name != GroupsTopic && (leads || sum.WrittenRecords > 0) {
+			a.Topics[t.Meta.Name] = sum
+		}
 	}
-	return err
+	if mt.peers.inCluster() {
+		a.Replicas, own.Changes = mt.peers.cluster.Replicas().Behind(), mt.peers.cluster.Replicas().Counts()
+	}
+	a.Brokers = []answer.BrokerActivity{own}
+	return a
 }

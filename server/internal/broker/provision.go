@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -28,9 +30,19 @@ func newPartitions(meta *catalog.Topic) (first, end int) {
 	return int(meta.Partitions), int(meta.Partitions)
 }
 
+// provisioner chooses the replicas of new partitions, and has their brokers create the directories.
+type provisioner struct {
+	topics   *Table
+	peers    *Peers
+	metadata *topicStore
+	plugins  *Plugins
+	pool     *pluginpool.Pool
+	log      *slog.Logger
+}
+
 // assign chooses brokers for the partitions that a topic is getting. An earlier attempt may have chosen some, and stays
 // valid for brokers that can be reached and have not failed. Directories at the others are empty, and are not used.
-func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed ...int32) error {
+func (pv *provisioner) assign(ctx context.Context, store metadata.Store, meta *catalog.Topic, failed ...int32) error {
 	first, end := newPartitions(meta)
 	parts := make([]catalog.Assignment, 0, end)
 	if first > 0 || meta.Parts != nil {
@@ -40,7 +52,7 @@ func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog
 		}
 		parts = append(parts, known[:min(len(known), end)]...)
 	}
-	placer, err := b.newPlacer(ctx, store, meta, failed)
+	placer, err := pv.newPlacer(ctx, store, meta, failed)
 	if err != nil {
 		return err
 	}
@@ -55,7 +67,7 @@ func (b *Broker) assign(ctx context.Context, store metadata.Store, meta *catalog
 	if err := catalog.PutParts(ctx, store, meta, first, parts[first:]); err != nil {
 		return err
 	}
-	return b.addLeaders(meta, parts)
+	return addLeaders(meta, parts)
 }
 
 const (
@@ -67,7 +79,7 @@ const (
 
 // makeEverywhere has the in-sync replicas of partitions from first on create their directories. If some brokers fail,
 // it assigns the partitions again as if these were down. The caller opens the partitions whose only replica is here.
-func (b *Broker) makeEverywhere(ctx context.Context, meta *catalog.Topic, first int) error {
+func (pv *provisioner) makeEverywhere(ctx context.Context, meta *catalog.Topic, first int) error {
 	if meta.Parts == nil {
 		return nil
 	}
@@ -75,21 +87,21 @@ func (b *Broker) makeEverywhere(ctx context.Context, meta *catalog.Topic, first 
 	if err != nil {
 		return err
 	}
-	failed, err := b.makeAtAll(ctx, meta, first, set.InSyncMin())
-	if err == nil || meta.Adopt || len(b.reachable())+1-len(failed) < set.InSyncMin() {
+	failed, err := pv.makeAtAll(ctx, meta, first, set.InSyncMin())
+	if err == nil || meta.Adopt || len(pv.peers.reachable())+1-len(failed) < set.InSyncMin() {
 		return err
 	}
-	if store, away := b.Metadata(ctx); away != nil || b.assign(ctx, store, meta, failed...) != nil {
+	if store, away := pv.metadata.connect(ctx); away != nil || pv.assign(ctx, store, meta, failed...) != nil {
 		return err
 	}
-	b.log.Warn("new partitions begin without some brokers", "topic", meta.Name, "brokers", failed, "err", err)
-	_, err = b.makeAtAll(ctx, meta, first, set.InSyncMin())
+	pv.log.Warn("new partitions begin without some brokers", "topic", meta.Name, "brokers", failed, "err", err)
+	_, err = pv.makeAtAll(ctx, meta, first, set.InSyncMin())
 	return err
 }
 
 // makeAtAll makes one attempt, and returns the brokers that have failed. When enough have succeeded, the others get
 // makeLag more.
-func (b *Broker) makeAtAll(ctx context.Context, meta *catalog.Topic, first, enough int) (failed []int32, _ error) {
+func (pv *provisioner) makeAtAll(ctx context.Context, meta *catalog.Topic, first, enough int) (failed []int32, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, makeTime)
 	defer cancel()
 	brokers := make(map[int32]bool)
@@ -106,7 +118,7 @@ func (b *Broker) makeAtAll(ctx context.Context, meta *catalog.Topic, first, enou
 	for id := range brokers {
 		tasks.Go(func() {
 			begin := time.Now()
-			err := b.makeAt(ctx, id, meta)
+			err := pv.makeAt(ctx, id, meta)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -120,11 +132,11 @@ func (b *Broker) makeAtAll(ctx context.Context, meta *catalog.Topic, first, enou
 	return failed, errors.Join(errs...)
 }
 
-func (b *Broker) makeAt(ctx context.Context, id int32, meta *catalog.Topic) error {
-	if id == b.ID() {
-		return b.makeDirectories(ctx, meta, !meta.Adopt)
+func (pv *provisioner) makeAt(ctx context.Context, id int32, meta *catalog.Topic) error {
+	if id == pv.peers.id() {
+		return pv.makeDirectories(ctx, meta, !meta.Adopt)
 	}
-	if _, err := callMake.Ask(ctx, b.opt.Cluster, id, topicArgs{meta.Name}); err != nil {
+	if _, err := callMake.Ask(ctx, pv.peers.cluster, id, topicArgs{meta.Name}); err != nil {
 		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("broker %d did not create its partitions of topic %s: %v", id, meta.Name, err), "try again")
 	}
 	return nil
@@ -132,25 +144,25 @@ func (b *Broker) makeAt(ctx context.Context, id int32, meta *catalog.Topic) erro
 
 // makeOwn creates the directories of the partitions that this broker will have, for the broker that makes the topic. It
 // takes no turn among the changes, because that broker may wait for a change of its own here.
-func (b *Broker) makeOwn(ctx context.Context, topic string) error {
-	store, err := b.Metadata(ctx)
+func (pv *provisioner) makeOwn(ctx context.Context, topic string) error {
+	store, err := pv.metadata.connect(ctx)
 	if err != nil {
 		return err
 	}
-	meta, err := b.topicMeta(ctx, store, topic)
+	meta, err := pv.metadata.read(ctx, store, topic)
 	if err != nil {
 		return err
 	}
-	if err := b.awaitDeletion(ctx, &meta); err != nil {
+	if err := pv.topics.awaitDeletion(ctx, &meta); err != nil {
 		return err
 	}
-	return b.makeDirectories(ctx, &meta, true)
+	return pv.makeDirectories(ctx, &meta, true)
 }
 
 // makeDirectories creates this broker's directories of new partitions, with or without those that have no other
 // replica.
-func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole bool) error {
-	e, err := b.plugins.Engine(ctx, meta.Store())
+func (pv *provisioner) makeDirectories(ctx context.Context, meta *catalog.Topic, sole bool) error {
+	e, err := pv.pool.Engine(ctx, meta.Store())
 	if err != nil {
 		return err
 	}
@@ -158,7 +170,7 @@ func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole 
 	tasks.SetLimit(openParallel)
 	first, end := newPartitions(meta)
 	for i := first; i < min(end, len(meta.Parts)); i++ {
-		if a := meta.Parts[i]; !slices.Contains(a.Replicas, b.ID()) || !sole && !a.IsReplicated() {
+		if a := meta.Parts[i]; !slices.Contains(a.Replicas, pv.peers.id()) || !sole && !a.IsReplicated() {
 			continue
 		}
 		name := (&Topic{Meta: *meta}).name(i)
@@ -174,53 +186,4 @@ func (b *Broker) makeDirectories(ctx context.Context, meta *catalog.Topic, sole 
 		})
 	}
 	return tasks.Wait()
-}
-
-// awaitDeletion returns when the files of an earlier topic with the same name are deleted. Until then its store cannot
-// open the new partitions. The deletion was made at another broker, and this one applies it soon.
-func (b *Broker) awaitDeletion(ctx context.Context, meta *catalog.Topic) error {
-	for {
-		_, _, changed, _ := b.ChangedTopics(0)
-		if !b.hasEarlier(meta) {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return fmt.Errorf("an earlier topic %s is not deleted yet", meta.Name)
-		}
-	}
-}
-
-func (b *Broker) hasEarlier(meta *catalog.Topic) bool {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	for id, state := range b.ids {
-		if id != meta.ID && state.newest.Load().Meta.Name == meta.Name {
-			return true
-		}
-	}
-	return false
-}
-
-// creator returns this broker as the creator of a topic or of new partitions. Without a cluster it returns nil.
-func (b *Broker) creator() *catalog.BrokerIncarnation {
-	if b.opt.Cluster == nil {
-		return nil
-	}
-	self := b.opt.Cluster.Self()
-	return &self
-}
-
-// mayFinish reports whether this broker completes an interrupted creation or growth of a topic. Without a cluster it
-// always does.
-func (b *Broker) mayFinish(meta *catalog.Topic) bool {
-	if meta.Creator == nil || b.opt.Cluster == nil {
-		return true
-	}
-	if meta.Creator.Broker == b.opt.Cluster.Self().Broker {
-		return true
-	}
-	others, listed := b.opt.Cluster.Running()
-	return listed && !slices.Contains(others, meta.Creator.Broker)
 }

@@ -1,0 +1,109 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// The levels of a cluster, and what each allows. From RemovalLevel on, a server that is alone raises its data directory
+// to the format of the same number instead.
+const (
+	ReplicasLevel = 2                      // replicas and idempotent producers
+	GrowthLevel   = 3                      // moves, removal of brokers, early elections, groups on several brokers
+	SecurityLevel = 4                      // users; brokers trust only each other
+	RemovalLevel  = datadir.FormatRemovals // records leave the middle of a log
+	KafkaLevel    = datadir.FormatKafka    // the state that only Kafka's clients cause
+	Level7        = datadir.Format7        // the state that docs/backup-upgrade.md lists
+)
+
+// Levels refuses features that an earlier version, here or at another broker, would handle wrongly.
+type Levels struct {
+	peers *Peers
+	data  *datadir.Dir
+
+	idempotent atomic.Bool // all brokers check sequence numbers
+}
+
+// Check refuses a feature while a broker may lack its level.
+func (lv *Levels) Check(level int, feature string) *errcode.Error {
+	if v, joined := lv.peers.State(); joined && v.Level < level {
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("%s needs cluster level %d, and the cluster has level %d", feature, level, v.Level),
+			"upgrade and start all brokers; trunkline cluster info shows them")
+	}
+	return nil
+}
+
+// Prepare is Check before the feature's state is stored. Afterwards, earlier versions refuse the data.
+func (lv *Levels) Prepare(level int, feature string) *errcode.Error {
+	if err := lv.Check(level, feature); err != nil || lv.peers.inCluster() {
+		return err
+	}
+	if err := lv.data.Raise(level); err != nil {
+		return errcode.New(errcode.StorageUnavailable, err.Error(), "nothing was changed; check the disk")
+	}
+	return nil
+}
+
+// prepareStream checks the stream that a topic with some partitions is about to store.
+func (lv *Levels) prepareStream(s setting.Stream, partitions int32) *errcode.Error {
+	if err := s.CheckPartitions(partitions); err != nil || s.Exact == "" {
+		return err
+	}
+	return lv.Prepare(RemovalLevel, "a stream with exact limits")
+}
+
+// CheckIdempotence returns an error if some broker of the cluster would store a producer's batch twice.
+func (lv *Levels) CheckIdempotence() *errcode.Error {
+	if lv.idempotent.Load() { // the level never falls
+		return nil
+	}
+	if v, joined := lv.peers.State(); joined && v.Level < ReplicasLevel {
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("idempotent producers need a cluster of level %d, and this one has level %d", ReplicasLevel, v.Level),
+			"update all brokers, or send batches with producer id -1")
+	}
+	lv.idempotent.Store(true)
+	return nil
+}
+
+// checkFirstUser refuses the first user while a broker may admit everybody.
+func (lv *Levels) checkFirstUser(ctx context.Context, store metadata.Store) error {
+	if !lv.peers.inCluster() {
+		return nil
+	}
+	c, err := catalog.ReadCluster(ctx, store)
+	if err == nil && c.Level < SecurityLevel {
+		return errcode.New(errcode.NotSupported, fmt.Sprintf("users need cluster level %d, and the cluster has level %d", SecurityLevel, c.Level),
+			"upgrade and start all brokers; trunkline cluster info shows them")
+	}
+	return err
+}
+
+// admit returns an error if a topic cannot have this name and these settings. stream is that of catalog.Topic. need is
+// Levels.Prepare before they are stored, and otherwise Levels.Check.
+func admit(name string, set *setting.Topic, stream json.RawMessage, need func(level int, feature string) *errcode.Error) *errcode.Error {
+	switch {
+	case set.IsCompacted() && len(stream) > 0:
+		return errcode.New(errcode.BadSetting, "a topic cannot both be compacted and have the configuration of a JetStream stream",
+			"use max_msgs_per_subject for a stream, and TOPIC ALTER for a compacted topic")
+	case set.Kafka.TimeLimits.NeedsLevel7():
+		return need(Level7, "a limit for timestamps")
+	case !address.IsPlain(name) && !isInternal(name): // earlier versions hide such topics, or cannot open them
+		return need(KafkaLevel, "a topic whose name begins with __ or has an empty token")
+	case set.Kafka.Query != "":
+		return need(KafkaLevel, "a configuration under Kafka's name")
+	case set.CompactLagMax != 0:
+		return need(KafkaLevel, "compact.lag.max")
+	case set.UsesCompaction:
+		return need(RemovalLevel, "compaction")
+	}
+	return nil
+}

@@ -1,0 +1,162 @@
+package broker
+
+import (
+	"github.com/trunkline-mq/trunkline/server/internal/broker/called"
+	"github.com/trunkline-mq/trunkline/server/internal/broker/pluginpool"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cleaner"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// New returns a broker that is not started.
+func New(o Options) (*Broker, error) {
+	if o.Cleaner == nil {
+		o.Cleaner = cleaner.New(o.Logger, cleaner.Limits{Memory: 1 << 20})
+	}
+	b := &Broker{opt: settings{Options: o}, log: o.Logger, ready: make(chan struct{})}
+	b.Tune(o.Creation)
+	b.changes = &changes{token: make(chan struct{}, 1), over: make(chan struct{}), reconcileDue: make(chan struct{}, 1)}
+	b.topics = newTable(b.changes.over)
+	b.peers = &Peers{cluster: o.Cluster, log: b.log}
+	host := &calledHost{topics: b.topics, peers: b.peers, data: b.Data()} // completed below, because the pool needs b.called
+	b.called = called.New(host, b.Data(), b.log)
+	var err error
+	b.pool, err = pluginpool.New(b.poolOptions())
+	if err != nil {
+		return nil, err
+	}
+	b.addParts()
+	host.pool = b.pool
+	host.metadata = b.metadata
+	b.registerCalls()
+	return b, nil
+}
+
+func (b *Broker) poolOptions() pluginpool.Options {
+	o := b.opt.Plugins
+	o.Logger = b.log
+	o.Secret = b.secret
+	o.Vet = b.called.Vet
+	o.Unsettled = b.changes.requestReconcile
+	o.MetadataUp = b.reconcileLater
+	o.StoreUp = func(name string) {
+		b.queue.retryNow(name)
+		// Continue deletions and creations that waited for the store, or that were interrupted when its process ended.
+		b.reconcileLater()
+	}
+	return o
+}
+
+// addParts creates the parts that need the pool. Each uses only earlier ones.
+func (b *Broker) addParts() {
+	b.levels = &Levels{peers: b.peers, data: b.Data()}
+	b.metadata = &topicStore{peers: b.peers, pool: b.pool, log: b.log}
+	b.users = &Users{peers: b.peers, levels: b.levels, metadata: b.metadata, data: b.Data(), log: b.log}
+	b.plugins = &Plugins{peers: b.peers, metadata: b.metadata, pool: b.pool, called: b.called, data: b.Data()}
+	b.partitioners = &partitioners{peers: b.peers, pool: b.pool}
+	b.opener = &opener{
+		peers:    b.peers,
+		metadata: b.metadata,
+		pool:     b.pool,
+		common: commitlog.Options{
+			PublishTimeout: b.opt.PublishTimeout, Logger: b.log,
+			Observe: b.opt.ObserveWrite, Snapshots: b.opt.Snapshots, Progress: b.opt.Progress,
+			Removals: b.opt.Removals, KeepLimits: b.peers.RetentionPaused, Budget: b.opt.Budget,
+		},
+		log: b.log,
+	}
+	b.provisioner = &provisioner{
+		topics:   b.topics,
+		peers:    b.peers,
+		metadata: b.metadata,
+		plugins:  b.plugins,
+		pool:     b.pool,
+		log:      b.log,
+	}
+	b.health = &HealthCheck{
+		topics:  b.topics,
+		peers:   b.peers,
+		plugins: b.plugins,
+		pool:    b.pool,
+		called:  b.called,
+		data:    b.Data(),
+		cleaner: b.opt.Cleaner,
+	}
+	b.groups = &Groups{topics: b.topics, peers: b.peers, metadata: b.metadata, changes: b.changes, changer: b}
+	lazy := &lazyOpener{
+		topics:   b.topics,
+		peers:    b.peers,
+		metadata: b.metadata,
+		opener:   b.opener,
+		changes:  b.changes,
+		pool:     b.pool,
+		log:      b.log,
+	}
+	b.queue = newOpenQueue(lazy.attempt, b.changes.over)
+}
+
+func (b *Broker) newRetention() *retention {
+	return &retention{topics: b.topics, changes: b.changes, storeRuns: b.pool.StoreRuns, log: b.log}
+}
+
+// Topics returns the served topics.
+func (b *Broker) Topics() *Table { return b.topics }
+
+// Peers returns the state of the other brokers, and the calls between them.
+func (b *Broker) Peers() *Peers { return b.peers }
+
+// Levels returns the checks for features that need a level.
+func (b *Broker) Levels() *Levels { return b.levels }
+
+// Users returns the users and their permissions.
+func (b *Broker) Users() *Users { return b.users }
+
+// Plugins returns the plugins of all brokers.
+func (b *Broker) Plugins() *Plugins { return b.plugins }
+
+// Health returns the search for problems.
+func (b *Broker) Health() *HealthCheck { return b.health }
+
+// Groups returns the part that maintains GroupsTopic.
+func (b *Broker) Groups() *Groups { return b.groups }
+
+// Meter returns the part that measures logs.
+func (b *Broker) Meter() *Meter {
+	return &Meter{topics: b.topics, peers: b.peers, data: b.Data()}
+}
+
+// Backups returns the part that reads topics for backups.
+func (b *Broker) Backups() *Backups {
+	return &Backups{topics: b.topics, peers: b.peers, metadata: b.metadata}
+}
+
+// Restores returns the part that creates topics from backups.
+func (b *Broker) Restores() *Restores {
+	return &Restores{
+		topics:         b.topics,
+		peers:          b.peers,
+		levels:         b.levels,
+		metadata:       b.metadata,
+		plugins:        b.plugins,
+		provisioner:    b.provisioner,
+		publishTimeout: b.opt.PublishTimeout,
+		changer:        b,
+	}
+}
+
+// Seals returns the part that seals topics for dead letters.
+func (b *Broker) Seals() *Seals {
+	return &Seals{topics: b.topics, peers: b.peers, levels: b.levels, data: b.Data(), changer: b}
+}
+
+// Cleaning returns the part that controls the cleaner.
+func (b *Broker) Cleaning() *Cleaning {
+	return &Cleaning{topics: b.topics, peers: b.peers, data: b.Data(), cleaner: b.opt.Cleaner}
+}
+
+// secret returns the key for the digests of configurations. Those of a lone server do not leave its data directory.
+func (b *Broker) secret() []byte {
+	if !b.InCluster() {
+		return []byte(b.opt.Plugins.Data.ClusterID)
+	}
+	return b.peers.cluster.Secret()
+}

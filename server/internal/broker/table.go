@@ -1,0 +1,283 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/live"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// Table has the newest versions of the served topics. Only changes of topics write to it, and lookups never wait for
+// these. It is safe for concurrent use.
+type Table struct {
+	stopping <-chan struct{} // ends the waits for a change
+
+	mu         sync.RWMutex
+	byName     map[string]*Topic
+	byID       map[string]*topicState // also topics whose files are being deleted
+	changeLog  changeLog
+	recordings recordings
+}
+
+func newTable(stopping <-chan struct{}) *Table {
+	return &Table{
+		stopping:   stopping,
+		byName:     make(map[string]*Topic),
+		byID:       make(map[string]*topicState),
+		changeLog:  changeLog{changed: make(chan struct{})},
+		recordings: recordings{router: live.NewRouter(), byTopic: make(map[string]recording)},
+	}
+}
+
+// put serves a new topic, or a new version of one.
+func (tt *Table) put(t *Topic) {
+	name := t.Meta.Name
+	tt.mu.Lock()
+	before := tt.byName[name]
+	tt.byName[name] = t
+	tt.byID[t.Meta.ID] = t.state
+	tt.recordings.setLocked(name, t.Set)
+	if before == nil || before.Set.Restoring && !t.Set.Restoring { // for clients it is created now
+		tt.changeLog.addLocked(name)
+	} else {
+		tt.changeLog.addLocked("")
+	}
+	tt.mu.Unlock()
+	older := t.state.newest.Swap(t)
+	if older != t {
+		close(older.altered)
+	}
+}
+
+// remove frees the name of a topic. ByID finds it until forget.
+func (tt *Table) remove(t *Topic) {
+	tt.mu.Lock()
+	defer tt.mu.Unlock()
+	if tt.byName[t.Meta.Name] == t {
+		delete(tt.byName, t.Meta.Name)
+		tt.recordings.setLocked(t.Meta.Name, setting.Topic{})
+		tt.changeLog.addLocked(t.Meta.Name)
+	}
+}
+
+// clear frees all names, and returns their topics.
+func (tt *Table) clear() map[string]*Topic {
+	tt.mu.Lock()
+	defer tt.mu.Unlock()
+	all := tt.byName
+	tt.byName = make(map[string]*Topic)
+	tt.changeLog.addLocked("")
+	return all
+}
+
+func (tt *Table) count() int {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	return len(tt.byName)
+}
+
+// withDeleted returns all topics that may have files.
+func (tt *Table) withDeleted() (all []*Topic) {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	for _, state := range tt.byID {
+		all = append(all, state.newest.Load())
+	}
+	return all
+}
+
+// Lookup returns the topic of that name, or nil. It returns neither the broker's own topics nor those being restored.
+func (tt *Table) Lookup(name []byte) *Topic {
+	if t := tt.LookupStored(name); t != nil && !t.Set.Restoring {
+		return t
+	}
+	return nil
+}
+
+// LookupStored is Lookup that also returns a topic that is being restored.
+func (tt *Table) LookupStored(name []byte) *Topic {
+	if isInternal(name) {
+		return nil
+	}
+	return tt.lookup(name)
+}
+
+func (tt *Table) lookup(name []byte) *Topic {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	return tt.byName[string(name)]
+}
+
+// ByID returns the topic with an id, or nil. It may be one of the broker's own.
+func (tt *Table) ByID(topicID string) *Topic {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	if state := tt.byID[topicID]; state != nil {
+		return state.newest.Load()
+	}
+	return nil
+}
+
+// Version counts changes of the served topics. A result of Lookup may be cached until Version changes.
+func (tt *Table) Version() uint64 { return tt.changeLog.version.Load() }
+
+// All returns every served topic, without the broker's own.
+func (tt *Table) All() []*Topic {
+	return slices.DeleteFunc(tt.Stored(), func(t *Topic) bool { return t.Set.Restoring })
+}
+
+// Stored is All with those that are being restored.
+func (tt *Table) Stored() []*Topic {
+	all := tt.withInternal()
+	return slices.DeleteFunc(all, func(t *Topic) bool { return isInternal(t.Meta.Name) })
+}
+
+func (tt *Table) withInternal() []*Topic {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	all := make([]*Topic, 0, len(tt.byName))
+	for _, t := range tt.byName {
+		all = append(all, t)
+	}
+	return all
+}
+
+// Changed returns the names of topics that were created or deleted after the first n changes. It also returns the
+// value of n for the next call, and a channel that is closed at the next change. If ok is false, the names are no
+// longer known, and any topic may have changed.
+func (tt *Table) Changed(n uint64) (names []string, next uint64, changed <-chan struct{}, ok bool) {
+	tt.mu.RLock()
+	defer tt.mu.RUnlock()
+	next, changed = tt.changeLog.count, tt.changeLog.changed
+	if next-n > uint64(len(tt.changeLog.names)) {
+		return nil, next, changed, false
+	}
+	for ; n < next; n++ {
+		names = append(names, tt.changeLog.names[n%newsKept])
+	}
+	return names, next, changed, true
+}
+
+// OpenPartition returns a partition for the request of another broker, or nil if it is not open.
+func (tt *Table) OpenPartition(topicID string, id partition.ID) *commitlog.Partition {
+	t := tt.ByID(topicID)
+	if t == nil || int(id) >= len(t.partitions) {
+		return nil
+	}
+	return t.at(int(id))
+}
+
+// awaitPartition returns a topic that has a certain partition. Another broker may know it before this one, which then
+// follows soon. After applyTime, or when ctx ends, it returns nil.
+func (tt *Table) awaitPartition(ctx context.Context, topicID string, id partition.ID) *Topic {
+	var late <-chan time.Time
+	for {
+		_, _, changed, _ := tt.Changed(0)
+		if t := tt.ByID(topicID); t != nil && int(id) < len(t.partitions) {
+			return t
+		}
+		if late == nil {
+			timer := time.NewTimer(applyTime)
+			defer timer.Stop()
+			late = timer.C
+		}
+		select {
+		case <-changed:
+		case <-late:
+			return nil
+		case <-ctx.Done():
+			return nil
+		case <-tt.stopping:
+			return nil
+		}
+	}
+}
+
+// awaitDeletion returns when the files of an earlier topic with the same name are deleted. Until then its store cannot
+// open the new partitions. The deletion was made at another broker, and this one applies it soon.
+func (tt *Table) awaitDeletion(ctx context.Context, meta *catalog.Topic) error {
+	isEarlier := func(t *Topic) bool { return t.Meta.Name == meta.Name && t.Meta.ID != meta.ID }
+	for {
+		_, _, changed, _ := tt.Changed(0)
+		if !slices.ContainsFunc(tt.withDeleted(), isEarlier) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("an earlier topic %s is not deleted yet", meta.Name)
+		}
+	}
+}
+
+// forget ends the deletion of a topic that remove has begun.
+func (tt *Table) forget(t *Topic) {
+	tt.mu.Lock()
+	defer tt.mu.Unlock()
+	if tt.byID[t.Meta.ID] == t.state {
+		delete(tt.byID, t.Meta.ID)
+		tt.changeLog.addLocked("")
+	}
+}
+
+// replacePartition replaces one partition of a topic, or the reason why it is offline. Only a change calls it.
+func (tt *Table) replacePartition(t *Topic, name storage.Partition, part *commitlog.Partition, fault *errcode.Error) {
+	next := *t
+	next.altered = make(chan struct{})
+	next.partitions, next.faults = slices.Clone(t.partitions), slices.Clone(t.faults)
+	next.partitions[name.ID], next.faults[name.ID] = part, fault
+	if t.lazyAt(int(name.ID)) != nil {
+		next.lazyPartitions = slices.Clone(t.lazyPartitions)
+		next.lazyPartitions[name.ID] = nil
+	}
+	tt.put(&next)
+}
+
+// CheckRestoring returns an error if a topic is being restored, or the one that records a subject.
+func (tt *Table) CheckRestoring(name string) *errcode.Error {
+	t := tt.LookupStored([]byte(name))
+	if t == nil {
+		t, _ = tt.recorder([]byte(name))
+	}
+	if t != nil && t.Set.Restoring {
+		return errRestoring(name)
+	}
+	return nil
+}
+
+// newsKept is the number of created and deleted topics whose names are kept.
+const newsKept = 1024
+
+// changeLog records changes of the served topics. Guarded by Table.mu, except version.
+type changeLog struct {
+	version atomic.Uint64 // counts all changes
+	changed chan struct{} // closed and replaced by each change
+	names   []string      // names of the last created and deleted topics, as a ring buffer
+	count   uint64        // number of all names so far
+}
+
+// addLocked records a change. name is the topic that was added or removed; it is empty if the set of topics is the
+// same.
+func (n *changeLog) addLocked(name string) {
+	if name != "" && !isInternal(name) {
+		if len(n.names) < newsKept {
+			n.names = append(n.names, name)
+		} else {
+			n.names[n.count%newsKept] = name
+		}
+		n.count++
+	}
+	n.version.Add(1)
+	close(n.changed)
+	n.changed = make(chan struct{})
+}

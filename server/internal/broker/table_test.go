@@ -1,0 +1,30 @@
+package broker
+
+import (
+	"testing"
+
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+func TestTableReportsARestoredTopicWhenItIsServed(t *testing.T) {
+	table := newTable(nil)
+	hidden := &Topic{Meta: catalog.Topic{Name: "t", ID: "id"}, Set: setting.Topic{Restoring: true}, state: newTopicState(), altered: make(chan struct{})}
+	hidden.state.newest.Store(hidden)
+	table.put(hidden)
+	if table.Lookup([]byte("t")) != nil {
+		t.Error("the topic is not hidden")
+	}
+	_, seen, _, _ := table.Changed(0)
+	for range 2 {
+		table.put(&Topic{Meta: hidden.Meta, state: hidden.state, altered: make(chan struct{})})
+	}
+	<-hidden.Altered()
+	if names, _, _, _ := table.Changed(seen); len(names) != 1 || table.Lookup([]byte("t")) != hidden.Current() {
+		t.Errorf("changed: %v", names)
+	}
+	table.remove(hidden.Current())
+	if table.Lookup([]byte("t")) != nil || table.ByID("id") == nil {
+		t.Error("only the id must find a topic that is being deleted")
+	}
+}
