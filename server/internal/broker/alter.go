@@ -105,12 +105,15 @@ func (b *Broker) alterLocked(ctx context.Context, t *Topic, name string, a Alter
 	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Bridging.Flows = flows
 		if m.Seal.Key == "" || m.Seal.Key == a.seal.Key {
-			m.Seal.Key, m.Seal.From = a.seal.Key, a.seal.From
+			m.Seal.Key = a.seal.Key
+			m.Seal.From = a.seal.From
 		}
 		if a.marks != nil {
 			m.Seal.Marks = a.marks(m.Seal.Marks)
 		}
-		if m.Settings, m.Plan = set.Text(), next.Plan; next.movesKeys {
+		m.Settings = set.Text()
+		m.Plan = next.Plan
+		if next.movesKeys {
 			m.Reference = next.reference
 		}
 		m.Stream = stream
@@ -152,7 +155,9 @@ func (b *Broker) nextSettings(ctx context.Context, store metadata.Store, t *Topi
 func (b *Broker) replaceLocked(t *Topic, meta catalog.Topic, set setting.Topic) (*Topic, error) {
 	next := *t
 	set.Stream = setting.ParseStream(meta.Stream)
-	next.Meta, next.Set, next.altered = meta, set, make(chan struct{})
+	next.Meta = meta
+	next.Set = set
+	next.altered = make(chan struct{})
 	if meta.Plan != t.Meta.Plan || t.Plan.Plan() != meta.Plan {
 		evaluator, err := partition.NewEvaluator(meta.Plan)
 		if err != nil {

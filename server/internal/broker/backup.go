@@ -50,7 +50,8 @@ func (bk *Backups) Topics(ctx context.Context, cleaned bool) (all backup.Topics,
 		case t.Set.Restoring:
 			all.Restoring = append(all.Restoring, meta.Name)
 		default:
-			topics, all.Topics = append(topics, t), append(all.Topics, bk.describe(ctx, t))
+			topics = append(topics, t)
+			all.Topics = append(all.Topics, bk.describe(ctx, t))
 		}
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
@@ -127,7 +128,8 @@ func (t *Topic) backupLog(ctx context.Context, id partition.ID) (l backup.Log, _
 	default:
 		l.Epoch = a.Unclean
 	}
-	l.End, l.Cleaned = p.HighWatermark(), t.Set.UsesCompaction || t.Set.IsExact() || p.Removed() != nil
+	l.End = p.HighWatermark()
+	l.Cleaned = t.Set.UsesCompaction || t.Set.IsExact() || p.Removed() != nil
 	l.Start = min(p.Log().Stats().LogStart, l.End)
 	err := t.addImports(ctx, p, &l)
 	return l, err

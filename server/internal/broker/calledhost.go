@@ -51,7 +51,8 @@ func (h *calledHost) Others() map[int32]int64 {
 		others[catalog.NoBroker] = 0
 	}
 	for _, m := range state.Members {
-		if others[m.ID] = 0; m.Down == nil {
+		others[m.ID] = 0
+		if m.Down == nil {
 			others[m.ID] = max(m.Incarnation, 1) // it may answer a moment before it is registered
 		}
 	}

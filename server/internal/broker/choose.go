@@ -51,7 +51,8 @@ func inCalls(keys *partition.Keys, to []partition.ID, call func(*partition.Keys,
 	}
 	var some partition.Keys
 	for i, key := range keys.All() {
-		if some.Append(key); some.Len() == KeyBatchMax || i+1 == keys.Len() {
+		some.Append(key)
+		if some.Len() == KeyBatchMax || i+1 == keys.Len() {
 			if err := call(&some, to[i+1-some.Len():i+1]); err != nil {
 				return err
 			}

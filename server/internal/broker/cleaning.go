@@ -33,7 +33,8 @@ func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
 	case !t.Set.IsCompacted():
 		rules = compact.Rules{Removed: p.RemovedForGood()}
 	}
-	rules.Retention, rules.SegmentBytes = t.Set.StoreAge(), logSettings(t).Bounded().SegmentBytes
+	rules.Retention = t.Set.StoreAge()
+	rules.SegmentBytes = logSettings(t).Bounded().SegmentBytes
 	return cleaner.Job{Partition: p, Rules: rules, IDWindow: t.Set.DuplicateWindow}, true
 }
 

@@ -39,7 +39,8 @@ func (b *Broker) ensure(ctx context.Context, name string, createLocked func(ctx 
 	for {
 		var t *Topic
 		err := b.changes.run(ctx, func(ctx context.Context) (err error) {
-			if t = b.topics.lookup([]byte(name)); t == nil {
+			t = b.topics.lookup([]byte(name))
+			if t == nil {
 				t, err = createLocked(ctx)
 			}
 			return err
@@ -91,7 +92,7 @@ func (b *Broker) CreateTopic(ctx context.Context, name string, n NewTopic) (*Top
 
 // HasRoomForTopic reports whether a publish may create one more topic.
 func (b *Broker) HasRoomForTopic() bool {
-	return b.topics.count() < b.opt.creation.Load().Max
+	return b.topics.count() < b.Creation().Max
 }
 
 // EnsureTopic returns the topic of that name, and creates it for a publish if it is missing. It returns UNKNOWN_TOPIC
@@ -106,24 +107,25 @@ func (b *Broker) EnsureTopic(ctx context.Context, name string, id partition.ID) 
 	if err := b.topics.CheckRestoring(name); err != nil {
 		return nil, err
 	}
-	if !b.opt.creation.Load().Auto {
+	if !b.Creation().Auto {
 		return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %s does not exist", name), "create it with TOPIC CREATE "+name)
 	}
-	if count := b.opt.creation.Load().Partitions; id >= partition.ID(count) {
+	if count := b.Creation().Partitions; id >= partition.ID(count) {
 		return nil, errcode.New(errcode.UnknownPartition, fmt.Sprintf("topic %s does not exist, and a publish would make it with %d partitions", name, count),
 			"create it with TOPIC CREATE "+name+" partitions=N")
 	}
 	t, err := b.ensure(ctx, name, func(ctx context.Context) (*Topic, error) {
-		if n, limit := len(b.topics.All()), b.opt.creation.Load().Max; n >= limit {
+		limit := b.Creation().Max
+		if n := len(b.topics.All()); n >= limit {
 			return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("there are %d topics and topics.auto_create_max is %d", n, limit),
 				"create it with TOPIC CREATE, or raise the limit")
 		}
-		keep, err := b.pool.Engine(ctx, catalog.DefaultStore)
+		engine, err := b.pool.Engine(ctx, catalog.DefaultStore)
 		if err != nil {
 			return nil, err
 		}
 		var full *logio.FullError
-		if errors.As(keep.Healthy(), &full) { // the first record would be refused, and an empty topic would stay
+		if errors.As(engine.Healthy(), &full) { // the first record would be refused, and an empty topic would stay
 			return nil, errcode.Wrap(errcode.StorageFull, full, "there is no room for a new topic "+name, "nothing was written; free space, then try again")
 		}
 		return b.createLocked(ctx, name, NewTopic{Set: setting.Defaults()})
@@ -169,13 +171,13 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	}
 	meta.Settings = n.Set.Text()
 	if meta.Partitions == 0 {
-		meta.Partitions = b.opt.creation.Load().Partitions
+		meta.Partitions = b.Creation().Partitions
 	}
 	meta.Epochs = make([]record.Epoch, meta.Partitions)
 	if n.Adopt {
-		keep, err := b.pool.Engine(ctx, meta.Storage)
+		engine, err := b.pool.Engine(ctx, meta.Storage)
 		if err == nil {
-			err = prepareAdoption(ctx, keep, &meta, n.Partitions)
+			err = prepareAdoption(ctx, engine, &meta, n.Partitions)
 		}
 		if err != nil {
 			return nil, err
@@ -184,15 +186,19 @@ func (b *Broker) createLocked(ctx context.Context, name string, n NewTopic) (*To
 	first, err := b.partitioners.plan(ctx, name, cmp.Or(n.Partitioner, pluginpool.DefaultPartitioner), meta.Partitions)
 	if err == nil && n.restored != nil {
 		meta.Bridging = restoredBridging(&n.restored.Topic)
-		meta.Origin, meta.TTLsFrom, err = n.restored.Origin, n.restored.TTLsFrom(), checkPlacement(ctx, &n.restored.Topic, first)
+		meta.Origin = n.restored.Origin
+		meta.TTLsFrom = n.restored.TTLsFrom()
+		err = checkPlacement(ctx, &n.restored.Topic, first)
 	}
 	if err != nil {
 		return nil, err
 	}
-	meta.Plan, meta.Reference = first.Plan, first.reference
+	meta.Plan = first.Plan
+	meta.Reference = first.reference
 	meta.Seal = b.Seals().firstSeal(&n)
 	if b.InCluster() {
-		meta.State, meta.Creator = catalog.Creating, b.peers.creator()
+		meta.State = catalog.Creating
+		meta.Creator = b.peers.creator()
 		if err := b.provisioner.assign(ctx, store, &meta); err != nil {
 			b.metadata.unassign(ctx, store, meta, err)
 			if errors.Is(err, catalog.ErrUnknown) && !meta.Adopt { // another broker was faster

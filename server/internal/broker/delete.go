@@ -110,17 +110,18 @@ func (b *Broker) dropLocked(t *Topic) {
 func (b *Broker) finishDeletionLocked(ctx context.Context, store metadata.Store, grave catalog.Tombstone) error {
 	self := catalog.NoBroker
 	if len(grave.Brokers) > 0 && b.InCluster() {
-		if self = b.peers.cluster.Self().Broker; !slices.Contains(grave.Brokers, self) {
+		self = b.peers.cluster.Self().Broker
+		if !slices.Contains(grave.Brokers, self) {
 			return nil
 		}
 	}
-	keep, err := b.pool.Engine(ctx, grave.Store())
+	engine, err := b.pool.Engine(ctx, grave.Store())
 	if err != nil {
 		return err
 	}
 	for i := range grave.Partitions {
 		part := storage.Partition{Topic: grave.Name, TopicID: grave.ID, ID: partition.ID(i)}
-		if err := keep.Delete(ctx, part); err != nil {
+		if err := engine.Delete(ctx, part); err != nil {
 			return err
 		}
 	}

@@ -44,13 +44,14 @@
 //   - the start of a log, on request (service/offsets.go, streams/stream.go): TOPIC TRIM or a purge; the log stores its
 //     new start first
 //   - finished records of work queues and interest streams (streams/limits.go, finished.go): the acknowledgements of
-//     all groups, which Coordinator.PrepareTrim stores first in every coordinator partition; on a full disk, those in memory
+//     all groups, which Coordinator.PrepareTrim stores first in every coordinator partition; on a full disk, those
+//     in memory
 //   - replaced records and old tombstones (log/compact/pass.go): the setting cleanup, and a committed later record with
 //     the key; not while a recovery is unconfirmed
 //   - messages of an exact stream (commitlog/keeper.go, streams/remove.go): its stored rules, or a request that the
 //     replica has stored in removed
 //   - the bytes of removed messages (log/compact/pass.go): the removals that this replica has stored
-//   - old entries of __groups (coordinator/journal.go): a committed snapshot of the coordinator partition's groups after them
+//   - old entries of __groups (coordinator/journal.go): a committed snapshot of the partition's groups after them
 //   - the start of a follower's log (replication/follower.go): the start that the leader has stored by a trim, never
 //     its first file
 //   - the end of a follower's log (commitlog/replica.go): a leader with a later epoch in the metadata; committed

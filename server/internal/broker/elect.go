@@ -72,7 +72,9 @@ func (b *Broker) acceptOnlyCopyLocked(ctx context.Context, t *Topic, id int, dry
 		return e, err
 	}
 	a.ISR = []catalog.InSync{{Broker: a.Leader, Incarnation: b.peers.cluster.Self().Incarnation}}
-	a.Epoch, a.Unclean, a.UncleanEnd = e.Epoch, e.Epoch, end
+	a.Epoch = e.Epoch
+	a.Unclean = e.Epoch
+	a.UncleanEnd = end
 	change := []catalog.PartChange{{ID: catalog.PartID{TopicID: t.Meta.ID, Partition: id}, Next: a}}
 	if err := catalog.ChangeParts(ctx, store, change); err != nil {
 		return e, errcode.Wrap(errcode.MetadataUnavailable, err, "the election was not confirmed"+because(err), "look with TOPIC INFO, then try again")

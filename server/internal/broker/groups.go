@@ -64,7 +64,8 @@ func (gs *Groups) Ensure(ctx context.Context, id partition.ID, set setting.Topic
 		}
 	}
 	if int32(id) >= t.Meta.Partitions {
-		if t = gs.topics.awaitPartition(ctx, t.Meta.ID, id); t == nil {
+		t = gs.topics.awaitPartition(ctx, t.Meta.ID, id)
+		if t == nil {
 			return nil, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("broker %d does not know %s/%d yet", gs.peers.id(), GroupsTopic, id), "try again, or use another broker")
 		}
 	}
@@ -96,7 +97,8 @@ func (gs *Groups) pin(ctx context.Context) error {
 // Spread adds partitions to GroupsTopic when brokers have joined. It waits until partition 0 has a second replica:
 // GROUP RESTORE replaces a lost log without replicas by creating the whole topic again.
 func (gs *Groups) Spread(ctx context.Context) error {
-	t, count := gs.Topic(), gs.partitionsMin()
+	t := gs.Topic()
+	count := gs.partitionsMin()
 	if t == nil || t.Meta.Partitions >= count {
 		return nil
 	}
@@ -126,7 +128,8 @@ func (gs *Groups) Replicate(ctx context.Context, state ClusterState) error {
 	}
 	return gs.changes.run(ctx, func(ctx context.Context) error {
 		return gs.changer.alterLocked(ctx, gs.topics.lookup([]byte(GroupsTopic)), GroupsTopic, Alteration{Settings: func(s *setting.Topic) *errcode.Error {
-			s.Replicas, s.MinInSync = want, min(s.MinInSync, want)
+			s.Replicas = want
+			s.MinInSync = min(s.MinInSync, want)
 			return nil
 		}})
 	})

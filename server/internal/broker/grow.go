@@ -21,7 +21,10 @@ import (
 // undone.
 func (b *Broker) growLocked(ctx context.Context, store metadata.Store, t *Topic, set setting.Topic, next nextPlan) error {
 	meta, err := b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
-		m.Settings, m.Grow, m.GrowReference, m.Creator = set.Text(), &next.Plan, next.reference, b.peers.creator()
+		m.Settings = set.Text()
+		m.Grow = &next.Plan
+		m.GrowReference = next.reference
+		m.Creator = b.peers.creator()
 	})
 	if err != nil {
 		return err
@@ -53,8 +56,12 @@ func (b *Broker) finishGrowthLocked(ctx context.Context, store metadata.Store, t
 	}
 	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
 		m.Epochs = append(m.Epochs, make([]record.Epoch, count-m.Partitions)...)
-		m.Partitions, m.Plan, m.Grow, m.Creator = count, *m.Grow, nil, nil
-		m.Reference, m.GrowReference = m.GrowReference, catalog.Reference{}
+		m.Partitions = count
+		m.Plan = *m.Grow
+		m.Grow = nil
+		m.Creator = nil
+		m.Reference = m.GrowReference
+		m.GrowReference = catalog.Reference{}
 	})
 	if err == nil {
 		return b.replaceLocked(wide, meta, t.Set)
@@ -86,7 +93,8 @@ func (b *Broker) takeOverLocked(ctx context.Context, store metadata.Store, t *To
 
 // widen returns t with count partitions. If one of the new partitions cannot be opened, it closes the others.
 func (b *Broker) widen(ctx context.Context, t *Topic, meta catalog.Topic, count int32) (*Topic, error) {
-	first, more := len(t.partitions), int(count)-len(t.partitions)
+	first := len(t.partitions)
+	more := int(count) - len(t.partitions)
 	if more <= 0 {
 		return t, nil
 	}
@@ -122,15 +130,19 @@ func (b *Broker) shrinkLocked(ctx context.Context, store metadata.Store, t *Topi
 		return err
 	}
 	for i := t.Meta.Partitions; i < count && !b.InCluster(); i++ { // in a cluster, another broker may use them by now
-		keep, err := b.pool.Engine(ctx, t.Meta.Store())
+		engine, err := b.pool.Engine(ctx, t.Meta.Store())
 		if err != nil {
 			return err
 		}
-		if err := keep.Delete(ctx, storage.Partition{Topic: t.Meta.Name, TopicID: t.Meta.ID, ID: partition.ID(i)}); err != nil {
+		if err := engine.Delete(ctx, storage.Partition{Topic: t.Meta.Name, TopicID: t.Meta.ID, ID: partition.ID(i)}); err != nil {
 			return err
 		}
 	}
-	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) { m.Grow, m.GrowReference, m.Creator = nil, catalog.Reference{}, nil })
+	meta, err = b.metadata.rewrite(ctx, store, t, func(m *catalog.Topic) {
+		m.Grow = nil
+		m.GrowReference = catalog.Reference{}
+		m.Creator = nil
+	})
 	if err != nil {
 		return err
 	}

@@ -276,7 +276,8 @@ func (hc *HealthCheck) strayLogs() (withoutTopic, movedAway []string) {
 func (hc *HealthCheck) Cluster(ctx context.Context) (all Health) {
 	all = hc.Own()
 	for _, h := range askOthers(ctx, hc.peers, callHealth, call.NoArgs{}) {
-		all.Problems, all.Lagging = append(all.Problems, h.Problems...), append(all.Lagging, h.Lagging...)
+		all.Problems = append(all.Problems, h.Problems...)
+		all.Lagging = append(all.Lagging, h.Lagging...)
 	}
 	slices.SortStableFunc(all.Problems, func(a, b Problem) int { return int(a.Broker - b.Broker) })
 	return all

@@ -16,15 +16,15 @@ const KeyBatchMax = 256
 // KeyBatch is a batch of keys from one read, and their partitions once a remote partitioner has returned them. The
 // reading goroutine adds keys and calls Ask. The handling goroutine uses the partitions in the order of the keys.
 type KeyBatch struct {
-	topic *Topic
-	since time.Time      // when the records have arrived
-	keys  partition.Keys // does not change after Ask has begun, because another goroutine reads it
-	send  partition.Keys // copy of keys for the call in Ask, which temporarily appends two keys
-	to    []partition.ID
-	fault *errcode.Error // the error of the call; to and fault are set before done is closed
-	done  chan struct{}
-	next  int // index of the first key that nextMatch has not passed
-	from  int // where that key starts in keys.Blob
+	topic      *Topic
+	since      time.Time      // when the records have arrived
+	keys       partition.Keys // does not change after Ask has begun, because another goroutine reads it
+	send       partition.Keys // copy of keys for the call in Ask, which temporarily appends two keys
+	partitions []partition.ID
+	fault      *errcode.Error // the error of the call; partitions and fault are set before done is closed
+	done       chan struct{}
+	next       int // index of the first key that nextMatch has not passed
+	nextByte   int // where that key starts in keys.Blob
 }
 
 // NewKeyBatch returns an empty batch of keys for t's partitioner.
@@ -44,29 +44,32 @@ func (q *KeyBatch) Add(key []byte) { q.keys.Append(key) }
 // Ask calls the partitioner once. On return the partitions or the error are set.
 func (q *KeyBatch) Ask(ctx context.Context) {
 	defer close(q.done)
-	if n := q.keys.Len(); cap(q.to) < n {
-		q.to = make([]partition.ID, max(n, KeyBatchMax))
+	if n := q.keys.Len(); cap(q.partitions) < n {
+		q.partitions = make([]partition.ID, max(n, KeyBatchMax))
 	}
-	q.to = q.to[:q.keys.Len()]
+	q.partitions = q.partitions[:q.keys.Len()]
 	q.send = q.keys
-	q.fault = q.topic.ChooseAll(ctx, q.since, &q.send, q.to)
+	q.fault = q.topic.ChooseAll(ctx, q.since, &q.send, q.partitions)
 }
 
 // nextMatch returns the partition of the next key that equals the parameter, and waits for the partitioner's answer. It
 // returns false if there is no such key. It skips other keys, which belong to refused records or were wrong guesses.
 func (q *KeyBatch) nextMatch(ctx context.Context, key []byte) (partition.ID, *errcode.Error, bool) {
-	at, from := q.next, q.from
+	at := q.next
+	from := q.nextByte
 	for ; at < len(q.keys.Lengths); at++ {
 		end := from + int(q.keys.Lengths[at])
 		found := bytes.Equal(q.keys.Blob[from:end], key)
-		if from = end; found {
+		from = end
+		if found {
 			break
 		}
 	}
 	if at == len(q.keys.Lengths) {
 		return partition.None, nil, false
 	}
-	q.next, q.from = at+1, from
+	q.next = at + 1
+	q.nextByte = from
 	select {
 	case <-q.done:
 	case <-ctx.Done():
@@ -76,7 +79,7 @@ func (q *KeyBatch) nextMatch(ctx context.Context, key []byte) (partition.ID, *er
 	if q.fault != nil {
 		return partition.None, q.fault, true
 	}
-	return q.to[at], nil, true
+	return q.partitions[at], nil, true
 }
 
 // KeyPrefetch holds the partitions of keys whose records have been read but not handled. So a remote partitioner is
@@ -89,7 +92,10 @@ type KeyPrefetch struct {
 
 // Expect sets the batches that the reading goroutine has requested. The caller must not change the slice until the next
 // call.
-func (a *KeyPrefetch) Expect(asked []*KeyBatch) { a.asked, a.own = asked, nil }
+func (a *KeyPrefetch) Expect(asked []*KeyBatch) {
+	a.asked = asked
+	a.own = nil
+}
 
 // Choose works like Topic.ChooseAll, for one of many records. It uses a prefetched partition if topic and key match.
 // Otherwise it calls the partitioner for this key and the keys of the following records. The callback more adds those

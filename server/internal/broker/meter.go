@@ -92,7 +92,8 @@ func (mt *Meter) Activity() answer.Activity {
 	own.DiskFree, own.DiskSize = mt.data.Disk()
 	a := answer.Activity{Topics: make(map[string]answer.TopicActivity)}
 	for _, t := range mt.topics.withInternal() {
-		sum, leads := answer.TopicActivity{}, false
+		sum := answer.TopicActivity{}
+		leads := false
 		for i := range t.partitions {
 			p := t.at(i)
 			if p == nil {
@@ -105,9 +106,11 @@ func (mt *Meter) Activity() answer.Activity {
 			sum.WrittenRecords += records
 			sum.WrittenBytes += bytes
 			stored := t.StoredBytes(i)
-			if own.Stored += stored; !p.IsRemote() {
+			own.Stored += stored
+			if !p.IsRemote() {
 				sum.Records += max(0, int64(p.HighWatermark()-p.Log().LogStart()))
-				sum.Bytes, leads = sum.Bytes+stored, true
+				sum.Bytes = sum.Bytes + stored
+				leads = true
 			}
 		}
 		if t.Meta.Name != GroupsTopic && (leads || sum.WrittenRecords > 0) {
@@ -115,7 +118,8 @@ func (mt *Meter) Activity() answer.Activity {
 		}
 	}
 	if mt.peers.inCluster() {
-		a.Replicas, own.Changes = mt.peers.cluster.Replicas().Behind(), mt.peers.cluster.Replicas().Counts()
+		a.Replicas = mt.peers.cluster.Replicas().Behind()
+		own.Changes = mt.peers.cluster.Replicas().Counts()
 	}
 	a.Brokers = []answer.BrokerActivity{own}
 	return a

@@ -67,11 +67,11 @@ func (op *opener) markOffline(t *Topic, i int, err error) {
 }
 
 func (op *opener) openPartition(ctx context.Context, t *Topic, i int) (*storage.Cut, error) {
-	keep, err := op.pool.Engine(ctx, t.Meta.Store())
+	engine, err := op.pool.Engine(ctx, t.Meta.Store())
 	if err != nil {
 		return nil, err
 	}
-	part, cut, err := op.openAs(ctx, keep, t, t.name(i), opening{
+	part, cut, err := op.openAs(ctx, engine, t, t.name(i), opening{
 		create: t.Meta.State == catalog.Creating || i >= int(t.Meta.Partitions), adopt: t.Meta.Adopt, epoch: t.Meta.Epochs[i],
 	})
 	if err != nil {
@@ -91,12 +91,12 @@ type opening struct {
 }
 
 // openAs opens a partition of t. If recovery has cut the log, it also returns a description of the removed records.
-func (op *opener) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
+func (op *opener) openAs(ctx context.Context, engine pluginpool.Engine, t *Topic, name storage.Partition, o opening) (*commitlog.Partition, *storage.Cut, error) {
 	var reopened reopened
-	l, cut, err := keep.OpenLog(ctx, name, logdir.OpenOptions{
+	l, cut, err := engine.OpenLog(ctx, name, logdir.OpenOptions{
 		Create: o.create || o.replace, Replace: o.replace, Adopt: o.adopt, Epoch: o.epoch, Settings: logSettings(t),
 		Advance:  func(ctx context.Context) (record.Epoch, error) { return op.metadata.advanceEpoch(ctx, name) },
-		Reopened: reopened.tell, CheckTrim: reopened.checkTrim, BeforeTrim: reopened.beforeTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
+		Reopened: reopened.notify, CheckTrim: reopened.checkTrim, BeforeTrim: reopened.beforeTrim, KeepAll: op.peers.RetentionPaused, Wait: o.wait,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -106,14 +106,14 @@ func (op *opener) openAs(ctx context.Context, keep pluginpool.Engine, t *Topic, 
 	if p != nil {
 		p.TakeOver(l)
 	} else {
-		p = commitlog.Open(name, l, op.optionsFor(t, keep.Description().Durability))
+		p = commitlog.Open(name, l, op.optionsFor(t, engine.Description().Durability))
 	}
 	if missing := p.MissingFiles(); missing != nil {
 		op.log.Error("records are missing", "partition", name.Address(), "err", missing)
 	}
 	reopened.log = l
 	reopened.part.Store(p)
-	reopened.tell() // the log may have been reopened before part was stored
+	reopened.notify() // the log may have been reopened before part was stored
 	return p, cut, nil
 }
 
@@ -136,7 +136,7 @@ type reopened struct {
 	part atomic.Pointer[commitlog.Partition]
 }
 
-func (r *reopened) tell() {
+func (r *reopened) notify() {
 	if p := r.part.Load(); p != nil {
 		p.Reopened()
 	}

@@ -40,7 +40,9 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 	if len(p.running) == 0 {
 		return nil, errors.New("no broker can create directories")
 	}
-	if meta.Adopt || isInternal(meta.Name) && meta.Partitions == 1 && meta.Grow == nil && !slices.Contains(failed, self.Broker) { // the directories are here; the broker that needs a single internal partition leads it
+	// The directories of an adopted topic are here. The broker that needs a single internal partition leads it.
+	isSingleInternal := isInternal(meta.Name) && meta.Partitions == 1 && meta.Grow == nil
+	if meta.Adopt || isSingleInternal && !slices.Contains(failed, self.Broker) {
 		p.leader = self.Broker
 	}
 	if meta.Adopt { // further replicas are added later, because they are not in sync from the start
@@ -71,7 +73,8 @@ func (pv *provisioner) newPlacer(ctx context.Context, store metadata.Store, meta
 	}
 	p.existing = pv.peers.cluster.Replicas().Partitions()
 	if meta.Adopt { // also on a broker that is being drained
-		p.brokers, p.active = []placement.Broker{{ID: self.Broker}}, []int32{self.Broker}
+		p.brokers = []placement.Broker{{ID: self.Broker}}
+		p.active = []int32{self.Broker}
 	}
 	if len(p.active) == 0 && len(p.lacking) > 0 {
 		return nil, errcode.New(errcode.StorageUnavailable, "no broker that runs and is not being drained has the store "+meta.Store(), "install it on one; trunkline plugin ls shows where it is")
@@ -94,9 +97,13 @@ func (p *placer) place(topicID string, parts []catalog.Assignment) (placed []int
 	for i, a := range parts {
 		next := placement.Partition{Topic: topicID, Wanted: p.replicas, Barred: p.lacking}
 		if p.accepts(a) {
-			next.Replicas, next.Fixed = a.Replicas, true
-		} else if placed = append(placed, i); slices.Contains(p.active, p.leader) && len(p.active) > p.replicas {
-			next.Replicas = []int32{p.leader} // with fewer brokers, it gets a replica anyway
+			next.Replicas = a.Replicas
+			next.Fixed = true
+		} else {
+			placed = append(placed, i)
+			if slices.Contains(p.active, p.leader) && len(p.active) > p.replicas {
+				next.Replicas = []int32{p.leader} // with fewer brokers, it gets a replica anyway
+			}
 		}
 		all = append(all, next)
 	}
@@ -115,7 +122,8 @@ func (p *placer) place(topicID string, parts []catalog.Assignment) (placed []int
 				a.ISR = append(a.ISR, catalog.InSync{Broker: id, Incarnation: p.running[id]})
 			}
 		}
-		a.Replicas, a.Version = replicas, parts[i].Version
+		a.Replicas = replicas
+		a.Version = parts[i].Version
 		parts[i] = a
 	}
 	return placed

@@ -166,7 +166,8 @@ func (pl *Plugins) ownStore(ctx context.Context, name string) (d storage.Descrip
 	e, err := pl.pool.Engine(ctx, name)
 	if err == nil {
 		d = e.Description()
-		d.Name, d.Canary = name, nil
+		d.Name = name
+		d.Canary = nil
 	}
 	return d, err
 }

@@ -122,8 +122,12 @@ func (pv *provisioner) makeAtAll(ctx context.Context, meta *catalog.Topic, first
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				failed, errs = append(failed, id), append(errs, err)
-			} else if enough--; enough == 0 {
+				failed = append(failed, id)
+				errs = append(errs, err)
+				return
+			}
+			enough--
+			if enough == 0 {
 				late.Reset(time.Since(begin) + makeLag)
 			}
 		})

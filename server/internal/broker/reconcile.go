@@ -28,9 +28,11 @@ func (b *Broker) reconcile(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read topics from metadata: %w", err)
 		}
-		known, ids := make(map[string]string, len(contents.Topics)), make(map[string]bool, len(contents.Topics))
+		known := make(map[string]string, len(contents.Topics))
+		ids := make(map[string]bool, len(contents.Topics))
 		for _, meta := range contents.Topics {
-			known[meta.Name], ids[meta.ID] = meta.ID, true
+			known[meta.Name] = meta.ID
+			ids[meta.ID] = true
 		}
 		b.changes.incomplete.Store(false)
 		for _, t := range b.topics.withInternal() {
@@ -120,7 +122,8 @@ func (b *Broker) serveLocked(ctx context.Context, store metadata.Store, meta cat
 	if err != nil {
 		return nil, err
 	}
-	if set.Stream = setting.ParseStream(meta.Stream); meta.State != catalog.Live {
+	set.Stream = setting.ParseStream(meta.Stream)
+	if meta.State != catalog.Live {
 		if err := b.provisioner.makeEverywhere(ctx, &meta, 0); err != nil {
 			return nil, err
 		}
@@ -163,7 +166,9 @@ func (b *Broker) makeLocked(ctx context.Context, store metadata.Store, t *Topic)
 			return fault
 		}
 	}
-	t.Meta.State, t.Meta.Adopt, t.Meta.Creator = catalog.Live, false, nil
+	t.Meta.State = catalog.Live
+	t.Meta.Adopt = false
+	t.Meta.Creator = nil
 	if err := catalog.Update(ctx, store, &t.Meta); err != nil {
 		return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("topic %s could not be written to metadata%s", t.Meta.Name, because(err)),
 			"look with TOPIC LIST, then try again")

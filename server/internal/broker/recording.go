@@ -51,7 +51,8 @@ func (r *recordings) setLocked(topic string, set setting.Topic) {
 
 // Recorder returns the topic that records a subject, and which of its patterns matches. It returns nil if there is none.
 func (tt *Table) Recorder(subject []byte) (t *Topic, pattern string) {
-	if t, pattern = tt.recorder(subject); t != nil && t.Set.Restoring {
+	t, pattern = tt.recorder(subject)
+	if t != nil && t.Set.Restoring {
 		return nil, ""
 	}
 	return t, pattern
@@ -66,7 +67,8 @@ func (tt *Table) recorder(subject []byte) (t *Topic, pattern string) {
 	defer tt.mu.RUnlock()
 	tt.recordings.router.Visit(subject, func(s live.Subscriber) {
 		if r := s.(recorder); address.Records(r.pattern, subject) {
-			t, pattern = tt.byName[r.topic], r.pattern
+			t = tt.byName[r.topic]
+			pattern = r.pattern
 		}
 	})
 	return t, pattern

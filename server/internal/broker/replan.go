@@ -48,7 +48,8 @@ func (pt *partitioners) plan(ctx context.Context, topic, by string, partitions i
 // replan returns the topic's plan after the alteration a, which may be the present one.
 func (pt *partitioners) replan(ctx context.Context, t *Topic, a Alteration) (nextPlan, error) {
 	now := nextPlan{Plan: t.Meta.Plan}
-	by, count := cmp.Or(a.Partitioner, now.By()), cmp.Or(a.Partitions, t.Meta.Partitions)
+	by := cmp.Or(a.Partitioner, now.By())
+	count := cmp.Or(a.Partitions, t.Meta.Partitions)
 	mayAdopt := a.AcceptReorder && t.remote != nil // the answers of this broker's process may become those that count
 	switch {
 	case count < t.Meta.Partitions:
@@ -66,7 +67,8 @@ func (pt *partitioners) replan(ctx context.Context, t *Topic, a Alteration) (nex
 	if !next.movesKeys && (next.Kind != partition.KindCalled || a.Partitioner == "") {
 		return now, nil // the plan stays
 	}
-	if next.Version++; next.Kind == partition.KindCalled {
+	next.Version++
+	if next.Kind == partition.KindCalled {
 		next.reference.Since = next.Version
 	}
 	return next, pt.mayMove(ctx, t, next, a.AcceptReorder)
@@ -111,7 +113,9 @@ func (t *Topic) gatherRecentKeys(ctx context.Context, ps *Peers) *partition.Keys
 
 // moved counts the keys that would get another partition with the plan next.
 func moved(ctx context.Context, t *Topic, next nextPlan, keys *partition.Keys) (int, *errcode.Error) {
-	from, to, until := make([]partition.ID, keys.Len()), make([]partition.ID, keys.Len()), time.Now().Add(metadataTimeout)
+	from := make([]partition.ID, keys.Len())
+	to := make([]partition.ID, keys.Len())
+	until := time.Now().Add(metadataTimeout)
 	if err := t.partitionsOf(ctx, until, keys, from); err != nil {
 		return 0, err
 	}
@@ -138,7 +142,8 @@ func (pt *partitioners) requireEverywhere(ctx context.Context, name string) erro
 	ctx, cancel := context.WithTimeout(ctx, startWait+askTime)
 	defer cancel()
 	state, _ := pt.peers.State()
-	plugin, lacking := request.Plugin{Kind: pluginpool.KindPartitioner, Name: name}, make(map[int32]string)
+	plugin := request.Plugin{Kind: pluginpool.KindPartitioner, Name: name}
+	lacking := make(map[int32]string)
 	var mu sync.Mutex
 	var asks sync.WaitGroup
 	for _, m := range state.Members {
@@ -157,7 +162,8 @@ func (pt *partitioners) requireEverywhere(ctx context.Context, name string) erro
 			}
 		})
 	}
-	if asks.Wait(); len(lacking) == 0 {
+	asks.Wait()
+	if len(lacking) == 0 {
 		return nil
 	}
 	var names []string

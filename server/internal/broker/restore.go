@@ -112,14 +112,17 @@ func (rs *Restores) Begin(ctx context.Context, r *backup.RestoreTopic, set setti
 	if err != nil {
 		return s, err
 	}
-	if s.ID, s.Served = t.Meta.ID, !t.Set.Restoring; s.Served {
+	s.ID = t.Meta.ID
+	s.Served = !t.Set.Restoring
+	if s.Served {
 		return s, nil
 	}
 	d, err := rs.plugins.describeStore(ctx, t.Meta.Store())
 	if err != nil {
 		return s, err
 	}
-	s.WriteBytes, s.WriteOffsets = min(t.Set.SegmentBytes, restoreWriteBytes), min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
+	s.WriteBytes = min(t.Set.SegmentBytes, restoreWriteBytes)
+	s.WriteOffsets = min(cmp.Or(d.SegmentRecords, math.MaxInt32), math.MaxInt32)
 	if was := max(set.Replicas, 1); t.Set.Replicas != was || t.Set.MinInSync < set.MinInSync {
 		s.Notes = append(s.Notes, fmt.Sprintf("topic %s has replicas=%d and min.insync=%d here, instead of %d and %d",
 			r.Name, t.Set.Replicas, t.Set.InSyncMin(), was, cmp.Or(set.MinInSync, set.InSyncMin())))
@@ -166,7 +169,11 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 	// Retention deletes whole segments, so they must be as small as it will need them.
 	set.Stream = setting.ParseStream(r.Stream)
 	set.SegmentBytes = max(logSettings(&Topic{Meta: catalog.Topic{Stream: r.Stream}, Set: set}).Bounded().SegmentBytes, setting.SegmentBytesMin)
-	set.Restoring, set.AppendTime, set.Sync, set.SyncEvery, set.RetentionTime = true, false, setting.SyncBatch, 0, 0
+	set.Restoring = true
+	set.AppendTime = false
+	set.Sync = setting.SyncBatch
+	set.SyncEvery = 0
+	set.RetentionTime = 0
 	if !d.Pinned {
 		set.RetentionBytes = -1
 	}
@@ -174,21 +181,23 @@ func (rs *Restores) createHiddenLocked(ctx context.Context, r *backup.RestoreTop
 }
 
 // checkPlacement returns an error if a plan would put keys into other partitions than the topic of a backup did.
-func checkPlacement(ctx context.Context, of *backup.Topic, next nextPlan) error {
-	differs := errcode.New(errcode.BadSetting, fmt.Sprintf("the partitioner %s would put the keys of topic %s into other partitions than before the backup", of.Plan.By(), of.Name),
+func checkPlacement(ctx context.Context, source *backup.Topic, next nextPlan) error {
+	differs := errcode.New(errcode.BadSetting, fmt.Sprintf("the partitioner %s would put the keys of topic %s into other partitions than before the backup", source.Plan.By(), source.Name),
 		"install and configure it as it was there")
-	if next.Kind != of.Plan.Kind {
+	if next.Kind != source.Plan.Kind {
 		return differs
 	}
-	if next.Kind != partition.KindCalled || len(of.Sample) == 0 {
+	if next.Kind != partition.KindCalled || len(source.Sample) == 0 {
 		return nil
 	}
-	keys, before, now := &partition.Keys{}, make([]partition.ID, len(of.Sample)), make([]partition.ID, len(of.Sample))
-	for i, placed := range of.Sample {
+	keys := &partition.Keys{}
+	before := make([]partition.ID, len(source.Sample))
+	now := make([]partition.ID, len(source.Sample))
+	for i, placed := range source.Sample {
 		keys.Append(placed.Key)
 		before[i] = placed.Partition
 	}
-	ask := partitioner.AssignRequest{Topic: of.Name, Partitions: next.Partitions, Keys: keys}
+	ask := partitioner.AssignRequest{Topic: source.Name, Partitions: next.Partitions, Keys: keys}
 	if err := next.process.Assign(ctx, time.Now().Add(metadataTimeout), ask, now); err != nil {
 		return errcode.From(err, errcode.PartitionerUnavailable)
 	}
@@ -258,7 +267,8 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 	if t == nil {
 		return s, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the restore of topic %s has not begun", request.Clip(r.Name)), "try again")
 	}
-	s.ID, s.Served = t.Meta.ID, true
+	s.ID = t.Meta.ID
+	s.Served = true
 	if err := checkOrigin(t, r); err != nil || !t.Set.Restoring {
 		return s, err
 	}
@@ -285,7 +295,8 @@ func (rs *Restores) End(ctx context.Context, r *backup.RestoreTopic, set setting
 	}
 	return s, rs.changer.alter(ctx, same, r.Name, Alteration{Settings: func(now *setting.Topic) *errcode.Error {
 		if now.Restoring { // otherwise another request was faster
-			set.Replicas, set.MinInSync = now.Replicas, now.MinInSync
+			set.Replicas = now.Replicas
+			set.MinInSync = now.MinInSync
 			*now = set
 		}
 		return nil

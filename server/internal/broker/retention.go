@@ -104,7 +104,8 @@ func (w *retentionWorker) expireAll(ctx context.Context, topics []*Topic) {
 				return // the next round starts over
 			}
 			s := p.Log().Stats()
-			now, last := retentionCheck{rule, s.Bytes, s.Segments, time.Time{}}, w.checks[p]
+			now := retentionCheck{rule, s.Bytes, s.Segments, time.Time{}}
+			last := w.checks[p]
 			// The store learns with a delay of a second how much was written. So it is asked until the partition is
 			// small enough.
 			tooLarge := rule.Bytes >= 0 && s.Bytes > rule.Bytes && (s.Bytes != last.bytes || s.Bytes > rule.BytesMax())

@@ -34,7 +34,8 @@ const queueSegmentMin = 4 << 20
 func logSettings(t *Topic) logdir.Settings {
 	s := t.Set
 	if retentionBytes(t) != s.RetentionBytes {
-		s.SegmentBytes, s.RetentionBytes = min(s.SegmentBytes, max(s.RetentionBytes/8, queueSegmentMin)), -1
+		s.SegmentBytes = min(s.SegmentBytes, max(s.RetentionBytes/8, queueSegmentMin))
+		s.RetentionBytes = -1
 	}
 	if t.diskBytes > 0 && (s.IsExact() || s.IsCompacted()) {
 		s.SegmentBytes = min(s.SegmentBytes, compact.SegmentBytesMax(t.diskBytes))

@@ -158,7 +158,8 @@ func (tt *Table) withInternal() []*Topic {
 func (tt *Table) Changed(n uint64) (names []string, next uint64, changed <-chan struct{}, ok bool) {
 	tt.mu.RLock()
 	defer tt.mu.RUnlock()
-	next, changed = tt.changeLog.count, tt.changeLog.changed
+	next = tt.changeLog.count
+	changed = tt.changeLog.changed
 	if next-n > uint64(len(tt.changeLog.names)) {
 		return nil, next, changed, false
 	}
@@ -234,8 +235,10 @@ func (tt *Table) forget(t *Topic) {
 func (tt *Table) replacePartition(t *Topic, name storage.Partition, part *commitlog.Partition, fault *errcode.Error) {
 	next := *t
 	next.altered = make(chan struct{})
-	next.partitions, next.faults = slices.Clone(t.partitions), slices.Clone(t.faults)
-	next.partitions[name.ID], next.faults[name.ID] = part, fault
+	next.partitions = slices.Clone(t.partitions)
+	next.faults = slices.Clone(t.faults)
+	next.partitions[name.ID] = part
+	next.faults[name.ID] = fault
 	if t.lazyAt(int(name.ID)) != nil {
 		next.lazyPartitions = slices.Clone(t.lazyPartitions)
 		next.lazyPartitions[name.ID] = nil

@@ -214,7 +214,9 @@ func create(ctx context.Context, s metadata.Store, t *Topic) error {
 	if err != nil {
 		return err
 	}
-	t.State, t.Version, t.Plan.Version = Creating, 1, floor+1
+	t.State = Creating
+	t.Version = 1
+	t.Plan.Version = floor + 1
 	name := namesPrefix + address.Fold(t.Name)
 	value, err := json.Marshal(t)
 	if err != nil {
@@ -301,7 +303,8 @@ func remove(ctx context.Context, s metadata.Store, t Topic) (Tombstone, error) {
 	if err != nil {
 		return grave, err
 	}
-	grave.Version, grave.Brokers = 1, holders
+	grave.Version = 1
+	grave.Brokers = holders
 	value, err := json.Marshal(grave)
 	if err != nil {
 		return grave, fmt.Errorf("encode tombstone of %s: %w", t.Name, err)

@@ -239,7 +239,8 @@ func BecomeController(ctx context.Context, s metadata.Store, c Controller, sessi
 		if err := json.Unmarshal(e.Value, &now); err != nil || now.Broker != c.Broker || now.Incarnation > c.Incarnation {
 			return false, err
 		}
-		put.From, guard.Version = e.Session, e.Version
+		put.From = e.Session
+		guard.Version = e.Version
 	}
 	var err error
 	if put.Value, err = json.Marshal(c); err != nil {

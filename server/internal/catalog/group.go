@@ -235,7 +235,8 @@ func SaveCheckpoints(ctx context.Context, s metadata.Store, all ...*Checkpoint) 
 	parts := make([]int, len(all))
 	for i, c := range all {
 		for rest := c.Positions; len(rest) > 0; parts[i]++ {
-			n, size := 0, 0
+			n := 0
+			size := 0
 			for n < len(rest) && size < checkpointBytes {
 				size += len(rest[n].Topic) + 100
 				n++

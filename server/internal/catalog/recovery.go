@@ -139,13 +139,17 @@ func (r Recovery) resetParts(brokers []Broker) error {
 		}
 		a.Epoch += epochGap
 		if _, unconfirmed := r.Keys[UnconfirmedKey]; unconfirmed { // later moves may have made these copies the valid ones
-			a.Target, a.Origin, a.Removed = nil, nil, nil
+			a.Target = nil
+			a.Origin = nil
+			a.Removed = nil
 		}
 		switch {
 		case a.IsReplicated():
 			a.Recovering = (isCurrent || !slices.ContainsFunc(a.Replicas, isLost)) &&
 				slices.ContainsFunc(a.ISR, func(one InSync) bool { return !isLost(one.Broker) && !slices.Contains(r.Restored, one.Broker) })
-			a.Leader, a.Incarnation, a.ISR = NoBroker, 0, nil
+			a.Leader = NoBroker
+			a.Incarnation = 0
+			a.ISR = nil
 			for _, id := range a.Replicas {
 				if !isLost(id) {
 					a.ISR = append(a.ISR, InSync{Broker: id})
@@ -171,7 +175,8 @@ func (r Recovery) putBrokers(ctx context.Context, s metadata.Store, c Cluster, b
 			if version > b.Incarnation+1 { // the copy may lack the last registration
 				continue
 			}
-			if b.Incarnation = version; slices.Contains(r.Lost, b.ID) && !b.IsLost() {
+			b.Incarnation = version
+			if slices.Contains(r.Lost, b.ID) && !b.IsLost() {
 				b.Directory = lostPrefix + b.Directory
 			}
 			text, _ := json.Marshal(b) // texts and numbers: this cannot fail
@@ -220,9 +225,11 @@ func (c Cluster) commitInParts(ctx context.Context, s metadata.Store, all metada
 		var t metadata.Txn
 		for all.Operations() > 0 && limit.hasRoom(t, 2) { // one more write, and the guard of commitCopy
 			if len(all.Deletes) > 0 {
-				t.Deletes, all.Deletes = append(t.Deletes, all.Deletes[0]), all.Deletes[1:]
+				t.Deletes = append(t.Deletes, all.Deletes[0])
+				all.Deletes = all.Deletes[1:]
 			} else {
-				t.Puts, all.Puts = append(t.Puts, all.Puts[0]), all.Puts[1:]
+				t.Puts = append(t.Puts, all.Puts[0])
+				all.Puts = all.Puts[1:]
 			}
 		}
 		err = c.commitCopy(ctx, s, t)

@@ -27,9 +27,11 @@ func (a Assignment) Goal() []int32 {
 func (a Assignment) WithTarget(to []int32) Assignment {
 	switch {
 	case slices.Equal(to, a.Replicas) && len(a.Adding) == 0:
-		a.Target, a.Origin = nil, nil
+		a.Target = nil
+		a.Origin = nil
 	case a.Target == nil:
-		a.Target, a.Origin = to, a.Replicas
+		a.Target = to
+		a.Origin = a.Replicas
 	default:
 		a.Target = to
 	}
@@ -61,7 +63,8 @@ func (a Assignment) Withdrawn(broker int32) Assignment {
 // State returns the assignment for the state machine.
 func (a Assignment) State() replica.Assignment {
 	s := replica.Assignment{Version: int64(a.Version), Epoch: a.Epoch, Replicas: a.Replicas, Adding: a.Adding, Unclean: a.Unclean}
-	s.Target, s.Removed = a.Target, a.Removed
+	s.Target = a.Target
+	s.Removed = a.Removed
 	if a.Early != 0 {
 		s.Early = time.UnixMilli(a.Early)
 	}
@@ -77,11 +80,18 @@ func (a Assignment) State() replica.Assignment {
 // WithState returns the assignment with another state and the same version.
 func (a Assignment) WithState(s replica.Assignment) Assignment {
 	a.Shrunk = a.IsReplicated() && len(s.Replicas) == 1
-	if a.Target, a.Removed = s.Target, s.Removed; a.Target == nil {
+	a.Target = s.Target
+	a.Removed = s.Removed
+	if a.Target == nil {
 		a.Origin = nil
 	}
-	a.Epoch, a.Replicas, a.Adding, a.Unclean = s.Epoch, s.Replicas, s.Adding, s.Unclean
-	if a.Leader, a.Incarnation = s.Leader.Broker, s.Leader.Number; !s.HasLeader() {
+	a.Epoch = s.Epoch
+	a.Replicas = s.Replicas
+	a.Adding = s.Adding
+	a.Unclean = s.Unclean
+	a.Leader = s.Leader.Broker
+	a.Incarnation = s.Leader.Number
+	if !s.HasLeader() {
 		a.Leader = NoBroker
 	} else {
 		a.Recovering = false
@@ -174,7 +184,8 @@ func CheckPart(ctx context.Context, s metadata.Store, id PartID, version metadat
 }
 
 func (a *Assignment) written(revision metadata.Revision) {
-	a.Version, a.Revision = a.Version+1, revision
+	a.Version = a.Version + 1
+	a.Revision = revision
 }
 
 // Withdrawals returns the changes after which no log of a broker counts as in sync. It leaves out topics in memory,

@@ -112,7 +112,9 @@ func (n *Node) found(ctx context.Context, s metadata.Store, c catalog.Cluster) (
 	if err := dir.Join(dir.ClusterID, dir.BrokerID); err != nil {
 		return c, err
 	}
-	c.ID, c.Level, c.Secret = dir.ClusterID, Level, []byte(datadir.RandomID())
+	c.ID = dir.ClusterID
+	c.Level = Level
+	c.Secret = []byte(datadir.RandomID())
 	done, err := catalog.FoundCluster(ctx, s, c)
 	if err == nil && !done {
 		return c, fmt.Errorf("%w: another broker founds a cluster in the same %s at this moment; start again", ErrRefused, n.opt.Store.Place)
@@ -174,7 +176,8 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 			return me, err
 		}
 		if replaced >= 0 {
-			at, id = replaced, brokers[replaced].ID
+			at = replaced
+			id = brokers[replaced].ID
 			brokers[at].Since = brokers[at].Incarnation + 1
 		} else if taken {
 			if err := n.mayRenumber(id); err != nil {
@@ -192,7 +195,9 @@ func (n *Node) enter(ctx context.Context, s metadata.Store, clusterID string, re
 		}
 		me = catalog.Broker{ID: id, Directory: dir.ID, Incarnation: 1, Address: n.opt.Addresses.Peers, Process: datadir.RandomID(), Rack: n.opt.Rack}
 		if at >= 0 {
-			me.Incarnation, me.Version, me.Since = brokers[at].Incarnation+1, brokers[at].Version, brokers[at].Since
+			me.Incarnation = brokers[at].Incarnation + 1
+			me.Version = brokers[at].Version
+			me.Since = brokers[at].Since
 		}
 		done, err := catalog.UpdateBroker(ctx, s, me)
 		if err != nil {

@@ -160,10 +160,12 @@ func (n *Node) Self() catalog.BrokerIncarnation {
 // Start connects to the other brokers. b must run, and listen at its addresses. subjects has the live subscriptions
 // of its clients, which are still to come.
 func (n *Node) Start(b *broker.Broker, clients Clients, subjects *live.Router) {
-	n.broker, n.clients = b, clients
+	n.broker = b
+	n.clients = clients
 	n.subjects = interest.New(subjects, n.mesh.Links, n.Self().Incarnation, n.log)
 	ctx, cancel := context.WithCancel(context.Background())
-	n.ctx, n.cancel = ctx, cancel
+	n.ctx = ctx
+	n.cancel = cancel
 	n.tasks.Go(func() { n.follow(ctx) })
 	n.tasks.Go(func() { n.copies.Run(ctx) })
 	n.replicas.Start()

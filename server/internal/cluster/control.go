@@ -78,7 +78,8 @@ func (n *Node) findController(ctx context.Context, s metadata.Store) error {
 	if is && n.controller != now.Broker {
 		n.log.Info("this broker is the controller")
 	}
-	if n.controller = now.Broker; !is && now.Broker == n.Self().Broker { // the entry is that of an earlier session
+	n.controller = now.Broker
+	if !is && now.Broker == n.Self().Broker { // the entry is that of an earlier session
 		n.checked = time.Time{}
 	}
 	return nil
@@ -126,7 +127,8 @@ func (n *Node) setLevel(level int) {
 func (n *Node) setSession(id metadata.SessionID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.session, n.checked = id, time.Time{}
+	n.session = id
+	n.checked = time.Time{}
 }
 
 func (n *Node) becomeController(ctx context.Context, s metadata.Store) (bool, error) {

@@ -22,7 +22,8 @@ type Local struct {
 // copyMetadata copies the directory's own metadata to a store that belongs to no cluster. c.Copying is the id of the
 // cluster whose copy was interrupted, if any.
 func (n *Node) copyMetadata(ctx context.Context, s metadata.Store, c *catalog.Cluster) error {
-	own, copying := n.opt.Data.ClusterID, c.Copying
+	own := n.opt.Data.ClusterID
+	copying := c.Copying
 	if copying != "" && copying != own {
 		return fmt.Errorf("%w: the metadata of cluster %.40s are being copied to this %s; start that broker again, or choose another %[3]s", ErrRefused, copying, n.opt.Store.Place)
 	}

@@ -53,9 +53,11 @@ func (n *Node) HoldForGroups(broker int32, m *jetstream.Message) bool {
 		return false
 	}
 	var space [128]byte // on the stack
-	kind, head := peer.KindJetStream, space[:0]
+	kind := peer.KindJetStream
+	head := space[:0]
 	if m.User != "" {
-		kind, head = peer.KindJetStreamUser, append(space[:2], m.User...)
+		kind = peer.KindJetStreamUser
+		head = append(space[:2], m.User...)
 		if m.Address != "" {
 			head = append(append(head, ' '), m.Address...)
 		}
@@ -132,19 +134,25 @@ func parseMessage(m *jetstream.Message, kind peer.Kind, b []byte) bool {
 			return false
 		}
 		end := 2 + int(binary.BigEndian.Uint16(b))
-		user, b = b[2:end], b[end:]
+		user = b[2:end]
+		b = b[end:]
 	}
 	if len(b) < 4 {
 		return false
 	}
-	subject, reply := int(binary.BigEndian.Uint16(b)), int(binary.BigEndian.Uint16(b[2:]))
-	if b = b[4:]; len(b) < subject+reply {
+	subject := int(binary.BigEndian.Uint16(b))
+	reply := int(binary.BigEndian.Uint16(b[2:]))
+	b = b[4:]
+	if len(b) < subject+reply {
 		return false
 	}
 	name, address, _ := bytes.Cut(user, []byte{' '})
 	if m.User != string(name) { // consecutive acknowledgements need no copy
 		m.User = string(name)
 	}
-	m.Subject, m.Reply, m.Payload, m.Address = b[:subject], b[subject:subject+reply], b[subject+reply:], string(address)
+	m.Subject = b[:subject]
+	m.Reply = b[subject : subject+reply]
+	m.Payload = b[subject+reply:]
+	m.Address = string(address)
 	return true
 }

@@ -119,7 +119,8 @@ func (n *Node) StoredSecret() []byte {
 // updateEntry stores in the broker's entry whether its disk is nearly full, and which plugins it has.
 func (n *Node) updateEntry(ctx context.Context, entry *catalog.LiveBroker) {
 	next := *entry
-	next.Full, next.Plugins = n.opt.Data.Room() < 0, n.broker.Plugins().Usable()
+	next.Full = n.opt.Data.Room() < 0
+	next.Plugins = n.broker.Plugins().Usable()
 	if next.Full == entry.Full && slices.Equal(next.Plugins, entry.Plugins) {
 		return
 	}
@@ -280,7 +281,8 @@ func (n *Node) setLive(live []catalog.LiveBroker) {
 	n.mu.Lock()
 	before := n.live
 	moved := len(live) != len(before)
-	n.live, n.checked = make(map[int32]catalog.LiveBroker, len(live)), time.Time{}
+	n.live = make(map[int32]catalog.LiveBroker, len(live))
+	n.checked = time.Time{}
 	for _, b := range live {
 		n.live[b.ID] = b
 		if b.ID != n.Self().Broker {

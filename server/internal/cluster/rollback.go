@@ -140,7 +140,8 @@ func (n *Node) greet(ctx context.Context, broker int32, address string) error {
 		return err
 	}
 	defer func() { _ = nc.Close() }()
-	from, to := nc.LocalAddr().(*net.TCPAddr), nc.RemoteAddr().(*net.TCPAddr)
+	from := nc.LocalAddr().(*net.TCPAddr)
+	to := nc.RemoteAddr().(*net.TCPAddr)
 	if own, ok := n.opt.Listener.(*net.TCPAddr); ok && own.Port == to.Port && (own.IP.Equal(to.IP) || own.IP.IsUnspecified() && from.IP.Equal(to.IP)) {
 		return errOtherServer // it is this process, which does not greet yet
 	}

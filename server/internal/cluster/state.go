@@ -23,8 +23,10 @@ func (n *Node) ClusterState() broker.ClusterState {
 			continue
 		}
 		m := broker.Member{Absent: n.absent[b.ID], Rack: b.Rack, Draining: b.Draining}
-		if m.LiveBroker, m.Registered = n.live[b.ID]; !m.Registered {
-			m.ID, m.Peers = b.ID, cmp.Or(n.known[b.ID], b.Address)
+		m.LiveBroker, m.Registered = n.live[b.ID]
+		if !m.Registered {
+			m.ID = b.ID
+			m.Peers = cmp.Or(n.known[b.ID], b.Address)
 		}
 		if l := n.mesh.Link(m.ID); l != nil {
 			m.Down = l.Down()

@@ -79,7 +79,8 @@ func (c coordinatorCall[A, R]) askPatiently(ctx context.Context, r *Roster, args
 
 // askEach calls ask for the partitions at the same time, and returns the replies and the first error.
 func askEach[R any](partitions []*Partition, ask func(*Partition) (R, *errcode.Error)) ([]R, *errcode.Error) {
-	all, faults := make([]R, len(partitions)), make([]*errcode.Error, len(partitions))
+	all := make([]R, len(partitions))
+	faults := make([]*errcode.Error, len(partitions))
 	var asks sync.WaitGroup
 	for i, cp := range partitions {
 		asks.Go(func() { all[i], faults[i] = ask(cp) })

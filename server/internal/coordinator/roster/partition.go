@@ -87,7 +87,8 @@ func (cp *Partition) Leader() (int32, <-chan struct{}) {
 	defer cp.mu.Unlock()
 	if leader := cp.roster.broker.Groups().Leader(cp.id); leader != cp.leader {
 		close(cp.moved)
-		cp.leader, cp.moved = leader, make(chan struct{})
+		cp.leader = leader
+		cp.moved = make(chan struct{})
 		if leader != catalog.NoBroker {
 			close(cp.elected)
 			cp.elected = make(chan struct{})
@@ -161,7 +162,8 @@ func (cp *Partition) Groups(ctx context.Context, store metadata.Store) ([]catalo
 
 // Claim implements coordinator.Home.
 func (cp *Partition) Claim(ctx context.Context, group string) *errcode.Error {
-	r, slot := cp.roster, catalog.SlotOf(group)
+	r := cp.roster
+	slot := catalog.SlotOf(group)
 	if !r.broker.InCluster() {
 		return nil
 	}
