@@ -56,7 +56,7 @@ type Store struct {
 	recoveryPoints *checkpoint
 	logStarts      *checkpoint
 	reserve        reserve
-	suspects       chan struct{} // one slot; held while a partition is opened that may have crashed an earlier process
+	riskyOpen      chan struct{} // one slot; held while a partition is opened that may have crashed an earlier process
 	scanned        atomic.Int64  // bytes read by all recoveries
 
 	// generation counts the starts on this directory and is the high half of every lease epoch; leases is the low half.
@@ -98,7 +98,7 @@ func New(o Options) (*Store, error) {
 	}
 	s := &Store{
 		disk: disk{fs: o.FS, data: data}, log: o.Logger, parts: make(map[string]*part),
-		clock: &retentionClock{clock: o.Clock}, reserve: reserve{turn: make(chan struct{}, 1)}, suspects: make(chan struct{}, 1),
+		clock: &retentionClock{clock: o.Clock}, reserve: reserve{turn: make(chan struct{}, 1)}, riskyOpen: make(chan struct{}, 1),
 		trash: newBacklog(), spares: newBacklog(), tidying: newBacklog(),
 	}
 	write := func(path string, content []byte) error {

@@ -468,7 +468,7 @@ func (v *recovery) donePending() error {
 
 // withOpeningMark calls do, which opens a partition. During the call, the file "opening" exists in the partition's
 // directory. If the process ends, the next process finds the file and counts the end. After two ends the partition is
-// moved to quarantine, so that the others can be opened. The second attempt waits until no other suspected partition is
+// moved to quarantine, so that the others can be opened. The second attempt waits until no other such partition is
 // being opened, because that one could be the cause.
 func (s *Store) withOpeningMark(ctx context.Context, which storage.Partition, v *recovery, do func() error) (err error) {
 	full := slices.ContainsFunc(v.content.segments, func(f found) bool { return f.size > 0 })
@@ -521,15 +521,15 @@ func (s *Store) pluginEnds(mark, instance string) (int, error) {
 	return n, nil
 }
 
-// waitUntilAlone waits until no other suspected partition is being opened. Meanwhile it reports the progress of all
+// waitUntilAlone waits until no other such partition is being opened. Meanwhile it reports the progress of all
 // recoveries, so that the core does not give up.
 func (s *Store) waitUntilAlone(ctx context.Context) (release func(), err error) {
 	tick := time.NewTicker(progressEvery)
 	defer tick.Stop()
 	for {
 		select {
-		case s.suspects <- struct{}{}:
-			return func() { <-s.suspects }, nil
+		case s.riskyOpen <- struct{}{}:
+			return func() { <-s.riskyOpen }, nil
 		case <-tick.C:
 			storage.ReportProgress(ctx, storage.Progress{Done: s.scanned.Load()})
 		case <-ctx.Done():

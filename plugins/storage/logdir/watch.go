@@ -26,7 +26,7 @@ const (
 	watchIdleMax = 500
 	// frozenAfter is how long the disk may complete no request before it counts as frozen.
 	frozenAfter = 10 * time.Second
-	// watchTime limits the calls of the plugin about one suspected file.
+	// watchTime limits the calls of the plugin about one file that seems lost.
 	watchTime = 10 * time.Second
 )
 
@@ -147,12 +147,12 @@ func (l *Log) expectedFiles() (all []expectedFile) {
 func (l *Log) CheckFiles(ctx context.Context) {
 	for _, e := range l.expectedFiles() {
 		info, err := l.dir.fs.Stat(e.path)
-		suspect := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || err == nil && !e.isAt(info.Size, inode{info.Dev, info.Ino})
+		seemsLost := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || err == nil && !e.isAt(info.Size, inode{info.Dev, info.Ino})
 		l.mu.Lock()
 		known := e.missing
-		e.missing = known && suspect
+		e.missing = known && seemsLost
 		l.mu.Unlock()
-		if !suspect || known || !l.isLost(ctx, e) {
+		if !seemsLost || known || !l.isLost(ctx, e) {
 			continue
 		}
 		l.mu.Lock()

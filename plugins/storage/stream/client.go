@@ -22,7 +22,7 @@ const (
 	idleReads = 2
 )
 
-// Client is the core's view of a store without files. It sends calls to the plugin and batches through the plugin's
+// Client is the core's side of a store without files. It sends calls to the plugin and batches through the plugin's
 // channels. Appends to one partition must be made one at a time, as the contract requires.
 type Client struct {
 	plugin      storage.Plugin

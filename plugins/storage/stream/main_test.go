@@ -28,8 +28,8 @@ func part(id int) storage.Partition {
 	return storage.Partition{Topic: "orders", TopicID: "0123456789abcdef0123456789abcdef", ID: partitionID(id)}
 }
 
-// keeper is a store in memory, whose logs outlive it as a disk would. What it is to do wrong is set by the test.
-type keeper struct {
+// fakeStore is a store in memory, whose logs outlive it as a disk would. What it is to do wrong is set by the test.
+type fakeStore struct {
 	storage.StreamPlugin // nil: what is not written here is not called
 
 	mu     sync.Mutex
@@ -49,10 +49,10 @@ type kept struct {
 	start  record.Offset
 }
 
-func newKeeper() *keeper { return &keeper{logs: make(map[storage.Partition]*kept)} }
+func newFakeStore() *fakeStore { return &fakeStore{logs: make(map[storage.Partition]*kept)} }
 
-func (k *keeper) Describe(context.Context) (storage.Description, error) {
-	return storage.Description{Name: "keeper", Version: "1", Durability: "disk"}, nil
+func (k *fakeStore) Describe(context.Context) (storage.Description, error) {
+	return storage.Description{Name: "fakeStore", Version: "1", Durability: "disk"}, nil
 }
 
 func (l *kept) end() record.Offset {
@@ -62,7 +62,7 @@ func (l *kept) end() record.Offset {
 	return l.start
 }
 
-func (k *keeper) Open(_ context.Context, r storage.OpenRequest) (storage.Opened, error) {
+func (k *fakeStore) Open(_ context.Context, r storage.OpenRequest) (storage.Opened, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.logs[r.Partition]
@@ -82,7 +82,7 @@ func (k *keeper) Open(_ context.Context, r storage.OpenRequest) (storage.Opened,
 	return o, nil
 }
 
-func (k *keeper) Append(_ context.Context, r storage.AppendRequest) error {
+func (k *fakeStore) Append(_ context.Context, r storage.AppendRequest) error {
 	k.mu.Lock()
 	before, after := k.before, k.after
 	k.mu.Unlock()
@@ -100,7 +100,7 @@ func (k *keeper) Append(_ context.Context, r storage.AppendRequest) error {
 	return nil
 }
 
-func (k *keeper) store(r storage.AppendRequest) error {
+func (k *fakeStore) store(r storage.AppendRequest) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.logs[r.Partition]
@@ -119,7 +119,7 @@ func (k *keeper) store(r storage.AppendRequest) error {
 	return nil
 }
 
-func (k *keeper) Read(_ context.Context, r storage.ReadRequest) ([]byte, error) {
+func (k *fakeStore) Read(_ context.Context, r storage.ReadRequest) ([]byte, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var out []byte
@@ -137,7 +137,7 @@ func (k *keeper) Read(_ context.Context, r storage.ReadRequest) ([]byte, error) 
 	return out, nil
 }
 
-func (k *keeper) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
+func (k *fakeStore) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.logs[r.Partition]
@@ -145,7 +145,7 @@ func (k *keeper) Trim(_ context.Context, r storage.TrimRequest) (storage.Trimmed
 	return storage.Trimmed{LogStart: r.LogStart, First: r.LogStart}, nil
 }
 
-func (k *keeper) Close(_ context.Context, r storage.CloseRequest) error {
+func (k *fakeStore) Close(_ context.Context, r storage.CloseRequest) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.logs[r.Partition].held = false
@@ -154,23 +154,23 @@ func (k *keeper) Close(_ context.Context, r storage.CloseRequest) error {
 
 // machine is a Dir whose plugin is started anew whenever it is killed.
 type machine struct {
-	t       *testing.T
-	dir     *Dir
-	keeper  *keeper
-	kills   atomic.Int32
-	down    atomic.Bool // no successor is started
-	started sync.WaitGroup
-	dead    chan struct{} // tells the supervisor that an instance was killed
-	over    context.CancelFunc
-	server  *Server
-	reasons []error
-	mu      sync.Mutex
+	t         *testing.T
+	dir       *Dir
+	fakeStore *fakeStore
+	kills     atomic.Int32
+	down      atomic.Bool // no successor is started
+	started   sync.WaitGroup
+	dead      chan struct{} // tells the supervisor that an instance was killed
+	over      context.CancelFunc
+	server    *Server
+	reasons   []error
+	mu        sync.Mutex
 }
 
-func newMachine(t *testing.T, k *keeper) *machine {
+func newMachine(t *testing.T, k *fakeStore) *machine {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &machine{t: t, dir: NewDir(Options{Instance: "core"}), keeper: k, dead: make(chan struct{}, 64), over: cancel}
+	m := &machine{t: t, dir: NewDir(Options{Instance: "core"}), fakeStore: k, dead: make(chan struct{}, 64), over: cancel}
 	m.start()
 	m.started.Go(func() { m.supervise(ctx) })
 	t.Cleanup(func() {
@@ -185,7 +185,7 @@ func newMachine(t *testing.T, k *keeper) *machine {
 
 // start starts an instance and has it adopted.
 func (m *machine) start() {
-	m.server = Serve(m.keeper)
+	m.server = Serve(m.fakeStore)
 	var once sync.Once
 	p := &logdir.Plugin{Store: m.server, Kill: func(reason error) {
 		once.Do(func() {

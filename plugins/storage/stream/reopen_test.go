@@ -63,7 +63,7 @@ func TestALogThatWasRefusedInAdoptionIsTriedAgain(t *testing.T) {
 	for name, why := range map[string]error{"an error": errors.New("the moon is full"), "missing": storage.ErrDataMissing} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := newMachine(t, newKeeper())
+			m := newMachine(t, newFakeStore())
 			l := m.open(0)
 			put(t, l, "one")
 			r, killed := m.refuse(why)
@@ -84,7 +84,7 @@ func TestALogThatWasRefusedInAdoptionIsTriedAgain(t *testing.T) {
 }
 
 func TestAPluginThatDoesNotAnswerIsNotAskedTwice(t *testing.T) {
-	m := newMachine(t, newKeeper())
+	m := newMachine(t, newFakeStore())
 	l := m.open(0)
 	put(t, l, "one")
 	r, killed := m.refuse(fmt.Errorf("%w: open", storage.ErrNoAnswer))
@@ -102,7 +102,7 @@ func TestAPluginThatDoesNotAnswerIsNotAskedTwice(t *testing.T) {
 
 // TestAStoreThatRefusesOneLogServesTheOthers: an answer, whatever it says, is no reason to replace who gave it.
 func TestAStoreThatRefusesOneLogServesTheOthers(t *testing.T) {
-	m := newMachine(t, newKeeper())
+	m := newMachine(t, newFakeStore())
 	_, killed := m.refuse(errors.New("the moon is full"))
 	if _, _, err := m.dir.Open(t.Context(), part(7), logdir.OpenOptions{Create: true}); err == nil || len(killed) > 0 {
 		t.Errorf("%v, ended %d times", err, len(killed))
@@ -111,7 +111,7 @@ func TestAStoreThatRefusesOneLogServesTheOthers(t *testing.T) {
 
 // TestAStoreThatNeverOpensAPartitionGoesOn: it is ended for it once, and its successor is left to the others.
 func TestAStoreThatNeverOpensAPartitionGoesOn(t *testing.T) {
-	m := newMachine(t, newKeeper())
+	m := newMachine(t, newFakeStore())
 	never := fmt.Errorf("%w: open", storage.ErrNoAnswer)
 	open := func() error {
 		_, _, err := m.dir.Open(t.Context(), part(7), logdir.OpenOptions{Create: true, Wait: time.Millisecond})

@@ -27,12 +27,12 @@ func readFull(r io.Reader, p []byte) (int, error) { return io.ReadFull(r, p) }
 var errStore = errors.New("the disk is odd")
 
 func TestAGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
-	for name, where := range map[string]func(k *keeper, f func(storage.AppendRequest) error){
-		"before it was stored": func(k *keeper, f func(storage.AppendRequest) error) { k.before = f },
-		"after it was stored":  func(k *keeper, f func(storage.AppendRequest) error) { k.after = f },
+	for name, where := range map[string]func(k *fakeStore, f func(storage.AppendRequest) error){
+		"before it was stored": func(k *fakeStore, f func(storage.AppendRequest) error) { k.before = f },
+		"after it was stored":  func(k *fakeStore, f func(storage.AppendRequest) error) { k.after = f },
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := newKeeper()
+			k := newFakeStore()
 			m := newMachine(t, k)
 			l, other := m.open(0), m.open(1)
 			put(t, l, "one")
@@ -63,7 +63,7 @@ func TestAGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
 func TestAnOutcomeThatNobodyCanTellIsUnknownAndSettledLater(t *testing.T) {
 	for name, stored := range map[string]bool{"it was stored": true, "it was not": false} {
 		t.Run(name, func(t *testing.T) {
-			k := newKeeper()
+			k := newFakeStore()
 			m := newMachine(t, k)
 			l := m.open(0)
 			put(t, l, "one")
@@ -109,7 +109,7 @@ func TestAnOutcomeThatNobodyCanTellIsUnknownAndSettledLater(t *testing.T) {
 }
 
 func TestAppendSendsAllPartsOfAGroup(t *testing.T) {
-	l := newMachine(t, newKeeper()).open(0)
+	l := newMachine(t, newFakeStore()).open(0)
 	g, more := group(l, "one"), group(l, "two").Bytes
 	record.Batch(more).SetBase(g.Next)
 	g.More, g.Next = [][]byte{more}, g.Next+1
@@ -120,7 +120,7 @@ func TestAppendSendsAllPartsOfAGroup(t *testing.T) {
 }
 
 func TestAFullStoreIsADefiniteFailure(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
 	k.mu.Lock()
@@ -141,7 +141,7 @@ func TestAFullStoreIsADefiniteFailure(t *testing.T) {
 }
 
 func TestAStoreThatLostRecordsStopsThatPartition(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	l, other := m.open(0), m.open(1)
 	put(t, l, "one")
@@ -170,7 +170,7 @@ func (mortal) Open(context.Context, storage.OpenRequest) (storage.Opened, error)
 }
 
 func TestAPluginThatDiesInAdoptionStopsNoLog(t *testing.T) {
-	m := newMachine(t, newKeeper())
+	m := newMachine(t, newFakeStore())
 	l := m.open(0)
 	put(t, l, "one")
 	adopt := func(p storage.Plugin) error {
@@ -213,7 +213,7 @@ func TestAPluginThatDiesInAdoptionStopsNoLog(t *testing.T) {
 
 // TestAReaderDoesNotAskForTheSameAgain: a store that answers only what lies before the offset would say so for ever.
 func TestAReaderDoesNotAskForTheSameAgain(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
 	put(t, l, "one")
@@ -244,7 +244,7 @@ func TestAReaderDoesNotAskForTheSameAgain(t *testing.T) {
 }
 
 func TestADamagedBatchIsReportedAndPassedOver(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
 	for _, v := range []string{"one", "two", "three"} {
@@ -286,7 +286,7 @@ func TestADamagedBatchIsReportedAndPassedOver(t *testing.T) {
 }
 
 func TestExtentsHoldWhatWasAskedFor(t *testing.T) {
-	m := newMachine(t, newKeeper())
+	m := newMachine(t, newFakeStore())
 	l := m.open(0)
 	for i := range 10 {
 		put(t, l, strings.Repeat("x", 100)+fmt.Sprint(i))
@@ -315,7 +315,7 @@ func TestExtentsHoldWhatWasAskedFor(t *testing.T) {
 }
 
 func TestAnExtentIsSentWhole(t *testing.T) {
-	m := newMachine(t, newKeeper())
+	m := newMachine(t, newFakeStore())
 	l := m.open(0)
 	put(t, l, strings.Repeat("y", 900_000)) // more than a socket takes at once
 	e, err := l.Extent(t.Context(), 0, 1, 1<<20)
@@ -411,7 +411,7 @@ func TestAcknowledgementsThatCannotBeRight(t *testing.T) {
 }
 
 func TestALogWhoseStoreLiesStopsAlone(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	other := m.open(1)
 	p := &puppet{play: func(conn net.Conn) {
@@ -461,7 +461,7 @@ func TestReadsThatCannotBeRight(t *testing.T) {
 		"a failure":     {func([]byte) ([]byte, error) { return nil, errStore }, func(err error) bool { return errors.Is(err, ErrFailed) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := newKeeper()
+			k := newFakeStore()
 			m := newMachine(t, k)
 			l := m.open(0)
 			put(t, l, "one")
@@ -497,7 +497,7 @@ func TestWhatIsLentHasToBeAChannel(t *testing.T) {
 }
 
 func TestASendersFrameThatIsMalformedEndsItsChannelOnly(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	s := Serve(k)
 	defer func() { _ = s.Stop() }()
 	o, err := s.Open(t.Context(), storage.OpenRequest{Partition: part(0), Create: true})
@@ -524,7 +524,7 @@ func TestASendersFrameThatIsMalformedEndsItsChannelOnly(t *testing.T) {
 }
 
 func TestBytesUnderWayAreBounded(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
 	if !m.dir.flight.TryAcquire(flightBytes) {

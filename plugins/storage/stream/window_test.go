@@ -127,7 +127,7 @@ func (p *pairing) state() windowState {
 }
 
 func TestGroupsOfAllSizesArriveWhole(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	p := newPairing(t, k)
 	sizes := []int{
 		200, windowMin - 1, windowMin, windowMin + 1, 300, 64 << 10, windowBytes - 1, windowBytes, windowBytes + 1,
@@ -157,7 +157,7 @@ func TestGroupsOfAllSizesArriveWhole(t *testing.T) {
 }
 
 func TestALargeGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	m := newMachine(t, k)
 	l := m.open(0)
 	large := func(c string) string { return strings.Repeat(c, 100_000) }
@@ -183,7 +183,7 @@ func TestALargeGroupWhoseAnswerIsLostIsThereOnce(t *testing.T) {
 
 // TestAStoreThatIsLateStillSeesItsGroup: the core has given up, has opened again and goes on, while the store still reads.
 func TestAStoreThatIsLateStillSeesItsGroup(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	p := newPairing(t, k)
 	p.append(t, p.sized(t, windowMin)) // takes the window
 	first := p.sized(t, windowMin)
@@ -217,7 +217,7 @@ func TestAStoreThatIsLateStillSeesItsGroup(t *testing.T) {
 
 func TestHangingUpBesideAppends(t *testing.T) {
 	for range 20 {
-		p := newPairing(t, newKeeper())
+		p := newPairing(t, newFakeStore())
 		p.append(t, p.sized(t, windowBytes))
 		r := p.sized(t, windowBytes)
 		failed := make(chan error, 1)
@@ -285,7 +285,7 @@ func TestAWindowThatWasNotOfferedCannotBeTaken(t *testing.T) {
 // served is the core's end of a channel to append through, played by hand, and what is at the other.
 func served(t *testing.T) (*pairing, *channel) {
 	t.Helper()
-	p := newPairing(t, newKeeper())
+	p := newPairing(t, newFakeStore())
 	o, err := p.server.Open(t.Context(), storage.OpenRequest{Partition: part(0), Create: true})
 	if err != nil {
 		t.Fatal(err)
@@ -414,7 +414,7 @@ func TestAGroupThatIsPlacedNowhereEndsItsChannelOnly(t *testing.T) {
 
 // TestAGroupThatIsDamagedInItsWindowIsRefused: what lies there is checked as what is sent.
 func TestAGroupThatIsDamagedInItsWindowIsRefused(t *testing.T) {
-	k := newKeeper()
+	k := newFakeStore()
 	p := newPairing(t, k)
 	p.append(t, p.sized(t, windowMin))
 	if p.state() != windowTaken {

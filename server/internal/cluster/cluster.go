@@ -226,7 +226,7 @@ func (n *Node) connect(me catalog.Broker) (err error) {
 		Self:  func() peer.Identity { return n.identity(true) },
 		Trust: n.trust(), Dialer: n.opt.Dialer, Logger: n.log.With("for", "replication"), Serve: n.replicas.Serve, Event: func(_ int32, m peer.Message) { m.Free() },
 		Gone:   func(*peer.Peer) { n.replicas.Disconnected() },
-		Vacant: func(l *peer.Link) { n.replicas.Suspect(l.Broker()) },
+		Vacant: func(l *peer.Link) { n.replicas.PresumeDead(l.Broker()) },
 	})
 	n.mesh = peer.New(peer.Options{
 		Self:  func() peer.Identity { return n.identity(false) },

@@ -17,7 +17,7 @@ type Assignment struct {
 	Target   []int32      // the replicas after the pending move; nil: there is none
 	Removed  []int32      // former replicas that have not deleted their copy yet
 	Unclean  record.Epoch // the last epoch that began with an unclean election; 0: none
-	Early    time.Time    // when it was last changed because of a Suspicion
+	Early    time.Time    // when it was last changed because of a Presumption
 	// InSync are the in-sync replicas, a subset of Replicas. An entry counts only for its incarnation. A broker that has
 	// registered again renews its entry after it has opened and checked the log. If records may be missing, it
 	// withdraws the entry instead.

@@ -27,7 +27,7 @@ type faults struct {
 	sameEpoch    bool // a removal begins no epoch
 	earlyRemoval bool // a move ends when the new replicas are added
 
-	alarms             bool // brokers suspect each other at random; this breaks no rule
+	alarms             bool // brokers presume each other dead at random; this breaks no rule
 	alarmsBelowMinimum bool // a suspicion shrinks the in-sync set further
 	trustLease         bool // a registered leader answers reads at once
 }

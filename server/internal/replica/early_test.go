@@ -10,15 +10,15 @@ import (
 
 // alarmActions are added to a walk with faults.alarms.
 var alarmActions = []action{
-	{name: "suspect", do: (*cluster).suspect},
+	{name: "presumeDead", do: (*cluster).presumeDead},
 	{name: "begin a read", do: (*cluster).beginRead},
 	{name: "confirm a read", do: (*cluster).confirmRead},
 	{name: "confirm a read", do: (*cluster).confirmRead},
 }
 
-// suspect lets a broker suspect any others, whether they run or not. The limit of one change per session is left out.
-func (c *cluster) suspect(i int) bool {
-	m, suspects := &c.machines[i], c.random.IntN(1<<brokers)&^(1<<i)
+// presumeDead lets a broker presume any others dead, whether they run or not. The limit of one change per session is left out.
+func (c *cluster) presumeDead(i int) bool {
+	m, dead := &c.machines[i], c.random.IntN(1<<brokers)&^(1<<i)
 	if m.replica == nil || !m.registered || m.replica.assignment.Version != c.current().Version { // the compare-and-set fails
 		return false
 	}
@@ -26,9 +26,9 @@ func (c *cluster) suspect(i int) bool {
 	if c.faults.alarmsBelowMinimum {
 		minInSync = 1
 	}
-	a, changed := c.current().ReviewEarly(minInSync, Suspicion{
+	a, changed := c.current().ReviewEarly(minInSync, Presumption{
 		Self: m.incarnation, Lives: c.lives, Now: m.now,
-		Suspects: func(one Incarnation) bool { return one.Number > 0 && suspects>>one.Broker&1 == 1 },
+		SeemsDead: func(one Incarnation) bool { return one.Number > 0 && dead>>one.Broker&1 == 1 },
 	})
 	if !changed || a.Epoch > c.limits.epochs {
 		return false
@@ -107,28 +107,28 @@ func TestReviewEarlyIsLeftToTheNextLeader(t *testing.T) {
 	type set = []Incarnation
 	now := time.Unix(1000, 0)
 	for _, test := range []struct {
-		name             string
-		self             Incarnation
-		inSync, suspects set
-		ago              time.Duration // since the last early change
-		want             set           // nil: no change
+		name         string
+		self         Incarnation
+		inSync, dead set
+		ago          time.Duration // since the last early change
+		want         set           // nil: no change
 	}{
 		{"successor takes over", b, set{a, b, c}, set{a}, time.Hour, set{b, c}},
 		{"other follower waits", c, set{a, b, c}, set{a}, time.Hour, nil},
-		{"successor is suspected too", c, set{a, b, c}, set{a, b}, time.Hour, set{b, c}},
+		{"successor seems dead too", c, set{a, b, c}, set{a, b}, time.Hour, set{b, c}},
 		{"replica is not in sync", b, set{a, c}, set{a, c}, time.Hour, nil},
-		{"suspected leader stays in the smallest set", b, set{a, b}, set{a}, time.Hour, set{a, b}},
+		{"dead leader stays in the smallest set", b, set{a, b}, set{a}, time.Hour, set{a, b}},
 		{"leader drops a follower", a, set{a, b, c}, set{c}, time.Hour, set{a, b}},
 		{"leader keeps the minimum", a, set{a, b}, set{b}, time.Hour, nil},
 		{"follower drops no follower", b, set{a, b, c}, set{c}, time.Hour, nil},
-		{"suspect has registered again", b, set{a, b, c}, set{{1, 2}}, time.Hour, nil},
+		{"dead broker has registered again", b, set{a, b, c}, set{{1, 2}}, time.Hour, nil},
 		{"second time in a session", b, set{a, b, c}, set{a}, 5 * time.Second, nil},
 		{"clock was far ahead", b, set{a, b, c}, set{a}, -time.Hour, set{b, c}},
 	} {
 		before := Assignment{Epoch: 1, Leader: a, Replicas: []int32{1, 2, 3}, InSync: test.inSync, Early: now.Add(-test.ago)}
-		got, changed := before.ReviewEarly(2, Suspicion{
+		got, changed := before.ReviewEarly(2, Presumption{
 			Self: test.self, Now: now, Session: 6 * time.Second,
-			Lives: func(Incarnation) bool { return true }, Suspects: func(one Incarnation) bool { return slices.Contains(test.suspects, one) },
+			Lives: func(Incarnation) bool { return true }, SeemsDead: func(one Incarnation) bool { return slices.Contains(test.dead, one) },
 		})
 		if changed != (test.want != nil) ||
 			changed && (got.Leader != test.self || !slices.Equal(got.InSync, test.want) || (got.Epoch > 1) != (test.self != a) || !got.Early.Equal(now)) {

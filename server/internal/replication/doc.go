@@ -52,7 +52,7 @@
 //
 // peer.Link reports a broken connection whose successor is refused. Each broker then applies the controller's rule to
 // the partitions that it would lead (early.go). The assignment stores the time, which limits such changes
-// to one per session timeout. The suspect may run and have a lease. It cannot commit without its successor, but could
+// to one per session timeout. A broker that is presumed dead may run and have a lease. It cannot commit without its successor, but could
 // give an old answer. So reads of the newest state, refusals that depend on the end of the log, and reads of a group's
 // positions wait for a round to the followers or the metadata store (confirm.go).
 //

@@ -11,17 +11,17 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// suspects are the brokers whose processes seem to have died. See replica.Suspicion.
-type suspects struct {
+// presumedDead are the brokers whose processes seem to have died. See replica.Presumption.
+type presumedDead struct {
 	due signal
 
 	mu    sync.Mutex
 	since map[replica.Incarnation]time.Time
 }
 
-// Suspect reports that the connection to a broker has ended, and that nothing listens at its address.
-func (m *Manager) Suspect(broker int32) {
-	s, one := &m.suspects, replica.Incarnation{Broker: broker, Number: (*m.live.Load())[broker]}
+// PresumeDead reports that the connection to a broker has ended, and that nothing listens at its address.
+func (m *Manager) PresumeDead(broker int32) {
+	s, one := &m.presumedDead, replica.Incarnation{Broker: broker, Number: (*m.live.Load())[broker]}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if one.Number > 0 {
@@ -30,9 +30,9 @@ func (m *Manager) Suspect(broker int32) {
 	}
 }
 
-// suspected returns the present suspects. A broker that is still registered after a session timeout runs.
-func (m *Manager) suspected() map[replica.Incarnation]time.Time {
-	s := &m.suspects
+// deadBrokers returns the brokers that are presumed dead. A broker that is still registered after a session timeout runs.
+func (m *Manager) deadBrokers() map[replica.Incarnation]time.Time {
+	s := &m.presumedDead
 	s.mu.Lock()
 	maps.DeleteFunc(s.since, func(_ replica.Incarnation, since time.Time) bool { return time.Since(since) > m.opt.Session })
 	all := maps.Clone(s.since)
@@ -42,23 +42,23 @@ func (m *Manager) suspected() map[replica.Incarnation]time.Time {
 	return all
 }
 
-func (m *Manager) suspectsAny(set []replica.Incarnation) bool {
-	all := m.suspected()
+func (m *Manager) isAnyPresumedDead(set []replica.Incarnation) bool {
+	all := m.deadBrokers()
 	return slices.ContainsFunc(set, func(one replica.Incarnation) bool { return !all[one].IsZero() })
 }
 
-// electEarly replaces suspected leaders and drops suspected followers, until ctx ends. It does not need the controller,
-// which may be the suspect.
+// electEarly replaces leaders and drops followers that seem dead, until ctx ends. It does not need the controller,
+// which may be one of them.
 func (m *Manager) electEarly(ctx context.Context) {
-	for pause := time.Hour; m.suspects.due.wait(ctx, pause); {
-		all := m.suspected()
+	for pause := time.Hour; m.presumedDead.due.wait(ctx, pause); {
+		all := m.deadBrokers()
 		if pause = time.Hour; len(all) == 0 || !m.opt.ElectsEarly() {
 			continue
 		}
 		pause = tickMax // for changes that have met a conflict, or were not permitted yet
-		s := replica.Suspicion{
+		s := replica.Presumption{
 			Self: m.self(), Lives: m.lives, Now: time.Now(), Session: m.opt.Session,
-			Suspects: func(one replica.Incarnation) bool { return !all[one].IsZero() },
+			SeemsDead: func(one replica.Incarnation) bool { return !all[one].IsZero() },
 		}
 		var changes []catalog.PartChange
 		for _, p := range m.allParts() {

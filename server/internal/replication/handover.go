@@ -91,7 +91,7 @@ func (d *driver) reviewLeadership(now time.Time) (pending bool) {
 	}
 	stalled := now.Sub(l.healthy)
 	if stalled > 0 && idle { // it has noticed a cut only when the connections had timed out, and the followers lagged
-		if m.suspectsAny(a.InSync) { // a closed connection is noticed at once
+		if m.isAnyPresumedDead(a.InSync) { // a closed connection is noticed at once
 			l.began = now
 		}
 		stalled = min(stalled+peer.SilenceMax+m.opt.LagMax, now.Sub(l.began))

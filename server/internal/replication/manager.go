@@ -64,16 +64,16 @@ func (t *Topic) isLazy() bool { return t.Log.Sync.Mode != logdir.SyncBatch }
 
 // Manager runs the replicated partitions of one broker. It is safe for concurrent use.
 type Manager struct {
-	opt         Options
-	log         *slog.Logger
-	assignments *assignments
-	checkpoint  *checkpoint
-	opening     chan struct{} // has an element for each log that is being opened
-	moveDue     signal
-	reviewDue   signal
-	throttle    throttle
-	due         due
-	suspects    suspects
+	opt          Options
+	log          *slog.Logger
+	assignments  *assignments
+	checkpoint   *checkpoint
+	opening      chan struct{} // has an element for each log that is being opened
+	moveDue      signal
+	reviewDue    signal
+	throttle     throttle
+	due          due
+	presumedDead presumedDead
 
 	session atomic.Pointer[session]
 	live    atomic.Pointer[liveSet]
@@ -160,7 +160,7 @@ func New(o Options) (*Manager, error) {
 	}
 	m.assignments = newAssignments(o.Store, m.assigned, o.Logger)
 	m.assignments.led.broker = o.Broker
-	m.suspects.due, m.suspects.since = make(signal, 1), make(map[replica.Incarnation]time.Time)
+	m.presumedDead.due, m.presumedDead.since = make(signal, 1), make(map[replica.Incarnation]time.Time)
 	m.session.Store(&session{})
 	m.live.Store(&liveSet{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())

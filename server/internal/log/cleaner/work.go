@@ -56,7 +56,7 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	_, view, err := w.look(false)
+	_, state, err := w.look(false)
 	if err == nil {
 		err = w.saveIDs(ctx)
 	}
@@ -65,7 +65,7 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 	}
 	begin := time.Now()
 	more, err = w.task.planner.Run(ctx, &compact.Pass{
-		View: *view, Log: w, Producers: producers, Thorough: plan.Thorough || !plan.Run, Clock: time.Now,
+		LogState: *state, Log: w, Producers: producers, Thorough: plan.Thorough || !plan.Run, Clock: time.Now,
 		Room:    func() int64 { return w.spaceNow().Room() },
 		KeysMax: max(1, int(w.cleaner.memory.Load()/compact.KeyBytes)),
 	})
@@ -80,12 +80,12 @@ func (w *work) run(ctx context.Context, force bool) (more bool, _ error) {
 }
 
 // look returns the log as it is now, and the plan for it.
-func (w *work) look(force bool) (plan compact.Plan, _ *compact.View, err error) {
+func (w *work) look(force bool) (plan compact.Plan, _ *compact.LogState, err error) {
 	if w.own, err = w.Partition.LocalReplica(); err != nil {
 		return plan, nil, err
 	}
 	o := w.own
-	v := &compact.View{
+	v := &compact.LogState{
 		Rules: w.Rules, Space: w.space, Now: time.Now(), Start: o.Log().LogStart(),
 		Limit: o.Limit, PurgeLimit: o.PurgeLimit, Cleaned: o.Progress.Cleaned, Reach: o.Progress.Reach,
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/point"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -26,7 +26,7 @@ type Question struct {
 	Subject []byte          `json:"subject,omitempty"`
 	Offsets []record.Offset `json:"offsets,omitempty"` // ascending
 	// Arrivals are those of a backup, with AskRemove. Earlier versions ignore them.
-	Arrivals []view.Arrival `json:"arrivals,omitempty"`
+	Arrivals []limits.Arrival `json:"arrivals,omitempty"`
 }
 
 // Action is what a Question asks for.
@@ -48,7 +48,7 @@ const (
 // Reply is the leader's answer to a Question.
 type Reply struct {
 	Age    *time.Duration `json:"age,omitempty"` // nil: the store has no segments
-	Usage  view.Usage     `json:"usage,omitzero"`
+	Usage  limits.Usage   `json:"usage,omitzero"`
 	Offset record.Offset  `json:"offset,omitempty"`
 	Record *record.Record `json:"record,omitempty"` // nil: there is no such message
 
@@ -73,11 +73,11 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 		if err == nil {
 			return reply, nil
 		}
-		if !isLeaderGone(err) || !r.isReplicated() && !errors.Is(err, errViewEnded) || !p.awaitRoute(limited, r, begin) {
+		if !isLeaderGone(err) || !r.isReplicated() && !errors.Is(err, errOutdated) || !p.awaitRoute(limited, r, begin) {
 			if fault, ok := errors.AsType[*errcode.Error](err); ok {
 				return reply, fault
 			}
-			return reply, cmp.Or(p.closedBy(), p.viewFailed(err, "try again"))
+			return reply, cmp.Or(p.closedBy(), p.unavailable(err, "try again"))
 		}
 	}
 }
@@ -94,7 +94,7 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 		return Reply{}, nil
 	}
 	if p.set.Load().Limits == nil {
-		return Reply{}, p.viewFailed(errors.New("its leader does not have the new settings yet"), "try again")
+		return Reply{}, p.unavailable(errors.New("its leader does not have the new settings yet"), "try again")
 	}
 	switch {
 	case q.Action == AskRemove:
@@ -102,11 +102,11 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 	case q.Action == AskUsage:
 		var reply Reply
 		var end record.Offset
-		v, err := p.freshView(ctx, func(v *leaderView) { reply.Usage, end = v.Usage(), v.End() })
+		inv, err := p.freshInventory(ctx, func(inv *inventory) { reply.Usage, end = inv.Usage(), inv.End() })
 		if err != nil {
 			return Reply{}, err
 		}
-		return reply, p.awaitCertain(ctx, v, end)
+		return reply, p.awaitCertain(ctx, inv, end)
 	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
 		return p.get(ctx, &q)
 	}
@@ -114,12 +114,12 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 }
 
 // awaitCertain waits until no crash or failover can take back the removals so far, or the records below end.
-func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.Offset) error {
-	if err := p.awaitCommitted(ctx, v, end); err != nil {
+func (p *Partition) awaitCertain(ctx context.Context, inv *inventory, end record.Offset) error {
+	if err := p.awaitCommitted(ctx, inv, end); err != nil {
 		return err
 	}
-	if n := v.requested.Load(); n > v.confirmed.Load() {
-		stored, err := p.awaitStored(ctx, v)
+	if n := inv.requested.Load(); n > inv.confirmed.Load() {
+		stored, err := p.awaitStored(ctx, inv)
 		if err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.
 			}
 		}
 		if stored {
-			v.confirmed.Store(n) // a late caller may lower it, which only makes the next one check again
+			inv.confirmed.Store(n) // a late caller may lower it, which only makes the next one check again
 		}
 	}
 	return nil
@@ -137,8 +137,8 @@ func (p *Partition) awaitCertain(ctx context.Context, v *leaderView, end record.
 
 // awaitStored waits for a write of the removals, and reports whether they are stored. If the disk hangs, it waits longer
 // only for a deletion that the coming handover takes back.
-func (p *Partition) awaitStored(ctx context.Context, v *leaderView) (bool, error) {
-	mayReturn := p.IsReplicated() && v.requested.Load() > 1
+func (p *Partition) awaitStored(ctx context.Context, inv *inventory) (bool, error) {
+	mayReturn := p.IsReplicated() && inv.requested.Load() > 1
 	if !mayReturn && !p.awaitWrite(ctx) {
 		return false, nil
 	}
@@ -147,39 +147,39 @@ func (p *Partition) awaitStored(ctx context.Context, v *leaderView) (bool, error
 		return false, err
 	}
 	defer p.writeMu.Unlock()
-	return !v.mustStore, nil
+	return !inv.mustStore, nil
 }
 
-// get reads one message. It waits for the writer only if that message may have expired, or if the view is out of date.
+// get reads one message. It waits for the writer only if that message may have expired, or if the inventory is out of date.
 func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error) {
-	v, err := p.awaitView(ctx)
-	if err == nil && q.Action == AskLast && !v.bySubject { // the broker that asks has other settings
+	inv, err := p.awaitInventory(ctx)
+	if err == nil && q.Action == AskLast && !inv.bySubject { // the broker that asks has other settings
 		p.removals.bySubject.Store(true)
 	}
 	for fresh, missed := false, record.Offset(-1); err == nil; fresh = true {
 		now := time.Now().UnixMilli()
-		v.mu.RLock()
-		end, damage, expiring := v.End(), v.damage, v.due <= now
-		outdated := *v.Rules() != p.rulesFor(v.Rules()) || q.Action == AskLast && !v.bySubject
-		if reply = (Reply{Offset: -1}); q.Action == AskLast && v.bySubject {
-			reply.Offset = v.Last(q.Subject)
+		inv.mu.RLock()
+		end, damage, expiring := inv.End(), inv.damage, inv.due <= now
+		outdated := *inv.Rules() != p.rulesFor(inv.Rules()) || q.Action == AskLast && !inv.bySubject
+		if reply = (Reply{Offset: -1}); q.Action == AskLast && inv.bySubject {
+			reply.Offset = inv.Last(q.Subject)
 		} else if q.Action == AskRecord && q.Offsets[0] < p.HighWatermark() && !p.Removed().Has(q.Offsets[0]) {
 			reply.Offset = q.Offsets[0]
 		}
-		v.mu.RUnlock()
+		inv.mu.RUnlock()
 		if reply.Offset >= 0 || q.Action == AskRecord {
 			end = reply.Offset + 1
 		}
-		if err = p.awaitCertain(ctx, v, end); err == nil && reply.Offset >= 0 {
-			reply.Record, err = p.readRecord(ctx, v, reply.Offset)
+		if err = p.awaitCertain(ctx, inv, end); err == nil && reply.Offset >= 0 {
+			reply.Record, err = p.readRecord(ctx, inv, reply.Offset)
 		}
 		switch {
 		case err != nil:
 			return reply, err
 		case reply.Record != nil && expiring:
-			v.mu.RLock()
-			expired := v.HasExpired(reply.Offset, reply.Record, now)
-			v.mu.RUnlock()
+			inv.mu.RLock()
+			expired := inv.HasExpired(reply.Offset, reply.Record, now)
+			inv.mu.RUnlock()
 			if expired && fresh {
 				return Reply{Offset: -1}, nil
 			}
@@ -193,22 +193,22 @@ func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error)
 		if !outdated || fresh {
 			return reply, nil
 		}
-		v, err = p.freshView(ctx, func(*leaderView) {})
+		inv, err = p.freshInventory(ctx, func(*inventory) {})
 	}
 	return reply, err
 }
 
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
-func (p *Partition) readRecord(ctx context.Context, v *leaderView, off record.Offset) (*record.Record, error) {
-	r, err := v.points.Read(ctx, pointLog{v.log}, off)
+func (p *Partition) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
+	r, err := inv.points.Read(ctx, pointLog{inv.log}, off)
 	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
 		if errors.Is(p.readFailed(ctx, p.route.Load(), err), logio.ErrMoved) {
-			return nil, errViewEnded
+			return nil, errOutdated
 		}
 		return nil, errcode.Wrap(errcode.Corrupt, err, damage.Error(), "publish the message again, or run trunkline log repair")
 	}
-	if !p.holds(v) {
-		return nil, errViewEnded
+	if !p.holds(inv) {
+		return nil, errOutdated
 	}
 	return r, err
 }
@@ -230,39 +230,39 @@ func (p *Partition) Remove(ctx context.Context, offsets []record.Offset) error {
 	}
 }
 
-func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrivals []view.Arrival) error {
+func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrivals []limits.Arrival) error {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
 	defer cancel()
-	v, err := p.lockView(ctx, true)
+	inv, err := p.lockInventory(ctx, true)
 	if err != nil {
 		return err
 	}
 	if err = p.canCommit(); err == nil {
-		err = p.awaitCommitted(ctx, v, v.End())
+		err = p.awaitCommitted(ctx, inv, inv.End())
 	}
-	if err != nil || len(offsets) > 0 && v.Rules().Sealed {
+	if err != nil || len(offsets) > 0 && inv.Rules().Sealed {
 		p.writeMu.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())
 	}
-	v.requested.Add(1)
-	v.mustStore = true
+	inv.requested.Add(1)
+	inv.mustStore = true
 	var unread offsetList
-	v.mu.Lock()
-	v.RestoreArrivals(arrivals)
+	inv.mu.Lock()
+	inv.RestoreArrivals(arrivals)
 	for _, off := range offsets {
-		if !v.Remove(off, nil) {
+		if !inv.Remove(off, nil) {
 			unread = append(unread, off)
 		}
 	}
-	v.mu.Unlock()
-	err = p.scan(ctx, v, unread, removal.Range{To: v.End()}, v.Remove)
-	p.show(v) // first, because the view reads no removed record again
-	if err = cmp.Or(err, p.settle(ctx, v, time.Now().UnixMilli())); err == nil {
-		err = p.store(ctx, v)
+	inv.mu.Unlock()
+	err = p.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
+	p.show(inv) // first, because the inventory reads no removed record again
+	if err = cmp.Or(err, p.settle(ctx, inv, time.Now().UnixMilli())); err == nil {
+		err = p.store(ctx, inv)
 	}
 	p.writeMu.Unlock()
 	if p.wakeKeeper(); err == nil {
-		err = p.awaitCertain(ctx, v, 0)
+		err = p.awaitCertain(ctx, inv, 0)
 	}
 	if err != nil && !isLeaderGone(err) {
 		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the removal in %s is not stored by all replicas yet: %v", p.Address(), err),

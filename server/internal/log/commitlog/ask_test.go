@@ -7,7 +7,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
 func (*memoryLog) LogStart() record.Offset                           { return 0 }
@@ -19,7 +19,7 @@ func (otherBrokers) AwaitRemovals(context.Context) error { return nil }
 func TestAnswersAboutASubjectWaitForTheHighWatermark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, confirm := leadOneFollower(t, &memoryLog{})
-		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &view.Rules{PerSubject: 1}})
+		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &limits.Rules{PerSubject: 1}})
 		update := func(value, expected string) Outcomes {
 			r, done := record.Record{Value: []byte(value), Headers: []record.Header{{Key: []byte("Nats-Expected-Last-Subject-Sequence"), Value: []byte(expected)}}}, make(Outcomes, 1)
 			jetstream.SetSubject(&r, []byte("k"))

@@ -5,7 +5,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
 // DescribeForBackup returns what only the leader knows: the arrivals, from where on a Nats-TTL applies, and how far the
@@ -40,7 +40,7 @@ func (p *Partition) describeNote(l *backup.Log) error {
 	}
 	end := p.HighWatermark() // first, because new rules are stored before the next record
 	err := p.CheckRemovals(p.Log())
-	var note view.Note
+	var note limits.Note
 	_ = json.Unmarshal(p.removals.stored.Note(), &note) // there may be none yet
 	switch {
 	case rules.TTLs && note.Rules.TTLs:

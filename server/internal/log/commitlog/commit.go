@@ -106,7 +106,7 @@ func (p *Partition) nextGroup() *writeGroup {
 
 // write writes g to the leader's log and syncs it. Its publishers get the outcome when it is committed.
 func (p *Partition) write(g *writeGroup, l Log) {
-	v, fault := p.beginWrite(g)
+	inv, fault := p.beginWrite(g)
 	if fault != nil {
 		p.resolve(g, Outcome{Err: fault})
 		return
@@ -125,7 +125,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	var ids *msgid.Index
 	var repeated []repetition
 	if len(g.conditions) > 0 {
-		ids = p.checkConditions(g, l, base, v)
+		ids = p.checkConditions(g, l, base, inv)
 	} else if g.numbered {
 		repeated = p.checkSequences(g, l, base)
 	}
@@ -135,7 +135,7 @@ func (p *Partition) write(g *writeGroup, l Log) {
 	}
 	var r *Replica
 	var epoch record.Epoch
-	err := p.admitBatches(v, g)
+	err := p.admitBatches(inv, g)
 	if err == nil {
 		r, epoch, err = p.reserveOffsets(g, l, base)
 	}
@@ -150,8 +150,8 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.resolve(g, Outcome{Err: p.failure(err)})
 		return
 	}
-	if g.reportOffsets(base); v != nil {
-		p.applyWritten(v, g)
+	if g.reportOffsets(base); inv != nil {
+		p.applyWritten(inv, g)
 	}
 	p.inFlight.mu.Lock()
 	if g.state == groupAbandoned {

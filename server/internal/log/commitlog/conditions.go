@@ -36,10 +36,10 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 	if subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic); subject != nil {
 		c.bySubject = true
 		p.removals.bySubject.Store(true)
-		if v := p.currentView(); (v == nil || !v.bySubject) && !p.IsRemote() { // likewise
+		if inv := p.currentInventory(); (inv == nil || !inv.bySubject) && !p.IsRemote() { // likewise
 			ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
 			defer cancel()
-			if _, err := p.awaitView(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+			if _, err := p.awaitInventory(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
 				return p.failure(err)
 			}
 		}
@@ -68,9 +68,9 @@ type lastRecord struct {
 //
 // The writer checks, because only it knows the outcome of all earlier records. Checking when a record is queued was
 // rejected: a condition may depend on records that are not written after all.
-func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, v *leaderView) *msgid.Index {
+func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, inv *inventory) *msgid.Index {
 	k, removed := checker{part: p, now: time.Now(), log: l, prior: p.last, isLeader: sync.OnceValue(p.isCertainLeader)}, 0
-	k.stream = newAdmission(v, g)
+	k.stream = newAdmission(inv, g)
 	if p.set.Load().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
 		if state, err := p.ids.Current(scanner{l}); err != nil {
 			k.idsErr = p.idsUnknown(l, err)

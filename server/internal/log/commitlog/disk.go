@@ -80,28 +80,28 @@ func (p *Partition) awaitWrite(ctx context.Context) bool {
 	return err == nil
 }
 
-// freshView calls look with the view as it is now, and returns it. While the disk hangs, it may still have expired messages.
-func (p *Partition) freshView(ctx context.Context, look func(*leaderView)) (*leaderView, error) {
+// freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have expired messages.
+func (p *Partition) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
 	if !p.awaitWrite(ctx) {
-		if v := p.currentView(); v != nil && p.lacksOnlyExpiry(v) {
-			v.mu.RLock()
-			defer v.mu.RUnlock()
-			look(v)
-			return v, nil
+		if inv := p.currentInventory(); inv != nil && p.lacksOnlyExpiry(inv) {
+			inv.mu.RLock()
+			defer inv.mu.RUnlock()
+			look(inv)
+			return inv, nil
 		}
 	}
-	v, err := p.lockView(ctx, true)
+	inv, err := p.lockInventory(ctx, true)
 	if err == nil {
-		look(v)
+		look(inv)
 		p.writeMu.Unlock()
 	}
-	return v, err
+	return inv, err
 }
 
-func (p *Partition) lacksOnlyExpiry(v *leaderView) bool {
-	start := v.log.LogStart()
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	hasSubjects := v.bySubject || !p.removals.bySubject.Load()
-	return hasSubjects && p.Removed().Next(v.start) >= start && *v.Rules() == p.rulesFor(v.Rules())
+func (p *Partition) lacksOnlyExpiry(inv *inventory) bool {
+	start := inv.log.LogStart()
+	inv.mu.RLock()
+	defer inv.mu.RUnlock()
+	hasSubjects := inv.bySubject || !p.removals.bySubject.Load()
+	return hasSubjects && p.Removed().Next(inv.start) >= start && *inv.Rules() == p.rulesFor(inv.Rules())
 }

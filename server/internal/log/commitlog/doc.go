@@ -24,7 +24,7 @@
 //
 // # Records leave the middle of a stream
 //
-// The leader's view.View gets each written record and decides what the limits remove. Readers see these offsets in
+// The leader's limits.Inventory gets each written record and decides what the limits remove. Readers see these offsets in
 // Partition.Removed together with the high watermark (removed.go). Other brokers get a copy with each answer
 // of the leader. Every two seconds the keeper stores the set with the rules and the end of the log
 // (keeper.go), so a later leader finds the newer removals again by a replay. A deletion or a change of the
@@ -32,7 +32,7 @@
 // count (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
 // (ask.go). log/point reads one record with one small read. A record in the log for each removal was
 // rejected, because sequences would differ from JetStream's. The stored note also has the markers that are not written
-// yet, and the times of arrival where timestamps differ from the clock (view/arrival.go). A batch with message ids and
+// yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids and
 // old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
 //
 // # Lock order
@@ -40,7 +40,7 @@
 //   - Partition.mu, for the pending group → truncations.mu → logdir.Log.mu or stream.Log.mu
 //   - Partition.writeMu, held during changes of the log → cleaning.saveMu → inFlight.mu, which guards the state machine →
 //     replication.driver.mu, ids.mu, truncations.mu or watchers.mu
-//   - logdir.activeUse.rewriteMu → Partition.writeMu → leaderView.mu, truncations.mu or removal.Store.fileMu →
+//   - logdir.activeUse.rewriteMu → Partition.writeMu → inventory.mu, truncations.mu or removal.Store.fileMu →
 //     removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
 //

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
@@ -70,7 +70,7 @@ type writeGroup struct {
 	groupKind
 	groupMemory
 	batch   record.Builder // the batch of single records, which is built in buf
-	times   view.Times     // of the single records
+	times   limits.Times   // of the single records
 	waiters []waiter
 
 	conditions []conditional // in the order of their records
@@ -214,8 +214,8 @@ func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Condition
 
 // mayRefuse reports whether each record needs an outcome of its own, because the stream can be full.
 func (p *Partition) mayRefuse() bool {
-	limits := p.set.Load().Limits
-	return limits != nil && limits.Refuses()
+	rules := p.set.Load().Limits
+	return rules != nil && rules.Refuses()
 }
 
 // Batches are whole batches from a client. A batch with a sequence number must be the only one.
@@ -381,7 +381,7 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 	g.waiters = g.waiters[:0]
 	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
 	g.readers.Store(0)
-	g.times = view.NoTimes
+	g.times = limits.NoTimes
 	if !kind.whole {
 		g.batch.Reset(g.buffer())
 	}

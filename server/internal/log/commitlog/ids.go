@@ -85,32 +85,32 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 	}
 	next, isLeader := base, sync.OnceValue(p.isCertainLeader)
 	g.removeRequests(func(w *waiter, batch []byte) bool {
-		var v sequence.Verdict
+		var verdict sequence.Verdict
 		switch {
 		case !w.link.Holds():
-			v.Err = Broken(p.Address())
+			verdict.Err = Broken(p.Address())
 		case err != nil:
-			v.Err = p.idsUnknown(l, err)
+			verdict.Err = p.idsUnknown(l, err)
 		case sequence.IsImport(record.Batch(batch).ProducerID()):
-			v = p.admitImport(&state.Producers, batch)
+			verdict = p.admitImport(&state.Producers, batch)
 		default:
 			admit := state.Producers.Admit
 			if w.anySequence {
 				admit = state.Producers.AdmitAny
 			}
-			if v = admit(batch, next); v.Err != nil && !isLeader() {
-				v.Err = p.inDoubt(v.Err)
+			if verdict = admit(batch, next); verdict.Err != nil && !isLeader() {
+				verdict.Err = p.inDoubt(verdict.Err)
 			}
 		}
-		d := duplicate{w.completion, Outcome{Base: v.Original, N: int(w.n), Duplicate: true}}
+		d := duplicate{w.completion, Outcome{Base: verdict.Original, N: int(w.n), Duplicate: true}}
 		switch {
-		case v.Err != nil:
+		case verdict.Err != nil:
 			w.link.Break()
-			w.completion.Resolved(Outcome{N: int(w.n), Err: v.Err})
-		case !v.Duplicate:
+			w.completion.Resolved(Outcome{N: int(w.n), Err: verdict.Err})
+		case !verdict.Duplicate:
 			next += record.Offset(w.n)
 			return false
-		case v.Original >= base:
+		case verdict.Original >= base:
 			repeated = append(repeated, repetition{d, w.link})
 		default:
 			p.awaitOriginal(g, l, d)

@@ -45,7 +45,7 @@ func (p *Partition) answerPositions(ctx context.Context) (Reply, error) {
 		committed := p.HighWatermark() >= reply.Offset // first, because the next leader has another high watermark
 		now := p.route.Load()
 		if now.role != roleLeading || now.since != before.since || p.Truncations() != truncations {
-			return false, errViewEnded
+			return false, errOutdated
 		}
 		return committed, nil
 	})

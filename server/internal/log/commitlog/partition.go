@@ -17,8 +17,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
 // Options configure a partition.
@@ -48,7 +48,7 @@ type Settings struct {
 	// a single batch.
 	SegmentBytes int64
 	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
-	Limits *view.Rules
+	Limits *limits.Rules
 	// Imports has the initial positions of the topic's imports, by producer id and partition. It is not changed.
 	Imports map[int64][]sequence.Position
 	// HasStoredRemovals is set if every replica with records must have the file of its removals.
@@ -197,7 +197,7 @@ func (p *Partition) Alter(s Settings) {
 }
 
 // Limits returns Settings.Limits.
-func (p *Partition) Limits() *view.Rules { return p.set.Load().Limits }
+func (p *Partition) Limits() *limits.Rules { return p.set.Load().Limits }
 
 // Tick lets the writer roll an aged segment and free the memory of old ids when no records arrive.
 func (p *Partition) Tick() {

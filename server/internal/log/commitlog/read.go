@@ -19,7 +19,7 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
-func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil || p.lacksView() }
+func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil || p.lacksInventory() }
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
 func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error {
@@ -42,7 +42,7 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 		switch {
 		case r.role == roleForwarding && !forward:
 			return p.notLeader()
-		case err == nil && p.lacksView():
+		case err == nil && p.lacksInventory():
 			if err = p.awaitRemovals(ctx); err == nil {
 				continue
 			}
@@ -70,12 +70,12 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 
 // awaitRemovals waits until this leader knows which records are removed.
 func (p *Partition) awaitRemovals(ctx context.Context) error {
-	if !p.lacksView() {
+	if !p.lacksInventory() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
 	defer cancel()
-	_, err := p.awaitView(ctx)
+	_, err := p.awaitInventory(ctx)
 	return err
 }
 

@@ -12,7 +12,7 @@ import (
 
 // removals is the state of a partition whose records can leave the middle of its log. For others it stays empty.
 //
-// The leader's view decides. Readers get its removals when the records that have caused them are committed. Those that
+// The leader's inventory decides. Readers get its removals when the records that have caused them are committed. Those that
 // follow from the log are stored every few seconds, because a later leader would find them again. All others are
 // stored before the next record, and followers store them before they get or acknowledge more records.
 type removals struct {
@@ -22,10 +22,10 @@ type removals struct {
 	inUse  atomic.Bool   // shown applies
 	stored removal.Store // of this broker's replica
 
-	view      atomic.Pointer[leaderView] // changed with writeMu held; nil: there is none
-	failure   atomic.Pointer[error]      // why the last attempt to build it has failed, or nil
-	trouble   atomic.Pointer[error]      // the same for the keeper's last round
-	bySubject atomic.Bool                // a publisher has had an expectation about a subject
+	inventory atomic.Pointer[inventory] // changed with writeMu held; nil: there is none
+	failure   atomic.Pointer[error]     // why the last attempt to build it has failed, or nil
+	trouble   atomic.Pointer[error]     // the same for the keeper's last round
+	bySubject atomic.Bool               // a publisher has had an expectation about a subject
 
 	keeper sync.Once
 	due    chan struct{}   // one element: the keeper has work
@@ -86,7 +86,7 @@ func (p *Partition) RemovedPosition() removal.Position {
 // RemovedSince returns the leader's update for the readers at another broker, or nil. It covers the high watermark
 // before the call.
 func (p *Partition) RemovedSince(at removal.Position) []byte {
-	if v := p.currentView(); v == nil || !v.exact {
+	if inv := p.currentInventory(); inv == nil || !inv.exact {
 		return nil
 	}
 	return p.removals.shown.Since(nil, at)
@@ -118,12 +118,12 @@ type cause struct {
 
 // moveHighWatermarkLocked sets the high watermark, and shows the removals that follow from the records below it.
 func (p *Partition) moveHighWatermarkLocked(next record.Offset) (removed bool) {
-	v := p.currentView()
-	if v == nil || len(v.pending.causes) == 0 || v.pending.causes[0].end > next {
+	inv := p.currentInventory()
+	if inv == nil || len(inv.pending.causes) == 0 || inv.pending.causes[0].end > next {
 		p.hw.Store(int64(next))
 		return false
 	}
-	q, causes, ranges := &v.pending, 0, 0
+	q, causes, ranges := &inv.pending, 0, 0
 	for ; causes < len(q.causes) && q.causes[causes].end <= next; causes++ {
 		ranges += q.causes[causes].ranges
 	}
@@ -135,15 +135,15 @@ func (p *Partition) moveHighWatermarkLocked(next record.Offset) (removed bool) {
 	return true
 }
 
-// show passes the newest removals of a view to readers, as soon as all its records are committed. The caller holds writeMu.
-func (p *Partition) show(v *leaderView) {
+// show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller holds writeMu.
+func (p *Partition) show(inv *inventory) {
 	p.truncations.mu.Lock()
-	q := &v.pending
+	q := &inv.pending
 	before := len(q.ranges)
-	if q.ranges = v.Take(q.ranges); !v.exact {
+	if q.ranges = inv.Take(q.ranges); !inv.exact {
 		q.ranges = q.ranges[:0]
 	} else if len(q.ranges) > before {
-		q.causes = append(q.causes, cause{v.End(), len(q.ranges) - before})
+		q.causes = append(q.causes, cause{inv.End(), len(q.ranges) - before})
 	}
 	removed := p.moveHighWatermarkLocked(p.HighWatermark())
 	p.truncations.mu.Unlock()

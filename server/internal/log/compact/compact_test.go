@@ -21,7 +21,7 @@ var errCrash = errors.New("crash")
 
 // model is a log in memory, with the state that the uncleaned log would give.
 type model struct {
-	View
+	LogState
 	t       testing.TB
 	batches map[record.Offset][]record.Batch // by the base of their segment
 	planner Planner
@@ -34,7 +34,7 @@ type model struct {
 
 func newModel(t testing.TB, r Rules) *model {
 	m := &model{t: t, batches: map[record.Offset][]record.Batch{}, want: map[string]string{}, steps: -1, keysMax: 1000}
-	m.View = View{Rules: r, Now: time.Unix(1e9, 0), Segments: []Segment{{}}}
+	m.LogState = LogState{Rules: r, Now: time.Unix(1e9, 0), Segments: []Segment{{}}}
 	return m
 }
 
@@ -133,12 +133,12 @@ func (m *model) Finish(cleaned record.Offset, marks []Mark) error {
 
 // clean runs the passes that are due, and reports whether there was one.
 func (m *model) clean(force bool) bool {
-	plan := m.planner.Plan(&m.View, force)
+	plan := m.planner.Plan(&m.LogState, force)
 	if plan.Roll {
 		m.roll()
 	}
 	for more := plan.Run; more; {
-		p := &Pass{View: m.View, Log: m, KeysMax: m.keysMax, Thorough: plan.Thorough, Clock: func() time.Time { return m.Now }}
+		p := &Pass{LogState: m.LogState, Log: m, KeysMax: m.keysMax, Thorough: plan.Thorough, Clock: func() time.Time { return m.Now }}
 		p.Producers = Producers{Oldest: map[int64]record.Offset{}, End: m.active().Next}
 		for id, r := range m.table.Remembered() {
 			p.Producers.Oldest[id] = r.Oldest

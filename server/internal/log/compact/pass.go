@@ -21,7 +21,7 @@ type Log interface {
 	Begin(reach, purged record.Offset) error
 	// Replace replaces the segments with the offsets [base, next) by the written batches.
 	Replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error
-	// Finish stores the new View.Cleaned and View.Marks.
+	// Finish stores the new LogState.Cleaned and LogState.Marks.
 	Finish(cleaned record.Offset, marks []Mark) error
 }
 
@@ -34,7 +34,7 @@ type Producers struct {
 
 // Pass is one run of the cleaner over a log.
 type Pass struct {
-	View
+	LogState
 	Log       Log
 	Producers Producers
 	KeysMax   int
@@ -190,7 +190,7 @@ func (p *Pass) nextMarks(purged, end record.Offset) []Mark {
 
 // dropRemoved rewrites the segments in which enough records are removed.
 func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
-	pl.begin(&p.View)
+	pl.begin(&p.LogState)
 	maps.DeleteFunc(pl.stored, func(_ record.Offset, c count) bool { return c.next <= p.Start })
 	keep := rule{
 		keeps: func(o record.Offset, _ *record.Record) bool { return o == p.Limit-1 || !p.Removed.Has(o) },
@@ -203,9 +203,9 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 		if err := pl.countRecords(ctx, p, g); err != nil {
 			return err
 		}
-		garbage := pl.garbage(&p.View, g...)
-		due := p.isWorthwhile(garbage, sizeOf(g)-pl.trimmed(&p.View, g[0])) || pl.isUrgentlyTrimmed(&p.View, g[0])
-		if !due && !(p.Thorough && (garbage > 0 || pl.isMostlyTrimmed(&p.View, g[0]))) {
+		garbage := pl.garbage(&p.LogState, g...)
+		due := p.isWorthwhile(garbage, sizeOf(g)-pl.trimmed(&p.LogState, g[0])) || pl.isUrgentlyTrimmed(&p.LogState, g[0])
+		if !due && !(p.Thorough && (garbage > 0 || pl.isMostlyTrimmed(&p.LogState, g[0]))) {
 			continue
 		}
 		err := p.checkRoom(ctx, g, keep)
@@ -234,7 +234,7 @@ func (pl *Planner) dropRemoved(ctx context.Context, p *Pass) error {
 // countRecords reads the segments that may have been cleaned before a restart.
 func (pl *Planner) countRecords(ctx context.Context, p *Pass, segments []Segment) error {
 	for _, s := range segments {
-		if !pl.needsCount(&p.View, s) {
+		if !pl.needsCount(&p.LogState, s) {
 			continue
 		}
 		c := count{next: s.Next}

@@ -42,8 +42,8 @@ type Rules struct {
 	SegmentBytes int64
 }
 
-// View is a log at one moment.
-type View struct {
+// LogState is a log at one moment.
+type LogState struct {
 	Rules
 	Space      Space
 	Now        time.Time
@@ -90,100 +90,100 @@ const (
 )
 
 // Plan decides what to do now. With force, any work is worth a pass.
-func (p *Planner) Plan(v *View, force bool) (plan Plan) {
-	if len(v.Segments) == 0 {
+func (p *Planner) Plan(state *LogState, force bool) (plan Plan) {
+	if len(state.Segments) == 0 {
 		return plan
 	}
-	candidates, active := v.ripe(), v.Segments[len(v.Segments)-1]
+	candidates, active := state.ripe(), state.Segments[len(state.Segments)-1]
 	// A segment is sealed long before it is ripe. Sealing it at every look would leave very many small ones.
-	mayRoll := active.Next > active.Base && (force || v.Lag == 0 || v.Now.Sub(active.First) >= v.Lag/4)
+	mayRoll := active.Next > active.Base && (force || state.Lag == 0 || state.Now.Sub(active.First) >= state.Lag/4)
 	if mayRoll {
 		candidates = append(candidates[:len(candidates):len(candidates)], active)
 	}
 	var pending bool
-	if v.Removed == nil {
-		plan, pending = v.planKeys(candidates)
+	if state.Removed == nil {
+		plan, pending = state.planKeys(candidates)
 	} else {
-		plan, pending = p.planRemovals(v, candidates)
+		plan, pending = p.planRemovals(state, candidates)
 	}
 	if !pending {
 		p.since = time.Time{}
 		return plan
 	}
 	if p.since.IsZero() {
-		p.since = v.Now
+		p.since = state.Now
 	}
-	if force || v.isOverdue(candidates) || v.Now.Sub(p.since) >= v.quietTime() {
+	if force || state.isOverdue(candidates) || state.Now.Sub(p.since) >= state.quietTime() {
 		plan.Run, plan.Thorough = true, true
-		plan.Roll = plan.Roll || v.Removed == nil || p.garbage(v, active) > 0
+		plan.Roll = plan.Roll || state.Removed == nil || p.garbage(state, active) > 0
 	}
 	plan.Roll = plan.Roll && mayRoll
 	return plan
 }
 
 // isOverdue reports whether a segment that was not compared yet has a record of the age LagMax.
-func (v *View) isOverdue(segments []Segment) bool {
-	return v.LagMax > 0 && slices.ContainsFunc(segments, func(s Segment) bool { return s.Next > v.Cleaned && v.Now.Sub(s.First) >= v.LagMax })
+func (state *LogState) isOverdue(segments []Segment) bool {
+	return state.LagMax > 0 && slices.ContainsFunc(segments, func(s Segment) bool { return s.Next > state.Cleaned && state.Now.Sub(s.First) >= state.LagMax })
 }
 
-func (v *View) quietTime() time.Duration {
+func (state *LogState) quietTime() time.Duration {
 	wait := quietTime
-	if v.Removed == nil {
-		wait = min(wait, max(v.Tombstones, time.Second))
+	if state.Removed == nil {
+		wait = min(wait, max(state.Tombstones, time.Second))
 	}
-	return min(wait+time.Duration(sizeOf(v.Segments)/quietBytes)*time.Second, quietTimeMax)
+	return min(wait+time.Duration(sizeOf(state.Segments)/quietBytes)*time.Second, quietTimeMax)
 }
 
 // isWorthwhile reports whether a pass over total bytes has to write no more than it may free, or if space is short.
-func (v *View) isWorthwhile(dirty, total int64) bool {
-	return dirty >= min(dirtyBytesMin, v.SegmentBytes) && 2*dirty >= total || v.Space.urges(dirty, total)
+func (state *LogState) isWorthwhile(dirty, total int64) bool {
+	return dirty >= min(dirtyBytesMin, state.SegmentBytes) && 2*dirty >= total || state.Space.urges(dirty, total)
 }
 
-func (v *View) planKeys(candidates []Segment) (plan Plan, pending bool) {
-	dirty := v.dirtyBytes(candidates)
-	due := v.isWorthwhile(dirty, sizeOf(candidates))
-	return Plan{DirtyBytes: v.dirtyBytes(v.Segments), Run: due, Roll: due}, dirty > 0 || v.purgeBelow() > 0
+func (state *LogState) planKeys(candidates []Segment) (plan Plan, pending bool) {
+	dirty := state.dirtyBytes(candidates)
+	due := state.isWorthwhile(dirty, sizeOf(candidates))
+	return Plan{DirtyBytes: state.dirtyBytes(state.Segments), Run: due, Roll: due}, dirty > 0 || state.purgeBelow() > 0
 }
 
-func (v *View) dirtyBytes(segments []Segment) (n int64) {
+func (state *LogState) dirtyBytes(segments []Segment) (n int64) {
 	for _, s := range segments {
-		if s.Next > v.Cleaned {
+		if s.Next > state.Cleaned {
 			n += s.Bytes
 		}
 	}
 	return n
 }
 
-func (p *Planner) planRemovals(v *View, candidates []Segment) (plan Plan, pending bool) {
-	p.begin(v)
-	for _, g := range v.groups(candidates) {
-		garbage := p.garbage(v, g...)
-		if plan.DirtyBytes += garbage; v.isWorthwhile(garbage, sizeOf(g)-p.trimmed(v, g[0])) {
-			plan.Run, plan.Roll = true, g[len(g)-1].Base == v.Segments[len(v.Segments)-1].Base
+func (p *Planner) planRemovals(state *LogState, candidates []Segment) (plan Plan, pending bool) {
+	p.begin(state)
+	for _, g := range state.groups(candidates) {
+		garbage := p.garbage(state, g...)
+		if plan.DirtyBytes += garbage; state.isWorthwhile(garbage, sizeOf(g)-p.trimmed(state, g[0])) {
+			plan.Run, plan.Roll = true, g[len(g)-1].Base == state.Segments[len(state.Segments)-1].Base
 		}
 	}
-	if v.Space.IsLow() && slices.ContainsFunc(v.ripe(), func(s Segment) bool { return p.needsCount(v, s) }) {
+	if state.Space.IsLow() && slices.ContainsFunc(state.ripe(), func(s Segment) bool { return p.needsCount(state, s) }) {
 		plan.Run = true
 	}
-	if first := v.Segments[0]; p.isMostlyTrimmed(v, first) {
-		plan.DirtyBytes += p.trimmed(v, first)
-		if len(v.Segments) == 1 && len(candidates) == 1 { // once it is sealed, later trims may delete it without a copy
+	if first := state.Segments[0]; p.isMostlyTrimmed(state, first) {
+		plan.DirtyBytes += p.trimmed(state, first)
+		if len(state.Segments) == 1 && len(candidates) == 1 { // once it is sealed, later trims may delete it without a copy
 			plan.Run, plan.Roll = true, true
 		}
-		plan.Run = plan.Run || len(v.ripe()) > 0 && p.isUrgentlyTrimmed(v, first)
+		plan.Run = plan.Run || len(state.ripe()) > 0 && p.isUrgentlyTrimmed(state, first)
 	}
 	return plan, plan.DirtyBytes > 0
 }
 
-func (p *Planner) begin(v *View) {
+func (p *Planner) begin(state *LogState) {
 	if p.stored == nil {
-		p.stored, p.uncounted = make(map[record.Offset]count), min(v.Reach, v.Segments[len(v.Segments)-1].Base)
+		p.stored, p.uncounted = make(map[record.Offset]count), min(state.Reach, state.Segments[len(state.Segments)-1].Base)
 	}
 }
 
 // trimmed estimates the bytes of a segment that are below the start of the log.
-func (p *Planner) trimmed(v *View, s Segment) int64 {
-	stored, known := p.recordsIn(v, s)
+func (p *Planner) trimmed(state *LogState, s Segment) int64 {
+	stored, known := p.recordsIn(state, s)
 	if all := p.allIn(s); known && stored < all {
 		return int64(float64(s.Bytes) * float64(all-stored) / float64(all))
 	}
@@ -191,30 +191,30 @@ func (p *Planner) trimmed(v *View, s Segment) int64 {
 }
 
 // isMostlyTrimmed reports whether the trimmed part of a segment is larger than the rest of the log.
-func (p *Planner) isMostlyTrimmed(v *View, s Segment) bool {
-	return v.isWorthwhile(p.trimmed(v, s), sizeOf(v.Segments))
+func (p *Planner) isMostlyTrimmed(state *LogState, s Segment) bool {
+	return state.isWorthwhile(p.trimmed(state, s), sizeOf(state.Segments))
 }
 
 // isUrgentlyTrimmed reports whether the disk needs the trimmed part of a segment.
-func (p *Planner) isUrgentlyTrimmed(v *View, s Segment) bool {
-	return v.Space.urges(p.trimmed(v, s), sizeOf(v.Segments))
+func (p *Planner) isUrgentlyTrimmed(state *LogState, s Segment) bool {
+	return state.Space.urges(p.trimmed(state, s), sizeOf(state.Segments))
 }
 
 // needsCount reports whether a segment has removed records, which may have left it before a restart.
-func (p *Planner) needsCount(v *View, s Segment) bool {
-	_, known := p.recordsIn(v, s)
-	return !known && p.garbage(v, s) > 0
+func (p *Planner) needsCount(state *LogState, s Segment) bool {
+	_, known := p.recordsIn(state, s)
+	return !known && p.garbage(state, s) > 0
 }
 
 // garbage estimates the bytes of the removed records in segments. It is 0 only if there are none.
-func (p *Planner) garbage(v *View, segments ...Segment) (bytes int64) {
+func (p *Planner) garbage(state *LogState, segments ...Segment) (bytes int64) {
 	for _, s := range segments {
-		lo, hi := max(s.Base, v.Start), min(s.Next, v.Limit-1) // the last record stays
+		lo, hi := max(s.Base, state.Start), min(s.Next, state.Limit-1) // the last record stays
 		if lo >= hi {
 			continue
 		}
-		stored, known := p.recordsIn(v, s)
-		switch dead := stored - int64(s.Next-hi) - v.Removed.Live(lo, hi); {
+		stored, known := p.recordsIn(state, s)
+		switch dead := stored - int64(s.Next-hi) - state.Removed.Live(lo, hi); {
 		case dead <= 0:
 		case !known: // the records may have gone before a restart
 			bytes++
@@ -234,28 +234,28 @@ func (p *Planner) allIn(s Segment) int64 {
 }
 
 // recordsIn returns how many records a segment has at most from the start of the log on.
-func (p *Planner) recordsIn(v *View, s Segment) (n int64, known bool) {
-	return min(p.allIn(s), int64(max(0, s.Next-max(s.Base, v.Start)))), p.stored[s.Base].next == s.Next || s.Base >= p.uncounted
+func (p *Planner) recordsIn(state *LogState, s Segment) (n int64, known bool) {
+	return min(p.allIn(s), int64(max(0, s.Next-max(s.Base, state.Start)))), p.stored[s.Base].next == s.Next || s.Base >= p.uncounted
 }
 
 // ripe returns the first segments, which a pass may replace.
-func (v *View) ripe() []Segment {
-	for i, s := range v.Segments {
-		if i == len(v.Segments)-1 || s.Next > v.Limit || v.Lag > 0 && v.Now.Sub(s.Last) < v.Lag {
-			return v.Segments[:i]
+func (state *LogState) ripe() []Segment {
+	for i, s := range state.Segments {
+		if i == len(state.Segments)-1 || s.Next > state.Limit || state.Lag > 0 && state.Now.Sub(s.Last) < state.Lag {
+			return state.Segments[:i]
 		}
 	}
 	return nil
 }
 
 // groups splits segments into runs, each of which becomes one segment.
-func (v *View) groups(segments []Segment) (all [][]Segment) {
+func (state *LogState) groups(segments []Segment) (all [][]Segment) {
 	for len(segments) > 0 {
 		n, bytes := 1, segments[0].Bytes
 		for ; n < len(segments); n++ {
 			s := segments[n]
-			if bytes += s.Bytes; bytes > min(v.SegmentBytes, groupBytesMax, v.Space.Room()) || s.Next-segments[0].Base > math.MaxInt32 ||
-				s.Base != segments[n-1].Next || !v.expireTogether(segments[0], s) {
+			if bytes += s.Bytes; bytes > min(state.SegmentBytes, groupBytesMax, state.Space.Room()) || s.Next-segments[0].Base > math.MaxInt32 ||
+				s.Base != segments[n-1].Next || !state.expireTogether(segments[0], s) {
 				break
 			}
 		}
@@ -266,14 +266,14 @@ func (v *View) groups(segments []Segment) (all [][]Segment) {
 
 // expireTogether reports whether two segments may be merged, which gives both the age of the younger one. The periods
 // are fixed. With a largest difference of age instead, repeated merges would keep a record for ever.
-func (v *View) expireTogether(a, b Segment) bool {
-	return v.Retention == 0 || a.Last.Truncate(v.Retention/16).Equal(b.Last.Truncate(v.Retention/16))
+func (state *LogState) expireTogether(a, b Segment) bool {
+	return state.Retention == 0 || a.Last.Truncate(state.Retention/16).Equal(b.Last.Truncate(state.Retention/16))
 }
 
 // purgeBelow returns the offset below which tombstones may be removed, or 0.
-func (v *View) purgeBelow() (below record.Offset) {
-	for _, m := range v.Marks {
-		if m.Cleaned > v.PurgeLimit || v.Now.Sub(m.Time) < v.Tombstones {
+func (state *LogState) purgeBelow() (below record.Offset) {
+	for _, m := range state.Marks {
+		if m.Cleaned > state.PurgeLimit || state.Now.Sub(m.Time) < state.Tombstones {
 			break
 		}
 		below = m.Cleaned

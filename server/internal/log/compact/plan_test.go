@@ -7,7 +7,7 @@ import (
 
 func TestPlanRunsWhenARecordReachesTheLongestLag(t *testing.T) {
 	written := time.Unix(1e9, 0)
-	v := View{Rules: Rules{LagMax: 5 * time.Second, Tombstones: time.Hour, SegmentBytes: 1 << 30}, Limit: 110, Cleaned: 100, Segments: []Segment{
+	v := LogState{Rules: Rules{LagMax: 5 * time.Second, Tombstones: time.Hour, SegmentBytes: 1 << 30}, Limit: 110, Cleaned: 100, Segments: []Segment{
 		{Base: 0, Next: 100, Bytes: 1 << 29}, {Base: 100, Next: 110, Bytes: 100, First: written, Last: written.Add(4 * time.Second)},
 	}}
 	var p Planner

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/service"
 )
 
@@ -63,7 +63,7 @@ func (s *Service) describeLogs(ctx context.Context, t *broker.Topic) StreamInfo 
 
 // usage returns the bytes of a partition's messages as JetStream counts them. If these are not known, it returns the size of
 // the log. It may move the extent.
-func (s *Service) usage(ctx context.Context, t *broker.Topic, p *extent) view.Usage {
+func (s *Service) usage(ctx context.Context, t *broker.Topic, p *extent) limits.Usage {
 	ctx, cancel := context.WithTimeout(ctx, refreshTime)
 	defer cancel()
 	if t.Set.IsExact() && p.log.Down() == nil {
@@ -73,10 +73,10 @@ func (s *Service) usage(ctx context.Context, t *broker.Topic, p *extent) view.Us
 		}
 	} else if len(t.Meta.Stream) > 0 && p.bytes <= talliedBytesMax {
 		if bytes, ok := s.role.tallies.count(ctx, t, p); ok {
-			return view.Usage{Bytes: bytes}
+			return limits.Usage{Bytes: bytes}
 		}
 	}
-	return view.Usage{Bytes: p.bytes}
+	return limits.Usage{Bytes: p.bytes}
 }
 
 const (

@@ -1,9 +1,9 @@
-// Package view applies the limits of a stream to the records of one partition, and decides which of them are removed. It
+// Package limits applies the limits of a stream to the records of one partition, and decides which of them are removed. It
 // has no clock and no I/O: the leader passes it each record and the time.
 //
-// The same records and rules give the same removals. So a view is rebuilt from the stored removals, their Note and the
+// The same records and rules give the same removals. So an inventory is rebuilt from the stored removals, their Note and the
 // records after it.
-package view
+package limits
 
 import (
 	"time"
@@ -59,7 +59,7 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	return r
 }
 
-// BySubject reports whether the rules need a view with all messages by subject.
+// BySubject reports whether the rules need an inventory with all messages by subject.
 func (r *Rules) BySubject() bool { return r.PerSubject > 0 || r.Rollups || r.TTLs }
 
 // Refuses reports whether the rules can refuse a message.
@@ -67,10 +67,10 @@ func (r *Rules) Refuses() bool {
 	return r.Sealed || r.DiscardNewPer || r.DiscardNew && (r.MaxMsgs > 0 || r.MaxBytes > 0)
 }
 
-// Note is the part of a view that is stored with its removals.
+// Note is the part of an inventory that is stored with its removals.
 type Note struct {
 	Rules    Rules         `json:"rules"`
-	End      record.Offset `json:"end"`                 // of the records that the view has seen
+	End      record.Offset `json:"end"`                 // of the records that the inventory has seen
 	Bytes    int64         `json:"bytes"`               // of the messages below End that are not removed
 	LastTime int64         `json:"last_time,omitempty"` // timestamp of the last of these records
 	Stored   int64         `json:"stored,omitempty"`    // when the note was stored, in milliseconds

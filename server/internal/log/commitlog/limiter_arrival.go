@@ -9,28 +9,28 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
-// noteArrival prepares a view for the timestamps of g. The caller holds writeMu.
-func (p *Partition) noteArrival(v *leaderView, g *writeGroup) {
-	if !v.exact {
+// noteArrival prepares an inventory for the timestamps of g. The caller holds writeMu.
+func (p *Partition) noteArrival(inv *inventory, g *writeGroup) {
+	if !inv.exact {
 		return
 	}
 	now := time.Now().UnixMilli()
 	times := g.times
 	switch {
 	case p.set.Load().AppendTime:
-		times = view.NoTimes
-	case g.whole && !v.CoversArrival(now):
-		_ = v.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
+		times = limits.NoTimes
+	case g.whole && !inv.CoversArrival(now):
+		_ = inv.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked
 			times.Add(r.Timestamp)
 			return true
 		})
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.mustStore = v.Arrive(times, now) || v.mustStore
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	inv.mustStore = inv.Arrive(times, now) || inv.mustStore
 }
 
 // segmentArrivalsMax keeps the note of a log with many segments small.
@@ -38,9 +38,9 @@ const segmentArrivalsMax = 256
 
 // beginArrivals completes a note whose records were written without arrivals, by the times of the segments. Any
 // timestamp may be that of a client, so a record counts from the last write to its segment.
-func beginArrivals(note *view.Note, l Log, isNew bool) {
+func beginArrivals(note *limits.Note, l Log, isNew bool) {
 	end := l.End()
-	note.Noted = view.Arrival{From: end, Time: time.Now().UnixMilli()}
+	note.Noted = limits.Arrival{From: end, Time: time.Now().UnixMilli()}
 	files, hasFiles := l.(rewritable)
 	hasExpired := !isNew && note.Rules.MaxAge > 0 // then an earlier version has noted the arrivals
 	if !hasFiles || hasExpired || l.LogStart() == end {
@@ -51,9 +51,9 @@ func beginArrivals(note *view.Note, l Log, isNew bool) {
 	segments := slices.DeleteFunc(files.Segments(), func(s logdir.SegmentInfo) bool { return s.Base >= end })
 	for run := range slices.Chunk(segments, 1+len(segments)/segmentArrivalsMax) {
 		last := run[len(run)-1].Last.UnixMilli()
-		note.Arrivals = append(note.Arrivals, view.Arrival{From: run[0].Base, Since: last, Time: last})
+		note.Arrivals = append(note.Arrivals, limits.Arrival{From: run[0].Base, Since: last, Time: last})
 	}
-	note.Arrivals = append(note.Arrivals, view.Arrival{From: end})
+	note.Arrivals = append(note.Arrivals, limits.Arrival{From: end})
 }
 
 // RestoreArrivals gives a stream that is being restored the arrivals of its backup. It precedes the records.
@@ -63,7 +63,7 @@ func (p *Partition) RestoreArrivals(ctx context.Context, all []backup.Arrival) *
 	}
 	q := Question{Action: AskRemove}
 	for _, a := range all {
-		q.Arrivals = append(q.Arrivals, view.Arrival(a))
+		q.Arrivals = append(q.Arrivals, limits.Arrival(a))
 	}
 	_, err := p.Ask(ctx, q)
 	return err

@@ -1,4 +1,4 @@
-package view
+package limits
 
 import (
 	"fmt"
@@ -79,9 +79,9 @@ func (m *model) expire(now int64) {
 	})
 }
 
-// leader drives a view as a partition does.
+// leader drives an inventory as a partition does.
 type leader struct {
-	*View
+	*Inventory
 	shown, stored *removal.Feed
 	note          Note
 }
@@ -112,7 +112,7 @@ func (l *leader) restart(log []record.Record, now int64) {
 		note.End, note.Bytes = 0, 0
 	}
 	l.shown = l.stored.Fork(record.Offset(len(log)))
-	l.View = New("t", note, &l.shown.Set, note.Rules.BySubject())
+	l.Inventory = New("t", note, &l.shown.Set, note.Rules.BySubject())
 	for off := l.shown.Next(note.End); int(off) < len(log); off = l.shown.Next(off + 1) {
 		l.Add(off, &log[off], now)
 	}
@@ -120,7 +120,7 @@ func (l *leader) restart(log []record.Record, now int64) {
 	l.settle(log, now)
 }
 
-func TestViewEqualsTheModelAcrossRestarts(t *testing.T) {
+func TestInventoryEqualsTheModelAcrossRestarts(t *testing.T) {
 	for seed := range uint64(60) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		some := func(most int) int64 { return int64(random.IntN(2) * (1 + random.IntN(most))) }
@@ -198,7 +198,7 @@ func TestTrialSeesTheEarlierRecordsOfItsGroup(t *testing.T) {
 	l := leader{stored: new(removal.Feed), note: Note{Rules: Rules{PerSubject: 1, MaxMsgs: 2, MaxBytes: 100, DiscardNew: true}}}
 	l.restart([]record.Record{message("a", 9, 1)}, 1)
 	var trial Trial
-	trial.Begin(l.View)
+	trial.Begin(l.Inventory)
 	next := l.End()
 	for _, step := range []struct {
 		subject string
@@ -221,7 +221,7 @@ func TestTrialSeesTheEarlierRecordsOfItsGroup(t *testing.T) {
 		}
 	}
 	if l.SetRules(Rules{MaxBytes: 1, DiscardNew: true}); l.Usage().Messages != 1 {
-		t.Errorf("the trial or a lower limit has changed the view: %+v", l.Usage())
+		t.Errorf("the trial or a lower limit has changed the inventory: %+v", l.Usage())
 	}
 }
 

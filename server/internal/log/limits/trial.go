@@ -1,4 +1,4 @@
-package view
+package limits
 
 import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -6,12 +6,12 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Trial checks the records of a group before they are written. It sees the view and the earlier records of the group,
-// and leaves the view as it is, because the write can fail.
+// Trial checks the records of a group before they are written. It sees the inventory and the earlier records of the group,
+// and leaves the inventory as it is, because the write can fail.
 type Trial struct {
-	view         *View
+	inventory    *Inventory
 	count, bytes int64
-	cleared      bool // a record has rolled up all messages of the view
+	cleared      bool // a record has rolled up all messages of the inventory
 	subjects     map[subjectID]trialSubject
 }
 
@@ -24,48 +24,48 @@ type trialSubject struct {
 	oldest, inWindow int32
 }
 
-// Begin starts a group. The view must not change until the group's last call.
-func (t *Trial) Begin(v *View) {
+// Begin starts a group. The inventory must not change until the group's last call.
+func (t *Trial) Begin(inv *Inventory) {
 	if t.subjects == nil || len(t.subjects) > 1<<10 {
 		t.subjects = make(map[subjectID]trialSubject)
 	}
 	clear(t.subjects)
-	t.view, t.count, t.bytes, t.cleared = v, v.count, v.note.Bytes, false
+	t.inventory, t.count, t.bytes, t.cleared = inv, inv.count, inv.note.Bytes, false
 }
 
 func (t *Trial) subject(id subjectID) trialSubject {
 	if s, ok := t.subjects[id]; ok {
 		return s
 	}
-	if t.view.BySubject() && !t.cleared {
-		if e := t.view.window.newest(id); e != nil {
+	if t.inventory.BySubject() && !t.cleared {
+		if e := t.inventory.window.newest(id); e != nil {
 			return trialSubject{e.offset, int64(e.count), e.bytes, e.newer, e.count}
 		}
 	}
 	return trialSubject{last: -1}
 }
 
-// Last returns the newest message of a subject, or -1. It needs View.BySubject.
+// Last returns the newest message of a subject, or -1. It needs Inventory.BySubject.
 func (t *Trial) Last(subject []byte) record.Offset { return t.subject(idOf(subject)).last }
 
 // replaced returns the size of the message that a new one of the subject would remove, or 0.
 func (t *Trial) replaced(s *trialSubject) int64 {
-	switch most := t.view.note.Rules.PerSubject; {
+	switch most := t.inventory.note.Rules.PerSubject; {
 	case most == 0 || s.count < most:
 		return 0
 	case s.inWindow > 0:
-		return int64(t.view.window.at(s.oldest).bytes)
+		return int64(t.inventory.window.at(s.oldest).bytes)
 	}
 	return int64(s.lastBytes)
 }
 
 // Check returns why the rules refuse a record, or nil.
 func (t *Trial) Check(r *record.Record) *errcode.Error {
-	rules := &t.view.note.Rules
+	rules := &t.inventory.note.Rules
 	if !rules.Refuses() {
 		return nil
 	}
-	e, m := t.view.describe(t.view.note.End, r)
+	e, m := t.inventory.describe(t.inventory.note.End, r)
 	s, size := t.subject(e.subject), int64(e.bytes)
 	switch freed := t.replaced(&s); {
 	case rules.Sealed:
@@ -82,19 +82,19 @@ func (t *Trial) Check(r *record.Record) *errcode.Error {
 
 // Add notes that a record will be written at an offset.
 func (t *Trial) Add(off record.Offset, r *record.Record) {
-	e, m := t.view.describe(off, r)
+	e, m := t.inventory.describe(off, r)
 	if m.Rollup == jetstream.RollupAll {
 		clear(t.subjects)
 		t.count, t.bytes, t.cleared = 0, 0, true
 	}
-	if t.count, t.bytes = t.count+1, t.bytes+int64(e.bytes); !t.view.BySubject() {
+	if t.count, t.bytes = t.count+1, t.bytes+int64(e.bytes); !t.inventory.BySubject() {
 		return
 	}
 	s := t.subject(e.subject)
 	if freed := t.replaced(&s); freed > 0 {
 		t.count, t.bytes, s.count = t.count-1, t.bytes-freed, s.count-1
 		if s.inWindow > 0 {
-			s.oldest, s.inWindow = t.view.window.at(s.oldest).newer, s.inWindow-1
+			s.oldest, s.inWindow = t.inventory.window.at(s.oldest).newer, s.inWindow-1
 		}
 	}
 	s.last, s.count, s.lastBytes = off, s.count+1, e.bytes

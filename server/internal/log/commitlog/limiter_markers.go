@@ -65,17 +65,17 @@ func (m *markers) forNote() (all [][]byte) {
 
 // marking is the completion of a marker.
 type marking struct {
-	part    *Partition
-	view    *leaderView
-	subject []byte
+	part      *Partition
+	inventory *inventory
+	subject   []byte
 }
 
 // LeaderEpoch implements Fenced.
-func (m *marking) LeaderEpoch() record.Epoch { return m.view.since }
+func (m *marking) LeaderEpoch() record.Epoch { return m.inventory.since }
 
 // Resolved implements Completion.
 func (m *marking) Resolved(o Outcome) {
-	all := &m.view.markers
+	all := &m.inventory.markers
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	delete(all.sent, m)
@@ -90,8 +90,8 @@ func (m *marking) Resolved(o Outcome) {
 }
 
 // sendMarkers publishes the markers that wait, and reports whether the keeper must look at them again.
-func (p *Partition) sendMarkers(v *leaderView, ttl time.Duration) (pending bool) {
-	all := &v.markers
+func (p *Partition) sendMarkers(inv *inventory, ttl time.Duration) (pending bool) {
+	all := &inv.markers
 	var due []*marking
 	all.mu.Lock()
 	if ttl == 0 {
@@ -102,7 +102,7 @@ func (p *Partition) sendMarkers(v *leaderView, ttl time.Duration) (pending bool)
 			all.sent = make(map[*marking]struct{})
 		}
 		for _, subject := range all.waiting {
-			m := &marking{p, v, subject}
+			m := &marking{p, inv, subject}
 			all.sent[m] = struct{}{}
 			due = append(due, m)
 		}

@@ -50,10 +50,10 @@ func (s *recordScanner) release() {
 	s.record.Key, s.record.Value = nil, nil
 }
 
-// scan calls visit for the selected records in a range of the leader's log, with the view's lock held, until it returns
+// scan calls visit for the selected records in a range of the leader's log, with the inventory's lock held, until it returns
 // false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds writeMu, or
-// builds the view.
-func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
+// builds the inventory.
+func (p *Partition) scan(ctx context.Context, inv *inventory, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
 	var r Reader
 	idle := func() {
 		if r != nil {
@@ -75,12 +75,12 @@ func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in 
 	for more && next < in.To {
 		var b record.Batch
 		err := ctx.Err()
-		if !p.holds(v) {
-			return errViewEnded
+		if !p.holds(inv) {
+			return errOutdated
 		}
 		if err == nil && (r == nil || next > r.Offset()+seekRecords) {
 			idle()
-			r, err = v.log.Reader(ctx, next)
+			r, err = inv.log.Reader(ctx, next)
 		}
 		if err == nil {
 			b, err = r.Next(ctx, in.To)
@@ -88,9 +88,9 @@ func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in 
 		damage, damaged := errors.AsType[*logio.CorruptError](err)
 		switch {
 		case err == nil:
-			v.mu.Lock()
-			_, err = v.scanner.each(b, pass)
-			v.mu.Unlock()
+			inv.mu.Lock()
+			_, err = inv.scanner.each(b, pass)
+			inv.mu.Unlock()
 			if damaged = err != nil; damaged {
 				damage = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
 			}
@@ -99,9 +99,9 @@ func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in 
 		case errors.Is(err, logio.ErrMoved):
 			idle()
 			continue
-		case errors.Is(err, storage.ErrOffsetOutOfRange) && v.log.LogStart() > next:
+		case errors.Is(err, storage.ErrOffsetOutOfRange) && inv.log.LogStart() > next:
 			idle()
-			next = want.Next(v.log.LogStart())
+			next = want.Next(inv.log.LogStart())
 			continue
 		case !damaged || r == nil:
 			return err
@@ -111,10 +111,10 @@ func (p *Partition) scan(ctx context.Context, v *leaderView, want selection, in 
 				return damage // another replica takes over
 			}
 			end := min(r.Skip(ctx), in.To)
-			v.mu.Lock()
-			for v.damage = damage; next < end && pass(next, standIn(next)); {
+			inv.mu.Lock()
+			for inv.damage = damage; next < end && pass(next, standIn(next)); {
 			}
-			v.mu.Unlock()
+			inv.mu.Unlock()
 		}
 		next = want.Next(max(next, r.Offset()))
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
 )
 
 // Trim keeps all records, so that only the removals hide them.
@@ -27,14 +27,14 @@ type limited struct {
 	recovered bool // see Options.KeepLimits
 }
 
-func openLimited(t *testing.T, rules view.Rules) *limited {
+func openLimited(t *testing.T, rules limits.Rules) *limited {
 	s := &limited{publisher: &publisher{t: t}, dir: removal.Dir{FS: vfs.OS(), Path: t.TempDir()}}
 	t.Cleanup(s.close)
 	s.open(rules)
 	return s
 }
 
-func (s *limited) open(rules view.Rules) {
+func (s *limited) open(rules limits.Rules) {
 	s.part = Open(storage.Partition{Topic: "t", TopicID: "id"}, &s.log, Options{
 		PublishTimeout: time.Minute, Set: Settings{MessageBytes: 1 << 20, Limits: &rules}, Removals: s.dir, KeepLimits: func() bool { return s.recovered },
 	})
@@ -56,7 +56,7 @@ func (s *limited) wantMessages(n int64) {
 
 func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openLimited(t, view.Rules{MaxMsgs: 2})
+		s := openLimited(t, limits.Rules{MaxMsgs: 2})
 		s.publish("a", "b")
 		synctest.Wait()
 		if err := s.part.Remove(t.Context(), nil); err != nil { // so the next start does not read these
@@ -65,7 +65,7 @@ func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
 		s.publish("c", "d")
 		s.wantMessages(2)
 		s.close() // before the keeper has stored that
-		s.open(view.Rules{MaxMsgs: 9})
+		s.open(limits.Rules{MaxMsgs: 9})
 		s.wantMessages(2)
 	})
 }
@@ -73,7 +73,7 @@ func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
 func TestAgeThatIsRaisedDuringAnOutageKeepsTheMessagesThatHadNotExpired(t *testing.T) {
 	for _, perSubject := range []int64{0, 9} {
 		synctest.Test(t, func(t *testing.T) {
-			s := openLimited(t, view.Rules{MaxAge: time.Hour, PerSubject: perSubject})
+			s := openLimited(t, limits.Rules{MaxAge: time.Hour, PerSubject: perSubject})
 			s.publish("stored as expired")
 			<-time.After(time.Second)
 			s.publish("expired")
@@ -82,7 +82,7 @@ func TestAgeThatIsRaisedDuringAnOutageKeepsTheMessagesThatHadNotExpired(t *testi
 			s.wantMessages(1)
 			s.close()
 			<-time.After(2 * time.Hour)
-			s.open(view.Rules{MaxAge: 9 * time.Hour, PerSubject: perSubject})
+			s.open(limits.Rules{MaxAge: 9 * time.Hour, PerSubject: perSubject})
 			s.wantMessages(1)
 		})
 	}
@@ -90,11 +90,11 @@ func TestAgeThatIsRaisedDuringAnOutageKeepsTheMessagesThatHadNotExpired(t *testi
 
 func TestRecoveredSettingsDoNotBringALiftedLimitBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openLimited(t, view.Rules{})
+		s := openLimited(t, limits.Rules{})
 		s.publish("a", "b", "c")
 		s.close()
 		s.recovered = true
-		s.open(view.Rules{MaxMsgs: 1})
+		s.open(limits.Rules{MaxMsgs: 1})
 		s.wantMessages(3)
 	})
 }
@@ -102,7 +102,7 @@ func TestRecoveredSettingsDoNotBringALiftedLimitBack(t *testing.T) {
 // Another broker may have newer or older settings than the leader.
 func TestLastMessageIsFoundAlsoIfTheRulesNeedNoSubjects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openLimited(t, view.Rules{})
+		s := openLimited(t, limits.Rules{})
 		s.publish("a")
 		synctest.Wait()
 		if reply, err := s.part.Ask(t.Context(), Question{Action: AskLast, Subject: []byte("t")}); err != nil || reply.Record == nil {
@@ -115,7 +115,7 @@ func TestSealedStreamRemovesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var set setting.Topic
 		set.Stream.Exact, set.Stream.Config.TTLs, set.RetentionBytes = setting.Exact, true, -1
-		s := openLimited(t, *view.RulesOf(&set, 1))
+		s := openLimited(t, *limits.RulesOf(&set, 1))
 		s.publish("a", "b")
 		r := record.Record{Timestamp: time.Now().UnixMilli(), Headers: []record.Header{{Key: []byte(jetstream.TTLHeader), Value: []byte("1m")}}}
 		if err := s.part.Publish(nil, &r, make(Outcomes, 1)); err != nil {
@@ -123,7 +123,7 @@ func TestSealedStreamRemovesNothing(t *testing.T) {
 		}
 		s.wantMessages(3)
 		set.Stream.Config.Sealed, set.Stream.Config.PerSubject = true, 1
-		s.part.Alter(Settings{Limits: view.RulesOf(&set, 1)})
+		s.part.Alter(Settings{Limits: limits.RulesOf(&set, 1)})
 		<-time.After(2 * time.Minute)
 		s.wantMessages(3)
 	})
@@ -145,7 +145,7 @@ func (s *limited) publishWith(subject, header, value string) {
 
 func TestRollupWithAWildcardRemovesTheEarlierMatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rules := view.Rules{Allowed: jetstream.Allowed{Rollups: true}}
+		rules := limits.Rules{Allowed: jetstream.Allowed{Rollups: true}}
 		s := openLimited(t, rules)
 		for _, subject := range []string{"t.a.1", "t.b.1", "t.a.2"} {
 			s.publishWith(subject, "Plain", "")
@@ -162,11 +162,11 @@ func TestRollupWithAWildcardRemovesTheEarlierMatches(t *testing.T) {
 // PRODUCE stores any header.
 func TestHeadersThatWereNotAllowedNeverTakeEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := openLimited(t, view.Rules{})
+		s := openLimited(t, limits.Rules{})
 		s.publishWith("t.a", jetstream.TTLHeader, "1m")
 		s.publishWith("t.b", jetstream.RollupHeader, "all")
 		s.wantMessages(2)
-		rules := view.Rules{Allowed: jetstream.Allowed{Rollups: true, TTLs: true}}
+		rules := limits.Rules{Allowed: jetstream.Allowed{Rollups: true, TTLs: true}}
 		s.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &rules})
 		s.publishWith("t.c", jetstream.TTLHeader, "1m")
 		s.wantMessages(3)
@@ -196,7 +196,7 @@ func TestLateConfirmationDoesNotCountForALaterRemoval(t *testing.T) {
 		r, d := *p.part.route.Load(), slowFollowers{calls: make(chan chan struct{}, 9)}
 		r.driver = d
 		p.part.route.Store(&r)
-		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &view.Rules{}})
+		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &limits.Rules{}})
 		p.publish("a", "b")
 		synctest.Wait()
 		confirm(2)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/log/view"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
 
 func TestRestoredMessagesKeepTheirArrivals(t *testing.T) {
@@ -23,7 +23,7 @@ func TestRestoredMessagesKeepTheirArrivals(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		source, target := openLimited(t, view.Rules{}), openLimited(t, view.Rules{Restoring: true})
+		source, target := openLimited(t, limits.Rules{}), openLimited(t, limits.Rules{Restoring: true})
 		produce(source)
 		<-time.After(59 * time.Minute)
 		l, err := source.part.DescribeForBackup(false)
@@ -38,7 +38,7 @@ func TestRestoredMessagesKeepTheirArrivals(t *testing.T) {
 			t.Fatal(err)
 		}
 		target.close()
-		target.open(view.Rules{MaxAge: time.Hour})
+		target.open(limits.Rules{MaxAge: time.Hour})
 		target.wantMessages(2)
 		<-time.After(2 * time.Minute)
 		target.wantMessages(0)

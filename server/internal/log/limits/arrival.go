@@ -1,4 +1,4 @@
-package view
+package limits
 
 import (
 	"cmp"
@@ -61,19 +61,19 @@ func (n *Note) lastArrival() Arrival {
 }
 
 // CoversArrival reports whether Arrive has nothing to do now, whatever the timestamps are.
-func (v *View) CoversArrival(now int64) bool {
-	last := v.note.lastArrival()
-	return v.note.Rules.Restoring || last.Since > 0 && last.From <= v.note.End && now <= last.Time
+func (inv *Inventory) CoversArrival(now int64) bool {
+	last := inv.note.lastArrival()
+	return inv.note.Rules.Restoring || last.Since > 0 && last.From <= inv.note.End && now <= last.Time
 }
 
 // Arrive notes that records with some timestamps are about to be added. It returns true if the Note must be stored first.
-func (v *View) Arrive(t Times, now int64) bool {
-	n := &v.note
+func (inv *Inventory) Arrive(t Times, now int64) bool {
+	n := &inv.note
 	last := n.lastArrival()
 	tolerance := n.Rules.tolerance()
 	next := Arrival{From: n.End, Time: now}
 	switch {
-	case v.CoversArrival(now):
+	case inv.CoversArrival(now):
 		return false
 	case t.Oldest < now-tolerance || t.Newest > now+tolerance:
 		next.Since, next.Time = now, now+tolerance
@@ -82,7 +82,7 @@ func (v *View) Arrive(t Times, now int64) bool {
 	}
 	n.Arrivals = n.Arrivals[:n.arrivalOf(n.End-1)+1] // later ones are those of records that the log does not have
 	n.Arrivals = append(n.Arrivals, next)
-	n.Arrivals = slices.Delete(n.Arrivals, 0, max(0, n.arrivalOf(v.known.Next(0))))
+	n.Arrivals = slices.Delete(n.Arrivals, 0, max(0, n.arrivalOf(inv.known.Next(0))))
 	if len(n.Arrivals) > arrivalsExact {
 		n.Arrivals = mergeArrivals(n.Arrivals, now)
 	}
@@ -105,14 +105,14 @@ func mergeArrivals(all []Arrival, now int64) []Arrival {
 }
 
 // RestoreArrivals takes the arrivals of a backup, if there are any and the stream is being restored.
-func (v *View) RestoreArrivals(all []Arrival) {
-	if len(all) > 0 && v.note.Rules.Restoring {
-		v.note.Arrivals = all
+func (inv *Inventory) RestoreArrivals(all []Arrival) {
+	if len(all) > 0 && inv.note.Rules.Restoring {
+		inv.note.Arrivals = all
 	}
 }
 
 // EndRestore notes that all records of a backup are written.
-func (v *View) EndRestore(now int64) { v.note.Noted = Arrival{From: v.note.End, Time: now} }
+func (inv *Inventory) EndRestore(now int64) { inv.note.Noted = Arrival{From: inv.note.End, Time: now} }
 
 // arrivalOf returns the index of the arrival of a record, or -1.
 func (n *Note) arrivalOf(off record.Offset) int {

@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// The keeper is a goroutine of a partition with a view. It builds the view, expires messages, stores the removals and
+// The keeper is a goroutine of a partition with an inventory. It builds the inventory, expires messages, stores the removals and
 // trims the log.
 const (
 	keepPause = 20 * time.Millisecond // between two rounds
@@ -50,7 +50,7 @@ func (p *Partition) keep(ctx context.Context) {
 		switch {
 		case err == nil || ctx.Err() != nil:
 			p.removals.trouble.Store(nil)
-		case errors.Is(err, errViewEnded):
+		case errors.Is(err, errOutdated):
 			wait = 0
 		case errors.Is(err, errNotReady):
 			wait = keepRetry
@@ -85,15 +85,15 @@ func (p *Partition) LimitsFailed() error {
 // tend does one round, and returns the time until the next one is due.
 func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 	s := &p.removals
-	if p.currentView() == nil {
+	if p.currentInventory() == nil {
 		p.writeMu.Lock()
-		s.view.Store(nil)
+		s.inventory.Store(nil)
 		p.writeMu.Unlock()
 		if s.failure.Store(nil); r.role != roleLeading || r.began.IsZero() {
 			return time.Hour, nil
 		}
-		err := p.buildView(ctx, r)
-		if err != nil && !errors.Is(err, errViewEnded) {
+		err := p.buildInventory(ctx, r)
+		if err != nil && !errors.Is(err, errOutdated) {
 			s.failure.Store(&err)
 		}
 		if p.watch.wake(); err != nil {
@@ -101,55 +101,55 @@ func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
 		}
 	}
 	p.writeMu.Lock()
-	v := p.currentView()
-	if v == nil {
+	inv := p.currentInventory()
+	if inv == nil {
 		p.writeMu.Unlock()
-		return 0, errViewEnded
+		return 0, errOutdated
 	}
-	err := p.catchUp(ctx, v)
+	err := p.catchUp(ctx, inv)
 	var first record.Offset
-	if err == nil && p.storeDue(v) <= 0 {
+	if err == nil && p.storeDue(inv) <= 0 {
 		short, cancel := context.WithTimeout(ctx, storeWait)
-		err = p.store(short, v)
+		err = p.store(short, inv)
 		cancel()
-		first = min(s.shown.Next(v.start), p.HighWatermark()) // also after an error, because this makes room on a full disk
+		first = min(s.shown.Next(inv.start), p.HighWatermark()) // also after an error, because this makes room on a full disk
 	}
-	wait := min(p.storeDue(v), time.Duration(min(v.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
-	ttl := v.Rules().MarkerTTL
+	wait := min(p.storeDue(inv), time.Duration(min(inv.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
+	ttl := inv.Rules().MarkerTTL
 	p.writeMu.Unlock()
-	if err != nil && v.markers.needLog() {
+	if err != nil && inv.markers.needLog() {
 		first = 0
 	}
-	pending := p.sendMarkers(v, ttl)
+	pending := p.sendMarkers(inv, ttl)
 	if pending {
 		wait = min(wait, keepRetry)
 	}
-	if first > v.log.LogStart() && p.holds(v) {
+	if first > inv.log.LogStart() && p.holds(inv) {
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 		defer cancel()
-		trimErr := p.trimLog(trim, v.log, first)
+		trimErr := p.trimLog(trim, inv.log, first)
 		err = cmp.Or(err, trimErr)
 	}
 	return wait, err
 }
 
-// storeDue returns the time until the removals of a view are to be stored. The caller holds writeMu.
-func (p *Partition) storeDue(v *leaderView) time.Duration {
+// storeDue returns the time until the removals of an inventory are to be stored. The caller holds writeMu.
+func (p *Partition) storeDue(inv *inventory) time.Duration {
 	shown, stored := p.removals.shown.Position(), p.removals.stored.Position()
 	switch {
-	case !v.exact || !v.mustStore && shown == stored && v.storedEnd == v.End() && p.removals.shown.Next(v.start) == v.start:
+	case !inv.exact || !inv.mustStore && shown == stored && inv.storedEnd == inv.End() && p.removals.shown.Next(inv.start) == inv.start:
 		return math.MaxInt64
-	case v.mustStore || shown.Count-stored.Count > removal.RecentMax/4:
+	case inv.mustStore || shown.Count-stored.Count > removal.RecentMax/4:
 		return 0
 	}
-	return storeEvery - time.Since(v.storedAt)
+	return storeEvery - time.Since(inv.storedAt)
 }
 
-// awaitView waits until the leader has a view, with subjects if the partition needs them.
-func (p *Partition) awaitView(ctx context.Context) (v *leaderView, _ error) {
+// awaitInventory waits until the leader has an inventory, with subjects if the partition needs them.
+func (p *Partition) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
 	woken := false
 	err := p.await(ctx, func() (bool, error) {
-		if v = p.currentView(); v != nil && (v.bySubject || !p.removals.bySubject.Load()) {
+		if inv = p.currentInventory(); inv != nil && (inv.bySubject || !p.removals.bySubject.Load()) {
 			return true, nil
 		}
 		if p.IsRemote() {
@@ -164,27 +164,27 @@ func (p *Partition) awaitView(ctx context.Context) (v *leaderView, _ error) {
 		}
 		return false, nil
 	})
-	return v, err
+	return inv, err
 }
 
-// lacksView reports whether readers must wait, because the leader does not know yet which records are removed.
-func (p *Partition) lacksView() bool {
-	return p.set.Load().Limits != nil && !p.IsRemote() && p.currentView() == nil
+// lacksInventory reports whether readers must wait, because the leader does not know yet which records are removed.
+func (p *Partition) lacksInventory() bool {
+	return p.set.Load().Limits != nil && !p.IsRemote() && p.currentInventory() == nil
 }
 
-// lockView takes writeMu, and returns the view as it is now. That is nil if the partition needs none. After an error, it
+// lockInventory takes writeMu, and returns the inventory as it is now. That is nil if the partition needs none. After an error, it
 // does not hold writeMu.
-func (p *Partition) lockView(ctx context.Context, needed bool) (*leaderView, error) {
+func (p *Partition) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
 	for {
 		err := p.lockAsLeader(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if v := p.currentView(); v != nil {
-			err = p.catchUp(ctx, v)
+		if inv := p.currentInventory(); inv != nil {
+			err = p.catchUp(ctx, inv)
 			if err == nil {
-				return v, nil
-			} else if !errors.Is(err, errViewEnded) {
+				return inv, nil
+			} else if !errors.Is(err, errOutdated) {
 				p.writeMu.Unlock()
 				return nil, err
 			}
@@ -193,7 +193,7 @@ func (p *Partition) lockView(ctx context.Context, needed bool) (*leaderView, err
 			return nil, nil
 		}
 		p.writeMu.Unlock()
-		if _, err := p.awaitView(ctx); err != nil {
+		if _, err := p.awaitInventory(ctx); err != nil {
 			return nil, err
 		}
 	}

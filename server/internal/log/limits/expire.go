@@ -1,0 +1,107 @@
+package limits
+
+import (
+	"container/heap"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// deadline is the time at which the message at an offset expires by its own TTL, in milliseconds.
+type deadline struct {
+	time   int64
+	offset record.Offset
+}
+
+// deadlines is a heap. It may have messages that were removed otherwise.
+type deadlines []deadline
+
+func (d deadlines) Len() int           { return len(d) }
+func (d deadlines) Less(i, j int) bool { return d[i].time < d[j].time }
+func (d deadlines) Swap(i, j int)      { d[i], d[j] = d[j], d[i] }
+
+// Push and Pop pass no elements, because these would be allocated.
+func (d *deadlines) Push(any) {}
+func (d *deadlines) Pop() any {
+	*d = (*d)[:len(*d)-1]
+	return nil
+}
+
+// deadlineOf returns when a message with a TTL expires.
+func (inv *Inventory) deadlineOf(e *entry, ttl time.Duration) int64 {
+	if rules := &inv.note.Rules; rules.PerSubject != 1 { // as in JetStream: no message expires before a marker would
+		ttl = max(ttl, rules.MarkerTTL)
+	}
+	return e.reaches(ttl)
+}
+
+// reaches returns when the message has an age.
+func (e *entry) reaches(age time.Duration) int64 {
+	return min(e.written, math.MaxInt64-age.Milliseconds()) + age.Milliseconds()
+}
+
+func (inv *Inventory) addDeadline(e *entry, ttl time.Duration) {
+	if len(inv.deadlines) > 2*int(inv.window.live)+64 {
+		inv.deadlines = slices.DeleteFunc(inv.deadlines, func(d deadline) bool {
+			_, live := inv.window.find(d.offset)
+			return !live
+		})
+		heap.Init(&inv.deadlines)
+	}
+	inv.deadlines = append(inv.deadlines, deadline{inv.deadlineOf(e, ttl), e.offset})
+	heap.Push(&inv.deadlines, nil)
+}
+
+func (inv *Inventory) expireByTTL(now int64) {
+	for len(inv.deadlines) > 0 && inv.deadlines[0].time <= now {
+		if i, ok := inv.window.find(inv.deadlines[0].offset); ok {
+			inv.expire(i)
+		}
+		heap.Pop(&inv.deadlines)
+	}
+}
+
+func (inv *Inventory) expire(i int32) {
+	if e := inv.window.at(i); inv.remove(i) && inv.note.Rules.MarkerTTL > 0 && !e.marker {
+		inv.lapsed = append(inv.lapsed, e.offset)
+	}
+}
+
+// ageDue returns when the oldest message exceeds MaxAge.
+func (inv *Inventory) ageDue() int64 {
+	if age := inv.note.Rules.MaxAge; age > 0 {
+		if e := inv.window.aging(); e != nil {
+			return e.reaches(age)
+		}
+	}
+	return math.MaxInt64
+}
+
+// Expire removes the messages whose time is over, as far as the inventory has them. It returns when the next one is due, or
+// math.MaxInt64. Times are in milliseconds.
+func (inv *Inventory) Expire(now int64) (due int64) {
+	inv.expireByTTL(now)
+	for due = inv.ageDue(); due <= now; due = inv.ageDue() {
+		inv.expire(inv.window.aged)
+	}
+	if len(inv.deadlines) > 0 {
+		return min(due, inv.deadlines[0].time)
+	}
+	return due
+}
+
+// Lapsed returns the expired messages since the last call that were the last of their subjects, and need a marker.
+func (inv *Inventory) Lapsed() []record.Offset {
+	all := inv.lapsed
+	inv.lapsed = nil
+	return all
+}
+
+// HasExpired reports whether the time of a message is over.
+func (inv *Inventory) HasExpired(off record.Offset, r *record.Record, now int64) bool {
+	e, m := inv.describe(off, r)
+	age := inv.note.Rules.MaxAge
+	return age > 0 && !e.lasting && e.reaches(age) <= now || m.TTL > 0 && inv.deadlineOf(&e, m.TTL) <= now
+}
