@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"context"
 	"encoding/json"
 
 	"github.com/trunkline-mq/trunkline/internal/request/backup"
@@ -57,5 +58,18 @@ func (p *Partition) describeNote(l *backup.Log) error {
 	for _, a := range note.Arrivals {
 		l.Arrivals = append(l.Arrivals, backup.Arrival(a))
 	}
+	return err
+}
+
+// RestoreArrivals gives a stream that is being restored the arrivals of its backup. It precedes the records.
+func (p *Partition) RestoreArrivals(ctx context.Context, all []backup.Arrival) *errcode.Error {
+	if p.Limits() == nil {
+		return nil
+	}
+	q := Question{Action: AskRemove}
+	for _, a := range all {
+		q.Arrivals = append(q.Arrivals, limits.Arrival(a))
+	}
+	_, err := p.Ask(ctx, q)
 	return err
 }

@@ -1,9 +1,11 @@
 package commitlog
 
 import (
-	"context"
-	"io"
+	"fmt"
+	"sync/atomic"
 
+	"github.com/trunkline-mq/trunkline/internal/iolock"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -67,16 +69,56 @@ func (r *Replica) SetPurgeLimit(cleaned record.Offset) {
 	r.part.cleaning.purgeLimit.Store(int64(cleaned))
 }
 
-// Repair replaces a sealed segment by one in which the damaged batches from an offset on are those of another log. write
-// passes all batches, as for Replace, and then describes that log.
-func (o *LocalReplica) Repair(ctx context.Context, at record.Offset, write func(io.Writer) (Origin, error)) error {
-	base, next := o.log.SegmentOf(at)
-	return o.Replace(ctx, base, next, func(w io.Writer) error {
-		from, err := write(w)
-		if err != nil {
-			return err
+// ProgressStore keeps the Progress of this broker's replicas. Calls for one partition are made one at a time.
+type ProgressStore interface {
+	// Load returns the zero value if nothing is stored.
+	Load(p storage.Partition) (Progress, error)
+	// Save is durable when it returns nil. Saving the zero value must succeed on a full disk.
+	Save(p storage.Partition, progress Progress) error
+}
+
+// cleaning is the Progress of a partition's replica on this broker.
+type cleaning struct {
+	saveMu     iolock.Mutex             // held while the progress is loaded or changed
+	progress   atomic.Pointer[Progress] // nil: not loaded yet
+	era        atomic.Uint64            // grows when the log may get other records at its offsets
+	purgeLimit atomic.Int64             // see Replica.PurgeLimit
+}
+
+// Progress returns how far this broker's replica is cleaned. Only the first call reads a file.
+func (p *Partition) Progress() (Progress, error) {
+	if p.cleaning.progress.Load() == nil {
+		if err := p.changeProgress(func(*Progress) (bool, error) { return false, nil }); err != nil {
+			return Progress{}, err
 		}
-		o.part.cleaning.era.Add(1) // a pass may have counted on the records of the old segment
-		return o.part.applyRule(func(p Progress) (Progress, error) { return p.repairing(from, max(base, o.log.LogStart())) })
-	})
+	}
+	return *p.cleaning.progress.Load(), nil
+}
+
+// changeProgress calls change with the progress, and saves the result if change returns true.
+func (p *Partition) changeProgress(change func(*Progress) (bool, error)) (err error) {
+	c, store := &p.cleaning, p.opt.Progress
+	c.saveMu.Lock()
+	defer c.saveMu.Unlock()
+	if c.progress.Load() == nil {
+		var loaded Progress
+		if store != nil {
+			if loaded, err = store.Load(p.Name); err != nil {
+				return fmt.Errorf("load the progress of cleaning: %w", err)
+			}
+		}
+		c.progress.Store(&loaded)
+	}
+	next := *c.progress.Load()
+	if changed, err := change(&next); !changed || err != nil {
+		return err
+	}
+	if store != nil {
+		err = p.watchWrite(func() error { return store.Save(p.Name, next) })
+		if err != nil {
+			return fmt.Errorf("save the progress of cleaning: %w", err)
+		}
+	}
+	c.progress.Store(&next)
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
@@ -80,28 +81,9 @@ func (p *Partition) awaitWrite(ctx context.Context) bool {
 	return err == nil
 }
 
-// freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have expired messages.
-func (p *Partition) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
-	if !p.awaitWrite(ctx) {
-		if inv := p.currentInventory(); inv != nil && p.lacksOnlyExpiry(inv) {
-			inv.mu.RLock()
-			defer inv.mu.RUnlock()
-			look(inv)
-			return inv, nil
-		}
-	}
-	inv, err := p.lockInventory(ctx, true)
-	if err == nil {
-		look(inv)
-		p.writeMu.Unlock()
-	}
-	return inv, err
-}
-
-func (p *Partition) lacksOnlyExpiry(inv *inventory) bool {
-	start := inv.log.LogStart()
-	inv.mu.RLock()
-	defer inv.mu.RUnlock()
-	hasSubjects := inv.bySubject || !p.removals.bySubject.Load()
-	return hasSubjects && p.Removed().Next(inv.start) >= start && *inv.Rules() == p.rulesFor(inv.Rules())
+func (p *Partition) trimLog(ctx context.Context, l Log, to record.Offset) error {
+	return p.watchWrite(func() error {
+		_, err := l.Trim(ctx, to)
+		return err
+	})
 }

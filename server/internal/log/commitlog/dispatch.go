@@ -1,9 +1,7 @@
 package commitlog
 
 import (
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -16,13 +14,6 @@ import (
 type Fenced interface {
 	Completion
 	LeaderEpoch() record.Epoch
-}
-
-// ErrNotLeader is the cause of an error for a request that only the leader can carry out. Nothing was written.
-var ErrNotLeader = errors.New("the broker does not lead the partition")
-
-func (p *Partition) notLeader() *errcode.Error {
-	return errcode.Wrap(errcode.StorageUnavailable, ErrNotLeader, "the leader of "+p.Address()+" has changed", "nothing was written; try again")
 }
 
 // fence is the epoch of a Fenced completion. The zero value is that of other completions.
@@ -156,29 +147,4 @@ func (p *Partition) removeRefused(g *writeGroup, r *route, begin bool) (refused 
 		return true
 	})
 	return refused
-}
-
-// refuseFenced refuses the queued requests whose fence does not hold any more. They must not wait behind groups for the
-// next leader, because that broker may wait for their outcome.
-func (p *Partition) refuseFenced() {
-	var refused refusals
-	var empty []*writeGroup
-	isEmpty := func(g *writeGroup) bool {
-		refused = append(refused, p.removeRefused(g, p.route.Load(), false)...)
-		if len(g.waiters) == 0 {
-			empty = append(empty, g)
-		}
-		return len(g.waiters) == 0
-	}
-	p.mu.Lock()
-	p.full = slices.DeleteFunc(p.full, isEmpty)
-	if p.pending != nil && isEmpty(p.pending) {
-		p.pending = nil
-	}
-	p.wakePublishersLocked()
-	p.mu.Unlock()
-	for _, g := range empty {
-		p.free(g)
-	}
-	refused.complete()
 }

@@ -3,12 +3,10 @@ package commitlog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -281,16 +279,4 @@ func (p *Partition) answered(g *writeGroup, a Answer) {
 		a.Err = p.forwardFailed(a.Err)
 	}
 	p.resolve(g, a.Outcome)
-}
-
-// forwardFailed words the errors of the connection for publishers. Those of the leader stay as they are.
-func (p *Partition) forwardFailed(err *errcode.Error) *errcode.Error {
-	switch {
-	case errors.Is(err, ErrAway):
-		return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s is offline: %v", p.Address(), err.Err), "nothing was written; try again")
-	case errors.Is(err, ErrCut):
-		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the outcome for %s is unknown: %v", p.Address(), err.Err),
-			"the record may or may not appear; read the log before sending it again")
-	}
-	return err
 }

@@ -30,16 +30,6 @@ func (p *Partition) newTracker() *dedup.Tracker {
 	return dedup.New(o)
 }
 
-// NeedsTick reports whether Tick has something to do.
-func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.ids.IsDue() }
-
-// expireIDs frees the memory of old ids and producers.
-func (p *Partition) expireIDs() {
-	p.writeMu.Lock()
-	defer p.writeMu.Unlock()
-	p.ids.Expire()
-}
-
 // track passes the result of an append to the tracker. The caller holds writeMu.
 func (p *Partition) track(l Log, g logio.WriteGroup, from dedup.Origin, err error) {
 	switch {
@@ -118,12 +108,6 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 		return true
 	})
 	return repeated
-}
-
-// inDoubt replaces the refusal of a sequence number if this broker may not be the leader. A replaced leader lacks the
-// newest batches. After its refusal the producer would give new numbers to a batch that the next leader has stored.
-func (p *Partition) inDoubt(refusal *errcode.Error) *errcode.Error {
-	return errcode.New(errcode.StorageUnknown, refusal.What+", but this leader of "+p.Address()+" may have been replaced", "send the same batch again")
 }
 
 // resolveRepetitions makes the repetitions wait for their originals in g, or fail with the error of its write. They

@@ -1,6 +1,8 @@
 package commitlog
 
 import (
+	"cmp"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -132,11 +134,6 @@ func (p *Partition) abandonLocked() {
 	f.duplicates, f.answered = nil, 0
 }
 
-func (p *Partition) unconfirmed() *errcode.Error {
-	return errcode.New(errcode.StorageUnknown, "the broker stopped leading "+p.Address()+" before the replicas had confirmed the record",
-		"the record may or may not appear; read the log before sending it again")
-}
-
 // duplicate is a request that is not written, because the log has its records.
 type duplicate struct {
 	completion Completion
@@ -202,4 +199,48 @@ func (p *Partition) completeLocked() {
 	}
 	f.completing = false
 	f.changed.Broadcast()
+}
+
+// complete reports the outcome of g, which is not used any more.
+func (p *Partition) complete(g *writeGroup, o Outcome) {
+	defer p.reuse(g)
+	if g.each != nil && o.Err == nil {
+		g.completeEach()
+		return
+	}
+	if b := g.firstBatch(); o.Err == nil && b != nil && b.AppendTime() {
+		o.AppendTime = b.MaxTimestamp()
+	}
+	g.complete(o)
+	for _, d := range g.duplicates {
+		d.Durability, d.Err = o.Durability, cmp.Or(o.Err, d.Err)
+		d.completion.Resolved(d.Outcome)
+	}
+}
+
+// canCommit returns why the leader could not commit a record now, or nil.
+func (p *Partition) canCommit() error {
+	f := &p.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.replica == nil || f.replica.driver == nil {
+		return nil
+	}
+	f.replica.wakeLocked()
+	switch err := f.replica.machine.CanPublish(time.Now(), replica.AcksAll); {
+	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, replica.ErrClosed):
+		return ErrNotLeader
+	case err != nil:
+		return p.failure(err)
+	}
+	return nil
+}
+
+// durability returns the word for all records below end: the store's word if they are synced, and otherwise "page". It
+// asks the log and not the setting, which may have changed.
+func (p *Partition) durability(l Log, end record.Offset) string {
+	if l.Durable() >= end || p.opt.Durable != durableDisk {
+		return p.opt.Durable
+	}
+	return durablePage
 }

@@ -1,50 +1,12 @@
 package commitlog
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"slices"
-	"syscall"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
-
-// beginWrite takes writeMu for the writer, and returns the inventory that applies to g, or nil. After an error, it does not hold writeMu.
-func (p *Partition) beginWrite(g *writeGroup) (*inventory, *errcode.Error) {
-	needed := g.expectsOfSubjects()
-	err := p.lockAsLeader(context.Background())
-	if err != nil {
-		return nil, p.notLeader()
-	}
-	if !needed && p.set.Load().Limits == nil && p.removals.inventory.Load() == nil {
-		return nil, nil
-	}
-	p.writeMu.Unlock()
-	ctx := &Deadline{Parent: p.removals.ctx, Limit: p.opt.PublishTimeout * 9 / 10}
-	defer ctx.Cancel()
-	inv, err := p.lockInventory(ctx, needed)
-	if inv != nil {
-		p.noteArrival(inv, g)
-		if inv.mustStore {
-			if err = p.store(ctx, inv); err != nil {
-				p.writeMu.Unlock()
-			}
-		}
-	}
-	switch {
-	case err == nil:
-		return inv, nil
-	case errors.Is(err, ErrNotLeader):
-		return nil, p.notLeader()
-	case errors.Is(err, syscall.ENOSPC):
-		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+p.Address(), "nothing was written; free space, or purge the stream")
-	}
-	return nil, p.failure(err)
-}
 
 func (g *writeGroup) expectsOfSubjects() bool {
 	return slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.bySubject || c.marker })
@@ -136,27 +98,4 @@ func (a *admission) accept(off record.Offset) {
 	if a.inventory != nil {
 		a.inventory.trial.Add(off, &a.inventory.scanner.record)
 	}
-}
-
-// applyWritten adds the records that the writer has appended to the inventory, before they can be committed.
-func (p *Partition) applyWritten(inv *inventory, g *writeGroup) {
-	now := time.Now().UnixMilli()
-	inv.mu.Lock()
-	err := inv.eachRecord(g, func(off record.Offset, r *record.Record) bool {
-		inv.Add(off, r, now)
-		return true
-	})
-	if err == nil {
-		inv.Skip(g.next)
-	}
-	inv.mu.Unlock()
-	ctx := &Deadline{Parent: context.Background(), Limit: p.opt.PublishTimeout}
-	defer ctx.Cancel()
-	_ = p.settle(ctx, inv, now) // the keeper repeats both, and reports a failure
-	p.wakeKeeper()
-}
-
-// unavailable returns the error for a request that has found no usable inventory.
-func (p *Partition) unavailable(err error, hint string) *errcode.Error {
-	return errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("%s is not available: %v", p.Address(), err), hint)
 }

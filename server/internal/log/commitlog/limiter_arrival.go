@@ -1,13 +1,10 @@
 package commitlog
 
 import (
-	"context"
 	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request/backup"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
-	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 )
@@ -54,17 +51,4 @@ func beginArrivals(note *limits.Note, l Log, isNew bool) {
 		note.Arrivals = append(note.Arrivals, limits.Arrival{From: run[0].Base, Since: last, Time: last})
 	}
 	note.Arrivals = append(note.Arrivals, limits.Arrival{From: end})
-}
-
-// RestoreArrivals gives a stream that is being restored the arrivals of its backup. It precedes the records.
-func (p *Partition) RestoreArrivals(ctx context.Context, all []backup.Arrival) *errcode.Error {
-	if p.Limits() == nil {
-		return nil
-	}
-	q := Question{Action: AskRemove}
-	for _, a := range all {
-		q.Arrivals = append(q.Arrivals, limits.Arrival(a))
-	}
-	_, err := p.Ask(ctx, q)
-	return err
 }

@@ -5,14 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
 	"github.com/trunkline-mq/trunkline/server/internal/log/point"
@@ -176,192 +173,93 @@ func (p *Partition) replay(ctx context.Context, inv *inventory, known *removal.S
 	return err
 }
 
-// catchUp applies the changes that bypass the writer: recovered records, trims, other rules and the time. It returns
-// errOutdated if the inventory was dropped. The caller holds writeMu.
-func (p *Partition) catchUp(ctx context.Context, inv *inventory) error {
-	rules, note := p.rulesFor(inv.Rules()), limits.Note{}
-	changed := rules != *inv.Rules()
-	if changed {
-		note = inv.Note()
-	}
-	start, end := inv.log.LogStart(), inv.log.End()
-	if down := inv.log.Stats().Down; down != nil {
-		return down
-	}
-	inv.mu.Lock()
-	ok := inv.End() <= end && (inv.start == start || inv.Trim(start))
-	inv.start = start
-	inv.mu.Unlock()
-	if !ok || !inv.bySubject && (rules.BySubject() || p.removals.bySubject.Load()) || rules.MaxBytes > 0 && note.Estimated > start {
-		if ok && inv.mustStore && p.removals.inventory.Load() == inv { // the next inventory would lack these removals
-			if err := p.store(ctx, inv); err != nil {
-				return err
+// awaitInventory waits until the leader has an inventory, with subjects if the partition needs them.
+func (p *Partition) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
+	woken := false
+	err := p.await(ctx, func() (bool, error) {
+		if inv = p.currentInventory(); inv != nil && (inv.bySubject || !p.removals.bySubject.Load()) {
+			return true, nil
+		}
+		if p.IsRemote() {
+			return false, ErrNotLeader
+		}
+		if err := p.removals.failure.Load(); err != nil {
+			return false, *err
+		}
+		if !woken {
+			woken = true
+			p.wakeKeeper()
+		}
+		return false, nil
+	})
+	return inv, err
+}
+
+// lacksInventory reports whether readers must wait, because the leader does not know yet which records are removed.
+func (p *Partition) lacksInventory() bool {
+	return p.set.Load().Limits != nil && !p.IsRemote() && p.currentInventory() == nil
+}
+
+// lockInventory takes writeMu, and returns the inventory as it is now. That is nil if the partition needs none. After an error, it
+// does not hold writeMu.
+func (p *Partition) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
+	for {
+		err := p.lockAsLeader(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if inv := p.currentInventory(); inv != nil {
+			err = p.catchUp(ctx, inv)
+			if err == nil {
+				return inv, nil
+			} else if !errors.Is(err, errOutdated) {
+				p.writeMu.Unlock()
+				return nil, err
 			}
 		}
-		p.removals.inventory.Store(nil)
-		return errOutdated
-	}
-	if inv.End() < end {
-		if err := p.replay(ctx, inv, p.Removed(), end); err != nil {
-			return err
+		if !needed && p.set.Load().Limits == nil {
+			return nil, nil
 		}
-	}
-	now := time.Now().UnixMilli()
-	if changed { // what the former rules have hidden must not return
-		until := now
-		if p.removals.inventory.Load() != inv { // the last leader would have stored a later expiry, and the age may be raised since long
-			until = min(now, note.Stored+2*storeEvery.Milliseconds())
-		}
-		if err := p.settle(ctx, inv, until); err != nil {
-			return err
-		}
-		inv.mu.Lock()
-		if inv.Rules().Restoring {
-			inv.EndRestore(now)
-		}
-		inv.SetRules(rules)
-		inv.mu.Unlock()
-		inv.mustStore = inv.exact
-	}
-	return p.settle(ctx, inv, now)
-}
-
-// settle removes what the limits demand at a time in milliseconds, and reads the old records that the inventory needs for that.
-// The caller holds writeMu.
-func (p *Partition) settle(ctx context.Context, inv *inventory, now int64) error {
-	defer p.show(inv)
-	if end := inv.RollsUp(); end > 0 {
-		if err := p.scan(ctx, inv, p.Removed(), removal.Range{From: inv.start, To: end}, inv.RollUp); err != nil {
-			return err
-		}
-		inv.RolledUp()
-		inv.mustStore = true // a rebuild would apply the limits to later records first
-	}
-	for {
-		inv.mu.Lock()
-		inv.Limit()
-		inv.due = inv.Expire(now)
-		lapsed := inv.Lapsed()
-		from, wants := inv.Wants()
-		inv.mu.Unlock()
-		if len(lapsed) > 0 {
-			p.noteMarkers(ctx, inv, lapsed)
-		}
-		if !wants {
-			return nil
-		}
-		more := true
-		err := p.scan(ctx, inv, p.Removed(), removal.Range{From: from, To: inv.End()}, func(off record.Offset, r *record.Record) bool {
-			more = inv.Fill(off, r)
-			return more
-		})
-		if err != nil {
-			return err
-		}
-		if more {
-			inv.mu.Lock()
-			inv.Fill(inv.End(), nil)
-			inv.mu.Unlock()
+		p.writeMu.Unlock()
+		if _, err := p.awaitInventory(ctx); err != nil {
+			return nil, err
 		}
 	}
 }
 
-// noteMarkers reads the subjects of expired messages, while the log still has them.
-func (p *Partition) noteMarkers(ctx context.Context, inv *inventory, lapsed []record.Offset) {
-	slices.Sort(lapsed)
-	err := p.scan(ctx, inv, offsetList(lapsed), removal.Range{To: inv.End()}, func(_ record.Offset, r *record.Record) bool {
-		inv.markers.add(slices.Clone(jetstream.Subject(r, p.Name.Topic)))
-		return true
-	})
-	if err != nil {
-		p.opt.Logger.Warn("expired messages get no markers", "partition", p.Address(), "err", err)
+// awaitRemovals waits until this leader knows which records are removed.
+func (p *Partition) awaitRemovals(ctx context.Context) error {
+	if !p.lacksInventory() {
+		return nil
 	}
-	p.wakeKeeper()
+	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+	defer cancel()
+	_, err := p.awaitInventory(ctx)
+	return err
 }
 
-// offsetList is a selection of ascending offsets.
-type offsetList []record.Offset
-
-// Next implements selection.
-func (l offsetList) Next(from record.Offset) record.Offset {
-	if i, _ := slices.BinarySearch(l, from); i < len(l) {
-		return l[i]
+// freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have expired messages.
+func (p *Partition) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
+	if !p.awaitWrite(ctx) {
+		if inv := p.currentInventory(); inv != nil && p.lacksOnlyExpiry(inv) {
+			inv.mu.RLock()
+			defer inv.mu.RUnlock()
+			look(inv)
+			return inv, nil
+		}
 	}
-	return math.MaxInt64
+	inv, err := p.lockInventory(ctx, true)
+	if err == nil {
+		look(inv)
+		p.writeMu.Unlock()
+	}
+	return inv, err
 }
 
-// store saves the removals of an inventory with its note, and makes the followers fetch them. The caller holds writeMu, so no
-// record is written while store waits until all are committed.
-func (p *Partition) store(ctx context.Context, inv *inventory) error {
-	inv.storedAt = time.Now()
-	if err := p.awaitCommitted(ctx, inv, inv.End()); err != nil {
-		return err
-	}
-	if files, ok := inv.log.(ReplicaLog); ok && files.Durable() < inv.End() { // otherwise a crash could leave neither the old value nor the new
-		err := p.watchWrite(files.Sync)
-		if err != nil {
-			return err
-		}
-	}
-	p.show(inv)
-	n := inv.Note()
-	n.Stored = time.Now().UnixMilli()
-	n.Markers = inv.markers.forNote()
-	note, _ := json.Marshal(n) // numbers: this cannot fail
-	shown, stored := &p.removals.shown, &p.removals.stored
-	p.truncations.mu.Lock()
-	holds := p.holds(inv)
-	var change []byte
-	if holds {
-		shown.Add([]removal.Range{{}}, nil) // the note needs a position of its own
-		change = shown.Since(removal.Change(note), stored.Position())
-	}
-	p.truncations.mu.Unlock()
-	if !holds {
-		return errOutdated
-	}
-	err := p.SaveRemovals(change)
-	if err != nil {
-		return err
-	}
-	inv.mustStore, inv.storedEnd = false, inv.End()
-	if d := p.route.Load().driver; d != nil {
-		d.Written()
-	}
-	return nil
-}
-
-// awaitCommitted waits until the records of an inventory's leadership below end are committed.
-func (p *Partition) awaitCommitted(ctx context.Context, inv *inventory, end record.Offset) error {
-	return p.await(ctx, func() (bool, error) {
-		if done := p.HighWatermark() >= end; p.holds(inv) { // in this order, because the next leader has another high watermark
-			return done, nil
-		}
-		return false, errOutdated
-	})
-}
-
-// errNotReady is the result of a wait for the inventory or for the followers that has taken too long.
-var errNotReady = errors.New("its leader is still reading the log, or waits for its followers")
-
-// await calls check whenever readers are woken, until it returns true or an error.
-func (p *Partition) await(ctx context.Context, check func() (bool, error)) error {
-	if done, err := check(); done || err != nil {
-		return err
-	}
-	woken := make(chan struct{}, 1)
-	p.Watch(woken)
-	defer p.Unwatch(woken)
-	for {
-		if done, err := check(); done || err != nil {
-			return err
-		}
-		select {
-		case <-woken:
-		case <-ctx.Done():
-			return errNotReady
-		case <-p.removals.ctx.Done():
-			return errNotReady
-		}
-	}
+func (p *Partition) lacksOnlyExpiry(inv *inventory) bool {
+	start := inv.log.LogStart()
+	inv.mu.RLock()
+	defer inv.mu.RUnlock()
+	hasSubjects := inv.bySubject || !p.removals.bySubject.Load()
+	return hasSubjects && p.Removed().Next(inv.start) >= start && *inv.Rules() == p.rulesFor(inv.Rules())
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
@@ -126,4 +128,15 @@ func standIn(off record.Offset) *record.Record {
 	r := &record.Record{Timestamp: time.Now().UnixMilli()}
 	jetstream.SetSubject(r, fmt.Appendf(nil, " %d", off))
 	return r
+}
+
+// offsetList is a selection of ascending offsets.
+type offsetList []record.Offset
+
+// Next implements selection.
+func (l offsetList) Next(from record.Offset) record.Offset {
+	if i, _ := slices.BinarySearch(l, from); i < len(l) {
+		return l[i]
+	}
+	return math.MaxInt64
 }

@@ -5,12 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync/atomic"
-	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/logio"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
@@ -22,38 +19,6 @@ var (
 	ErrNotCleanable = errors.New("the log cannot be cleaned")
 )
 
-// Progress says how far the log of one replica is cleaned. The zero value is that of a log that was never cleaned.
-type Progress struct {
-	// Cleaned: the log has no record that a later one below this offset replaces.
-	Cleaned record.Offset `json:"cleaned"`
-	// Reach: records may be missing because of later ones below this offset. So the log must not be cut below it.
-	Reach record.Offset `json:"reach"`
-	// Purged: tombstones below this offset may be missing.
-	Purged record.Offset `json:"purged"`
-	// Copied is like Cleaned for a log that was copied from cleaned ones. It may be above the end of the log.
-	Copied record.Offset `json:"copied"`
-	// First is the end of the log at the first pass. If an earlier Progress was lost, tombstones below it may be missing.
-	First record.Offset `json:"first,omitempty"`
-	// Epoch is that of the last leader whose cleaned records were copied.
-	Epoch record.Epoch `json:"epoch"`
-	// Passes belong to the cleaner. They are dropped when Cleaned falls.
-	Passes []Pass `json:"passes,omitempty"`
-}
-
-// Pass says when Progress.Cleaned has reached an offset.
-type Pass struct {
-	Cleaned record.Offset `json:"cleaned"`
-	Time    time.Time     `json:"time"`
-}
-
-// ProgressStore keeps the Progress of this broker's replicas. Calls for one partition are made one at a time.
-type ProgressStore interface {
-	// Load returns the zero value if nothing is stored.
-	Load(p storage.Partition) (Progress, error)
-	// Save is durable when it returns nil. Saving the zero value must succeed on a full disk.
-	Save(p storage.Partition, progress Progress) error
-}
-
 // rewritable is a log whose sealed segments can be replaced. Package logdir describes the methods.
 type rewritable interface {
 	ReplicaLog
@@ -64,52 +29,6 @@ type rewritable interface {
 }
 
 var _ rewritable = lent{}
-
-// cleaning is the Progress of a partition's replica on this broker.
-type cleaning struct {
-	saveMu     iolock.Mutex             // held while the progress is loaded or changed
-	progress   atomic.Pointer[Progress] // nil: not loaded yet
-	era        atomic.Uint64            // grows when the log may get other records at its offsets
-	purgeLimit atomic.Int64             // see Replica.PurgeLimit
-}
-
-// Progress returns how far this broker's replica is cleaned. Only the first call reads a file.
-func (p *Partition) Progress() (Progress, error) {
-	if p.cleaning.progress.Load() == nil {
-		if err := p.changeProgress(func(*Progress) (bool, error) { return false, nil }); err != nil {
-			return Progress{}, err
-		}
-	}
-	return *p.cleaning.progress.Load(), nil
-}
-
-// changeProgress calls change with the progress, and saves the result if change returns true.
-func (p *Partition) changeProgress(change func(*Progress) (bool, error)) (err error) {
-	c, store := &p.cleaning, p.opt.Progress
-	c.saveMu.Lock()
-	defer c.saveMu.Unlock()
-	if c.progress.Load() == nil {
-		var loaded Progress
-		if store != nil {
-			if loaded, err = store.Load(p.Name); err != nil {
-				return fmt.Errorf("load the progress of cleaning: %w", err)
-			}
-		}
-		c.progress.Store(&loaded)
-	}
-	next := *c.progress.Load()
-	if changed, err := change(&next); !changed || err != nil {
-		return err
-	}
-	if store != nil {
-		err = p.watchWrite(func() error { return store.Save(p.Name, next) })
-		if err != nil {
-			return fmt.Errorf("save the progress of cleaning: %w", err)
-		}
-	}
-	c.progress.Store(&next)
-	return nil
-}
 
 // LocalReplica is the log of this broker's replica, for one pass of the cleaner. The broker may be the leader or a follower.
 // When the log was cut, fetched again or repaired, the methods return logio.ErrMoved, and the pass must end.
@@ -235,4 +154,45 @@ func (o *LocalReplica) Finish(cleaned record.Offset, passes []Pass) error {
 		p.Cleaned, p.Passes = cleaned, passes
 		return true, o.check()
 	})
+}
+
+// Repair replaces a sealed segment by one in which the damaged batches from an offset on are those of another log. write
+// passes all batches, as for Replace, and then describes that log.
+func (o *LocalReplica) Repair(ctx context.Context, at record.Offset, write func(io.Writer) (Origin, error)) error {
+	base, next := o.log.SegmentOf(at)
+	return o.Replace(ctx, base, next, func(w io.Writer) error {
+		from, err := write(w)
+		if err != nil {
+			return err
+		}
+		o.part.cleaning.era.Add(1) // a pass may have counted on the records of the old segment
+		return o.part.applyRule(func(p Progress) (Progress, error) { return p.repairing(from, max(base, o.log.LogStart())) })
+	})
+}
+
+// Producers returns the batches that the log remembers of each idempotent producer, and its end at that moment.
+func (o *LocalReplica) Producers(ctx context.Context) (map[int64]sequence.Remembered, record.Offset, error) {
+	p := o.part
+	if err := p.ids.Await(scanner{o.log}, ctx.Done()); err != nil { // first, so that the writer does not wait for it
+		return nil, 0, err
+	}
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
+	if err := o.check(); err != nil {
+		return nil, 0, err
+	}
+	state, err := p.ids.Current(scanner{o.log})
+	if err != nil {
+		return nil, 0, err
+	}
+	p.ids.Expire()
+	return state.Producers.Remembered(), o.log.End(), nil
+}
+
+// HoldsIDs reports whether the log remembers message ids. Before the first call of Producers, it may miss them.
+func (o *LocalReplica) HoldsIDs() bool { return o.part.ids.HoldsIDs() }
+
+// Continues reports whether the log has only grown since an earlier LocalReplica.
+func (o *LocalReplica) Continues(earlier *LocalReplica) bool {
+	return o.era == earlier.era && o.log == earlier.log
 }

@@ -4,66 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/sequence"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/budget"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
-	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
-
-// Options configure a partition.
-type Options struct {
-	PublishTimeout time.Duration // how long a publish waits for room or for a plugin
-	Durable        string        // word in acknowledgements of synced records: "disk", or one that the store defines
-	Set            Settings
-	Snapshots      dedup.Dir     // of producers and message ids
-	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
-	Removals       removal.Dir
-	KeepLimits     func() bool    // reports that Settings.Limits may be old ones; nil: they never are
-	Budget         *budget.Budget // of the broker; may be nil
-	Logger         *slog.Logger
-	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
-}
-
-// Settings can change while a partition runs.
-type Settings struct {
-	MessageBytes int  // bound on key + value + headers of one record
-	AppendTime   bool // records get the time at which their batch is committed
-	KeyRequired  bool // single records without a key are refused
-	// RecordsSubjects makes the header Nats-Subject the subject of a record. Otherwise it is only data.
-	RecordsSubjects bool
-	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
-	DuplicateWindow time.Duration
-	// SegmentBytes is the size of a segment; 0: larger than any group. A group must fit into one segment, unless it is
-	// a single batch.
-	SegmentBytes int64
-	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
-	Limits *limits.Rules
-	// Imports has the initial positions of the topic's imports, by producer id and partition. It is not changed.
-	Imports map[int64][]sequence.Position
-	// HasStoredRemovals is set if every replica with records must have the file of its removals.
-	HasStoredRemovals bool
-	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
-	TTLsFrom map[partition.ID]record.Offset
-}
-
-// groupBytes returns the largest size of a group.
-func (s *Settings) groupBytes() int {
-	if s.SegmentBytes == 0 {
-		return groupBytesMax
-	}
-	return int(min(s.SegmentBytes, groupBytesMax))
-}
 
 // Partition accepts publishes and serves readers. Its methods are safe for concurrent use.
 type Partition struct {
@@ -91,20 +42,6 @@ type Partition struct {
 	removals    removals
 	ids         *dedup.Tracker // owned by the holder of writeMu
 	last        lastRecord     // guarded by writeMu
-}
-
-// queue is the writer's work. Guarded by Partition.mu.
-type queue struct {
-	pending  *writeGroup    // collects new records; nil if there are none
-	full     []*writeGroup  // closed to further records, in order; at most queueGroupsMax without a loan
-	filled   time.Time      // when a group first became full since the writer took one; zero: none has
-	spare    []*writeGroup  // groups to use again; at most spareGroupsMax
-	ticked   bool           // Tick was called
-	longer   bool           // the log was opened again and has records above the high watermark
-	returned bool           // a forwarded group is to be sent again
-	closed   *errcode.Error // why publishes are refused, or nil
-	room     chan struct{}  // closed and replaced whenever the writer takes a group
-	work     *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
 // Open returns a running partition on l, which this broker leads.
@@ -155,15 +92,6 @@ func (p *Partition) EndAt(t time.Time) record.Offset {
 		return r.remote.EndAt(t)
 	}
 	return r.opened
-}
-
-// durability returns the word for all records below end: the store's word if they are synced, and otherwise "page". It
-// asks the log and not the setting, which may have changed.
-func (p *Partition) durability(l Log, end record.Offset) string {
-	if l.Durable() >= end || p.opt.Durable != durableDisk {
-		return p.opt.Durable
-	}
-	return durablePage
 }
 
 // Written returns how much this broker has appended as the leader since it has opened the partition.
@@ -277,14 +205,21 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 	p.watch.wake()
 }
 
-func (p *Partition) wakePublishersLocked() {
-	close(p.room)
-	p.room, p.filled = make(chan struct{}), time.Time{}
+// Down returns why the log is offline, or nil. An offline log is retried automatically.
+func (p *Partition) Down() *errcode.Error {
+	r := p.route.Load()
+	down := r.log.Stats().Down
+	if down == nil && p.outage.Load() != nil {
+		down = r.whyUnreadable()
+	}
+	if failure := p.removals.failure.Load(); down == nil && failure != nil {
+		down = *failure
+	}
+	if down == nil {
+		return nil
+	}
+	return errcode.Wrap(errcode.StorageUnavailable, down, fmt.Sprintf("partition %s is offline: %v", p.Address(), down), "see the server's log")
 }
 
-// closedBy returns why the partition was closed, or nil.
-func (p *Partition) closedBy() *errcode.Error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.closed
-}
+// NeedsTick reports whether Tick has something to do.
+func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.ids.IsDue() }

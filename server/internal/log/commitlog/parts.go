@@ -1,6 +1,8 @@
 package commitlog
 
 import (
+	"sync"
+
 	"github.com/trunkline-mq/trunkline/internal/logio"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -152,3 +154,9 @@ func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool)
 		g.buf = g.buf[:to]
 	}
 }
+
+// buffers is shared by all partitions, so that idle ones hold no memory and busy ones get large buffers.
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// keepBytesMax is the largest buffer that returns to the pool.
+const keepBytesMax = 2 * groupBytesMax

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"errors"
+	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -96,4 +97,28 @@ func (p Progress) MayLackValues(end record.Offset, unclean record.Epoch) bool {
 
 func (p Progress) hasOffsetsOf(other Progress) bool {
 	return p.Cleaned == other.Cleaned && p.Copied == other.Copied && p.Origin() == other.Origin() && p.Epoch == other.Epoch
+}
+
+// Progress says how far the log of one replica is cleaned. The zero value is that of a log that was never cleaned.
+type Progress struct {
+	// Cleaned: the log has no record that a later one below this offset replaces.
+	Cleaned record.Offset `json:"cleaned"`
+	// Reach: records may be missing because of later ones below this offset. So the log must not be cut below it.
+	Reach record.Offset `json:"reach"`
+	// Purged: tombstones below this offset may be missing.
+	Purged record.Offset `json:"purged"`
+	// Copied is like Cleaned for a log that was copied from cleaned ones. It may be above the end of the log.
+	Copied record.Offset `json:"copied"`
+	// First is the end of the log at the first pass. If an earlier Progress was lost, tombstones below it may be missing.
+	First record.Offset `json:"first,omitempty"`
+	// Epoch is that of the last leader whose cleaned records were copied.
+	Epoch record.Epoch `json:"epoch"`
+	// Passes belong to the cleaner. They are dropped when Cleaned falls.
+	Passes []Pass `json:"passes,omitempty"`
+}
+
+// Pass says when Progress.Cleaned has reached an offset.
+type Pass struct {
+	Cleaned record.Offset `json:"cleaned"`
+	Time    time.Time     `json:"time"`
 }

@@ -68,41 +68,6 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 	}
 }
 
-// awaitRemovals waits until this leader knows which records are removed.
-func (p *Partition) awaitRemovals(ctx context.Context) error {
-	if !p.lacksInventory() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
-	defer cancel()
-	_, err := p.awaitInventory(ctx)
-	return err
-}
-
-// confirmTime limits how long the writer waits until it may refuse a request.
-const confirmTime = 2 * time.Second
-
-// isCertainLeader reports whether no other leader has committed records before the call. A refusal that depends on the
-// end of the log needs that, because it does not wait for followers as a record does.
-func (p *Partition) isCertainLeader() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), confirmTime)
-	defer cancel()
-	for begin := time.Now(); ; {
-		switch r := p.route.Load(); {
-		case r.role != roleLeading:
-			return false
-		case r.driver == nil || r.driver.Confirm(ctx) == nil:
-			return true
-		case !p.awaitRoute(ctx, r, begin):
-			return false
-		}
-	}
-}
-
-func isLeaderGone(err error) bool {
-	return errors.Is(err, ErrAway) || errors.Is(err, ErrCut) || errors.Is(err, ErrNotLeader)
-}
-
 // answeredWait limits how long a reader waits for the replicas of records that were acknowledged with acks=1.
 const answeredWait = time.Second
 
@@ -193,26 +158,4 @@ func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batc
 	}
 	r.Idle()
 	return nil, logio.ErrMoved
-}
-
-// resignWait is how long a reader waits for a leader with a damaged log to resign.
-const resignWait = 5 * time.Second
-
-// readFailed returns the error for a failed read. Readers skip damage, so they get it only if no other replica takes
-// over.
-func (p *Partition) readFailed(ctx context.Context, r *route, err error) error {
-	damage, ok := errors.AsType[*logio.CorruptError](err)
-	if !ok || r.role != roleLeading || r.driver == nil || !r.driver.Damaged(damage) {
-		return err
-	}
-	for late := time.After(resignWait); r.role == roleLeading; r = p.route.Load() {
-		select {
-		case <-r.changed:
-		case <-late:
-			return err
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return logio.ErrMoved
 }

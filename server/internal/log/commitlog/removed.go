@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
@@ -102,52 +101,4 @@ func (p *Partition) RemovedAtLeader(update []byte) (err error) {
 	p.truncations.mu.Unlock()
 	p.watch.wake()
 	return err
-}
-
-// pendingRemovals wait until the records that have caused them are committed. Guarded by truncations.mu.
-type pendingRemovals struct {
-	ranges []removal.Range
-	causes []cause // ascending
-}
-
-// cause says that the next ranges follow from the records below end.
-type cause struct {
-	end    record.Offset
-	ranges int
-}
-
-// moveHighWatermarkLocked sets the high watermark, and shows the removals that follow from the records below it.
-func (p *Partition) moveHighWatermarkLocked(next record.Offset) (removed bool) {
-	inv := p.currentInventory()
-	if inv == nil || len(inv.pending.causes) == 0 || inv.pending.causes[0].end > next {
-		p.hw.Store(int64(next))
-		return false
-	}
-	q, causes, ranges := &inv.pending, 0, 0
-	for ; causes < len(q.causes) && q.causes[causes].end <= next; causes++ {
-		ranges += q.causes[causes].ranges
-	}
-	p.removals.shown.Add(q.ranges[:ranges], func() { p.hw.Store(int64(next)) })
-	q.causes, q.ranges = append(q.causes[:0], q.causes[causes:]...), append(q.ranges[:0], q.ranges[ranges:]...)
-	if len(q.ranges) == 0 && cap(q.ranges) > removal.RecentMax {
-		q.ranges = nil
-	}
-	return true
-}
-
-// show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller holds writeMu.
-func (p *Partition) show(inv *inventory) {
-	p.truncations.mu.Lock()
-	q := &inv.pending
-	before := len(q.ranges)
-	if q.ranges = inv.Take(q.ranges); !inv.exact {
-		q.ranges = q.ranges[:0]
-	} else if len(q.ranges) > before {
-		q.causes = append(q.causes, cause{inv.End(), len(q.ranges) - before})
-	}
-	removed := p.moveHighWatermarkLocked(p.HighWatermark())
-	p.truncations.mu.Unlock()
-	if removed {
-		p.watch.wake()
-	}
 }

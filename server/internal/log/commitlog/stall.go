@@ -1,6 +1,8 @@
 package commitlog
 
-import "time"
+import (
+	"time"
+)
 
 // stallTime is how long the writer may leave a full group in the queue before the partition counts as stalled. A
 // partition that takes groups more often only makes its publishers wait.

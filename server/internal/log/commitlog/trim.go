@@ -56,13 +56,6 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 	return start, nil
 }
 
-func (p *Partition) trimLog(ctx context.Context, l Log, to record.Offset) error {
-	return p.watchWrite(func() error {
-		_, err := l.Trim(ctx, to)
-		return err
-	})
-}
-
 // Expire applies retention to the leader's log, and returns its start. The followers get a new start at once.
 func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start record.Offset, err error) {
 	r := p.route.Load()

@@ -1,6 +1,10 @@
 package commitlog
 
-import "sync"
+import (
+	"context"
+	"errors"
+	"sync"
+)
 
 // watchers are the readers that wait for new records. Each commit wakes all of them and waits for none.
 type watchers struct {
@@ -39,6 +43,31 @@ func (w *watchers) wake() {
 		select {
 		case c <- struct{}{}:
 		default:
+		}
+	}
+}
+
+// errNotReady is the result of a wait for the inventory or for the followers that has taken too long.
+var errNotReady = errors.New("its leader is still reading the log, or waits for its followers")
+
+// await calls check whenever readers are woken, until it returns true or an error.
+func (p *Partition) await(ctx context.Context, check func() (bool, error)) error {
+	if done, err := check(); done || err != nil {
+		return err
+	}
+	woken := make(chan struct{}, 1)
+	p.Watch(woken)
+	defer p.Unwatch(woken)
+	for {
+		if done, err := check(); done || err != nil {
+			return err
+		}
+		select {
+		case <-woken:
+		case <-ctx.Done():
+			return errNotReady
+		case <-p.removals.ctx.Done():
+			return errNotReady
 		}
 	}
 }

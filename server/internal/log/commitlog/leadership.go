@@ -1,0 +1,147 @@
+package commitlog
+
+import (
+	"context"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+)
+
+// rerouteLocked replaces the route.
+func (p *Partition) rerouteLocked(next route) {
+	if next.role != roleLeading {
+		next.log, next.began, next.handing = next.remote, time.Time{}, false
+	}
+	next.changed = make(chan struct{})
+	close(p.route.Swap(&next).changed)
+	p.inFlight.changed.Broadcast()
+}
+
+// Leadership says whether this broker leads a partition.
+type Leadership struct {
+	Leads   bool
+	Since   record.Epoch    // identifies one uninterrupted leadership, see Fenced
+	Began   time.Time       // since when this leader serves readers; zero: it does not
+	Changed <-chan struct{} // closed when the leader may have changed
+}
+
+// Leadership returns the present leadership.
+func (p *Partition) Leadership() Leadership {
+	r := p.route.Load()
+	return Leadership{Leads: r.role == roleLeading, Since: r.since, Began: r.began, Changed: r.changed}
+}
+
+// IsRemote reports whether requests go to another broker. For a replicated partition, this can change at any time.
+func (p *Partition) IsRemote() bool { return p.route.Load().role != roleLeading }
+
+// IsReplicated reports whether the partition has several replicas.
+func (p *Partition) IsReplicated() bool { return p.route.Load().isReplicated() }
+
+// MayBeBehind reports whether this broker may not learn of another leader, because it does not reach the metadata store.
+func (p *Partition) MayBeBehind() bool {
+	r := p.route.Load()
+	return r.isReplicated() && !r.leased()
+}
+
+// Replicate makes the partition one with several replicas. leased reports whether this broker is certainly registered.
+// If the only replica was here, Replicate calls open and returns the log. The caller owns it, and passes it to Attach.
+func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) {
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
+	p.inFlight.mu.Lock()
+	defer p.inFlight.mu.Unlock()
+	p.watch.mu.Lock()
+	defer p.watch.mu.Unlock()
+	next := *p.route.Load()
+	if next.remote == nil {
+		own, next.remote, next.handing = next.log, open(), true // until Attach
+		next.remote.Bind(p)
+		next.remote.Follow(len(p.watch.list) > 0)
+		p.inFlight.replica = p.soleReplica(own)
+	}
+	next.leased = leased
+	p.rerouteLocked(next)
+	return own
+}
+
+// TakeOver makes l the log of a partition whose only replica was at a broker that is gone. Its readers continue there.
+func (p *Partition) TakeOver(l Log) {
+	_ = p.route.Load().remote.Close(context.Background()) // it returns no error
+	p.inFlight.mu.Lock()
+	p.watch.mu.Lock()
+	p.rerouteLocked(route{role: roleLeading, log: l, began: time.Now(), opened: l.End()})
+	p.watch.mu.Unlock()
+	p.raiseHighWatermark(l, l.End())
+	p.inFlight.mu.Unlock()
+	p.watch.wake()
+}
+
+// NoLeader is the Broker of a Leader if there is none.
+const NoLeader int32 = -1
+
+// Leader is the leader of a replicated partition according to the metadata.
+type Leader struct {
+	Broker int32
+	Epoch  record.Epoch
+	Here   bool // it is this broker
+	// Grace is how long the former leader may take to answer the requests that it has.
+	Grace time.Duration
+}
+
+// SetLeader sends later requests to a leader. This broker itself leads as soon as its Replica does.
+func (p *Partition) SetLeader(l Leader) {
+	if l.Here {
+		l.Broker = NoLeader
+	}
+	p.route.Load().remote.SetLeader(l)
+	p.inFlight.mu.Lock()
+	next := *p.route.Load()
+	succeeded := next.role == roleLeading && l.Broker != NoLeader
+	switch next.epoch = l.Epoch; {
+	case !l.Here:
+		next.role = roleForwarding
+	case next.role == roleForwarding:
+		next.role = roleElected
+	}
+	p.rerouteLocked(next)
+	p.inFlight.mu.Unlock()
+	if succeeded { // the new leader may have reported already
+		p.Moved(next.remote.End())
+	}
+	p.refuseFenced()
+	p.watch.wake()
+}
+
+// CheckLeader notes and reports whether a replicated partition has a usable leader, and ends the waits for one that are
+// too long. Call it when that may have changed, and several times a second while there is none.
+func (p *Partition) CheckLeader(now time.Time) (usable bool) {
+	if usable = p.route.Load().whyUnreadable() == nil; usable {
+		p.outage.Store(nil)
+	} else if p.outage.Load() == nil {
+		p.outage.Store(new(now))
+	}
+	p.inFlight.changed.Broadcast()
+	return usable
+}
+
+// AwaitLeading returns nil when this broker leads the partition. It waits if the broker is about to, or does not know
+// the epoch yet that another broker has seen.
+func (p *Partition) AwaitLeading(ctx context.Context, epoch record.Epoch) *errcode.Error {
+	for begin := time.Now(); ; {
+		switch r := p.route.Load(); {
+		case r.role == roleLeading && r.epoch >= epoch:
+			return nil
+		case r.role == roleForwarding && r.epoch >= epoch:
+			return p.notLeader()
+		case !p.awaitRoute(ctx, r, begin):
+			return errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" is not ready", "nothing was written; try again")
+		}
+	}
+}
+
+// LeadsIn reports whether AwaitLeading would return nil at once.
+func (p *Partition) LeadsIn(epoch record.Epoch) bool {
+	r := p.route.Load()
+	return r.role == roleLeading && r.epoch >= epoch
+}

@@ -1,0 +1,81 @@
+package commitlog
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/budget"
+	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
+)
+
+// Options configure a partition.
+type Options struct {
+	PublishTimeout time.Duration // how long a publish waits for room or for a plugin
+	Durable        string        // word in acknowledgements of synced records: "disk", or one that the store defines
+	Set            Settings
+	Snapshots      dedup.Dir     // of producers and message ids
+	Progress       ProgressStore // of cleaning; nil: it is kept only in memory
+	Removals       removal.Dir
+	KeepLimits     func() bool    // reports that Settings.Limits may be old ones; nil: they never are
+	Budget         *budget.Budget // of the broker; may be nil
+	Logger         *slog.Logger
+	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
+}
+
+// Settings can change while a partition runs.
+type Settings struct {
+	MessageBytes int  // bound on key + value + headers of one record
+	AppendTime   bool // records get the time at which their batch is committed
+	KeyRequired  bool // single records without a key are refused
+	// RecordsSubjects makes the header Nats-Subject the subject of a record. Otherwise it is only data.
+	RecordsSubjects bool
+	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
+	DuplicateWindow time.Duration
+	// SegmentBytes is the size of a segment; 0: larger than any group. A group must fit into one segment, unless it is
+	// a single batch.
+	SegmentBytes int64
+	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
+	Limits *limits.Rules
+	// Imports has the initial positions of the topic's imports, by producer id and partition. It is not changed.
+	Imports map[int64][]sequence.Position
+	// HasStoredRemovals is set if every replica with records must have the file of its removals.
+	HasStoredRemovals bool
+	// TTLsFrom is the first offset at which a Nats-TTL applies, by partition. Only restored streams have it.
+	TTLsFrom map[partition.ID]record.Offset
+}
+
+// groupBytes returns the largest size of a group.
+func (s *Settings) groupBytes() int {
+	if s.SegmentBytes == 0 {
+		return groupBytesMax
+	}
+	return int(min(s.SegmentBytes, groupBytesMax))
+}
+
+// mayRefuse reports whether each record needs an outcome of its own, because the stream can be full.
+func (p *Partition) mayRefuse() bool {
+	rules := p.set.Load().Limits
+	return rules != nil && rules.Refuses()
+}
+
+func (p *Partition) lacksKey(r *record.Record) bool { return r.Key == nil && p.set.Load().KeyRequired }
+
+// tooLarge reports whether key, value and headers of r together exceed the topic's limit. The subject that a topic
+// records does not count.
+func (p *Partition) tooLarge(r *record.Record) bool {
+	if len(r.Headers) > 0 {
+		_, plain := jetstream.CutSubject(r)
+		r = &plain
+	}
+	n := len(r.Key) + len(r.Value)
+	for i := range r.Headers {
+		n += len(r.Headers[i].Key) + len(r.Headers[i].Value)
+	}
+	return n > p.set.Load().MessageBytes
+}
