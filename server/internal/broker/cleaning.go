@@ -31,7 +31,7 @@ func cleaningJob(t *Topic, p *commitlog.Partition) (cleaner.Job, bool) {
 	case t.Set.Restoring, !t.Set.IsCompacted() && p.Removed() == nil:
 		return cleaner.Job{}, false
 	case !t.Set.IsCompacted():
-		rules = compact.Rules{Removed: p.RemovedForGood()}
+		rules = compact.Rules{Removed: p.Removals().ForGood()}
 	}
 	rules.Retention = t.Set.StoreAge()
 	rules.SegmentBytes = logSettings(t).Bounded().SegmentBytes

@@ -144,14 +144,14 @@ func (r *reopened) notify() {
 
 func (r *reopened) checkTrim(ctx context.Context, to record.Offset) error {
 	if p := r.part.Load(); p != nil {
-		return p.KeepPositions(ctx, r.log, to)
+		return p.Deduplicator().KeepPositions(ctx, r.log, to)
 	}
 	return nil
 }
 
 func (r *reopened) beforeTrim(ctx context.Context, to record.Offset) {
 	if p := r.part.Load(); p != nil {
-		p.KeepIDs(ctx, r.log, to)
+		p.Deduplicator().KeepIDs(ctx, r.log, to)
 	}
 }
 

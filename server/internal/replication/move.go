@@ -174,7 +174,7 @@ func (p *part) deleteCopy() error {
 	if err := p.topic.Load().DeleteLog(ctx, p.served.Name); err != nil {
 		return fmt.Errorf("delete the copy after a move: %w", err)
 	}
-	if err := errors.Join(p.served.ForgetProgress(), p.served.StoredRemovals().Delete()); err != nil {
+	if err := errors.Join(p.served.ForgetProgress(), p.served.Removals().Stored().Delete()); err != nil {
 		return err
 	}
 	l := &p.local

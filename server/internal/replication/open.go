@@ -137,8 +137,10 @@ func (p *part) openLog(replace bool) error {
 	var l commitlog.Log
 	l, cut, err := t.OpenLog(p.work, p.served.Name, logdir.OpenOptions{
 		Create: replace, Replace: replace, Settings: t.Log, Wait: openWait, Reopened: p.served.Reopened,
-		CheckTrim:  func(ctx context.Context, to record.Offset) error { return p.served.KeepPositions(ctx, l, to) },
-		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.KeepIDs(ctx, l, to) },
+		CheckTrim: func(ctx context.Context, to record.Offset) error {
+			return p.served.Deduplicator().KeepPositions(ctx, l, to)
+		},
+		BeforeTrim: func(ctx context.Context, to record.Offset) { p.served.Deduplicator().KeepIDs(ctx, l, to) },
 	})
 	if err != nil {
 		return err

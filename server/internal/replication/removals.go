@@ -55,7 +55,9 @@ func (d *driver) hasRemovals(by replica.Incarnation, epoch record.Epoch, want re
 	return r.Epoch == epoch && (r.Incarnation == by.Number || by.Number == 0) && r.Stored.Includes(want)
 }
 
-func (d *driver) storedRemovals() removal.Position { return d.part.served.StoredRemovals().Position() }
+func (d *driver) storedRemovals() removal.Position {
+	return d.part.served.Removals().Stored().Position()
+}
 
 func (m *Manager) serveRemovals(r *peer.Request) {
 	var q removalsRequest
@@ -77,7 +79,7 @@ func (m *Manager) serveRemovals(r *peer.Request) {
 	d.mu.Unlock()
 	if q.Stored.Includes(d.storedRemovals()) {
 		r.Answer()
-	} else if !d.spawn(func() { r.Answer(d.part.served.StoredRemovals().Export(q.Stored)) }) {
+	} else if !d.spawn(func() { r.Answer(d.part.served.Removals().Stored().Export(q.Stored)) }) {
 		r.Answer([]byte{0})
 	}
 }
@@ -86,7 +88,7 @@ func (m *Manager) serveRemovals(r *peer.Request) {
 func (d *driver) fetchRemovals() error {
 	ctx, cancel := context.WithTimeout(d.ctx, pluginTime)
 	defer cancel()
-	for store := d.part.served.StoredRemovals(); ; {
+	for store := d.part.served.Removals().Stored(); ; {
 		question, _ := json.Marshal(removalsRequest{d.part.id, d.self.Number, d.following.fetch.Epoch, store.Position()}) // cannot fail
 		answer, err := d.following.link.Call(ctx, peer.KindRemovals, question)
 		size := len(answer.Body)
@@ -95,7 +97,7 @@ func (d *driver) fetchRemovals() error {
 		case size == 1:
 			err = replica.ErrOtherEpoch
 		default:
-			err = d.part.served.SaveRemovals(answer.Body)
+			err = d.part.served.Removals().Save(answer.Body)
 		}
 		if answer.Free(); err != nil {
 			return fmt.Errorf("fetch the removed messages: %w", err)
@@ -149,7 +151,7 @@ func (d *driver) awaitRivals(ctx context.Context, has func(replica.Incarnation, 
 
 // checkRemovals withdraws a replica whose removals are lost. It gets those of the leader.
 func (p *part) checkRemovals() error {
-	cause := p.served.CheckRemovals(p.local.log)
+	cause := p.served.Removals().Check(p.local.log)
 	if cause == nil {
 		return nil
 	}
@@ -159,5 +161,5 @@ func (p *part) checkRemovals() error {
 		return err
 	}
 	p.log.Warn("replica fetches the list of removed messages again", "reason", cause)
-	return p.served.StoredRemovals().Delete()
+	return p.served.Removals().Stored().Delete()
 }

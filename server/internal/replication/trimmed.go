@@ -30,7 +30,7 @@ func (d *driver) fetchTrimmedIDs(end record.Offset) error {
 		answer, err := d.following.link.Call(ctx, peer.KindTrimmedIDs, question)
 		next := end
 		if err == nil && len(answer.Body) > 0 {
-			next, err = d.part.served.TrimmedIDs().Import(ctx, answer.Body)
+			next, err = d.part.served.Deduplicator().TrimmedIDs().Import(ctx, answer.Body)
 		}
 		if answer.Free(); err != nil {
 			return fmt.Errorf("fetch the ids of trimmed records: %w", err)
@@ -49,7 +49,7 @@ func (d *driver) fetchTrimmedPositions(ctx context.Context) error {
 	answer, err := d.following.link.Call(ctx, peer.KindTrimmedIDs, question)
 	defer answer.Free()
 	if err == nil {
-		err = d.part.served.TrimmedIDs().ImportPositions(answer.Body)
+		err = d.part.served.Deduplicator().TrimmedIDs().ImportPositions(answer.Body)
 	}
 	if err != nil {
 		return fmt.Errorf("fetch the import positions of trimmed records: %w", err)
@@ -59,9 +59,9 @@ func (d *driver) fetchTrimmedPositions(ctx context.Context) error {
 
 func (d *driver) exportTrimmed(q *trimmedRequest) ([]byte, error) {
 	if q.Positions {
-		return d.part.served.TrimmedIDs().ExportPositions()
+		return d.part.served.Deduplicator().TrimmedIDs().ExportPositions()
 	}
-	return d.part.served.TrimmedIDs().Export(d.ctx, q.From, q.End)
+	return d.part.served.Deduplicator().TrimmedIDs().Export(d.ctx, q.From, q.End)
 }
 
 func (m *Manager) serveTrimmedIDs(r *peer.Request) {

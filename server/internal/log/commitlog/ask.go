@@ -50,7 +50,7 @@ type Reply struct {
 
 // Ask passes a question to the leader. The reply includes everything that was acknowledged before the call, at any broker.
 func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error) {
-	limited := &Deadline{Parent: ctx, Limit: p.opt.PublishTimeout}
+	limited := &Deadline{Parent: ctx, Limit: p.cfg.PublishTimeout}
 	defer limited.Cancel()
 	for begin := time.Now(); ; {
 		var reply Reply
@@ -66,11 +66,11 @@ func (p *Partition) Ask(ctx context.Context, q Question) (Reply, *errcode.Error)
 		if err == nil {
 			return reply, nil
 		}
-		if !isLeaderGone(err) || !r.isReplicated() && !errors.Is(err, errOutdated) || !p.awaitRoute(limited, r, begin) {
+		if !isLeaderGone(err) || !r.isReplicated() && !errors.Is(err, errOutdated) || !p.route.awaitRetry(limited, r, begin) {
 			if fault, ok := errors.AsType[*errcode.Error](err); ok {
 				return reply, fault
 			}
-			return reply, cmp.Or(p.closedBy(), p.unavailable(err, "try again"))
+			return reply, cmp.Or(p.queue.closedBy(), unavailable(p.Address(), err, "try again"))
 		}
 	}
 }
@@ -86,24 +86,7 @@ func (p *Partition) Answer(ctx context.Context, q Question) (Reply, error) {
 		}
 		return Reply{}, nil
 	}
-	if p.set.Load().Limits == nil {
-		return Reply{}, p.unavailable(errors.New("its leader does not have the new settings yet"), "try again")
-	}
-	switch {
-	case q.Action == AskRemove:
-		return Reply{}, p.remove(ctx, q.Offsets, q.Arrivals)
-	case q.Action == AskUsage:
-		var reply Reply
-		var end record.Offset
-		inv, err := p.freshInventory(ctx, func(inv *inventory) { reply.Usage, end = inv.Usage(), inv.End() })
-		if err != nil {
-			return Reply{}, err
-		}
-		return reply, p.awaitCertain(ctx, inv, end)
-	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
-		return p.get(ctx, &q)
-	}
-	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
+	return p.limiter.answer(ctx, q)
 }
 
 // removeMax limits the offsets in one Question, and so the time for which the writer waits.

@@ -12,7 +12,7 @@ import (
 // DescribeForBackup returns what only the leader knows: the arrivals, from where on a Nats-TTL applies, and how far the
 // cleaner has come in a compacted log.
 func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err error) {
-	err = p.describeNote(&l.Log)
+	err = p.limiter.describeNote(&l.Log)
 	if err != nil {
 		return l, err
 	}
@@ -34,15 +34,15 @@ func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err 
 }
 
 // describeNote sets the fields that come from the stored note of a stream.
-func (p *Partition) describeNote(l *backup.Log) error {
-	rules := p.Limits()
+func (lim *limiter) describeNote(l *backup.Log) error {
+	rules := lim.cfg.settings().Limits
 	if rules == nil {
 		return nil
 	}
-	end := p.HighWatermark() // first, because new rules are stored before the next record
-	err := p.CheckRemovals(p.Log())
+	end := lim.watermark.load() // first, because new rules are stored before the next record
+	err := lim.removals.Check(lim.route.Load().log)
 	var note limits.Note
-	_ = json.Unmarshal(p.removals.stored.Note(), &note) // there may be none yet
+	_ = json.Unmarshal(lim.removals.stored.Note(), &note) // there may be none yet
 	switch {
 	case rules.TTLs && note.Rules.TTLs:
 		l.TTLsFrom = note.TTLsFrom

@@ -2,7 +2,6 @@ package commitlog
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -28,23 +27,19 @@ type Conditions struct {
 // PublishIf is like Publish for a record with conditions. The record is always a run of its own.
 func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditions, completion Completion) *errcode.Error {
 	// The publisher waits for the ids, so that the writer stays free for records without one.
-	if to := p.route.Load(); c.ID != (msgid.ID{}) && p.set.Load().DuplicateWindow > 0 && to.role == roleLeading && !p.ids.IsReady() {
-		if err := p.ids.Await(scanner{to.log}, stop); err != nil {
-			return p.idsUnknown(to.log, err)
+	needsIDs := c.ID != (msgid.ID{}) && p.cfg.settings().DuplicateWindow > 0
+	if to := p.route.Load(); needsIDs && to.role == roleLeading && !p.dedup.tracker.IsReady() {
+		if err := p.dedup.tracker.Await(scanner{to.log}, stop); err != nil {
+			return p.dedup.idsUnknown(to.log, err)
 		}
 	}
 	if subject, _ := jetstream.ExpectedOfSubject(r, p.Name.Topic); subject != nil {
 		c.bySubject = true
-		p.removals.bySubject.Store(true)
-		if inv := p.currentInventory(); (inv == nil || !inv.bySubject) && !p.IsRemote() { // likewise
-			ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
-			defer cancel()
-			if _, err := p.awaitInventory(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
-				return p.failure(err)
-			}
+		if err := p.limiter.requireSubjects(); err != nil {
+			return appendError(p.Address(), p.route.Load(), err)
 		}
 	}
-	return p.publish(stop, r, &c, completion)
+	return p.queue.addRecord(stop, r, &c, completion)
 }
 
 // conditional is a record with conditions in a group.
@@ -68,17 +63,17 @@ type lastRecord struct {
 //
 // The writer checks, because only it knows the outcome of all earlier records. Checking when a record is queued was
 // rejected: a condition may depend on records that are not written after all.
-func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, inv *inventory) *msgid.Index {
-	k, removed := checker{part: p, now: time.Now(), log: l, prior: p.last, isLeader: sync.OnceValue(p.isCertainLeader)}, 0
-	k.stream = newAdmission(inv, g)
-	if p.set.Load().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
-		if state, err := p.ids.Current(scanner{l}); err != nil {
-			k.idsErr = p.idsUnknown(l, err)
+func (dd *Deduplicator) checkConditions(g *writeGroup, l Log, base record.Offset, stream admission) *msgid.Index {
+	k := checker{dedup: dd, stream: stream, now: time.Now(), log: l, prior: dd.last, isLeader: sync.OnceValue(dd.route.isCertainLeader)}
+	removed := 0
+	if dd.cfg.settings().DuplicateWindow > 0 && slices.ContainsFunc(g.conditions, func(c conditional) bool { return c.ID != (msgid.ID{}) }) {
+		if state, err := dd.tracker.Current(scanner{l}); err != nil {
+			k.idsErr = dd.idsUnknown(l, err)
 		} else {
 			k.ids = &state.IDs
 		}
 	}
-	if n := p.Truncations(); n != k.prior.truncations {
+	if n := dd.watermark.truncations.Load(); n != k.prior.truncations {
 		k.prior = lastRecord{next: -1, truncations: n}
 	}
 	for i := range g.conditions {
@@ -98,7 +93,7 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, in
 			case o.Base >= base:
 				g.duplicates = append(g.duplicates, duplicate{w.completion, *o})
 			default:
-				p.awaitOriginal(g, l, duplicate{w.completion, *o})
+				dd.inFlight.awaitOriginal(g, l, duplicate{w.completion, *o})
 			}
 			w.completion = nil
 			continue
@@ -109,7 +104,7 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, in
 		k.prior.next, k.prior.id = off+1, c.ID
 		k.stream.accept(off)
 	}
-	p.last = k.prior
+	dd.last = k.prior
 	var arrival time.Time
 	if k.ids != nil && g.times.Oldest < k.now.Add(-min(k.ids.Window/16, time.Second)).UnixMilli() {
 		arrival = k.now
@@ -122,7 +117,7 @@ func (p *Partition) checkConditions(g *writeGroup, l Log, base record.Offset, in
 
 // checker checks the records of one group.
 type checker struct {
-	part     *Partition
+	dedup    *Deduplicator
 	now      time.Time
 	log      Log
 	ids      *msgid.Index   // nil: not in use, or not available
@@ -136,7 +131,7 @@ type checker struct {
 // leader.
 func (k *checker) refuse(why *errcode.Error) *Outcome {
 	if !k.isLeader() {
-		why = errcode.New(errcode.StorageUnavailable, "this leader of "+k.part.Address()+" may have been replaced, and cannot check the expectation",
+		why = errcode.New(errcode.StorageUnavailable, "this leader of "+k.dedup.cfg.address+" may have been replaced, and cannot check the expectation",
 			"nothing was written; try again")
 	}
 	return &Outcome{N: 1, Err: why}
@@ -145,7 +140,7 @@ func (k *checker) refuse(why *errcode.Error) *Outcome {
 // check returns the outcome of a record that must not be written at off, or nil. If waits is true, the outcome holds only
 // when the record at its Base is committed. The checks have the order of JetStream's.
 func (k *checker) check(c *conditional, off record.Offset) (_ *Outcome, waits bool) {
-	why := k.stream.checkSubject(c, k.part.Name.Topic)
+	why := k.stream.checkSubject(c, k.dedup.cfg.name.Topic)
 	if why == nil {
 		if o := k.checkLast(c, off); o != nil {
 			return o, o.Duplicate
@@ -161,7 +156,6 @@ func (k *checker) check(c *conditional, off record.Offset) (_ *Outcome, waits bo
 
 // checkLast checks the conditions on the last records of the log.
 func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
-	p := k.part
 	if c.Next >= 0 && c.Next != off {
 		return k.refuse(jetstream.WrongLastSequence(off))
 	}
@@ -177,11 +171,11 @@ func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 		return nil
 	}
 	if k.prior.next != off {
-		ctx, cancel := context.WithTimeout(context.Background(), p.opt.PublishTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), k.dedup.cfg.PublishTimeout)
 		defer cancel()
-		id, err := p.lastID(ctx, off)
+		id, err := lastID(ctx, k.dedup.route.Load().log, off)
 		if err != nil {
-			return &Outcome{N: 1, Err: p.idsUnknown(k.log, err)}
+			return &Outcome{N: 1, Err: k.dedup.idsUnknown(k.log, err)}
 		}
 		k.prior.next, k.prior.id = off, id
 	}
@@ -223,8 +217,9 @@ func (g *writeGroup) encodeAgain(arrival time.Time) {
 	g.waiters = slices.DeleteFunc(g.waiters, func(w waiter) bool { return w.completion == nil })
 }
 
-// forgetIDs removes the ids that checkConditions has added to an index, because g was not written.
-func (g *writeGroup) forgetIDs(ids *msgid.Index) {
+// forget removes the ids that checkConditions has added to an index, because g was not written.
+func (dd *Deduplicator) forget(g *writeGroup, ids *msgid.Index) {
+	dd.last.next = -1
 	for i := range g.conditions {
 		if c := &g.conditions[i]; c.added {
 			ids.Forget(c.ID)

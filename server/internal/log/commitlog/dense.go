@@ -16,7 +16,7 @@ import (
 // DenseExtent is Extent without the batches that have no record from *off on. Several libraries for Kafka stall or
 // crash on those. It advances *off over them. copied reports that the extent is in memory.
 func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end record.Offset, limit int64) (_ Extent, copied bool, _ error) {
-	memory := p.opt.Budget.NewReservation(budget.Read)
+	memory := p.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release() // the connection counts the result
 	for thinned := p.mayBeThinned(*off); ctx.Err() == nil; thinned = true {
 		if thinned {
@@ -59,7 +59,10 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 func (p *Partition) mayBeThinned(off record.Offset) bool {
 	files, hasFiles := p.Log().(ReplicaLog)
 	cleaned, err := p.Progress()
-	return err != nil || p.set.Load().KeyRequired || off < max(cleaned.Reach, cleaned.Copied, p.Removed().End()) || hasFiles && off < files.GapsBelow()
+	if err != nil || p.cfg.settings().KeyRequired {
+		return true
+	}
+	return off < max(cleaned.Reach, cleaned.Copied, p.Removed().End()) || hasFiles && off < files.GapsBelow()
 }
 
 // withRecords removes the batches without a record from *off on, in place. Until it keeps one, it advances *off.
@@ -118,5 +121,5 @@ func (p *Partition) IsInLastSegment(off record.Offset) bool {
 		return true
 	}
 	_, next := files.SegmentOf(off)
-	return next >= p.HighWatermark()
+	return next >= p.ReadBound()
 }

@@ -16,14 +16,24 @@ import (
 // This file keeps a failing disk from blocking the handover and the readers of a partition.
 
 // Writes has the writes of this broker's replica other than appends, whose trouble the state machine shows.
-func (p *Partition) Writes() *datadir.Writes { return &p.writes }
+func (p *Partition) Writes() *datadir.Writes { return &p.disk.writes }
 
-// watchWrite runs a write under the watch of Writes.
-func (p *Partition) watchWrite(write func() error) error {
-	begin := p.writes.Begin()
+// diskWatch notes the writes of a replica that hang or fail.
+type diskWatch struct{ writes datadir.Writes }
+
+// write runs a write under the watch of Writes.
+func (d *diskWatch) write(write func() error) error {
+	begin := d.writes.Begin()
 	err := write()
-	p.writes.End(begin, isDiskFailure(err))
+	d.writes.End(begin, isDiskFailure(err))
 	return err
+}
+
+func (d *diskWatch) trim(ctx context.Context, l Log, to record.Offset) error {
+	return d.write(func() error {
+		_, err := l.Trim(ctx, to)
+		return err
+	})
 }
 
 // otherCauses are errors of writes that say nothing about the disk.
@@ -36,14 +46,18 @@ func isDiskFailure(err error) bool {
 	return err != nil && !slices.ContainsFunc(otherCauses, func(cause error) bool { return errors.Is(err, cause) })
 }
 
-// chanMutex is a lock whose waiters can give up. It needs a buffer of one element.
-type chanMutex chan struct{}
+// writeLock is held during changes of the log, which the writer makes for a leader and the Driver for a follower. Its
+// waiters can give up.
+type writeLock struct {
+	route *router
+	held  chan struct{} // has one element while the lock is held
+}
 
 // Lock waits until it has the lock.
-func (t chanMutex) Lock() { t <- struct{}{} }
+func (m *writeLock) Lock() { m.held <- struct{}{} }
 
 // Unlock releases the lock.
-func (t chanMutex) Unlock() { <-t }
+func (m *writeLock) Unlock() { <-m.held }
 
 // errDiskBusy means that a write has not ended in time.
 var errDiskBusy = errors.New("its leader waits for the disk")
@@ -52,15 +66,15 @@ var errDiskBusy = errors.New("its leader waits for the disk")
 const readerPatience = 500 * time.Millisecond
 
 // lockAsLeader takes writeMu for the leader. It gives up when ctx or the leadership ends.
-func (p *Partition) lockAsLeader(ctx context.Context) error {
+func (m *writeLock) lockAsLeader(ctx context.Context) error {
 	select {
-	case p.writeMu <- struct{}{}:
+	case m.held <- struct{}{}:
 		return nil
 	default:
 	}
-	for r := p.route.Load(); r.role == roleLeading; r = p.route.Load() {
+	for r := m.route.Load(); r.role == roleLeading; r = m.route.Load() {
 		select {
-		case p.writeMu <- struct{}{}:
+		case m.held <- struct{}{}:
 			return nil
 		case <-r.changed:
 		case <-ctx.Done():
@@ -70,20 +84,13 @@ func (p *Partition) lockAsLeader(ctx context.Context) error {
 	return ErrNotLeader
 }
 
-// awaitWrite waits for the holder of writeMu, at most for readerPatience. It reports whether that one has finished.
-func (p *Partition) awaitWrite(ctx context.Context) bool {
+// awaitUnlock waits for the holder of writeMu, at most for readerPatience. It reports whether the holder has finished.
+func (m *writeLock) awaitUnlock(ctx context.Context) bool {
 	short := &Deadline{Parent: ctx, Limit: readerPatience}
 	defer short.Cancel()
-	err := p.lockAsLeader(short)
+	err := m.lockAsLeader(short)
 	if err == nil {
-		p.writeMu.Unlock()
+		m.Unlock()
 	}
 	return err == nil
-}
-
-func (p *Partition) trimLog(ctx context.Context, l Log, to record.Offset) error {
-	return p.watchWrite(func() error {
-		_, err := l.Trim(ctx, to)
-		return err
-	})
 }

@@ -41,8 +41,8 @@ func (p *Partition) dispatch(g *writeGroup) {
 	}
 	for g = f.firstLocked(groupWaiting); g != nil; g = f.firstLocked(groupWaiting) {
 		r := p.route.Load()
-		ready, err := p.admitLocked(g, r)
-		if refused := p.removeRefused(g, r, ready); len(refused) > 0 {
+		ready, err := f.admitLocked(g, r)
+		if refused := g.removeRefused(p.Address(), r, ready); len(refused) > 0 {
 			f.mu.Unlock()
 			refused.complete()
 			f.mu.Lock()
@@ -51,7 +51,7 @@ func (p *Partition) dispatch(g *writeGroup) {
 		switch {
 		case err != nil || len(g.waiters) == 0:
 			g.resolveLocked(Outcome{Err: err})
-			p.completeLocked()
+			f.completeLocked()
 		case !ready:
 			f.changed.Wait()
 		case r.role == roleLeading:
@@ -69,8 +69,7 @@ func (p *Partition) dispatch(g *writeGroup) {
 }
 
 // admitLocked reports whether the oldest waiting group can be written or forwarded now, or returns why it is refused.
-func (p *Partition) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.Error) {
-	f := &p.inFlight
+func (f *inFlight) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.Error) {
 	if !r.isReplicated() {
 		return f.mayContinueLocked(g, r), nil
 	}
@@ -82,15 +81,15 @@ func (p *Partition) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode
 		if g.blocked.IsZero() {
 			g.blocked = now
 		}
-		if f.closed == nil && now.After(p.leaderDeadline(g.blocked)) {
-			return false, errcode.Wrap(errcode.StorageUnavailable, why, fmt.Sprintf("%s is offline: %v", p.Address(), why), "nothing was written; try again")
+		if f.closed == nil && now.After(f.route.leaderDeadline(g.blocked)) {
+			return false, errcode.Wrap(errcode.StorageUnavailable, why, fmt.Sprintf("%s is offline: %v", f.cfg.address, why), "nothing was written; try again")
 		}
 		return false, f.closed
 	}
 	if r.role == roleLeading {
 		f.replica.wakeLocked()
 		if err := f.replica.machine.CanPublish(now, g.acks()); err != nil {
-			return false, p.failure(err)
+			return false, appendError(f.cfg.address, f.route.Load(), err)
 		}
 	}
 	return f.mayContinueLocked(g, r), nil
@@ -134,13 +133,13 @@ func (all refusals) complete() {
 
 // removeRefused removes the requests from g whose chain is broken or whose fence does not hold. If begin is true, the
 // others may be written from now on.
-func (p *Partition) removeRefused(g *writeGroup, r *route, begin bool) (refused refusals) {
+func (g *writeGroup) removeRefused(address string, r *route, begin bool) (refused refusals) {
 	g.removeRequests(func(w *waiter, _ []byte) bool {
 		switch {
 		case !w.fence.holds(r):
-			refused = append(refused, refusal{*w, p.notLeader()})
+			refused = append(refused, refusal{*w, notLeader(address)})
 		case !w.link.Holds() || begin && !w.link.begin():
-			refused = append(refused, refusal{*w, Broken(p.Address())})
+			refused = append(refused, refusal{*w, Broken(address)})
 		default:
 			return false
 		}

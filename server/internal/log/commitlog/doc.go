@@ -10,43 +10,56 @@
 // A Partition stays the same object when its leader changes. Its route says whether groups are written here or
 // forwarded.
 //
-// # The writer
+// # The path of a record
 //
-// Before it writes a group, the writer checks the conditions of records (conditions.go): duplicates by id,
+//  1. Partition.Publish or Produce (gather.go) adds it to the pending write group of the writeQueue (queue.go).
+//  2. The writer (commit.go) takes that write group, and looks at the route (dispatch.go). If another broker leads, it
+//     sends the write group there (forward.go).
+//  3. Partition.write (commit.go) lets the Deduplicator and the limiter remove requests, and appends the others.
+//  4. The Replica (replica.go) passes the append and the fetches of followers to the state machine.
+//  5. When that commits the record, the watermark rises, inFlight reports the outcome (inflight.go), and the watchers
+//     wake readers.
+//
+// newPartition shows what each part needs of the others.
+//
+// # Duplicates and conditions
+//
+// Before a write, the Deduplicator checks the conditions of records (conditions.go): duplicates by id,
 // and JetStream's expectations. ids.go checks the sequence numbers of idempotent producers. Each replica has
 // a dedup.Tracker with the recent ids and batches, which sees every append and saves a snapshot at each roll. After a
 // start or a truncation, it rebuilds them from the newest snapshot that matches the log, and the batches after it.
 //
 // # Large batches are not copied
 //
-// A group writes those from 512 KiB on from the memory of their requests (parts.go). It copies them if the
+// Batches of 512 KiB or more are written from the memory of their requests (parts.go). They are copied if the
 // partition would keep more than 32 MiB of requests, as a stalled one would.
 //
 // # Records leave the middle of a stream
 //
-// The leader's limits.Inventory gets each written record and decides what the limits remove. Readers see these offsets in
+// The leader's limiter (limiter.go) gets each written record and decides what the limits remove. Readers see these offsets in
 // Partition.Removed together with the high watermark (removed.go). Other brokers get a copy with each answer
-// of the leader. Every two seconds the keeper stores the set with the rules and the end of the log
-// (keeper.go), so a later leader finds the newer removals again by a replay. A deletion or a change of the
+// of the leader. Every two seconds the limiter stores the set with the rules and the end of the log
+// (limiter_loop.go), so a later leader finds the newer removals again by a replay. A deletion or a change of the
 // rules does not follow from the log. It is stored before the next record, and followers store it before their fetches
 // count (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
-// (ask.go). log/point reads one record with one small read. A record in the log for each removal was
+// (limiter_answer.go). log/point reads one record with one small read. A record in the log for each removal was
 // rejected, because sequences would differ from JetStream's. The stored note also has the markers that are not written
 // yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids and
 // old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
 //
 // # Lock order
 //
-//   - Partition.mu, for the pending group → truncations.mu → logdir.Log.mu or stream.Log.mu
+//   - writeQueue.mu → watermark.mu → logdir.Log.mu or stream.Log.mu
 //   - Partition.writeMu, held during changes of the log → cleaning.saveMu → inFlight.mu, which guards the state machine →
-//     replication.driver.mu, ids.mu, truncations.mu or watchers.mu
-//   - logdir.activeUse.rewriteMu → Partition.writeMu → inventory.mu, truncations.mu or removal.Store.fileMu →
+//     replication.driver.mu, dedup.Tracker.mu, watermark.mu or watchers.mu
+//   - logdir.activeUse.rewriteMu → Partition.writeMu → inventory.mu, watermark.mu or removal.Store.fileMu →
 //     removal.Set.mu
 //   - watchers.mu → remote.Log.mu → peer.Mesh.mu
 //
 // # Terms
 //
 //   - exact stream: a stream whose records can leave the middle of its log
+//   - inventory: the messages that a stream has in one partition, as far as its limits need them
 //   - loan: a part of a connection's memory limit that a stalled partition uses for a write group
 //   - numbered batch: a batch with the id, epoch and sequence number of an idempotent producer
 package commitlog

@@ -99,37 +99,37 @@ const remoteCloseTime = 2 * time.Second
 // Moved reports the high watermark of the leader. It has no effect while readers get this broker's log: a later leader
 // has other records at the offsets that are not committed here.
 func (p *Partition) Moved(end record.Offset) {
-	p.truncations.mu.Lock()
+	p.watermark.mu.Lock()
 	moved := p.IsRemote() && end > p.HighWatermark()
 	if moved {
-		p.hw.Store(int64(end))
+		p.watermark.setLocked(end)
 	}
-	p.truncations.mu.Unlock()
+	p.watermark.mu.Unlock()
 	if moved {
-		p.watch.wake()
+		p.watchers.wake()
 	}
 }
 
 // Fell reports that the leader's log was cut, and the lowest high watermark since the last report.
 func (p *Partition) Fell(end record.Offset) {
-	p.truncations.mu.Lock()
+	p.watermark.mu.Lock()
 	if end < p.HighWatermark() {
-		p.fallLocked(end)
+		p.watermark.fallLocked(end)
 	}
-	p.truncations.mu.Unlock()
-	p.watch.wake()
+	p.watermark.mu.Unlock()
+	p.watchers.wake()
 }
 
 // Wake makes readers and waiting groups look again, because the leader can be reached again.
 func (p *Partition) Wake() {
 	p.inFlight.changed.Broadcast()
-	p.watch.wake()
+	p.watchers.wake()
 }
 
 // forward sends g to the leader.
 func (p *Partition) forward(g *writeGroup, r *route) {
 	if len(g.conditions) > 0 && !g.conditional { // it was gathered while the only replica was here
-		p.resolve(g, Outcome{Err: p.notLeader()})
+		p.inFlight.resolve(g, Outcome{Err: notLeader(p.Address())})
 		return
 	}
 	if !g.whole {
@@ -200,10 +200,7 @@ func (p *Partition) sendAgain(g *writeGroup, why error) {
 	}
 	p.inFlight.changed.Broadcast()
 	p.inFlight.mu.Unlock()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.returned = true
-	p.work.Signal()
+	p.queue.request(jobSendAgain)
 }
 
 // removeAnswered completes and removes the requests that the former leader has still checked.
@@ -276,7 +273,7 @@ func (p *Partition) answered(g *writeGroup, a Answer) {
 	}
 	g.each = a.Each
 	if a.Err != nil {
-		a.Err = p.forwardFailed(a.Err)
+		a.Err = forwardError(p.Address(), a.Err)
 	}
-	p.resolve(g, a.Outcome)
+	p.inFlight.resolve(g, a.Outcome)
 }

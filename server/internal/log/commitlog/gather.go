@@ -44,32 +44,17 @@ type Outcome struct {
 // Extend adds a copy of r to the newest run of the pending group, if that run belongs to completion and there is room.
 // Otherwise it returns false, and the caller starts a new run with Publish.
 func (p *Partition) Extend(r *record.Record, completion Completion) bool {
-	if p.tooLarge(r) || p.lacksKey(r) || p.mayRefuse() {
+	if s := p.cfg.settings(); s.tooLarge(r) || s.lacksKey(r) || s.mayRefuse() {
 		return false
 	}
-	bound := record.EncodedBound(r)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	g := p.pending
-	if g == nil || g.whole || g.conditional || p.closed != nil || g.size()+bound > p.set.Load().groupBytes() {
-		return false
-	}
-	last := &g.waiters[len(g.waiters)-1]
-	if last.completion != completion || !p.hasMemory(bound) {
-		return false
-	}
-	last.n++
-	g.batch.Append(r)
-	g.times.Add(r.Timestamp)
-	p.count(g, g.size())
-	return true
+	return p.queue.extend(r, completion)
 }
 
 // Publish adds a copy of r as the first record of a new run. It waits for room until the publish timeout has passed or
 // stop is closed. If it returns nil, completion will be called. If it returns an error, completion is not called, and r
 // is certainly not written.
 func (p *Partition) Publish(stop <-chan struct{}, r *record.Record, completion Completion) *errcode.Error {
-	return p.publish(stop, r, nil, completion)
+	return p.queue.addRecord(stop, r, nil, completion)
 }
 
 // Batches are whole batches from a client. A batch with a sequence number must be the only one.
@@ -89,11 +74,7 @@ type Batches struct {
 // Produce adds b. It waits, fails and calls completion as Publish does. In every case it finally calls b's owner. If b
 // is not written, it breaks b's link.
 func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completion) *errcode.Error {
-	kept := false
-	err := p.offer(stop, completion, len(b.Bytes), func() (added bool) {
-		added, kept = p.addBatchesLocked(&b, completion)
-		return added
-	})
+	kept, err := p.queue.addBatches(stop, &b, completion)
 	if err != nil {
 		b.Link.Break()
 	}
@@ -106,13 +87,7 @@ func (p *Partition) Produce(stop <-chan struct{}, b Batches, completion Completi
 // TryProduce is Produce without a wait. It returns false if there is no room, or if Produce would fail. Then it
 // has done nothing.
 func (p *Partition) TryProduce(b Batches, completion Completion) bool {
-	p.mu.Lock()
-	if p.closed != nil || !fenceOf(completion).holds(p.route.Load()) || !p.hasMemory(len(b.Bytes)) {
-		p.mu.Unlock()
-		return false
-	}
-	added, kept := p.addBatchesLocked(&b, completion)
-	p.mu.Unlock()
+	added, kept := p.queue.tryAddBatches(&b, completion)
 	if added && b.Owner != nil && !kept {
 		b.Owner.Free()
 	}

@@ -16,22 +16,44 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
 
+// Deduplicator removes the requests from a write group that repeat stored records, or whose conditions do not hold. It
+// follows all appends to this broker's replica. Only the holder of writeMu may check, track or reset.
+type Deduplicator struct {
+	cfg       *config
+	route     *router
+	watermark *watermark
+	inFlight  *inFlight // completes a duplicate when its original is committed
+	closedBy  func() *errcode.Error
+
+	tracker *dedup.Tracker // recent message ids and batches of producers
+	last    lastRecord
+}
+
+// Deduplicator returns the part that has the partition's message ids and import positions.
+func (p *Partition) Deduplicator() *Deduplicator { return &p.dedup }
+
 // newTracker returns the tracker of the partition's producers and message ids.
-func (p *Partition) newTracker() *dedup.Tracker {
+func newTracker(cfg *config, disk *diskWatch) *dedup.Tracker {
 	o := dedup.Options{
-		Name: p.Name, Timeout: p.opt.PublishTimeout, Logger: p.opt.Logger,
-		Window:  func() time.Duration { return p.set.Load().DuplicateWindow },
-		Watch:   p.watchWrite,
-		Imports: func() map[int64][]sequence.Position { return p.set.Load().Imports },
+		Name: cfg.name, Timeout: cfg.PublishTimeout, Logger: cfg.Logger,
+		Window:  func() time.Duration { return cfg.settings().DuplicateWindow },
+		Watch:   disk.write,
+		Imports: func() map[int64][]sequence.Position { return cfg.settings().Imports },
 	}
-	if p.opt.Durable == durableDisk { // other logs end with the process
-		o.Dir = p.opt.Snapshots
+	if cfg.Durable == durableDisk { // other logs end with the process
+		o.Dir = cfg.Snapshots
 	}
 	return dedup.New(o)
 }
 
+// reset drops all state, because the log has other records now. The next check rebuilds it.
+func (dd *Deduplicator) reset() {
+	dd.tracker.Drop()
+	dd.last.next = -1
+}
+
 // track passes the result of an append to the tracker. The caller holds writeMu.
-func (p *Partition) track(l Log, g logio.WriteGroup, from dedup.Origin, err error) {
+func (dd *Deduplicator) track(l Log, g logio.WriteGroup, from dedup.Origin, err error) {
 	switch {
 	case err == nil:
 		rolled := false
@@ -40,22 +62,22 @@ func (p *Partition) track(l Log, g logio.WriteGroup, from dedup.Origin, err erro
 			rolled = base == g.Base
 		}
 		for part := range g.Parts {
-			p.ids.Appended(scanner{l}, part, from, rolled)
+			dd.tracker.Appended(scanner{l}, part, from, rolled)
 			rolled = false
 		}
 	case errors.Is(err, logio.ErrUnknown):
-		p.ids.Drop()
+		dd.tracker.Drop()
 	}
 }
 
 // idsUnknown returns the error for a request that cannot be compared with the last records of l.
-func (p *Partition) idsUnknown(l Log, cause error) *errcode.Error {
-	if closed := p.closedBy(); closed != nil {
+func (dd *Deduplicator) idsUnknown(l Log, cause error) *errcode.Error {
+	if closed := dd.closedBy(); closed != nil {
 		return closed
 	}
-	what := fmt.Sprintf("the ids of the last records in %s are not known yet: %v", p.Address(), cause)
+	what := fmt.Sprintf("the ids of the last records in %s are not known yet: %v", dd.cfg.address, cause)
 	if down := l.Stats().Down; down != nil {
-		what = fmt.Sprintf("%s takes no records now: %v", p.Address(), down)
+		what = fmt.Sprintf("%s takes no records now: %v", dd.cfg.address, down)
 	}
 	return errcode.Wrap(errcode.StorageUnavailable, cause, what, "nothing was written; try again")
 }
@@ -68,28 +90,28 @@ type repetition struct {
 
 // checkSequences removes the numbered batches from g that must not be written. g begins at base. The caller passes the
 // result to resolveRepetitions after the write.
-func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (repeated []repetition) {
-	state, err := p.ids.Current(scanner{l})
+func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset) (repeated []repetition) {
+	state, err := dd.tracker.Current(scanner{l})
 	if err == nil {
 		state.Producers.BeginGroup()
 	}
-	next, isLeader := base, sync.OnceValue(p.isCertainLeader)
+	next, isLeader := base, sync.OnceValue(dd.route.isCertainLeader)
 	g.removeRequests(func(w *waiter, batch []byte) bool {
 		var verdict sequence.Verdict
 		switch {
 		case !w.link.Holds():
-			verdict.Err = Broken(p.Address())
+			verdict.Err = Broken(dd.cfg.address)
 		case err != nil:
-			verdict.Err = p.idsUnknown(l, err)
+			verdict.Err = dd.idsUnknown(l, err)
 		case sequence.IsImport(record.Batch(batch).ProducerID()):
-			verdict = p.admitImport(&state.Producers, batch)
+			verdict = dd.admitImport(&state.Producers, batch)
 		default:
 			admit := state.Producers.Admit
 			if w.anySequence {
 				admit = state.Producers.AdmitAny
 			}
 			if verdict = admit(batch, next); verdict.Err != nil && !isLeader() {
-				verdict.Err = p.inDoubt(verdict.Err)
+				verdict.Err = inDoubt(dd.cfg.address, verdict.Err)
 			}
 		}
 		d := duplicate{w.completion, Outcome{Base: verdict.Original, N: int(w.n), Duplicate: true}}
@@ -103,7 +125,7 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 		case verdict.Original >= base:
 			repeated = append(repeated, repetition{d, w.link})
 		default:
-			p.awaitOriginal(g, l, d)
+			dd.inFlight.awaitOriginal(g, l, d)
 		}
 		return true
 	})
@@ -112,14 +134,14 @@ func (p *Partition) checkSequences(g *writeGroup, l Log, base record.Offset) (re
 
 // resolveRepetitions makes the repetitions wait for their originals in g, or fail with the error of its write. They
 // wait for the high watermark even if g does not.
-func (p *Partition) resolveRepetitions(g *writeGroup, l Log, repeated []repetition, err error) {
+func (dd *Deduplicator) resolveRepetitions(g *writeGroup, l Log, repeated []repetition, err error) {
 	for _, r := range repeated {
 		if err == nil {
-			p.awaitOriginal(g, l, r.duplicate)
+			dd.inFlight.awaitOriginal(g, l, r.duplicate)
 			continue
 		}
 		r.link.Break()
-		r.completion.Resolved(Outcome{N: r.N, Err: p.failure(err)})
+		r.completion.Resolved(Outcome{N: r.N, Err: appendError(dd.cfg.address, dd.route.Load(), err)})
 	}
 }
 
@@ -169,11 +191,11 @@ func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(r
 }
 
 // lastID reads the id of the record before end from the log. It returns the zero ID if there is none.
-func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, error) {
-	if end <= p.Log().Stats().LogStart {
+func lastID(ctx context.Context, l Log, end record.Offset) (msgid.ID, error) {
+	if end <= l.Stats().LogStart {
 		return msgid.ID{}, nil
 	}
-	r, err := p.Log().Reader(ctx, end-1)
+	r, err := l.Reader(ctx, end-1)
 	if err != nil {
 		return msgid.ID{}, err
 	}
@@ -192,12 +214,12 @@ func (p *Partition) lastID(ctx context.Context, end record.Offset) (msgid.ID, er
 }
 
 // KeepIDs saves the ids of the records of l below an offset, which are about to be deleted.
-func (p *Partition) KeepIDs(ctx context.Context, l Log, to record.Offset) {
-	p.ids.KeepIDs(ctx, scanner{l}, to)
+func (dd *Deduplicator) KeepIDs(ctx context.Context, l Log, to record.Offset) {
+	dd.tracker.KeepIDs(ctx, scanner{l}, to)
 }
 
 // TrimmedIDs returns the saved ids of deleted records.
-func (p *Partition) TrimmedIDs() TrimmedIDs { return p.ids }
+func (dd *Deduplicator) TrimmedIDs() TrimmedIDs { return dd.tracker }
 
 // TrimmedIDs passes the ids and import positions of deleted records between replicas. Package dedup describes the methods.
 type TrimmedIDs interface {

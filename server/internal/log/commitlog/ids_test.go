@@ -146,7 +146,7 @@ func TestDuplicatesOfBothKindsWaitForTheHighWatermark(t *testing.T) {
 		p.produceNumbered(0, 0, 1) // one group
 		close(l.gate)
 		synctest.Wait()
-		p.part.ids.Drop() // the rebuild must read above the high watermark
+		p.part.dedup.tracker.Drop() // the rebuild must read above the high watermark
 		p.publish("b:1")
 		p.produceNumbered(0, 1)
 		synctest.Wait()
@@ -161,10 +161,10 @@ func TestDuplicatesOfBothKindsWaitForTheHighWatermark(t *testing.T) {
 	})
 }
 
-// unconfirmed is the Driver of a leader whose followers do not answer.
-type unconfirmed struct{ otherBrokers }
+// unconfirmedLeader is the Driver of a leader whose followers do not answer.
+type unconfirmedLeader struct{ otherBrokers }
 
-func (unconfirmed) Confirm(context.Context) error { return ErrAway }
+func (unconfirmedLeader) Confirm(context.Context) error { return ErrAway }
 
 func TestUnconfirmedLeaderRefusesNoSequenceAndNoExpectation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -180,8 +180,8 @@ func TestUnconfirmedLeaderRefusesNoSequenceAndNoExpectation(t *testing.T) {
 		expectWrongly()
 		p.wantOutcomes("0 SEQUENCE_GAP 10071")
 		r := *p.part.route.Load()
-		r.driver = unconfirmed{}
-		p.part.route.Store(&r)
+		r.driver = unconfirmedLeader{}
+		p.part.route.current.Store(&r)
 		p.produceNumbered(2)
 		expectWrongly()
 		p.wantOutcomes("STORAGE_UNKNOWN STORAGE_UNAVAILABLE")
@@ -198,7 +198,7 @@ func TestCutRestoresTheBatchesThatTruncatedOnesDisplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.batches = append(l.batches, record.Emptied(1, 9, 1)) // from the next leader
-	s, err := p.part.ids.Current(scanner{l})
+	s, err := p.part.dedup.tracker.Current(scanner{l})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +222,7 @@ func TestNumberedBatchesThatFormerLeaderReturnsGoToTheNext(t *testing.T) {
 		p.produceNumbered(1, 2, 3)
 		at := func(base record.Offset) Outcome { return Outcome{Base: base, N: 1, Durability: "disk"} }
 		answers <- Answer{Outcome: at(0)}
-		answers <- Answer{Each: []Outcome{at(1), {Err: p.part.unconfirmed()}, {Err: p.part.notLeader()}}}
+		answers <- Answer{Each: []Outcome{at(1), {Err: unconfirmed(p.part.Address())}, {Err: notLeader(p.part.Address())}}}
 		p.part.SetLeader(Leader{Broker: 3, Epoch: 1})
 		answers <- Answer{Outcome: at(3)}
 		if p.wantOutcomes("0 1 STORAGE_UNKNOWN 3"); !slices.Equal(firsts, []int32{0, 1, 3}) {

@@ -10,12 +10,12 @@ import (
 )
 
 // admitImport decides about the batch of an import.
-func (p *Partition) admitImport(producers *sequence.Table, b record.Batch) sequence.Verdict {
-	initial, ok := p.set.Load().Imports[sequence.ProducerOf(b)]
+func (dd *Deduplicator) admitImport(producers *sequence.Table, b record.Batch) sequence.Verdict {
+	initial, ok := dd.cfg.settings().Imports[sequence.ProducerOf(b)]
 	if !ok {
-		return sequence.Verdict{Err: UnknownImport(p.Name.Topic, sequence.ProducerOf(b))}
+		return sequence.Verdict{Err: UnknownImport(dd.cfg.name.Topic, sequence.ProducerOf(b))}
 	}
-	return producers.AdmitImport(b, p.initialPosition(initial))
+	return producers.AdmitImport(b, dd.initialPosition(initial))
 }
 
 // UnknownImport returns the error for a batch whose import was replaced, or belongs to another topic or user.
@@ -23,11 +23,11 @@ func UnknownImport(topic string, producer int64) *errcode.Error {
 	return errcode.New(errcode.ProducerFenced, fmt.Sprintf("producer %d is none of your imports into topic %s", producer, topic), "BRIDGE STATE shows the present one")
 }
 
-func (p *Partition) initialPosition(byPartition []sequence.Position) sequence.Position {
-	if int(p.Name.ID) >= len(byPartition) {
+func (dd *Deduplicator) initialPosition(byPartition []sequence.Position) sequence.Position {
+	if int(dd.cfg.name.ID) >= len(byPartition) {
 		return sequence.Position{}
 	}
-	return byPartition[p.Name.ID]
+	return byPartition[dd.cfg.name.ID]
 }
 
 // answerPositions returns the end of the log with the positions of all imports there, when that end is committed.
@@ -39,9 +39,9 @@ func (p *Partition) answerPositions(ctx context.Context) (Reply, error) {
 	}
 	reply, err := p.positions(ctx, before.log)
 	if err != nil {
-		return Reply{}, p.idsUnknown(before.log, err)
+		return Reply{}, p.dedup.idsUnknown(before.log, err)
 	}
-	return reply, p.await(ctx, func() (bool, error) {
+	return reply, p.watchers.await(ctx, func() (bool, error) {
 		committed := p.HighWatermark() >= reply.Offset // first, because the next leader has another high watermark
 		now := p.route.Load()
 		if now.role != roleLeading || now.since != before.since || p.Truncations() != truncations {
@@ -52,24 +52,24 @@ func (p *Partition) answerPositions(ctx context.Context) (Reply, error) {
 }
 
 func (p *Partition) positions(ctx context.Context, l Log) (Reply, error) {
-	err := p.ids.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
+	err := p.dedup.tracker.Await(scanner{l}, ctx.Done()) // first, so that the writer does not wait for it
 	if err != nil {
 		return Reply{}, err
 	}
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
-	state, err := p.ids.Current(scanner{l})
+	state, err := p.dedup.tracker.Current(scanner{l})
 	if err != nil {
 		return Reply{}, err
 	}
 	reply := Reply{Offset: l.End(), Positions: make(map[int64]sequence.Position)}
-	for id, initial := range p.set.Load().Imports {
-		reply.Positions[id] = state.Producers.Position(id, p.initialPosition(initial))
+	for id, initial := range p.cfg.settings().Imports {
+		reply.Positions[id] = state.Producers.Position(id, p.dedup.initialPosition(initial))
 	}
 	return reply, nil
 }
 
 // KeepPositions saves the import positions in the records of l below an offset. After an error, these must stay.
-func (p *Partition) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
-	return p.ids.KeepPositions(ctx, scanner{l}, to)
+func (dd *Deduplicator) KeepPositions(ctx context.Context, l Log, to record.Offset) error {
+	return dd.tracker.KeepPositions(ctx, scanner{l}, to)
 }

@@ -43,6 +43,11 @@ type flight struct {
 
 // inFlight holds the groups between the queue and their completion.
 type inFlight struct {
+	cfg       *config
+	route     *router
+	watermark *watermark
+	queue     *writeQueue // gets completed write groups back
+
 	mu         sync.Mutex
 	groups     []*writeGroup  // in the order of the queue
 	duplicates []duplicate    // whose originals were above the high watermark
@@ -64,6 +69,14 @@ func (f *inFlight) wait() (empty bool) {
 	return len(f.groups) == 0
 }
 
+// close makes the write groups that wait for a leader fail.
+func (f *inFlight) close(reason *errcode.Error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.closed = reason
+	f.changed.Broadcast()
+}
+
 // firstLocked returns the oldest group with a state, or nil.
 func (f *inFlight) firstLocked(s groupState) *writeGroup {
 	for _, g := range f.groups {
@@ -75,11 +88,11 @@ func (f *inFlight) firstLocked(s groupState) *writeGroup {
 }
 
 // resolve sets the outcome of a group, and completes it.
-func (p *Partition) resolve(g *writeGroup, o Outcome) {
-	p.inFlight.mu.Lock()
-	defer p.inFlight.mu.Unlock()
+func (f *inFlight) resolve(g *writeGroup, o Outcome) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	g.resolveLocked(o)
-	p.completeLocked()
+	f.completeLocked()
 }
 
 // resolveLocked sets the outcome. A failure breaks the group's chains before the writer takes the next group.
@@ -93,11 +106,10 @@ func (g *writeGroup) resolveLocked(o Outcome) {
 }
 
 // answerLocked resolves the written groups and the duplicates that an answer of the state machine covers.
-func (p *Partition) answerLocked(l Log, a replica.Answer) {
-	f := &p.inFlight
+func (f *inFlight) answerLocked(l Log, a replica.Answer) {
 	for _, g := range f.groups {
 		if g.state == groupWritten && g.next <= a.Next && (g.leaderOnly || a.Acks == replica.AcksAll) {
-			g.resolveLocked(Outcome{Base: g.base, Durability: p.durability(l, g.next)})
+			g.resolveLocked(Outcome{Base: g.base, Durability: f.durability(l, g.next)})
 			if g.leaderOnly {
 				f.answered = g.next
 			}
@@ -110,25 +122,24 @@ func (p *Partition) answerLocked(l Log, a replica.Answer) {
 		if d.next() > a.Next {
 			return false
 		}
-		d.Durability = p.durability(l, d.next())
+		d.Durability = f.durability(l, d.next())
 		f.due = append(f.due, d)
 		return true
 	})
 }
 
 // abandonLocked resolves everything that waits for the high watermark, because the leadership has ended.
-func (p *Partition) abandonLocked() {
-	f := &p.inFlight
+func (f *inFlight) abandonLocked() {
 	for _, g := range f.groups {
 		switch g.state {
 		case groupWritten:
-			g.resolveLocked(Outcome{Err: p.unconfirmed()})
+			g.resolveLocked(Outcome{Err: unconfirmed(f.cfg.address)})
 		case groupWriting:
 			g.state = groupAbandoned
 		}
 	}
 	for _, d := range f.duplicates {
-		d.Err = p.unconfirmed()
+		d.Err = unconfirmed(f.cfg.address)
 		f.due = append(f.due, d)
 	}
 	f.duplicates, f.answered = nil, 0
@@ -144,38 +155,36 @@ func (d *duplicate) next() record.Offset { return d.Base + record.Offset(d.N) }
 
 // awaitOriginal completes a duplicate that was removed from g when the high watermark has passed its original. The
 // original is in the log. Only the writer may call it, while it writes g.
-func (p *Partition) awaitOriginal(g *writeGroup, l Log, d duplicate) {
-	f := &p.inFlight
+func (f *inFlight) awaitOriginal(g *writeGroup, l Log, d duplicate) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case g.state == groupAbandoned:
-		d.Err = p.unconfirmed()
-	case d.next() <= p.committedLocked():
-		d.Durability = p.durability(l, d.next())
+		d.Err = unconfirmed(f.cfg.address)
+	case d.next() <= f.committedLocked():
+		d.Durability = f.durability(l, d.next())
 	case len(f.duplicates) >= duplicatesMax:
-		d.Err = errcode.New(errcode.Timeout, "the replicas of "+p.Address()+" have not confirmed the original of the record yet", "send it again later")
+		d.Err = errcode.New(errcode.Timeout, "the replicas of "+f.cfg.address+" have not confirmed the original of the record yet", "send it again later")
 	default:
 		f.duplicates = append(f.duplicates, d)
 		return
 	}
 	f.due = append(f.due, d)
-	p.completeLocked()
+	f.completeLocked()
 }
 
 // committedLocked returns the end of the committed records in this broker's log. The high watermark of the partition
 // can already be that of the next leader, which has other records.
-func (p *Partition) committedLocked() record.Offset {
-	if r := p.inFlight.replica; r != nil && r.driver != nil {
+func (f *inFlight) committedLocked() record.Offset {
+	if r := f.replica; r != nil && r.driver != nil {
 		return r.machine.HighWatermark()
 	}
-	return p.HighWatermark()
+	return f.watermark.load()
 }
 
 // completeLocked reports the known outcomes. One goroutine does this at a time, without the lock. A refusal, or a group
 // with acks=1, does not wait for earlier groups, because those can wait as long as replicas are away.
-func (p *Partition) completeLocked() {
-	f := &p.inFlight
+func (f *inFlight) completeLocked() {
 	if f.completing {
 		return // that goroutine continues with these groups
 	}
@@ -185,7 +194,7 @@ func (p *Partition) completeLocked() {
 			i := slices.Index(f.groups, g)
 			f.groups = slices.Delete(f.groups, i, i+1)
 			f.mu.Unlock()
-			p.complete(g, g.outcome)
+			f.complete(g, g.outcome)
 		} else if due := f.due; len(due) > 0 {
 			f.due = nil
 			f.mu.Unlock()
@@ -202,8 +211,8 @@ func (p *Partition) completeLocked() {
 }
 
 // complete reports the outcome of g, which is not used any more.
-func (p *Partition) complete(g *writeGroup, o Outcome) {
-	defer p.reuse(g)
+func (f *inFlight) complete(g *writeGroup, o Outcome) {
+	defer f.queue.reuse(g)
 	if g.each != nil && o.Err == nil {
 		g.completeEach()
 		return
@@ -219,8 +228,7 @@ func (p *Partition) complete(g *writeGroup, o Outcome) {
 }
 
 // canCommit returns why the leader could not commit a record now, or nil.
-func (p *Partition) canCommit() error {
-	f := &p.inFlight
+func (f *inFlight) canCommit() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.replica == nil || f.replica.driver == nil {
@@ -231,16 +239,16 @@ func (p *Partition) canCommit() error {
 	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, replica.ErrClosed):
 		return ErrNotLeader
 	case err != nil:
-		return p.failure(err)
+		return appendError(f.cfg.address, f.route.Load(), err)
 	}
 	return nil
 }
 
 // durability returns the word for all records below end: the store's word if they are synced, and otherwise "page". It
 // asks the log and not the setting, which may have changed.
-func (p *Partition) durability(l Log, end record.Offset) string {
-	if l.Durable() >= end || p.opt.Durable != durableDisk {
-		return p.opt.Durable
+func (f *inFlight) durability(l Log, end record.Offset) string {
+	if l.Durable() >= end || f.cfg.Durable != durableDisk {
+		return f.cfg.Durable
 	}
 	return durablePage
 }

@@ -14,7 +14,7 @@ func (p *Partition) rerouteLocked(next route) {
 		next.log, next.began, next.handing = next.remote, time.Time{}, false
 	}
 	next.changed = make(chan struct{})
-	close(p.route.Swap(&next).changed)
+	close(p.route.current.Swap(&next).changed)
 	p.inFlight.changed.Broadcast()
 }
 
@@ -33,7 +33,7 @@ func (p *Partition) Leadership() Leadership {
 }
 
 // IsRemote reports whether requests go to another broker. For a replicated partition, this can change at any time.
-func (p *Partition) IsRemote() bool { return p.route.Load().role != roleLeading }
+func (p *Partition) IsRemote() bool { return p.route.isRemote() }
 
 // IsReplicated reports whether the partition has several replicas.
 func (p *Partition) IsReplicated() bool { return p.route.Load().isReplicated() }
@@ -51,13 +51,13 @@ func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) 
 	defer p.writeMu.Unlock()
 	p.inFlight.mu.Lock()
 	defer p.inFlight.mu.Unlock()
-	p.watch.mu.Lock()
-	defer p.watch.mu.Unlock()
+	p.watchers.mu.Lock()
+	defer p.watchers.mu.Unlock()
 	next := *p.route.Load()
 	if next.remote == nil {
 		own, next.remote, next.handing = next.log, open(), true // until Attach
 		next.remote.Bind(p)
-		next.remote.Follow(len(p.watch.list) > 0)
+		next.remote.Follow(len(p.watchers.list) > 0)
 		p.inFlight.replica = p.soleReplica(own)
 	}
 	next.leased = leased
@@ -69,12 +69,12 @@ func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) 
 func (p *Partition) TakeOver(l Log) {
 	_ = p.route.Load().remote.Close(context.Background()) // it returns no error
 	p.inFlight.mu.Lock()
-	p.watch.mu.Lock()
+	p.watchers.mu.Lock()
 	p.rerouteLocked(route{role: roleLeading, log: l, began: time.Now(), opened: l.End()})
-	p.watch.mu.Unlock()
+	p.watchers.mu.Unlock()
 	p.raiseHighWatermark(l, l.End())
 	p.inFlight.mu.Unlock()
-	p.watch.wake()
+	p.watchers.wake()
 }
 
 // NoLeader is the Broker of a Leader if there is none.
@@ -109,17 +109,17 @@ func (p *Partition) SetLeader(l Leader) {
 	if succeeded { // the new leader may have reported already
 		p.Moved(next.remote.End())
 	}
-	p.refuseFenced()
-	p.watch.wake()
+	p.queue.refuseFenced()
+	p.watchers.wake()
 }
 
 // CheckLeader notes and reports whether a replicated partition has a usable leader, and ends the waits for one that are
 // too long. Call it when that may have changed, and several times a second while there is none.
 func (p *Partition) CheckLeader(now time.Time) (usable bool) {
 	if usable = p.route.Load().whyUnreadable() == nil; usable {
-		p.outage.Store(nil)
-	} else if p.outage.Load() == nil {
-		p.outage.Store(new(now))
+		p.route.outage.Store(nil)
+	} else if p.route.outage.Load() == nil {
+		p.route.outage.Store(new(now))
 	}
 	p.inFlight.changed.Broadcast()
 	return usable
@@ -133,8 +133,8 @@ func (p *Partition) AwaitLeading(ctx context.Context, epoch record.Epoch) *errco
 		case r.role == roleLeading && r.epoch >= epoch:
 			return nil
 		case r.role == roleForwarding && r.epoch >= epoch:
-			return p.notLeader()
-		case !p.awaitRoute(ctx, r, begin):
+			return notLeader(p.Address())
+		case !p.route.awaitRetry(ctx, r, begin):
 			return errcode.New(errcode.StorageUnavailable, "the leader of "+p.Address()+" is not ready", "nothing was written; try again")
 		}
 	}

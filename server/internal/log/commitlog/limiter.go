@@ -3,6 +3,8 @@ package commitlog
 import (
 	"context"
 	"errors"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -11,25 +13,54 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// beginWrite takes writeMu for the writer, and returns the inventory that applies to g, or nil. After an error, it does not hold writeMu.
-func (p *Partition) beginWrite(g *writeGroup) (*inventory, *errcode.Error) {
+// limiter applies the limits of a JetStream stream at the leader. It keeps an inventory of the messages, decides which
+// of them are removed, and answers questions about them. Without limits or expectations about subjects, it does nothing.
+//
+// The path of a record calls it at three places: beforeAppend, afterAppend and commitLocked. Its loop does the work
+// that depends on time. It shares writeMu with the writer, so that the inventory changes in step with the log.
+type limiter struct {
+	cfg       *config
+	route     *router
+	writeMu   *writeLock
+	watermark *watermark
+	watchers  *watchers
+	disk      *diskWatch
+	removals  *Removals    // gets the results
+	queue     *writeQueue  // gets the markers of expired messages
+	canCommit func() error // returns why no record could be committed now
+
+	inventory atomic.Pointer[inventory] // changed with writeMu held; nil: there is none
+	buildErr  atomic.Pointer[error]     // of the last attempt to build the inventory, or nil
+	roundErr  atomic.Pointer[error]     // of the loop's last round, or nil
+	bySubject atomic.Bool               // a publisher has had an expectation about a subject
+
+	start  sync.Once       // of the loop
+	due    chan struct{}   // one element: the loop has work
+	ctx    context.Context // ends when the partition is closed
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
+}
+
+// beforeAppend takes writeMu for the writer, as soon as the inventory is up to date. It returns the inventory, or nil if
+// g needs none. After an error, it does not hold writeMu.
+func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 	needed := g.expectsOfSubjects()
-	err := p.lockAsLeader(context.Background())
+	err := lim.writeMu.lockAsLeader(context.Background())
 	if err != nil {
-		return nil, p.notLeader()
+		return nil, notLeader(lim.cfg.address)
 	}
-	if !needed && p.set.Load().Limits == nil && p.removals.inventory.Load() == nil {
+	if !needed && lim.cfg.settings().Limits == nil && lim.inventory.Load() == nil {
 		return nil, nil
 	}
-	p.writeMu.Unlock()
-	ctx := &Deadline{Parent: p.removals.ctx, Limit: p.opt.PublishTimeout * 9 / 10}
+	lim.writeMu.Unlock()
+	ctx := &Deadline{Parent: lim.ctx, Limit: lim.cfg.PublishTimeout * 9 / 10}
 	defer ctx.Cancel()
-	inv, err := p.lockInventory(ctx, needed)
+	inv, err := lim.lockInventory(ctx, needed)
 	if inv != nil {
-		p.noteArrival(inv, g)
+		lim.noteArrival(inv, g)
 		if inv.mustStore {
-			if err = p.store(ctx, inv); err != nil {
-				p.writeMu.Unlock()
+			if err = lim.store(ctx, inv); err != nil {
+				lim.writeMu.Unlock()
 			}
 		}
 	}
@@ -37,15 +68,15 @@ func (p *Partition) beginWrite(g *writeGroup) (*inventory, *errcode.Error) {
 	case err == nil:
 		return inv, nil
 	case errors.Is(err, ErrNotLeader):
-		return nil, p.notLeader()
+		return nil, notLeader(lim.cfg.address)
 	case errors.Is(err, syscall.ENOSPC):
-		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+p.Address(), "nothing was written; free space, or purge the stream")
+		return nil, errcode.Wrap(errcode.StorageFull, err, "there is no room for "+lim.cfg.address, "nothing was written; free space, or purge the stream")
 	}
-	return nil, p.failure(err)
+	return nil, appendError(lim.cfg.address, lim.route.Load(), err)
 }
 
-// applyWritten adds the records that the writer has appended to the inventory, before they can be committed.
-func (p *Partition) applyWritten(inv *inventory, g *writeGroup) {
+// afterAppend adds the records that the writer has appended to the inventory, before they can be committed.
+func (lim *limiter) afterAppend(inv *inventory, g *writeGroup) {
 	now := time.Now().UnixMilli()
 	inv.mu.Lock()
 	err := inv.eachRecord(g, func(off record.Offset, r *record.Record) bool {
@@ -56,13 +87,13 @@ func (p *Partition) applyWritten(inv *inventory, g *writeGroup) {
 		inv.Skip(g.next)
 	}
 	inv.mu.Unlock()
-	ctx := &Deadline{Parent: context.Background(), Limit: p.opt.PublishTimeout}
+	ctx := &Deadline{Parent: context.Background(), Limit: lim.cfg.PublishTimeout}
 	defer ctx.Cancel()
-	_ = p.settle(ctx, inv, now) // the keeper repeats both, and reports a failure
-	p.wakeKeeper()
+	_ = lim.enforce(ctx, inv, now) // the loop repeats this, and reports a failure
+	lim.wake()
 }
 
-// pendingRemovals wait until the records that have caused them are committed. Guarded by truncations.mu.
+// pendingRemovals wait until the records that have caused them are committed. Guarded by watermark.mu.
 type pendingRemovals struct {
 	ranges []removal.Range
 	causes []cause // ascending
@@ -74,18 +105,18 @@ type cause struct {
 	ranges int
 }
 
-// moveHighWatermarkLocked sets the high watermark, and shows the removals that follow from the records below it.
-func (p *Partition) moveHighWatermarkLocked(next record.Offset) (removed bool) {
-	inv := p.currentInventory()
+// commitLocked sets the high watermark, and shows the removals that follow from the records below it.
+func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
+	inv := lim.currentInventory()
 	if inv == nil || len(inv.pending.causes) == 0 || inv.pending.causes[0].end > next {
-		p.hw.Store(int64(next))
+		lim.watermark.setLocked(next)
 		return false
 	}
 	q, causes, ranges := &inv.pending, 0, 0
 	for ; causes < len(q.causes) && q.causes[causes].end <= next; causes++ {
 		ranges += q.causes[causes].ranges
 	}
-	p.removals.shown.Add(q.ranges[:ranges], func() { p.hw.Store(int64(next)) })
+	lim.removals.shown.Add(q.ranges[:ranges], func() { lim.watermark.setLocked(next) })
 	q.causes, q.ranges = append(q.causes[:0], q.causes[causes:]...), append(q.ranges[:0], q.ranges[ranges:]...)
 	if len(q.ranges) == 0 && cap(q.ranges) > removal.RecentMax {
 		q.ranges = nil
@@ -94,8 +125,8 @@ func (p *Partition) moveHighWatermarkLocked(next record.Offset) (removed bool) {
 }
 
 // show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller holds writeMu.
-func (p *Partition) show(inv *inventory) {
-	p.truncations.mu.Lock()
+func (lim *limiter) show(inv *inventory) {
+	lim.watermark.mu.Lock()
 	q := &inv.pending
 	before := len(q.ranges)
 	if q.ranges = inv.Take(q.ranges); !inv.exact {
@@ -103,9 +134,9 @@ func (p *Partition) show(inv *inventory) {
 	} else if len(q.ranges) > before {
 		q.causes = append(q.causes, cause{inv.End(), len(q.ranges) - before})
 	}
-	removed := p.moveHighWatermarkLocked(p.HighWatermark())
-	p.truncations.mu.Unlock()
+	removed := lim.commitLocked(lim.watermark.load())
+	lim.watermark.mu.Unlock()
 	if removed {
-		p.watch.wake()
+		lim.watchers.wake()
 	}
 }

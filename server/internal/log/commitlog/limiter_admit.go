@@ -23,7 +23,7 @@ func (inv *inventory) eachRecord(g *writeGroup, visit func(record.Offset, *recor
 }
 
 // admitBatches returns why a stream refuses the whole batches of g, or nil. It takes all of them or none.
-func (p *Partition) admitBatches(inv *inventory, g *writeGroup) error {
+func admitBatches(inv *inventory, g *writeGroup) error {
 	if inv == nil || !g.whole || !inv.Rules().Refuses() {
 		return nil
 	}

@@ -17,17 +17,39 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
+// answer answers a question about the messages of the stream.
+func (lim *limiter) answer(ctx context.Context, q Question) (Reply, error) {
+	if lim.cfg.settings().Limits == nil {
+		return Reply{}, unavailable(lim.cfg.address, errors.New("its leader does not have the new settings yet"), "try again")
+	}
+	switch {
+	case q.Action == AskRemove:
+		return Reply{}, lim.remove(ctx, q.Offsets, q.Arrivals)
+	case q.Action == AskUsage:
+		var reply Reply
+		var end record.Offset
+		inv, err := lim.freshInventory(ctx, func(inv *inventory) { reply.Usage, end = inv.Usage(), inv.End() })
+		if err != nil {
+			return Reply{}, err
+		}
+		return reply, lim.awaitCertain(ctx, inv, end)
+	case q.Action == AskLast, q.Action == AskRecord && len(q.Offsets) == 1:
+		return lim.get(ctx, &q)
+	}
+	return Reply{}, errcode.New(errcode.NotSupported, "this broker does not know a request of another one", "update both brokers to the same version")
+}
+
 // awaitCertain waits until no crash or failover can take back the removals so far, or the records below end.
-func (p *Partition) awaitCertain(ctx context.Context, inv *inventory, end record.Offset) error {
-	if err := p.awaitCommitted(ctx, inv, end); err != nil {
+func (lim *limiter) awaitCertain(ctx context.Context, inv *inventory, end record.Offset) error {
+	if err := lim.awaitCommitted(ctx, inv, end); err != nil {
 		return err
 	}
 	if n := inv.requested.Load(); n > inv.confirmed.Load() {
-		stored, err := p.awaitStored(ctx, inv)
+		stored, err := lim.awaitStored(ctx, inv)
 		if err != nil {
 			return err
 		}
-		if d := p.route.Load().driver; d != nil {
+		if d := lim.route.Load().driver; d != nil {
 			if err := d.AwaitRemovals(ctx); err != nil {
 				return err
 			}
@@ -41,41 +63,41 @@ func (p *Partition) awaitCertain(ctx context.Context, inv *inventory, end record
 
 // awaitStored waits for a write of the removals, and reports whether they are stored. If the disk hangs, it waits longer
 // only for a deletion that the coming handover takes back.
-func (p *Partition) awaitStored(ctx context.Context, inv *inventory) (bool, error) {
-	mayReturn := p.IsReplicated() && inv.requested.Load() > 1
-	if !mayReturn && !p.awaitWrite(ctx) {
+func (lim *limiter) awaitStored(ctx context.Context, inv *inventory) (bool, error) {
+	mayReturn := lim.route.Load().isReplicated() && inv.requested.Load() > 1
+	if !mayReturn && !lim.writeMu.awaitUnlock(ctx) {
 		return false, nil
 	}
-	err := p.lockAsLeader(ctx)
+	err := lim.writeMu.lockAsLeader(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer p.writeMu.Unlock()
+	defer lim.writeMu.Unlock()
 	return !inv.mustStore, nil
 }
 
 // get reads one message. It waits for the writer only if that message may have expired, or if the inventory is out of date.
-func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error) {
-	inv, err := p.awaitInventory(ctx)
+func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error) {
+	inv, err := lim.awaitInventory(ctx)
 	if err == nil && q.Action == AskLast && !inv.bySubject { // the broker that asks has other settings
-		p.removals.bySubject.Store(true)
+		lim.bySubject.Store(true)
 	}
 	for fresh, missed := false, record.Offset(-1); err == nil; fresh = true {
 		now := time.Now().UnixMilli()
 		inv.mu.RLock()
 		end, damage, expiring := inv.End(), inv.damage, inv.due <= now
-		outdated := *inv.Rules() != p.rulesFor(inv.Rules()) || q.Action == AskLast && !inv.bySubject
+		outdated := *inv.Rules() != lim.rulesFor(inv.Rules()) || q.Action == AskLast && !inv.bySubject
 		if reply = (Reply{Offset: -1}); q.Action == AskLast && inv.bySubject {
 			reply.Offset = inv.Last(q.Subject)
-		} else if q.Action == AskRecord && q.Offsets[0] < p.HighWatermark() && !p.Removed().Has(q.Offsets[0]) {
+		} else if q.Action == AskRecord && q.Offsets[0] < lim.watermark.readBound() && !lim.removals.visible().Has(q.Offsets[0]) {
 			reply.Offset = q.Offsets[0]
 		}
 		inv.mu.RUnlock()
 		if reply.Offset >= 0 || q.Action == AskRecord {
 			end = reply.Offset + 1
 		}
-		if err = p.awaitCertain(ctx, inv, end); err == nil && reply.Offset >= 0 {
-			reply.Record, err = p.readRecord(ctx, inv, reply.Offset)
+		if err = lim.awaitCertain(ctx, inv, end); err == nil && reply.Offset >= 0 {
+			reply.Record, err = lim.readRecord(ctx, inv, reply.Offset)
 		}
 		switch {
 		case err != nil:
@@ -88,7 +110,7 @@ func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error)
 				return Reply{Offset: -1}, nil
 			}
 			outdated = outdated || expired
-		case reply.Offset < 0 && q.Action == AskLast && damage != nil && p.Removed().Next(0) <= damage.Offset:
+		case reply.Offset < 0 && q.Action == AskLast && damage != nil && lim.removals.visible().Next(0) <= damage.Offset:
 			return reply, errcode.Wrap(errcode.Corrupt, damage, fmt.Sprintf("the subject may have its message in a damaged part of the log: %v", damage),
 				"publish the message again, or run trunkline log repair")
 		case reply.Record == nil && reply.Offset > missed: // it was replaced and cleaned, or trimmed
@@ -97,38 +119,38 @@ func (p *Partition) get(ctx context.Context, q *Question) (reply Reply, _ error)
 		if !outdated || fresh {
 			return reply, nil
 		}
-		inv, err = p.freshInventory(ctx, func(*inventory) {})
+		inv, err = lim.freshInventory(ctx, func(*inventory) {})
 	}
 	return reply, err
 }
 
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
-func (p *Partition) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
+func (lim *limiter) readRecord(ctx context.Context, inv *inventory, off record.Offset) (*record.Record, error) {
 	r, err := inv.points.Read(ctx, pointLog{inv.log}, off)
 	if damage, ok := errors.AsType[*logio.CorruptError](err); ok {
-		if errors.Is(p.readFailed(ctx, p.route.Load(), err), logio.ErrMoved) {
+		if errors.Is(lim.route.readFailed(ctx, lim.route.Load(), err), logio.ErrMoved) {
 			return nil, errOutdated
 		}
 		return nil, errcode.Wrap(errcode.Corrupt, err, damage.Error(), "publish the message again, or run trunkline log repair")
 	}
-	if !p.holds(inv) {
+	if !lim.isCurrent(inv) {
 		return nil, errOutdated
 	}
 	return r, err
 }
 
-func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrivals []limits.Arrival) error {
-	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+func (lim *limiter) remove(ctx context.Context, offsets []record.Offset, arrivals []limits.Arrival) error {
+	ctx, cancel := context.WithTimeout(ctx, lim.cfg.PublishTimeout)
 	defer cancel()
-	inv, err := p.lockInventory(ctx, true)
+	inv, err := lim.lockInventory(ctx, true)
 	if err != nil {
 		return err
 	}
-	if err = p.canCommit(); err == nil {
-		err = p.awaitCommitted(ctx, inv, inv.End())
+	if err = lim.canCommit(); err == nil {
+		err = lim.awaitCommitted(ctx, inv, inv.End())
 	}
 	if err != nil || len(offsets) > 0 && inv.Rules().Sealed {
-		p.writeMu.Unlock()
+		lim.writeMu.Unlock()
 		return cmp.Or[error](err, jetstream.Sealed())
 	}
 	inv.requested.Add(1)
@@ -142,17 +164,17 @@ func (p *Partition) remove(ctx context.Context, offsets []record.Offset, arrival
 		}
 	}
 	inv.mu.Unlock()
-	err = p.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
-	p.show(inv) // first, because the inventory reads no removed record again
-	if err = cmp.Or(err, p.settle(ctx, inv, time.Now().UnixMilli())); err == nil {
-		err = p.store(ctx, inv)
+	err = lim.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
+	lim.show(inv) // first, because the inventory reads no removed record again
+	if err = cmp.Or(err, lim.enforce(ctx, inv, time.Now().UnixMilli())); err == nil {
+		err = lim.store(ctx, inv)
 	}
-	p.writeMu.Unlock()
-	if p.wakeKeeper(); err == nil {
-		err = p.awaitCertain(ctx, inv, 0)
+	lim.writeMu.Unlock()
+	if lim.wake(); err == nil {
+		err = lim.awaitCertain(ctx, inv, 0)
 	}
 	if err != nil && !isLeaderGone(err) {
-		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the removal in %s is not stored by all replicas yet: %v", p.Address(), err),
+		return errcode.Wrap(errcode.StorageUnknown, err, fmt.Sprintf("the removal in %s is not stored by all replicas yet: %v", lim.cfg.address, err),
 			"the messages may return after a restart; try again")
 	}
 	return err

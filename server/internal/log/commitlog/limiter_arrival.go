@@ -10,14 +10,14 @@ import (
 )
 
 // noteArrival prepares an inventory for the timestamps of g. The caller holds writeMu.
-func (p *Partition) noteArrival(inv *inventory, g *writeGroup) {
+func (lim *limiter) noteArrival(inv *inventory, g *writeGroup) {
 	if !inv.exact {
 		return
 	}
 	now := time.Now().UnixMilli()
 	times := g.times
 	switch {
-	case p.set.Load().AppendTime:
+	case lim.cfg.settings().AppendTime:
 		times = limits.NoTimes
 	case g.whole && !inv.CoversArrival(now):
 		_ = inv.eachRecord(g, func(_ record.Offset, r *record.Record) bool { // the batches were checked

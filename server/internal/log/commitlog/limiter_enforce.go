@@ -14,8 +14,8 @@ import (
 
 // catchUp applies the changes that bypass the writer: recovered records, trims, other rules and the time. It returns
 // errOutdated if the inventory was dropped. The caller holds writeMu.
-func (p *Partition) catchUp(ctx context.Context, inv *inventory) error {
-	rules, note := p.rulesFor(inv.Rules()), limits.Note{}
+func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
+	rules, note := lim.rulesFor(inv.Rules()), limits.Note{}
 	changed := rules != *inv.Rules()
 	if changed {
 		note = inv.Note()
@@ -28,27 +28,31 @@ func (p *Partition) catchUp(ctx context.Context, inv *inventory) error {
 	ok := inv.End() <= end && (inv.start == start || inv.Trim(start))
 	inv.start = start
 	inv.mu.Unlock()
-	if !ok || !inv.bySubject && (rules.BySubject() || p.removals.bySubject.Load()) || rules.MaxBytes > 0 && note.Estimated > start {
-		if ok && inv.mustStore && p.removals.inventory.Load() == inv { // the next inventory would lack these removals
-			if err := p.store(ctx, inv); err != nil {
+	lacksSubjects := !inv.bySubject && (rules.BySubject() || lim.bySubject.Load())
+	lacksSizes := rules.MaxBytes > 0 && note.Estimated > start
+	if !ok || lacksSubjects || lacksSizes {
+		if ok && inv.mustStore && lim.inventory.Load() == inv { // the next inventory would lack these removals
+			if err := lim.store(ctx, inv); err != nil {
 				return err
 			}
 		}
-		p.removals.inventory.Store(nil)
+		lim.inventory.Store(nil)
 		return errOutdated
 	}
 	if inv.End() < end {
-		if err := p.replay(ctx, inv, p.Removed(), end); err != nil {
+		if err := lim.replay(ctx, inv, lim.removals.visible(), end); err != nil {
 			return err
 		}
 	}
 	now := time.Now().UnixMilli()
-	if changed { // what the former rules have hidden must not return
+	if changed { // messages that the former rules have removed must not return
 		until := now
-		if p.removals.inventory.Load() != inv { // the last leader would have stored a later expiry, and the age may be raised since long
+		if lim.inventory.Load() != inv {
+			// The inventory is new, so the former rules may have ended long ago. If they had expired messages after
+			// this time, the last leader would have stored that.
 			until = min(now, note.Stored+2*storeEvery.Milliseconds())
 		}
-		if err := p.settle(ctx, inv, until); err != nil {
+		if err := lim.enforce(ctx, inv, until); err != nil {
 			return err
 		}
 		inv.mu.Lock()
@@ -59,15 +63,15 @@ func (p *Partition) catchUp(ctx context.Context, inv *inventory) error {
 		inv.mu.Unlock()
 		inv.mustStore = inv.exact
 	}
-	return p.settle(ctx, inv, now)
+	return lim.enforce(ctx, inv, now)
 }
 
-// settle removes what the limits demand at a time in milliseconds, and reads the old records that the inventory needs for that.
+// enforce removes what the limits demand at a time in milliseconds, and reads the old records that the inventory needs for that.
 // The caller holds writeMu.
-func (p *Partition) settle(ctx context.Context, inv *inventory, now int64) error {
-	defer p.show(inv)
+func (lim *limiter) enforce(ctx context.Context, inv *inventory, now int64) error {
+	defer lim.show(inv)
 	if end := inv.RollsUp(); end > 0 {
-		if err := p.scan(ctx, inv, p.Removed(), removal.Range{From: inv.start, To: end}, inv.RollUp); err != nil {
+		if err := lim.scan(ctx, inv, lim.removals.visible(), removal.Range{From: inv.start, To: end}, inv.RollUp); err != nil {
 			return err
 		}
 		inv.RolledUp()
@@ -81,13 +85,13 @@ func (p *Partition) settle(ctx context.Context, inv *inventory, now int64) error
 		from, wants := inv.Wants()
 		inv.mu.Unlock()
 		if len(lapsed) > 0 {
-			p.noteMarkers(ctx, inv, lapsed)
+			lim.noteMarkers(ctx, inv, lapsed)
 		}
 		if !wants {
 			return nil
 		}
 		more := true
-		err := p.scan(ctx, inv, p.Removed(), removal.Range{From: from, To: inv.End()}, func(off record.Offset, r *record.Record) bool {
+		err := lim.scan(ctx, inv, lim.removals.visible(), removal.Range{From: from, To: inv.End()}, func(off record.Offset, r *record.Record) bool {
 			more = inv.Fill(off, r)
 			return more
 		})
@@ -103,63 +107,63 @@ func (p *Partition) settle(ctx context.Context, inv *inventory, now int64) error
 }
 
 // noteMarkers reads the subjects of expired messages, while the log still has them.
-func (p *Partition) noteMarkers(ctx context.Context, inv *inventory, lapsed []record.Offset) {
+func (lim *limiter) noteMarkers(ctx context.Context, inv *inventory, lapsed []record.Offset) {
 	slices.Sort(lapsed)
-	err := p.scan(ctx, inv, offsetList(lapsed), removal.Range{To: inv.End()}, func(_ record.Offset, r *record.Record) bool {
-		inv.markers.add(slices.Clone(jetstream.Subject(r, p.Name.Topic)))
+	err := lim.scan(ctx, inv, offsetList(lapsed), removal.Range{To: inv.End()}, func(_ record.Offset, r *record.Record) bool {
+		inv.markers.add(slices.Clone(jetstream.Subject(r, lim.cfg.name.Topic)))
 		return true
 	})
 	if err != nil {
-		p.opt.Logger.Warn("expired messages get no markers", "partition", p.Address(), "err", err)
+		lim.cfg.Logger.Warn("expired messages get no markers", "partition", lim.cfg.address, "err", err)
 	}
-	p.wakeKeeper()
+	lim.wake()
 }
 
 // store saves the removals of an inventory with its note, and makes the followers fetch them. The caller holds writeMu, so no
 // record is written while store waits until all are committed.
-func (p *Partition) store(ctx context.Context, inv *inventory) error {
+func (lim *limiter) store(ctx context.Context, inv *inventory) error {
 	inv.storedAt = time.Now()
-	if err := p.awaitCommitted(ctx, inv, inv.End()); err != nil {
+	if err := lim.awaitCommitted(ctx, inv, inv.End()); err != nil {
 		return err
 	}
 	if files, ok := inv.log.(ReplicaLog); ok && files.Durable() < inv.End() { // otherwise a crash could leave neither the old value nor the new
-		err := p.watchWrite(files.Sync)
+		err := lim.disk.write(files.Sync)
 		if err != nil {
 			return err
 		}
 	}
-	p.show(inv)
+	lim.show(inv)
 	n := inv.Note()
 	n.Stored = time.Now().UnixMilli()
 	n.Markers = inv.markers.forNote()
 	note, _ := json.Marshal(n) // numbers: this cannot fail
-	shown, stored := &p.removals.shown, &p.removals.stored
-	p.truncations.mu.Lock()
-	holds := p.holds(inv)
+	shown, stored := &lim.removals.shown, &lim.removals.stored
+	lim.watermark.mu.Lock()
+	holds := lim.isCurrent(inv)
 	var change []byte
 	if holds {
 		shown.Add([]removal.Range{{}}, nil) // the note needs a position of its own
 		change = shown.Since(removal.Change(note), stored.Position())
 	}
-	p.truncations.mu.Unlock()
+	lim.watermark.mu.Unlock()
 	if !holds {
 		return errOutdated
 	}
-	err := p.SaveRemovals(change)
+	err := lim.removals.Save(change)
 	if err != nil {
 		return err
 	}
 	inv.mustStore, inv.storedEnd = false, inv.End()
-	if d := p.route.Load().driver; d != nil {
+	if d := lim.route.Load().driver; d != nil {
 		d.Written()
 	}
 	return nil
 }
 
 // awaitCommitted waits until the records of an inventory's leadership below end are committed.
-func (p *Partition) awaitCommitted(ctx context.Context, inv *inventory, end record.Offset) error {
-	return p.await(ctx, func() (bool, error) {
-		if done := p.HighWatermark() >= end; p.holds(inv) { // in this order, because the next leader has another high watermark
+func (lim *limiter) awaitCommitted(ctx context.Context, inv *inventory, end record.Offset) error {
+	return lim.watchers.await(ctx, func() (bool, error) {
+		if done := lim.watermark.load() >= end; lim.isCurrent(inv) { // in this order, because the next leader has another high watermark
 			return done, nil
 		}
 		return false, errOutdated

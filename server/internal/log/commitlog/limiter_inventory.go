@@ -16,7 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// inventory is the inventory of one leadership. The holder of writeMu changes it, with mu held. Others read it with mu held.
+// inventory is the limiter's state during one leadership. The holder of writeMu changes it, with mu held. Others read it with mu held.
 type inventory struct {
 	mu sync.RWMutex
 	*limits.Inventory
@@ -49,24 +49,27 @@ type inventory struct {
 var errOutdated = fmt.Errorf("%w any more, or its log has changed", ErrNotLeader)
 
 // currentInventory returns the inventory if it is that of the present leadership and log, or nil.
-func (p *Partition) currentInventory() *inventory {
-	if inv := p.removals.inventory.Load(); inv != nil && p.holds(inv) {
+func (lim *limiter) currentInventory() *inventory {
+	if inv := lim.inventory.Load(); inv != nil && lim.isCurrent(inv) {
 		return inv
 	}
 	return nil
 }
 
-func (p *Partition) holds(inv *inventory) bool {
-	r := p.route.Load()
-	return r.role == roleLeading && r.log == inv.log && r.since == inv.since && p.Truncations() == inv.truncations && inv.exact == (p.set.Load().Limits != nil)
+// isCurrent reports whether inv belongs to the present leadership, log and kind of stream.
+func (lim *limiter) isCurrent(inv *inventory) bool {
+	r := lim.route.Load()
+	sameLeadership := r.role == roleLeading && r.log == inv.log && r.since == inv.since
+	return sameLeadership && lim.watermark.truncations.Load() == inv.truncations && inv.exact == (lim.cfg.settings().Limits != nil)
 }
 
-// rulesFor returns the rules for an inventory that has others so far, or nil. After a recovery of the metadata, the settings may be old.
-func (p *Partition) rulesFor(before *limits.Rules) limits.Rules {
-	switch rules := p.set.Load().Limits; {
+// rulesFor returns the rules that apply now. before has an inventory's rules so far, and may be nil. These rules stay while
+// the settings may be old, as after a recovery of the metadata.
+func (lim *limiter) rulesFor(before *limits.Rules) limits.Rules {
+	switch rules := lim.cfg.settings().Limits; {
 	case rules == nil:
 		return limits.Rules{PerSubject: 1}
-	case before != nil && *rules != *before && p.opt.KeepLimits != nil && p.opt.KeepLimits():
+	case before != nil && *rules != *before && lim.cfg.KeepLimits != nil && lim.cfg.KeepLimits():
 		return *before
 	default:
 		return *rules
@@ -77,30 +80,30 @@ func (p *Partition) rulesFor(before *limits.Rules) limits.Rules {
 const countedBytesMax = 256 << 20
 
 // loadInventory returns an inventory of the stored removals, and their set.
-func (p *Partition) loadInventory(l Log, exact bool) (*limits.Inventory, *removal.Feed, error) {
+func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *removal.Feed, error) {
 	start, end := l.LogStart(), l.End()
-	note, known := limits.Note{Rules: p.rulesFor(nil)}, new(removal.Feed)
+	note, known := limits.Note{Rules: lim.rulesFor(nil)}, new(removal.Feed)
 	if exact {
-		if err := p.CheckRemovals(l); err != nil {
+		if err := lim.removals.Check(l); err != nil {
 			return nil, nil, err
 		}
-		known = p.removals.stored.Fork(end)
-		if text := p.removals.stored.Note(); len(text) > 0 {
+		known = lim.removals.stored.Fork(end)
+		if text := lim.removals.stored.Note(); len(text) > 0 {
 			if note = (limits.Note{}); json.Unmarshal(text, &note) != nil {
 				return nil, nil, fmt.Errorf("%w: its note is no JSON", removal.ErrDamaged)
 			}
 		}
 		note.Noted.From = min(note.Noted.From, end) // an unclean election reuses offsets
 		if note.Noted.Time == 0 && !note.Rules.Restoring {
-			beginArrivals(&note, l, len(p.removals.stored.Note()) == 0)
+			beginArrivals(&note, l, len(lim.removals.stored.Note()) == 0)
 		}
-		if len(p.removals.stored.Note()) == 0 && !p.set.Load().HasStoredRemovals { // the records are older than all rules
+		if len(lim.removals.stored.Note()) == 0 && !lim.cfg.settings().HasStoredRemovals { // the records are older than all rules
 			note.RollupsFrom, note.TTLsFrom = end, end
 		}
-		note.TTLsFrom = max(note.TTLsFrom, p.set.Load().TTLsFrom[p.Name.ID])
+		note.TTLsFrom = max(note.TTLsFrom, lim.cfg.settings().TTLsFrom[lim.cfg.name.ID])
 	}
-	next := p.rulesFor(&note.Rules)
-	bySubject := note.Rules.BySubject() || next.BySubject() || p.removals.bySubject.Load()
+	next := lim.rulesFor(&note.Rules)
+	bySubject := note.Rules.BySubject() || next.BySubject() || lim.bySubject.Load()
 	mustCount := bySubject || next.MaxBytes > 0 && note.Estimated > known.Next(start)
 	if mustCount || note.End > end || known.Next(0) < start || note.End == 0 {
 		note.End, note.Bytes, note.Estimated = start, 0, 0
@@ -110,25 +113,25 @@ func (p *Partition) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 		}
 	}
 	known.Add([]removal.Range{{To: start}}, nil)
-	return limits.New(p.Name.Topic, note, &known.Set, bySubject), known, nil
+	return limits.New(lim.cfg.name.Topic, note, &known.Set, bySubject), known, nil
 }
 
 // buildInventory reads the log, and makes the result the inventory of the partition. Writers and readers wait meanwhile.
-func (p *Partition) buildInventory(ctx context.Context, r *route) error {
-	inv := &inventory{log: r.log, since: r.since, truncations: p.Truncations(), exact: p.set.Load().Limits != nil, start: r.log.LogStart()}
+func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
+	inv := &inventory{log: r.log, since: r.since, truncations: lim.watermark.truncations.Load(), exact: lim.cfg.settings().Limits != nil, start: r.log.LogStart()}
 	if down := r.log.Stats().Down; down != nil {
 		return down
 	}
 	var known *removal.Feed
 	var err error
-	if inv.Inventory, known, err = p.loadInventory(r.log, inv.exact); err != nil {
+	if inv.Inventory, known, err = lim.loadInventory(r.log, inv.exact); err != nil {
 		return err
 	}
 	inv.bySubject = inv.BySubject()
 	inv.markers.add(inv.Note().Markers...)
 	var removed []removal.Range
-	for committed := p.HighWatermark(); inv.End() < committed; {
-		if err := p.replay(ctx, inv, &known.Set, min(committed, known.Next(inv.End())+removal.RecentMax)); err != nil {
+	for committed := lim.watermark.load(); inv.End() < committed; {
+		if err := lim.replay(ctx, inv, &known.Set, min(committed, known.Next(inv.End())+removal.RecentMax)); err != nil {
 			return err
 		}
 		if removed = inv.Take(removed[:0]); inv.exact {
@@ -136,32 +139,32 @@ func (p *Partition) buildInventory(ctx context.Context, r *route) error {
 		}
 	}
 	whole := known.Whole(nil)
-	p.writeMu.Lock()
-	defer p.writeMu.Unlock()
-	p.truncations.mu.Lock()
-	if err = errOutdated; p.holds(inv) {
-		if err = nil; inv.exact {
-			err = p.removals.shown.Apply(whole)
-			inv.Rebind(&p.removals.shown.Set)
-			inv.mustStore = true
-			inv.requested.Store(1)
-		}
+	lim.writeMu.Lock()
+	defer lim.writeMu.Unlock()
+	lim.watermark.mu.Lock()
+	if !lim.isCurrent(inv) {
+		err = errOutdated
+	} else if inv.exact {
+		err = lim.removals.shown.Apply(whole)
+		inv.Rebind(&lim.removals.shown.Set)
+		inv.mustStore = true
+		inv.requested.Store(1)
 	}
-	p.truncations.mu.Unlock()
+	lim.watermark.mu.Unlock()
 	if err == nil {
-		err = p.catchUp(ctx, inv)
+		err = lim.catchUp(ctx, inv)
 	}
 	if err == nil {
-		p.removals.inventory.Store(inv)
-		p.show(inv)
+		lim.inventory.Store(inv)
+		lim.show(inv)
 	}
 	return err
 }
 
 // replay adds the records of the log below end to an inventory.
-func (p *Partition) replay(ctx context.Context, inv *inventory, known *removal.Set, end record.Offset) error {
+func (lim *limiter) replay(ctx context.Context, inv *inventory, known *removal.Set, end record.Offset) error {
 	now := time.Now().UnixMilli()
-	err := p.scan(ctx, inv, known, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
+	err := lim.scan(ctx, inv, known, removal.Range{From: inv.End(), To: end}, func(off record.Offset, r *record.Record) bool {
 		inv.Add(off, r, now)
 		return true
 	})
@@ -174,21 +177,21 @@ func (p *Partition) replay(ctx context.Context, inv *inventory, known *removal.S
 }
 
 // awaitInventory waits until the leader has an inventory, with subjects if the partition needs them.
-func (p *Partition) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
+func (lim *limiter) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
 	woken := false
-	err := p.await(ctx, func() (bool, error) {
-		if inv = p.currentInventory(); inv != nil && (inv.bySubject || !p.removals.bySubject.Load()) {
+	err := lim.watchers.await(ctx, func() (bool, error) {
+		if inv = lim.currentInventory(); inv != nil && (inv.bySubject || !lim.bySubject.Load()) {
 			return true, nil
 		}
-		if p.IsRemote() {
+		if lim.route.isRemote() {
 			return false, ErrNotLeader
 		}
-		if err := p.removals.failure.Load(); err != nil {
+		if err := lim.buildErr.Load(); err != nil {
 			return false, *err
 		}
 		if !woken {
 			woken = true
-			p.wakeKeeper()
+			lim.wake()
 		}
 		return false, nil
 	})
@@ -196,70 +199,86 @@ func (p *Partition) awaitInventory(ctx context.Context) (inv *inventory, _ error
 }
 
 // lacksInventory reports whether readers must wait, because the leader does not know yet which records are removed.
-func (p *Partition) lacksInventory() bool {
-	return p.set.Load().Limits != nil && !p.IsRemote() && p.currentInventory() == nil
+func (lim *limiter) lacksInventory() bool {
+	return lim.cfg.settings().Limits != nil && !lim.route.isRemote() && lim.currentInventory() == nil
 }
 
 // lockInventory takes writeMu, and returns the inventory as it is now. That is nil if the partition needs none. After an error, it
 // does not hold writeMu.
-func (p *Partition) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
+func (lim *limiter) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
 	for {
-		err := p.lockAsLeader(ctx)
+		err := lim.writeMu.lockAsLeader(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if inv := p.currentInventory(); inv != nil {
-			err = p.catchUp(ctx, inv)
+		if inv := lim.currentInventory(); inv != nil {
+			err = lim.catchUp(ctx, inv)
 			if err == nil {
 				return inv, nil
 			} else if !errors.Is(err, errOutdated) {
-				p.writeMu.Unlock()
+				lim.writeMu.Unlock()
 				return nil, err
 			}
 		}
-		if !needed && p.set.Load().Limits == nil {
+		if !needed && lim.cfg.settings().Limits == nil {
 			return nil, nil
 		}
-		p.writeMu.Unlock()
-		if _, err := p.awaitInventory(ctx); err != nil {
+		lim.writeMu.Unlock()
+		if _, err := lim.awaitInventory(ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // awaitRemovals waits until this leader knows which records are removed.
-func (p *Partition) awaitRemovals(ctx context.Context) error {
-	if !p.lacksInventory() {
+func (lim *limiter) awaitRemovals(ctx context.Context) error {
+	if !lim.lacksInventory() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lim.cfg.PublishTimeout)
 	defer cancel()
-	_, err := p.awaitInventory(ctx)
+	_, err := lim.awaitInventory(ctx)
 	return err
 }
 
 // freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have expired messages.
-func (p *Partition) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
-	if !p.awaitWrite(ctx) {
-		if inv := p.currentInventory(); inv != nil && p.lacksOnlyExpiry(inv) {
+func (lim *limiter) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
+	if !lim.writeMu.awaitUnlock(ctx) {
+		if inv := lim.currentInventory(); inv != nil && lim.lacksOnlyExpiry(inv) {
 			inv.mu.RLock()
 			defer inv.mu.RUnlock()
 			look(inv)
 			return inv, nil
 		}
 	}
-	inv, err := p.lockInventory(ctx, true)
+	inv, err := lim.lockInventory(ctx, true)
 	if err == nil {
 		look(inv)
-		p.writeMu.Unlock()
+		lim.writeMu.Unlock()
 	}
 	return inv, err
 }
 
-func (p *Partition) lacksOnlyExpiry(inv *inventory) bool {
+func (lim *limiter) lacksOnlyExpiry(inv *inventory) bool {
 	start := inv.log.LogStart()
 	inv.mu.RLock()
 	defer inv.mu.RUnlock()
-	hasSubjects := inv.bySubject || !p.removals.bySubject.Load()
-	return hasSubjects && p.Removed().Next(inv.start) >= start && *inv.Rules() == p.rulesFor(inv.Rules())
+	hasSubjects := inv.bySubject || !lim.bySubject.Load()
+	return hasSubjects && lim.removals.visible().Next(inv.start) >= start && *inv.Rules() == lim.rulesFor(inv.Rules())
+}
+
+// requireSubjects makes the inventory keep the subjects of messages from now on. At the leader it waits for that
+// inventory, so that the writer stays free for other records.
+func (lim *limiter) requireSubjects() error {
+	lim.bySubject.Store(true)
+	if inv := lim.currentInventory(); inv != nil && inv.bySubject || lim.route.isRemote() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), lim.cfg.PublishTimeout)
+	defer cancel()
+	_, err := lim.awaitInventory(ctx)
+	if errors.Is(err, ErrNotLeader) {
+		return nil
+	}
+	return err
 }

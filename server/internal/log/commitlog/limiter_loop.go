@@ -12,55 +12,55 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// The keeper is a goroutine of a partition with an inventory. It builds the inventory, expires messages, stores the removals and
+// The limiter's loop starts at its first use. It builds the inventory, expires messages, stores the removals and
 // trims the log.
 const (
-	keepPause = 20 * time.Millisecond // between two rounds
-	// storeEvery is the time after which removals are stored that follow from the log. A later leader reads about as much again.
+	roundPause = 20 * time.Millisecond // between two rounds
+	// storeEvery is how often the removals that follow from the log are stored. A later leader replays the newer records.
 	storeEvery = 2 * time.Second
-	keepRetry  = time.Second // after a failure
-	// storeWait limits how long the keeper holds up the writer while it waits for the followers.
+	roundRetry = time.Second // after a failure
+	// storeWait limits how long the loop holds up the writer while it waits for the followers.
 	storeWait = 250 * time.Millisecond
 	trimTime  = 30 * time.Second
 )
 
-// wakeKeeper starts the keeper, or its next round.
-func (p *Partition) wakeKeeper() {
-	s := &p.removals
-	s.keeper.Do(func() { s.tasks.Go(func() { p.keep(s.ctx) }) })
+// wake starts the loop, or its next round.
+func (lim *limiter) wake() {
+	lim.start.Do(func() { lim.tasks.Go(func() { lim.loop(lim.ctx) }) })
 	select {
-	case s.due <- struct{}{}:
+	case lim.due <- struct{}{}:
 	default:
 	}
 }
 
-func (p *Partition) stopKeeper() {
-	p.removals.keeper.Do(func() {})
-	p.removals.cancel()
-	p.removals.tasks.Wait()
+func (lim *limiter) stop() {
+	lim.start.Do(func() {})
+	lim.cancel()
+	lim.tasks.Wait()
 }
 
-func (p *Partition) keep(ctx context.Context) {
+func (lim *limiter) loop(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		r := p.route.Load()
-		wait, err := p.tend(ctx, r)
-		pause := keepPause
+		r := lim.route.Load()
+		wait, err := lim.runRound(ctx, r)
+		pause := roundPause
 		switch {
 		case err == nil || ctx.Err() != nil:
-			p.removals.trouble.Store(nil)
+			lim.roundErr.Store(nil)
 		case errors.Is(err, errOutdated):
 			wait = 0
 		case errors.Is(err, errNotReady):
-			wait = keepRetry
+			wait = roundRetry
 		default:
-			wait, pause = 0, keepRetry
-			if before := p.removals.trouble.Swap(&err); before == nil || err.Error() != (*before).Error() {
-				p.opt.Logger.Error("the limits of a stream cannot be applied or stored; will retry", "partition", p.Address(), "err", err)
+			wait, pause = 0, roundRetry
+			if before := lim.roundErr.Swap(&err); before == nil || err.Error() != (*before).Error() {
+				lim.cfg.Logger.Error("the limits of a stream cannot be applied or stored; will retry", "partition", lim.cfg.address, "err", err)
 			}
 		}
-		for _, due := range [...]chan struct{}{nil, p.removals.due} {
+		// Pause first, even if there is work. Then wait for work during the rest of the time.
+		for _, due := range [...]chan struct{}{nil, lim.due} {
 			timer.Reset(pause)
 			select {
 			case <-ctx.Done():
@@ -74,70 +74,70 @@ func (p *Partition) keep(ctx context.Context) {
 	}
 }
 
-// LimitsFailed returns why the keeper's last round has failed, or nil.
+// LimitsFailed returns why the limiter's last round has failed, or nil.
 func (p *Partition) LimitsFailed() error {
-	if err := p.removals.trouble.Load(); err != nil {
+	if err := p.limiter.roundErr.Load(); err != nil {
 		return fmt.Errorf("the limits of %s are not applied or not stored: %w", p.Address(), *err)
 	}
 	return nil
 }
 
-// tend does one round, and returns the time until the next one is due.
-func (p *Partition) tend(ctx context.Context, r *route) (time.Duration, error) {
-	s := &p.removals
-	if p.currentInventory() == nil {
-		p.writeMu.Lock()
-		s.inventory.Store(nil)
-		p.writeMu.Unlock()
-		if s.failure.Store(nil); r.role != roleLeading || r.began.IsZero() {
+// runRound does one round, and returns the time until the next one is due.
+func (lim *limiter) runRound(ctx context.Context, r *route) (time.Duration, error) {
+	if lim.currentInventory() == nil {
+		lim.writeMu.Lock()
+		lim.inventory.Store(nil)
+		lim.writeMu.Unlock()
+		if lim.buildErr.Store(nil); r.role != roleLeading || r.began.IsZero() {
 			return time.Hour, nil
 		}
-		err := p.buildInventory(ctx, r)
+		err := lim.buildInventory(ctx, r)
 		if err != nil && !errors.Is(err, errOutdated) {
-			s.failure.Store(&err)
+			lim.buildErr.Store(&err)
 		}
-		if p.watch.wake(); err != nil {
+		if lim.watchers.wake(); err != nil {
 			return 0, err
 		}
 	}
-	p.writeMu.Lock()
-	inv := p.currentInventory()
+	lim.writeMu.Lock()
+	inv := lim.currentInventory()
 	if inv == nil {
-		p.writeMu.Unlock()
+		lim.writeMu.Unlock()
 		return 0, errOutdated
 	}
-	err := p.catchUp(ctx, inv)
+	err := lim.catchUp(ctx, inv)
 	var first record.Offset
-	if err == nil && p.storeDue(inv) <= 0 {
+	if err == nil && lim.storeDue(inv) <= 0 {
 		short, cancel := context.WithTimeout(ctx, storeWait)
-		err = p.store(short, inv)
+		err = lim.store(short, inv)
 		cancel()
-		first = min(s.shown.Next(inv.start), p.HighWatermark()) // also after an error, because this makes room on a full disk
+		first = min(lim.removals.shown.Next(inv.start), lim.watermark.load()) // also after an error, because this makes room on a full disk
 	}
-	wait := min(p.storeDue(inv), time.Duration(min(inv.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
+	wait := min(lim.storeDue(inv), time.Duration(min(inv.due-time.Now().UnixMilli(), time.Hour.Milliseconds()))*time.Millisecond)
 	ttl := inv.Rules().MarkerTTL
-	p.writeMu.Unlock()
+	lim.writeMu.Unlock()
 	if err != nil && inv.markers.needLog() {
 		first = 0
 	}
-	pending := p.sendMarkers(inv, ttl)
+	pending := lim.sendMarkers(inv, ttl)
 	if pending {
-		wait = min(wait, keepRetry)
+		wait = min(wait, roundRetry)
 	}
-	if first > inv.log.LogStart() && p.holds(inv) {
+	if first > inv.log.LogStart() && lim.isCurrent(inv) {
 		trim, cancel := context.WithTimeout(context.Background(), trimTime) // a cancelled call would end the plugin
 		defer cancel()
-		trimErr := p.trimLog(trim, inv.log, first)
+		trimErr := lim.disk.trim(trim, inv.log, first)
 		err = cmp.Or(err, trimErr)
 	}
 	return wait, err
 }
 
 // storeDue returns the time until the removals of an inventory are to be stored. The caller holds writeMu.
-func (p *Partition) storeDue(inv *inventory) time.Duration {
-	shown, stored := p.removals.shown.Position(), p.removals.stored.Position()
+func (lim *limiter) storeDue(inv *inventory) time.Duration {
+	shown, stored := lim.removals.shown.Position(), lim.removals.stored.Position()
+	isStored := !inv.mustStore && shown == stored && inv.storedEnd == inv.End()
 	switch {
-	case !inv.exact || !inv.mustStore && shown == stored && inv.storedEnd == inv.End() && p.removals.shown.Next(inv.start) == inv.start:
+	case !inv.exact || isStored && lim.removals.shown.Next(inv.start) == inv.start:
 		return math.MaxInt64
 	case inv.mustStore || shown.Count-stored.Count > removal.RecentMax/4:
 		return 0

@@ -65,7 +65,7 @@ func (m *markers) forNote() (all [][]byte) {
 
 // marking is the completion of a marker.
 type marking struct {
-	part      *Partition
+	cfg       *config
 	inventory *inventory
 	subject   []byte
 }
@@ -82,27 +82,27 @@ func (m *marking) Resolved(o Outcome) {
 	switch {
 	case o.Err == nil, jetstream.Number(o.Err) != 0: // or the subject has a new message
 	case o.Err.Code == errcode.TooLarge:
-		m.part.opt.Logger.Warn("an expired message got no marker", "partition", m.part.Address(), "err", o.Err)
+		m.cfg.Logger.Warn("an expired message got no marker", "partition", m.cfg.address, "err", o.Err)
 	default:
 		all.waiting = append(all.waiting, m.subject)
 		all.failed = time.Now()
 	}
 }
 
-// sendMarkers publishes the markers that wait, and reports whether the keeper must look at them again.
-func (p *Partition) sendMarkers(inv *inventory, ttl time.Duration) (pending bool) {
+// sendMarkers publishes the markers that wait, and reports whether the loop must look at them again.
+func (lim *limiter) sendMarkers(inv *inventory, ttl time.Duration) (pending bool) {
 	all := &inv.markers
 	var due []*marking
 	all.mu.Lock()
 	if ttl == 0 {
 		all.waiting = nil
 	}
-	if len(all.waiting) > 0 && time.Since(all.failed) >= keepRetry {
+	if len(all.waiting) > 0 && time.Since(all.failed) >= roundRetry {
 		if len(all.sent) == 0 {
 			all.sent = make(map[*marking]struct{})
 		}
 		for _, subject := range all.waiting {
-			m := &marking{p, inv, subject}
+			m := &marking{lim.cfg, inv, subject}
 			all.sent[m] = struct{}{}
 			due = append(due, m)
 		}
@@ -112,7 +112,7 @@ func (p *Partition) sendMarkers(inv *inventory, ttl time.Duration) (pending bool
 	all.mu.Unlock()
 	for _, m := range due {
 		r := jetstream.Marker(m.subject, ttl, time.Now().UnixMilli())
-		err := p.publish(p.removals.ctx.Done(), &r, &Conditions{Next: -1, marker: true}, m)
+		err := lim.queue.addRecord(lim.ctx.Done(), &r, &Conditions{Next: -1, marker: true}, m)
 		if err != nil {
 			m.Resolved(Outcome{Err: err})
 		}

@@ -21,7 +21,7 @@ type selection interface {
 	Next(from record.Offset) record.Offset
 }
 
-// seekRecords is the number of unwanted records from which on a reader searches the next one in the log.
+// seekRecords is the most unwanted records that a reader reads through. It seeks past a longer gap.
 const seekRecords = 1 << 10
 
 // recordScanner walks the records of batches. It keeps its memory from one to the next.
@@ -55,7 +55,7 @@ func (s *recordScanner) release() {
 // scan calls visit for the selected records in a range of the leader's log, with the inventory's lock held, until it returns
 // false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds writeMu, or
 // builds the inventory.
-func (p *Partition) scan(ctx context.Context, inv *inventory, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
+func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
 	var r Reader
 	idle := func() {
 		if r != nil {
@@ -77,7 +77,7 @@ func (p *Partition) scan(ctx context.Context, inv *inventory, want selection, in
 	for more && next < in.To {
 		var b record.Batch
 		err := ctx.Err()
-		if !p.holds(inv) {
+		if !lim.isCurrent(inv) {
 			return errOutdated
 		}
 		if err == nil && (r == nil || next > r.Offset()+seekRecords) {
@@ -94,7 +94,7 @@ func (p *Partition) scan(ctx context.Context, inv *inventory, want selection, in
 			_, err = inv.scanner.each(b, pass)
 			inv.mu.Unlock()
 			if damaged = err != nil; damaged {
-				damage = &logio.CorruptError{Partition: p.Name, Offset: next, Err: err}
+				damage = &logio.CorruptError{Partition: lim.cfg.name, Offset: next, Err: err}
 			}
 		case errors.Is(err, logio.ErrEnd):
 			return nil
@@ -109,12 +109,16 @@ func (p *Partition) scan(ctx context.Context, inv *inventory, want selection, in
 			return err
 		}
 		if damaged {
-			if d := p.route.Load().driver; d != nil && d.Damaged(damage) {
+			if d := lim.route.Load().driver; d != nil && d.Damaged(damage) {
 				return damage // another replica takes over
 			}
 			end := min(r.Skip(ctx), in.To)
 			inv.mu.Lock()
-			for inv.damage = damage; next < end && pass(next, standIn(next)); {
+			inv.damage = damage
+			for next < end {
+				if !pass(next, standIn(next)) { // pass advances next
+					break
+				}
 			}
 			inv.mu.Unlock()
 		}
@@ -123,7 +127,8 @@ func (p *Partition) scan(ctx context.Context, inv *inventory, want selection, in
 	return nil
 }
 
-// standIn returns a new record with a subject of its own. So limits do not remove a damaged one that may still be restored.
+// standIn returns the record that the inventory gets in place of a damaged one. Its subject is unique. So a limit per
+// subject does not remove the damaged record, which a repair may still restore.
 func standIn(off record.Offset) *record.Record {
 	r := &record.Record{Timestamp: time.Now().UnixMilli()}
 	jetstream.SetSubject(r, fmt.Appendf(nil, " %d", off))

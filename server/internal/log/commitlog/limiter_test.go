@@ -64,7 +64,7 @@ func TestLimitThatIsRaisedDuringARestartBringsNothingBack(t *testing.T) {
 		}
 		s.publish("c", "d")
 		s.wantMessages(2)
-		s.close() // before the keeper has stored that
+		s.close() // before the loop has stored that
 		s.open(limits.Rules{MaxMsgs: 9})
 		s.wantMessages(2)
 	})
@@ -195,7 +195,7 @@ func TestLateConfirmationDoesNotCountForALaterRemoval(t *testing.T) {
 		p, _, confirm := leadOneFollower(t, &memoryLog{})
 		r, d := *p.part.route.Load(), slowFollowers{calls: make(chan chan struct{}, 9)}
 		r.driver = d
-		p.part.route.Store(&r)
+		p.part.route.current.Store(&r)
 		p.part.Alter(Settings{MessageBytes: 1 << 20, Limits: &limits.Rules{}})
 		p.publish("a", "b")
 		synctest.Wait()

@@ -50,7 +50,7 @@ type LocalReplica struct {
 func (p *Partition) LocalReplica() (*LocalReplica, error) {
 	o := &LocalReplica{part: p, era: p.cleaning.era.Load()}
 	l, committed := p.ownLog(o)
-	if l == nil || p.closedBy() != nil {
+	if l == nil || p.queue.closedBy() != nil {
 		return nil, ErrNoReplica
 	}
 	var ok bool
@@ -95,22 +95,22 @@ func (o *LocalReplica) Roll(ctx context.Context) error {
 	if err := o.check(); err != nil {
 		return err
 	}
-	return o.part.watchWrite(func() error {
-		o.part.ids.Save()
+	return o.part.disk.write(func() error {
+		o.part.dedup.tracker.Save()
 		return o.log.Roll(ctx)
 	})
 }
 
 // SaveIDs saves the message ids of the records from an offset to Limit, so that these records can be removed.
 func (o *LocalReplica) SaveIDs(ctx context.Context, from record.Offset) error {
-	return o.part.ids.SaveIDs(ctx, scanner{o.log}, from, o.Limit)
+	return o.part.dedup.tracker.SaveIDs(ctx, scanner{o.log}, from, o.Limit)
 }
 
 // BorrowReserve makes the store release the space that it keeps for a full disk.
 func (o *LocalReplica) BorrowReserve(ctx context.Context) error { return o.log.BorrowReserve(ctx) }
 
 func (o *LocalReplica) check() error {
-	closed := o.part.closedBy() != nil
+	closed := o.part.queue.closedBy() != nil
 	if o.replica != nil {
 		o.replica.Inspect(func(m *replica.Replica) { closed = closed || m.IsClosed() })
 	}
@@ -126,7 +126,7 @@ func (o *LocalReplica) Begin(reach, purged record.Offset) error {
 	if reach > o.Limit || purged > o.PurgeLimit {
 		return fmt.Errorf("cleaning up to %d and purging up to %d exceeds the limits %d and %d", reach, purged, o.Limit, o.PurgeLimit)
 	}
-	return o.part.changeProgress(func(p *Progress) (bool, error) {
+	return o.part.cleaning.change(func(p *Progress) (bool, error) {
 		changed := reach > p.Reach || purged > p.Purged
 		if p.Reach == 0 {
 			p.First = o.Limit
@@ -150,7 +150,7 @@ func (o *LocalReplica) Replace(ctx context.Context, base, next record.Offset, wr
 
 // Finish stores the result of a pass that has rewritten all segments below cleaned.
 func (o *LocalReplica) Finish(cleaned record.Offset, passes []Pass) error {
-	return o.part.changeProgress(func(p *Progress) (bool, error) {
+	return o.part.cleaning.change(func(p *Progress) (bool, error) {
 		p.Cleaned, p.Passes = cleaned, passes
 		return true, o.check()
 	})
@@ -166,14 +166,14 @@ func (o *LocalReplica) Repair(ctx context.Context, at record.Offset, write func(
 			return err
 		}
 		o.part.cleaning.era.Add(1) // a pass may have counted on the records of the old segment
-		return o.part.applyRule(func(p Progress) (Progress, error) { return p.repairing(from, max(base, o.log.LogStart())) })
+		return o.part.cleaning.applyRule(func(p Progress) (Progress, error) { return p.repairing(from, max(base, o.log.LogStart())) })
 	})
 }
 
 // Producers returns the batches that the log remembers of each idempotent producer, and its end at that moment.
 func (o *LocalReplica) Producers(ctx context.Context) (map[int64]sequence.Remembered, record.Offset, error) {
 	p := o.part
-	if err := p.ids.Await(scanner{o.log}, ctx.Done()); err != nil { // first, so that the writer does not wait for it
+	if err := p.dedup.tracker.Await(scanner{o.log}, ctx.Done()); err != nil { // first, so that the writer does not wait for it
 		return nil, 0, err
 	}
 	p.writeMu.Lock()
@@ -181,16 +181,16 @@ func (o *LocalReplica) Producers(ctx context.Context) (map[int64]sequence.Rememb
 	if err := o.check(); err != nil {
 		return nil, 0, err
 	}
-	state, err := p.ids.Current(scanner{o.log})
+	state, err := p.dedup.tracker.Current(scanner{o.log})
 	if err != nil {
 		return nil, 0, err
 	}
-	p.ids.Expire()
+	p.dedup.tracker.Expire()
 	return state.Producers.Remembered(), o.log.End(), nil
 }
 
 // HoldsIDs reports whether the log remembers message ids. Before the first call of Producers, it may miss them.
-func (o *LocalReplica) HoldsIDs() bool { return o.part.ids.HoldsIDs() }
+func (o *LocalReplica) HoldsIDs() bool { return o.part.dedup.tracker.HoldsIDs() }
 
 // Continues reports whether the log has only grown since an earlier LocalReplica.
 func (o *LocalReplica) Continues(earlier *LocalReplica) bool {

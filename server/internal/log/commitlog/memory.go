@@ -8,7 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/budget"
 )
 
-// queueMemory has sums over the write groups of a partition. They grow only with Partition.mu held.
+// queueMemory has sums over the write groups of a partition. They grow only with writeQueue.mu held.
 type queueMemory struct {
 	held    atomic.Int64 // of groupMemory.held
 	counted atomic.Int64 // of groupMemory.counted
@@ -18,21 +18,21 @@ type queueMemory struct {
 const budgetRetry = 5 * time.Millisecond
 
 // Budget returns the broker's budget for memory, which may be nil.
-func (p *Partition) Budget() *budget.Budget { return p.opt.Budget }
+func (p *Partition) Budget() *budget.Budget { return p.cfg.Budget }
 
 // hasMemory reports whether the budget has room for more bytes in the queue. Small writes to a partition without a backlog
 // always have.
-func (p *Partition) hasMemory(bytes int) bool {
-	hasBacklog := p.memory.counted.Load() > 0
-	return !hasBacklog && bytes < budget.Step || p.opt.Budget.HasQueueRoom(hasBacklog)
+func (q *writeQueue) hasMemory(bytes int) bool {
+	hasBacklog := q.memory.counted.Load() > 0
+	return !hasBacklog && bytes < budget.Step || q.cfg.Budget.HasQueueRoom(hasBacklog)
 }
 
 // count sets the bytes with which a group counts in the budget.
-func (p *Partition) count(g *writeGroup, bytes int) {
+func (q *writeQueue) count(g *writeGroup, bytes int) {
 	if more := bytes/budget.Step*budget.Step - g.counted; more != 0 {
 		g.counted += more
-		p.memory.counted.Add(int64(more))
-		p.opt.Budget.AddQueued(more)
+		q.memory.counted.Add(int64(more))
+		q.cfg.Budget.AddQueued(more)
 	}
 }
 

@@ -11,37 +11,33 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/datadir"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 	"github.com/trunkline-mq/trunkline/server/internal/log/limits"
+	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// Partition accepts publishes and serves readers. Its methods are safe for concurrent use.
+// Partition accepts publishes and serves readers. It connects its parts, and runs the writer. Its methods are safe for
+// concurrent use.
 type Partition struct {
-	Name   storage.Partition
-	opt    Options
-	route  atomic.Pointer[route]
-	outage atomic.Pointer[time.Time] // since when there is no usable leader; nil: there is one
+	Name  storage.Partition
+	cfg   config
+	route router
 
-	hw  atomic.Int64 // end of the visible records; changed with truncations.mu held
-	set atomic.Pointer[Settings]
+	// The stages of a record, in their order.
+	queue     writeQueue
+	dedup     Deduplicator
+	limiter   limiter
+	inFlight  inFlight
+	watermark watermark
+	watchers  watchers
 
+	writer  sync.WaitGroup
+	writeMu writeLock
 	written struct{ records, bytes atomic.Int64 }
-	memory  queueMemory
 
-	mu sync.Mutex
-	queue
-	writer sync.WaitGroup
-
-	inFlight    inFlight
-	writeMu     chanMutex // held during changes of the log, which the writer makes for a leader and the Driver for a follower
-	truncations truncations
-	cleaning    cleaning
-	writes      datadir.Writes
-	watch       watchers
-	removals    removals
-	ids         *dedup.Tracker // owned by the holder of writeMu
-	last        lastRecord     // guarded by writeMu
+	// The state of this broker's replica beside its log.
+	removals Removals
+	cleaning cleaning
+	disk     diskWatch
 }
 
 // Open returns a running partition on l, which this broker leads.
@@ -52,28 +48,40 @@ func Open(name storage.Partition, l Log, o Options) *Partition {
 }
 
 func newPartition(name storage.Partition, r route, o Options) *Partition {
-	p := &Partition{Name: name, opt: o, writeMu: make(chanMutex, 1)}
+	p := &Partition{Name: name, cfg: config{Options: o, name: name, address: fmt.Sprintf("%s/%d", name.Topic, name.ID)}}
+	cfg := &p.cfg
+	ctx, cancel := context.WithCancel(context.Background())
+
 	r.changed = make(chan struct{})
-	p.route.Store(&r)
-	p.queue = queue{room: make(chan struct{}), work: sync.NewCond(&p.mu)}
-	p.inFlight.changed = sync.NewCond(&p.inFlight.mu)
-	p.hw.Store(int64(r.opened))
-	p.ids = p.newTracker()
-	p.removals.stored.FS = o.Removals.FS
-	p.removals.stored.Path = o.Removals.File(name)
-	p.removals.due = make(chan struct{}, 1)
-	p.removals.ctx, p.removals.cancel = context.WithCancel(context.Background())
+	p.route = router{cfg: cfg, closedBy: p.queue.closedBy}
+	p.route.current.Store(&r)
+	p.watermark.next.Store(int64(r.opened))
+	p.watchers = watchers{route: &p.route, closed: ctx.Done()}
+	p.writeMu = writeLock{route: &p.route, held: make(chan struct{}, 1)}
+	p.cleaning = cleaning{cfg: cfg, disk: &p.disk}
+	p.removals = Removals{cfg: cfg, disk: &p.disk, stored: removal.Store{FS: o.Removals.FS, Path: o.Removals.File(name)}}
+	p.queue = writeQueue{cfg: cfg, route: &p.route, room: make(chan struct{}), work: sync.NewCond(&p.queue.mu)}
+	p.inFlight = inFlight{cfg: cfg, route: &p.route, watermark: &p.watermark, queue: &p.queue, changed: sync.NewCond(&p.inFlight.mu)}
+	p.dedup = Deduplicator{
+		cfg: cfg, route: &p.route, watermark: &p.watermark, inFlight: &p.inFlight, closedBy: p.queue.closedBy,
+		tracker: newTracker(cfg, &p.disk),
+	}
+	p.limiter = limiter{
+		cfg: cfg, route: &p.route, writeMu: &p.writeMu, watermark: &p.watermark, watchers: &p.watchers, disk: &p.disk,
+		removals: &p.removals, queue: &p.queue, canCommit: p.inFlight.canCommit,
+		due: make(chan struct{}, 1), ctx: ctx, cancel: cancel,
+	}
 	p.Alter(o.Set)
 	return p
 }
 
 // ReadBound returns the end of the records that readers may see. It is at most the high watermark, and falls only when
-// Truncations increases. Every reader takes its end from here, so this is the one place to hold committed records back.
-func (p *Partition) ReadBound() record.Offset { return p.HighWatermark() }
+// Truncations increases. Every reader takes its end from here.
+func (p *Partition) ReadBound() record.Offset { return p.watermark.readBound() }
 
 // HighWatermark returns the end of the committed records: those that all in-sync replicas have. It is for replication,
 // for checks of offsets, and for reports. Readers use ReadBound. It falls only when Truncations increases.
-func (p *Partition) HighWatermark() record.Offset { return record.Offset(p.hw.Load()) }
+func (p *Partition) HighWatermark() record.Offset { return p.watermark.load() }
 
 // Opened returns the end of the log when its leader began to serve it.
 func (p *Partition) Opened() record.Offset {
@@ -100,7 +108,7 @@ func (p *Partition) Written() (records, bytes int64) {
 }
 
 // Durability returns the word for records that are synced.
-func (p *Partition) Durability() string { return p.opt.Durable }
+func (p *Partition) Durability() string { return p.cfg.Durable }
 
 // Durabilities in acknowledgements, in addition to those that stores define.
 const (
@@ -113,32 +121,28 @@ func (p *Partition) InMemory() bool {
 	if r := p.route.Load(); r.role != roleLeading && !r.isReplicated() {
 		return r.remote.Durability() != durableDisk
 	}
-	return p.opt.Durable != durableDisk
+	return p.cfg.Durable != durableDisk
 }
 
 // Alter changes the settings for new records.
 func (p *Partition) Alter(s Settings) {
-	if p.set.Store(&s); s.Limits != nil {
+	p.cfg.current.Store(&s)
+	if s.Limits != nil {
 		p.removals.inUse.Store(true)
-		p.wakeKeeper()
+		p.limiter.wake()
 	}
 }
 
 // Limits returns Settings.Limits.
-func (p *Partition) Limits() *limits.Rules { return p.set.Load().Limits }
+func (p *Partition) Limits() *limits.Rules { return p.cfg.settings().Limits }
 
 // Tick lets the writer roll an aged segment and free the memory of old ids when no records arrive.
-func (p *Partition) Tick() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.ticked = true
-	p.work.Signal()
-}
+func (p *Partition) Tick() { p.queue.request(jobTick) }
 
 // Address returns the partition's name for clients: "orders/2".
-func (p *Partition) Address() string { return fmt.Sprintf("%s/%d", p.Name.Topic, p.Name.ID) }
+func (p *Partition) Address() string { return p.cfg.address }
 
-// Log returns the leader's log, which readers may read up to the high watermark. Callers do not keep it.
+// Log returns the leader's log, which readers may read up to ReadBound. Callers do not keep it.
 func (p *Partition) Log() Log { return p.route.Load().log }
 
 // MissingFiles describes the lost files of a partition without other replicas, or returns nil.
@@ -167,52 +171,35 @@ func (p *Partition) Drain(reason *errcode.Error) { p.stop(reason, false) }
 func (p *Partition) Close(reason *errcode.Error) { p.stop(reason, true) }
 
 func (p *Partition) stop(reason *errcode.Error, discard bool) {
-	p.mu.Lock()
-	if p.closed == nil {
-		p.closed = reason
-	}
-	var dropped []*writeGroup
-	if discard {
-		dropped = p.full
-		if p.pending != nil {
-			dropped = append(dropped, p.pending)
-		}
-		p.full, p.pending = nil, nil
-	}
-	p.wakePublishersLocked()
-	p.work.Broadcast()
-	p.mu.Unlock()
-	p.inFlight.mu.Lock()
-	p.inFlight.closed = reason
-	p.inFlight.changed.Broadcast()
-	p.inFlight.mu.Unlock()
+	dropped := p.queue.close(reason, discard)
+	p.inFlight.close(reason)
 	if remote := p.route.Load().remote; remote != nil {
 		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
 		defer late.Stop()
 	}
-	if p.ids.Stop(); discard {
-		p.removals.cancel()
+	if p.dedup.tracker.Stop(); discard {
+		p.limiter.cancel()
 	}
 	for _, g := range dropped {
 		g.complete(Outcome{Err: reason})
-		p.free(g)
+		p.queue.free(g)
 	}
 	p.writer.Wait()
-	p.stopKeeper()
+	p.limiter.stop()
 	p.writeMu.Lock()
-	p.ids.Save()
+	p.dedup.tracker.Save()
 	p.writeMu.Unlock()
-	p.watch.wake()
+	p.watchers.wake()
 }
 
 // Down returns why the log is offline, or nil. An offline log is retried automatically.
 func (p *Partition) Down() *errcode.Error {
 	r := p.route.Load()
 	down := r.log.Stats().Down
-	if down == nil && p.outage.Load() != nil {
+	if down == nil && p.route.outage.Load() != nil {
 		down = r.whyUnreadable()
 	}
-	if failure := p.removals.failure.Load(); down == nil && failure != nil {
+	if failure := p.limiter.buildErr.Load(); down == nil && failure != nil {
 		down = *failure
 	}
 	if down == nil {
@@ -222,4 +209,4 @@ func (p *Partition) Down() *errcode.Error {
 }
 
 // NeedsTick reports whether Tick has something to do.
-func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.ids.IsDue() }
+func (p *Partition) NeedsTick() bool { return p.Log().Aged() || p.dedup.tracker.IsDue() }

@@ -21,11 +21,11 @@ const KeepBytesLeast = groupBytesMax / 2
 const heldBytesMax = 32 << 20
 
 // keepLocked adds b to g without a copy. It returns false if the caller must copy b.
-func (p *Partition) keepLocked(g *writeGroup, b *Batches) bool {
-	if b.Owner == nil || len(b.Bytes) < KeepBytesLeast || p.memory.held.Load()+int64(b.Held) > heldBytesMax || !p.opt.Budget.HasQueueRoom(true) {
+func (q *writeQueue) keepLocked(g *writeGroup, b *Batches) bool {
+	if b.Owner == nil || len(b.Bytes) < KeepBytesLeast || q.memory.held.Load()+int64(b.Held) > heldBytesMax || !q.cfg.Budget.HasQueueRoom(true) {
 		return false
 	}
-	p.memory.held.Add(int64(b.Held))
+	q.memory.held.Add(int64(b.Held))
 	g.owners, g.held, g.kept = append(g.owners, b.Owner), g.held+b.Held, g.kept+len(b.Bytes)
 	return true
 }
@@ -51,9 +51,9 @@ func (m *groupMemory) buffer() []byte {
 }
 
 // free returns the memory of g to its owners and to the pool.
-func (p *Partition) free(g *writeGroup) {
-	p.memory.held.Add(-int64(g.held))
-	p.count(g, 0)
+func (q *writeQueue) free(g *writeGroup) {
+	q.memory.held.Add(-int64(g.held))
+	q.count(g, 0)
 	for _, o := range g.owners {
 		o.Free()
 	}

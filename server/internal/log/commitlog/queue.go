@@ -24,85 +24,130 @@ const (
 	spareGroupsMax = 2
 )
 
-// queue is the writer's work. Guarded by Partition.mu.
-type queue struct {
-	pending  *writeGroup    // collects new records; nil if there are none
-	full     []*writeGroup  // closed to further records, in order; at most queueGroupsMax without a loan
-	filled   time.Time      // when a group first became full since the writer took one; zero: none has
-	spare    []*writeGroup  // groups to use again; at most spareGroupsMax
-	ticked   bool           // Tick was called
-	longer   bool           // the log was opened again and has records above the high watermark
-	returned bool           // a forwarded group is to be sent again
-	closed   *errcode.Error // why publishes are refused, or nil
-	room     chan struct{}  // closed and replaced whenever the writer takes a group
-	work     *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
+// writeQueue gathers the records of publishers into write groups, and passes these to the writer. It bounds their
+// number and their memory. It is safe for concurrent use.
+type writeQueue struct {
+	cfg    *config
+	route  *router
+	memory queueMemory
+
+	mu        sync.Mutex
+	pending   *writeGroup    // collects new records; nil if there are none
+	full      []*writeGroup  // closed to further records, in order; at most queueGroupsMax without a loan
+	filled    time.Time      // when a group first became full since the writer took one; zero: none has
+	spare     []*writeGroup  // groups to use again; at most spareGroupsMax
+	requested [jobWrite]bool // by job
+	closed    *errcode.Error // why publishes are refused, or nil
+	room      chan struct{}  // closed and replaced whenever the writer takes a group
+	work      *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
-func (p *Partition) publish(stop <-chan struct{}, r *record.Record, c *Conditions, completion Completion) *errcode.Error {
-	if p.tooLarge(r) && (c == nil || !c.marker) {
+// extend adds a copy of r to the newest run, if that belongs to completion and has room.
+func (q *writeQueue) extend(r *record.Record, completion Completion) bool {
+	bound := record.EncodedBound(r)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	g := q.pending
+	takesRecords := g != nil && !g.whole && !g.conditional && q.closed == nil
+	if !takesRecords || g.size()+bound > q.cfg.settings().groupBytes() {
+		return false
+	}
+	last := &g.waiters[len(g.waiters)-1]
+	if last.completion != completion || !q.hasMemory(bound) {
+		return false
+	}
+	last.n++
+	g.batch.Append(r)
+	g.times.Add(r.Timestamp)
+	q.count(g, g.size())
+	return true
+}
+
+// addRecord checks r against the settings, waits for room, and begins a run with a copy of r. c may be nil.
+func (q *writeQueue) addRecord(stop <-chan struct{}, r *record.Record, c *Conditions, completion Completion) *errcode.Error {
+	if q.cfg.settings().tooLarge(r) && (c == nil || !c.marker) {
 		return errcode.New(errcode.TooLarge,
-			fmt.Sprintf("record exceeds the topic's message.bytes of %d", p.set.Load().MessageBytes),
-			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", p.Name.Topic))
+			fmt.Sprintf("record exceeds the topic's message.bytes of %d", q.cfg.settings().MessageBytes),
+			fmt.Sprintf("send a smaller record, or raise the limit with TOPIC ALTER %s message.bytes=<size>", q.cfg.name.Topic))
 	}
-	if p.lacksKey(r) {
-		return setting.KeyRequired(p.Name.Topic)
+	if q.cfg.settings().lacksKey(r) {
+		return setting.KeyRequired(q.cfg.name.Topic)
 	}
-	if c == nil && p.mayRefuse() {
+	if c == nil && q.cfg.settings().mayRefuse() {
 		c = &Conditions{Next: -1}
 	}
 	bound := record.EncodedBound(r)
 	fence := fenceOf(completion)
-	return p.offer(stop, completion, bound, func() bool {
-		g := p.groupLocked(groupKind{conditional: c != nil && p.route.Load().remote != nil, fence: fence}, bound)
+	return q.offer(stop, completion, bound, func() bool {
+		g := q.groupLocked(groupKind{conditional: c != nil && q.route.Load().remote != nil, fence: fence}, bound)
 		if g == nil {
 			return false
 		}
 		if c != nil {
 			g.conditions = append(g.conditions, conditional{Conditions: *c, record: g.batch.Count(), waiter: int32(len(g.waiters))})
 		}
-		p.addWaiterLocked(g, waiter{completion: completion, n: 1, fence: fence})
+		q.addWaiterLocked(g, waiter{completion: completion, n: 1, fence: fence})
 		g.batch.Append(r)
 		g.times.Add(r.Timestamp)
-		p.count(g, g.size())
+		q.count(g, g.size())
 		return true
 	})
 }
 
+// addBatches waits for room and adds batches. kept reports that the queue keeps their memory.
+func (q *writeQueue) addBatches(stop <-chan struct{}, b *Batches, completion Completion) (kept bool, err *errcode.Error) {
+	err = q.offer(stop, completion, len(b.Bytes), func() (added bool) {
+		added, kept = q.addBatchesLocked(b, completion)
+		return added
+	})
+	return kept, err
+}
+
+// tryAddBatches is addBatches without a wait.
+func (q *writeQueue) tryAddBatches(b *Batches, completion Completion) (added, kept bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed != nil || !fenceOf(completion).holds(q.route.Load()) || !q.hasMemory(len(b.Bytes)) {
+		return false, false
+	}
+	return q.addBatchesLocked(b, completion)
+}
+
 // addBatchesLocked adds batches if there is room. kept reports that it keeps their memory.
-func (p *Partition) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
-	g := p.groupLocked(groupKind{whole: true, numbered: sequence.IsNumbered(b.Bytes), leaderOnly: b.LeaderOnly && p.IsReplicated()}, len(b.Bytes))
+func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added, kept bool) {
+	g := q.groupLocked(groupKind{whole: true, numbered: sequence.IsNumbered(b.Bytes), leaderOnly: b.LeaderOnly && q.route.Load().isReplicated()}, len(b.Bytes))
 	if g == nil {
 		return false, false
 	}
 	w := waiter{completion: completion, n: b.Records, link: b.Link, fence: fenceOf(completion), bytes: len(b.Bytes), anySequence: b.AnySequence}
-	if kept = p.keepLocked(g, b); kept {
+	if kept = q.keepLocked(g, b); kept {
 		w.kept = b.Bytes
 	} else {
 		g.buf = append(g.buffer(), b.Bytes...)
 	}
-	p.addWaiterLocked(g, w)
-	p.count(g, g.size())
+	q.addWaiterLocked(g, w)
+	q.count(g, g.size())
 	return true, kept
 }
 
 // offer calls addLocked until there was room, the publish timeout has passed or stop is closed.
-func (p *Partition) offer(stop <-chan struct{}, completion Completion, bytes int, addLocked func() bool) *errcode.Error {
+func (q *writeQueue) offer(stop <-chan struct{}, completion Completion, bytes int, addLocked func() bool) *errcode.Error {
 	f := fenceOf(completion)
 	var deadline <-chan time.Time // created only if a wait is needed
 	for {
-		p.mu.Lock()
-		if p.closed != nil {
-			defer p.mu.Unlock()
-			return p.closed
+		q.mu.Lock()
+		if q.closed != nil {
+			defer q.mu.Unlock()
+			return q.closed
 		}
-		if !f.holds(p.route.Load()) {
-			p.mu.Unlock()
-			return p.notLeader()
+		if !f.holds(q.route.Load()) {
+			q.mu.Unlock()
+			return notLeader(q.cfg.address)
 		}
-		hasMemory := p.hasMemory(bytes)
+		hasMemory := q.hasMemory(bytes)
 		added := hasMemory && addLocked()
-		room, filled := p.room, p.filled
-		p.mu.Unlock()
+		room, filled := q.room, q.filled
+		q.mu.Unlock()
 		if added {
 			return nil
 		}
@@ -112,12 +157,12 @@ func (p *Partition) offer(stop <-chan struct{}, completion Completion, bytes int
 		} else if lender, ok := completion.(Lender); ok {
 			if left := stallTime - time.Since(filled); left > 0 {
 				stalled = time.After(left)
-			} else if p.borrow(lender) {
+			} else if q.borrow(lender) {
 				continue
 			}
 		}
 		if deadline == nil {
-			deadline = time.After(p.opt.PublishTimeout)
+			deadline = time.After(q.cfg.PublishTimeout)
 		}
 		select {
 		case <-room:
@@ -127,33 +172,33 @@ func (p *Partition) offer(stop <-chan struct{}, completion Completion, bytes int
 		case <-deadline:
 		case <-stop:
 		}
-		return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("%s took no record before the deadline", p.Address()),
+		return errcode.New(errcode.StorageUnavailable, fmt.Sprintf("%s took no record before the deadline", q.cfg.address),
 			"nothing was written; try again")
 	}
 }
 
-func (p *Partition) addWaiterLocked(g *writeGroup, c waiter) {
+func (q *writeQueue) addWaiterLocked(g *writeGroup, c waiter) {
 	g.waiters = append(g.waiters, c)
 	if len(g.waiters) == 1 {
-		p.work.Signal()
+		q.work.Signal()
 	}
 }
 
 // groupLocked returns a group with room for more bytes of the same kind. It starts a new group if needed, and returns
 // nil if the queue is full.
-func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
-	if g := p.pending; g != nil {
-		if g.groupKind == kind && g.size()+bytes <= p.set.Load().groupBytes() {
+func (q *writeQueue) groupLocked(kind groupKind, bytes int) *writeGroup {
+	if g := q.pending; g != nil {
+		if g.groupKind == kind && g.size()+bytes <= q.cfg.settings().groupBytes() {
 			return g
 		}
-		if !p.hasQueueRoomLocked() {
+		if !q.hasQueueRoomLocked() {
 			return nil
 		}
-		p.full, p.pending = append(p.full, g), nil
+		q.full, q.pending = append(q.full, g), nil
 	}
 	g := &writeGroup{}
-	if n := len(p.spare); n > 0 {
-		g, p.spare = p.spare[n-1], p.spare[:n-1]
+	if n := len(q.spare); n > 0 {
+		g, q.spare = q.spare[n-1], q.spare[:n-1]
 	}
 	g.groupKind = kind
 	g.waiters = g.waiters[:0]
@@ -163,90 +208,126 @@ func (p *Partition) groupLocked(kind groupKind, bytes int) *writeGroup {
 	if !kind.whole {
 		g.batch.Reset(g.buffer())
 	}
-	p.pending = g
+	q.pending = g
 	return g
 }
 
-// nextGroup waits for work and returns the oldest group. It returns nil when the partition is closed and its queue is
-// empty. Work on the log comes before groups, because under steady load there is always a group.
-func (p *Partition) nextGroup() *writeGroup {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// job is a kind of work for the writer.
+type job uint8
+
+const (
+	jobShowRecovered job = iota // the log was opened again, and has records that readers do not see yet
+	jobTick                     // see Partition.Tick
+	jobSendAgain                // a former leader has returned a write group
+	jobWrite                    // the oldest write group; this job and the next cannot be requested
+	jobFinish                   // the queue is closed and empty
+)
+
+// request gives the writer a job. Requests for the same job are merged until the writer takes it.
+func (q *writeQueue) request(j job) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.requested[j] = true
+	q.work.Signal()
+}
+
+// next waits for the writer's next job. With jobWrite, it returns the oldest write group. Requested jobs come first,
+// because under steady load there is always a write group.
+func (q *writeQueue) next() (job, *writeGroup) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	for {
-		switch {
-		case p.longer && p.closed == nil:
-			p.longer = false
-			return foundMore
-		case p.ticked && p.closed == nil:
-			p.ticked = false
-			return lookAfter
-		case p.returned:
-			p.returned = false
-			return sendAgain
-		case len(p.full) > 0:
-			g := p.full[0]
-			p.full = append(p.full[:0], p.full[1:]...)
-			p.wakePublishersLocked()
-			return g
-		case p.pending != nil:
-			g := p.pending
-			p.pending = nil
-			p.wakePublishersLocked()
-			return g
-		case p.closed != nil:
-			return nil
+		for j := range jobWrite {
+			if q.requested[j] && (q.closed == nil || j == jobSendAgain) {
+				q.requested[j] = false
+				return j, nil
+			}
 		}
-		p.work.Wait()
+		switch {
+		case len(q.full) > 0:
+			g := q.full[0]
+			q.full = append(q.full[:0], q.full[1:]...)
+			q.wakePublishersLocked()
+			return jobWrite, g
+		case q.pending != nil:
+			g := q.pending
+			q.pending = nil
+			q.wakePublishersLocked()
+			return jobWrite, g
+		case q.closed != nil:
+			return jobFinish, nil
+		}
+		q.work.Wait()
 	}
 }
 
 // reuse keeps g for a later group, and frees its memory. The completion and each reader of its parts
 // call it once, and only the last call has an effect.
-func (p *Partition) reuse(g *writeGroup) {
+func (q *writeQueue) reuse(g *writeGroup) {
 	if g.readers.Add(-1) >= 0 {
 		return
 	}
-	p.free(g)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.spare) < spareGroupsMax {
-		p.spare = append(p.spare, g)
+	q.free(g)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.spare) < spareGroupsMax {
+		q.spare = append(q.spare, g)
 	}
 }
 
 // refuseFenced refuses the queued requests whose fence does not hold any more. They must not wait behind groups for the
 // next leader, because that broker may wait for their outcome.
-func (p *Partition) refuseFenced() {
+func (q *writeQueue) refuseFenced() {
 	var refused refusals
 	var empty []*writeGroup
 	isEmpty := func(g *writeGroup) bool {
-		refused = append(refused, p.removeRefused(g, p.route.Load(), false)...)
+		refused = append(refused, g.removeRefused(q.cfg.address, q.route.Load(), false)...)
 		if len(g.waiters) == 0 {
 			empty = append(empty, g)
 		}
 		return len(g.waiters) == 0
 	}
-	p.mu.Lock()
-	p.full = slices.DeleteFunc(p.full, isEmpty)
-	if p.pending != nil && isEmpty(p.pending) {
-		p.pending = nil
+	q.mu.Lock()
+	q.full = slices.DeleteFunc(q.full, isEmpty)
+	if q.pending != nil && isEmpty(q.pending) {
+		q.pending = nil
 	}
-	p.wakePublishersLocked()
-	p.mu.Unlock()
+	q.wakePublishersLocked()
+	q.mu.Unlock()
 	for _, g := range empty {
-		p.free(g)
+		q.free(g)
 	}
 	refused.complete()
 }
 
-func (p *Partition) wakePublishersLocked() {
-	close(p.room)
-	p.room, p.filled = make(chan struct{}), time.Time{}
+func (q *writeQueue) wakePublishersLocked() {
+	close(q.room)
+	q.room, q.filled = make(chan struct{}), time.Time{}
+}
+
+// close refuses further records. With discard, it removes the write groups, which the caller must complete and free.
+func (q *writeQueue) close(reason *errcode.Error, discard bool) (dropped []*writeGroup) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed == nil {
+		q.closed = reason
+	}
+	if discard {
+		dropped = q.full
+		if q.pending != nil {
+			dropped = append(dropped, q.pending)
+		}
+		q.full = nil
+		q.pending = nil
+	}
+	q.wakePublishersLocked()
+	q.work.Broadcast()
+	return dropped
 }
 
 // closedBy returns why the partition was closed, or nil.
-func (p *Partition) closedBy() *errcode.Error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.closed
+func (q *writeQueue) closedBy() *errcode.Error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.closed
 }

@@ -19,7 +19,9 @@ func (p *Partition) Refresh(ctx context.Context) *errcode.Error { return p.refre
 
 // NeedsRefresh reports whether the high watermark may lack acknowledged records until Refresh. That includes a leader
 // with followers: it may be new or replaced, or have answered with acks=1.
-func (p *Partition) NeedsRefresh() bool { return p.route.Load().remote != nil || p.lacksInventory() }
+func (p *Partition) NeedsRefresh() bool {
+	return p.route.Load().remote != nil || p.limiter.lacksInventory()
+}
 
 // RefreshLeader is Refresh for the request of another broker, which is not passed on to a third one.
 func (p *Partition) RefreshLeader(ctx context.Context) *errcode.Error {
@@ -41,9 +43,9 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 		err, again := r.whyUnreadable(), true
 		switch {
 		case r.role == roleForwarding && !forward:
-			return p.notLeader()
-		case err == nil && p.lacksInventory():
-			if err = p.awaitRemovals(ctx); err == nil {
+			return notLeader(p.Address())
+		case err == nil && p.limiter.lacksInventory():
+			if err = p.limiter.awaitRemovals(ctx); err == nil {
 				continue
 			}
 			again = isLeaderGone(err)
@@ -52,7 +54,7 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 			p.awaitAnswered(ctx)
 			err = r.driver.Confirm(ctx)
 		case err == nil:
-			short, cancel := context.WithDeadline(ctx, begin.Add(p.opt.PublishTimeout))
+			short, cancel := context.WithDeadline(ctx, begin.Add(p.cfg.PublishTimeout))
 			err = r.remote.Refresh(short)
 			cancel()
 			again = isLeaderGone(err)
@@ -60,11 +62,11 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 		if err == nil {
 			return nil
 		}
-		if again && r.isReplicated() && p.awaitRoute(ctx, r, begin) {
+		if again && r.isReplicated() && p.route.awaitRetry(ctx, r, begin) {
 			continue
 		}
 		what := fmt.Sprintf("%s cannot be read now: %s", p.Address(), errcode.From(err, errcode.StorageUnavailable).What)
-		return cmp.Or(p.closedBy(), errcode.Wrap(errcode.StorageUnavailable, err, what, "try again"))
+		return cmp.Or(p.queue.closedBy(), errcode.Wrap(errcode.StorageUnavailable, err, what, "try again"))
 	}
 }
 
@@ -98,13 +100,13 @@ func (p *Partition) awaitAnswered(ctx context.Context) {
 // Records returns a reader of the log that starts with the batch that contains off. When the leader has changed, it
 // returns logio.ErrMoved.
 func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, error) {
-	if err := p.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+	if err := p.limiter.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
 		return nil, err
 	}
 	r := p.route.Load()
 	reader, err := r.log.Reader(ctx, off)
 	if err != nil {
-		return nil, p.readFailed(ctx, r, err)
+		return nil, p.route.readFailed(ctx, r, err)
 	}
 	return &routedReader{Reader: reader, part: p, route: r}, nil
 }
@@ -112,7 +114,7 @@ func (p *Partition) Records(ctx context.Context, off record.Offset) (Reader, err
 // Extent works like Log.Extent, without the removed records. After damage it returns logio.ErrMoved, if another
 // replica has taken over.
 func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	if err := p.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
+	if err := p.limiter.awaitRemovals(ctx); err != nil && !errors.Is(err, ErrNotLeader) {
 		return nil, err
 	}
 	r := p.route.Load()
@@ -121,7 +123,7 @@ func (p *Partition) Extent(ctx context.Context, off, end record.Offset, limit in
 	}
 	e, err := r.log.Extent(ctx, off, end, limit)
 	if err != nil {
-		return nil, p.readFailed(ctx, r, err)
+		return nil, p.route.readFailed(ctx, r, err)
 	}
 	// The first batch may begin before off, which a client that has asked for @earliest does not know.
 	if base, _ := e.Place(); base < min(off, p.Removed().End()) {
@@ -152,8 +154,8 @@ func (r *routedReader) Next(ctx context.Context, end record.Offset) (record.Batc
 		if begin.IsZero() {
 			begin = time.Now()
 		}
-		if !isLeaderGone(err) || !r.part.awaitRoute(ctx, r.route, begin) {
-			return nil, r.part.readFailed(ctx, r.route, err)
+		if !isLeaderGone(err) || !r.part.route.awaitRetry(ctx, r.route, begin) {
+			return nil, r.part.route.readFailed(ctx, r.route, err)
 		}
 	}
 	r.Idle()

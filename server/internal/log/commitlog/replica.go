@@ -78,12 +78,12 @@ type Attachment struct {
 func (p *Partition) Attach(ctx context.Context, a Attachment) (*Replica, error) {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
-	p.ids.Drop() // recovery may have changed the log
+	p.dedup.tracker.Drop() // recovery may have changed the log
 	starts, err := a.Log.Epochs(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the leader epochs: %w", err)
 	}
-	if err := p.fitProgress(a.Log, a.Assignment.Leader == a.Self); err != nil {
+	if err := p.cleaning.fit(a.Log, a.Assignment.Leader == a.Self); err != nil {
 		return nil, err
 	}
 	state := replica.Log{Next: a.Log.End(), HighWatermark: max(a.HighWatermark, a.Log.LogStart()), Epoch: a.Epoch}
@@ -121,13 +121,13 @@ func (r *Replica) stepUnlock(e replica.Event) (replica.Effect, error) {
 		r.applyRoleLocked()
 	}
 	moved, rerouted := hw != p.HighWatermark(), before != p.route.Load()
-	p.completeLocked()
+	p.inFlight.completeLocked()
 	p.inFlight.mu.Unlock()
 	if rerouted {
-		p.refuseFenced()
+		p.queue.refuseFenced()
 	}
 	if moved || rerouted {
-		p.watch.wake()
+		p.watchers.wake()
 	}
 	return answer, err
 }
@@ -148,9 +148,9 @@ func (r *Replica) stepLocked(event replica.Event) (answer replica.Effect, _ erro
 				r.part.raiseHighWatermark(r.log, e.Next)
 			}
 		case replica.Answer:
-			r.part.answerLocked(r.log, e)
+			r.part.inFlight.answerLocked(r.log, e)
 		case replica.Abandon:
-			r.part.abandonLocked()
+			r.part.inFlight.abandonLocked()
 		case replica.SendRecords, replica.SendDivergence, replica.SendStart:
 			answer = e
 		default:
@@ -183,7 +183,7 @@ func (r *Replica) applyRoleLocked() {
 		p.rerouteLocked(next)
 	case next.role == roleElected && m.IsLeader() && m.Epoch() == next.epoch:
 		next.role, next.log, next.since, next.driver = roleLeading, r.log, next.epoch, r.driver
-		p.outage.Store(nil)
+		p.route.outage.Store(nil)
 		p.rerouteLocked(next)
 	}
 	if next.role == roleLeading && next.began.IsZero() && m.ServesReaders() {
@@ -226,6 +226,25 @@ func (r *Replica) reportWritten() {
 	r.driver.Written()
 }
 
+// reportSynced reports that the leader has synced g. It is completed as soon as the in-sync replicas have it too.
+func (r *Replica) reportSynced(g *writeGroup) {
+	p := r.part
+	p.inFlight.mu.Lock()
+	if g.state == groupAbandoned {
+		g.resolveLocked(Outcome{Err: unconfirmed(p.Address())})
+	} else {
+		g.state = groupWritten
+	}
+	// These fail only for a closed replica, which has abandoned the group.
+	_, _ = r.stepLocked(replica.Appended{Next: g.next})
+	_, _ = r.stepUnlock(replica.Synced{Next: g.next})
+}
+
+// leadsAtLocked reports whether the state machine leads a log with this end and epoch.
+func (r *Replica) leadsAtLocked(end record.Offset, epoch record.Epoch) bool {
+	return r.machine.End() == end && r.machine.Epoch() == epoch && r.machine.IsLeader()
+}
+
 // Recent calls send with head and the batches from an offset on if they are still in memory, and reports whether they are.
 // They end at or below next, which must be written, and are together no larger than one group.
 func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts [][]byte)) bool {
@@ -234,7 +253,8 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	f := &r.part.inFlight
 	f.mu.Lock()
 	for _, g := range f.groups {
-		if g.state != groupWriting && g.state != groupWritten || g.base != from || g.next <= from || g.next > next {
+		isLocal := g.state == groupWriting || g.state == groupWritten
+		if !isLocal || g.base != from || g.next <= from || g.next > next {
 			continue
 		}
 		if size += len(g.buf) + g.kept; size > groupBytesMax && len(held) > 0 {
@@ -255,7 +275,7 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	}
 	send(parts)
 	for _, g := range held {
-		r.part.reuse(g)
+		r.part.queue.reuse(g)
 	}
 	return true
 }
@@ -268,7 +288,7 @@ func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Ori
 		}
 	}
 	err := r.log.Append(ctx, g)
-	r.part.track(r.log, g, from, err)
+	r.part.dedup.track(r.log, g, from, err)
 	return err
 }
 
@@ -320,13 +340,12 @@ func (r *Replica) Cut(ctx context.Context, next record.Offset) (err error) {
 	} else {
 		err = r.files.CutBack(ctx, next)
 	}
-	r.part.last.next = -1
-	r.part.ids.Drop()
+	r.part.dedup.reset()
 	if end := r.log.End(); err == nil && end != next {
 		err = fmt.Errorf("the log was cut at %d, because %d is inside a batch", end, next)
 	}
 	if err != nil {
 		return err
 	}
-	return r.part.fitProgress(r.files, false)
+	return r.part.cleaning.fit(r.files, false)
 }

@@ -3,9 +3,11 @@ package commitlog
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/logio"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -61,21 +63,35 @@ func (r *route) whyUnreadable() error {
 	return r.whyNoLeader()
 }
 
+// router has the present route of a partition, and lets requests wait for the next one. It is safe for concurrent use.
+type router struct {
+	cfg      *config
+	closedBy func() *errcode.Error
+
+	current atomic.Pointer[route]
+	outage  atomic.Pointer[time.Time] // since when there is no usable leader; nil: there is one
+}
+
+// Load returns the present route.
+func (rt *router) Load() *route { return rt.current.Load() }
+
+func (rt *router) isRemote() bool { return rt.Load().role != roleLeading }
+
 // leaderDeadline returns until when a request waits for a leader. A failover then only delays it. The wait ends before
 // the publish timeout, so that the outcome is certain. After an outage of that length, requests fail at once.
-func (p *Partition) leaderDeadline(begin time.Time) time.Time {
-	if since := p.outage.Load(); since != nil && since.Before(begin) {
+func (rt *router) leaderDeadline(begin time.Time) time.Time {
+	if since := rt.outage.Load(); since != nil && since.Before(begin) {
 		begin = *since
 	}
-	return begin.Add(p.opt.PublishTimeout * 9 / 10)
+	return begin.Add(rt.cfg.PublishTimeout * 9 / 10)
 }
 
 // leaderPause is the pause before a request is repeated on the same route.
 const leaderPause = 50 * time.Millisecond
 
-// awaitRoute pauses before the next attempt of a request that began at a time. It returns false if there is to be none.
-func (p *Partition) awaitRoute(ctx context.Context, r *route, begin time.Time) bool {
-	if time.Now().After(p.leaderDeadline(begin)) || p.closedBy() != nil {
+// awaitRetry pauses before the next attempt of a request that began at a time. It returns false if there is to be none.
+func (rt *router) awaitRetry(ctx context.Context, r *route, begin time.Time) bool {
+	if time.Now().After(rt.leaderDeadline(begin)) || rt.closedBy() != nil {
 		return false
 	}
 	select {
@@ -91,16 +107,16 @@ const confirmTime = 2 * time.Second
 
 // isCertainLeader reports whether no other leader has committed records before the call. A refusal that depends on the
 // end of the log needs that, because it does not wait for followers as a record does.
-func (p *Partition) isCertainLeader() bool {
+func (rt *router) isCertainLeader() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), confirmTime)
 	defer cancel()
 	for begin := time.Now(); ; {
-		switch r := p.route.Load(); {
+		switch r := rt.Load(); {
 		case r.role != roleLeading:
 			return false
 		case r.driver == nil || r.driver.Confirm(ctx) == nil:
 			return true
-		case !p.awaitRoute(ctx, r, begin):
+		case !rt.awaitRetry(ctx, r, begin):
 			return false
 		}
 	}
@@ -115,12 +131,12 @@ const resignWait = 5 * time.Second
 
 // readFailed returns the error for a failed read. Readers skip damage, so they get it only if no other replica takes
 // over.
-func (p *Partition) readFailed(ctx context.Context, r *route, err error) error {
+func (rt *router) readFailed(ctx context.Context, r *route, err error) error {
 	damage, ok := errors.AsType[*logio.CorruptError](err)
 	if !ok || r.role != roleLeading || r.driver == nil || !r.driver.Damaged(damage) {
 		return err
 	}
-	for late := time.After(resignWait); r.role == roleLeading; r = p.route.Load() {
+	for late := time.After(resignWait); r.role == roleLeading; r = rt.Load() {
 		select {
 		case <-r.changed:
 		case <-late:

@@ -2,9 +2,11 @@ package commitlog
 
 import (
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/sequence"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -27,6 +29,16 @@ type Options struct {
 	Logger         *slog.Logger
 	Observe        func(records, bytes int, took time.Duration, err error) // called after each write; nil: not at all
 }
+
+// config has the name, the options and the settings of a partition, which all its parts read.
+type config struct {
+	Options
+	name    storage.Partition
+	address string // for clients: "orders/2"
+	current atomic.Pointer[Settings]
+}
+
+func (c *config) settings() *Settings { return c.current.Load() }
 
 // Settings can change while a partition runs.
 type Settings struct {
@@ -59,16 +71,15 @@ func (s *Settings) groupBytes() int {
 }
 
 // mayRefuse reports whether each record needs an outcome of its own, because the stream can be full.
-func (p *Partition) mayRefuse() bool {
-	rules := p.set.Load().Limits
-	return rules != nil && rules.Refuses()
+func (s *Settings) mayRefuse() bool {
+	return s.Limits != nil && s.Limits.Refuses()
 }
 
-func (p *Partition) lacksKey(r *record.Record) bool { return r.Key == nil && p.set.Load().KeyRequired }
+func (s *Settings) lacksKey(r *record.Record) bool { return r.Key == nil && s.KeyRequired }
 
 // tooLarge reports whether key, value and headers of r together exceed the topic's limit. The subject that a topic
 // records does not count.
-func (p *Partition) tooLarge(r *record.Record) bool {
+func (s *Settings) tooLarge(r *record.Record) bool {
 	if len(r.Headers) > 0 {
 		_, plain := jetstream.CutSubject(r)
 		r = &plain
@@ -77,5 +88,5 @@ func (p *Partition) tooLarge(r *record.Record) bool {
 	for i := range r.Headers {
 		n += len(r.Headers[i].Key) + len(r.Headers[i].Value)
 	}
-	return n > p.set.Load().MessageBytes
+	return n > s.MessageBytes
 }

@@ -25,12 +25,12 @@ type Lender interface {
 
 // hasQueueRoomLocked reports whether the pending group may join the full ones. Groups with a loan do not count, so
 // publishers that cannot lend still get their turn. It also starts the time after which the partition is stalled.
-func (p *Partition) hasQueueRoomLocked() bool {
-	if p.filled.IsZero() {
-		p.filled = time.Now()
+func (q *writeQueue) hasQueueRoomLocked() bool {
+	if q.filled.IsZero() {
+		q.filled = time.Now()
 	}
 	own := 0
-	for _, g := range p.full {
+	for _, g := range q.full {
 		if g.loan == nil {
 			own++
 		}
@@ -40,13 +40,13 @@ func (p *Partition) hasQueueRoomLocked() bool {
 
 // borrow makes room in a full queue by adding the pending group beyond its limit. It reports whether the caller should
 // try again.
-func (p *Partition) borrow(from Lender) bool {
-	p.mu.Lock()
-	g, bytes := p.pending, 0
+func (q *writeQueue) borrow(from Lender) bool {
+	q.mu.Lock()
+	g, bytes := q.pending, 0
 	if g != nil {
 		bytes = g.memory()
 	}
-	p.mu.Unlock()
+	q.mu.Unlock()
 	if g == nil {
 		return true
 	}
@@ -54,13 +54,13 @@ func (p *Partition) borrow(from Lender) bool {
 	if loan == nil {
 		return false
 	}
-	p.mu.Lock()
-	unchanged := p.pending == g && g.memory() <= bytes
+	q.mu.Lock()
+	unchanged := q.pending == g && g.memory() <= bytes
 	if unchanged {
-		p.count(g, 0)
-		g.loan, p.full, p.pending = loan, append(p.full, g), nil
+		q.count(g, 0)
+		g.loan, q.full, q.pending = loan, append(q.full, g), nil
 	}
-	p.mu.Unlock()
+	q.mu.Unlock()
 	if !unchanged {
 		loan.Free()
 	}

@@ -8,7 +8,7 @@ import (
 // Subject returns the subject of a stored record. That is the topic's name, unless the topic records subjects and the
 // record has one.
 func (p *Partition) Subject(r *record.Record) []byte {
-	if p.set.Load().RecordsSubjects {
+	if p.cfg.settings().RecordsSubjects {
 		if subject := jetstream.Subject(r, ""); jetstream.IsSubject(subject) {
 			return subject
 		}
@@ -18,7 +18,7 @@ func (p *Partition) Subject(r *record.Record) []byte {
 
 // AppendPublished returns the Subject of a stored record, and its header block for a NATS library, which reuses dst.
 func (p *Partition) AppendPublished(dst []byte, r *record.Record) (subject, header []byte) {
-	if p.set.Load().RecordsSubjects {
+	if p.cfg.settings().RecordsSubjects {
 		return jetstream.AppendPublished(dst, p.Name.Topic, r)
 	}
 	return []byte(p.Name.Topic), jetstream.AppendHeaders(dst, r)

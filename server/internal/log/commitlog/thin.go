@@ -18,7 +18,7 @@ const thinBytesMax = 1 << 20
 // removed records. So a client advances even if it gets no record.
 func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
 	removed, next := p.Removed(), off
-	memory := p.opt.Budget.NewReservation(budget.Read)
+	memory := p.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release()
 	var thinner codec.Thinner
 	defer thinner.Close()

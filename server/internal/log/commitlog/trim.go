@@ -20,7 +20,7 @@ func (p *Partition) Trim(ctx context.Context, to record.Offset) (start record.Of
 		} else {
 			start, err = r.remote.Trim(ctx, to)
 		}
-		if !isLeaderGone(err) || !r.isReplicated() || !p.awaitRoute(ctx, r, begin) {
+		if !isLeaderGone(err) || !r.isReplicated() || !p.route.awaitRetry(ctx, r, begin) {
 			return start, err
 		}
 	}
@@ -31,10 +31,10 @@ func (p *Partition) Trim(ctx context.Context, to record.Offset) (start record.Of
 func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Offset, error) {
 	r := p.route.Load()
 	if r.role != roleLeading || r.isReplicated() && (r.driver == nil || to > p.HighWatermark()) {
-		return 0, p.notLeader()
+		return 0, notLeader(p.Address())
 	}
 	if to > 0 {
-		err := p.trimLog(ctx, r.log, to)
+		err := p.disk.trim(ctx, r.log, to)
 		if err != nil {
 			return 0, err
 		}
@@ -43,12 +43,12 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 	if r.driver == nil {
 		return start, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, p.opt.PublishTimeout)
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.PublishTimeout)
 	defer cancel()
 	err := r.driver.AwaitStart(ctx, start)
 	switch {
 	case errors.Is(err, ErrNotLeader):
-		return 0, p.notLeader()
+		return 0, notLeader(p.Address())
 	case err != nil:
 		return 0, errcode.Wrap(errcode.StorageUnknown, err, "the new start of "+p.Address()+" is not stored by all replicas yet",
 			"the records may return after a failover; try again")
@@ -60,7 +60,7 @@ func (p *Partition) TrimLeader(ctx context.Context, to record.Offset) (record.Of
 func (p *Partition) Expire(ctx context.Context, rule logdir.Retention) (start record.Offset, err error) {
 	r := p.route.Load()
 	before := r.log.Stats().LogStart
-	err = p.watchWrite(func() error {
+	err = p.disk.write(func() error {
 		start, err = r.log.Expire(ctx, rule.Time, rule.Bytes, p.HighWatermark())
 		return err
 	})

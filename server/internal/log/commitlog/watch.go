@@ -8,30 +8,37 @@ import (
 
 // watchers are the readers that wait for new records. Each commit wakes all of them and waits for none.
 type watchers struct {
+	route  *router         // a remote leader reports its commits only while there are watchers
+	closed <-chan struct{} // ends await
+
 	mu   sync.Mutex
 	list map[chan<- struct{}]struct{}
 }
 
 // Watch sends on c whenever the high watermark has moved or the partition has closed. It never blocks. c needs a buffer
 // of one element, so that a change between two checks is not missed. Unwatch ends this.
-func (p *Partition) Watch(c chan<- struct{}) {
-	p.watch.mu.Lock()
-	defer p.watch.mu.Unlock()
-	if p.watch.list == nil {
-		p.watch.list = make(map[chan<- struct{}]struct{})
+func (p *Partition) Watch(c chan<- struct{}) { p.watchers.add(c) }
+
+func (w *watchers) add(c chan<- struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.list == nil {
+		w.list = make(map[chan<- struct{}]struct{})
 	}
-	p.watch.list[c] = struct{}{}
-	if remote := p.route.Load().remote; remote != nil && len(p.watch.list) == 1 {
+	w.list[c] = struct{}{}
+	if remote := w.route.Load().remote; remote != nil && len(w.list) == 1 {
 		remote.Follow(true)
 	}
 }
 
 // Unwatch ends Watch.
-func (p *Partition) Unwatch(c chan<- struct{}) {
-	p.watch.mu.Lock()
-	defer p.watch.mu.Unlock()
-	delete(p.watch.list, c)
-	if remote := p.route.Load().remote; remote != nil && len(p.watch.list) == 0 {
+func (p *Partition) Unwatch(c chan<- struct{}) { p.watchers.remove(c) }
+
+func (w *watchers) remove(c chan<- struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.list, c)
+	if remote := w.route.Load().remote; remote != nil && len(w.list) == 0 {
 		remote.Follow(false)
 	}
 }
@@ -51,13 +58,13 @@ func (w *watchers) wake() {
 var errNotReady = errors.New("its leader is still reading the log, or waits for its followers")
 
 // await calls check whenever readers are woken, until it returns true or an error.
-func (p *Partition) await(ctx context.Context, check func() (bool, error)) error {
+func (w *watchers) await(ctx context.Context, check func() (bool, error)) error {
 	if done, err := check(); done || err != nil {
 		return err
 	}
 	woken := make(chan struct{}, 1)
-	p.Watch(woken)
-	defer p.Unwatch(woken)
+	w.add(woken)
+	defer w.remove(woken)
 	for {
 		if done, err := check(); done || err != nil {
 			return err
@@ -66,7 +73,7 @@ func (p *Partition) await(ctx context.Context, check func() (bool, error)) error
 		case <-woken:
 		case <-ctx.Done():
 			return errNotReady
-		case <-p.removals.ctx.Done():
+		case <-w.closed:
 			return errNotReady
 		}
 	}

@@ -25,12 +25,12 @@ func (e *TruncatedError) Error() string {
 // failures within ten minutes, so this covers hours.
 const truncationsMax = 64
 
-// truncations stores each fall of the high watermark.
-//
-// Comparing offsets alone was rejected, because new records hide that the log was cut.
-type truncations struct {
-	count atomic.Uint64 // grows with mu held
-	mu    sync.Mutex    // also held during each change of the high watermark
+// watermark is the high watermark of a partition, with the history of its falls. Readers need that history, because new
+// records hide that the log was cut.
+type watermark struct {
+	mu          sync.Mutex    // held during each change, also of the removals that readers see
+	next        atomic.Int64  // end of the committed records
+	truncations atomic.Uint64 // number of falls
 	// ends is in ascending order of number and of end. A fall to a lower end replaces the entries above it.
 	ends []truncation
 }
@@ -40,14 +40,23 @@ type truncation struct {
 	end    record.Offset
 }
 
+func (w *watermark) load() record.Offset { return record.Offset(w.next.Load()) }
+
+func (w *watermark) setLocked(next record.Offset) { w.next.Store(int64(next)) }
+
+// readBound returns the end of the records that readers may see. This is the one place to hold committed records back.
+func (w *watermark) readBound() record.Offset { return w.load() }
+
 // Truncations returns how often the high watermark has fallen. When the number changes, a reader calls TruncatedSince.
-func (p *Partition) Truncations() uint64 { return p.truncations.count.Load() }
+func (p *Partition) Truncations() uint64 { return p.watermark.truncations.Load() }
 
 // TruncatedSince returns the lowest high watermark of all falls after the first n. It returns false if there was none.
-func (p *Partition) TruncatedSince(n uint64) (record.Offset, bool) {
-	p.truncations.mu.Lock()
-	defer p.truncations.mu.Unlock()
-	for _, f := range p.truncations.ends {
+func (p *Partition) TruncatedSince(n uint64) (record.Offset, bool) { return p.watermark.lowestSince(n) }
+
+func (w *watermark) lowestSince(n uint64) (record.Offset, bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, f := range w.ends {
 		if f.number > n {
 			return f.end, true
 		}
@@ -60,30 +69,27 @@ func (p *Partition) TruncatedSince(n uint64) (record.Offset, bool) {
 // writer raises the watermark.
 func (p *Partition) Reopened() {
 	if p.IsReplicated() { // the Driver checks the log, and other replicas have the committed records
-		p.watch.wake()
+		p.watchers.wake()
 		return
 	}
-	p.truncations.mu.Lock()
+	p.watermark.mu.Lock()
 	end := p.Log().End()
 	if end < p.HighWatermark() {
-		p.ids.Drop()
-		p.fallLocked(end)
+		p.dedup.tracker.Drop()
+		p.watermark.fallLocked(end)
 	}
-	p.truncations.mu.Unlock()
-	p.watch.wake()
+	p.watermark.mu.Unlock()
+	p.watchers.wake()
 	if end > p.HighWatermark() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.longer = true
-		p.work.Signal()
+		p.queue.request(jobShowRecovered)
 	}
 }
 
 // fallLocked lowers the high watermark to end, because the records from there on are gone.
-func (p *Partition) fallLocked(end record.Offset) {
-	p.hw.Store(int64(end))
-	n := p.truncations.count.Load() + 1
-	ends := p.truncations.ends
+func (w *watermark) fallLocked(end record.Offset) {
+	w.setLocked(end)
+	n := w.truncations.Load() + 1
+	ends := w.ends
 	for len(ends) > 0 && ends[len(ends)-1].end >= end {
 		ends = ends[:len(ends)-1]
 	}
@@ -92,8 +98,8 @@ func (p *Partition) fallLocked(end record.Offset) {
 		ends[1].end = ends[0].end
 		ends = append(ends[:0], ends[1:]...)
 	}
-	p.truncations.ends = append(ends, truncation{n, end})
-	p.truncations.count.Store(n)
+	w.ends = append(ends, truncation{n, end})
+	w.truncations.Store(n)
 }
 
 // showRecovered makes all records in the log visible. Recovery may have kept a group with an unknown outcome, and its
@@ -102,16 +108,16 @@ func (p *Partition) fallLocked(end record.Offset) {
 func (p *Partition) showRecovered() {
 	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
 		if p.raiseHighWatermark(p.Log(), end); p.Removed() != nil {
-			p.wakeKeeper()
+			p.limiter.wake()
 		}
-		p.watch.wake()
+		p.watchers.wake()
 	}
 }
 
 // raiseHighWatermark moves the high watermark to next, the end of the committed records. If the log was cut in the
 // meantime, it moves only to the end of the log.
 func (p *Partition) raiseHighWatermark(l Log, next record.Offset) {
-	p.truncations.mu.Lock()
-	defer p.truncations.mu.Unlock()
-	p.moveHighWatermarkLocked(max(p.HighWatermark(), min(next, l.End())))
+	p.watermark.mu.Lock()
+	defer p.watermark.mu.Unlock()
+	p.limiter.commitLocked(max(p.HighWatermark(), min(next, l.End())))
 }

@@ -29,15 +29,13 @@ func fallTo(p *Partition, l *cutLog, end record.Offset) {
 
 func TestFallsBeyondTheBoundTellOfNoLessThanWasLost(t *testing.T) {
 	l := &cutLog{}
-	p := &Partition{}
-	p.ids = p.newTracker()
-	p.route.Store(&route{role: roleLeading, log: l})
+	p := newPartition(storage.Partition{}, route{role: roleLeading, log: l}, Options{})
 	const falls = 3 * truncationsMax
 	for i := range falls {
 		fallTo(p, l, record.Offset(i+1)) // the fall of number n goes to n
 	}
-	if p.Truncations() != falls || len(p.truncations.ends) != truncationsMax || p.HighWatermark() != falls {
-		t.Fatalf("%d falls, %d of them told apart, high watermark %d", p.Truncations(), len(p.truncations.ends), p.HighWatermark())
+	if p.Truncations() != falls || len(p.watermark.ends) != truncationsMax || p.HighWatermark() != falls {
+		t.Fatalf("%d falls, %d of them told apart, high watermark %d", p.Truncations(), len(p.watermark.ends), p.HighWatermark())
 	}
 	for n := range uint64(falls) {
 		end, fell := p.TruncatedSince(n)
