@@ -185,7 +185,7 @@ func do(ctx context.Context, p *commitlog.Partition, kind peer.Kind, args []byte
 // readBytesMax limits the answer to a read, unless a single batch is larger.
 const readBytesMax = 1 << 20
 
-// read returns whole batches below the high watermark.
+// read returns whole batches below the read bound.
 func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit int64) ([]byte, error) {
 	r, err := p.Records(ctx, from)
 	if err != nil {
@@ -193,7 +193,7 @@ func read(ctx context.Context, p *commitlog.Partition, from record.Offset, limit
 	}
 	defer r.Idle()
 	commitlog.SetAdmit(r, budget.FromContext(ctx).Admit(ctx))
-	end := p.HighWatermark()
+	end := p.ReadBound()
 	var all []byte
 	for {
 		b, err := r.Next(ctx, end)
