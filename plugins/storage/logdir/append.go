@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
@@ -47,12 +46,12 @@ func (l *Log) Append(ctx context.Context, g Group) error {
 	}
 	err = l.write(&w, g)
 	l.mu.Lock()
-	l.preallocated.Length = w.length
-	var due ahead.Span
+	l.preallocated.length = w.length
+	var due byteRange
 	if err == nil {
 		due = l.confirmLocked(g, &w)
 	}
-	if due.Bytes > 0 {
+	if due.bytes > 0 {
 		l.mu.Unlock()
 		writeback(w.file, due) // may wait for the disk, without blocking anything else
 		l.mu.Lock()
@@ -74,8 +73,8 @@ type appendSlot struct {
 	sync   bool          // sync the group before it is confirmed
 	entry  journal.Entry // without a Dir, the segment is synced and not the journal
 
-	blocks ahead.Span // disk blocks to reserve before the write; may be empty
-	fill   ahead.Span // where to write filler after the group; may be empty
+	blocks byteRange // disk blocks to reserve before the write; may be empty
+	fill   byteRange // where to write filler after the group; may be empty
 }
 
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
@@ -128,16 +127,16 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 		if active.size == 0 || active.size+size <= l.set.SegmentBytes && int64(g.Next-active.base) <= most {
 			l.use.count++
 			l.dir.files.touch(active)
-			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.Length), sync: l.set.Sync.Mode == SyncBatch}
+			w := appendSlot{file: l.file, pos: active.size, length: max(active.size, l.preallocated.length), sync: l.set.Sync.Mode == SyncBatch}
 			// Files in memory, and partitions that are written only once, get no reserved blocks.
 			if w.pos > 0 && !pinned {
-				w.blocks = l.preallocated.Extend(w.pos+size, l.set.SegmentBytes)
+				w.blocks = l.preallocated.extend(w.pos+size, l.set.SegmentBytes)
 			}
 			if w.sync {
 				w.entry = l.entryLocked(g)
 			}
-			if w.sync && w.entry.Dir == "" && l.dir.info.inPlace.Load() && (size <= ahead.FillBusyMax || !l.dir.isSyncing()) {
-				w.fill = l.preallocated.Fill(size, w.pos+size, l.set.SegmentBytes)
+			if w.sync && w.entry.Dir == "" && l.dir.info.inPlace.Load() && (size <= fillBusyMax || !l.dir.isSyncing()) {
+				w.fill = l.preallocated.fill(size, w.pos+size, l.set.SegmentBytes)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates
 			return w, nil
@@ -171,7 +170,7 @@ func (l *Log) write(w *appendSlot, g Group) error {
 	if err != nil {
 		return l.fenceUnknown("measure", err)
 	}
-	if w.blocks.Bytes > 0 {
+	if w.blocks.bytes > 0 {
 		w.preallocate()
 	}
 	failpoint.Hit("core.append.begun")
@@ -182,7 +181,7 @@ func (l *Log) write(w *appendSlot, g Group) error {
 		return l.undoWrite(w, err)
 	}
 	w.length = max(w.length, w.pos+int64(g.Size()))
-	if w.fill.Bytes > 0 {
+	if w.fill.bytes > 0 {
 		w.writeFiller()
 	}
 	failpoint.Hit("core.append.written")
@@ -226,7 +225,7 @@ func (w *appendSlot) writeGroup(g Group, early bool) error {
 				return err
 			}
 			if rest, pos = rest[len(piece):], pos+int64(len(piece)); early && min(pos-from, end-pos) >= pieceBytes {
-				writeback(w.file, ahead.Span{From: from, Bytes: pos - from})
+				writeback(w.file, byteRange{start: from, bytes: pos - from})
 				from = pos
 			}
 		}
@@ -262,7 +261,7 @@ func isFull(err error) bool {
 }
 
 // confirmLocked moves the end of the log past g. It returns the range that the kernel should start to write to disk.
-func (l *Log) confirmLocked(g Group, w *appendSlot) ahead.Span {
+func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
 	active := l.activeLocked()
 	active.written = time.Now()
 	active.note(active.written, g.Age, active.size == 0)
@@ -275,11 +274,11 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) ahead.Span {
 	l.confirmed = g.Next
 	if w.entry.Dir != "" {
 		l.unsynced.journal.durable = g.Next
-		return ahead.Span{}
+		return byteRange{}
 	}
 	if w.sync {
 		l.synced = mark{g.Next, active.size}
-		return ahead.Span{}
+		return byteRange{}
 	}
 	if l.unsynced.since.IsZero() {
 		l.unsynced.since = active.written

@@ -2,12 +2,10 @@ package logdir
 
 import (
 	"time"
-
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 )
 
 // AheadIdle is how long a partition that is not written keeps what it holds ahead.
-const AheadIdle = ahead.IdleTime
+const AheadIdle = preallocateIdle
 
 // GiveIdleBack is what Run does every second.
 func (d *Dir) GiveIdleBack(now time.Time) { d.releaseIdleBlocks(now) }

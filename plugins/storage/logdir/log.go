@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -140,15 +139,7 @@ type Log struct {
 	outage       outage // set only while the log is offline or rejected
 	use          activeUse
 	notes        notes
-	preallocated ahead.Space
-}
-
-// unsynced describes the records that are not synced yet.
-type unsynced struct {
-	since   time.Time // when the oldest unsynced record was appended; zero: there is none, or a sync has started
-	written int64     // the kernel was asked to write the active segment up to this position
-	syncing bool      // a periodic sync is running
-	journal journaling
+	preallocated preallocation
 }
 
 // Open opens the partition at the current plugin. It returns the log, and a description of the records that recovery
@@ -215,7 +206,7 @@ func (l *Log) openAt(ctx context.Context, req storage.OpenRequest) (*storage.Cut
 		d.recordFailedOpen(l.part, p, err)
 		return nil, p, err
 	}
-	return d.journal.reportSuspect(req, answer), p, nil
+	return d.journal.reportIncomplete(req, answer), p, nil
 }
 
 // install starts to use a log that the plugin has opened with a new lease. The caller has reserved a descriptor, which
@@ -254,7 +245,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	l.dir.files.pin(l.activeLocked(), file, l)
 	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
 	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position, journal: journaling{dir: name}}
-	l.notes, l.preallocated = notes{}, ahead.Space{}
+	l.notes, l.preallocated = notes{}, preallocation{}
 	l.state, l.outage = stateAttached, outage{}
 	l.mu.Unlock()
 	for _, s := range old {
@@ -325,7 +316,7 @@ func (l *Log) acceptLease(lease storage.Lease) (vfs.File, error) {
 		_ = file.Close()
 		return nil, err
 	}
-	if info.Blocks > info.Size+ahead.SlackBytes && !l.dir.pinned() {
+	if info.Blocks > info.Size+slackBytes && !l.dir.pinned() {
 		_ = file.Truncate(info.Size) // free the blocks that a killed core had reserved
 	}
 	return file, nil
@@ -431,7 +422,7 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 		return fmt.Errorf("delete %s: %w", part, err)
 	}
 	failpoint.Hit("core.delete.answered")
-	_ = d.journal.suspects.Clear(part.String())
+	_ = d.journal.incomplete.clear(part.String())
 	d.calls.kills.Record(part, nil)
 	return nil
 }

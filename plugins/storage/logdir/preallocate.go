@@ -8,17 +8,16 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
 // filler is created at its first use, because plugin processes contain this package too but never write filler.
-var filler = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{kafkalog.Filler}, ahead.FillMax) })
+var filler = sync.OnceValue(func() []byte { return bytes.Repeat([]byte{kafkalog.Filler}, fillMax) })
 
 // preallocate reserves w.blocks on disk. If there is not enough space, it frees the part that it got. It returns no
 // error, because the next write reports a problem of the disk.
 func (w *appendSlot) preallocate() {
-	err := w.file.Preallocate(w.blocks.From, w.blocks.Bytes)
+	err := w.file.Preallocate(w.blocks.start, w.blocks.bytes)
 	if (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)) && w.file.Truncate(w.pos) == nil {
 		w.length = w.pos // the truncation also removed filler
 	}
@@ -27,10 +26,10 @@ func (w *appendSlot) preallocate() {
 // writeFiller writes w.fill, which is synced together with the group. Errors are ignored, because filler is only an
 // optimization.
 func (w *appendSlot) writeFiller() {
-	if _, err := w.file.WriteAt(filler()[:w.fill.Bytes], w.fill.From); err == nil {
-		w.length = w.fill.From + w.fill.Bytes
-	} else if w.file.Truncate(w.fill.From) == nil { // if both calls fail, the next append detects the wrong size
-		w.length = w.fill.From
+	if _, err := w.file.WriteAt(filler()[:w.fill.bytes], w.fill.start); err == nil {
+		w.length = w.fill.start + w.fill.bytes
+	} else if w.file.Truncate(w.fill.start) == nil { // if both calls fail, the next append detects the wrong size
+		w.length = w.fill.start
 	}
 }
 
@@ -47,8 +46,8 @@ func (l *Log) releaseBlocks() error {
 		return l.dir.fenceErr()
 	}
 	file, size := l.file, l.activeLocked().size
-	length := max(l.preallocated.Length, size)
-	l.preallocated = ahead.Space{}
+	length := max(l.preallocated.length, size)
+	l.preallocated = preallocation{}
 	l.use.count++ // delays a recovery, which could shorten the file before Truncate lengthens it again
 	l.mu.Unlock()
 	now, err := file.Size()
@@ -82,7 +81,7 @@ func (l *Log) releaseBlocks() error {
 
 // hasPreallocatedLocked reports whether there may be blocks or filler beyond the end of the active segment.
 func (l *Log) hasPreallocatedLocked() bool {
-	return l.state == stateAttached && (l.preallocated.Until > 0 || l.preallocated.Length > l.activeLocked().size)
+	return l.state == stateAttached && (l.preallocated.reserved > 0 || l.preallocated.length > l.activeLocked().size)
 }
 
 // removeFiller blocks appends and removes everything beyond the end of the log.
@@ -101,7 +100,7 @@ func (l *Log) removeFiller() {
 func (d *Dir) releaseIdleBlocks(now time.Time) {
 	for _, l := range d.all() {
 		l.mu.Lock()
-		idle := l.hasPreallocatedLocked() && now.Sub(l.activeLocked().written) >= ahead.IdleTime
+		idle := l.hasPreallocatedLocked() && now.Sub(l.activeLocked().written) >= preallocateIdle
 		l.mu.Unlock()
 		if idle {
 			l.releaseBlocksIfIdle()

@@ -10,9 +10,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
-	"github.com/trunkline-mq/trunkline/plugins/internal/rewrite"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -42,7 +40,7 @@ func (l *Log) Segments() []SegmentInfo {
 }
 
 // Replace durably replaces the adjacent sealed segments with the offsets [base, next) by one with the batches that write
-// passes to a rewrite.Writer. Appends and reads continue. Readers of the old segments get ErrMoved afterwards.
+// passes to its argument. Appends and reads continue. Readers of the old segments get ErrMoved afterwards.
 //
 // After an error the log has either the old segments or the new one. It has the old ones after *FullError, and after
 // ErrMoved, which means that they were changed meanwhile. A failed write of the new file does not fence the directory.
@@ -74,10 +72,10 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 		return err
 	}
 	defer func() { _ = file.Close() }() // the sync reports write errors
-	w := rewrite.New(eagerFile{file}, base, next, epochs)
-	var done rewrite.Result
+	w := newSegmentWriter(eagerFile{file}, base, next, epochs)
+	var done writtenSegment
 	if err = write(w); err == nil {
-		done, err = w.Finish()
+		done, err = w.finish()
 	}
 	failpoint.Hit("core.swap.written")
 	if err == nil {
@@ -112,7 +110,7 @@ func (l *Log) BorrowReserve(ctx context.Context) error {
 type eagerFile struct{ vfs.File }
 
 func (f eagerFile) WriteAt(b []byte, at int64) (int, error) {
-	defer writeback(f.File, ahead.Span{From: at, Bytes: int64(len(b))})
+	defer writeback(f.File, byteRange{start: at, bytes: int64(len(b))})
 	return f.File.WriteAt(b, at)
 }
 
@@ -162,22 +160,19 @@ func (l *Log) openScratch(ctx context.Context) (file vfs.File, err error) {
 
 // swap asks p to replace the old segments by a file. It reports whether that may have happened. If the outcome is
 // unknown, the old segments keep their successor until the next plugin has opened the log.
-func (l *Log) swap(ctx context.Context, p *Plugin, old []*segment, file vfs.File, done rewrite.Result) (bool, error) {
+func (l *Log) swap(ctx context.Context, p *Plugin, old []*segment, file vfs.File, done writtenSegment) (bool, error) {
 	store, err := l.compactor(p)
 	info, statErr := file.Stat()
 	if err = errors.Join(err, statErr); err != nil {
 		return false, err
 	}
-	s := &segment{base: done.Base, next: done.Next, size: done.Size, maxTimestamp: done.MaxTimestamp}
-	for _, at := range done.Places {
-		s.index = append(s.index, place{at.Offset, at.Position, at.Latest})
-	}
+	s := &segment{base: done.Base, next: done.Next, size: done.Size, maxTimestamp: done.MaxTimestamp, index: done.places}
 	if !l.announce(old, s) {
 		return false, ErrMoved
 	}
 	failpoint.Hit("core.swap.asking")
 	err = store.Swap(context.WithoutCancel(ctx), storage.SwapRequest{ // an abandoned call would end the plugin's process
-		Partition: l.part, Instance: l.dir.instance, Segment: done.Segment, Dev: info.Dev, Ino: info.Ino, Entries: done.Entries,
+		Partition: l.part, Instance: l.dir.instance, Segment: done.Segment, Dev: info.Dev, Ino: info.Ino, Entries: done.entries,
 	})
 	failpoint.Hit("core.swap.answered")
 	if err != nil && !storage.IsAnswer(err) {

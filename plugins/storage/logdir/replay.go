@@ -24,55 +24,10 @@ type replays struct {
 	blocked map[string]error // they are missing, or could not be written; the journal keeps their entries
 }
 
-// purpose is what the store will do with a partition.
-type purpose uint8
-
-const (
-	toOpen purpose = iota
-	toCreate
-	toDelete
-)
-
-// replayFor returns nil when the store may recover or change a partition. At the start and after a fence, it first
-// restores the journal's entries, so that the store finds each log as if it had synced all its groups itself. Entries
-// that cannot be restored stay, unless their log is to be deleted, or is missing and to be created.
-func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
-	dir := part.String()
-	isDue := func() bool {
-		j.mu.Lock()
-		done, blocked, open := j.replays.done, j.replays.blocked[dir], j.file != nil
-		j.mu.Unlock()
-		return j.opt.Dir != "" && (!done || blocked != nil || open && j.dir.fenceErr() != nil)
-	}
-	if !isDue() {
-		return nil
-	}
-	j.fileMu.Lock()
-	defer j.fileMu.Unlock()
-	if !isDue() {
-		return nil
-	}
-	j.pause()
-	blocked, err := j.replay(func(other string, why error) bool {
-		return other == dir && (to == toDelete || to == toCreate && errors.Is(why, errMoved))
-	})
-	if err != nil {
-		return fmt.Errorf("restore the records of %s: %w", j.path(journal.Name), err)
-	}
-	j.mu.Lock()
-	j.replays.done, j.replays.blocked = true, blocked
-	j.mu.Unlock()
-	j.remove()
-	if err := blocked[dir]; err != nil && !errors.Is(err, errMoved) { // the store reports a missing directory
-		return fmt.Errorf("%w: records of %s cannot be restored: %w", storage.ErrDamaged, j.path(journal.Name), err)
-	}
-	return nil
-}
-
 // replay restores the entries, and removes them from the journal. It returns the logs whose entries stay.
 func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
 	d, path := j.dir, j.path(journal.Name)
-	if err := j.suspects.Load(); err != nil {
+	if err := j.incomplete.load(); err != nil {
 		return nil, err
 	}
 	content, err := vfs.ReadWhole(d.fs, path, journal.FileBytes)
@@ -80,7 +35,7 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 		if j.marked {
 			d.log.Error("the journal is missing; if the machine has crashed, the last acknowledged records may be lost. A copy of a data directory needs all files",
 				"file", path)
-			return nil, j.suspectAll(errors.New("the journal is missing"))
+			return nil, j.markAllIncomplete(errors.New("the journal is missing"))
 		}
 		return nil, nil
 	} else if err != nil {
@@ -91,7 +46,7 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 	case !j.marked && (fault != nil || len(entries) > 0): // the logs may have other records in their place by now
 		entries, fault = nil, errors.New("the directory was used without this journal")
 	case errors.Is(fault, journal.ErrDamaged):
-		err = j.suspectAll(fault)
+		err = j.markAllIncomplete(fault)
 	case fault != nil:
 		err = fault
 	}
@@ -102,7 +57,7 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 	maps.DeleteFunc(blocked, discard)
 	for dir, err := range blocked {
 		if errors.Is(err, errForeign) {
-			j.suspect(err, dir)
+			j.markIncomplete(err, dir)
 			fault = errors.Join(fault, fmt.Errorf("%s: %w", dir, err))
 			delete(blocked, dir)
 		}
@@ -148,22 +103,22 @@ func (j *sharedJournal) change(do func(file vfs.File) error) error {
 	return errors.Join(do(file), file.Close())
 }
 
-func (j *sharedJournal) suspect(why error, dirs ...string) {
-	if err := j.suspects.Add(why, dirs...); err != nil {
+func (j *sharedJournal) markIncomplete(why error, dirs ...string) {
+	if err := j.incomplete.add(why, dirs...); err != nil {
 		j.dir.log.Error("the list of logs that may lack records was not stored; let the server open all partitions before you stop it", "err", err)
 	}
 }
 
-func (j *sharedJournal) suspectAll(why error) error {
-	dirs, err := j.suspects.All()
-	j.suspect(why, dirs...)
+func (j *sharedJournal) markAllIncomplete(why error) error {
+	dirs, err := j.incomplete.allLogs()
+	j.markIncomplete(why, dirs...)
 	return err
 }
 
-// reportSuspect makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
+// reportIncomplete makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
 // epoch, and a replica is fetched again.
-func (j *sharedJournal) reportSuspect(r storage.OpenRequest, a storage.Opened) *storage.Cut {
-	why := j.suspects.Clear(r.Partition.String())
+func (j *sharedJournal) reportIncomplete(r storage.OpenRequest, a storage.Opened) *storage.Cut {
+	why := j.incomplete.clear(r.Partition.String())
 	if why == nil || r.Lazy {
 		return a.Cut
 	}

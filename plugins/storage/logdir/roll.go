@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 )
@@ -107,7 +106,7 @@ func (l *Log) applyRoll(p *Plugin, active *segment, lease storage.Lease, req sto
 	l.lease, l.file = lease.Epoch, file
 	l.synced = mark{lease.Base, 0}
 	l.notes = notes{} // the old notes belong to the sealed segment, for which the plugin now has all entries
-	l.preallocated = ahead.Space{}
+	l.preallocated = preallocation{}
 	l.mu.Unlock()
 	l.dir.releaseInode(active.inode)
 	l.dir.files.unpin(active)

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
-	"github.com/trunkline-mq/trunkline/plugins/internal/ahead"
+	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
@@ -157,22 +157,22 @@ func (l *Log) syncIfDue(now time.Time, start func(sync func())) {
 }
 
 // unwrittenLocked returns the range that the kernel should start to write, once it is large enough.
-func (l *Log) unwrittenLocked(active *segment) ahead.Span {
+func (l *Log) unwrittenLocked(active *segment) byteRange {
 	if l.unsynced.written > active.size {
 		l.unsynced.written = 0 // of an older segment
 	}
 	from := max(l.synced.position, l.unsynced.written)
 	if active.size-from < writebackBytes {
-		return ahead.Span{}
+		return byteRange{}
 	}
 	l.unsynced.written = active.size
-	return ahead.Span{From: from, Bytes: active.size - from}
+	return byteRange{start: from, bytes: active.size - from}
 }
 
 // writeback asks the kernel to start writing to disk. Errors are ignored, because the next sync reports them.
-func writeback(f vfs.File, s ahead.Span) {
+func writeback(f vfs.File, s byteRange) {
 	if f.Fd() >= 0 {
-		_ = unix.SyncFileRange(f.Fd(), s.From, s.Bytes, unix.SYNC_FILE_RANGE_WRITE)
+		_ = unix.SyncFileRange(f.Fd(), s.start, s.bytes, unix.SYNC_FILE_RANGE_WRITE)
 	}
 }
 
@@ -195,4 +195,29 @@ func (l *Log) Alter(s Settings) error {
 		return nil
 	}
 	return l.Sync()
+}
+
+// unsynced describes the records that are not synced yet.
+type unsynced struct {
+	since   time.Time // when the oldest unsynced record was appended; zero: there is none, or a sync has started
+	written int64     // the kernel was asked to write the active segment up to this position
+	syncing bool      // a periodic sync is running
+	journal journaling
+}
+
+// journaling is what a log needs for its entries. Guarded by Log.mu.
+type journaling struct {
+	dir     string         // see journal.Entry; empty: the log does not use the journal
+	anchor  journal.Anchor // of the last batch; zero until the first append
+	durable record.Offset  // end of the records that are durable in the journal
+}
+
+// entryLocked returns the entry for a group that must be durable, without a Dir if the log syncs the group itself.
+func (l *Log) entryLocked(g Group) journal.Entry {
+	own, active := &l.unsynced.journal, l.activeLocked()
+	if own.dir == "" || g.Size() > l.dir.journal.opt.GroupMax || active.size == 0 || own.anchor == (journal.Anchor{}) ||
+		l.durableLocked() != g.Base || !l.dir.journal.isWorthwhile() {
+		return journal.Entry{}
+	}
+	return journal.Entry{Dir: own.dir, Segment: active.base, Position: active.size, Anchor: own.anchor, Batches: g.Joined()}
 }

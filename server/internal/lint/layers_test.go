@@ -40,7 +40,6 @@ var layers = map[string][]string{
 
 	"plugins/internal/handshake": {},
 	"plugins/internal/failpoint": {},
-	"plugins/internal/suspect":   {"protocol"},
 	"plugins/internal/retention": {},
 	"plugins/storage":            {"protocol"},
 	"plugins/partitioner":        {"protocol"},
@@ -72,10 +71,8 @@ var layers = map[string][]string{
 	"plugins/metadata/zookeeper/zookeepertest": {},
 	"plugins/metadata/etcd/etcdtest":           {},
 
-	"plugins/internal/ahead":   {},
-	"plugins/internal/rewrite": {"plugins/storage", "protocol"},
-	"plugins/storage/logdir":   {"plugins/storage", "plugins/internal/ahead", "plugins/internal/rewrite", "plugins/internal/suspect", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
-	// It answers lend's errors: who reads and writes a log need not know which kind it is.
+	"plugins/storage/logdir": {"plugins/storage", "plugins/internal/retention", "plugins/internal/failpoint", "protocol"},
+	// It has the options of logdir, so that both kinds of logs are opened in the same way.
 	"plugins/storage/stream":       {"plugins/storage", "plugins/storage/logdir", "protocol"},
 	"plugins/host":                 {"plugins/internal/handshake"},
 	"plugins/sdk":                  {"plugins", "protocol"},

@@ -1,6 +1,4 @@
-// Package rewrite writes the file that takes the place of sealed segments. It checks the batches, fills the offsets
-// between them with empty batches, and collects the entries of an index.
-package rewrite
+package logdir
 
 import (
 	"fmt"
@@ -18,39 +16,33 @@ const (
 	entryBytes = 64 << 10
 )
 
-// Place is the start of a batch.
-type Place struct {
-	Offset   record.Offset
-	Position int64
-	Latest   int64 // the largest timestamp before the batch
-}
-
-// Result describes the written file.
-type Result struct {
+// writtenSegment describes the written file.
+type writtenSegment struct {
 	storage.Segment
-	Entries []storage.Entry // for the store
-	Places  []Place         // of the same batches, and of the first
+	entries []storage.Entry // for the store
+	places  []place         // of the same batches, and of the first
 }
 
-// Writer writes one segment. It is not safe for concurrent use.
-type Writer struct {
-	to     io.WriterAt
+// segmentWriter writes the file that takes the place of sealed segments. It checks the batches, fills the offsets
+// between them with empty batches, and collects the entries of an index. It is not safe for concurrent use.
+type segmentWriter struct {
+	file   io.WriterAt
 	end    record.Offset
 	epochs kafkalog.Epochs
 
-	result    Result // so far
+	result    writtenSegment // so far
 	maxOffset record.Offset
 	pending   []byte
 	err       error // the first one
 }
 
-// New returns a writer for the offsets [base, next) of a log with these leader epochs. They must fit into one segment.
-func New(to io.WriterAt, base, next record.Offset, epochs kafkalog.Epochs) *Writer {
-	return &Writer{to: to, end: next, epochs: epochs, result: Result{Segment: storage.Segment{Base: base, Next: base, MaxTimestamp: -1}}}
+// newSegmentWriter returns a writer for the offsets [base, next) of a log with these leader epochs. They must fit into one segment.
+func newSegmentWriter(to io.WriterAt, base, next record.Offset, epochs kafkalog.Epochs) *segmentWriter {
+	return &segmentWriter{file: to, end: next, epochs: epochs, result: writtenSegment{Segment: storage.Segment{Base: base, Next: base, MaxTimestamp: -1}}}
 }
 
 // Write adds whole batches in the order of their offsets. It leaves out those of record.Gap, so that neighbours merge.
-func (w *Writer) Write(batches []byte) (int, error) {
+func (w *segmentWriter) Write(batches []byte) (int, error) {
 	for rest := batches; len(rest) > 0 && w.err == nil; {
 		size, err := record.SizeOf(rest)
 		b := record.Batch(rest[:min(size, len(rest))])
@@ -70,7 +62,7 @@ func (w *Writer) Write(batches []byte) (int, error) {
 }
 
 // addInPlace adds b if recovery would accept it there.
-func (w *Writer) addInPlace(b record.Batch) {
+func (w *segmentWriter) addInPlace(b record.Batch) {
 	first, _ := w.epochs.EpochFor(b.BaseOffset())
 	last, _ := w.epochs.EpochFor(b.LastOffset())
 	switch {
@@ -86,7 +78,7 @@ func (w *Writer) addInPlace(b record.Batch) {
 
 // fill adds an empty batch for each leader epoch below an offset. The offsets before the first epoch of an adopted log
 // stay a gap.
-func (w *Writer) fill(to record.Offset) {
+func (w *segmentWriter) fill(to record.Offset) {
 	for i, e := range w.epochs {
 		from, next := max(w.result.Next, e.Start), to
 		if i+1 < len(w.epochs) {
@@ -98,18 +90,18 @@ func (w *Writer) fill(to record.Offset) {
 	}
 }
 
-func (w *Writer) add(b record.Batch) {
+func (w *segmentWriter) add(b record.Batch) {
 	r := &w.result
-	n := len(r.Places)
-	indexed := n == 0 || r.Size-r.Places[n-1].Position >= entryBytes
+	n := len(r.places)
+	indexed := n == 0 || r.Size-r.places[n-1].position >= entryBytes
 	if indexed {
-		r.Places = append(r.Places, Place{b.BaseOffset(), r.Size, r.MaxTimestamp})
+		r.places = append(r.places, place{b.BaseOffset(), r.Size, r.MaxTimestamp})
 	}
 	if b.MaxTimestamp() > r.MaxTimestamp {
 		r.MaxTimestamp, w.maxOffset = b.MaxTimestamp(), b.LastOffset()
 	}
 	if indexed && n > 0 {
-		r.Entries = append(r.Entries, storage.Entry{Last: b.LastOffset(), Position: r.Size, MaxTimestamp: r.MaxTimestamp, MaxOffset: w.maxOffset})
+		r.entries = append(r.entries, storage.Entry{Last: b.LastOffset(), Position: r.Size, MaxTimestamp: r.MaxTimestamp, MaxOffset: w.maxOffset})
 	}
 	r.Next, r.Size = b.NextOffset(), r.Size+int64(len(b))
 	if w.pending = append(w.pending, b...); len(w.pending) >= flushBytes {
@@ -117,15 +109,15 @@ func (w *Writer) add(b record.Batch) {
 	}
 }
 
-func (w *Writer) flush() {
+func (w *segmentWriter) flush() {
 	if w.err == nil && len(w.pending) > 0 {
-		_, w.err = w.to.WriteAt(w.pending, w.result.Size-int64(len(w.pending)))
+		_, w.err = w.file.WriteAt(w.pending, w.result.Size-int64(len(w.pending)))
 	}
 	w.pending = w.pending[:0]
 }
 
-// Finish writes the rest. It does not sync the file.
-func (w *Writer) Finish() (Result, error) {
+// finish writes the rest. It does not sync the file.
+func (w *segmentWriter) finish() (writtenSegment, error) {
 	w.fill(w.end)
 	if w.flush(); w.err == nil && w.result.Next != w.end {
 		w.err = fmt.Errorf("%w: no leader epoch is known below offset %d", kafkalog.ErrEpoch, w.end)

@@ -1,10 +1,9 @@
-// Package ahead decides which disk blocks a log reserves beyond its end, and where it writes filler. It does no I/O.
-package ahead
+package logdir
 
 import "time"
 
-// Span is a piece of a file.
-type Span struct{ From, Bytes int64 }
+// byteRange is a piece of a file.
+type byteRange struct{ start, bytes int64 }
 
 // The writer reserves disk blocks beyond the end of the active segment, in steps that grow with the segment. Reserved
 // blocks do not change the length of the file. They do not guarantee that the next write succeeds.
@@ -15,11 +14,11 @@ const (
 	stepPart = 2 // a step is half of the segment's size
 	stepMin  = 64 << 10
 	stepMax  = 8 << 20
-	// IdleTime is how long an idle partition keeps reserved blocks.
-	IdleTime = 10 * time.Second
-	// SlackBytes is the disk space that a file may use beyond its length. If a file uses more, the core that opens it
+	// preallocateIdle is how long an idle partition keeps reserved blocks.
+	preallocateIdle = 10 * time.Second
+	// slackBytes is the disk space that a file may use beyond its length. If a file uses more, the core that opens it
 	// frees the reserved blocks. The limit is not 0, because file systems also count some blocks of their own.
-	SlackBytes = 64 << 10
+	slackBytes = 64 << 10
 )
 
 // Filler is meaningless bytes beyond the end of a log. The core writes filler after small groups that it syncs. Later
@@ -27,20 +26,20 @@ const (
 // commit of the file system's journal, and not only a write of the data. On ext4, filler shortens the sync of 25 KiB
 // from 0.30 ms to 0.19 ms.
 //
-// If a core was killed, recovery removes its filler. Recovery accepts at most 1 MiB of filler, so FillMax must not be
+// If a core was killed, recovery removes its filler. Recovery accepts at most 1 MiB of filler, so fillMax must not be
 // larger.
 const (
 	fillBlock = 4 << 10 // size of a file system block; filler in the last block takes no extra space
-	FillMax   = 256 << 10
+	fillMax   = 256 << 10
 	// fillGroupMax is the size of the largest group with filler. For larger groups, writing each place twice takes
 	// longer than the commit.
 	fillGroupMax = 64 << 10
-	// FillBusyMax replaces fillGroupMax while other logs are being synced. They share the commit, and need the disk's
+	// fillBusyMax replaces fillGroupMax while other logs are being synced. They share the commit, and need the disk's
 	// bandwidth.
-	FillBusyMax = 8 << 10
+	fillBusyMax = 8 << 10
 )
 
-// Space tracks the space beyond the end of the active segment.
+// preallocation tracks the space beyond the end of the active segment.
 //
 // The core reserves blocks for half as much data as the segment holds, but for at most 8 MiB. So small partitions stay
 // small. The core returns the blocks when a segment is sealed, parked or closed, and after ten seconds without a write.
@@ -56,33 +55,33 @@ const (
 // Three alternatives to filler were rejected. Zeros look like data that a file system has lost. With fallocate without
 // KEEP_SIZE, each sync still needs a commit, because the file system converts unwritten blocks. Syncing one group while
 // the next is written makes groups smaller.
-type Space struct {
-	Until  int64 // end of the reserved blocks; 0: none
-	Length int64 // size of the file; larger than the log if it has filler
+type preallocation struct {
+	reserved int64 // end of the reserved blocks; 0: none
+	length   int64 // size of the file; larger than the log if it has filler
 }
 
-// Fill returns the range for filler after a group with the given size and end position. Filler is as long as the
+// fill returns the range for filler after a group with the given size and end position. Filler is as long as the
 // segment so far, in whole blocks, so its cost is in proportion to the data. It never exceeds the segment's maximum
 // size. The first group of a segment gets no filler, because many partitions are written only once.
-func (a *Space) Fill(size, end, most int64) Span {
-	if size > fillGroupMax || size == end || end < a.Length {
-		return Span{}
+func (a *preallocation) fill(size, end, most int64) byteRange {
+	if size > fillGroupMax || size == end || end < a.length {
+		return byteRange{}
 	}
-	until := min(max(2*end/fillBlock*fillBlock, fillBlock), end+FillMax, most)
-	return Span{end, max(until-end, 0)}
+	until := min(max(2*end/fillBlock*fillBlock, fillBlock), end+fillMax, most)
+	return byteRange{end, max(until-end, 0)}
 }
 
-// Extend returns the range of blocks to reserve for a group with the given end position. The range is empty if enough
+// extend returns the range of blocks to reserve for a group with the given end position. The range is empty if enough
 // blocks are reserved. It never exceeds the segment's maximum size.
-func (a *Space) Extend(end, most int64) Span {
-	if end <= a.Until {
-		return Span{}
+func (a *preallocation) extend(end, most int64) byteRange {
+	if end <= a.reserved {
+		return byteRange{}
 	}
 	until := min(end+min(end/stepPart, stepMax), most)
-	from := max(a.Until, end)
+	from := max(a.reserved, end)
 	if until-from < stepMin && until < most || until <= from {
-		return Span{}
+		return byteRange{}
 	}
-	a.Until = until
-	return Span{from, until - from}
+	a.reserved = until
+	return byteRange{from, until - from}
 }
