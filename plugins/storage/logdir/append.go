@@ -135,7 +135,7 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			if w.sync {
 				w.entry = l.entryLocked(g)
 			}
-			if w.sync && w.entry.Dir == "" && l.dir.info.inPlace.Load() && (size <= fillBusyMax || !l.dir.isSyncing()) {
+			if w.sync && w.entry.Dir == "" && l.dir.writesInPlace() && (size <= fillBusyMax || !l.dir.isSyncing()) {
 				w.fill = l.preallocated.fill(size, w.pos+size, l.set.SegmentBytes)
 			}
 			l.mu.Unlock() // no defer, because a defer in a loop allocates
@@ -273,17 +273,17 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
 	}
 	l.confirmed = g.Next
 	if w.entry.Dir != "" {
-		l.unsynced.journal.durable = g.Next
+		l.durable.journal.next = g.Next
 		return byteRange{}
 	}
 	if w.sync {
-		l.synced = mark{g.Next, active.size}
+		l.durable.synced = mark{g.Next, active.size}
 		return byteRange{}
 	}
-	if l.unsynced.since.IsZero() {
-		l.unsynced.since = active.written
+	if l.durable.since.IsZero() {
+		l.durable.since = active.written
 	}
-	return l.unwrittenLocked(active)
+	return l.durable.nextWriteback(active)
 }
 
 // noteBatchesLocked adds the written batches to two indexes: the core's own, and the one that the plugin stores. The
@@ -293,7 +293,7 @@ func (l *Log) noteBatchesLocked(s *segment, group []byte, pos int64) {
 	for len(group) > 0 {
 		b := record.Batch(group)
 		b = b[:b.Size()]
-		l.unsynced.journal.anchor = journal.Anchor(b)
+		l.durable.journal.anchor = journal.Anchor(b)
 		s.noteBatch(b.BaseOffset(), pos, s.maxTimestamp)
 		if t := b.MaxTimestamp(); t > s.maxTimestamp {
 			s.maxTimestamp, s.maxOffset = t, b.LastOffset()

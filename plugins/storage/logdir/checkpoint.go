@@ -26,7 +26,7 @@ import (
 
 // pause ends the intake of entries, and waits until all have their outcome. It returns the logs with entries, which do
 // not change until the journal accepts entries again.
-func (j *sharedJournal) pause() map[*Log]record.Offset {
+func (j *sharedJournal) pause() map[journaledLog]record.Offset {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for j.accepts = false; j.flush.waiting > 0; {
@@ -56,16 +56,16 @@ func (j *sharedJournal) checkpoint() error {
 	for l, next := range j.pause() {
 		syncs.Go(func() error { return l.syncBelow(next) })
 	}
-	if err := errors.Join(syncs.Wait(), j.dir.fenceErr()); err != nil {
+	if err := errors.Join(syncs.Wait(), j.disk.fenceErr()); err != nil {
 		return err
 	}
 	failpoint.Hit("core.journal.checkpoint")
-	g, err := empty(j.file, j.dir.sync)
+	g, err := empty(j.file, j.disk.sync)
 	if err != nil {
 		return j.fence(err)
 	}
 	if j.isUnlinked() { // checked while it is paused, because remove closes the file
-		j.dir.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
+		j.log.Error("the journal was deleted or replaced; no record is lost, and it will be created again", "file", j.path(journal.Name))
 		j.remove()
 	} else {
 		j.begin(j.file, g)
@@ -76,7 +76,7 @@ func (j *sharedJournal) checkpoint() error {
 // isUnlinked reports whether a replay would not find the open file.
 func (j *sharedJournal) isUnlinked() bool {
 	open, err := j.file.Stat()
-	named, _ := j.dir.fs.Stat(j.path(journal.Name))
+	named, _ := j.fs.Stat(j.path(journal.Name))
 	return err == nil && (named.Dev != open.Dev || named.Ino != open.Ino)
 }
 
@@ -101,15 +101,15 @@ func empty(file vfs.File, sync func(vfs.File) error) (journal.Generation, error)
 
 // mustRetire reports whether a log has entries that a checkpoint can remove. In a fenced directory the replay does that,
 // before the store changes any log.
-func (j *sharedJournal) mustRetire(l *Log) bool {
+func (j *sharedJournal) mustRetire(l journaledLog) bool {
 	j.mu.Lock()
 	_, has := j.logs[l]
 	j.mu.Unlock()
-	return has && j.dir.fenceErr() == nil
+	return has && j.disk.fenceErr() == nil
 }
 
 // retire removes the entries of a log, or fences the directory.
-func (j *sharedJournal) retire(l *Log) {
+func (j *sharedJournal) retire(l journaledLog) {
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	if j.mustRetire(l) {
@@ -147,9 +147,9 @@ func (j *sharedJournal) tend(asked bool) bool {
 	used, stopped := len(j.logs) > 0, !j.accepts
 	j.mu.Unlock()
 	switch {
-	case j.dir.fenceErr() != nil:
+	case j.disk.fenceErr() != nil:
 	case j.file == nil:
-		return !asked || j.isReplayed() && j.create()
+		return !asked || j.replayer.isComplete() && j.create()
 	case stopped || used && !asked:
 		_ = j.checkpoint()
 	case !used && time.Since(j.changed) > journalIdle:
@@ -158,22 +158,15 @@ func (j *sharedJournal) tend(asked bool) bool {
 	return true
 }
 
-// isReplayed reports whether a file of the journal has only entries of this generation.
-func (j *sharedJournal) isReplayed() bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.replays.done && len(j.replays.blocked) == 0
-}
-
 // create writes the whole file, so that later syncs change only its data. It reports whether there is a journal now.
 func (j *sharedJournal) create() bool {
-	fs, path := j.dir.fs, j.path(journal.Name)
+	fs, path := j.fs, j.path(journal.Name)
 	if room, ok := fs.(vfs.Room); ok {
 		if v, err := room.Volume(j.opt.Dir); err != nil || v.Free < 4*journal.FileBytes {
 			return false
 		}
 	}
-	if !j.dir.info.inPlace.Load() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
+	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
 		return false
 	}
 	g, content := newGeneration(), make([]byte, j.opt.Bytes)
@@ -190,7 +183,7 @@ func (j *sharedJournal) create() bool {
 	if err != nil {
 		_ = fs.Remove(path + vfs.TmpSuffix) // it may not exist
 		j.remove()
-		j.dir.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
+		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
 		return false
 	}
 	j.begin(file, g)
@@ -218,14 +211,14 @@ func (j *sharedJournal) remove() {
 		_ = j.file.Close() // all of it is synced
 	}
 	j.begin(nil, journal.Generation{})
-	if !j.isReplayed() {
+	if !j.replayer.isComplete() {
 		return
 	}
 	if j.marked && j.opt.Mark(false) == nil {
 		j.marked = false
 	}
 	if !j.marked {
-		_ = j.dir.fs.Remove(j.path(journal.Name))
+		_ = j.fs.Remove(j.path(journal.Name))
 	}
 }
 
@@ -252,33 +245,35 @@ const (
 // that cannot be restored stay, unless their log is to be deleted, or is missing and to be created.
 func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
 	dir := part.String()
-	isDue := func() bool {
-		j.mu.Lock()
-		done, blocked, open := j.replays.done, j.replays.blocked[dir], j.file != nil
-		j.mu.Unlock()
-		return j.opt.Dir != "" && (!done || blocked != nil || open && j.dir.fenceErr() != nil)
-	}
-	if !isDue() {
+	if !j.needsReplay(dir) {
 		return nil
 	}
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
-	if !isDue() {
+	if !j.needsReplay(dir) {
 		return nil
 	}
 	j.pause()
-	blocked, err := j.replay(func(other string, why error) bool {
+	blocked, err := j.replayer.run(j.marked, func(other string, why error) bool {
 		return other == dir && (to == toDelete || to == toCreate && errors.Is(why, errMoved))
 	})
 	if err != nil {
 		return fmt.Errorf("restore the records of %s: %w", j.path(journal.Name), err)
 	}
-	j.mu.Lock()
-	j.replays.done, j.replays.blocked = true, blocked
-	j.mu.Unlock()
 	j.remove()
 	if err := blocked[dir]; err != nil && !errors.Is(err, errMoved) { // the store reports a missing directory
 		return fmt.Errorf("%w: records of %s cannot be restored: %w", storage.ErrDamaged, j.path(journal.Name), err)
 	}
 	return nil
+}
+
+// needsReplay reports whether the journal may have records that the segments of a log lack on disk.
+func (j *sharedJournal) needsReplay(dir string) bool {
+	if j.opt.Dir == "" {
+		return false
+	}
+	j.mu.Lock()
+	open := j.file != nil // first, because a concurrent replay stores its result before it closes the file
+	j.mu.Unlock()
+	return !j.replayer.hasRestored(dir) || open && j.disk.fenceErr() != nil
 }

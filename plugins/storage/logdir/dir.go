@@ -55,7 +55,7 @@ type Dir struct {
 	calls    pluginCalls
 	files    *Budget
 	info     storeInfo
-	journal  sharedJournal
+	journal  *sharedJournal
 	canary   canary
 
 	mu      sync.Mutex
@@ -161,7 +161,7 @@ func NewDir(o Options) *Dir {
 		changed: make(chan struct{}), fenced: make(chan struct{}), recovered: make(chan struct{}),
 		logs: openLogs{Logs: make(Logs[*Log]), changed: make(chan struct{}, 1)}, inodes: make(map[inode]*Log),
 	}
-	d.journal.init(d, o.Journal)
+	d.journal = newSharedJournal(d, o)
 	return d
 }
 

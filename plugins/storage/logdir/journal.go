@@ -3,6 +3,7 @@ package logdir
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/internal/failpoint"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/journal"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -55,14 +57,31 @@ const (
 	gatherRounds = 4
 )
 
-// sharedJournal is the journal of a Dir.
-type sharedJournal struct {
-	dir    *Dir
-	opt    JournalOptions // zero: there is no journal
-	due    chan struct{}  // one slot; the journal is full, or needed and missing
-	fileMu iolock.Mutex   // held while the file is created, emptied, replayed or removed
+// journalDisk is what the journal needs of its log directory.
+type journalDisk interface {
+	sync(f vfs.File) error
+	isSyncing() bool
+	writesInPlace() bool
+	Fence(cause error)
+	fenceErr() error
+	setFull(cause error)
+}
 
-	incomplete incompleteLogs
+// journaledLog is a log with entries in the journal.
+type journaledLog interface {
+	syncBelow(next record.Offset) error
+}
+
+// sharedJournal makes the small write groups of many logs durable with one sync. This file adds entries, and
+// checkpoint.go creates, empties and removes the journal's file. It is safe for concurrent use.
+type sharedJournal struct {
+	disk     journalDisk
+	fs       vfs.FS
+	log      *slog.Logger
+	replayer *replayer
+	opt      JournalOptions // zero: there is no journal
+	due      chan struct{}  // one slot; the journal is full, or needed and missing
+	fileMu   iolock.Mutex   // held while the file is created, emptied, replayed or removed
 
 	// Guarded by fileMu.
 	marked  bool      // see JournalOptions.Mark
@@ -70,41 +89,44 @@ type sharedJournal struct {
 
 	mu         sync.Mutex
 	file       vfs.File // nil: there is none; changed only with fileMu held, too
-	accepts    bool     // entries; false during a checkpoint and after a failure
+	accepts    bool     // it takes entries; false during a checkpoint and after a failure
 	generation journal.Generation
-	logs       map[*Log]record.Offset // the end of the entries of each log that has some
+	logs       map[journaledLog]record.Offset // the end of the entries of each log that has some
 	contended  time.Time
 	flush      flushing
-	replays    replays
 }
 
-// flushing writes entries in groups. The first append that finds no flush in progress does the next one for all.
+// flushing writes many entries at once. The first append that finds no flush in progress does the next one for all.
 type flushing struct {
 	done           *sync.Cond
 	pending, spare []byte
 	size, synced   int // of the journal, with and without the entries that wait
-	waiting        int // appends
+	waiting        int // number of appends that wait for a flush
 	running        bool
 	err            error // why no entry above synced will be durable
 }
 
-func (j *sharedJournal) init(d *Dir, o JournalOptions) {
-	o.Bytes = cmp.Or(o.Bytes, journal.FileBytes)
-	j.dir, j.opt, j.marked = d, o, o.Marked
-	j.due, j.logs, j.flush.done = make(chan struct{}, 1), make(map[*Log]record.Offset), sync.NewCond(&j.mu)
-	j.incomplete.fs, j.incomplete.dir = d.fs, o.Dir
+func newSharedJournal(disk journalDisk, o Options) *sharedJournal {
+	j := &sharedJournal{
+		disk: disk, fs: o.FS, log: o.Logger, opt: o.Journal, marked: o.Journal.Marked,
+		replayer: newReplayer(o.FS, o.Journal.Dir, o.Logger, disk.setFull),
+		due:      make(chan struct{}, 1), logs: make(map[journaledLog]record.Offset),
+	}
+	j.opt.Bytes = cmp.Or(j.opt.Bytes, journal.FileBytes)
+	j.flush.done = sync.NewCond(&j.mu)
+	return j
 }
 
 func (j *sharedJournal) path(name string) string { return filepath.Join(j.opt.Dir, name) }
 
 // nameOf returns the directory of a log for its entries, or "" if a replay would not find the segment there.
-func (j *sharedJournal) nameOf(l *Log, base record.Offset, in inode) string {
+func (j *sharedJournal) nameOf(part storage.Partition, base record.Offset, in inode) string {
 	if j.opt.Dir == "" {
 		return ""
 	}
-	e := journal.Entry{Dir: l.part.String(), Segment: base}
-	segment, err := j.dir.fs.Stat(j.path(e.Path()))
-	parent, parentErr := j.dir.fs.Stat(j.opt.Dir)
+	e := journal.Entry{Dir: part.String(), Segment: base}
+	segment, err := j.fs.Stat(j.path(e.Path()))
+	parent, parentErr := j.fs.Stat(j.opt.Dir)
 	if err != nil || parentErr != nil || (inode{segment.Dev, segment.Ino}) != in || parent.Dev != in.dev {
 		return ""
 	}
@@ -116,7 +138,7 @@ func (j *sharedJournal) isWorthwhile() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	now := time.Now()
-	if j.flush.waiting > 0 || j.dir.isSyncing() || j.opt.Eager {
+	if j.flush.waiting > 0 || j.disk.isSyncing() || j.opt.Eager {
 		j.contended = now
 	}
 	if now.Sub(j.contended) > contendedFor {
@@ -136,7 +158,7 @@ func (j *sharedJournal) wake() {
 }
 
 // commit makes an entry durable that ends at next. It returns false if the journal does not take the entry.
-func (j *sharedJournal) commit(l *Log, e *journal.Entry, next record.Offset) (taken bool, _ error) {
+func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Offset) (taken bool, _ error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	f := &j.flush
@@ -185,7 +207,7 @@ func (j *sharedJournal) flushLocked() {
 	j.mu.Unlock()
 	_, err := file.WriteAt(entries, int64(at))
 	if err == nil {
-		err = j.dir.sync(file)
+		err = j.disk.sync(file)
 	}
 	if err != nil {
 		err = j.fence(err)
@@ -202,6 +224,6 @@ func (j *sharedJournal) flushLocked() {
 
 func (j *sharedJournal) fence(cause error) error {
 	err := fmt.Errorf("journal: %w", cause)
-	j.dir.Fence(err)
+	j.disk.Fence(err)
 	return err
 }

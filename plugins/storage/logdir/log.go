@@ -68,6 +68,12 @@ type mark struct {
 	position int64
 }
 
+// logStart says where a log begins, and why.
+type logStart struct {
+	offset record.Offset
+	lost   bool // the earlier segments are gone without a trim; see storage.Opened.LostStart
+}
+
 // state is the state of a log: where its files are, and whether it takes appends. The transitions are:
 //
 //	opening -> attached                     Dir.Open has the plugin's answer
@@ -123,18 +129,16 @@ type Log struct {
 	epochs         epochState
 	retentionLimit func() record.Offset // see LimitRetention; may be nil
 	// segments holds all segments in order; the last is active. Invariant: segments[i].next == segments[i+1].base.
-	segments  []*segment
-	logStart  record.Offset
-	gaps      record.Offset // offset below which batches may be missing; see storage.Opened.GapsBelow
-	lostStart bool          // see storage.Opened.LostStart
-	lease     storage.LeaseEpoch
-	file      vfs.File // active segment, open for writing; nil without a lease
+	segments []*segment
+	start    logStart
+	gaps     record.Offset // offset below which batches may be missing; see storage.Opened.GapsBelow
+	lease    storage.LeaseEpoch
+	file     vfs.File // active segment, open for writing; nil without a lease
 	// confirmed is the end of the records that readers may see. With SyncBatch these are the synced records, otherwise
 	// the written ones.
-	// Invariant: logStart <= confirmed, synced.next <= confirmed.
+	// Invariant: start.offset <= confirmed, durable.end() <= confirmed.
 	confirmed    record.Offset
-	synced       mark // end of the records that are durable in the segments
-	unsynced     unsynced
+	durable      durability
 	state        state
 	outage       outage // set only while the log is offline or rejected
 	use          activeUse
@@ -206,7 +210,7 @@ func (l *Log) openAt(ctx context.Context, req storage.OpenRequest) (*storage.Cut
 		d.recordFailedOpen(l.part, p, err)
 		return nil, p, err
 	}
-	return d.journal.reportIncomplete(req, answer), p, nil
+	return d.journal.replayer.reportIncomplete(req, answer), p, nil
 }
 
 // install starts to use a log that the plugin has opened with a new lease. The caller has reserved a descriptor, which
@@ -220,7 +224,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 		l.dir.files.unreserve()
 		return err
 	}
-	path, name := pathOf(file), l.dir.journal.nameOf(l, a.Lease.Base, inode{a.Lease.Dev, a.Lease.Ino})
+	path, name := pathOf(file), l.dir.journal.nameOf(l.part, a.Lease.Base, inode{a.Lease.Dev, a.Lease.Ino})
 	l.mu.Lock()
 	if l.state == stateClosed || p != nil && !l.dir.isPlugin(p) {
 		err = errReplaced
@@ -244,7 +248,7 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	l.activeLocked().path = path
 	l.dir.files.pin(l.activeLocked(), file, l)
 	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
-	l.synced, l.unsynced = mark{a.Lease.Next, a.Lease.Position}, unsynced{written: a.Lease.Position, journal: journaling{dir: name}}
+	l.durable = durability{synced: mark{a.Lease.Next, a.Lease.Position}, written: a.Lease.Position, journal: journaling{dir: name}}
 	l.notes, l.preallocated = notes{}, preallocation{}
 	l.state, l.outage = stateAttached, outage{}
 	l.mu.Unlock()
@@ -282,7 +286,8 @@ func (l *Log) replaceLocked(a storage.Opened) (old []*segment) {
 			s.last = now.Add(-a.Ages[i])
 		}
 	}
-	l.logStart, l.gaps, l.lostStart = a.LogStart, a.GapsBelow, a.LostStart
+	l.start = logStart{offset: a.LogStart, lost: a.LostStart}
+	l.gaps = a.GapsBelow
 	return old
 }
 
@@ -330,7 +335,7 @@ func (l *Log) goOffline(cause error) { l.closeFiles(stateOffline, cause) }
 func (l *Log) closeFiles(to state, cause error) {
 	l.mu.Lock()
 	for {
-		l.unsynced.journal.dir = ""
+		l.durable.journal.dir = ""
 		for l.use.count > 0 {
 			l.use.idle.Wait()
 		}
@@ -373,7 +378,7 @@ func (l *Log) closeRequest() storage.CloseRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: -1, Next: l.confirmed}
-	if l.file != nil && l.synced.next == l.confirmed {
+	if l.file != nil && l.durable.synced.next == l.confirmed {
 		req.Position, req.Age = l.activeLocked().size, l.activeLocked().ageForStore()
 	}
 	return req
@@ -422,7 +427,7 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 		return fmt.Errorf("delete %s: %w", part, err)
 	}
 	failpoint.Hit("core.delete.answered")
-	_ = d.journal.incomplete.clear(part.String())
+	d.journal.replayer.forget(part)
 	d.calls.kills.Record(part, nil)
 	return nil
 }
@@ -431,10 +436,8 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 func (l *Log) Durable() record.Offset {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.durableLocked()
+	return l.durable.end()
 }
-
-func (l *Log) durableLocked() record.Offset { return max(l.synced.next, l.unsynced.journal.durable) }
 
 // End returns the offset that the next record will get.
 func (l *Log) End() record.Offset {
@@ -459,7 +462,7 @@ func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 		defer l.mu.Unlock()
 		return l.confirmed
 	}
-	s, start := l.segments[i], l.logStart
+	s, start := l.segments[i], l.start.offset
 	at, known := s.floorTime(ms)
 	l.mu.Unlock()
 	if known || ms <= 0 {
@@ -473,21 +476,21 @@ func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.rememberEnd(at.offset, at.position) // saves a call to the plugin when a reader starts there
-	return max(at.offset, l.logStart)
+	return max(at.offset, l.start.offset)
 }
 
 // Stats returns the current offsets and size of the log.
 func (l *Log) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return Stats{LogStart: l.logStart, Confirmed: l.confirmed, Segments: len(l.segments), Bytes: l.bytesLocked(), Down: l.refusalLocked()}
+	return Stats{LogStart: l.start.offset, Confirmed: l.confirmed, Segments: len(l.segments), Bytes: l.bytesLocked(), Down: l.refusalLocked()}
 }
 
 // LogStart returns the offset of the first record.
 func (l *Log) LogStart() record.Offset {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.logStart
+	return l.start.offset
 }
 
 func (l *Log) bytesLocked() (n int64) {

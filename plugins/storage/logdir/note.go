@@ -132,12 +132,12 @@ func (d *Dir) noteAll(ctx context.Context, logs []*Log) {
 // because it was replaced or ctx has ended.
 func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 	l.mu.Lock()
-	if l.state != stateAttached || !l.notes.pending || l.notes.sending || l.notes.next == l.synced.next && l.unsynced.journal.durable > l.synced.next {
+	if l.state != stateAttached || !l.notes.pending || l.notes.sending || l.notes.next == l.durable.synced.next && l.durable.journal.next > l.durable.synced.next {
 		l.mu.Unlock()
 		return true
 	}
 	n := storage.Note{
-		Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.synced.position, Next: l.synced.next,
+		Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.durable.synced.position, Next: l.durable.synced.next,
 		Age: l.activeLocked().ageForStore(),
 	}
 	for _, e := range l.notes.entries {
@@ -146,7 +146,7 @@ func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 		}
 	}
 	l.notes.sent = len(n.Entries)
-	l.notes.pending, l.notes.sending, l.notes.next = l.synced.next < l.confirmed, true, n.Next
+	l.notes.pending, l.notes.sending, l.notes.next = l.durable.synced.next < l.confirmed, true, n.Next
 	l.mu.Unlock()
 	failpoint.Hit("core.note.sending")
 	err := p.Store.Note(ctx, n)

@@ -70,7 +70,7 @@ func (l *Log) park(ctx context.Context) bool {
 // detach closes the active file. It returns false if the log is in use again or p has been replaced.
 func (l *Log) detach(p *Plugin) (storage.CloseRequest, bool) {
 	l.mu.Lock()
-	if l.state != stateAttached || l.use.count > 0 || l.synced.next != l.confirmed || !l.dir.isPlugin(p) {
+	if l.state != stateAttached || l.use.count > 0 || l.durable.synced.next != l.confirmed || !l.dir.isPlugin(p) {
 		l.mu.Unlock()
 		return storage.CloseRequest{}, false
 	}

@@ -70,8 +70,8 @@ func (l *Log) segmentFor(off record.Offset) (*segment, error) {
 	if len(l.segments) == 0 {
 		return nil, l.refusalLocked()
 	}
-	if off < l.logStart || off > l.confirmed {
-		return nil, fmt.Errorf("read %s@%d, log is [%d, %d): %w", l.part, off, l.logStart, l.confirmed, storage.ErrOffsetOutOfRange)
+	if off < l.start.offset || off > l.confirmed {
+		return nil, fmt.Errorf("read %s@%d, log is [%d, %d): %w", l.part, off, l.start.offset, l.confirmed, storage.ErrOffsetOutOfRange)
 	}
 	return l.segmentAtLocked(off), nil
 }

@@ -294,7 +294,7 @@ func (l *Log) heldLocked() *storage.Held {
 // The core keeps all files of a store in memory open, so no record is lost when the store's process ends. The store
 // must not make them read-only. If the answer to a roll was lost, the core still writes to the old segment.
 func (l *Log) addHeldFilesLocked(h *storage.Held) (release func()) {
-	h.LogStart = l.logStart
+	h.LogStart = l.start.offset
 	var used []*segment
 	for _, s := range l.segments {
 		f, ok := l.dir.files.acquire(s)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -18,24 +19,67 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/kafkalog"
 )
 
-// replays is what the replays of the journal have left. The map has the directories of logs. Guarded by sharedJournal.mu.
-type replays struct {
-	done    bool             // for the journal of an earlier process
-	blocked map[string]error // they are missing, or could not be written; the journal keeps their entries
+// replayer writes the entries of the journal's file to their segments, and remembers the logs for which that has failed.
+// Only one replay runs at a time. The other methods are safe for concurrent use.
+type replayer struct {
+	fs      vfs.FS
+	dir     string // has the journal and the directories of the logs
+	log     *slog.Logger
+	setFull func(cause error) // reports a full disk
+
+	incomplete incompleteLogs // their entries are lost
+
+	mu      sync.Mutex
+	done    bool             // the journal of the previous process was replayed
+	blocked map[string]error // directories of logs that are missing or could not be written; their entries stay
+}
+
+func newReplayer(fsys vfs.FS, dir string, log *slog.Logger, setFull func(error)) *replayer {
+	return &replayer{fs: fsys, dir: dir, log: log, setFull: setFull, incomplete: incompleteLogs{fs: fsys, dir: dir}}
+}
+
+func (r *replayer) path(name string) string { return filepath.Join(r.dir, name) }
+
+// hasRestored reports whether a replay has run, and has left no entries of the log in a directory.
+func (r *replayer) hasRestored(dir string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.done && r.blocked[dir] == nil
+}
+
+// isComplete is hasRestored for all logs.
+func (r *replayer) isComplete() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.done && len(r.blocked) == 0
+}
+
+// run replays the journal and remembers the result. marked is the last value of JournalOptions.Mark. discard reports
+// whether to drop the entries of a log that cannot be restored.
+func (r *replayer) run(marked bool, discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
+	blocked, err := r.replay(marked, discard)
+	if err != nil {
+		return nil, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.done = true
+	r.blocked = blocked
+	return blocked, nil
 }
 
 // replay restores the entries, and removes them from the journal. It returns the logs whose entries stay.
-func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
-	d, path := j.dir, j.path(journal.Name)
-	if err := j.incomplete.load(); err != nil {
+func (r *replayer) replay(marked bool, discard func(dir string, why error) bool) (blocked map[string]error, _ error) {
+	path := r.path(journal.Name)
+	if err := r.incomplete.load(); err != nil {
 		return nil, err
 	}
-	content, err := vfs.ReadWhole(d.fs, path, journal.FileBytes)
+	content, err := vfs.ReadWhole(r.fs, path, journal.FileBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		if j.marked {
-			d.log.Error("the journal is missing; if the machine has crashed, the last acknowledged records may be lost. A copy of a data directory needs all files",
+		if marked {
+			r.log.Error("the journal is missing; if the machine has crashed, the last acknowledged records may be lost. A copy of a data directory needs all files",
 				"file", path)
-			return nil, j.markAllIncomplete(errors.New("the journal is missing"))
+			return nil, r.markAllIncomplete(errors.New("the journal is missing"))
 		}
 		return nil, nil
 	} else if err != nil {
@@ -43,43 +87,43 @@ func (j *sharedJournal) replay(discard func(dir string, why error) bool) (blocke
 	}
 	entries, fault := journal.Parse(content)
 	switch {
-	case !j.marked && (fault != nil || len(entries) > 0): // the logs may have other records in their place by now
+	case !marked && (fault != nil || len(entries) > 0): // the logs may have other records in their place by now
 		entries, fault = nil, errors.New("the directory was used without this journal")
 	case errors.Is(fault, journal.ErrDamaged):
-		err = j.markAllIncomplete(fault)
+		err = r.markAllIncomplete(fault)
 	case fault != nil:
 		err = fault
 	}
 	if err != nil {
 		return nil, err
 	}
-	blocked = j.restoreWithReserve(entries)
+	blocked = r.restoreWithReserve(entries)
 	maps.DeleteFunc(blocked, discard)
 	for dir, err := range blocked {
 		if errors.Is(err, errForeign) {
-			j.markIncomplete(err, dir)
+			r.markIncomplete(err, dir)
 			fault = errors.Join(fault, fmt.Errorf("%s: %w", dir, err))
 			delete(blocked, dir)
 		}
 	}
 	if fault != nil {
-		d.log.Error("records of the journal were not restored; if the machine has crashed, they may be lost",
-			"err", fmt.Sprintf("%.1000q", fault), "kept", j.path(journal.KeptName))
+		r.log.Error("records of the journal were not restored; if the machine has crashed, they may be lost",
+			"err", fmt.Sprintf("%.1000q", fault), "kept", r.path(journal.KeptName))
 		if len(blocked) == 0 { // this needs no free space
-			return nil, errors.Join(d.fs.Replace(path, j.path(journal.KeptName)), d.fs.SyncDir(j.opt.Dir))
+			return nil, errors.Join(r.fs.Replace(path, r.path(journal.KeptName)), r.fs.SyncDir(r.dir))
 		}
-		if err := vfs.WriteDurably(d.fs, j.path(journal.KeptName), content); err != nil {
+		if err := vfs.WriteDurably(r.fs, r.path(journal.KeptName), content); err != nil {
 			return nil, err
 		}
 	}
 	if len(entries) == 0 { // a power loss may have torn the second half of the header, so the first must stay
-		return nil, j.change(vfs.File.Sync)
+		return nil, r.change(vfs.File.Sync)
 	}
-	return blocked, j.keepOnly(slices.DeleteFunc(entries, func(e journal.Entry) bool { return blocked[e.Dir] == nil }))
+	return blocked, r.keepOnly(slices.DeleteFunc(entries, func(e journal.Entry) bool { return blocked[e.Dir] == nil }))
 }
 
 // keepOnly durably makes these the entries of the journal. Without entries it needs no free space.
-func (j *sharedJournal) keepOnly(entries []journal.Entry) error {
+func (r *replayer) keepOnly(entries []journal.Entry) error {
 	if len(entries) > 0 {
 		g := newGeneration()
 		content := make([]byte, journal.HeaderBytes)
@@ -87,39 +131,39 @@ func (j *sharedJournal) keepOnly(entries []journal.Entry) error {
 			content = e.Append(content, g, len(content))
 		}
 		copy(content, journal.Header(g, len(content)))
-		return vfs.WriteDurably(j.dir.fs, j.path(journal.Name), content)
+		return vfs.WriteDurably(r.fs, r.path(journal.Name), content)
 	}
-	return j.change(func(file vfs.File) error {
+	return r.change(func(file vfs.File) error {
 		_, err := empty(file, vfs.File.Sync)
 		return err
 	})
 }
 
-func (j *sharedJournal) change(do func(file vfs.File) error) error {
-	file, err := j.dir.fs.Open(j.path(journal.Name), vfs.Write)
+func (r *replayer) change(do func(file vfs.File) error) error {
+	file, err := r.fs.Open(r.path(journal.Name), vfs.Write)
 	if err != nil {
 		return err
 	}
 	return errors.Join(do(file), file.Close())
 }
 
-func (j *sharedJournal) markIncomplete(why error, dirs ...string) {
-	if err := j.incomplete.add(why, dirs...); err != nil {
-		j.dir.log.Error("the list of logs that may lack records was not stored; let the server open all partitions before you stop it", "err", err)
+func (r *replayer) markIncomplete(why error, dirs ...string) {
+	if err := r.incomplete.add(why, dirs...); err != nil {
+		r.log.Error("the list of logs that may lack records was not stored; let the server open all partitions before you stop it", "err", err)
 	}
 }
 
-func (j *sharedJournal) markAllIncomplete(why error) error {
-	dirs, err := j.incomplete.allLogs()
-	j.markIncomplete(why, dirs...)
+func (r *replayer) markAllIncomplete(why error) error {
+	dirs, err := r.incomplete.allLogs()
+	r.markIncomplete(why, dirs...)
 	return err
 }
 
 // reportIncomplete makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
 // epoch, and a replica is fetched again.
-func (j *sharedJournal) reportIncomplete(r storage.OpenRequest, a storage.Opened) *storage.Cut {
-	why := j.incomplete.clear(r.Partition.String())
-	if why == nil || r.Lazy {
+func (r *replayer) reportIncomplete(req storage.OpenRequest, a storage.Opened) *storage.Cut {
+	why := r.incomplete.clear(req.Partition.String())
+	if why == nil || req.Lazy {
 		return a.Cut
 	}
 	cut := storage.Cut{Offset: a.Lease.Next}
@@ -130,23 +174,26 @@ func (j *sharedJournal) reportIncomplete(r storage.OpenRequest, a storage.Opened
 	return &cut
 }
 
+// forget removes the mark of a deleted log.
+func (r *replayer) forget(part storage.Partition) { _ = r.incomplete.clear(part.String()) }
+
 // restoreWithReserve is restoreAll. If the disk is full, it deletes the store's reserve and tries again. The store may
 // just be allocating that file.
-func (j *sharedJournal) restoreWithReserve(entries []journal.Entry) (failed map[string]error) {
+func (r *replayer) restoreWithReserve(entries []journal.Entry) (failed map[string]error) {
 	for try := 0; ; try++ {
-		failed = j.restoreAll(entries)
+		failed = r.restoreAll(entries)
 		full := errors.Join(slices.Collect(maps.Values(failed))...)
 		if !isFull(full) || try == 3 {
 			return failed
 		}
-		j.dir.setFull(full) // the store gets its reserve back before records are accepted
-		_ = j.dir.fs.Remove(j.path(".reserve"))
+		r.setFull(full) // the store gets its reserve back before records are accepted
+		_ = r.fs.Remove(r.path(".reserve"))
 		<-time.After(time.Duration(try) * 100 * time.Millisecond)
 	}
 }
 
 // restoreAll restores entries, and returns the errors by the directories of their logs.
-func (j *sharedJournal) restoreAll(entries []journal.Entry) map[string]error {
+func (r *replayer) restoreAll(entries []journal.Entry) map[string]error {
 	runs := map[string][]journal.Entry{} // by segment; each is one write
 	for _, e := range entries {
 		run := runs[e.Path()]
@@ -162,7 +209,7 @@ func (j *sharedJournal) restoreAll(entries []journal.Entry) map[string]error {
 	all.SetLimit(checkpointParallel)
 	for _, run := range runs {
 		all.Go(func() error {
-			err := j.restore(run)
+			err := r.restore(run)
 			mu.Lock()
 			defer mu.Unlock()
 			if before := failed[run[0].Dir]; err != nil && (before == nil || errors.Is(before, errForeign)) {
@@ -172,7 +219,7 @@ func (j *sharedJournal) restoreAll(entries []journal.Entry) map[string]error {
 		})
 	}
 	if _ = all.Wait(); len(runs) > len(failed) {
-		j.dir.log.Info("replayed the journal", "entries", len(entries), "segments", len(runs), "failed", len(failed))
+		r.log.Info("replayed the journal", "entries", len(entries), "segments", len(runs), "failed", len(failed))
 	}
 	return failed
 }
@@ -185,10 +232,10 @@ var errMoved = errors.New("the directory is missing")
 
 // restore writes entries to their segment, and syncs it. It also writes what the segment seems to have, because after a
 // failed sync the cache shows bytes that are not on disk.
-func (j *sharedJournal) restore(entries []journal.Entry) (err error) {
-	file, err := j.dir.fs.Open(j.path(entries[0].Path()), vfs.Write)
+func (r *replayer) restore(entries []journal.Entry) (err error) {
+	file, err := r.fs.Open(r.path(entries[0].Path()), vfs.Write)
 	if errors.Is(err, fs.ErrNotExist) {
-		return j.checkTrimmed(entries[0])
+		return r.checkTrimmed(entries[0])
 	} else if err != nil {
 		return err
 	}
@@ -211,8 +258,8 @@ func (j *sharedJournal) restore(entries []journal.Entry) (err error) {
 }
 
 // checkTrimmed returns nil if a trim explains that the segment of an entry is missing: the log has a later one.
-func (j *sharedJournal) checkTrimmed(e journal.Entry) error {
-	files, err := j.dir.fs.ReadDir(filepath.Dir(j.path(e.Path())))
+func (r *replayer) checkTrimmed(e journal.Entry) error {
+	files, err := r.fs.ReadDir(filepath.Dir(r.path(e.Path())))
 	if errors.Is(err, fs.ErrNotExist) {
 		return errMoved
 	} else if err != nil {

@@ -54,13 +54,13 @@ func (l *Log) Epochs(context.Context) ([]EpochStart, error) {
 	if l.epochs.checkpoint == nil {
 		return nil, ErrNotReplicated
 	}
-	if l.logStart == l.confirmed {
+	if l.start.offset == l.confirmed {
 		return nil, nil
 	}
 	var starts []EpochStart
 	for _, e := range l.epochs.checkpoint.ClipEnd(l.confirmed) {
-		if e.Start <= l.logStart || len(starts) == 0 { // an adopted log can begin with a gap
-			starts, e.Start = starts[:0], l.logStart
+		if e.Start <= l.start.offset || len(starts) == 0 { // an adopted log can begin with a gap
+			starts, e.Start = starts[:0], l.start.offset
 		}
 		starts = append(starts, EpochStart(e))
 	}
@@ -71,7 +71,7 @@ func (l *Log) Epochs(context.Context) ([]EpochStart, error) {
 func (l *Log) LostStart() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.lostStart
+	return l.start.lost
 }
 
 // GapsBelow returns the offset below which batches may be missing, see storage.Opened.
@@ -175,7 +175,7 @@ func (l *Log) CutBack(ctx context.Context, next record.Offset) error {
 		end, err := l.batchStart(ctx, next)
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if end < l.logStart {
+		if end < l.start.offset {
 			return pendingTruncate{next: end, restart: true}, err
 		}
 		last, _ := l.epochs.checkpoint.EpochFor(end - 1)

@@ -130,7 +130,7 @@ func (l *Log) hasSeveralBatches(ctx context.Context, s SegmentInfo) bool {
 func (l *Log) holdsTrimmed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.segments) > 1 && l.segments[0].next <= l.logStart
+	return len(l.segments) > 1 && l.segments[0].next <= l.start.offset
 }
 
 // Trim deletes all records below an offset, which must not be above the confirmed end. It returns the new log start,
@@ -209,8 +209,8 @@ func (l *Log) applyTrim(done storage.Trimmed) (record.Offset, error) {
 		l.mu.Unlock()
 		return 0, err
 	}
-	l.logStart, l.lostStart = max(l.logStart, done.LogStart), false
-	start := l.logStart
+	l.start = logStart{offset: max(l.start.offset, done.LogStart)}
+	start := l.start.offset
 	gone := 0
 	for gone < len(l.segments)-1 && l.segments[gone].base < done.First {
 		gone++
@@ -236,7 +236,7 @@ func (l *Log) Aged() bool {
 	if active.size == 0 {
 		return false
 	}
-	return active.next <= l.logStart || l.set.SegmentTime > 0 && time.Since(active.first) >= l.set.SegmentTime ||
+	return active.next <= l.start.offset || l.set.SegmentTime > 0 && time.Since(active.first) >= l.set.SegmentTime ||
 		l.set.Retention != nil && l.set.Retention.Expired(active.size, active.size, time.Since(active.last))
 }
 

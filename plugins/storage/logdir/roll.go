@@ -39,7 +39,7 @@ func (l *Log) roll(ctx, wait context.Context) error {
 			return err
 		}
 		active := l.activeLocked()
-		if l.synced.position != active.size || active.size == 0 {
+		if l.durable.synced.position != active.size || active.size == 0 {
 			l.mu.Unlock()
 			return nil // the log was written to or rolled in the meantime
 		}
@@ -88,7 +88,7 @@ func (l *Log) applyRoll(p *Plugin, active *segment, lease storage.Lease, req sto
 		l.dir.releaseInode(next.inode)
 		return nil
 	}
-	if down != nil || l.activeLocked() != active || l.synced.position != active.size {
+	if down != nil || l.activeLocked() != active || l.durable.synced.position != active.size {
 		// The log was fenced, closed or written to during the call. The new segment stays empty and is found when the
 		// log is opened next.
 		l.mu.Unlock()
@@ -104,7 +104,7 @@ func (l *Log) applyRoll(p *Plugin, active *segment, lease storage.Lease, req sto
 	l.dir.files.pin(next, file, l)
 	l.segments = append(l.segments, next)
 	l.lease, l.file = lease.Epoch, file
-	l.synced = mark{lease.Base, 0}
+	l.durable.synced = mark{lease.Base, 0}
 	l.notes = notes{} // the old notes belong to the sealed segment, for which the plugin now has all entries
 	l.preallocated = preallocation{}
 	l.mu.Unlock()

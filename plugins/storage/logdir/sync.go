@@ -85,6 +85,9 @@ func (l *Log) syncActive(f vfs.File) error {
 // isSyncing reports whether any log of the directory waits for the disk.
 func (d *Dir) isSyncing() bool { return len(d.syncs.running) > 0 }
 
+// writesInPlace reports whether the file system overwrites data without needing free space.
+func (d *Dir) writesInPlace() bool { return d.info.inPlace.Load() }
+
 // Sync makes all appended records durable in their segments. It may run at the same time as Append. A failure fences the directory.
 func (l *Log) Sync() error {
 	l.mu.Lock()
@@ -103,7 +106,7 @@ func (l *Log) syncBelow(next record.Offset) error {
 
 // syncUnlock is syncBelow for a caller that holds the lock. It releases the lock.
 func (l *Log) syncUnlock(next record.Offset) error {
-	if l.synced.next >= next {
+	if l.durable.synced.next >= next {
 		l.mu.Unlock()
 		return nil
 	}
@@ -114,7 +117,7 @@ func (l *Log) syncUnlock(next record.Offset) error {
 	active := l.activeLocked()
 	end := mark{active.next, active.size}
 	file := l.file
-	l.unsynced.since = time.Time{}
+	l.durable.since = time.Time{}
 	l.use.count++
 	l.mu.Unlock()
 	err := l.syncActive(file)
@@ -123,8 +126,8 @@ func (l *Log) syncUnlock(next record.Offset) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err == nil && end.next > l.synced.next && l.activeLocked() == active {
-		l.synced = end
+	if err == nil && end.next > l.durable.synced.next && l.activeLocked() == active {
+		l.durable.synced = end
 	}
 	l.releaseLocked()
 	return err
@@ -141,9 +144,7 @@ func (l *Log) isTimed() bool {
 // hangs blocks only one sync per log.
 func (l *Log) syncIfDue(now time.Time, start func(sync func())) {
 	l.mu.Lock()
-	u := &l.unsynced
-	due := l.set.Sync.Mode == SyncInterval && !u.syncing && !u.since.IsZero() && now.Sub(u.since) >= l.set.Sync.Interval
-	u.syncing = u.syncing || due
+	due := l.durable.beginTimedSync(l.set.Sync, now)
 	l.mu.Unlock()
 	if !due {
 		return
@@ -152,21 +153,8 @@ func (l *Log) syncIfDue(now time.Time, start func(sync func())) {
 		_ = l.Sync() // a failure has fenced the directory
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.unsynced.syncing = false
+		l.durable.syncing = false
 	})
-}
-
-// unwrittenLocked returns the range that the kernel should start to write, once it is large enough.
-func (l *Log) unwrittenLocked(active *segment) byteRange {
-	if l.unsynced.written > active.size {
-		l.unsynced.written = 0 // of an older segment
-	}
-	from := max(l.synced.position, l.unsynced.written)
-	if active.size-from < writebackBytes {
-		return byteRange{}
-	}
-	l.unsynced.written = active.size
-	return byteRange{start: from, bytes: active.size - from}
 }
 
 // writeback asks the kernel to start writing to disk. Errors are ignored, because the next sync reports them.
@@ -197,26 +185,54 @@ func (l *Log) Alter(s Settings) error {
 	return l.Sync()
 }
 
-// unsynced describes the records that are not synced yet.
-type unsynced struct {
+// durability tracks how far the records of a log have come on their way to the disk. Guarded by Log.mu.
+type durability struct {
+	synced  mark      // end of the records that are durable in the segments
 	since   time.Time // when the oldest unsynced record was appended; zero: there is none, or a sync has started
 	written int64     // the kernel was asked to write the active segment up to this position
 	syncing bool      // a periodic sync is running
 	journal journaling
 }
 
+// end returns the end of the records that are synced, in a segment or in the journal.
+func (d *durability) end() record.Offset { return max(d.synced.next, d.journal.next) }
+
+// beginTimedSync reports whether a sync by interval is due, and then notes that it runs.
+func (d *durability) beginTimedSync(s Sync, now time.Time) bool {
+	overdue := !d.since.IsZero() && now.Sub(d.since) >= s.Interval
+	if s.Mode != SyncInterval || d.syncing || !overdue {
+		return false
+	}
+	d.syncing = true
+	return true
+}
+
+// nextWriteback returns the range that the kernel should start to write, once it is large enough.
+func (d *durability) nextWriteback(active *segment) byteRange {
+	if d.written > active.size {
+		d.written = 0 // of an older segment
+	}
+	from := max(d.synced.position, d.written)
+	if active.size-from < writebackBytes {
+		return byteRange{}
+	}
+	d.written = active.size
+	return byteRange{start: from, bytes: active.size - from}
+}
+
 // journaling is what a log needs for its entries. Guarded by Log.mu.
 type journaling struct {
-	dir     string         // see journal.Entry; empty: the log does not use the journal
-	anchor  journal.Anchor // of the last batch; zero until the first append
-	durable record.Offset  // end of the records that are durable in the journal
+	dir    string         // see journal.Entry; empty: the log does not use the journal
+	anchor journal.Anchor // of the last batch; zero until the first append
+	next   record.Offset  // end of the records that are durable in the journal
 }
 
 // entryLocked returns the entry for a group that must be durable, without a Dir if the log syncs the group itself.
 func (l *Log) entryLocked(g Group) journal.Entry {
-	own, active := &l.unsynced.journal, l.activeLocked()
-	if own.dir == "" || g.Size() > l.dir.journal.opt.GroupMax || active.size == 0 || own.anchor == (journal.Anchor{}) ||
-		l.durableLocked() != g.Base || !l.dir.journal.isWorthwhile() {
+	own, active := &l.durable.journal, l.activeLocked()
+	fits := own.dir != "" && g.Size() <= l.dir.journal.opt.GroupMax
+	followsDurableBatch := active.size > 0 && own.anchor != (journal.Anchor{}) && l.durable.end() == g.Base
+	if !fits || !followsDurableBatch || !l.dir.journal.isWorthwhile() {
 		return journal.Entry{}
 	}
 	return journal.Entry{Dir: own.dir, Segment: active.base, Position: active.size, Anchor: own.anchor, Batches: g.Joined()}

@@ -129,11 +129,11 @@ func (l *Log) expectedFiles() (all []expectedFile) {
 		return nil
 	}
 	active := l.activeLocked()
-	all = append(all, expectedFile{active, active.path, active.size, max(active.base, l.logStart), true})
+	all = append(all, expectedFile{active, active.path, active.size, max(active.base, l.start.offset), true})
 	if dir, name := filepath.Split(active.path); name == kafkalog.SegmentName(active.base) {
 		for _, s := range l.segments[:len(l.segments)-1] {
-			if s.next > l.logStart {
-				all = append(all, expectedFile{s, dir + kafkalog.SegmentName(s.base), s.size, max(s.base, l.logStart), false})
+			if s.next > l.start.offset {
+				all = append(all, expectedFile{s, dir + kafkalog.SegmentName(s.base), s.size, max(s.base, l.start.offset), false})
 			}
 		}
 	}
@@ -197,7 +197,7 @@ func (l *Log) lose(ctx context.Context, cause error) {
 	}
 	defer l.resumeAppends()
 	l.mu.Lock()
-	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.synced.position, Next: l.synced.next}
+	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: l.durable.synced.position, Next: l.durable.synced.next}
 	l.mu.Unlock()
 	atOnce, cancel := context.WithCancel(ctx)
 	cancel()
@@ -212,7 +212,7 @@ func (l *Log) MissingFile() *CorruptError {
 	defer l.mu.Unlock()
 	for _, s := range l.segments {
 		if s.missing {
-			return &CorruptError{Partition: l.part, Segment: s.base, Offset: max(s.base, l.logStart), Err: errors.New("its file was deleted or shortened")}
+			return &CorruptError{Partition: l.part, Segment: s.base, Offset: max(s.base, l.start.offset), Err: errors.New("its file was deleted or shortened")}
 		}
 	}
 	return nil
@@ -223,8 +223,8 @@ func (l *Log) MissingFile() *CorruptError {
 func (l *Log) checkStart(a storage.Opened) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if a.LostStart && a.LogStart > l.logStart && l.retentionLimit != nil {
-		return fmt.Errorf("%w: the log begins at %d, and not at %d", ErrLostRecords, a.LogStart, l.logStart)
+	if a.LostStart && a.LogStart > l.start.offset && l.retentionLimit != nil {
+		return fmt.Errorf("%w: the log begins at %d, and not at %d", ErrLostRecords, a.LogStart, l.start.offset)
 	}
 	return nil
 }

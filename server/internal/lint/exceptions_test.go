@@ -10,5 +10,4 @@ type exception struct {
 // exceptions is the whole list. An entry needs a reason: a limit is for finding a seam, not for merging unrelated files.
 var exceptions = []exception{
 	{ruleInterface, "internal/vfs/vfs.go:FS", 12, "it is the file system: each method is one call that a test has to be able to fail"},
-	{ruleStruct, "plugins/storage/logdir/log.go:Log", 22, "one mutex guards the fields, and related ones are already grouped"},
 }
