@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -15,6 +16,9 @@ import (
 // TmpSuffix marks an incomplete file. One that a crash has left is overwritten.
 const TmpSuffix = ".tmp"
 
+// NewSuffix takes the place of TmpSuffix for the core's own files in the data directory.
+const NewSuffix = ".new"
+
 // NameBytesMax is the longest name of a file.
 const NameBytesMax = 255
 
@@ -28,18 +32,37 @@ func tmpOf(path string) string {
 	return dir + name + TmpSuffix
 }
 
-// WriteDurably replaces the file at path: after a crash it is either the old or the new one, and on a nil return the new
-// one. One goroutine at a time may write a path.
-func WriteDurably(f FS, path string, content []byte) error {
-	tmp := tmpOf(path)
-	err := WriteFile(f, tmp, content, Synced)
+// ReplaceOptions configure ReplaceFile. With the zero value, the file survives the process, but not the machine.
+type ReplaceOptions struct {
+	Mode Mode
+	// SyncDirs is the number of directories to sync at the end: that of the file, and then its parents.
+	SyncDirs int
+	// Incomplete is the path of the file while it is written; empty: its final path with TmpSuffix.
+	Incomplete string
+}
+
+// ReplaceFile makes or replaces a file, which readers see as a whole or not at all. After an error it removes the
+// incomplete file, because the disk may be full. Concurrent calls need different incomplete files.
+func ReplaceFile(f FS, path string, content []byte, o ReplaceOptions) error {
+	incomplete := cmp.Or(o.Incomplete, tmpOf(path))
+	err := WriteFile(f, incomplete, content, o.Mode)
+	if err == nil {
+		err = f.Replace(incomplete, path)
+	}
 	if err != nil {
+		_ = f.Remove(incomplete) // it may not exist
 		return err
 	}
-	if err := f.Replace(tmp, path); err != nil {
-		return err
+	if o.SyncDirs == 0 {
+		return nil
 	}
-	return f.SyncDir(filepath.Dir(path))
+	return SyncDirs(f, filepath.Dir(path), o.SyncDirs-1)
+}
+
+// WriteDurably is ReplaceFile with the usual options. After a crash the file is the old or the new one, and on a nil
+// return the new one.
+func WriteDurably(f FS, path string, content []byte) error {
+	return ReplaceFile(f, path, content, ReplaceOptions{Mode: Synced, SyncDirs: 1})
 }
 
 // WriteNew makes a new file with that content, and its bytes durable. Its name is so after a sync of the directory.
@@ -67,23 +90,6 @@ func WriteFile(f FS, path string, content []byte, mode Mode) error {
 	return writeNew(f, path, content, mode)
 }
 
-// NewSuffix marks the incomplete file of ReplaceFile.
-const NewSuffix = ".new"
-
-// ReplaceFile writes a file that readers see as a whole or not at all. It syncs no directory. After an error it removes
-// the incomplete file, because the disk may be full.
-func ReplaceFile(f FS, path string, content []byte, mode Mode) error {
-	incomplete := path + NewSuffix
-	err := WriteFile(f, incomplete, content, mode)
-	if err == nil {
-		err = f.Replace(incomplete, path)
-	}
-	if err != nil {
-		_ = f.Remove(incomplete) // if it stays, the next call replaces it
-	}
-	return err
-}
-
 func writeNew(f FS, path string, content []byte, mode Mode) error {
 	flag := Create
 	if mode == Private {
@@ -100,16 +106,6 @@ func writeNew(f FS, path string, content []byte, mode Mode) error {
 		err = file.Sync()
 	}
 	return errors.Join(err, file.Close())
-}
-
-// WriteVolatile makes or replaces a file as a whole, without a sync: it survives the process, but not the machine.
-func WriteVolatile(f FS, path string, content []byte) error {
-	tmp := tmpOf(path)
-	err := WriteFile(f, tmp, content, Unsynced)
-	if err != nil {
-		return err
-	}
-	return f.Replace(tmp, path)
 }
 
 // ReadFile reads a file of any size.

@@ -492,7 +492,7 @@ func (s *Store) withOpeningMark(ctx context.Context, which storage.Partition, v 
 	}
 	// The mark is of use only while this core runs, so it need not survive a power loss.
 	err = s.withReserve(func() error {
-		return vfs.WriteVolatile(s.disk.fs, mark, fmt.Appendf(nil, "%d %s\n", ends+1, v.r.Instance))
+		return vfs.ReplaceFile(s.disk.fs, mark, fmt.Appendf(nil, "%d %s\n", ends+1, v.r.Instance), vfs.ReplaceOptions{})
 	})
 	if err != nil && !errors.Is(withFull(err), storage.ErrFull) { // on a full disk the mark is omitted
 		return err

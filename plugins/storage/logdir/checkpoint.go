@@ -181,7 +181,6 @@ func (j *sharedJournal) create() bool {
 		file, err = fs.Open(path, vfs.Write)
 	}
 	if err != nil {
-		_ = fs.Remove(path + vfs.TmpSuffix) // it may not exist
 		j.remove()
 		j.log.Warn("the journal was not created, so each partition syncs its own file; will retry", "err", err)
 		return false

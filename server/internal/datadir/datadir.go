@@ -457,15 +457,20 @@ func (d *Dir) RemoveFile(name string) (existed bool, _ error) {
 func (d *Dir) write(name, text string, mode vfs.Mode) error {
 	path := filepath.Join(d.Path, name)
 	begin := d.Writes.Begin()
-	err := vfs.ReplaceFile(d.FS, path, []byte(text), mode)
-	if err == nil {
-		err = vfs.SyncDirs(d.FS, filepath.Dir(path), 1)
-	}
+	err := vfs.ReplaceFile(d.FS, path, []byte(text), vfs.ReplaceOptions{Mode: mode, SyncDirs: 2, Incomplete: path + vfs.NewSuffix})
 	d.Writes.End(begin, err != nil)
 	if err != nil {
 		return explain(d.Path, err)
 	}
 	return nil
+}
+
+// WritePartitionFile durably replaces a file <data directory>/<kind>/<topic id>/<name>, and makes its directories.
+func WritePartitionFile(fsys vfs.FS, path string, content []byte) error {
+	if err := vfs.MakeDirsVolatile(fsys, filepath.Dir(path)); err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(fsys, path, content, vfs.ReplaceOptions{Mode: vfs.Synced, SyncDirs: 3, Incomplete: path + vfs.NewSuffix})
 }
 
 // Inherit returns a copy of the lock's descriptor for a child process: the directory stays locked while the child

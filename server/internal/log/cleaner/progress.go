@@ -12,6 +12,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
 )
@@ -73,7 +74,7 @@ func (d Dir) Save(p storage.Partition, progress commitlog.Progress) error {
 		return err
 	}
 	text, _ := json.Marshal(progressFile{progressVersion, crc32.ChecksumIEEE(inner), inner}) // inner is valid
-	return dedup.ReplaceFile(d.FS, d.file(p), text)
+	return datadir.WritePartitionFile(d.FS, d.file(p), text)
 }
 
 // Remove deletes the files of a topic whose partitions are closed.

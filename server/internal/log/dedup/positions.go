@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 // The position of an import must outlast its batches. So before a trim, the newest deleted batch of each import is noted
@@ -112,7 +113,7 @@ func (t *Tracker) saveMarksLocked() error {
 func overwrite(fsys vfs.FS, file string, content []byte) error {
 	f, err := fsys.Open(file, vfs.Write)
 	if err != nil {
-		return ReplaceFile(fsys, file, content)
+		return datadir.WritePartitionFile(fsys, file, content)
 	}
 	_, err = f.WriteAt(content, 0)
 	return errors.Join(err, f.Truncate(int64(len(content))), f.Sync(), f.Close())

@@ -16,6 +16,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 // A work queue deletes a record soon after its acknowledgement, and its id must last for the whole window. So the ids
@@ -129,20 +130,7 @@ func (t *Tracker) appendTrimmed(ids []byte) error {
 		e.ms = e.timeAtMost(time.Now()).UnixMilli()
 		kept = e.append(kept)
 	}
-	return ReplaceFile(t.opt.Dir.FS, file, append(kept, ids...))
-}
-
-// ReplaceFile writes a file of a partition durably, as a whole or not at all.
-func ReplaceFile(fsys vfs.FS, file string, content []byte) error {
-	dir := filepath.Dir(file)
-	err := vfs.MakeDirsVolatile(fsys, dir)
-	if err == nil {
-		err = vfs.ReplaceFile(fsys, file, content, vfs.Synced)
-	}
-	if err != nil {
-		return err
-	}
-	return vfs.SyncDirs(fsys, dir, 2) // up to the data directory
+	return datadir.WritePartitionFile(t.opt.Dir.FS, file, append(kept, ids...))
 }
 
 // exportMax is the largest number of ids in the result of Export: 8 MiB.

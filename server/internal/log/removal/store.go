@@ -14,7 +14,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/iolock"
 	"github.com/trunkline-mq/trunkline/internal/vfs"
 	"github.com/trunkline-mq/trunkline/plugins/storage"
-	"github.com/trunkline-mq/trunkline/server/internal/log/dedup"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 )
 
 // Dir is the directory with the stores of a broker. With the zero Dir, nothing is saved.
@@ -216,7 +216,7 @@ func (s *Store) replace(first, second []byte) error {
 	if s.first, s.size = len(first), sizeFrameBytes+len(first)+len(second); s.Path == "" {
 		return nil
 	}
-	return dedup.ReplaceFile(s.FS, s.Path, slices.Concat(sizeFrame(s.size), first, second))
+	return datadir.WritePartitionFile(s.FS, s.Path, slices.Concat(sizeFrame(s.size), first, second))
 }
 
 func (s *Store) append(b []byte) error {

@@ -148,7 +148,7 @@ type indexFile struct {
 
 // replace writes the file as a whole or not at all. It is not synced: a torn file fails its checksums.
 func (i indexFile) replace(content []byte) error {
-	return vfs.ReplaceFile(i.fs, i.path, content, vfs.Unsynced)
+	return vfs.ReplaceFile(i.fs, i.path, content, vfs.ReplaceOptions{Incomplete: i.path + vfs.NewSuffix})
 }
 
 // readHeader returns the header of an index file, and its directory.

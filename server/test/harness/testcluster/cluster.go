@@ -86,7 +86,7 @@ func StartOn(t testing.TB, p Platform, o Options) *Cluster {
 // SetConfig replaces the configuration file of all brokers.
 func (c *Cluster) SetConfig(yaml string) {
 	c.Options.Config = yaml
-	if err := vfs.WriteVolatile(vfs.OS(), c.configFile, []byte(yaml)); err != nil {
+	if err := vfs.ReplaceFile(vfs.OS(), c.configFile, []byte(yaml), vfs.ReplaceOptions{}); err != nil {
 		c.t.Fatal(err)
 	}
 }
