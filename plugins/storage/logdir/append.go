@@ -16,7 +16,8 @@ import (
 
 // epochOf returns the leader epoch of the batches, or an error if they have different ones.
 func epochOf(g Group) (record.Epoch, error) {
-	epoch, at := record.Batch(g.Bytes).Epoch(), 0
+	epoch := record.Batch(g.Bytes).Epoch()
+	at := 0
 	for rest := range g.Parts {
 		for len(rest) > 0 {
 			size, err := record.SizeOf(rest)
@@ -26,7 +27,8 @@ func epochOf(g Group) (record.Epoch, error) {
 			if other := record.Batch(rest).Epoch(); other != epoch {
 				return 0, fmt.Errorf("group has batches of leader epochs %d and %d", epoch, other)
 			}
-			rest, at = rest[size:], at+size
+			rest = rest[size:]
+			at = at + size
 		}
 	}
 	return epoch, nil
@@ -70,16 +72,17 @@ type appendSlot struct {
 	file   vfs.File
 	pos    int64
 	length int64         // size of the file; larger than pos if the file has filler
-	sync   bool          // sync the group before it is confirmed
+	sync   bool          // sync the write group before it is confirmed
 	entry  journal.Entry // without a Dir, the segment is synced and not the journal
 
 	blocks byteRange // disk blocks to reserve before the write; may be empty
-	fill   byteRange // where to write filler after the group; may be empty
+	fill   byteRange // where to write filler after the write group; may be empty
 }
 
 // begin reserves the end of the active segment for g. If g does not fit, it rolls the log first.
 func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
-	size, pinned := int64(g.Size()), l.dir.pinned()
+	size := int64(g.Size())
+	pinned := l.dir.pinned()
 	epoch, err := epochOf(g)
 	if err != nil {
 		return appendSlot{}, err
@@ -109,7 +112,7 @@ func (l *Log) begin(ctx context.Context, g Group) (appendSlot, error) {
 			return appendSlot{}, fmt.Errorf("group begins at %d, the log ends at %d", g.Base, active.next)
 		}
 		if epoch != l.epochs.current {
-			defer l.mu.Unlock() // the log was recovered under a newer epoch after the group was stamped
+			defer l.mu.Unlock() // the log was recovered under a newer epoch after the write group was stamped
 			return appendSlot{}, fmt.Errorf("group is of leader epoch %d, the log of %d", epoch, l.epochs.current)
 		}
 		if l.epochs.uncertain {
@@ -196,7 +199,8 @@ func (l *Log) write(w *appendSlot, g Group) error {
 		journaled, err = l.dir.journal.commit(l, &w.entry, g.Next)
 	}
 	if !journaled {
-		w.entry.Dir, err = "", l.syncActive(w.file)
+		w.entry.Dir = ""
+		err = l.syncActive(w.file)
 	}
 	if err != nil {
 		return l.fenceUnknown("sync", err)
@@ -205,16 +209,18 @@ func (l *Log) write(w *appendSlot, g Group) error {
 	return nil
 }
 
-// pieceBytes is the size of the pieces in which a large group is written.
+// pieceBytes is the size of the pieces in which a large write group is written.
 const pieceBytes = 256 << 10
 
 // writeGroup writes g at the slot's position. If early is true, it asks the kernel to start writing to disk after each
-// piece of a large group. The sync reports errors of these early disk writes.
+// piece of a large write group. The sync reports errors of these early disk writes.
 //
 // On an idle disk, this shortens the sync of 1 MiB from 1.1 ms to 0.9 ms. On a busy one, the additional requests cost a
 // tenth of the throughput.
 func (w *appendSlot) writeGroup(g Group, early bool) error {
-	from, pos, end := w.pos, w.pos, w.pos+int64(g.Size())
+	from := w.pos
+	pos := w.pos
+	end := w.pos + int64(g.Size())
 	for rest := range g.Parts {
 		for len(rest) > 0 {
 			piece := rest
@@ -224,7 +230,9 @@ func (w *appendSlot) writeGroup(g Group, early bool) error {
 			if _, err := w.file.WriteAt(piece, pos); err != nil {
 				return err
 			}
-			if rest, pos = rest[len(piece):], pos+int64(len(piece)); early && min(pos-from, end-pos) >= pieceBytes {
+			rest = rest[len(piece):]
+			pos = pos + int64(len(piece))
+			if early && min(pos-from, end-pos) >= pieceBytes {
 				writeback(w.file, byteRange{start: from, bytes: pos - from})
 				from = pos
 			}
@@ -233,8 +241,8 @@ func (w *appendSlot) writeGroup(g Group, early bool) error {
 	return nil
 }
 
-// undoWrite removes the written part of a group after ENOSPC and syncs the file, so that the group is certainly not in
-// the log. Without the sync, the removed bytes can return after a power loss.
+// undoWrite removes the written part of a write group after ENOSPC and syncs the file, so that the write group is
+// certainly not in the log. Without the sync, the removed bytes can return after a power loss.
 func (l *Log) undoWrite(w *appendSlot, cause error) error {
 	if err := w.file.Truncate(w.pos); err != nil {
 		return l.fenceUnknown("cut back after a full disk", err)
@@ -266,7 +274,8 @@ func (l *Log) confirmLocked(g Group, w *appendSlot) byteRange {
 	active.written = time.Now()
 	active.note(active.written, g.Age, active.size == 0)
 	l.use.appended += int64(g.Size())
-	active.next, active.size = g.Next, w.pos
+	active.next = g.Next
+	active.size = w.pos
 	for part := range g.Parts {
 		l.noteBatchesLocked(active, part, active.size)
 		active.size += int64(len(part))
@@ -301,11 +310,12 @@ func (l *Log) noteBatchesLocked(s *segment, group []byte, pos int64) {
 		if l.notes.due(int64(len(b))) {
 			l.notes.add(storage.Entry{Last: b.LastOffset(), Position: pos, MaxTimestamp: s.maxTimestamp, MaxOffset: s.maxOffset})
 		}
-		group, pos = group[len(b):], pos+int64(len(b))
+		group = group[len(b):]
+		pos = pos + int64(len(b))
 	}
 }
 
-// TooManyError means that a group has more records than a segment of the store can hold. Nothing was written.
+// TooManyError means that a write group has more records than a segment of the store can hold. Nothing was written.
 type TooManyError struct{ Records, Max int64 }
 
 func (e *TooManyError) Error() string {

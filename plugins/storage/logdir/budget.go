@@ -78,7 +78,8 @@ func (c *Budget) tryReserve(keep bool) (ok bool, idle *Log, freed <-chan struct{
 		return true, nil, nil
 	}
 	for e := c.lru.Back(); e != nil && c.overLocked() >= 0; {
-		s, before := e.Value.(*segment), e.Prev()
+		s := e.Value.(*segment)
+		before := e.Prev()
 		switch {
 		case s.refs > 0:
 		case s.writer == nil:
@@ -151,12 +152,14 @@ func (c *Budget) put(s *segment, f vfs.File, keep bool) (vfs.File, bool) {
 func (c *Budget) pin(s *segment, f vfs.File, l *Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.writer, s.parked = l, false
+	s.writer = l
+	s.parked = false
 	c.placeLocked(s, f, l.dir.pinned())
 }
 
 func (c *Budget) placeLocked(s *segment, f vfs.File, keep bool) {
-	s.file, s.kept = f, keep
+	s.file = f
+	s.kept = keep
 	if keep {
 		c.kept++
 		return
@@ -171,7 +174,9 @@ func (c *Budget) displaceLocked(s *segment) {
 	} else {
 		c.lru.Remove(s.elem)
 	}
-	s.file, s.elem, s.kept = nil, nil, false
+	s.file = nil
+	s.elem = nil
+	s.kept = false
 }
 
 // unpin ends the writer's use of s. Readers can use the file until its descriptor is needed.
@@ -191,7 +196,8 @@ func (c *Budget) detach(s *segment) (vfs.File, bool) {
 		return nil, false
 	}
 	f := s.file
-	s.writer, s.parked = nil, true
+	s.writer = nil
+	s.parked = true
 	c.displaceLocked(s)
 	return f, true
 }
@@ -210,7 +216,8 @@ func (c *Budget) release(s *segment) {
 func (c *Budget) forget(s *segment) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.gone, s.writer = true, nil
+	s.gone = true
+	s.writer = nil
 	if s.refs == 0 {
 		c.closeLocked(s)
 	}
@@ -219,7 +226,8 @@ func (c *Budget) forget(s *segment) {
 // evictLocked closes unused files of readers while the limit is exceeded, for example after a roll.
 func (c *Budget) evictLocked() {
 	for e := c.lru.Back(); e != nil && c.overLocked() > 0; {
-		s, before := e.Value.(*segment), e.Prev()
+		s := e.Value.(*segment)
+		before := e.Prev()
 		if s.refs == 0 && s.writer == nil {
 			c.closeLocked(s)
 		}

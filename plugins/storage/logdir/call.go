@@ -46,7 +46,9 @@ func (d *Dir) transit() (release func()) {
 func (d *Dir) waitForPlugin(ctx context.Context) (*Plugin, error) {
 	for {
 		d.mu.Lock()
-		p, changed, offline := d.plugin, d.changed, d.offlineLocked()
+		p := d.plugin
+		changed := d.changed
+		offline := d.offlineLocked()
 		d.mu.Unlock()
 		if offline {
 			return nil, fmt.Errorf("%w: %w", ErrNoStore, ErrOffline)
@@ -78,7 +80,8 @@ func (d *Dir) replaced(ctx context.Context, p *Plugin) bool {
 	defer deadline.Stop()
 	for {
 		d.mu.Lock()
-		gone, changed := d.plugin != p, d.changed
+		gone := d.plugin != p
+		changed := d.changed
 		d.mu.Unlock()
 		if gone {
 			return true
@@ -196,7 +199,8 @@ func (l *Log) runExclusive(ctx context.Context, f func() error) error {
 func (l *Log) callPlugin(ctx context.Context, f func(p *Plugin) error) error {
 	err := l.callOnce(ctx, f)
 	if errors.Is(err, storage.ErrNotOpen) { // another caller may have opened it since
-		if err = l.unpark(ctx, ctx); err == nil {
+		err = l.unpark(ctx, ctx)
+		if err == nil {
 			err = l.callOnce(ctx, f)
 		}
 	}
@@ -259,7 +263,8 @@ func (k *KillLimiter) Record(part storage.Partition, err error) {
 	case errors.Is(err, storage.ErrGone):
 	// After both errors the caller kills the process.
 	case !errors.Is(err, storage.ErrNoAnswer) && !errors.Is(err, storage.ErrLeaseHeld):
-		if delete(k.unanswered, part); len(k.unanswered) == 0 {
+		delete(k.unanswered, part)
+		if len(k.unanswered) == 0 {
 			k.pause = 0
 		}
 	case !known:

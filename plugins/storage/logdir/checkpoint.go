@@ -16,9 +16,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// While several logs write small groups at the same time, they share one sync: each writes its segment, and a copy to
-// the journal, and only the journal is synced. A checkpoint syncs the segments, and then empties the journal. After a
-// crash, replay.go writes the entries to their segments again.
+// While several logs write small write groups at the same time, they share one sync: each writes its segment, and a
+// copy to the journal, and only the journal is synced. A checkpoint syncs the segments, and then empties the journal.
+// After a crash, replay.go writes the entries to their segments again.
 //
 // An entry must never outlive the bytes that it copies, or it would bring back removed records. A store changes a log
 // only when the core has closed it, apart from deleting whole segments. So a log with entries is closed only after a
@@ -29,7 +29,8 @@ import (
 func (j *sharedJournal) pause() map[journaledLog]record.Offset {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for j.accepts = false; j.flush.waiting > 0; {
+	j.accepts = false
+	for j.flush.waiting > 0 {
 		j.flush.done.Wait()
 	}
 	return j.logs
@@ -39,7 +40,10 @@ func (j *sharedJournal) pause() map[journaledLog]record.Offset {
 func (j *sharedJournal) begin(file vfs.File, g journal.Generation) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.file, j.generation, j.accepts, j.changed = file, g, file != nil, time.Now()
+	j.file = file
+	j.generation = g
+	j.accepts = file != nil
+	j.changed = time.Now()
 	j.flush = flushing{done: j.flush.done, size: journal.HeaderBytes, synced: journal.HeaderBytes}
 	clear(j.logs)
 }
@@ -49,7 +53,8 @@ func newGeneration() (g journal.Generation) {
 	return g
 }
 
-// checkpoint syncs the segments with entries, and empties the journal. A failure fences the directory. The caller holds fileMu.
+// checkpoint syncs the segments with entries, and empties the journal. A failure fences the directory. The caller holds
+// fileMu.
 func (j *sharedJournal) checkpoint() error {
 	var syncs errgroup.Group
 	syncs.SetLimit(checkpointParallel)
@@ -144,7 +149,8 @@ func (j *sharedJournal) tend(asked bool) bool {
 	j.fileMu.Lock()
 	defer j.fileMu.Unlock()
 	j.mu.Lock()
-	used, stopped := len(j.logs) > 0, !j.accepts
+	used := len(j.logs) > 0
+	stopped := !j.accepts
 	j.mu.Unlock()
 	switch {
 	case j.disk.fenceErr() != nil:
@@ -160,7 +166,8 @@ func (j *sharedJournal) tend(asked bool) bool {
 
 // create writes the whole file, so that later syncs change only its data. It reports whether there is a journal now.
 func (j *sharedJournal) create() bool {
-	fs, path := j.fs, j.path(journal.Name)
+	fs := j.fs
+	path := j.path(journal.Name)
 	if room, ok := fs.(vfs.Room); ok {
 		if v, err := room.Volume(j.opt.Dir); err != nil || v.Free < 4*journal.FileBytes {
 			return false
@@ -169,7 +176,8 @@ func (j *sharedJournal) create() bool {
 	if !j.disk.writesInPlace() || !j.opt.Permitted() { // elsewhere, overwriting can fail for lack of space
 		return false
 	}
-	g, content := newGeneration(), make([]byte, j.opt.Bytes)
+	g := newGeneration()
+	content := make([]byte, j.opt.Bytes)
 	copy(content, journal.Header(g, len(content)))
 	err := vfs.WriteDurably(fs, path, content)
 	if err == nil {
@@ -204,7 +212,8 @@ func (j *sharedJournal) close() error {
 	return nil
 }
 
-// remove closes the journal, and removes it unless a replay has left entries. If that fails, as on a full disk, the next start repeats it.
+// remove closes the journal, and removes it unless a replay has left entries. If that fails, as on a full disk, the
+// next start repeats it.
 func (j *sharedJournal) remove() {
 	if j.file != nil {
 		_ = j.file.Close() // all of it is synced
@@ -240,8 +249,8 @@ const (
 )
 
 // replayFor returns nil when the store may recover or change a partition. At the start and after a fence, it first
-// restores the journal's entries, so that the store finds each log as if it had synced all its groups itself. Entries
-// that cannot be restored stay, unless their log is to be deleted, or is missing and to be created.
+// restores the journal's entries, so that the store finds each log as if it had synced all its write groups itself.
+// Entries that cannot be restored stay, unless their log is to be deleted, or is missing and to be created.
 func (j *sharedJournal) replayFor(part storage.Partition, to purpose) error {
 	dir := part.String()
 	if !j.needsReplay(dir) {

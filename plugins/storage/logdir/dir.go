@@ -122,7 +122,8 @@ func (s Logs[L]) Add(part storage.Partition, l L) { s[part] = append(s[part], l)
 // Remove removes l from the logs of the partition. It does nothing if l is not there.
 func (s Logs[L]) Remove(part storage.Partition, l L) {
 	left := slices.DeleteFunc(s[part], func(one L) bool { return one == l })
-	if s[part] = left; len(left) == 0 {
+	s[part] = left
+	if len(left) == 0 {
 		delete(s, part)
 	}
 }
@@ -228,7 +229,8 @@ func (d *Dir) Attach(ctx context.Context, p *Plugin) error {
 	defer d.mu.Unlock()
 	if wasFenced {
 		d.log.Warn("log directory recovered", "cause", d.fence)
-		d.fence, d.fenced = nil, make(chan struct{})
+		d.fence = nil
+		d.fenced = make(chan struct{})
 		close(d.recovered)
 		d.recovered = make(chan struct{})
 	}

@@ -22,11 +22,11 @@
 //
 // # Partitions share a sync
 //
-// While logs compete for the disk, a small group is written to its segment and to the journal, and only the journal is
-// synced (journal.go). A checkpoint syncs the segments and empties it: when it is full, after 5 s, and before a
-// log with entries is closed. So no entry outlives a truncation or deletion. At the start and after a fence,
-// replay.go writes the entries to their segments before the store sees a log. Stores and replication need no
-// rule for it. Likewise, peer/message.go sends the messages of many partitions with one write.
+// While logs compete for the disk, a small write group is written to its segment and to the journal, and only the
+// journal is synced (journal.go). A checkpoint syncs the segments and empties it: when it is full, after 5 s, and
+// before a log with entries is closed. So no entry outlives a truncation or deletion. At the start and after a fence,
+// replay.go writes the entries to their segments before the store sees a log. Stores and replication need no rule for
+// it. Likewise, peer/message.go sends the messages of many partitions with one write.
 //
 // # A write or sync fails
 //

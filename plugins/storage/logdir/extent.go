@@ -92,7 +92,8 @@ type bounds struct {
 // searches the batch that contains b.off. Then it continues as far as b allows. It skips headers where the core's index
 // has a later place within the bounds.
 func (e *Extent) measure(at place, size int64, b bounds) error {
-	e.position, e.Base = -1, at.offset
+	e.position = -1
+	e.Base = at.offset
 	for pos := at.position; pos < size; {
 		h, err := e.header(pos)
 		if err != nil && e.Size > 0 {
@@ -108,14 +109,17 @@ func (e *Extent) measure(at place, size int64, b bounds) error {
 			return e.checkFound(b.off)
 		default:
 			if e.position < 0 {
-				e.position, e.Base = pos, h.BaseOffset()
+				e.position = pos
+				e.Base = h.BaseOffset()
 			}
-			e.Size, e.Next = after-e.position, next
+			e.Size = after - e.position
+			e.Next = next
 		}
 		pos += int64(h.Size())
 		if e.position >= 0 {
 			if jump, ok := e.log.placeBetween(e.segment, pos, e.position+b.limit); ok && jump.offset < b.end {
-				e.Size, e.Next = jump.position-e.position, jump.offset
+				e.Size = jump.position - e.position
+				e.Next = jump.offset
 				pos = jump.position
 			}
 		}

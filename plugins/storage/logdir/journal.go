@@ -19,9 +19,9 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// While several logs write small groups at the same time, they share one sync: each writes its segment, and a copy to
-// the journal, and only the journal is synced. A checkpoint syncs the segments, and then empties the journal. After a
-// crash, replay.go writes the entries to their segments again.
+// While several logs write small write groups at the same time, they share one sync: each writes its segment, and a
+// copy to the journal, and only the journal is synced. A checkpoint syncs the segments, and then empties the journal.
+// After a crash, replay.go writes the entries to their segments again.
 //
 // An entry must never outlive the bytes that it copies, or it would bring back removed records. A store changes a log
 // only when the core has closed it, apart from deleting whole segments. So a log with entries is closed only after a
@@ -30,7 +30,8 @@ import (
 // JournalOptions permit a journal. The store must name its files as Kafka does, and not rewrite those of an open log.
 type JournalOptions struct {
 	Dir string // has the directories of the partitions
-	// GroupMax is the size of the largest group in the journal. Each is written twice, which costs a large one more than a sync.
+	// GroupMax is the size of the largest write group in the journal. Each is written twice, which costs a large one
+	// more than a sync.
 	GroupMax int
 	// Permitted reports whether a new journal may be created. One that exists is replayed in any case.
 	Permitted func() bool
@@ -170,7 +171,8 @@ func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Off
 		return false, nil
 	}
 	j.logs[l] = next
-	f.pending, f.size = e.Append(f.pending, j.generation, f.synced), f.size+e.Size()
+	f.pending = e.Append(f.pending, j.generation, f.synced)
+	f.size = f.size + e.Size()
 	f.waiting++
 	end := f.size
 	for f.synced < end && f.err == nil {
@@ -180,7 +182,8 @@ func (j *sharedJournal) commit(l journaledLog, e *journal.Entry, next record.Off
 			j.flushLocked()
 		}
 	}
-	if f.waiting--; f.waiting == 0 && !j.accepts {
+	f.waiting--
+	if f.waiting == 0 && !j.accepts {
 		f.done.Broadcast() // for pause
 	}
 	if f.synced < end {
@@ -202,8 +205,11 @@ func (j *sharedJournal) flushLocked() {
 		_, _, _ = unix.RawSyscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
 		j.mu.Lock()
 	}
-	file, entries, at := j.file, f.pending, f.synced
-	f.pending, f.spare = f.spare[:0], nil
+	file := j.file
+	entries := f.pending
+	at := f.synced
+	f.pending = f.spare[:0]
+	f.spare = nil
 	j.mu.Unlock()
 	_, err := file.WriteAt(entries, int64(at))
 	if err == nil {
@@ -214,7 +220,10 @@ func (j *sharedJournal) flushLocked() {
 	}
 	failpoint.Hit("core.journal.synced")
 	j.mu.Lock()
-	if f.running, f.spare, f.err = false, entries, err; err == nil {
+	f.running = false
+	f.spare = entries
+	f.err = err
+	if err == nil {
 		f.synced += len(entries)
 	} else {
 		j.accepts = false

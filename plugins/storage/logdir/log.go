@@ -46,7 +46,7 @@ type OpenOptions struct {
 	// continues in its own epoch.
 	Epoch record.Epoch
 	// Advance durably gives the partition a new leader epoch and returns it. It is called before a recovery that may
-	// lose records which a reader has seen. This cannot happen to logs that sync each group to disk.
+	// lose records which a reader has seen. This cannot happen to logs that sync each write group to disk.
 	Advance func(ctx context.Context) (record.Epoch, error)
 	// Reopened is called, with no lock held, when the log was opened again after a fence or a truncation. Readers may
 	// have got errors before, or may have read beyond the new end. May be nil.
@@ -224,7 +224,8 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 		l.dir.files.unreserve()
 		return err
 	}
-	path, name := pathOf(file), l.dir.journal.nameOf(l.part, a.Lease.Base, inode{a.Lease.Dev, a.Lease.Ino})
+	path := pathOf(file)
+	name := l.dir.journal.nameOf(l.part, a.Lease.Base, inode{a.Lease.Dev, a.Lease.Ino})
 	l.mu.Lock()
 	if l.state == stateClosed || p != nil && !l.dir.isPlugin(p) {
 		err = errReplaced
@@ -247,10 +248,14 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 	l.epochs.load(a.Epochs)
 	l.activeLocked().path = path
 	l.dir.files.pin(l.activeLocked(), file, l)
-	l.lease, l.file, l.confirmed = a.Lease.Epoch, file, a.Lease.Next
+	l.lease = a.Lease.Epoch
+	l.file = file
+	l.confirmed = a.Lease.Next
 	l.durable = durability{synced: mark{a.Lease.Next, a.Lease.Position}, written: a.Lease.Position, journal: journaling{dir: name}}
-	l.notes, l.preallocated = notes{}, preallocation{}
-	l.state, l.outage = stateAttached, outage{}
+	l.notes = notes{}
+	l.preallocated = preallocation{}
+	l.state = stateAttached
+	l.outage = outage{}
 	l.mu.Unlock()
 	for _, s := range old {
 		if s.inode != (inode{a.Lease.Dev, a.Lease.Ino}) {
@@ -263,7 +268,8 @@ func (l *Log) install(a storage.Opened, p *Plugin) error {
 
 // isAsParkedLocked reports whether the plugin's answer describes the same segments as when the log was parked.
 func (l *Log) isAsParkedLocked(a storage.Opened) bool {
-	active, n := l.activeLocked(), len(l.segments)
+	active := l.activeLocked()
+	n := len(l.segments)
 	return n == len(a.Sealed)+1 && l.segments[0].base == append(a.Sealed, storage.Segment{Base: a.Lease.Base})[0].Base &&
 		active.base == a.Lease.Base && active.size == a.Lease.Position && active.next == a.Lease.Next &&
 		active.inode == inode{a.Lease.Dev, a.Lease.Ino}
@@ -280,9 +286,11 @@ func (l *Log) replaceLocked(a storage.Opened) (old []*segment) {
 		base: a.Lease.Base, next: a.Lease.Next, size: a.Lease.Position, maxTimestamp: a.Lease.MaxTimestamp,
 		inode: inode{a.Lease.Dev, a.Lease.Ino}, times: times{first: now.Add(-a.Lease.Age)}, written: now,
 	}
-	old, l.segments = l.segments, append(segments, active)
+	old = l.segments
+	l.segments = append(segments, active)
 	for i, s := range l.segments {
-		if s.last = now; i < len(a.Ages) {
+		s.last = now
+		if i < len(a.Ages) {
 			s.last = now.Add(-a.Ages[i])
 		}
 	}
@@ -349,7 +357,8 @@ func (l *Log) closeFiles(to state, cause error) {
 	segments := l.segments
 	l.file = nil
 	if to == stateClosed || l.state < stateRejected {
-		l.state, l.outage.reason = to, cause
+		l.state = to
+		l.outage.reason = cause
 		l.dir.logs.offline.Store(true)
 	}
 	l.use.idle.Broadcast()
@@ -379,7 +388,8 @@ func (l *Log) closeRequest() storage.CloseRequest {
 	defer l.mu.Unlock()
 	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: -1, Next: l.confirmed}
 	if l.file != nil && l.durable.synced.next == l.confirmed {
-		req.Position, req.Age = l.activeLocked().size, l.activeLocked().ageForStore()
+		req.Position = l.activeLocked().size
+		req.Age = l.activeLocked().ageForStore()
 	}
 	return req
 }
@@ -419,7 +429,8 @@ func (d *Dir) Delete(ctx context.Context, part storage.Partition) error {
 	}
 	if known, ok := d.failedOpenAt(part, p); ok && known.pending { // an open may still be running
 		d.kill(p, known.err)
-		if p, err = d.waitForPlugin(ctx); err != nil {
+		p, err = d.waitForPlugin(ctx)
+		if err != nil {
 			return err
 		}
 	}
@@ -462,7 +473,8 @@ func (l *Log) FirstSince(ctx context.Context, ms int64) record.Offset {
 		defer l.mu.Unlock()
 		return l.confirmed
 	}
-	s, start := l.segments[i], l.start.offset
+	s := l.segments[i]
+	start := l.start.offset
 	at, known := s.floorTime(ms)
 	l.mu.Unlock()
 	if known || ms <= 0 {

@@ -49,7 +49,11 @@ func (n *notes) add(e storage.Entry) {
 }
 
 // replay schedules all unacknowledged entries to be sent again.
-func (n *notes) replay() { n.sent, n.pending, n.next = 0, true, -1 }
+func (n *notes) replay() {
+	n.sent = 0
+	n.pending = true
+	n.next = -1
+}
 
 // noteEvery is the interval between notes. A written batch may be unknown to the plugin for that long.
 const noteEvery = time.Second
@@ -80,7 +84,8 @@ func (d *Dir) Run(ctx context.Context) error {
 			case <-d.logs.changed:
 			case <-ctx.Done():
 			}
-			timed, now = slices.DeleteFunc(slices.Clone(d.all()), func(l *Log) bool { return !l.isTimed() }), time.Now()
+			timed = slices.DeleteFunc(slices.Clone(d.all()), func(l *Log) bool { return !l.isTimed() })
+			now = time.Now()
 		}
 		for _, l := range timed {
 			l.syncIfDue(now, tasks.Go)
@@ -146,7 +151,9 @@ func (l *Log) sendNotes(ctx context.Context, p *Plugin) bool {
 		}
 	}
 	l.notes.sent = len(n.Entries)
-	l.notes.pending, l.notes.sending, l.notes.next = l.durable.synced.next < l.confirmed, true, n.Next
+	l.notes.pending = l.durable.synced.next < l.confirmed
+	l.notes.sending = true
+	l.notes.next = n.Next
 	l.mu.Unlock()
 	failpoint.Hit("core.note.sending")
 	err := p.Store.Note(ctx, n)

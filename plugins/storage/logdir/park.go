@@ -81,7 +81,9 @@ func (l *Log) detach(p *Plugin) (storage.CloseRequest, bool) {
 		return storage.CloseRequest{}, false
 	}
 	req := storage.CloseRequest{Partition: l.part, Instance: l.dir.instance, Lease: l.lease, Position: active.size, Next: l.confirmed, Age: active.ageForStore()}
-	l.file, l.state, l.notes = nil, stateParked, notes{}
+	l.file = nil
+	l.state = stateParked
+	l.notes = notes{}
 	l.mu.Unlock()
 	_ = file.Close() // all data in it is synced
 	l.dir.files.unreserve()
@@ -95,7 +97,8 @@ func (l *Log) unpark(ctx, room context.Context) error {
 	return l.runExclusive(ctx, func() error {
 		for try := 1; ; try++ {
 			l.mu.Lock()
-			parked, refusal := l.state == stateParked, l.refusalLocked()
+			parked := l.state == stateParked
+			refusal := l.refusalLocked()
 			l.mu.Unlock()
 			if !parked {
 				return refusal
@@ -148,7 +151,8 @@ func (l *Log) unparkOnce(ctx, room context.Context) (retry bool, err error) {
 		l.dir.files.unreserve()
 		return false, l.recoverLater(p, err)
 	}
-	if err = l.install(a, p); errors.Is(err, errReplaced) {
+	err = l.install(a, p)
+	if errors.Is(err, errReplaced) {
 		return true, err
 	}
 	if err != nil {

@@ -23,7 +23,7 @@ func (w *appendSlot) preallocate() {
 	}
 }
 
-// writeFiller writes w.fill, which is synced together with the group. Errors are ignored, because filler is only an
+// writeFiller writes w.fill, which is synced together with the write group. Errors are ignored, because filler is only an
 // optimization.
 func (w *appendSlot) writeFiller() {
 	if _, err := w.file.WriteAt(filler()[:w.fill.bytes], w.fill.start); err == nil {
@@ -45,7 +45,8 @@ func (l *Log) releaseBlocks() error {
 		l.mu.Unlock()
 		return l.dir.fenceErr()
 	}
-	file, size := l.file, l.activeLocked().size
+	file := l.file
+	size := l.activeLocked().size
 	length := max(l.preallocated.length, size)
 	l.preallocated = preallocation{}
 	l.use.count++ // delays a recovery, which could shorten the file before Truncate lengthens it again
@@ -61,7 +62,8 @@ func (l *Log) releaseBlocks() error {
 		err = fmt.Errorf("segment is %d bytes long, its writer left it with %d", now, length)
 	}
 	if err == nil {
-		if err = file.Truncate(size); length == size {
+		err = file.Truncate(size)
+		if length == size {
 			err = nil // the file had no filler, and remaining blocks do no harm
 		}
 	}

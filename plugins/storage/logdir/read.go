@@ -101,7 +101,11 @@ func (r *Reader) Next(ctx context.Context, end record.Offset) (record.Batch, err
 		b, err := r.batch(ctx)
 		if r.bad != nil && r.at < r.next {
 			if pos, base, ok := r.following(ctx); ok && r.at < base && base <= r.next {
-				r.bad, r.pos, r.at, r.r, r.w = nil, pos, base, 0, 0
+				r.bad = nil
+				r.pos = pos
+				r.at = base
+				r.r = 0
+				r.w = 0
 				continue // the damaged batch is before the requested offset
 			}
 		}
@@ -130,10 +134,13 @@ func (r *Reader) advanceSegment(ctx context.Context) error {
 	}
 	for r.pos >= segments[i].size && i+1 < len(segments) {
 		i++
-		r.seg, r.pos, r.at = segments[i], 0, segments[i].base
+		r.seg = segments[i]
+		r.pos = 0
+		r.at = segments[i].base
 		r.r, r.w = 0, 0
 	}
-	r.limit, r.gaps = segments[i].size, min(r.log.gaps, segments[i].next)
+	r.limit = segments[i].size
+	r.gaps = min(r.log.gaps, segments[i].next)
 	return ctx.Err()
 }
 
@@ -183,7 +190,9 @@ func (r *Reader) fill(ctx context.Context, n int) error {
 		return r.damaged(fmt.Errorf("segment ends %d bytes early", missing))
 	}
 	if r.buf == nil {
-		r.buf, r.r, r.w = readBuffers.Get().(*[]byte), 0, 0
+		r.buf = readBuffers.Get().(*[]byte)
+		r.r = 0
+		r.w = 0
 	}
 	buf := *r.buf
 	copy(buf, buf[r.r:r.w])
@@ -243,12 +252,18 @@ func (r *Reader) Skip(ctx context.Context) record.Offset {
 	}
 	r.bad = nil
 	if pos, base, ok := r.following(ctx); ok && base > r.next {
-		r.pos, r.at, r.next, r.r, r.w = pos, base, base, 0, 0
+		r.pos = pos
+		r.at = base
+		r.next = base
+		r.r = 0
+		r.w = 0
 		return r.next
 	}
 	r.log.mu.Lock()
 	defer r.log.mu.Unlock()
-	r.pos, r.r, r.w = r.seg.size, 0, 0
+	r.pos = r.seg.size
+	r.r = 0
+	r.w = 0
 	r.at = max(r.at, r.seg.next)
 	r.next = max(r.next, r.seg.next)
 	return r.next
@@ -285,5 +300,7 @@ func (r *Reader) Idle() {
 	if r.buf != nil && len(*r.buf) == readBytes {
 		readBuffers.Put(r.buf)
 	}
-	r.buf, r.r, r.w = nil, 0, 0
+	r.buf = nil
+	r.r = 0
+	r.w = 0
 }

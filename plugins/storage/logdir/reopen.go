@@ -41,7 +41,8 @@ func (l *Log) retryLater(p *Plugin, keep bool, err error) {
 	if l.state == stateClosed {
 		return
 	}
-	l.state, l.outage.reason = stateOffline, err
+	l.state = stateOffline
+	l.outage.reason = err
 	l.dir.logs.offline.Store(true)
 	l.outage.unanswered = errors.Is(err, storage.ErrNoAnswer)
 	l.outage.schedule.Fail(time.Now())
@@ -61,7 +62,8 @@ func (l *Log) recoverLater(p *Plugin, err error) error {
 // logOffline logs that the log is offline, once for each reason.
 func (l *Log) logOffline(err error) {
 	l.mu.Lock()
-	fresh, rejected := l.outage.schedule.IsNewReason(err), l.state == stateRejected
+	fresh := l.outage.schedule.IsNewReason(err)
+	rejected := l.state == stateRejected
 	l.mu.Unlock()
 	switch {
 	case !fresh:
@@ -114,7 +116,8 @@ func (l *Log) retry(ctx context.Context) {
 		p = nil
 	}
 	d.mu.Unlock()
-	held, err := false, ErrNoStore
+	held := false
+	err := ErrNoStore
 	if p != nil {
 		held, err = l.retryAt(ctx, p)
 	}
@@ -148,7 +151,8 @@ func (l *Log) retryAt(ctx context.Context, p *Plugin) (held bool, err error) {
 		}
 		req, confirmed, release := l.reopenRequest()
 		defer release()
-		if held = req.Held != nil; held {
+		held = req.Held != nil
+		if held {
 			a, err := l.dir.callOpen(ctx, p, req)
 			if err == nil {
 				err = l.checkRecovered(ctx, p, a, 0)
@@ -303,7 +307,8 @@ func (l *Log) addHeldFilesLocked(h *storage.Held) (release func()) {
 		}
 		used = append(used, s)
 		if s == l.activeLocked() {
-			h.File, h.MaxTimestamp = heldFile{f}, s.maxTimestamp
+			h.File = heldFile{f}
+			h.MaxTimestamp = s.maxTimestamp
 			continue
 		}
 		held := storage.HeldSegment{
@@ -353,7 +358,9 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 		return errors.New("files were closed while the plugin took them over")
 	}
 	l.endSwapLocked(func(s *segment) bool { return s.isAmong(a.Sealed) })
-	l.lease, l.state, l.outage = a.Lease.Epoch, stateAttached, outage{}
+	l.lease = a.Lease.Epoch
+	l.state = stateAttached
+	l.outage = outage{}
 	l.notes.replay()
 	return nil
 }
@@ -362,7 +369,8 @@ func (l *Log) confirmHeld(a storage.Opened, held *storage.Held, p *Plugin) error
 // outage.
 func (l *Log) newEpoch(ctx context.Context) (record.Epoch, error) {
 	l.mu.Lock()
-	epoch, advanced := l.epochs.current, l.outage.epochAdvanced
+	epoch := l.epochs.current
+	advanced := l.outage.epochAdvanced
 	l.mu.Unlock()
 	if advanced {
 		return epoch, nil
@@ -373,7 +381,8 @@ func (l *Log) newEpoch(ctx context.Context) (record.Epoch, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.epochs.current, l.outage.epochAdvanced = epoch, true
+	l.epochs.current = epoch
+	l.outage.epochAdvanced = true
 	return epoch, nil
 }
 

@@ -62,7 +62,8 @@ func (m *repairer) run(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = m.file.Close() }() // the sync reports write errors
-	m.in, m.inAt = bufio.NewReaderSize(nil, readBytes), -1
+	m.in = bufio.NewReaderSize(nil, readBytes)
+	m.inAt = -1
 	scanErr := m.scan(ctx)
 	if err := l.dir.sync(m.file); err != nil {
 		return l.fenceUnknown("sync", err)
@@ -92,7 +93,8 @@ func (m *repairer) open(ctx context.Context, p *Plugin) error {
 	if err := checkLent(lent); err != nil {
 		return err
 	}
-	if m.file, err = l.dir.fs.Reopen(unwrap(lent)); err != nil {
+	m.file, err = l.dir.fs.Reopen(unwrap(lent))
+	if err != nil {
 		return err
 	}
 	info, err := m.file.Stat()
@@ -118,7 +120,9 @@ func (m *repairer) findSegment() (active bool, _ error) {
 	if s.base != m.damage.Segment {
 		return false, ErrMoved
 	}
-	m.segment, m.epochs, m.gaps = s, l.epochs.checkpoint, l.gaps
+	m.segment = s
+	m.epochs = l.epochs.checkpoint
+	m.gaps = l.gaps
 	m.bounds = storage.Segment{Base: s.base, Next: s.next, Size: s.size, MaxTimestamp: s.maxTimestamp}
 	return s == l.activeLocked(), nil
 }
@@ -199,13 +203,16 @@ func (m *repairer) belongsAt(b record.Batch, at place) bool {
 
 // restore overwrites the batch at a place with the other replica's copy, and returns the copy.
 func (m *repairer) restore(ctx context.Context, at place) (b record.Batch, err error) {
-	if b = m.nextFetched(at); !m.belongsAt(b, at) {
+	b = m.nextFetched(at)
+	if !m.belongsAt(b, at) {
 		// The log start may be inside the batch.
 		for from := max(at.offset, m.log.LogStart()); ; from = m.skipped {
-			if m.fetched, err = m.fetch(ctx, from); err != nil {
+			m.fetched, err = m.fetch(ctx, from)
+			if err != nil {
 				return nil, fmt.Errorf("fetch offset %d: %w", at.offset, err)
 			}
-			if b = m.nextFetched(at); b != nil || m.skipped <= from {
+			b = m.nextFetched(at)
+			if b != nil || m.skipped <= from {
 				break
 			}
 		}
@@ -232,7 +239,8 @@ func (m *repairer) nextFetched(at place) record.Batch {
 			return nil
 		}
 		b := record.Batch(m.fetched[:size])
-		if m.fetched = m.fetched[size:]; b.NextOffset() <= at.offset {
+		m.fetched = m.fetched[size:]
+		if b.NextOffset() <= at.offset {
 			continue
 		}
 		if !b.IsGap() || b.BaseOffset() >= m.gaps {
@@ -249,7 +257,8 @@ func (m *repairer) nextFetched(at place) record.Batch {
 // refreshSegment drops the positions that readers have derived from damaged headers. If readers still use a deleted
 // file, it replaces the segment, so that they get ErrMoved and open the repaired file.
 func (m *repairer) refreshSegment() error {
-	l, s := m.log, m.segment
+	l := m.log
+	s := m.segment
 	stale := false
 	if f, ok := l.dir.files.acquire(s); ok {
 		info, err := f.Stat()
@@ -264,7 +273,8 @@ func (m *repairer) refreshSegment() error {
 	}
 	clear(s.ends)
 	s.missing = false
-	if stale = stale && s != l.activeLocked(); stale {
+	stale = stale && s != l.activeLocked()
+	if stale {
 		l.segments[i] = &segment{base: s.base, next: s.next, size: s.size, maxTimestamp: s.maxTimestamp, times: s.times, written: s.written, index: s.index}
 	}
 	l.mu.Unlock()

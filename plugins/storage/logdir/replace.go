@@ -59,7 +59,8 @@ func (l *Log) Replace(ctx context.Context, base, next record.Offset, write func(
 
 func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(io.Writer) error) error {
 	l.mu.Lock()
-	old, epochs := slices.Clone(l.sealedLocked(base, next)), l.epochs.checkpoint
+	old := slices.Clone(l.sealedLocked(base, next))
+	epochs := l.epochs.checkpoint
 	l.mu.Unlock()
 	switch {
 	case len(old) == 0:
@@ -74,7 +75,8 @@ func (l *Log) replace(ctx context.Context, base, next record.Offset, write func(
 	defer func() { _ = file.Close() }() // the sync reports write errors
 	w := newSegmentWriter(eagerFile{file}, base, next, epochs)
 	var done writtenSegment
-	if err = write(w); err == nil {
+	err = write(w)
+	if err == nil {
 		done, err = w.finish()
 	}
 	failpoint.Hit("core.swap.written")
@@ -163,7 +165,8 @@ func (l *Log) openScratch(ctx context.Context) (file vfs.File, err error) {
 func (l *Log) swap(ctx context.Context, p *Plugin, old []*segment, file vfs.File, done writtenSegment) (bool, error) {
 	store, err := l.compactor(p)
 	info, statErr := file.Stat()
-	if err = errors.Join(err, statErr); err != nil {
+	err = errors.Join(err, statErr)
+	if err != nil {
 		return false, err
 	}
 	s := &segment{base: done.Base, next: done.Next, size: done.Size, maxTimestamp: done.MaxTimestamp, index: done.places}
@@ -197,7 +200,8 @@ func (l *Log) announce(old []*segment, s *segment) bool {
 	}
 	s.times = old[0].times
 	for _, part := range old {
-		if part.successor = s; part.last.After(s.last) {
+		part.successor = s
+		if part.last.After(s.last) {
 			s.last = part.last
 		}
 	}
@@ -212,7 +216,8 @@ func (l *Log) endSwapLocked(happened func(successor *segment) bool) {
 	if at < 0 {
 		return
 	}
-	s, end := l.segments[at].successor, at
+	s := l.segments[at].successor
+	end := at
 	for l.segments[end].successor == s {
 		end++
 	}

@@ -88,7 +88,8 @@ func (r *replayer) replay(marked bool, discard func(dir string, why error) bool)
 	entries, fault := journal.Parse(content)
 	switch {
 	case !marked && (fault != nil || len(entries) > 0): // the logs may have other records in their place by now
-		entries, fault = nil, errors.New("the directory was used without this journal")
+		entries = nil
+		fault = errors.New("the directory was used without this journal")
 	case errors.Is(fault, journal.ErrDamaged):
 		err = r.markAllIncomplete(fault)
 	case fault != nil:
@@ -159,8 +160,8 @@ func (r *replayer) markAllIncomplete(why error) error {
 	return err
 }
 
-// reportIncomplete makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new leader
-// epoch, and a replica is fetched again.
+// reportIncomplete makes the result of a recovery dirty if the log may lack records of the journal. So it gets a new
+// leader epoch, and a replica is fetched again.
 func (r *replayer) reportIncomplete(req storage.OpenRequest, a storage.Opened) *storage.Cut {
 	why := r.incomplete.clear(req.Partition.String())
 	if why == nil || req.Lazy {
@@ -170,7 +171,8 @@ func (r *replayer) reportIncomplete(req storage.OpenRequest, a storage.Opened) *
 	if a.Cut != nil {
 		cut = *a.Cut
 	}
-	cut.Dirty, cut.Reason = true, why.Error()
+	cut.Dirty = true
+	cut.Reason = why.Error()
 	return &cut
 }
 
@@ -218,7 +220,8 @@ func (r *replayer) restoreAll(entries []journal.Entry) map[string]error {
 			return nil
 		})
 	}
-	if _ = all.Wait(); len(runs) > len(failed) {
+	_ = all.Wait()
+	if len(runs) > len(failed) {
 		r.log.Info("replayed the journal", "entries", len(entries), "segments", len(runs), "failed", len(failed))
 	}
 	return failed
@@ -244,14 +247,17 @@ func (r *replayer) restore(entries []journal.Entry) (err error) {
 	defer vfs.KeepTimes(file)()
 	matches := true
 	for _, e := range entries {
-		if matches, err = e.Continues(file); err != nil || !matches {
+		matches, err = e.Continues(file)
+		if err != nil || !matches {
 			break
 		}
-		if _, err = file.WriteAt(e.Batches, e.Position); err != nil {
+		_, err = file.WriteAt(e.Batches, e.Position)
+		if err != nil {
 			break
 		}
 	}
-	if err = errors.Join(err, file.Sync()); err == nil && !matches {
+	err = errors.Join(err, file.Sync())
+	if err == nil && !matches {
 		return errForeign
 	}
 	return err

@@ -30,7 +30,8 @@ type epochState struct {
 func (e *epochState) load(starts []EpochStart) {
 	e.checkpoint = nil
 	for _, s := range starts {
-		e.checkpoint, e.current = append(e.checkpoint, kafkalog.EpochEntry(s)), s.Epoch
+		e.checkpoint = append(e.checkpoint, kafkalog.EpochEntry(s))
+		e.current = s.Epoch
 	}
 }
 
@@ -60,7 +61,8 @@ func (l *Log) Epochs(context.Context) ([]EpochStart, error) {
 	var starts []EpochStart
 	for _, e := range l.epochs.checkpoint.ClipEnd(l.confirmed) {
 		if e.Start <= l.start.offset || len(starts) == 0 { // an adopted log can begin with a gap
-			starts, e.Start = starts[:0], l.start.offset
+			starts = starts[:0]
+			e.Start = l.start.offset
 		}
 		starts = append(starts, EpochStart(e))
 	}

@@ -81,7 +81,8 @@ func (l *Log) propose(ctx context.Context, age time.Duration, bytes int64, limit
 // in memory. It is deleted only if the operator has lowered the limit on a full disk, to free space.
 func (l *Log) keepNewest(ctx context.Context, r Retention) record.Offset {
 	const none = math.MaxInt64
-	full, inMemory := l.dir.Healthy() != nil, l.dir.pinned()
+	full := l.dir.Healthy() != nil
+	inMemory := l.dir.pinned()
 	if r.Bytes < 0 || full && inMemory {
 		return none
 	}
@@ -255,7 +256,9 @@ func (l *Log) LimitRetention(limit func() record.Offset) {
 // exceed the maximum size by far. If expireRolled fails, the regular check deletes the segments.
 func (l *Log) expireRolled(ctx context.Context) {
 	l.mu.Lock()
-	r, limit, end := l.set.Retention, l.retentionLimit, l.confirmed
+	r := l.set.Retention
+	limit := l.retentionLimit
+	end := l.confirmed
 	due := r != nil && len(l.segments) > 1 && r.Expired(l.bytesLocked(), l.segments[0].size, 0)
 	l.mu.Unlock()
 	if !due {

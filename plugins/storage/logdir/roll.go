@@ -103,7 +103,8 @@ func (l *Log) applyRoll(p *Plugin, active *segment, lease storage.Lease, req sto
 	l.dir.files.reserve() // a roll does not wait for a descriptor, because it already holds one
 	l.dir.files.pin(next, file, l)
 	l.segments = append(l.segments, next)
-	l.lease, l.file = lease.Epoch, file
+	l.lease = lease.Epoch
+	l.file = file
 	l.durable.synced = mark{lease.Base, 0}
 	l.notes = notes{} // the old notes belong to the sealed segment, for which the plugin now has all entries
 	l.preallocated = preallocation{}

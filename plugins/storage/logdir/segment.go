@@ -57,7 +57,8 @@ func (t *times) note(now time.Time, age Age, isFirst bool) {
 	if first := now.Add(-age.First); isFirst || first.Before(t.first) {
 		t.first = first
 	}
-	t.last, t.copied = now.Add(-age.Last), t.copied || age != Age{}
+	t.last = now.Add(-age.Last)
+	t.copied = t.copied || age != Age{}
 }
 
 func (t *times) age() Age {
@@ -156,9 +157,11 @@ func (l *Log) openOnce(ctx, room context.Context, s *segment, r storage.LocateRe
 	l.mu.Lock()
 	at, known := s.floor(r.Offset)
 	if r.Offset == s.base || s.size == 0 {
-		at, known = place{offset: s.base}, true
+		at = place{offset: s.base}
+		known = true
 	} else if position, ok := s.ends[r.Offset]; ok {
-		at, known = place{offset: r.Offset, position: position}, true
+		at = place{offset: r.Offset, position: position}
+		known = true
 	}
 	known = known && (r.Since == 0 || s.size == 0)
 	n := len(l.segments)
@@ -239,7 +242,8 @@ func (l *Log) locate(ctx, room context.Context, s *segment, r storage.LocateRequ
 	e, err := ask(p)
 	// A lookup changes nothing, so it can be repeated at the next plugin.
 	if err != nil && !storage.IsAnswer(err) && l.dir.replaced(ctx, p) {
-		if p, err = l.dir.waitForPlugin(ctx); err == nil {
+		p, err = l.dir.waitForPlugin(ctx)
+		if err == nil {
 			e, err = ask(p)
 		}
 	}
@@ -251,7 +255,9 @@ func (l *Log) locate(ctx, room context.Context, s *segment, r storage.LocateRequ
 	}
 	l.mu.Lock()
 	n := len(l.segments)
-	size, next, sealed := s.size, s.next, n == 0 || l.segments[n-1] != s
+	size := s.size
+	next := s.next
+	sealed := n == 0 || l.segments[n-1] != s
 	l.mu.Unlock()
 	if sealed && e.Base < s.base && e.Next >= next { // the plugin took over the log without this segment
 		_ = e.File.Close()

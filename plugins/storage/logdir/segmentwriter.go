@@ -36,7 +36,8 @@ type segmentWriter struct {
 	err       error // the first one
 }
 
-// newSegmentWriter returns a writer for the offsets [base, next) of a log with these leader epochs. They must fit into one segment.
+// newSegmentWriter returns a writer for the offsets [base, next) of a log with these leader epochs. They must fit into
+// one segment.
 func newSegmentWriter(to io.WriterAt, base, next record.Offset, epochs kafkalog.Epochs) *segmentWriter {
 	return &segmentWriter{file: to, end: next, epochs: epochs, result: writtenSegment{Segment: storage.Segment{Base: base, Next: base, MaxTimestamp: -1}}}
 }
@@ -46,7 +47,8 @@ func (w *segmentWriter) Write(batches []byte) (int, error) {
 	for rest := batches; len(rest) > 0 && w.err == nil; {
 		size, err := record.SizeOf(rest)
 		b := record.Batch(rest[:min(size, len(rest))])
-		if rest = rest[len(b):]; err == nil {
+		rest = rest[len(b):]
+		if err == nil {
 			err = b.Check()
 		}
 		if err != nil {
@@ -103,8 +105,10 @@ func (w *segmentWriter) add(b record.Batch) {
 	if indexed && n > 0 {
 		r.entries = append(r.entries, storage.Entry{Last: b.LastOffset(), Position: r.Size, MaxTimestamp: r.MaxTimestamp, MaxOffset: w.maxOffset})
 	}
-	r.Next, r.Size = b.NextOffset(), r.Size+int64(len(b))
-	if w.pending = append(w.pending, b...); len(w.pending) >= flushBytes {
+	r.Next = b.NextOffset()
+	r.Size = r.Size + int64(len(b))
+	w.pending = append(w.pending, b...)
+	if len(w.pending) >= flushBytes {
 		w.flush()
 	}
 }
@@ -119,7 +123,8 @@ func (w *segmentWriter) flush() {
 // finish writes the rest. It does not sync the file.
 func (w *segmentWriter) finish() (writtenSegment, error) {
 	w.fill(w.end)
-	if w.flush(); w.err == nil && w.result.Next != w.end {
+	w.flush()
+	if w.err == nil && w.result.Next != w.end {
 		w.err = fmt.Errorf("%w: no leader epoch is known below offset %d", kafkalog.ErrEpoch, w.end)
 	}
 	return w.result, w.err

@@ -16,9 +16,10 @@ import (
 type SyncMode uint8
 
 const (
-	// SyncBatch syncs each group before it is confirmed.
+	// SyncBatch syncs each write group before it is confirmed.
 	SyncBatch SyncMode = iota
-	// SyncInterval confirms a group when it is in the page cache. The log is synced at the latest after Sync.Interval.
+	// SyncInterval confirms a write group when it is in the page cache. The log is synced at the latest after
+	// Sync.Interval.
 	SyncInterval
 	// SyncNever lets the kernel decide when to write to disk. A segment is still synced when it is sealed.
 	SyncNever
@@ -177,7 +178,7 @@ func (l *Log) Alter(s Settings) error {
 	l.dir.logs.noteChange()
 	if s.Sync.Mode != SyncBatch {
 		if was == SyncBatch {
-			// If groups are not synced one by one, recovery would take the filler for lost records.
+			// If write groups are not synced one by one, recovery would take the filler for lost records.
 			l.removeFiller()
 		}
 		return nil
@@ -227,9 +228,11 @@ type journaling struct {
 	next   record.Offset  // end of the records that are durable in the journal
 }
 
-// entryLocked returns the entry for a group that must be durable, without a Dir if the log syncs the group itself.
+// entryLocked returns the entry for a write group that must be durable, without a Dir if the log syncs the write group
+// itself.
 func (l *Log) entryLocked(g Group) journal.Entry {
-	own, active := &l.durable.journal, l.activeLocked()
+	own := &l.durable.journal
+	active := l.activeLocked()
 	fits := own.dir != "" && g.Size() <= l.dir.journal.opt.GroupMax
 	followsDurableBatch := active.size > 0 && own.anchor != (journal.Anchor{}) && l.durable.end() == g.Base
 	if !fits || !followsDurableBatch || !l.dir.journal.isWorthwhile() {

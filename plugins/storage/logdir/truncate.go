@@ -79,7 +79,9 @@ func (l *Log) callTruncate(ctx context.Context, p *Plugin, lease storage.LeaseEp
 	if c.restart {
 		req, _, release := l.reopenRequest()
 		defer release()
-		req.Epoch, req.Restart, req.Start = c.epoch, true, c.next
+		req.Epoch = c.epoch
+		req.Restart = true
+		req.Start = c.next
 		a, err = l.dir.callOpen(ctx, p, req)
 	} else if err = l.dir.journal.replayFor(l.part, toOpen); err == nil {
 		a, err = p.Store.Truncate(ctx, storage.TruncateRequest{
@@ -146,7 +148,8 @@ func (l *Log) recoverTruncate(ctx context.Context, p *Plugin, req storage.OpenRe
 	if c.restart {
 		return l.callTruncate(ctx, p, 0, c)
 	}
-	req.Epoch, req.Ceiling = c.epoch, -1 // all records were synced before the truncation
+	req.Epoch = c.epoch
+	req.Ceiling = -1 // all records were synced before the truncation
 	a, err := l.dir.callOpen(ctx, p, req)
 	if err != nil {
 		return storage.Opened{}, err
@@ -156,7 +159,8 @@ func (l *Log) recoverTruncate(ctx context.Context, p *Plugin, req storage.OpenRe
 			return storage.Opened{}, err
 		}
 		req.Ceiling = c.next
-		if a, err = l.dir.callOpen(ctx, p, req); err != nil {
+		a, err = l.dir.callOpen(ctx, p, req)
+		if err != nil {
 			return storage.Opened{}, err
 		}
 	}

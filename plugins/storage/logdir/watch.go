@@ -57,12 +57,15 @@ func (d *Dir) watchDisk(ctx context.Context) {
 	var syncs, probes uint64
 	var syncStill, probeStill time.Duration
 	every(ctx, time.Second, func(time.Time) {
-		syncStill, probeStill = syncStill+time.Second, probeStill+time.Second
+		syncStill = syncStill + time.Second
+		probeStill = probeStill + time.Second
 		if n := d.syncs.done.Load(); n != syncs || !d.isSyncing() {
-			syncs, syncStill = n, 0
+			syncs = n
+			syncStill = 0
 		}
 		if n := d.syncs.probes.Load(); n != probes {
-			probes, probeStill = n, 0
+			probes = n
+			probeStill = 0
 		}
 		switch frozen := max(syncStill, probeStill) >= frozenAfter; {
 		case d.syncs.frozen.Swap(frozen) == frozen:
@@ -76,10 +79,13 @@ func (d *Dir) watchDisk(ctx context.Context) {
 
 // watchFiles calls CheckFiles until ctx ends.
 func (d *Dir) watchFiles(ctx context.Context) {
-	round, last := 0, time.Now()
+	round := 0
+	last := time.Now()
 	every(ctx, watchEvery, func(time.Time) {
-		logs, since := d.all(), last
-		round, last = round+1, time.Now()
+		logs := d.all()
+		since := last
+		round = round + 1
+		last = time.Now()
 		turns := len(logs)/watchIdleMax + 1
 		for i, l := range logs {
 			if i%turns == round%turns || l.wasWritten(since) {
@@ -177,7 +183,8 @@ func (l *Log) isLost(ctx context.Context, e expectedFile) (lost bool) {
 	_ = l.callOnce(ctx, func(p *Plugin) error { // no roll, trim or truncation runs meanwhile
 		defer l.dir.transit()()
 		found, err := p.Store.Locate(ctx, storage.LocateRequest{Partition: l.part, Offset: e.from})
-		if lost = errors.Is(err, storage.ErrDamaged) || errors.Is(err, storage.ErrDataMissing); err == nil {
+		lost = errors.Is(err, storage.ErrDamaged) || errors.Is(err, storage.ErrDataMissing)
+		if err == nil {
 			file := unwrap(found.File)
 			info, err := file.Stat()
 			lost = err == nil && (found.Base != e.base || !e.isAt(info.Size, inode{info.Dev, info.Ino}))

@@ -16,8 +16,8 @@ import (
 	"github.com/trunkline-mq/trunkline/plugins/storage/logdir"
 )
 
-// flightBytes limits the total size of the groups that are being sent to one store. This is enough for one group for
-// each of 64 busy partitions. Further groups wait.
+// flightBytes limits the total size of the write groups that are being sent to one store. This is enough for one write
+// group for each of 64 busy partitions. Further write groups wait.
 const flightBytes = 64 << 20
 
 // Options configure a Dir.

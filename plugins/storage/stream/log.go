@@ -47,13 +47,14 @@ type run struct {
 	unindexed    int64   // bytes since the last place
 }
 
-// place is the start of a group in a run. latest is the largest timestamp among the earlier records of the run.
+// place is the start of a write group in a run. latest is the largest timestamp among the earlier records of the run.
 type place struct {
 	offset record.Offset
 	latest int64
 }
 
-// indexBytes is the distance between index entries of a run. A lookup by time reads at most that much and one group.
+// indexBytes is the distance between index entries of a run. A lookup by time reads at most that much and one write
+// group.
 const indexBytes = 1 << 20
 
 // grow appends r to the run.
@@ -122,8 +123,9 @@ func (l *Log) growLocked(r run) {
 	l.runs = append(l.runs, r)
 }
 
-// reopen opens the log at the next process. All confirmed records must exist there. Records above them are a group with
-// an unknown outcome. If an append is in progress it repeats that group; otherwise the group becomes part of the log.
+// reopen opens the log at the next process. All confirmed records must exist there. Records above them are a write
+// group with an unknown outcome. If an append is in progress it repeats that write group; otherwise the write group
+// becomes part of the log.
 func (l *Log) reopen(ctx context.Context, up *instance) error {
 	l.mu.Lock()
 	if errors.Is(l.refusal, logdir.ErrClosed) {
@@ -247,9 +249,10 @@ func (l *Log) bytesLocked() (n int64) {
 
 // send sends g until a store has answered or ctx ends.
 //
-// Only one group per partition is in flight. The partition's writer reads the acknowledgement itself, which needs no
-// goroutine and no allocation. If the store acknowledges another group, only this partition goes offline. After a
-// timeout, a broken channel or a failure of the store, the outcome is unknown. Only then the store's process is killed.
+// Only one write group per partition is in flight. The partition's writer reads the acknowledgement itself, which needs
+// no goroutine and no allocation. If the store acknowledges another write group, only this partition goes offline.
+// After a timeout, a broken channel or a failure of the store, the outcome is unknown. Only then the store's process is
+// killed.
 func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
 	var open error // the last error that left the outcome unknown, or nil
 	for {
@@ -269,7 +272,7 @@ func (l *Log) send(ctx context.Context, g logdir.Group, sum uint32) error {
 			return nil
 		case errors.Is(err, storage.ErrFull):
 			return &logdir.FullError{Err: err}
-		case errors.Is(err, ErrBadAnswer): // the answer does not concern this group
+		case errors.Is(err, ErrBadAnswer): // the answer does not concern this write group
 			l.refuseAppends(err)
 			return fmt.Errorf("%w: %w", logdir.ErrUnknown, err)
 		case errors.Is(err, storage.ErrLeaseStale), errors.Is(err, storage.ErrHeldMismatch):
@@ -315,7 +318,7 @@ func (l *Log) ready(ctx context.Context, g logdir.Group) (*instance, storage.Lea
 }
 
 func (l *Log) confirmLocked(g logdir.Group) {
-	if l.stored < g.Next { // otherwise the store already had the group when the log was opened again
+	if l.stored < g.Next { // otherwise the store already had the write group when the log was opened again
 		l.growLocked(run{base: g.Base, next: g.Next, size: int64(len(g.Bytes)), maxTimestamp: g.MaxTimestamp, since: time.Now()})
 	}
 	l.end, l.stored = g.Next, g.Next

@@ -168,7 +168,7 @@ type appender struct {
 	buf      []byte
 }
 
-// run answers one group after the other. A malformed frame ends the channel, because the start of the next frame is
+// run answers one write group after the other. A malformed frame ends the channel, because the start of the next frame is
 // then unknown.
 func (a *appender) run() {
 	from := &intake{conn: a.conn}
@@ -193,7 +193,7 @@ func (a *appender) run() {
 		if _, err := a.conn.Write(appendAnswer(out[:0], answer, err)); err != nil {
 			return
 		}
-		// Large groups now arrive in the window and need no buffer.
+		// Large write groups now arrive in the window and need no buffer.
 		if cap(a.buf) > keepMax || from.window != nil && cap(a.buf) >= windowMin {
 			a.buf = nil
 		}

@@ -2,10 +2,10 @@
 // it into a storage.Plugin, which lends sockets instead of files. In the core, NewClient turns the storage.Plugin into
 // a storage.StreamPlugin again. Dir is the core's side of one such store, with a Log for each partition.
 //
-// A channel is one end of a socket pair. A group of batches is sent as one frame. Its acknowledgement repeats the
-// group's epoch, base offset and checksum. The data of a large group can be passed in shared memory; see window. If a
-// store's process ends before it has answered, the Log opens at the next process and sends the same group again. The
-// store recognises a group that it already has by epoch, base offset and checksum.
+// A channel is one end of a socket pair. A write group is sent as one frame. Its acknowledgement repeats the write
+// group's epoch, base offset and checksum. The data of a large write group can be passed in shared memory; see window.
+// If a store's process ends before it has answered, the Log opens at the next process and sends the same write group
+// again. The store recognises a write group that it already has by epoch, base offset and checksum.
 //
 // The bytes in flight are limited for all partitions together. Every request has a deadline. A store that misses a
 // deadline is killed, because the outcome can be determined only after its process has ended. The package starts no

@@ -11,24 +11,24 @@ import (
 )
 
 const (
-	// windowBytes is the size of a window. It fits every group, unless a single record or a client's own batch is
+	// windowBytes is the size of a window. It fits every write group, unless a single record or a client's own batch is
 	// larger. Only pages that were written use memory.
 	windowBytes = 1 << 20
-	// windowMin is the size from which a group uses the window. For smaller ones the socket is as good, and a partition
-	// with only small groups needs no window.
+	// windowMin is the size from which a write group uses the window. For smaller ones the socket is as good, and a
+	// partition with only small write groups needs no window.
 	windowMin = 16 << 10
 )
 
 // errWindow means that a descriptor is not a window.
 var errWindow = errors.New("not a window")
 
-// window is memory that the core shares with the store, in addition to the socket of a channel for appends. A group
+// window is memory that the core shares with the store, in addition to the socket of a channel for appends. A write group
 // between 16 KiB and 1 MiB is copied there once, instead of into the socket and out of it. Each channel has its own
-// window. Only one group at a time is in flight, so no order has to be kept.
+// window. Only one write group at a time is in flight, so no order has to be kept.
 //
-// The core sends the window's descriptor with the first such group. A store that does not support windows ignores the
-// descriptor and gets all data through the socket, so no protocol version is needed. After a missing answer the core
-// does not write to the window again, because the store may still read the group.
+// The core sends the window's descriptor with the first such write group. A store that does not support windows ignores
+// the descriptor and gets all data through the socket, so no protocol version is needed. After a missing answer the
+// core does not write to the window again, because the store may still read the write group.
 //
 // Three alternatives were rejected. Larger socket buffers save no copy. One ring buffer for all partitions needs an
 // allocator. A window for reads would need many sizes.
@@ -43,14 +43,14 @@ type window struct {
 type windowState uint8
 
 const (
-	windowNone    windowState = iota // there was no large group yet
-	windowOffered                    // the current group's header carries its descriptor
+	windowNone    windowState = iota // there was no large write group yet
+	windowOffered                    // the current write group's header carries its descriptor
 	windowTaken                      // the store has mapped it
 	windowRefused                    // it could not be created, or the store does not support windows
 )
 
-// place copies a group into the window if there is one with enough room. Otherwise the caller sends the group, together
-// with offer if that is not nil.
+// place copies a write group into the window if there is one with enough room. Otherwise the caller sends the write
+// group, together with offer if that is not nil.
 func (w *window) place(group []byte) (placed bool, offer *os.File, err error) {
 	if len(group) < windowMin || len(group) > windowBytes {
 		return false, nil, nil
@@ -69,7 +69,7 @@ func (w *window) place(group []byte) (placed bool, offer *os.File, err error) {
 	return false, w.file, nil
 }
 
-// offerLocked creates a window. If that fails, all groups use the socket.
+// offerLocked creates a window. If that fails, all write groups use the socket.
 func (w *window) offerLocked() {
 	var err error
 	if w.file, err = newWindow(); err == nil {

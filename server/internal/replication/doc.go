@@ -36,7 +36,7 @@
 //
 // The controller replaces dead leaders (election.go); a living one hands over (handover.go). Every broker
 // watches the assignments and changes the route of its commitlog.Partition, which stays the same object. Forwarded
-// groups carry the leader epoch. A former leader returns them, and their sender repeats them in order
+// write groups carry the leader epoch. A former leader returns them, and their sender repeats them in order
 // (commitlog/dispatch.go). A broker without a lease also polls the others for assignments (gossip.go).
 //
 // # Replicas move

@@ -181,10 +181,10 @@ func (d *driver) answerParked(onlyMarks bool) {
 	}
 }
 
-// answerBytesMax limits the batches of an answer, unless there is only one. The follower writes them as one group.
+// answerBytesMax limits the batches of an answer, unless there is only one. The follower writes them as one write group.
 const answerBytesMax = 1 << 20
 
-// groupOffsetsMax is the number of offsets that fit into a segment, and so into a group.
+// groupOffsetsMax is the number of offsets that fit into a segment, and so into a write group.
 const groupOffsetsMax = math.MaxInt32
 
 var readBuffers = sync.Pool{New: func() any { return new([answerBytesMax]byte) }}

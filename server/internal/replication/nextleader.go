@@ -8,16 +8,16 @@ import (
 )
 
 // After a crash, a longer replica from outside the in-sync set may get the leadership. No deletion has waited for that
-// replica. So the elected one first passes on its removals and its start, in the answers to fetches.
+// replica. So the elected leader first passes on its removals and its start, in the answers to fetches.
 
-// nextLeader is such a replica.
+// nextLeader is a replica from outside the in-sync set that waits for the leadership.
 type nextLeader struct {
 	replica replica.Incarnation
 	epoch   record.Epoch
 	since   time.Time
 }
 
-// nextLeaderTime limits the wait for a next leader of an earlier version, which does not take the start.
+// nextLeaderTime limits the wait for a next leader of an earlier version, which ignores the start of the log.
 const nextLeaderTime = 10 * time.Second
 
 // prepareNextLeader reports whether a replica from outside the in-sync set may lead now.
@@ -26,13 +26,13 @@ func (d *driver) prepareNextLeader(next replica.Incarnation, epoch record.Epoch,
 		return true
 	}
 	d.mu.Lock()
-	h := &d.removals.nextLeader
-	if h.replica != next || h.epoch != epoch {
-		*h = nextLeader{next, epoch, time.Now()}
+	waiting := &d.removals.nextLeader
+	if waiting.replica != next || waiting.epoch != epoch {
+		*waiting = nextLeader{next, epoch, time.Now()}
 	}
-	overdue := time.Since(h.since) > nextLeaderTime
+	overdue := time.Since(waiting.since) > nextLeaderTime
 	if overdue && takesStart {
-		h.since = time.Now()
+		waiting.since = time.Now()
 	}
 	d.mu.Unlock()
 	if !overdue {
@@ -49,10 +49,10 @@ func (d *driver) prepareNextLeader(next replica.Incarnation, epoch record.Epoch,
 // refuseOrPassStart answers a fetch that the state machine has refused. The next leader gets the start, as committed.
 func (d *driver) refuseOrPassStart(f *fetch, why error) {
 	d.mu.Lock()
-	h := d.removals.nextLeader
+	waiting := d.removals.nextLeader
 	d.mu.Unlock()
 	start := d.trimmedTo()
-	if h.replica != f.by() || h.epoch != f.Epoch || f.start >= start {
+	if waiting.replica != f.by() || waiting.epoch != f.Epoch || f.start >= start {
 		f.refuse(why)
 		return
 	}

@@ -100,7 +100,8 @@ func (p *Partition) Remove(ctx context.Context, offsets []record.Offset) error {
 		if _, err := p.Ask(ctx, Question{Action: AskRemove, Offsets: offsets[:n]}); err != nil {
 			return err
 		}
-		if offsets = offsets[n:]; len(offsets) == 0 {
+		offsets = offsets[n:]
+		if len(offsets) == 0 {
 			return nil
 		}
 	}

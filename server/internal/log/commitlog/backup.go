@@ -28,7 +28,11 @@ func (p *Partition) DescribeForBackup(compacted bool) (l backup.CleanedLog, err 
 		if progress.Reach == 0 {
 			progress.First = p.HighWatermark()
 		}
-		l.LeaderEpoch, l.Compacted, l.Reach, l.Purged, l.Unsure = leadership.Since, progress.Cleaned, progress.Reach, progress.Purged, progress.First
+		l.LeaderEpoch = leadership.Since
+		l.Compacted = progress.Cleaned
+		l.Reach = progress.Reach
+		l.Purged = progress.Purged
+		l.Unsure = progress.First
 	}
 	return l, err
 }

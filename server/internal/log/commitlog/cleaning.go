@@ -49,7 +49,8 @@ func (c *cleaning) change(change func(*Progress) (bool, error)) (err error) {
 	if c.progress.Load() == nil {
 		var loaded Progress
 		if store != nil {
-			if loaded, err = store.Load(c.cfg.name); err != nil {
+			loaded, err = store.Load(c.cfg.name)
+			if err != nil {
 				return fmt.Errorf("load the progress of cleaning: %w", err)
 			}
 		}
@@ -81,7 +82,8 @@ func (c *cleaning) applyRule(rule func(Progress) (Progress, error)) error {
 		if next.Cleaned < progress.Cleaned {
 			c.era.Add(1)
 		}
-		changed, *progress = !next.hasOffsetsOf(*progress), next
+		changed = !next.hasOffsetsOf(*progress)
+		*progress = next
 		return changed, nil
 	})
 }

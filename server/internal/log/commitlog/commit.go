@@ -12,7 +12,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// commitAll is the writer: it writes one write group after the other until the partition is closed and all have their outcome.
+// commitAll is the writer: it writes one write group after the other until the partition is closed and all have their
+// outcome.
 func (p *Partition) commitAll() {
 	for {
 		job, g := p.queue.next()
@@ -80,23 +81,16 @@ func (p *Partition) write(g *writeGroup, l Log) {
 		p.inFlight.resolve(g, Outcome{})
 		return
 	}
-	var r *Replica
-	var epoch record.Epoch
-	err := admitBatches(inv, g)
-	if err == nil {
-		r, epoch, err = p.reserveOffsets(g, l, base)
-	}
-	if err == nil {
-		err = p.append(r, g, epoch)
-	}
+	r, err := p.append(g, l, base, inv)
 	p.dedup.resolveRepetitions(g, l, repeated, err)
 	if err != nil {
 		p.dedup.forget(g, ids)
-		p.showRecovered() // the store may have the group in spite of the error
+		p.showRecovered() // the store may have the write group in spite of the error
 		p.inFlight.resolve(g, Outcome{Err: appendError(p.Address(), p.route.Load(), err)})
 		return
 	}
-	if g.reportOffsets(base); inv != nil {
+	g.reportOffsets(base)
+	if inv != nil {
 		p.limiter.afterAppend(inv, g)
 	}
 	r.reportSynced(g)
@@ -110,7 +104,8 @@ func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*R
 	if r := f.replica; r == nil || r.driver == nil && !r.leadsAtLocked(base, l.Epoch()) {
 		f.replica = p.soleReplica(l) // a single replica takes its state from the log, which may have been recovered
 	}
-	r, n := f.replica, g.records()
+	r := f.replica
+	n := g.records()
 	switch {
 	case g.state == groupAbandoned:
 		return nil, 0, replica.ErrNotLeader
@@ -124,27 +119,36 @@ func (p *Partition) reserveOffsets(g *writeGroup, l Log, base record.Offset) (*R
 	return r, r.machine.Epoch(), nil
 }
 
-// append appends g, which has its offsets.
-func (p *Partition) append(r *Replica, g *writeGroup, epoch record.Epoch) error {
+// append gives g the offsets from base on, and appends it, unless the stream or the state machine refuses it. It returns
+// the replica that has written g.
+func (p *Partition) append(g *writeGroup, l Log, base record.Offset, inv *inventory) (*Replica, error) {
+	if err := admitBatches(inv, g); err != nil {
+		return nil, err
+	}
+	r, epoch, err := p.reserveOffsets(g, l, base)
+	if err != nil {
+		return nil, err
+	}
 	// The deadline applies to the wait for a plugin, if the log has to roll, and not to the disk.
 	ctx := &Deadline{Parent: context.Background(), Limit: p.cfg.PublishTimeout}
 	defer ctx.Cancel()
 	out := g.setOffsets(p.Name.ID, g.base, epoch, p.cfg.settings().AppendTime)
 	out.Written = r.written
 	begin := time.Now()
-	err := r.append(ctx, out, dedup.Written)
+	err = r.append(ctx, out, dedup.Written)
 	if p.cfg.Observe != nil {
 		p.cfg.Observe(int(out.Next-out.Base), out.Size(), time.Since(begin), err)
 	}
 	if err != nil {
-		if r.appendFailed(err); r.driver != nil {
+		r.appendFailed(err)
+		if r.driver != nil {
 			r.driver.Failed(err)
 		}
-		return err
+		return nil, err
 	}
 	p.written.records.Add(int64(out.Next - out.Base))
 	p.written.bytes.Add(int64(out.Size()))
-	return nil
+	return r, nil
 }
 
 // expireIDs frees the memory of old ids and producers.

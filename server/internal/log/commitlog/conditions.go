@@ -42,10 +42,10 @@ func (p *Partition) PublishIf(stop <-chan struct{}, r *record.Record, c Conditio
 	return p.queue.addRecord(stop, r, &c, completion)
 }
 
-// conditional is a record with conditions in a group.
+// conditional is a record with conditions in a write group.
 type conditional struct {
 	Conditions
-	record  int32 // number of the record in the group
+	record  int32 // number of the record in the write group
 	waiter  int32 // number of its completion
 	added   bool  // its id was added to the partition's ids
 	removed bool  // the record is not written
@@ -98,7 +98,8 @@ func (dd *Deduplicator) checkConditions(g *writeGroup, l Log, base record.Offset
 			w.completion = nil
 			continue
 		}
-		if c.added = k.ids != nil && c.ID != (msgid.ID{}); c.added {
+		c.added = k.ids != nil && c.ID != (msgid.ID{})
+		if c.added {
 			k.ids.Add(c.ID, off, k.now)
 		}
 		k.prior.next, k.prior.id = off+1, c.ID
@@ -115,7 +116,7 @@ func (dd *Deduplicator) checkConditions(g *writeGroup, l Log, base record.Offset
 	return k.ids
 }
 
-// checker checks the records of one group.
+// checker checks the records of one write group.
 type checker struct {
 	dedup    *Deduplicator
 	now      time.Time
@@ -124,7 +125,7 @@ type checker struct {
 	idsErr   *errcode.Error // why they are not available
 	prior    lastRecord
 	stream   admission
-	isLeader func() bool // see isCertainLeader; the group shares one answer
+	isLeader func() bool // see isCertainLeader; the write group shares one answer
 }
 
 // refuse returns the outcome of a record whose expectation does not hold in this log. It may hold in that of a later
@@ -145,7 +146,8 @@ func (k *checker) check(c *conditional, off record.Offset) (_ *Outcome, waits bo
 		if o := k.checkLast(c, off); o != nil {
 			return o, o.Duplicate
 		}
-		if why = k.stream.checkLimits(c); why == nil {
+		why = k.stream.checkLimits(c)
+		if why == nil {
 			return nil, false
 		}
 	}
@@ -185,8 +187,8 @@ func (k *checker) checkLast(c *conditional, off record.Offset) *Outcome {
 	return nil
 }
 
-// encodeAgain encodes the group without its removed records. An arrival that is not zero becomes the base timestamp of
-// the batch. So every copy of the log shows how long the ids of records with old timestamps last.
+// encodeAgain encodes the write group without its removed records. An arrival that is not zero becomes the base
+// timestamp of the batch. So every copy of the log shows how long the ids of records with old timestamps last.
 func (g *writeGroup) encodeAgain(arrival time.Time) {
 	old := g.batch.Finish(0, 0)
 	pooled := buffers.Get().(*[]byte)

@@ -38,12 +38,15 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 			return nil, false, ctx.Err()
 		}
 		b := make(record.Batch, size)
-		if _, err = io.ReadFull(e.Reader(), b); err == nil && !thinned && b.Count() > b.LastDelta() {
+		_, err = io.ReadFull(e.Reader(), b)
+		if err == nil && !thinned && b.Count() > b.LastDelta() {
 			_, copied = e.(*stream.Extent)
 			return e, copied, nil
 		}
-		if e.Release(); err == nil && thinned {
-			if b, err = p.withRecords(ctx, memory, b, off); len(b) > 0 {
+		e.Release()
+		if err == nil && thinned {
+			b, err = p.withRecords(ctx, memory, b, off)
+			if len(b) > 0 {
 				return stream.ExtentOf(b), true, nil
 			}
 		}
@@ -55,7 +58,7 @@ func (p *Partition) DenseExtent(ctx context.Context, off *record.Offset, end rec
 }
 
 // mayBeThinned reports whether empty batches are to be expected from an offset on. In other logs they are rare, such as
-// after a repair, and only one at the beginning of an extent does harm.
+// after a repair, and an empty batch does harm only at the beginning of an extent.
 func (p *Partition) mayBeThinned(off record.Offset) bool {
 	files, hasFiles := p.Log().(ReplicaLog)
 	cleaned, err := p.Progress()

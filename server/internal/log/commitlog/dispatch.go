@@ -31,7 +31,7 @@ func fenceOf(c Completion) fence {
 
 func (f fence) holds(r *route) bool { return !f.isSet || r.role == roleLeading && r.since <= f.epoch }
 
-// dispatch writes or forwards g, which may be nil. Groups that a former leader has returned go first.
+// dispatch writes or forwards g, which may be nil. Write groups that a former leader has returned go first.
 func (p *Partition) dispatch(g *writeGroup) {
 	f := &p.inFlight
 	f.mu.Lock()
@@ -60,7 +60,8 @@ func (p *Partition) dispatch(g *writeGroup) {
 			p.write(g, r.log)
 			f.mu.Lock()
 		default:
-			g.state, g.epoch = groupForwarded, r.epoch
+			g.state = groupForwarded
+			g.epoch = r.epoch
 			f.mu.Unlock()
 			p.forward(g, r)
 			f.mu.Lock()
@@ -68,12 +69,14 @@ func (p *Partition) dispatch(g *writeGroup) {
 	}
 }
 
-// admitLocked reports whether the oldest waiting group can be written or forwarded now, or returns why it is refused.
+// admitLocked reports whether the oldest waiting write group can be written or forwarded now, or returns why it is
+// refused.
 func (f *inFlight) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.Error) {
 	if !r.isReplicated() {
 		return f.mayContinueLocked(g, r), nil
 	}
-	now, why := time.Now(), r.whyNoLeader()
+	now := time.Now()
+	why := r.whyNoLeader()
 	if why == nil && r.epoch < g.epoch {
 		why = errChanging
 	}
@@ -95,21 +98,25 @@ func (f *inFlight) admitLocked(g *writeGroup, r *route) (ready bool, _ *errcode.
 	return f.mayContinueLocked(g, r), nil
 }
 
-// mayContinueLocked reports whether the other groups let g continue. Groups for an earlier leader must have their outcome
-// first, because it may return them. A chained request is forwarded only after the earlier ones have succeeded.
+// mayContinueLocked reports whether the other write groups let g continue. Write groups for an earlier leader must have
+// their outcome first, because it may return them. A chained request is forwarded only after the earlier ones have
+// succeeded.
 func (f *inFlight) mayContinueLocked(g *writeGroup, r *route) bool {
-	open, later := 0, false
+	open := 0
+	later := false
 	for _, other := range f.groups {
 		later = later || other == g
 		switch other.state {
 		case groupWritten:
-			if open++; r.role != roleLeading {
+			open++
+			if r.role != roleLeading {
 				return false
 			}
 		case groupReturning:
 			return false
 		case groupForwarded:
-			if open++; later || other.epoch != r.epoch || r.role == roleLeading || g.sharesChain(other) {
+			open++
+			if later || other.epoch != r.epoch || r.role == roleLeading || g.sharesChain(other) {
 				return false
 			}
 		}
@@ -117,7 +124,7 @@ func (f *inFlight) mayContinueLocked(g *writeGroup, r *route) bool {
 	return open < inFlightMax || g.leaderOnly && open < 2*inFlightMax // acks=1 goes on while replicas are away
 }
 
-// refusal is a request that was removed from its group, and the reason.
+// refusal is a request that was removed from its write group, and the reason.
 type refusal struct {
 	waiter
 	err *errcode.Error

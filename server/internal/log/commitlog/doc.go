@@ -1,13 +1,13 @@
-// Package commitlog runs one partition of a topic. It collects the records of many connections into batches, writes one
-// group at a time to the log, reports the outcomes in order, and wakes readers when the high watermark moves.
+// Package commitlog runs one partition of a topic. It collects the records of many connections into batches, adds one
+// write group at a time to the log, reports the outcomes in order, and wakes readers when the high watermark moves.
 //
-// Each partition has one writer goroutine, from Open to Close. There is no delay to collect more records: a group
+// Each partition has one writer goroutine, from Open to Close. There is no delay to collect more records: a write group
 // contains what has arrived while the previous one was synced.
 //
-// Writing and completing are two steps. Written groups are in flight until package replica reports that they are
+// Writing and completing are two steps. Write groups stay in flight until package replica reports that they are
 // committed. With a single replica that is the case as soon as they are synced.
 //
-// A Partition stays the same object when its leader changes. Its route says whether groups are written here or
+// A Partition stays the same object when its leader changes. Its route says whether write groups are written here or
 // forwarded.
 //
 // # The path of a record
@@ -36,16 +36,16 @@
 //
 // # Records leave the middle of a stream
 //
-// The leader's limiter (limiter.go) gets each written record and decides what the limits remove. Readers see these offsets in
-// Partition.Removed together with the high watermark (removed.go). Other brokers get a copy with each answer
-// of the leader. Every two seconds the limiter stores the set with the rules and the end of the log
-// (limiter_loop.go), so a later leader finds the newer removals again by a replay. A deletion or a change of the
-// rules does not follow from the log. It is stored before the next record, and followers store it before their fetches
-// count (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
+// The leader's limiter (limiter.go) gets each written record and decides what the limits remove. Readers see these
+// offsets in Partition.Removed together with the high watermark (removed.go). Other brokers get a copy with each answer
+// of the leader. Every two seconds the limiter stores the set with the rules and the end of the log (limiter_loop.go),
+// so a later leader finds the newer removals again by a replay. A deletion or a change of the rules does not follow
+// from the log. It is stored before the next record, and followers store it before their fetches count
+// (replication/removals.go). Gets and refused expectations wait until what they have seen is committed
 // (limiter_answer.go). log/point reads one record with one small read. A record in the log for each removal was
 // rejected, because sequences would differ from JetStream's. The stored note also has the markers that are not written
-// yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids and
-// old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
+// yet, and the times of arrival where timestamps differ from the clock (limits/arrival.go). A batch with message ids
+// and old timestamps has its arrival as its base timestamp, from which a rebuild counts their window.
 //
 // # Lock order
 //

@@ -11,12 +11,12 @@ import (
 )
 
 // Remote is the Log of a partition that another broker leads. The leader assigns offsets and epochs, and checks
-// conditions. Nothing is appended with Append. After Close, groups without an answer have an unknown outcome.
+// conditions. Nothing is appended with Append. After Close, write groups without an answer have an unknown outcome.
 type Remote interface {
 	Log
 	Uplink
-	// Forward sends a group to the leader. It must not block. The leader writes the groups in the order of the calls,
-	// and answer is called once for each.
+	// Forward sends a write group to the leader. It must not block. The leader writes the write groups in the order of
+	// the calls, and answer is called once for each.
 	Forward(g Forwarded, answer func(Answer))
 	// Refresh returns when the offsets include everything that was acknowledged before the call.
 	Refresh(ctx context.Context) error
@@ -44,7 +44,7 @@ type Uplink interface {
 	Ask(ctx context.Context, q Question) (Reply, error)
 }
 
-// Forwarded is a group for another broker. Its slices are valid until the answer.
+// Forwarded is a write group for another broker. Its slices are valid until the answer.
 type Forwarded struct {
 	Batches []byte // with any offsets
 	Records int32
@@ -62,13 +62,13 @@ type Forwarded struct {
 	Early func(index int32, at record.Offset)
 }
 
-// Answer is the leader's answer to a group: an outcome for all records, or one for each.
+// Answer is the leader's answer to a write group: an outcome for all records, or one for each.
 type Answer struct {
 	Outcome
-	Each []Outcome // set if the group has conditions or chains, and Err is nil
+	Each []Outcome // set if the write group has conditions or chains, and Err is nil
 }
 
-// ErrAway is the cause of an error for a group that was not sent, and ErrCut for one that may have been written.
+// ErrAway is the cause of an error for a write group that was not sent, and ErrCut for one that may have been written.
 var (
 	ErrAway = errors.New("the leader cannot be reached")
 	ErrCut  = errors.New("the connection to the leader has ended")
@@ -120,7 +120,7 @@ func (p *Partition) Fell(end record.Offset) {
 	p.watchers.wake()
 }
 
-// Wake makes readers and waiting groups look again, because the leader can be reached again.
+// Wake makes readers and waiting write groups look again, because the leader can be reached again.
 func (p *Partition) Wake() {
 	p.inFlight.changed.Broadcast()
 	p.watchers.wake()
@@ -169,7 +169,8 @@ func (p *Partition) forward(g *writeGroup, r *route) {
 
 // chains returns Forwarded.Chains.
 func (g *writeGroup) chains() []int32 {
-	all, first := make([]int32, len(g.waiters)), make(map[*Chain]int32)
+	all := make([]int32, len(g.waiters))
+	first := make(map[*Chain]int32)
 	for i := range g.waiters {
 		chain := g.waiters[i].link.chain
 		if _, seen := first[chain]; !seen || chain == nil {
@@ -180,7 +181,8 @@ func (g *writeGroup) chains() []int32 {
 	return all
 }
 
-// refusal returns ErrNotLeader or ErrAway if the group, or its end, was not written for that reason, and otherwise nil.
+// refusal returns ErrNotLeader or ErrAway if the write group, or its end, was not written for that reason, and
+// otherwise nil.
 func (a *Answer) refusal() error {
 	is := func(o Outcome, cause error) bool { return o.Err != nil && errors.Is(o.Err, cause) }
 	switch {
@@ -192,10 +194,11 @@ func (a *Answer) refusal() error {
 	return nil
 }
 
-// sendAgain returns a forwarded group to the writer, for the next leader.
+// sendAgain returns a forwarded write group to the writer, for the next leader.
 func (p *Partition) sendAgain(g *writeGroup, why error) {
 	p.inFlight.mu.Lock()
-	if g.state = groupWaiting; errors.Is(why, ErrNotLeader) {
+	g.state = groupWaiting
+	if errors.Is(why, ErrNotLeader) {
 		g.epoch++
 	}
 	p.inFlight.changed.Broadcast()
@@ -208,7 +211,8 @@ func (g *writeGroup) removeAnswered(each []Outcome) {
 	if g.numbered {
 		g.removeRequests(func(w *waiter, _ []byte) bool {
 			o := each[0]
-			if each = each[1:]; o.Err != nil && errors.Is(o.Err, ErrNotLeader) {
+			each = each[1:]
+			if o.Err != nil && errors.Is(o.Err, ErrNotLeader) {
 				return false
 			}
 			w.completion.Resolved(o)
@@ -219,17 +223,19 @@ func (g *writeGroup) removeAnswered(each []Outcome) {
 	for i, o := range each {
 		if o.Err == nil || !errors.Is(o.Err, ErrNotLeader) {
 			g.waiters[i].completion.Resolved(o)
-			g.waiters[i].completion, g.conditions[i].removed = nil, true
+			g.waiters[i].completion = nil
+			g.conditions[i].removed = true
 		}
 	}
 	g.encodeAgain(time.Time{})
 	g.conditions = slices.DeleteFunc(g.conditions, func(c conditional) bool { return c.removed })
 	for i := range g.conditions {
-		g.conditions[i].record, g.conditions[i].waiter = int32(i), int32(i)
+		g.conditions[i].record = int32(i)
+		g.conditions[i].waiter = int32(i)
 	}
 }
 
-// reportEarly reports the offsets of the group, or of one request if each has its own outcome.
+// reportEarly reports the offsets of the write group, or of one request if each has its own outcome.
 func (g *writeGroup) reportEarly(index int32, at record.Offset) {
 	if !g.conditional && !g.numbered {
 		g.reportOffsets(at)
@@ -238,7 +244,7 @@ func (g *writeGroup) reportEarly(index int32, at record.Offset) {
 	}
 }
 
-// sharesChain reports whether two groups have requests of the same chain.
+// sharesChain reports whether two write groups have requests of the same chain.
 func (g *writeGroup) sharesChain(other *writeGroup) bool {
 	if !g.whole || !other.whole {
 		return false
@@ -255,7 +261,8 @@ func (g *writeGroup) sharesChain(other *writeGroup) bool {
 // applyEach moves the high watermark past the written requests of g, and breaks the chains of the failed ones.
 func (p *Partition) applyEach(g *writeGroup, each []Outcome) {
 	for i := range each {
-		o, w := &each[i], &g.waiters[i]
+		o := &each[i]
+		w := &g.waiters[i]
 		o.N = int(w.n)
 		switch {
 		case o.Err == nil && !g.leaderOnly:

@@ -41,8 +41,8 @@ type Outcome struct {
 	Err        *errcode.Error
 }
 
-// Extend adds a copy of r to the newest run of the pending group, if that run belongs to completion and there is room.
-// Otherwise it returns false, and the caller starts a new run with Publish.
+// Extend adds a copy of r to the newest run of the pending write group, if that run belongs to completion and there is
+// room. Otherwise it returns false, and the caller starts a new run with Publish.
 func (p *Partition) Extend(r *record.Record, completion Completion) bool {
 	if s := p.cfg.settings(); s.tooLarge(r) || s.lacksKey(r) || s.mayRefuse() {
 		return false

@@ -82,7 +82,7 @@ func (dd *Deduplicator) idsUnknown(l Log, cause error) *errcode.Error {
 	return errcode.Wrap(errcode.StorageUnavailable, cause, what, "nothing was written; try again")
 }
 
-// repetition is a numbered batch that was removed from its group, because the group also has its original.
+// repetition is a numbered batch that was removed from its write group, because the write group also has its original.
 type repetition struct {
 	duplicate
 	link Link
@@ -95,7 +95,8 @@ func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset)
 	if err == nil {
 		state.Producers.BeginGroup()
 	}
-	next, isLeader := base, sync.OnceValue(dd.route.isCertainLeader)
+	next := base
+	isLeader := sync.OnceValue(dd.route.isCertainLeader)
 	g.removeRequests(func(w *waiter, batch []byte) bool {
 		var verdict sequence.Verdict
 		switch {
@@ -110,7 +111,8 @@ func (dd *Deduplicator) checkSequences(g *writeGroup, l Log, base record.Offset)
 			if w.anySequence {
 				admit = state.Producers.AdmitAny
 			}
-			if verdict = admit(batch, next); verdict.Err != nil && !isLeader() {
+			verdict = admit(batch, next)
+			if verdict.Err != nil && !isLeader() {
 				verdict.Err = inDoubt(dd.cfg.address, verdict.Err)
 			}
 		}
@@ -166,7 +168,8 @@ func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(r
 		r, err := l.Reader(ctx, from)
 		for err == nil {
 			var b record.Batch
-			if b, err = r.Next(ctx, end); err == nil {
+			b, err = r.Next(ctx, end)
+			if err == nil {
 				visit(b)
 				err = ctx.Err()
 			}
@@ -174,7 +177,8 @@ func (l scanner) Scan(ctx context.Context, from, end record.Offset, visit func(r
 		}
 		if r != nil {
 			if _, damaged := errors.AsType[*logio.CorruptError](err); damaged {
-				from, err = r.Skip(ctx), nil
+				from = r.Skip(ctx)
+				err = nil
 			}
 			r.Idle()
 		}

@@ -12,14 +12,14 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// inFlightMax is the number of written or forwarded groups whose outcome may be open. The writer waits when there are
-// as many, and then publishers wait for the writer.
+// inFlightMax is the number of written or forwarded write groups whose outcome may be open. The writer waits when there
+// are as many, and then publishers wait for the writer.
 const inFlightMax = 8
 
 // duplicatesMax is the number of duplicates that may wait for their originals. Further ones time out at once.
 const duplicatesMax = 1 << 16
 
-// groupState is the progress of a group that the writer has taken from the queue.
+// groupState is the progress of a write group that the writer has taken from the queue.
 type groupState uint8
 
 const (
@@ -32,7 +32,7 @@ const (
 	groupResolved                    // the outcome is known
 )
 
-// flight is the part of a group that inFlight.mu guards.
+// flight is the part of a write group that inFlight.mu guards.
 type flight struct {
 	state      groupState
 	base, next record.Offset // its records, when they are written
@@ -41,7 +41,7 @@ type flight struct {
 	blocked    time.Time    // since when it waits for a leader
 }
 
-// inFlight holds the groups between the queue and their completion.
+// inFlight holds the write groups between the queue and their completion.
 type inFlight struct {
 	cfg       *config
 	route     *router
@@ -54,12 +54,12 @@ type inFlight struct {
 	due        []duplicate    // with a known outcome
 	replica    *Replica       // nil: there is no open replica here, or the only one has not been written yet
 	answered   record.Offset  // end of the records that were acknowledged with acks=1 in this leadership
-	closed     *errcode.Error // why groups do not wait for a leader any more, or nil
+	closed     *errcode.Error // why write groups do not wait for a leader any more, or nil
 	completing bool           // a goroutine reports outcomes
-	changed    *sync.Cond     // signalled when a waiting group may be able to continue
+	changed    *sync.Cond     // signalled when a waiting write group may be able to continue
 }
 
-// wait returns when every group has its outcome, or one is to be sent again.
+// wait returns when every write group has its outcome, or one is to be sent again.
 func (f *inFlight) wait() (empty bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +77,7 @@ func (f *inFlight) close(reason *errcode.Error) {
 	f.changed.Broadcast()
 }
 
-// firstLocked returns the oldest group with a state, or nil.
+// firstLocked returns the oldest write group with a state, or nil.
 func (f *inFlight) firstLocked(s groupState) *writeGroup {
 	for _, g := range f.groups {
 		if g.state == s {
@@ -87,7 +87,7 @@ func (f *inFlight) firstLocked(s groupState) *writeGroup {
 	return nil
 }
 
-// resolve sets the outcome of a group, and completes it.
+// resolve sets the outcome of a write group, and completes it.
 func (f *inFlight) resolve(g *writeGroup, o Outcome) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -95,9 +95,10 @@ func (f *inFlight) resolve(g *writeGroup, o Outcome) {
 	f.completeLocked()
 }
 
-// resolveLocked sets the outcome. A failure breaks the group's chains before the writer takes the next group.
+// resolveLocked sets the outcome. A failure breaks the write group's chains before the writer takes the next write group.
 func (g *writeGroup) resolveLocked(o Outcome) {
-	g.outcome, g.state = o, groupResolved
+	g.outcome = o
+	g.state = groupResolved
 	if o.Err != nil {
 		for i := range g.waiters {
 			g.waiters[i].link.Break()
@@ -105,7 +106,7 @@ func (g *writeGroup) resolveLocked(o Outcome) {
 	}
 }
 
-// answerLocked resolves the written groups and the duplicates that an answer of the state machine covers.
+// answerLocked resolves the write groups and the duplicates that an answer of the state machine covers.
 func (f *inFlight) answerLocked(l Log, a replica.Answer) {
 	for _, g := range f.groups {
 		if g.state == groupWritten && g.next <= a.Next && (g.leaderOnly || a.Acks == replica.AcksAll) {
@@ -142,7 +143,8 @@ func (f *inFlight) abandonLocked() {
 		d.Err = unconfirmed(f.cfg.address)
 		f.due = append(f.due, d)
 	}
-	f.duplicates, f.answered = nil, 0
+	f.duplicates = nil
+	f.answered = 0
 }
 
 // duplicate is a request that is not written, because the log has its records.
@@ -182,11 +184,11 @@ func (f *inFlight) committedLocked() record.Offset {
 	return f.watermark.load()
 }
 
-// completeLocked reports the known outcomes. One goroutine does this at a time, without the lock. A refusal, or a group
-// with acks=1, does not wait for earlier groups, because those can wait as long as replicas are away.
+// completeLocked reports the known outcomes. One goroutine does this at a time, without the lock. A refusal, or a write
+// group with acks=1, does not wait for earlier write groups, because those can wait as long as replicas are away.
 func (f *inFlight) completeLocked() {
 	if f.completing {
-		return // that goroutine continues with these groups
+		return // that goroutine continues with these write groups
 	}
 	f.completing = true
 	for {
@@ -222,7 +224,8 @@ func (f *inFlight) complete(g *writeGroup, o Outcome) {
 	}
 	g.complete(o)
 	for _, d := range g.duplicates {
-		d.Durability, d.Err = o.Durability, cmp.Or(o.Err, d.Err)
+		d.Durability = o.Durability
+		d.Err = cmp.Or(o.Err, d.Err)
 		d.completion.Resolved(d.Outcome)
 	}
 }

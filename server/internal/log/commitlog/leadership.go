@@ -11,7 +11,9 @@ import (
 // rerouteLocked replaces the route.
 func (p *Partition) rerouteLocked(next route) {
 	if next.role != roleLeading {
-		next.log, next.began, next.handing = next.remote, time.Time{}, false
+		next.log = next.remote
+		next.began = time.Time{}
+		next.handing = false
 	}
 	next.changed = make(chan struct{})
 	close(p.route.current.Swap(&next).changed)
@@ -55,7 +57,9 @@ func (p *Partition) Replicate(open func() Remote, leased func() bool) (own Log) 
 	defer p.watchers.mu.Unlock()
 	next := *p.route.Load()
 	if next.remote == nil {
-		own, next.remote, next.handing = next.log, open(), true // until Attach
+		own = next.log
+		next.remote = open()
+		next.handing = true // until Attach
 		next.remote.Bind(p)
 		next.remote.Follow(len(p.watchers.list) > 0)
 		p.inFlight.replica = p.soleReplica(own)
@@ -98,7 +102,8 @@ func (p *Partition) SetLeader(l Leader) {
 	p.inFlight.mu.Lock()
 	next := *p.route.Load()
 	succeeded := next.role == roleLeading && l.Broker != NoLeader
-	switch next.epoch = l.Epoch; {
+	next.epoch = l.Epoch
+	switch {
 	case !l.Here:
 		next.role = roleForwarding
 	case next.role == roleForwarding:
@@ -116,7 +121,8 @@ func (p *Partition) SetLeader(l Leader) {
 // CheckLeader notes and reports whether a replicated partition has a usable leader, and ends the waits for one that are
 // too long. Call it when that may have changed, and several times a second while there is none.
 func (p *Partition) CheckLeader(now time.Time) (usable bool) {
-	if usable = p.route.Load().whyUnreadable() == nil; usable {
+	usable = p.route.Load().whyUnreadable() == nil
+	if usable {
 		p.route.outage.Store(nil)
 	} else if p.route.outage.Load() == nil {
 		p.route.outage.Store(new(now))

@@ -59,7 +59,8 @@ func (lim *limiter) beforeAppend(g *writeGroup) (*inventory, *errcode.Error) {
 	if inv != nil {
 		lim.noteArrival(inv, g)
 		if inv.mustStore {
-			if err = lim.store(ctx, inv); err != nil {
+			err = lim.store(ctx, inv)
+			if err != nil {
 				lim.writeMu.Unlock()
 			}
 		}
@@ -112,24 +113,29 @@ func (lim *limiter) commitLocked(next record.Offset) (removed bool) {
 		lim.watermark.setLocked(next)
 		return false
 	}
-	q, causes, ranges := &inv.pending, 0, 0
+	q := &inv.pending
+	causes := 0
+	ranges := 0
 	for ; causes < len(q.causes) && q.causes[causes].end <= next; causes++ {
 		ranges += q.causes[causes].ranges
 	}
 	lim.removals.shown.Add(q.ranges[:ranges], func() { lim.watermark.setLocked(next) })
-	q.causes, q.ranges = append(q.causes[:0], q.causes[causes:]...), append(q.ranges[:0], q.ranges[ranges:]...)
+	q.causes = append(q.causes[:0], q.causes[causes:]...)
+	q.ranges = append(q.ranges[:0], q.ranges[ranges:]...)
 	if len(q.ranges) == 0 && cap(q.ranges) > removal.RecentMax {
 		q.ranges = nil
 	}
 	return true
 }
 
-// show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller holds writeMu.
+// show passes the newest removals of an inventory to readers, as soon as all its records are committed. The caller
+// holds writeMu.
 func (lim *limiter) show(inv *inventory) {
 	lim.watermark.mu.Lock()
 	q := &inv.pending
 	before := len(q.ranges)
-	if q.ranges = inv.Take(q.ranges); !inv.exact {
+	q.ranges = inv.Take(q.ranges)
+	if !inv.exact {
 		q.ranges = q.ranges[:0]
 	} else if len(q.ranges) > before {
 		q.causes = append(q.causes, cause{inv.End(), len(q.ranges) - before})

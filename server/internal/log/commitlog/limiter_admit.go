@@ -45,7 +45,7 @@ type limitError struct{ refusal *errcode.Error }
 
 func (e limitError) Error() string { return e.refusal.Text() }
 
-// admission passes the single records of a group to the trial of an inventory, in step with their conditions.
+// admission passes the single records of a write group to the trial of an inventory, in step with their conditions.
 type admission struct {
 	inventory *inventory // nil: no record depends on it
 	records   record.Iterator
@@ -60,10 +60,12 @@ func newAdmission(inv *inventory, g *writeGroup) admission {
 	return admission{inventory: inv, records: record.NewIterator(g.batch.Finish(0, 0))}
 }
 
-// seek moves to the record of a condition, which would get an offset. The records without conditions before it are written.
+// seek moves to the record of a condition, which would get an offset. The records without conditions before it are
+// written.
 func (a *admission) seek(c *conditional, off record.Offset) {
 	for ; a.inventory != nil && a.number <= c.record; a.number++ {
-		if a.records.Next(&a.inventory.scanner.record); a.number < c.record {
+		a.records.Next(&a.inventory.scanner.record)
+		if a.number < c.record {
 			a.accept(off - record.Offset(c.record-a.number))
 		}
 	}
@@ -77,7 +79,8 @@ func (a *admission) checkSubject(c *conditional, topic string) *errcode.Error {
 	r := &a.inventory.scanner.record
 	subject, want := jetstream.ExpectedOfSubject(r, topic)
 	if c.marker {
-		subject, want = jetstream.Subject(r, topic), -1
+		subject = jetstream.Subject(r, topic)
+		want = -1
 	}
 	if last := a.inventory.trial.Last(subject); last != want {
 		return jetstream.WrongLastOfSubject(last)

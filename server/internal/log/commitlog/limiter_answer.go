@@ -28,7 +28,10 @@ func (lim *limiter) answer(ctx context.Context, q Question) (Reply, error) {
 	case q.Action == AskUsage:
 		var reply Reply
 		var end record.Offset
-		inv, err := lim.freshInventory(ctx, func(inv *inventory) { reply.Usage, end = inv.Usage(), inv.End() })
+		inv, err := lim.freshInventory(ctx, func(inv *inventory) {
+			reply.Usage = inv.Usage()
+			end = inv.End()
+		})
 		if err != nil {
 			return Reply{}, err
 		}
@@ -76,27 +79,28 @@ func (lim *limiter) awaitStored(ctx context.Context, inv *inventory) (bool, erro
 	return !inv.mustStore, nil
 }
 
-// get reads one message. It waits for the writer only if that message may have expired, or if the inventory is out of date.
+// get reads one message. It waits for the writer only if that message may have expired, or if the inventory is out of
+// date.
 func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error) {
 	inv, err := lim.awaitInventory(ctx)
 	if err == nil && q.Action == AskLast && !inv.bySubject { // the broker that asks has other settings
 		lim.bySubject.Store(true)
 	}
-	for fresh, missed := false, record.Offset(-1); err == nil; fresh = true {
+	missed := record.Offset(-1) // the last offset at which the log had no record
+	for fresh := false; err == nil; fresh = true {
 		now := time.Now().UnixMilli()
 		inv.mu.RLock()
-		end, damage, expiring := inv.End(), inv.damage, inv.due <= now
+		end := inv.End()
+		damage := inv.damage
+		expiring := inv.due <= now
 		outdated := *inv.Rules() != lim.rulesFor(inv.Rules()) || q.Action == AskLast && !inv.bySubject
-		if reply = (Reply{Offset: -1}); q.Action == AskLast && inv.bySubject {
-			reply.Offset = inv.Last(q.Subject)
-		} else if q.Action == AskRecord && q.Offsets[0] < lim.watermark.readBound() && !lim.removals.visible().Has(q.Offsets[0]) {
-			reply.Offset = q.Offsets[0]
-		}
+		reply = Reply{Offset: lim.offsetForLocked(inv, q)}
 		inv.mu.RUnlock()
 		if reply.Offset >= 0 || q.Action == AskRecord {
 			end = reply.Offset + 1
 		}
-		if err = lim.awaitCertain(ctx, inv, end); err == nil && reply.Offset >= 0 {
+		err = lim.awaitCertain(ctx, inv, end)
+		if err == nil && reply.Offset >= 0 {
 			reply.Record, err = lim.readRecord(ctx, inv, reply.Offset)
 		}
 		switch {
@@ -114,7 +118,9 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 			return reply, errcode.Wrap(errcode.Corrupt, damage, fmt.Sprintf("the subject may have its message in a damaged part of the log: %v", damage),
 				"publish the message again, or run trunkline log repair")
 		case reply.Record == nil && reply.Offset > missed: // it was replaced and cleaned, or trimmed
-			missed, outdated, fresh = reply.Offset, true, false
+			missed = reply.Offset
+			outdated = true
+			fresh = false
 		}
 		if !outdated || fresh {
 			return reply, nil
@@ -122,6 +128,17 @@ func (lim *limiter) get(ctx context.Context, q *Question) (reply Reply, _ error)
 		inv, err = lim.freshInventory(ctx, func(*inventory) {})
 	}
 	return reply, err
+}
+
+// offsetForLocked returns the offset of the message that q asks for, or -1. The caller holds inv.mu.
+func (lim *limiter) offsetForLocked(inv *inventory, q *Question) record.Offset {
+	switch {
+	case q.Action == AskLast && inv.bySubject:
+		return inv.Last(q.Subject)
+	case q.Action == AskRecord && q.Offsets[0] < lim.watermark.readBound() && !lim.removals.visible().Has(q.Offsets[0]):
+		return q.Offsets[0]
+	}
+	return -1
 }
 
 // readRecord returns a copy of the record at an offset of the leader's log, or nil.
@@ -146,7 +163,8 @@ func (lim *limiter) remove(ctx context.Context, offsets []record.Offset, arrival
 	if err != nil {
 		return err
 	}
-	if err = lim.canCommit(); err == nil {
+	err = lim.canCommit()
+	if err == nil {
 		err = lim.awaitCommitted(ctx, inv, inv.End())
 	}
 	if err != nil || len(offsets) > 0 && inv.Rules().Sealed {
@@ -166,11 +184,13 @@ func (lim *limiter) remove(ctx context.Context, offsets []record.Offset, arrival
 	inv.mu.Unlock()
 	err = lim.scan(ctx, inv, unread, removal.Range{To: inv.End()}, inv.Remove)
 	lim.show(inv) // first, because the inventory reads no removed record again
-	if err = cmp.Or(err, lim.enforce(ctx, inv, time.Now().UnixMilli())); err == nil {
+	err = cmp.Or(err, lim.enforce(ctx, inv, time.Now().UnixMilli()))
+	if err == nil {
 		err = lim.store(ctx, inv)
 	}
 	lim.writeMu.Unlock()
-	if lim.wake(); err == nil {
+	lim.wake()
+	if err == nil {
 		err = lim.awaitCertain(ctx, inv, 0)
 	}
 	if err != nil && !isLeaderGone(err) {

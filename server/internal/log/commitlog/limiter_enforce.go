@@ -15,7 +15,8 @@ import (
 // catchUp applies the changes that bypass the writer: recovered records, trims, other rules and the time. It returns
 // errOutdated if the inventory was dropped. The caller holds writeMu.
 func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
-	rules, note := lim.rulesFor(inv.Rules()), limits.Note{}
+	rules := lim.rulesFor(inv.Rules())
+	note := limits.Note{}
 	changed := rules != *inv.Rules()
 	if changed {
 		note = inv.Note()
@@ -66,8 +67,8 @@ func (lim *limiter) catchUp(ctx context.Context, inv *inventory) error {
 	return lim.enforce(ctx, inv, now)
 }
 
-// enforce removes what the limits demand at a time in milliseconds, and reads the old records that the inventory needs for that.
-// The caller holds writeMu.
+// enforce removes what the limits demand at a time in milliseconds, and reads the old records that the inventory needs
+// for that. The caller holds writeMu.
 func (lim *limiter) enforce(ctx context.Context, inv *inventory, now int64) error {
 	defer lim.show(inv)
 	if end := inv.RollsUp(); end > 0 {
@@ -119,8 +120,8 @@ func (lim *limiter) noteMarkers(ctx context.Context, inv *inventory, lapsed []re
 	lim.wake()
 }
 
-// store saves the removals of an inventory with its note, and makes the followers fetch them. The caller holds writeMu, so no
-// record is written while store waits until all are committed.
+// store saves the removals of an inventory with its note, and makes the followers fetch them. The caller holds writeMu,
+// so no record is written while store waits until all are committed.
 func (lim *limiter) store(ctx context.Context, inv *inventory) error {
 	inv.storedAt = time.Now()
 	if err := lim.awaitCommitted(ctx, inv, inv.End()); err != nil {
@@ -153,7 +154,8 @@ func (lim *limiter) store(ctx context.Context, inv *inventory) error {
 	if err != nil {
 		return err
 	}
-	inv.mustStore, inv.storedEnd = false, inv.End()
+	inv.mustStore = false
+	inv.storedEnd = inv.End()
 	if d := lim.route.Load().driver; d != nil {
 		d.Written()
 	}

@@ -16,13 +16,14 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// inventory is the limiter's state during one leadership. The holder of writeMu changes it, with mu held. Others read it with mu held.
+// inventory is the limiter's state during one leadership. The holder of writeMu changes it, with mu held. Others read
+// it with mu held.
 type inventory struct {
 	mu sync.RWMutex
 	*limits.Inventory
 	due    int64 // when the next message expires, in milliseconds
 	start  record.Offset
-	damage *logio.CorruptError // the last that was found
+	damage *logio.CorruptError // the last damage that a scan has found
 
 	// Immutable.
 	exact       bool // false: it only finds the last messages of subjects, and removes nothing
@@ -34,13 +35,14 @@ type inventory struct {
 	points  point.Index
 	pending pendingRemovals
 	markers markers
-	// requested counts the removals that do not follow from the log. All in-sync replicas have stored the first confirmed ones.
+	// requested counts the removals that do not follow from the log. confirmed counts those that all in-sync replicas
+	// have stored.
 	requested, confirmed atomic.Int64
 
 	// Guarded by writeMu.
 	trial     limits.Trial
 	scanner   recordScanner
-	mustStore bool // before the next record
+	mustStore bool // the removals must be stored before the next record
 	storedEnd record.Offset
 	storedAt  time.Time
 }
@@ -63,8 +65,8 @@ func (lim *limiter) isCurrent(inv *inventory) bool {
 	return sameLeadership && lim.watermark.truncations.Load() == inv.truncations && inv.exact == (lim.cfg.settings().Limits != nil)
 }
 
-// rulesFor returns the rules that apply now. before has an inventory's rules so far, and may be nil. These rules stay while
-// the settings may be old, as after a recovery of the metadata.
+// rulesFor returns the rules that apply now. before has an inventory's rules so far, and may be nil. These rules stay
+// while the settings may be old, as after a recovery of the metadata.
 func (lim *limiter) rulesFor(before *limits.Rules) limits.Rules {
 	switch rules := lim.cfg.settings().Limits; {
 	case rules == nil:
@@ -82,14 +84,16 @@ const countedBytesMax = 256 << 20
 // loadInventory returns an inventory of the stored removals, and their set.
 func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *removal.Feed, error) {
 	start, end := l.LogStart(), l.End()
-	note, known := limits.Note{Rules: lim.rulesFor(nil)}, new(removal.Feed)
+	note := limits.Note{Rules: lim.rulesFor(nil)}
+	known := new(removal.Feed)
 	if exact {
 		if err := lim.removals.Check(l); err != nil {
 			return nil, nil, err
 		}
 		known = lim.removals.stored.Fork(end)
 		if text := lim.removals.stored.Note(); len(text) > 0 {
-			if note = (limits.Note{}); json.Unmarshal(text, &note) != nil {
+			note = (limits.Note{})
+			if json.Unmarshal(text, &note) != nil {
 				return nil, nil, fmt.Errorf("%w: its note is no JSON", removal.ErrDamaged)
 			}
 		}
@@ -98,7 +102,8 @@ func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 			beginArrivals(&note, l, len(lim.removals.stored.Note()) == 0)
 		}
 		if len(lim.removals.stored.Note()) == 0 && !lim.cfg.settings().HasStoredRemovals { // the records are older than all rules
-			note.RollupsFrom, note.TTLsFrom = end, end
+			note.RollupsFrom = end
+			note.TTLsFrom = end
 		}
 		note.TTLsFrom = max(note.TTLsFrom, lim.cfg.settings().TTLsFrom[lim.cfg.name.ID])
 	}
@@ -106,9 +111,13 @@ func (lim *limiter) loadInventory(l Log, exact bool) (*limits.Inventory, *remova
 	bySubject := note.Rules.BySubject() || next.BySubject() || lim.bySubject.Load()
 	mustCount := bySubject || next.MaxBytes > 0 && note.Estimated > known.Next(start)
 	if mustCount || note.End > end || known.Next(0) < start || note.End == 0 {
-		note.End, note.Bytes, note.Estimated = start, 0, 0
+		note.End = start
+		note.Bytes = 0
+		note.Estimated = 0
 		if size := l.Stats().Bytes; !mustCount && next.MaxBytes == 0 && size > countedBytesMax && start < end {
-			note.End, note.Estimated, note.SizeEach = end, end, size/int64(end-start)
+			note.End = end
+			note.Estimated = end
+			note.SizeEach = size / int64(end-start)
 			note.Bytes = note.SizeEach * known.Live(start, end)
 		}
 	}
@@ -124,7 +133,8 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 	}
 	var known *removal.Feed
 	var err error
-	if inv.Inventory, known, err = lim.loadInventory(r.log, inv.exact); err != nil {
+	inv.Inventory, known, err = lim.loadInventory(r.log, inv.exact)
+	if err != nil {
 		return err
 	}
 	inv.bySubject = inv.BySubject()
@@ -134,7 +144,8 @@ func (lim *limiter) buildInventory(ctx context.Context, r *route) error {
 		if err := lim.replay(ctx, inv, &known.Set, min(committed, known.Next(inv.End())+removal.RecentMax)); err != nil {
 			return err
 		}
-		if removed = inv.Take(removed[:0]); inv.exact {
+		removed = inv.Take(removed[:0])
+		if inv.exact {
 			known.Add(removed, nil)
 		}
 	}
@@ -180,7 +191,8 @@ func (lim *limiter) replay(ctx context.Context, inv *inventory, known *removal.S
 func (lim *limiter) awaitInventory(ctx context.Context) (inv *inventory, _ error) {
 	woken := false
 	err := lim.watchers.await(ctx, func() (bool, error) {
-		if inv = lim.currentInventory(); inv != nil && (inv.bySubject || !lim.bySubject.Load()) {
+		inv = lim.currentInventory()
+		if inv != nil && (inv.bySubject || !lim.bySubject.Load()) {
 			return true, nil
 		}
 		if lim.route.isRemote() {
@@ -203,8 +215,8 @@ func (lim *limiter) lacksInventory() bool {
 	return lim.cfg.settings().Limits != nil && !lim.route.isRemote() && lim.currentInventory() == nil
 }
 
-// lockInventory takes writeMu, and returns the inventory as it is now. That is nil if the partition needs none. After an error, it
-// does not hold writeMu.
+// lockInventory takes writeMu, and returns the inventory as it is now. That is nil if the partition needs none. After
+// an error, it does not hold writeMu.
 func (lim *limiter) lockInventory(ctx context.Context, needed bool) (*inventory, error) {
 	for {
 		err := lim.writeMu.lockAsLeader(ctx)
@@ -241,7 +253,8 @@ func (lim *limiter) awaitRemovals(ctx context.Context) error {
 	return err
 }
 
-// freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have expired messages.
+// freshInventory calls look with the inventory as it is now, and returns it. While the disk hangs, it may still have
+// expired messages.
 func (lim *limiter) freshInventory(ctx context.Context, look func(*inventory)) (*inventory, error) {
 	if !lim.writeMu.awaitUnlock(ctx) {
 		if inv := lim.currentInventory(); inv != nil && lim.lacksOnlyExpiry(inv) {

@@ -54,7 +54,8 @@ func (lim *limiter) loop(ctx context.Context) {
 		case errors.Is(err, errNotReady):
 			wait = roundRetry
 		default:
-			wait, pause = 0, roundRetry
+			wait = 0
+			pause = roundRetry
 			if before := lim.roundErr.Swap(&err); before == nil || err.Error() != (*before).Error() {
 				lim.cfg.Logger.Error("the limits of a stream cannot be applied or stored; will retry", "partition", lim.cfg.address, "err", err)
 			}
@@ -88,14 +89,16 @@ func (lim *limiter) runRound(ctx context.Context, r *route) (time.Duration, erro
 		lim.writeMu.Lock()
 		lim.inventory.Store(nil)
 		lim.writeMu.Unlock()
-		if lim.buildErr.Store(nil); r.role != roleLeading || r.began.IsZero() {
+		lim.buildErr.Store(nil)
+		if r.role != roleLeading || r.began.IsZero() {
 			return time.Hour, nil
 		}
 		err := lim.buildInventory(ctx, r)
 		if err != nil && !errors.Is(err, errOutdated) {
 			lim.buildErr.Store(&err)
 		}
-		if lim.watchers.wake(); err != nil {
+		lim.watchers.wake()
+		if err != nil {
 			return 0, err
 		}
 	}

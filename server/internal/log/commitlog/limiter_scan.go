@@ -52,9 +52,9 @@ func (s *recordScanner) release() {
 	s.record.Key, s.record.Value = nil, nil
 }
 
-// scan calls visit for the selected records in a range of the leader's log, with the inventory's lock held, until it returns
-// false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds writeMu, or
-// builds the inventory.
+// scan calls visit for the selected records in a range of the leader's log, with the inventory's lock held, until it
+// returns false. A damaged record is passed as its standIn, so that it is not taken for a removed one. The caller holds
+// writeMu, or builds the inventory.
 func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in removal.Range, visit func(record.Offset, *record.Record) bool) error {
 	var r Reader
 	idle := func() {
@@ -64,13 +64,15 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 		r = nil
 	}
 	defer idle()
-	next, more := want.Next(in.From), true
+	next := want.Next(in.From)
+	more := true
 	pass := func(off record.Offset, rec *record.Record) bool {
 		if off > next {
 			next = want.Next(off)
 		}
 		if off == next && off < in.To {
-			more, next = visit(off, rec), want.Next(off+1)
+			more = visit(off, rec)
+			next = want.Next(off + 1)
 		}
 		return more
 	}
@@ -93,7 +95,8 @@ func (lim *limiter) scan(ctx context.Context, inv *inventory, want selection, in
 			inv.mu.Lock()
 			_, err = inv.scanner.each(b, pass)
 			inv.mu.Unlock()
-			if damaged = err != nil; damaged {
+			damaged = err != nil
+			if damaged {
 				damage = &logio.CorruptError{Partition: lim.cfg.name, Offset: next, Err: err}
 			}
 		case errors.Is(err, logio.ErrEnd):

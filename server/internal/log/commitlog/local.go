@@ -54,14 +54,17 @@ func (p *Partition) LocalReplica() (*LocalReplica, error) {
 		return nil, ErrNoReplica
 	}
 	var ok bool
-	if o.log, ok = l.(rewritable); !ok || !o.log.Compacts() {
+	o.log, ok = l.(rewritable)
+	if !ok || !o.log.Compacts() {
 		return nil, fmt.Errorf("%w: its store cannot replace segments", ErrNotCleanable)
 	}
 	var err error
-	if o.Progress, err = p.Progress(); err != nil {
+	o.Progress, err = p.Progress()
+	if err != nil {
 		return nil, err
 	}
-	o.Limit, o.PurgeLimit = min(committed, l.Durable()), o.Progress.Cleaned
+	o.Limit = min(committed, l.Durable())
+	o.PurgeLimit = o.Progress.Cleaned
 	if o.replica != nil {
 		o.PurgeLimit = min(o.PurgeLimit, o.replica.PurgeLimit())
 	}
@@ -131,7 +134,8 @@ func (o *LocalReplica) Begin(reach, purged record.Offset) error {
 		if p.Reach == 0 {
 			p.First = o.Limit
 		}
-		p.Reach, p.Purged = max(p.Reach, reach), max(p.Purged, purged)
+		p.Reach = max(p.Reach, reach)
+		p.Purged = max(p.Purged, purged)
 		return changed, o.check()
 	})
 }
@@ -151,7 +155,8 @@ func (o *LocalReplica) Replace(ctx context.Context, base, next record.Offset, wr
 // Finish stores the result of a pass that has rewritten all segments below cleaned.
 func (o *LocalReplica) Finish(cleaned record.Offset, passes []Pass) error {
 	return o.part.cleaning.change(func(p *Progress) (bool, error) {
-		p.Cleaned, p.Passes = cleaned, passes
+		p.Cleaned = cleaned
+		p.Passes = passes
 		return true, o.check()
 	})
 }

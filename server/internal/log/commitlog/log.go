@@ -23,8 +23,8 @@ type Log interface {
 
 // Tail has the methods that write and read a log.
 type Tail interface {
-	// Append writes a group at the end. When it returns nil, readers can see the group, and it is as durable as the
-	// settings require.
+	// Append writes a write group at the end. When it returns nil, readers can see the write group, and it is as
+	// durable as the settings require.
 	Append(ctx context.Context, g logio.WriteGroup) error
 	// End returns the offset that the next record will get.
 	End() record.Offset

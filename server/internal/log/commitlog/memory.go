@@ -27,7 +27,7 @@ func (q *writeQueue) hasMemory(bytes int) bool {
 	return !hasBacklog && bytes < budget.Step || q.cfg.Budget.HasQueueRoom(hasBacklog)
 }
 
-// count sets the bytes with which a group counts in the budget.
+// count sets the bytes with which a write group counts in the budget.
 func (q *writeQueue) count(g *writeGroup, bytes int) {
 	if more := bytes/budget.Step*budget.Step - g.counted; more != 0 {
 		g.counted += more

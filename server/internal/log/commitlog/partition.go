@@ -165,9 +165,9 @@ func (p *Partition) MissingFiles() error {
 // Drain refuses new publishes, writes the pending ones, and returns when the writer has ended.
 func (p *Partition) Drain(reason *errcode.Error) { p.stop(reason, false) }
 
-// Close refuses new publishes and completes the pending ones with reason, without writing them. A group that is being
-// written is finished first. Close returns when the writer has ended. It is safe to call it twice.
-// A Replica must have got the event Closed before.
+// Close refuses new publishes and completes the pending ones with reason, without writing them. A write group that is
+// being written is finished first. Close returns when the writer has ended. It is safe to call it twice. A Replica must
+// have got the event Closed before.
 func (p *Partition) Close(reason *errcode.Error) { p.stop(reason, true) }
 
 func (p *Partition) stop(reason *errcode.Error, discard bool) {
@@ -177,7 +177,8 @@ func (p *Partition) stop(reason *errcode.Error, discard bool) {
 		late := time.AfterFunc(remoteCloseTime, func() { _ = remote.Close(context.Background()) }) // it returns no error
 		defer late.Stop()
 	}
-	if p.dedup.tracker.Stop(); discard {
+	p.dedup.tracker.Stop()
+	if discard {
 		p.limiter.cancel()
 	}
 	for _, g := range dropped {

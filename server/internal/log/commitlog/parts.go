@@ -7,8 +7,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// A group copies small requests into its buffer, and writes large ones from the memory of their senders. So its bytes
-// can be in several parts, each of which has whole batches.
+// A write group copies small requests into its buffer, and writes large ones from the memory of their senders. So its
+// bytes can be in several parts, each of which has whole batches.
 
 // Owner is the owner of lent memory. Free returns the memory.
 type Owner interface{ Free() }
@@ -26,19 +26,21 @@ func (q *writeQueue) keepLocked(g *writeGroup, b *Batches) bool {
 		return false
 	}
 	q.memory.held.Add(int64(b.Held))
-	g.owners, g.held, g.kept = append(g.owners, b.Owner), g.held+b.Held, g.kept+len(b.Bytes)
+	g.owners = append(g.owners, b.Owner)
+	g.held = g.held + b.Held
+	g.kept = g.kept + len(b.Bytes)
 	return true
 }
 
-// groupMemory has the bytes of a group.
+// groupMemory has the bytes of a write group.
 type groupMemory struct {
 	buf     []byte  // the batch of single records, or the copied requests
 	pooled  *[]byte // element of the pool that buf came from; nil until the first copy
 	owners  []Owner // of the requests that are not copied, including removed ones
 	held    int     // memory that these owners hold; see Batches.Held
 	kept    int     // bytes of the requests that are neither copied nor removed
-	counted int     // in the budget, unless the group has a loan
-	loan    Owner   // accounts for a group beyond queueGroupsMax; nil for others
+	counted int     // in the budget, unless the write group has a loan
+	loan    Owner   // accounts for a write group beyond queueGroupsMax; nil for others
 }
 
 // buffer returns buf, which it takes from the pool at the first call.
@@ -126,21 +128,25 @@ func (g *writeGroup) forLog() (out logio.WriteGroup) {
 }
 
 // removeRequests removes the requests from g for which remove returns true; the caller completes them. remove gets the
-// batches of each. Of a group of single records, it must select all requests or none.
+// batches of each. Of a write group of single records, it must select all requests or none.
 func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool) {
-	left, from, to := 0, 0, 0
+	left := 0
+	from := 0
+	to := 0
 	for i := range g.waiters {
 		w := &g.waiters[i]
 		batches := w.kept
 		if batches == nil {
-			batches, from = g.buf[from:from+w.bytes], from+w.bytes
+			batches = g.buf[from : from+w.bytes]
+			from = from + w.bytes
 		}
 		if remove(w, batches) {
 			g.kept -= len(w.kept)
 			continue
 		}
 		if w.kept == nil {
-			if to += len(batches); to < from {
+			to += len(batches)
+			if to < from {
 				copy(g.buf[to-len(batches):], batches)
 			}
 		}
@@ -150,7 +156,8 @@ func (g *writeGroup) removeRequests(remove func(w *waiter, batches []byte) bool)
 		left++
 	}
 	clear(g.waiters[left:])
-	if g.waiters = g.waiters[:left]; g.whole {
+	g.waiters = g.waiters[:left]
+	if g.whole {
 		g.buf = g.buf[:to]
 	}
 }

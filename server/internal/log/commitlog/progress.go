@@ -50,8 +50,10 @@ func (p Progress) copying(from Origin, log Span, epoch record.Epoch) (Progress, 
 	if from.Purged > max(p.Copied, log.End) || p.Purged > clean {
 		return p, ErrTombstones
 	}
-	if p.Copied = min(p.Copied, clean); from.Reach > log.End {
-		p.Reach, p.Epoch = max(p.Reach, from.Reach), epoch
+	p.Copied = min(p.Copied, clean)
+	if from.Reach > log.End {
+		p.Reach = max(p.Reach, from.Reach)
+		p.Epoch = epoch
 	}
 	if from.Purged > log.End {
 		p.Purged = max(p.Purged, from.Purged)
@@ -61,15 +63,19 @@ func (p Progress) copying(from Origin, log Span, epoch record.Epoch) (Progress, 
 
 // repairing returns the progress before damaged batches from an offset on are replaced by those of another log.
 func (p Progress) repairing(from Origin, at record.Offset) (Progress, error) {
-	own, clean := p.Origin().Clean, max(from.Clean, at)
+	own := p.Origin().Clean
+	clean := max(from.Clean, at)
 	if from.Purged > max(own, at) || p.Purged > clean {
 		return p, ErrTombstones
 	}
-	if p.Reach = max(p.Reach, from.Reach); from.Purged > at {
+	p.Reach = max(p.Reach, from.Reach)
+	if from.Purged > at {
 		p.Purged = max(p.Purged, from.Purged)
 	}
 	if own > clean {
-		p.Cleaned, p.Passes, p.Copied = 0, nil, clean
+		p.Cleaned = 0
+		p.Passes = nil
+		p.Copied = clean
 	}
 	return p, nil
 }
@@ -81,10 +87,14 @@ func (p Progress) fitted(log Span, leads bool) Progress {
 		return Progress{}
 	}
 	if p.Cleaned > log.End {
-		p.Cleaned, p.Passes, p.Copied = 0, nil, p.Origin().Clean
+		p.Copied = p.Origin().Clean
+		p.Cleaned = 0
+		p.Passes = nil
 	}
 	if leads {
-		p.Reach, p.Purged, p.Copied = min(p.Reach, log.End), min(p.Purged, log.End), min(p.Copied, log.End)
+		p.Reach = min(p.Reach, log.End)
+		p.Purged = min(p.Purged, log.End)
+		p.Copied = min(p.Copied, log.End)
 	}
 	return p
 }

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// groupBytesMax is the largest size of a group, unless a single record is larger. A group is written and synced at
-	// once. So a crash can damage at most this much at the end of the log.
+	// groupBytesMax is the largest size of a write group, unless a single record is larger. A write group is written
+	// and synced at once. So a crash can damage at most this much at the end of the log.
 	groupBytesMax = 1 << 20
-	// queueGroupsMax is the number of full groups that may wait while another one is written. It keeps the disk busy
-	// and limits the waiting records to a few MiB. Further groups need a Lender.
+	// queueGroupsMax is the number of full write groups that may wait while another one is written. It keeps the disk
+	// busy and limits the waiting records to a few MiB. Further write groups need a Lender.
 	queueGroupsMax = 2
-	// spareGroupsMax is the number of groups that are kept for reuse.
+	// spareGroupsMax is the number of write groups that are kept for reuse.
 	spareGroupsMax = 2
 )
 
@@ -34,11 +34,11 @@ type writeQueue struct {
 	mu        sync.Mutex
 	pending   *writeGroup    // collects new records; nil if there are none
 	full      []*writeGroup  // closed to further records, in order; at most queueGroupsMax without a loan
-	filled    time.Time      // when a group first became full since the writer took one; zero: none has
-	spare     []*writeGroup  // groups to use again; at most spareGroupsMax
+	filled    time.Time      // when a write group first became full since the writer took one; zero: none has
+	spare     []*writeGroup  // write groups to use again; at most spareGroupsMax
 	requested [jobWrite]bool // by job
 	closed    *errcode.Error // why publishes are refused, or nil
-	room      chan struct{}  // closed and replaced whenever the writer takes a group
+	room      chan struct{}  // closed and replaced whenever the writer takes a write group
 	work      *sync.Cond     // signalled when there is work for the writer, or when the partition is closed
 }
 
@@ -120,7 +120,8 @@ func (q *writeQueue) addBatchesLocked(b *Batches, completion Completion) (added,
 		return false, false
 	}
 	w := waiter{completion: completion, n: b.Records, link: b.Link, fence: fenceOf(completion), bytes: len(b.Bytes), anySequence: b.AnySequence}
-	if kept = q.keepLocked(g, b); kept {
+	kept = q.keepLocked(g, b)
+	if kept {
 		w.kept = b.Bytes
 	} else {
 		g.buf = append(g.buffer(), b.Bytes...)
@@ -146,7 +147,8 @@ func (q *writeQueue) offer(stop <-chan struct{}, completion Completion, bytes in
 		}
 		hasMemory := q.hasMemory(bytes)
 		added := hasMemory && addLocked()
-		room, filled := q.room, q.filled
+		room := q.room
+		filled := q.filled
 		q.mu.Unlock()
 		if added {
 			return nil
@@ -184,8 +186,8 @@ func (q *writeQueue) addWaiterLocked(g *writeGroup, c waiter) {
 	}
 }
 
-// groupLocked returns a group with room for more bytes of the same kind. It starts a new group if needed, and returns
-// nil if the queue is full.
+// groupLocked returns a write group with room for more bytes of the same kind. It starts a new write group if needed,
+// and returns nil if the queue is full.
 func (q *writeQueue) groupLocked(kind groupKind, bytes int) *writeGroup {
 	if g := q.pending; g != nil {
 		if g.groupKind == kind && g.size()+bytes <= q.cfg.settings().groupBytes() {
@@ -194,15 +196,20 @@ func (q *writeQueue) groupLocked(kind groupKind, bytes int) *writeGroup {
 		if !q.hasQueueRoomLocked() {
 			return nil
 		}
-		q.full, q.pending = append(q.full, g), nil
+		q.full = append(q.full, g)
+		q.pending = nil
 	}
 	g := &writeGroup{}
 	if n := len(q.spare); n > 0 {
-		g, q.spare = q.spare[n-1], q.spare[:n-1]
+		g = q.spare[n-1]
+		q.spare = q.spare[:n-1]
 	}
 	g.groupKind = kind
 	g.waiters = g.waiters[:0]
-	g.conditions, g.duplicates, g.each, g.flight = g.conditions[:0], g.duplicates[:0], nil, flight{}
+	g.conditions = g.conditions[:0]
+	g.duplicates = g.duplicates[:0]
+	g.each = nil
+	g.flight = flight{}
 	g.readers.Store(0)
 	g.times = limits.NoTimes
 	if !kind.whole {
@@ -261,7 +268,7 @@ func (q *writeQueue) next() (job, *writeGroup) {
 	}
 }
 
-// reuse keeps g for a later group, and frees its memory. The completion and each reader of its parts
+// reuse keeps g for a later write group, and frees its memory. The completion and each reader of its parts
 // call it once, and only the last call has an effect.
 func (q *writeQueue) reuse(g *writeGroup) {
 	if g.readers.Add(-1) >= 0 {
@@ -275,8 +282,8 @@ func (q *writeQueue) reuse(g *writeGroup) {
 	}
 }
 
-// refuseFenced refuses the queued requests whose fence does not hold any more. They must not wait behind groups for the
-// next leader, because that broker may wait for their outcome.
+// refuseFenced refuses the queued requests whose fence does not hold any more. They must not wait behind write groups
+// for the next leader, because that broker may wait for their outcome.
 func (q *writeQueue) refuseFenced() {
 	var refused refusals
 	var empty []*writeGroup
@@ -302,7 +309,8 @@ func (q *writeQueue) refuseFenced() {
 
 func (q *writeQueue) wakePublishersLocked() {
 	close(q.room)
-	q.room, q.filled = make(chan struct{}), time.Time{}
+	q.room = make(chan struct{})
+	q.filled = time.Time{}
 }
 
 // close refuses further records. With discard, it removes the write groups, which the caller must complete and free.

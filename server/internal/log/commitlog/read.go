@@ -40,12 +40,14 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 	}
 	for begin := time.Now(); ; {
 		r := p.route.Load()
-		err, again := r.whyUnreadable(), true
+		err := r.whyUnreadable()
+		again := true
 		switch {
 		case r.role == roleForwarding && !forward:
 			return notLeader(p.Address())
 		case err == nil && p.limiter.lacksInventory():
-			if err = p.limiter.awaitRemovals(ctx); err == nil {
+			err = p.limiter.awaitRemovals(ctx)
+			if err == nil {
 				continue
 			}
 			again = isLeaderGone(err)

@@ -51,7 +51,9 @@ type Driver interface {
 
 // soleReplica returns a leader without followers. The store has stored the log's epoch.
 func (p *Partition) soleReplica(l Log) *Replica {
-	self, next, epoch := replica.Incarnation{Broker: 1, Number: 1}, l.End(), l.Epoch()
+	self := replica.Incarnation{Broker: 1, Number: 1}
+	next := l.End()
+	epoch := l.Epoch()
 	m := replica.New(self, replica.Settings{MinInSync: 1}, replica.Log{Next: next, HighWatermark: next, Epoch: epoch - 1})
 	alone := replica.Assignment{Version: 1, Epoch: epoch, Leader: self, Replicas: []int32{self.Broker}, InSync: []replica.Incarnation{self}}
 	for _, e := range []replica.Event{replica.Assigned{Assignment: alone, Latest: true}, replica.EpochStored{Epoch: epoch}} {
@@ -115,12 +117,14 @@ func (r *Replica) Step(e replica.Event) (answer replica.Effect, _ error) {
 // stepUnlock is Step for a caller that holds inFlight.mu. It releases the lock.
 func (r *Replica) stepUnlock(e replica.Event) (replica.Effect, error) {
 	p := r.part
-	hw, before := p.HighWatermark(), p.route.Load()
+	hw := p.HighWatermark()
+	before := p.route.Load()
 	answer, err := r.stepLocked(e)
 	if r.driver != nil && p.inFlight.replica == r {
 		r.applyRoleLocked()
 	}
-	moved, rerouted := hw != p.HighWatermark(), before != p.route.Load()
+	moved := hw != p.HighWatermark()
+	rerouted := before != p.route.Load()
 	p.inFlight.completeLocked()
 	p.inFlight.mu.Unlock()
 	if rerouted {
@@ -172,23 +176,29 @@ func (r *Replica) wakeLocked() {
 
 // applyRoleLocked makes the route follow the state machine.
 func (r *Replica) applyRoleLocked() {
-	p, m := r.part, r.machine
+	p := r.part
+	m := r.machine
 	next := *p.route.Load()
 	switch {
 	case next.role == roleLeading && !m.IsLeader():
 		next.role = roleElected
 		p.rerouteLocked(next)
 	case next.role == roleLeading && next.driver == nil: // it was the only replica
-		next.driver, next.handing = r.driver, false
+		next.driver = r.driver
+		next.handing = false
 		p.rerouteLocked(next)
 	case next.role == roleElected && m.IsLeader() && m.Epoch() == next.epoch:
-		next.role, next.log, next.since, next.driver = roleLeading, r.log, next.epoch, r.driver
+		next.role = roleLeading
+		next.log = r.log
+		next.since = next.epoch
+		next.driver = r.driver
 		p.route.outage.Store(nil)
 		p.rerouteLocked(next)
 	}
 	if next.role == roleLeading && next.began.IsZero() && m.ServesReaders() {
 		p.raiseHighWatermark(r.log, m.HighWatermark())
-		next.began, next.opened = time.Now(), m.HighWatermark()
+		next.began = time.Now()
+		next.opened = m.HighWatermark()
 		p.rerouteLocked(next)
 	}
 }
@@ -219,10 +229,10 @@ func (r *Replica) IsDrained() bool {
 	return f.firstLocked(groupWriting) == nil && r.machine.HighWatermark() == r.machine.End()
 }
 
-// reportWritten lets followers fetch the leader's newest group while the leader syncs it.
+// reportWritten lets followers fetch the leader's newest write group while the leader syncs it.
 func (r *Replica) reportWritten() {
 	r.part.inFlight.mu.Lock()
-	_, _ = r.stepUnlock(replica.Appended{Next: r.machine.End()}) // a closed replica has abandoned the group
+	_, _ = r.stepUnlock(replica.Appended{Next: r.machine.End()}) // a closed replica has abandoned the write group
 	r.driver.Written()
 }
 
@@ -235,7 +245,7 @@ func (r *Replica) reportSynced(g *writeGroup) {
 	} else {
 		g.state = groupWritten
 	}
-	// These fail only for a closed replica, which has abandoned the group.
+	// These fail only for a closed replica, which has abandoned the write group.
 	_, _ = r.stepLocked(replica.Appended{Next: g.next})
 	_, _ = r.stepUnlock(replica.Synced{Next: g.next})
 }
@@ -245,11 +255,12 @@ func (r *Replica) leadsAtLocked(end record.Offset, epoch record.Epoch) bool {
 	return r.machine.End() == end && r.machine.Epoch() == epoch && r.machine.IsLeader()
 }
 
-// Recent calls send with head and the batches from an offset on if they are still in memory, and reports whether they are.
-// They end at or below next, which must be written, and are together no larger than one group.
+// Recent calls send with head and the batches from an offset on if they are still in memory, and reports whether they
+// are. They end at or below next, which must be written, and are together no larger than one write group.
 func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts [][]byte)) bool {
 	var room [inFlightMax]*writeGroup
-	held, size := room[:0], 0
+	held := room[:0]
+	size := 0
 	f := &r.part.inFlight
 	f.mu.Lock()
 	for _, g := range f.groups {
@@ -257,11 +268,13 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 		if !isLocal || g.base != from || g.next <= from || g.next > next {
 			continue
 		}
-		if size += len(g.buf) + g.kept; size > groupBytesMax && len(held) > 0 {
+		size += len(g.buf) + g.kept
+		if size > groupBytesMax && len(held) > 0 {
 			break
 		}
 		g.readers.Add(1)
-		held, from = append(held, g), g.next
+		held = append(held, g)
+		from = g.next
 	}
 	f.mu.Unlock()
 	if len(held) == 0 {
@@ -280,7 +293,7 @@ func (r *Replica) Recent(head []byte, from, next record.Offset, send func(parts 
 	return true
 }
 
-// append writes a group for a leader or a follower. The caller holds Partition.writeMu.
+// append writes a write group for a leader or a follower. The caller holds Partition.writeMu.
 func (r *Replica) append(ctx context.Context, g logio.WriteGroup, from dedup.Origin) error {
 	if r.files != nil {
 		if err := r.files.BeginEpoch(ctx, record.Batch(g.Bytes).Epoch()); err != nil {

@@ -49,8 +49,8 @@ type Settings struct {
 	RecordsSubjects bool
 	// DuplicateWindow is the time in which a record with the id of an earlier one is not written again; 0: none.
 	DuplicateWindow time.Duration
-	// SegmentBytes is the size of a segment; 0: larger than any group. A group must fit into one segment, unless it is
-	// a single batch.
+	// SegmentBytes is the size of a segment; 0: larger than any write group. A write group must fit into one segment,
+	// unless it is a single batch.
 	SegmentBytes int64
 	// Limits are those of a stream whose records can leave the middle of the log; nil: they cannot. They are not changed.
 	Limits *limits.Rules
@@ -62,7 +62,7 @@ type Settings struct {
 	TTLsFrom map[partition.ID]record.Offset
 }
 
-// groupBytes returns the largest size of a group.
+// groupBytes returns the largest size of a write group.
 func (s *Settings) groupBytes() int {
 	if s.SegmentBytes == 0 {
 		return groupBytesMax

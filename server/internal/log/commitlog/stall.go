@@ -4,14 +4,14 @@ import (
 	"time"
 )
 
-// stallTime is how long the writer may leave a full group in the queue before the partition counts as stalled. A
-// partition that takes groups more often only makes its publishers wait.
+// stallTime is how long the writer may leave a full write group in the queue before the partition counts as stalled. A
+// partition that takes write groups more often only makes its publishers wait.
 const stallTime = 100 * time.Millisecond
 
 const (
-	// groupOverhead is roughly the memory of a group without its records and runs, in bytes.
+	// groupOverhead is roughly the memory of a write group without its records and runs, in bytes.
 	groupOverhead = 1 << 10
-	// waiterOverhead is the same for a run with its completion. The group keeps that in memory after a timeout or a
+	// waiterOverhead is the same for a run with its completion. The write group keeps that in memory after a timeout or a
 	// disconnect, when the publisher no longer counts it.
 	waiterOverhead = 512
 )
@@ -23,8 +23,9 @@ type Lender interface {
 	Lend(bytes int) Owner
 }
 
-// hasQueueRoomLocked reports whether the pending group may join the full ones. Groups with a loan do not count, so
-// publishers that cannot lend still get their turn. It also starts the time after which the partition is stalled.
+// hasQueueRoomLocked reports whether the pending write group may join the full ones. Write groups with a loan do not
+// count, so publishers that cannot lend still get their turn. It also starts the time after which the partition is
+// stalled.
 func (q *writeQueue) hasQueueRoomLocked() bool {
 	if q.filled.IsZero() {
 		q.filled = time.Now()
@@ -38,11 +39,12 @@ func (q *writeQueue) hasQueueRoomLocked() bool {
 	return own < queueGroupsMax
 }
 
-// borrow makes room in a full queue by adding the pending group beyond its limit. It reports whether the caller should
-// try again.
+// borrow makes room in a full queue by adding the pending write group beyond its limit. It reports whether the caller
+// should try again.
 func (q *writeQueue) borrow(from Lender) bool {
 	q.mu.Lock()
-	g, bytes := q.pending, 0
+	g := q.pending
+	bytes := 0
 	if g != nil {
 		bytes = g.memory()
 	}
@@ -58,7 +60,9 @@ func (q *writeQueue) borrow(from Lender) bool {
 	unchanged := q.pending == g && g.memory() <= bytes
 	if unchanged {
 		q.count(g, 0)
-		g.loan, q.full, q.pending = loan, append(q.full, g), nil
+		g.loan = loan
+		q.full = append(q.full, g)
+		q.pending = nil
 	}
 	q.mu.Unlock()
 	if !unchanged {
@@ -67,7 +71,7 @@ func (q *writeQueue) borrow(from Lender) bool {
 	return true
 }
 
-// memory returns the bytes that a queued group uses. Its buffer from the pool may be much larger than its records.
+// memory returns the bytes that a queued write group uses. Its buffer from the pool may be much larger than its records.
 func (g *writeGroup) memory() int {
 	return groupOverhead + len(g.waiters)*waiterOverhead + max(g.size(), cap(g.buf)+g.kept)
 }

@@ -17,7 +17,8 @@ const thinBytesMax = 1 << 20
 // thinExtent is Extent for a log with removed records. Batches keep their offsets, and an empty one stands for a long run of
 // removed records. So a client advances even if it gets no record.
 func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limit int64) (Extent, error) {
-	removed, next := p.Removed(), off
+	removed := p.Removed()
+	next := off
 	memory := p.cfg.Budget.NewReservation(budget.Read)
 	defer memory.Release()
 	var thinner codec.Thinner
@@ -31,14 +32,16 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 			if r != nil {
 				r.Idle()
 			}
-			if r, err = p.Records(ctx, min(live, end-1)); err != nil {
+			r, err = p.Records(ctx, min(live, end-1))
+			if err != nil {
 				break
 			}
 			defer r.Idle()
 			SetAdmit(r, memory.Admit(ctx))
 		}
 		var b record.Batch
-		if b, err = r.Next(ctx, end); err != nil {
+		b, err = r.Next(ctx, end)
+		if err != nil {
 			break
 		}
 		read += len(b)
@@ -56,7 +59,9 @@ func (p *Partition) thinExtent(ctx context.Context, off, end record.Offset, limi
 		for ; next < b.BaseOffset(); next = min(b.BaseOffset(), next+math.MaxInt32) {
 			out = append(out, record.Emptied(next, min(b.BaseOffset(), next+math.MaxInt32), b.Epoch())...)
 		}
-		if out, next = append(out, b...), b.NextOffset(); before > 0 && int64(len(out)) > limit {
+		out = append(out, b...)
+		next = b.NextOffset()
+		if before > 0 && int64(len(out)) > limit {
 			out = out[:before]
 			break
 		}

@@ -102,12 +102,13 @@ func (w *watermark) fallLocked(end record.Offset) {
 	w.truncations.Store(n)
 }
 
-// showRecovered makes all records in the log visible. Recovery may have kept a group with an unknown outcome, and its
-// publishers were asked to read the log. Only the writer may call it, because the outcome of a group in progress is not
-// known yet.
+// showRecovered makes all records in the log visible. Recovery may have kept a write group with an unknown outcome, and
+// its publishers were asked to read the log. Only the writer may call it, because the outcome of a write group in
+// progress is not known yet.
 func (p *Partition) showRecovered() {
 	if end := p.Log().End(); !p.IsReplicated() && end > p.HighWatermark() {
-		if p.raiseHighWatermark(p.Log(), end); p.Removed() != nil {
+		p.raiseHighWatermark(p.Log(), end)
+		if p.Removed() != nil {
 			p.limiter.wake()
 		}
 		p.watchers.wake()

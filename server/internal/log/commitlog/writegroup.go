@@ -12,7 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )
 
-// writeGroup is a group of records that are written and synced together. It consists of one batch built from single
+// writeGroup has records that are written and synced together. It consists of one batch built from single
 // records, or of whole batches from clients. It also holds the completions that wait for the outcome.
 //
 // It is at most 1 MiB, or one larger record. One batch per connection was rejected: it needs more headers and
@@ -25,7 +25,7 @@ type writeGroup struct {
 	waiters []waiter
 
 	conditions []conditional // in the order of their records
-	duplicates []duplicate   // of records in this group
+	duplicates []duplicate   // of records in this write group
 	each       []Outcome     // of each request, if the leader has checked conditions or sequence numbers
 
 	flight
@@ -76,7 +76,7 @@ func (g *writeGroup) reportOffsets(base record.Offset) {
 	}
 }
 
-// complete reports the outcome to every completion. o.Base is the offset of the first record in the group.
+// complete reports the outcome to every completion. o.Base is the offset of the first record in the write group.
 func (g *writeGroup) complete(o Outcome) {
 	for i := range g.waiters {
 		c := &g.waiters[i]
@@ -102,10 +102,10 @@ func (g *writeGroup) completeEach() {
 	}
 }
 
-// groupKind has the properties that all requests of a group share.
+// groupKind has the properties that all requests of a write group share.
 type groupKind struct {
 	whole       bool  // whole batches, and not single records
-	conditional bool  // each record has conditions; set only if the group may be forwarded
+	conditional bool  // each record has conditions; set only if the write group may be forwarded
 	numbered    bool  // each request is one batch of an idempotent producer
 	leaderOnly  bool  // see Batches
 	fence       fence // of single records
@@ -130,7 +130,9 @@ func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch recor
 		g.buf = g.batch.Finish(base, epoch)
 	}
 	out := g.forLog()
-	out.Base, out.Next, out.MaxTimestamp = base, base, -1
+	out.Base = base
+	out.Next = base
+	out.MaxTimestamp = -1
 	now := time.Now().UnixMilli()
 	for b := range g.batches {
 		b.SetBase(out.Next)
@@ -141,7 +143,8 @@ func (g *writeGroup) setOffsets(id partition.ID, base record.Offset, epoch recor
 		if appendTime {
 			b.SetAppendTime(now)
 		}
-		out.Next, out.MaxTimestamp = b.NextOffset(), max(out.MaxTimestamp, b.MaxTimestamp())
+		out.Next = b.NextOffset()
+		out.MaxTimestamp = max(out.MaxTimestamp, b.MaxTimestamp())
 	}
 	return out
 }

@@ -79,8 +79,8 @@ func (inv *Inventory) ageDue() int64 {
 	return math.MaxInt64
 }
 
-// Expire removes the messages whose time is over, as far as the inventory has them. It returns when the next one is due, or
-// math.MaxInt64. Times are in milliseconds.
+// Expire removes the messages whose time is over, as far as the inventory has them. It returns when the next one is
+// due, or math.MaxInt64. Times are in milliseconds.
 func (inv *Inventory) Expire(now int64) (due int64) {
 	inv.expireByTTL(now)
 	for due = inv.ageDue(); due <= now; due = inv.ageDue() {

@@ -9,8 +9,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/removal"
 )
 
-// windowMax is the number of messages that an inventory without subjects keeps in memory. They are the oldest, which limits
-// remove next. So a long stream needs no more memory than a short one.
+// windowMax is the number of messages that an inventory without subjects keeps in memory. They are the oldest, which
+// limits remove next. So a long stream needs no more memory than a short one.
 const windowMax = 1 << 13
 
 // Inventory has the messages of a partition up to the end of its log. It is not safe for concurrent use.
@@ -241,8 +241,8 @@ func (inv *Inventory) Remove(off record.Offset, r *record.Record) (done bool) {
 	return true
 }
 
-// Trim notes that the log begins at an offset. It returns false if the sizes of the deleted messages are unknown. The inventory
-// cannot be used any more then.
+// Trim notes that the log begins at an offset. It returns false if the sizes of the deleted messages are unknown. The
+// inventory cannot be used any more then.
 func (inv *Inventory) Trim(start record.Offset) bool {
 	if inv.covered < start && inv.known.Next(inv.covered) < min(start, inv.note.End) {
 		return false

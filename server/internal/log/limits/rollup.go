@@ -8,7 +8,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// wildRollup is a rollup whose subject has wildcards. An inventory knows only hashes of subjects, so it needs the records.
+// wildRollup is a rollup whose subject has wildcards. An inventory knows only hashes of subjects, so it needs the
+// records.
 type wildRollup struct {
 	pattern string
 	offset  record.Offset

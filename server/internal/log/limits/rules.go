@@ -1,8 +1,8 @@
-// Package limits applies the limits of a stream to the records of one partition, and decides which of them are removed. It
-// has no clock and no I/O: the leader passes it each record and the time.
+// Package limits applies the limits of a stream to the records of one partition, and decides which of them are removed.
+// It has no clock and no I/O: the leader passes it each record and the time.
 //
-// The same records and rules give the same removals. So an inventory is rebuilt from the stored removals, their Note and the
-// records after it.
+// The same records and rules give the same removals. So an inventory is rebuilt from the stored removals, their Note
+// and the records after it.
 package limits
 
 import (
@@ -19,7 +19,8 @@ type Rules struct {
 	MaxBytes   int64         `json:"max_bytes,omitempty"`
 	PerSubject int64         `json:"per_subject,omitempty"`
 	MaxAge     time.Duration `json:"max_age,omitempty"`
-	// MarkerTTL is the time to live of the marker that follows when the last message of a subject expires; 0: none follows.
+	// MarkerTTL is the time to live of the marker that follows when the last message of a subject expires; 0: none
+	// follows.
 	MarkerTTL time.Duration `json:"marker_ttl,omitempty"`
 
 	DiscardNew    bool `json:"discard_new,omitempty"`     // MaxMsgs and MaxBytes refuse new messages
@@ -47,7 +48,8 @@ func RulesOf(set *setting.Topic, partitions int32) *Rules {
 	}
 	r.PerSubject, r.DiscardNew, r.DiscardNewPer = max(c.PerSubject, 0), c.Discard == "new", c.DiscardNewPer
 	r.MaxAge, r.MarkerTTL = set.MaxAge(), c.MarkerTTL
-	// A queue first removes its acknowledged messages, so package streams applies these limits. They would remove open jobs.
+	// A queue first removes its acknowledged messages, so package streams applies these limits. They would remove open
+	// jobs.
 	if c.Retention == "limits" || r.DiscardNew {
 		if c.MaxMsgs > 0 {
 			r.MaxMsgs = max(c.MaxMsgs/int64(partitions), 1)

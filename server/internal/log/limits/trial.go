@@ -6,8 +6,8 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
 
-// Trial checks the records of a group before they are written. It sees the inventory and the earlier records of the group,
-// and leaves the inventory as it is, because the write can fail.
+// Trial checks the records of a write group before they are written. It sees the inventory and the earlier records of
+// the write group, and leaves the inventory as it is, because the write can fail.
 type Trial struct {
 	inventory    *Inventory
 	count, bytes int64
@@ -24,7 +24,7 @@ type trialSubject struct {
 	oldest, inWindow int32
 }
 
-// Begin starts a group. The inventory must not change until the group's last call.
+// Begin starts a write group. The inventory must not change until the write group's last call.
 func (t *Trial) Begin(inv *Inventory) {
 	if t.subjects == nil || len(t.subjects) > 1<<10 {
 		t.subjects = make(map[subjectID]trialSubject)

@@ -14,7 +14,7 @@ import (
 // Position names a state of a Feed. Feeds with the same position have the same offsets. The zero value is the empty one.
 type Position struct {
 	Run   uint64 `json:"run"`   // random; a leader begins a new run
-	Count uint64 `json:"count"` // of the ranges that were added in the run
+	Count uint64 `json:"count"` // number of ranges that were added in the run
 }
 
 // PositionBytes is the size of an encoded Position.
@@ -36,14 +36,15 @@ func PositionAt(b []byte) Position {
 // Includes reports whether p has all removals of other.
 func (p Position) Includes(other Position) bool { return p.Run == other.Run && p.Count >= other.Count }
 
-// RecentMax is the number of ranges from which a Feed forgets the older half. A copy that lacks those gets the whole set.
+// RecentMax limits the recent ranges that a Feed keeps. When it has more, it drops the older half. A copy that needs a
+// dropped range gets the whole set instead.
 const RecentMax = 1 << 16
 
 // Feed is a Set with its newest changes, from which copies of it are brought up to date. It is safe for concurrent use.
 type Feed struct {
 	Set
 	at     Position // guarded by mu, like recent
-	recent []Range  // the last ones before at
+	recent []Range  // the newest ranges, which end at the position
 }
 
 // Position returns the present position.
@@ -53,7 +54,8 @@ func (f *Feed) Position() Position {
 	return f.at
 }
 
-// Add removes ranges. An empty range only advances the position. with is called before readers can see the change.
+// Add marks the offsets of ranges as removed. An empty range only advances the position. If the function with is not
+// nil, it is called before readers can see the change.
 func (f *Feed) Add(ranges []Range, with func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
