@@ -48,7 +48,7 @@
 //     in memory
 //   - replaced records and old tombstones (log/compact/pass.go): the setting cleanup, and a committed later record with
 //     the key; not while a recovery is unconfirmed
-//   - messages of an exact stream (commitlog/keeper.go, streams/remove.go): its stored rules, or a request that the
+//   - messages of an exact stream (commitlog/limiter.go, streams/remove.go): its stored rules, or a request that the
 //     replica has stored in removed
 //   - the bytes of removed messages (log/compact/pass.go): the removals that this replica has stored
 //   - old entries of __groups (coordinator/journal.go): a committed snapshot of the partition's groups after them
