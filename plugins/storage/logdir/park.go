@@ -206,17 +206,37 @@ func (l *Log) pauseAppends(ctx context.Context) error {
 		if err := l.unpark(ctx, ctx); err != nil {
 			return err
 		}
-		l.mu.Lock()
-		still := l.state != stateParked && !l.use.paused
-		l.use.paused = l.use.paused || still
-		for still && l.use.count > 0 {
-			l.use.idle.Wait()
-		}
-		l.mu.Unlock()
-		if still {
-			return nil
+		isPaused, err := l.pauseUnlessParked(ctx)
+		if isPaused || err != nil {
+			return err
 		}
 	}
+}
+
+// pauseUnlessParked first waits for the end of another pause, which may last as long as a disk hangs.
+func (l *Log) pauseUnlessParked(ctx context.Context) (isPaused bool, _ error) {
+	stop := context.AfterFunc(ctx, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.use.idle.Broadcast()
+	})
+	defer stop()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.use.paused {
+		if ctx.Err() != nil {
+			return false, fmt.Errorf("%w: another change of %s is still in progress: %w", ErrNoStore, l.part, context.Cause(ctx))
+		}
+		l.use.idle.Wait()
+	}
+	if l.state == stateParked {
+		return false, nil
+	}
+	l.use.paused = true
+	for l.use.count > 0 {
+		l.use.idle.Wait()
+	}
+	return true, nil
 }
 
 func (l *Log) resumeAppends() {
