@@ -59,6 +59,9 @@ func (p *Partition) refresh(ctx context.Context, forward, confirm bool) *errcode
 			short, cancel := context.WithDeadline(ctx, begin.Add(p.cfg.PublishTimeout))
 			err = r.remote.Refresh(short)
 			cancel()
+			if err == nil && p.route.Load() != r { // Moved has ignored the answer if this broker leads now
+				continue
+			}
 			again = isLeaderGone(err)
 		}
 		if err == nil {

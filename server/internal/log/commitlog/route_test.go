@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 
@@ -35,6 +36,34 @@ func TestReportOfSuccessorShowsNoUncommittedRecordOfFormerLeader(t *testing.T) {
 
 		if end := p.part.HighWatermark(); end != next.end {
 			t.Errorf("the high watermark is %d, and the new leader has reported %d", end, next.end)
+		}
+	})
+}
+
+// replacedLeader is a leader during whose answers something happens.
+type replacedLeader struct {
+	quickSuccessor
+	meanwhile func()
+}
+
+func (l *replacedLeader) Away() error { return nil }
+
+func (l *replacedLeader) Refresh(context.Context) error {
+	l.meanwhile()
+	return nil
+}
+
+func TestRefreshAsksAgainIfTheLeaderChangesBeforeItsAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		remote := &replacedLeader{quickSuccessor: quickSuccessor{report: func() {}}}
+		p, _, _ := leadOneFollowerVia(t, &memoryLog{}, remote)
+		p.part.SetLeader(Leader{Broker: 2, Epoch: 1})
+		remote.meanwhile = func() {
+			p.part.SetLeader(Leader{Broker: 3, Epoch: 2})
+			remote.meanwhile = func() { p.part.Moved(9) }
+		}
+		if err := p.part.Refresh(t.Context()); err != nil || p.part.HighWatermark() != 9 {
+			t.Errorf("the high watermark is %d, want 9; %v", p.part.HighWatermark(), err)
 		}
 	})
 }
