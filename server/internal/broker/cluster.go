@@ -86,8 +86,8 @@ func (m Member) Placement() placement.Broker {
 	return b
 }
 
-// OwnPartition is like OpenPartition, but waits until the partition is open, or ctx ends. The partition itself refuses
-// the request if this broker does not lead it.
+// OwnPartition is like Table.OpenPartition, but waits until the partition is open, or ctx ends. The partition itself
+// refuses the request if this broker does not lead it.
 func (b *Broker) OwnPartition(ctx context.Context, topicID string, id partition.ID) (*commitlog.Partition, *errcode.Error) {
 	t := b.topics.awaitPartition(ctx, topicID, id)
 	if t == nil {

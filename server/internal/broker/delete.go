@@ -15,17 +15,12 @@ import (
 )
 
 // DeleteTopic deletes a topic and its records. On return the name is free. It returns UNKNOWN_TOPIC if the topic does
-// not exist.
+// not exist, or has another id than the one that is given. An empty id matches any.
 //
 // The deletion's transaction also raises /plans/floor above the plan's version. Without it, a producer with the plan of
 // a deleted topic would use the old number of partitions for a new topic of the same name. A time as the version was
 // rejected, because it repeats when a clock is set back.
-func (b *Broker) DeleteTopic(ctx context.Context, name string) error {
-	return b.DeleteTopicWithID(ctx, name, "")
-}
-
-// DeleteTopicWithID is DeleteTopic that spares a topic with another id, unless id is empty.
-func (b *Broker) DeleteTopicWithID(ctx context.Context, name, id string) error {
+func (b *Broker) DeleteTopic(ctx context.Context, name, id string) error {
 	err := b.changes.run(ctx, func(ctx context.Context) error {
 		if t := b.topics.LookupStored([]byte(name)); t != nil && (id == "" || t.Meta.ID == id) {
 			return b.deleteLocked(ctx, t)

@@ -135,7 +135,7 @@ func (gs *Groups) Replicate(ctx context.Context, state ClusterState) error {
 	})
 }
 
-// Alter is AlterTopic for GroupsTopic, which AlterTopic does not find.
+// Alter is Broker.AlterTopic for GroupsTopic, which that method does not find.
 func (gs *Groups) Alter(ctx context.Context, a Alteration) error {
 	return gs.changer.alter(ctx, gs.topics.lookup, GroupsTopic, a)
 }

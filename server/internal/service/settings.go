@@ -119,7 +119,7 @@ func (c *Client) compactTopic(ctx context.Context, r request.CompactTopic) *errc
 }
 
 func (c *Client) deleteTopic(ctx context.Context, r request.DeleteTopic) *errcode.Error {
-	return metadataError(c.broker.DeleteTopicWithID(ctx, r.Name, r.ID))
+	return metadataError(c.broker.DeleteTopic(ctx, r.Name, r.ID))
 }
 
 // metadataError returns the error for a change of the metadata, or nil for nil.
