@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"runtime"
 
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/line"
 )
 

@@ -1,8 +1,8 @@
 package request
 
 import (
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Requests that show or change brokers, plugins and bridges.

@@ -2,7 +2,7 @@ package request
 
 import (
 	"github.com/trunkline-mq/trunkline/internal/access"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Requests that show or change users and their rules.

@@ -10,7 +10,7 @@ import (
 	"github.com/trunkline-mq/trunkline/clients/cli/clustercmd"
 	"github.com/trunkline-mq/trunkline/clients/cli/plugincmd"
 	trunkline "github.com/trunkline-mq/trunkline/clients/go"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 func (d *Report) plugins(ctx context.Context, c *trunkline.Client) {

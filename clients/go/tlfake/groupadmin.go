@@ -6,8 +6,8 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 )
@@ -170,7 +170,7 @@ func (c *conn) groupInfo(name string) (any, *errcode.Error) {
 	}
 	return answer.Group{
 		Summary: c.describeGroup(g), Settings: g.set.Text(), Settled: g.sharesRecords() || g.state.Settled(), Records: g.queue.counts(),
-		Details: answer.Members(g.state, g.members, g.patterns),
+		Details: group.DescribeMembers(g.state, g.members, g.patterns),
 	}, nil
 }
 

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
@@ -114,7 +114,7 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.Group, *err
 }
 
 func (g *Group) membersLocked() []answer.MemberInfo {
-	all := answer.Members(g.state, g.members, g.patterns)
+	all := group.DescribeMembers(g.state, g.members, g.patterns)
 	for i := range all {
 		one, id := &all[i], all[i].ID
 		if m, ok := g.members[id].(*Consumer); ok {

@@ -3,7 +3,7 @@ package replication
 import (
 	"slices"
 
-	report "github.com/trunkline-mq/trunkline/internal/request/answer"
+	report "github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/replica"
 )

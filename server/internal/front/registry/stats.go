@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Traffic counts the input and output of one connection, or of several together.

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/trunkline-mq/trunkline/clients/cli/doctor"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/budget"

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 const (

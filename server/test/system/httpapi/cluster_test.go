@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
 	"github.com/trunkline-mq/trunkline/plugins/metadata/zookeeper/zookeepertest"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/server/test/harness"
 )
 

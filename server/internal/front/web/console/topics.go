@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/request"
-	"github.com/trunkline-mq/trunkline/internal/request/answer"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/topicsetting"
 	"github.com/trunkline-mq/trunkline/server/internal/service"

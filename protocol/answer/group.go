@@ -1,11 +1,8 @@
 package answer
 
 import (
-	"maps"
-	"slices"
 	"time"
 
-	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -157,23 +154,4 @@ type RestoredGroup struct {
 	Name       string `json:"name"`
 	Partitions int    `json:"partitions"` // with a position
 	Lag        int64  `json:"lag"`        // records that the group reads again or for the first time
-}
-
-// Members lists the connected members of a group and the absent ones that may return, ordered by id.
-func Members[M comparable](state *group.Group, connected map[string]M, patterns map[string][]string) []MemberInfo {
-	owned := make(map[string]int)
-	for _, p := range state.Positions() {
-		owned[state.Owner(p.Partition)]++
-	}
-	ids := slices.Collect(maps.Keys(connected))
-	for _, m := range state.StaticMembers() {
-		ids = append(ids, m.ID)
-	}
-	slices.Sort(ids)
-	all := []MemberInfo{}
-	for _, id := range slices.Compact(ids) {
-		var absent M
-		all = append(all, MemberInfo{ID: id, Connected: connected[id] != absent, Topics: patterns[id], Partitions: owned[id]})
-	}
-	return all
 }
