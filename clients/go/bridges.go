@@ -3,9 +3,13 @@ package trunkline
 import (
 	"context"
 	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Bridge is the server's description of a bridge to another messaging system, in the protocol's JSON.
+//
+// It is no alias of answer.Bridge, which also encodes an empty DeadLetter.
 type Bridge struct {
 	Name  string `json:"name"`
 	NATS  string `json:"nats"`            // addresses of the NATS servers
@@ -18,24 +22,7 @@ type Bridge struct {
 }
 
 // BridgeFlow describes one import or export of a Bridge. The counters begin at 0 with each start of the bridge.
-type BridgeFlow struct {
-	Direction   string  `json:"direction"` // "import" or "export"
-	From        string  `json:"from"`
-	To          string  `json:"to"`
-	Group       string  `json:"group,omitempty"` // consumer group with the position of an export
-	State       string  `json:"state"`
-	Since       string  `json:"since,omitempty"` // start of the state
-	LastError   string  `json:"last_error,omitempty"`
-	LastErrorAt string  `json:"last_error_at,omitempty"`
-	Messages    int64   `json:"messages"` // copied and acknowledged messages
-	Bytes       int64   `json:"bytes"`    // size of their payloads
-	Rate        float64 `json:"rate"`     // messages per second in the last seconds
-	Lag         int64   `json:"lag"`      // messages that wait to be copied; -1: unknown
-	Looped      int64   `json:"looped"`   // messages that were not copied, because they had passed this bridge before
-	Dropped     int64   `json:"dropped"`  // messages of core subjects that were lost
-	Restarts    int64   `json:"restarts"` // attempts after the first one
-	GivenUp     int64   `json:"given_up"` // messages that can never be copied, and were stored as dead letters
-}
+type BridgeFlow = answer.BridgeFlow
 
 // Bridges lists the server's bridges.
 func (c *Client) Bridges(ctx context.Context) ([]Bridge, error) {

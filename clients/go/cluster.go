@@ -4,9 +4,13 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Cluster describes the brokers that share topics, as one of them sees it, in the protocol's JSON.
+//
+// It is no alias of answer.Cluster, whose JSON has the keys in another order.
 type Cluster struct {
 	ID         string `json:"cluster"`
 	Controller *int32 `json:"controller"` // nil: none is known
@@ -36,56 +40,36 @@ type Cluster struct {
 }
 
 // Problem is something on one broker that needs an operator, such as a frozen disk or a log without a topic.
-type Problem struct {
-	Kind   string `json:"kind"` // ADMIN.md lists them under CLUSTER
-	Broker int32  `json:"broker"`
-	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
-	Failed bool   `json:"failed"` // clients are affected now
-	What   string `json:"what"`
-	Fix    string `json:"fix"`
-}
+type Problem = answer.Problem
 
 // ConfirmSettings lets retention continue after the metadata were recovered without some brokers. It reports whether
 // retention was paused.
 func (c *Client) ConfirmSettings(ctx context.Context) (wasPaused bool, _ error) {
 	const text = "CLUSTER CONFIRM"
-	var answer struct {
-		WasPaused bool `json:"was_paused"`
-	}
+	var result answer.Confirmation
 	a, _, err := c.askWhile(ctx, text, func(error) bool { return false })
 	if err == nil {
-		err = decode(text, a.Data, &answer)
+		err = decode(text, a.Data, &result)
 	}
 	if err != nil {
 		return false, fmt.Errorf("confirm the settings: %w", err)
 	}
-	return answer.WasPaused, nil
+	return result.WasPaused, nil
 }
 
 // NoLeader is the Leader of a partition that has none.
 const NoLeader = -1
 
 // DamagedReplica is a replica with damage that could not be repaired from another one.
-type DamagedReplica struct {
-	Topic     string      `json:"topic"`
-	Partition PartitionID `json:"partition"`
-	Broker    int32       `json:"broker"`
-	Offset    Offset      `json:"offset"` // of the first damaged record
-}
+type DamagedReplica = answer.DamagedReplica
 
 // PartitionReplicas describes the replicas of a partition by the ids of their brokers. The topic __groups holds the
 // state of the consumer groups.
-type PartitionReplicas struct {
-	Topic     string      `json:"topic"`
-	Partition PartitionID `json:"partition"`
-	Leader    int32       `json:"leader"`
-	Replicas  []int32     `json:"replicas"`
-	ISR       []int32     `json:"isr"`
-	Running   []int32     `json:"running"` // the part of ISR that can be reached and keeps up
-	MinInSync int         `json:"min_insync"`
-}
+type PartitionReplicas = answer.PartitionReplicas
 
 // ClusterBroker is a broker of a Cluster. Host and Port are its address for clients; Port is 0 if it is not known.
+//
+// It is no alias of answer.ClusterBroker, whose JSON has the keys in another order.
 type ClusterBroker struct {
 	Broker
 	State       string `json:"state"`                // "running" or "down"
@@ -103,12 +87,7 @@ type ClusterBroker struct {
 }
 
 // OfflinePartition is a partition that cannot be used now.
-type OfflinePartition struct {
-	Topic     string      `json:"topic"`
-	Partition PartitionID `json:"partition"`
-	Leader    int32       `json:"leader"`
-	Reason    string      `json:"reason"`
-}
+type OfflinePartition = answer.OfflinePartition
 
 // ClusterInfo describes the cluster as the connected broker sees it. It returns ErrNotSupported for a server of an
 // earlier version.
@@ -121,6 +100,8 @@ func (c *Client) ClusterInfo(ctx context.Context) (*Cluster, error) {
 }
 
 // Election is the result of ElectUnclean, in the protocol's JSON.
+//
+// It is no alias of answer.Election, whose JSON has the keys in another order.
 type Election struct {
 	Topic     string      `json:"topic"`
 	Partition PartitionID `json:"partition"`
@@ -160,12 +141,16 @@ func (c *Client) ElectUnclean(ctx context.Context, topic string, id PartitionID,
 }
 
 // Connections lists the clients of all brokers. protocol/ADMIN.md describes the fields under CLUSTER CLIENTS.
+//
+// It is no alias of answer.Connections, because Connection is none.
 type Connections struct {
 	Connections []Connection `json:"connections"`
 	Unanswered  []int32      `json:"unanswered,omitempty"` // brokers whose clients are missing
 }
 
 // Connection describes the connection of a client.
+//
+// It is no alias of answer.Connection, whose JSON has the keys in another order.
 type Connection struct {
 	Broker        int32     `json:"broker"`
 	ID            uint64    `json:"id"`

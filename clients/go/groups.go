@@ -5,102 +5,32 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
 // Group is the server's description of a consumer group, in the protocol's JSON.
-type Group struct {
-	Name       string `json:"name"`
-	ID         string `json:"id"`
-	Generation int64  `json:"generation"`         // number of the newest change of partition owners
-	Members    int    `json:"members"`            // number of connected members
-	Partitions int    `json:"partitions"`         // number of partitions in which the group has a position
-	Lag        int64  `json:"lag"`                // records that the group has not processed yet
-	GivenUp    int64  `json:"given_up,omitempty"` // records that have failed too often
-	Skipped    int64  `json:"skipped,omitempty"`  // records that were deleted before the group read them
-	Broker     *int   `json:"broker,omitempty"`   // id of the broker that runs the group; nil without a cluster
-	Home       string `json:"home,omitempty"`     // in a cluster: the internal partition with its positions, such as __groups/0
-
-	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
-	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
-}
+type Group = answer.Summary
 
 // GroupInfo describes a consumer group with its settings and members, in the protocol's JSON.
-type GroupInfo struct {
-	Group
-	Settings map[string]string `json:"settings"`
-	// Settled is true if no partition is about to move to another member.
-	Settled    bool          `json:"settled"`
-	Records    *GroupRecords `json:"records,omitempty"` // nil if the members share partitions
-	Kafka      *GroupKafka   `json:"kafka,omitempty"`   // nil unless the members use Kafka's protocol
-	MemberList []GroupMember `json:"member_list"`
-}
+type GroupInfo = answer.GroupInfo
 
 // GroupKafka describes a group whose members use Kafka's protocol.
-type GroupKafka struct {
-	State            string  `json:"state"`                       // Stable, PreparingRebalance or CompletingRebalance
-	ProtocolType     string  `json:"protocol_type"`               // such as consumer or connect
-	Protocol         string  `json:"protocol"`                    // for consumers, their assignor
-	RebalanceSeconds float64 `json:"rebalance_seconds,omitempty"` // how long the present rebalance has lasted
-}
+type GroupKafka = answer.KafkaInfo
 
 // GroupRecords describes what the members of a group have received that share records.
-type GroupRecords struct {
-	InFlight  int   `json:"in_flight"`  // delivered, but not acknowledged
-	Delayed   int   `json:"delayed"`    // will be delivered again later
-	Lost      int64 `json:"lost"`       // upper bound of the records that members did not receive before they died
-	GivenUp   int64 `json:"given_up"`   // records that have failed too often
-	StaleAcks int64 `json:"stale_acks"` // acknowledgements that came too late, since the start of the server
-	// DeadLetterError says why records that were given up cannot be stored as dead letters now. They wait meanwhile.
-	DeadLetterError string `json:"dead_letter_error,omitempty"`
-	// LastGivenUp is when the group has last given up a record. It is zero if that is unknown.
-	LastGivenUp time.Time `json:"last_given_up,omitzero"`
-	// PausedUntil is the end of the pause of a JetStream consumer, or zero.
-	PausedUntil time.Time `json:"paused_until,omitzero"`
-}
+type GroupRecords = answer.RecordsInfo
 
 // GroupMember describes a member of a consumer group.
-type GroupMember struct {
-	ID string `json:"id"`
-	// Connected is false for a member that may still return within its session.
-	Connected   bool      `json:"connected"`
-	Topics      []string  `json:"topics"`                 // topics and patterns that the member reads
-	Partitions  int       `json:"partitions"`             // number of partitions that the member owns
-	InFlight    int       `json:"in_flight,omitempty"`    // records that the member has not acknowledged
-	Address     string    `json:"address,omitempty"`      // HOST:PORT of the member's connection
-	ClientName  string    `json:"client_name,omitempty"`  // see WithName
-	LastCommit  time.Time `json:"last_commit,omitzero"`   // of the last commit or acknowledgement; zero if there was none
-	IdleSeconds float64   `json:"idle_seconds,omitempty"` // time since LastCommit, or since the member has joined; 0 if unknown
-}
+type GroupMember = answer.MemberInfo
 
 // GroupLag describes how far a consumer group is behind, in the protocol's JSON.
-type GroupLag struct {
-	Name       string              `json:"name"`
-	Lag        int64               `json:"lag"`                   // records that the group has not processed yet
-	LagSeconds float64             `json:"lag_seconds"`           // age of the oldest record that is not processed; -1 if unknown
-	MemberList []GroupMember       `json:"member_list,omitempty"` // only if the members share records
-	Partitions []GroupPartitionLag `json:"partitions"`
-
-	UnknownPartitions int `json:"unknown_partitions,omitempty"` // partitions whose lag is unknown, and is missing in Lag
-}
+type GroupLag = answer.Lag
 
 // GroupPartitionLag describes how far a consumer group is behind in one partition. Unknown offsets and lags are -1.
-type GroupPartitionLag struct {
-	Topic         string       `json:"topic"`
-	Partition     PartitionID  `json:"partition"`
-	Member        string       `json:"member"` // the owner; empty if there is none
-	Offset        Offset       `json:"offset"` // the committed position
-	LogStart      Offset       `json:"log_start"`
-	HighWatermark Offset       `json:"high_watermark"`
-	Lag           int64        `json:"lag"`
-	LagSeconds    float64      `json:"lag_seconds"`
-	Skipped       int64        `json:"skipped"`        // records that were deleted before the group read them
-	Done          int64        `json:"done,omitempty"` // records above Offset that are acknowledged, if members share records
-	Error         errcode.Code `json:"error,omitempty"`
-}
+type GroupPartitionLag = answer.PartitionLag
 
 // GroupSeek says where a consumer group continues. Either To or From is set.
 type GroupSeek struct {
@@ -115,19 +45,10 @@ type GroupSeek struct {
 }
 
 // GroupMoves is the result of SeekGroup, in the protocol's JSON.
-type GroupMoves struct {
-	Group  string      `json:"group"`
-	DryRun bool        `json:"dry_run"`
-	Moves  []GroupMove `json:"moves"`
-}
+type GroupMoves = answer.Moves
 
 // GroupMove is the change of one position of a consumer group.
-type GroupMove struct {
-	Topic     string      `json:"topic"`
-	Partition PartitionID `json:"partition"`
-	From      Offset      `json:"from"` // -1 if the group had no position
-	To        Offset      `json:"to"`
-}
+type GroupMove = answer.Move
 
 // CreateGroup creates a consumer group. settings maps names to values, as the protocol writes them. Missing settings
 // have their defaults. CreateGroup returns ErrExists if the name is in use. If the request was repeated after a lost
@@ -197,9 +118,7 @@ func (c *Client) DeleteGroupPositions(ctx context.Context, name, topic string) e
 
 // Groups returns all consumer groups, sorted by name.
 func (c *Client) Groups(ctx context.Context) ([]Group, error) {
-	var list struct {
-		Groups []Group `json:"groups"`
-	}
+	var list answer.Groups
 	if err := c.callJSON(ctx, "GROUP LIST", &list); err != nil {
 		return nil, fmt.Errorf("list groups: %w", err)
 	}
@@ -263,12 +182,7 @@ func (c *Client) SeekGroup(ctx context.Context, name string, seek GroupSeek) (*G
 }
 
 // RedrivenGroup is the result of RedriveGroup, in the protocol's JSON.
-type RedrivenGroup struct {
-	Group   string `json:"group"`
-	DryRun  bool   `json:"dry_run"`
-	Records int    `json:"records"` // records that the group receives again
-	Deleted int    `json:"deleted"` // dead letters that cannot be delivered, because the topic of their record was deleted
-}
+type RedrivenGroup = answer.Redriven
 
 // RedriveGroup delivers the records again that a consumer group has given up and stored as dead letters. Only this group
 // receives them. Each dead letter counts once. With dryRun the records are only counted. After ErrOutcomeUnknown the request
@@ -290,11 +204,7 @@ func (c *Client) RedriveGroup(ctx context.Context, name string, dryRun bool) (*R
 }
 
 // RestoredGroup is a consumer group after RestoreGroups.
-type RestoredGroup struct {
-	Name       string `json:"name"`
-	Partitions int    `json:"partitions"` // number of partitions in which the group has a position
-	Lag        int64  `json:"lag"`        // records that the group has not processed according to that position
-}
+type RestoredGroup = answer.RestoredGroup
 
 // RestoreGroups gives up the server's log with the state of all consumer groups, if the server cannot read it. The groups
 // continue at positions of up to half a minute before the damage. While the groups are in service, it returns an error
@@ -304,8 +214,6 @@ func (c *Client) RestoreGroups(ctx context.Context) ([]RestoredGroup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("restore groups: %w", err)
 	}
-	var list struct {
-		Groups []RestoredGroup `json:"groups"`
-	}
+	var list answer.Restored
 	return list.Groups, decode("GROUP RESTORE", a.Data, &list)
 }

@@ -12,11 +12,14 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/link"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/timestamp"
 )
 
 // Metadata lists brokers and the partitions they serve.
+//
+// It is no alias of answer.Metadata, whose topics have other types.
 type Metadata struct {
 	Cluster string   `json:"cluster"`
 	Brokers []Broker `json:"brokers"`
@@ -25,11 +28,7 @@ type Metadata struct {
 }
 
 // Broker is a server of the cluster.
-type Broker struct {
-	ID   int32  `json:"id"`
-	Host string `json:"host"`
-	Port int    `json:"port"`
-}
+type Broker = answer.Broker
 
 // Metadata describes all topics, or the named ones in the given order, without the extent of their logs. In a cluster,
 // it asks other brokers if the client's own does not answer within 2 s.
@@ -137,6 +136,8 @@ func (c *Client) survey(ctx context.Context, topics []string, apply func(*Metada
 }
 
 // PartitionOffset is the offset of a position in one partition.
+//
+// It is no alias of answer.Offset, whose Timestamp has another type.
 type PartitionOffset struct {
 	Partition PartitionID `json:"partition"`
 	Offset    Offset      `json:"offset"` // -1 if Error is set, except for CORRUPT, which concerns only the record at the offset

@@ -5,41 +5,18 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Moves describes moves of replicas between brokers, in the protocol's JSON. They continue without the client.
-type Moves struct {
-	DryRun bool `json:"dry_run"`
-	// Balance is "on", "off" if the configuration says so, or "paused" after MovePartition or CancelMoves.
-	Balance    string     `json:"balance"`
-	Rate       int64      `json:"rate"`    // bytes per second for each broker; 0: no limit
-	Count      int        `json:"count"`   // of all moves
-	Bytes      int64      `json:"bytes"`   // that they copy
-	Copied     int64      `json:"copied"`  // so far
-	Seconds    int64      `json:"seconds"` // estimate for the rest
-	Moves      []Move     `json:"moves"`   // at most 1000
-	StuckCount int        `json:"stuck_count"`
-	Stuck      []Obstacle `json:"stuck"` // at most 1000 partitions that should move and cannot
-}
+type Moves = answer.ReplicaMoves
 
 // Move is the move of one partition.
-type Move struct {
-	Topic     string      `json:"topic"`
-	Partition PartitionID `json:"partition"`
-	From      []int32     `json:"from"`
-	To        []int32     `json:"to"` // the first is to lead
-	Bytes     int64       `json:"bytes"`
-	Copied    int64       `json:"copied"`
-	State     string      `json:"state"`            // planned, queued, copying, switching, deleting or stalled
-	Reason    string      `json:"reason,omitempty"` // why it is stalled
-}
+type Move = answer.ReplicaMove
 
 // Obstacle is a partition that prevents a move or a restart.
-type Obstacle struct {
-	Topic     string      `json:"topic"`
-	Partition PartitionID `json:"partition"`
-	Reason    string      `json:"reason"`
-}
+type Obstacle = answer.Obstacle
 
 // MoveOptions change what a request about moves does.
 type MoveOptions struct {
@@ -106,15 +83,7 @@ func (c *Client) move(ctx context.Context, action, of string, o MoveOptions) (*M
 }
 
 // RestartCheck says whether a broker may stop now, in the protocol's JSON.
-type RestartCheck struct {
-	Broker int32  `json:"broker"`
-	Safe   bool   `json:"safe"`
-	Reason string `json:"reason,omitempty"` // why not
-	// Lasting means that waiting does not help, because a partition never has a copy to spare.
-	Lasting    bool       `json:"lasting,omitempty"`
-	Count      int        `json:"count"`      // of the partitions that would refuse publishes
-	Partitions []Obstacle `json:"partitions"` // at most 1000
-}
+type RestartCheck = answer.RestartCheck
 
 // CheckRestart asks whether all partitions keep accepting publishes if a broker stops now. With allowOffline, those
 // that never have a copy to spare do not count.

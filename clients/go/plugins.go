@@ -3,36 +3,12 @@ package trunkline
 import (
 	"context"
 	"fmt"
+
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // Plugin is the server's description of a plugin, in the protocol's JSON.
-type Plugin struct {
-	Kind     string `json:"kind"`
-	Name     string `json:"name"`
-	Version  string `json:"version"`
-	Protocol int    `json:"protocol"` // version of the plugin protocol; 0 before the first start
-	// State is starting, ready, restarting or stopped. Since is the time of the last change, in RFC 3339.
-	State    string `json:"state"`
-	Since    string `json:"since,omitempty"`
-	PID      int    `json:"pid"`
-	Restarts int    `json:"restarts"`
-	RSS      int64  `json:"rss"` // bytes
-	// Reloads is the number of Restarts that were requested.
-	Reloads int `json:"reloads,omitempty"`
-	// LastError is the reason for which a process ended or did not start. It remains after a successful restart.
-	LastError string `json:"last_error,omitempty"`
-	// LastErrorAt is the time of LastError, in RFC 3339.
-	LastErrorAt string `json:"last_error_at,omitempty"`
-	SHA256      string `json:"sha256"`
-	// Shipped is true for a plugin that is part of the server's binary.
-	Shipped bool   `json:"shipped"`
-	Path    string `json:"path,omitempty"`
-	// Interpreter is the program that runs the plugin if it is a script. The server has verified the script, but not
-	// this program.
-	Interpreter string `json:"unverified_interpreter,omitempty"`
-	// ConfigDigest is equal on the brokers of a cluster that have the same configuration for the plugin.
-	ConfigDigest string `json:"config_digest,omitempty"`
-}
+type Plugin = answer.Plugin
 
 // Plugins lists the server's plugins, including those that were not needed yet.
 func (c *Client) Plugins(ctx context.Context) ([]Plugin, error) { return c.plugins(ctx, "") }
@@ -43,9 +19,7 @@ func (c *Client) PluginsAt(ctx context.Context, broker int32) ([]Plugin, error) 
 }
 
 func (c *Client) plugins(ctx context.Context, at string) ([]Plugin, error) {
-	var list struct {
-		Plugins []Plugin `json:"plugins"`
-	}
+	var list answer.Plugins
 	if err := c.callJSON(ctx, "PLUGIN LIST"+at, &list); err != nil {
 		return nil, fmt.Errorf("list plugins: %w", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 )
 
@@ -21,6 +22,8 @@ type TopicConfig struct {
 }
 
 // Topic is the server's description of a topic, in the protocol's JSON.
+//
+// It is no alias of answer.Topic, which has no Error, and always has a Plan.
 type Topic struct {
 	Name       string         `json:"name"`
 	ID         string         `json:"id,omitempty"`
@@ -44,6 +47,8 @@ type Plan struct {
 }
 
 // Partition describes one partition of a Topic. Only Topics and TopicInfo fill in the extent of the log.
+//
+// It is no alias of answer.Partition, which has more keys in its JSON, and another name for Log.
 type Partition struct {
 	Partition PartitionID `json:"partition"`
 	Leader    int32       `json:"leader"`
@@ -58,21 +63,10 @@ type Partition struct {
 
 // Log is the extent of a partition's log. Invariant: Start <= HighWatermark <= End; records [Start, HighWatermark) can
 // be read.
-type Log struct {
-	Start         Offset `json:"log_start"`
-	HighWatermark Offset `json:"high_watermark"`
-	End           Offset `json:"log_end"`
-	Bytes         int64  `json:"bytes"`
-	Segments      int    `json:"segments"`
-}
+type Log = answer.Extent
 
 // Cleaning is the state of the cleaner for a partition. With several replicas, it is that of the one furthest behind.
-type Cleaning struct {
-	State      string `json:"state"`               // idle, waiting, running or failed
-	DirtyBytes int64  `json:"dirty_bytes"`         // wait for a pass
-	LastPass   string `json:"last_pass,omitempty"` // its end, in RFC 3339
-	Error      string `json:"error,omitempty"`
-}
+type Cleaning = answer.Cleaning
 
 // CreateTopic creates a topic. When it returns nil, the topic is durable. It returns ErrExists if the name is in use.
 // If the request was repeated after a lost connection, an existing topic counts as created.

@@ -8,22 +8,11 @@ import (
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/clients/go/internal/fault"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 )
 
 // User is the server's description of a user, in the protocol's JSON. It has no secrets.
-type User struct {
-	Name  string `json:"name"`
-	Admin bool   `json:"admin"`
-	// Logins lists the ways in which the user can log in: password, token, nkey and certificate.
-	Logins      []string `json:"logins"`
-	NKey        string   `json:"nkey,omitempty"`        // the public key
-	Certificate string   `json:"certificate,omitempty"` // the name in the client certificate
-	// BytesIn and BytesOut are limits per second. They and Connections apply to each broker, and 0 means no limit.
-	BytesIn     int64 `json:"bytes_in,omitempty"`
-	BytesOut    int64 `json:"bytes_out,omitempty"`
-	Connections int   `json:"connections,omitempty"`
-	Rules       int   `json:"rules"` // their number
-}
+type User = answer.User
 
 // UserOption sets a property in AddUser or AlterUser.
 type UserOption func(*userRequest)
@@ -89,18 +78,15 @@ func (c *Client) setUser(ctx context.Context, verb, name string, opts []UserOpti
 		opt(&r)
 	}
 	text := strings.Join(r.words, " ")
-	var answer struct {
-		User
-		Token string `json:"new_token"`
-	}
+	var changed answer.ChangedUser
 	a, _, err := c.askWhile(ctx, text, isUnapplied)
 	if err == nil {
-		err = decode(text, a.Data, &answer)
+		err = decode(text, a.Data, &changed)
 	}
 	if err != nil {
 		return nil, "", fmt.Errorf("%s user %s: %w", strings.ToLower(verb), name, err)
 	}
-	return new(answer.User), answer.Token, nil
+	return new(changed.User), changed.NewToken, nil
 }
 
 // DeleteUser deletes a user with its rules, and ends its connections. It returns ErrNotFound if the user does not exist.
@@ -144,17 +130,10 @@ func withUser(request, name string) (string, error) {
 }
 
 // Rule allows or denies an action of a user. A rule that denies wins, and what no rule allows is denied.
-type Rule struct {
-	User string `json:"user"`
-	// Action is produce, consume, describe, create, alter or delete. AddRule and DeleteRule accept several, with commas.
-	Action string `json:"action"`
-	// Resource is topic:NAME, topic:PATTERN, group:NAME or cluster.
-	Resource string `json:"resource"`
-	Deny     bool   `json:"deny"`
-}
+type Rule = answer.Rule
 
-// request returns a request of the verb ACL.
-func (r Rule) request(verb string) (string, error) {
+// ruleRequest returns a request of the verb ACL.
+func ruleRequest(verb string, r Rule) (string, error) {
 	text := strings.Join([]string{"ACL", verb, r.User, r.Action, r.Resource}, " ")
 	if r.Deny {
 		text += " deny=true"
@@ -173,7 +152,7 @@ func (c *Client) DeleteRule(ctx context.Context, r Rule) error {
 }
 
 func (c *Client) changeRule(ctx context.Context, verb string, r Rule, repeatable func(error) bool) error {
-	text, err := r.request(verb)
+	text, err := ruleRequest(verb, r)
 	if err != nil {
 		return err
 	}
@@ -196,15 +175,11 @@ func (c *Client) Rules(ctx context.Context, user string) (all []Rule, _ error) {
 }
 
 // Decision says whether a user may do something, and why.
-type Decision struct {
-	Allowed bool   `json:"allowed"`
-	Rule    *Rule  `json:"rule,omitempty"`   // the deciding one, or nil
-	Reason  string `json:"reason,omitempty"` // if no rule decides
-}
+type Decision = answer.Decision
 
 // TestAccess reports whether a user may carry out an action on a resource. Rule describes the arguments.
 func (c *Client) TestAccess(ctx context.Context, user, action, resource string) (*Decision, error) {
-	text, err := Rule{User: user, Action: action, Resource: resource}.request("TEST")
+	text, err := ruleRequest("TEST", Rule{User: user, Action: action, Resource: resource})
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ type (
 	}
 	// GroupInfo asks for the settings and members of a group.
 	GroupInfo struct {
-		Returns[answer.Group]
+		Returns[answer.GroupInfo]
 		Name string
 	}
 	// GroupLag asks how far a group is behind.

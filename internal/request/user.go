@@ -44,7 +44,7 @@ type (
 
 // PutUser adds a user, or changes one. nil leaves a field as it is, and an empty text removes a credential.
 type PutUser struct {
-	Returns[answer.User]
+	Returns[answer.ChangedUser]
 	Name string
 	Add  bool
 

@@ -7,8 +7,8 @@ import (
 
 // Cluster describes all brokers, and the partitions that cannot be used.
 type Cluster struct {
-	Cluster    string `json:"cluster"`
-	Controller *int   `json:"controller"` // null: none is known
+	ID         string `json:"cluster"`
+	Controller *int32 `json:"controller"` // null: none is known
 	Level      int    `json:"level"`      // 0: the server is alone and uses its own metadata
 	// MetadataError says why topics cannot be created or changed now, for example because the metadata store is away.
 	MetadataError string `json:"metadata_error,omitempty"`
@@ -34,21 +34,21 @@ type ReplicaCounts struct{ UnderReplicated, BelowMinInSync, Leaderless, Damaged 
 
 // DamagedReplica is a replica with damage that could not be repaired from another one.
 type DamagedReplica struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Broker    int    `json:"broker"`
-	Offset    int64  `json:"offset"` // of the first damaged record
+	Topic     string        `json:"topic"`
+	Partition partition.ID  `json:"partition"`
+	Broker    int32         `json:"broker"`
+	Offset    record.Offset `json:"offset"` // of the first damaged record
 }
 
 // PartitionReplicas describes the replicas of a partition.
 type PartitionReplicas struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Leader    int    `json:"leader"`
-	Replicas  []int  `json:"replicas"`
-	ISR       []int  `json:"isr"`
-	Running   []int  `json:"running"` // the part of ISR that can be reached and keeps up
-	MinInSync int    `json:"min_insync"`
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition"`
+	Leader    int32        `json:"leader"`
+	Replicas  []int32      `json:"replicas"`
+	ISR       []int32      `json:"isr"`
+	Running   []int32      `json:"running"` // the part of ISR that can be reached and keeps up
+	MinInSync int          `json:"min_insync"`
 }
 
 // ClusterBroker is a broker of a cluster.
@@ -70,10 +70,10 @@ type ClusterBroker struct {
 
 // OfflinePartition is a partition that cannot be used now.
 type OfflinePartition struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Leader    int    `json:"leader"`
-	Reason    string `json:"reason"`
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition"`
+	Leader    int32        `json:"leader"`
+	Reason    string       `json:"reason"`
 }
 
 // The states of brokers. A partition that is not served is also down.
@@ -84,7 +84,7 @@ const (
 
 // Problem is something on one broker that needs an operator.
 type Problem struct {
-	Kind   string `json:"kind"` // one of broker.ProblemKinds
+	Kind   string `json:"kind"` // ADMIN.md lists them under CLUSTER
 	Broker int32  `json:"broker"`
 	Count  int    `json:"count"`  // of the logs or replicas that have it; otherwise 1
 	Failed bool   `json:"failed"` // clients are affected now

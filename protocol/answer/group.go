@@ -17,60 +17,68 @@ type Groups struct {
 type Summary struct {
 	Name       string `json:"name"`
 	ID         string `json:"id"`
-	Generation int64  `json:"generation"`
-	Members    int    `json:"members"`
-	Partitions int    `json:"partitions"`         // with a position
-	Lag        int64  `json:"lag"`                // records
-	GivenUp    int64  `json:"given_up,omitempty"` // as in RecordsInfo
-	Skipped    int64  `json:"skipped,omitempty"`  // as in PartitionLag, in all partitions
-	Broker     *int32 `json:"broker,omitempty"`   // that runs the group; nil: there is no cluster
-	Home       string `json:"home,omitempty"`     // its partition of __groups, in a cluster
+	Generation int64  `json:"generation"`         // number of the newest change of partition owners
+	Members    int    `json:"members"`            // number of connected members
+	Partitions int    `json:"partitions"`         // number of partitions in which the group has a position
+	Lag        int64  `json:"lag"`                // records that the group has not processed yet
+	GivenUp    int64  `json:"given_up,omitempty"` // records that have failed too often
+	Skipped    int64  `json:"skipped,omitempty"`  // records that were deleted before the group read them
+	Broker     *int   `json:"broker,omitempty"`   // id of the broker that runs the group; nil without a cluster
+	Home       string `json:"home,omitempty"`     // in a cluster: the internal partition with its positions, such as __groups/0
 
 	UnknownPartitions  int  `json:"unknown_partitions,omitempty"`   // partitions whose lag is unknown, and is missing in Lag
 	LettersExpireEarly bool `json:"letters_expire_early,omitempty"` // the topic for dead letters has a shorter retention than a source
 }
 
-// Group describes a group.
-type Group struct {
-	Summary
+// Group is the name by which GroupInfo embeds its Summary.
+type Group = Summary
+
+// GroupInfo describes a group.
+type GroupInfo struct {
+	Group
 	Settings map[string]string `json:"settings"`
-	Settled  bool              `json:"settled"`           // every partition has the owner that it should have
-	Records  *RecordsInfo      `json:"records,omitempty"` // with queue subscriptions
-	Kafka    *KafkaInfo        `json:"kafka,omitempty"`   // while Kafka's clients are the members
-	Details  []MemberInfo      `json:"member_list"`
+	// Settled is true if no partition is about to move to another member.
+	Settled    bool         `json:"settled"`
+	Records    *RecordsInfo `json:"records,omitempty"` // nil if the members share partitions
+	Kafka      *KafkaInfo   `json:"kafka,omitempty"`   // nil unless the members use Kafka's protocol
+	MemberList []MemberInfo `json:"member_list"`
 }
 
 // KafkaInfo describes a group whose members use Kafka's protocol.
 type KafkaInfo struct {
-	State            string  `json:"state"`
-	Type             string  `json:"protocol_type"`               // such as consumer or connect
+	State            string  `json:"state"`                       // Stable, PreparingRebalance or CompletingRebalance
+	ProtocolType     string  `json:"protocol_type"`               // such as consumer or connect
 	Protocol         string  `json:"protocol"`                    // for consumers, their assignor
 	RebalanceSeconds float64 `json:"rebalance_seconds,omitempty"` // how long the present rebalance has lasted
 }
 
 // RecordsInfo describes what queue subscriptions have received.
 type RecordsInfo struct {
-	InFlight        int    `json:"in_flight"`
-	Delayed         int    `json:"delayed"`                     // will be delivered again later
-	Lost            int64  `json:"lost"`                        // at most so many records were sent to members that died, and not received
-	GivenUp         int64  `json:"given_up"`                    // records that have failed too often
-	StaleAcks       int64  `json:"stale_acks"`                  // acknowledgements that came too late, since the start of the server
-	DeadLetterError string `json:"dead_letter_error,omitempty"` // why dead letters wait to be stored
-
+	InFlight  int   `json:"in_flight"`  // delivered, but not acknowledged
+	Delayed   int   `json:"delayed"`    // will be delivered again later
+	Lost      int64 `json:"lost"`       // upper bound of the records that members did not receive before they died
+	GivenUp   int64 `json:"given_up"`   // records that have failed too often
+	StaleAcks int64 `json:"stale_acks"` // acknowledgements that came too late, since the start of the server
+	// DeadLetterError says why records that were given up cannot be stored as dead letters now. They wait meanwhile.
+	DeadLetterError string `json:"dead_letter_error,omitempty"`
+	// LastGivenUp is when the group has last given up a record. It is zero if that is unknown.
 	LastGivenUp time.Time `json:"last_given_up,omitzero"`
+	// PausedUntil is the end of the pause of a JetStream consumer, or zero.
 	PausedUntil time.Time `json:"paused_until,omitzero"`
 }
 
 // MemberInfo describes a member.
 type MemberInfo struct {
-	ID         string   `json:"id"`
-	Connected  bool     `json:"connected"`
-	Topics     []string `json:"topics"`
-	Partitions int      `json:"partitions"`
-	InFlight   int      `json:"in_flight,omitempty"` // records
-	Client
-	LastCommit  time.Time `json:"last_commit,omitzero"`   // or acknowledgement
-	IdleSeconds float64   `json:"idle_seconds,omitempty"` // since then, or since it has joined; 0: unknown
+	ID string `json:"id"`
+	// Connected is false for a member that may still return within its session.
+	Connected   bool      `json:"connected"`
+	Topics      []string  `json:"topics"`                 // topics and patterns that the member reads
+	Partitions  int       `json:"partitions"`             // number of partitions that the member owns
+	InFlight    int       `json:"in_flight,omitempty"`    // records that the member has not acknowledged
+	Address     string    `json:"address,omitempty"`      // HOST:PORT of the member's connection
+	ClientName  string    `json:"client_name,omitempty"`  // from CONNECT
+	LastCommit  time.Time `json:"last_commit,omitzero"`   // of the last commit or acknowledgement; zero if there was none
+	IdleSeconds float64   `json:"idle_seconds,omitempty"` // time since LastCommit, or since the member has joined; 0 if unknown
 }
 
 // Client identifies the program of a member.
@@ -82,9 +90,9 @@ type Client struct {
 // Lag describes how far a group is behind.
 type Lag struct {
 	Name       string         `json:"name"`
-	Lag        int64          `json:"lag"`                   // records
-	LagSeconds float64        `json:"lag_seconds"`           // age of the oldest record that was not committed
-	Members    []MemberInfo   `json:"member_list,omitempty"` // with share=records, where partitions have no owners
+	Lag        int64          `json:"lag"`                   // records that the group has not processed yet
+	LagSeconds float64        `json:"lag_seconds"`           // age of the oldest record that is not processed; -1 if unknown
+	MemberList []MemberInfo   `json:"member_list,omitempty"` // only if the members share records
 	Partitions []PartitionLag `json:"partitions"`
 
 	UnknownPartitions int `json:"unknown_partitions,omitempty"` // partitions whose lag is unknown, and is missing in Lag
@@ -97,14 +105,14 @@ const Unknown = -1
 type PartitionLag struct {
 	Topic         string        `json:"topic"`
 	Partition     partition.ID  `json:"partition"`
-	Member        string        `json:"member"` // empty: none
-	Offset        record.Offset `json:"offset"` // the next one that the group reads
+	Member        string        `json:"member"` // the owner; empty if there is none
+	Offset        record.Offset `json:"offset"` // the committed position
 	LogStart      record.Offset `json:"log_start"`
 	HighWatermark record.Offset `json:"high_watermark"`
 	Lag           int64         `json:"lag"`
 	LagSeconds    float64       `json:"lag_seconds"`
 	Skipped       int64         `json:"skipped"`        // records that were deleted before the group read them
-	Done          int64         `json:"done,omitempty"` // records behind the offset that are done, with share=records
+	Done          int64         `json:"done,omitempty"` // records above Offset that are acknowledged, if members share records
 	Error         errcode.Code  `json:"error,omitempty"`
 }
 
@@ -119,7 +127,7 @@ type Moves struct {
 type Move struct {
 	Topic     string        `json:"topic"`
 	Partition partition.ID  `json:"partition"`
-	From      record.Offset `json:"from"` // -1: the group had no position
+	From      record.Offset `json:"from"` // -1 if the group had no position
 	To        record.Offset `json:"to"`
 }
 
@@ -140,8 +148,8 @@ type PartitionPosition struct {
 type Redriven struct {
 	Group   string `json:"group"`
 	DryRun  bool   `json:"dry_run"`
-	Records int    `json:"records"` // that the group receives again
-	Deleted int    `json:"deleted"` // dead letters that wait because their topic was deleted
+	Records int    `json:"records"` // records that the group receives again
+	Deleted int    `json:"deleted"` // dead letters that cannot be delivered, because the topic of their record was deleted
 }
 
 // Restored lists the groups that continue at the positions of their checkpoints.
@@ -152,6 +160,6 @@ type Restored struct {
 // RestoredGroup is a group after GROUP RESTORE.
 type RestoredGroup struct {
 	Name       string `json:"name"`
-	Partitions int    `json:"partitions"` // with a position
-	Lag        int64  `json:"lag"`        // records that the group reads again or for the first time
+	Partitions int    `json:"partitions"` // number of partitions in which the group has a position
+	Lag        int64  `json:"lag"`        // records that the group has not processed according to that position
 }

@@ -1,5 +1,7 @@
 package answer
 
+import "github.com/trunkline-mq/trunkline/protocol/partition"
+
 // ReplicaMoves describes the moves of replicas that are pending, or would be after a dry run.
 type ReplicaMoves struct {
 	DryRun bool `json:"dry_run"`
@@ -10,21 +12,21 @@ type ReplicaMoves struct {
 	Bytes      int64         `json:"bytes"`   // that they copy
 	Copied     int64         `json:"copied"`  // so far
 	Seconds    int64         `json:"seconds"` // estimate for the rest
-	Moves      []ReplicaMove `json:"moves"`
+	Moves      []ReplicaMove `json:"moves"`   // at most 1000
 	StuckCount int           `json:"stuck_count"`
-	Stuck      []Obstacle    `json:"stuck"` // partitions that should move and cannot
+	Stuck      []Obstacle    `json:"stuck"` // at most 1000 partitions that should move and cannot
 }
 
 // ReplicaMove is the move of one partition.
 type ReplicaMove struct {
-	Topic     string  `json:"topic"`
-	Partition int32   `json:"partition"`
-	From      []int32 `json:"from"`
-	To        []int32 `json:"to"` // the first is to lead
-	Bytes     int64   `json:"bytes"`
-	Copied    int64   `json:"copied"`
-	State     string  `json:"state"`
-	Reason    string  `json:"reason,omitempty"` // why it is stalled
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition"`
+	From      []int32      `json:"from"`
+	To        []int32      `json:"to"` // the first is to lead
+	Bytes     int64        `json:"bytes"`
+	Copied    int64        `json:"copied"`
+	State     string       `json:"state"`            // planned, queued, copying, switching, deleting or stalled
+	Reason    string       `json:"reason,omitempty"` // why it is stalled
 }
 
 // The states of a move.
@@ -39,9 +41,9 @@ const (
 
 // Obstacle is a partition that prevents something.
 type Obstacle struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Reason    string `json:"reason"`
+	Topic     string       `json:"topic"`
+	Partition partition.ID `json:"partition"`
+	Reason    string       `json:"reason"`
 }
 
 // RestartCheck says whether a broker may stop now.
@@ -51,6 +53,6 @@ type RestartCheck struct {
 	Reason string `json:"reason,omitempty"` // why not
 	// Lasting means that waiting does not help, because a partition never has a copy to spare.
 	Lasting    bool       `json:"lasting,omitempty"`
-	Count      int        `json:"count"` // of the partitions that would refuse publishes
-	Partitions []Obstacle `json:"partitions"`
+	Count      int        `json:"count"`      // of the partitions that would refuse publishes
+	Partitions []Obstacle `json:"partitions"` // at most 1000
 }

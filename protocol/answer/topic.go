@@ -1,5 +1,7 @@
-// Package answer defines the JSON with which requests are answered, and encodes the frames and events of the text
-// protocol. The server and tlfake share it. protocol/ADMIN.md describes the fields.
+// Package answer defines the JSON with which the server answers requests. protocol/ADMIN.md describes the fields.
+//
+// The server, tlfake and the Go client share these types; the client exports them through aliases. The order of the fields
+// is the order of the keys on the wire.
 package answer
 
 import (
@@ -27,11 +29,11 @@ type Topic struct {
 
 // Partition describes a partition of a topic.
 type Partition struct {
-	Partition int32 `json:"partition"`
-	Leader    int   `json:"leader"` // -1: none
-	Epoch     int32 `json:"epoch"`
-	Replicas  []int `json:"replicas"`
-	ISR       []int `json:"isr"`
+	Partition int32   `json:"partition"`
+	Leader    int32   `json:"leader"` // -1: none
+	Epoch     int32   `json:"epoch"`
+	Replicas  []int32 `json:"replicas"`
+	ISR       []int32 `json:"isr"`
 	// State, Error and Reason are set while the partition is offline: "down", the error code of its requests, and the
 	// cause.
 	State  string `json:"state,omitempty"`
@@ -43,9 +45,9 @@ type Partition struct {
 
 // Cleaning is the state of the cleaner for a partition. With several replicas, it is that of the one furthest behind.
 type Cleaning struct {
-	State      string `json:"state"`
+	State      string `json:"state"`               // idle, waiting, running or failed
 	DirtyBytes int64  `json:"dirty_bytes"`         // wait for a pass
-	LastPass   string `json:"last_pass,omitempty"` // its end; empty: none since the start of the broker
+	LastPass   string `json:"last_pass,omitempty"` // its end, in RFC 3339
 	Error      string `json:"error,omitempty"`
 }
 
@@ -59,11 +61,11 @@ const (
 
 // Extent describes the log of a partition. METADATA omits it.
 type Extent struct {
-	LogStart      int64 `json:"log_start"`
-	HighWatermark int64 `json:"high_watermark"`
-	LogEnd        int64 `json:"log_end"`
-	Bytes         int64 `json:"bytes"`
-	Segments      int   `json:"segments"`
+	Start         record.Offset `json:"log_start"`
+	HighWatermark record.Offset `json:"high_watermark"`
+	End           record.Offset `json:"log_end"`
+	Bytes         int64         `json:"bytes"`
+	Segments      int           `json:"segments"`
 }
 
 // Metadata lists brokers, topics and their partitions.
@@ -75,7 +77,7 @@ type Metadata struct {
 
 // Broker is a broker and the address at which clients reach it.
 type Broker struct {
-	ID   int    `json:"id"`
+	ID   int32  `json:"id"`
 	Host string `json:"host"`
 	Port int    `json:"port"`
 }

@@ -1,23 +1,32 @@
 package answer
 
-// User describes a user. It has no secrets, except for a token that the request has made.
+// User describes a user. It has no secrets.
 type User struct {
-	Name        string   `json:"name"`
-	Admin       bool     `json:"admin"`
-	Logins      []string `json:"logins"` // of "password", "token", "nkey" and "certificate"
-	NKey        string   `json:"nkey,omitempty"`
-	Certificate string   `json:"certificate,omitempty"`
-	BytesIn     int64    `json:"bytes_in,omitempty"` // per second and broker
-	BytesOut    int64    `json:"bytes_out,omitempty"`
-	Connections int64    `json:"connections,omitempty"`
-	Rules       int      `json:"rules"` // their number
-	NewToken    string   `json:"new_token,omitempty"`
+	Name  string `json:"name"`
+	Admin bool   `json:"admin"`
+	// Logins lists the ways in which the user can log in: password, token, nkey and certificate.
+	Logins      []string `json:"logins"`
+	NKey        string   `json:"nkey,omitempty"`        // the public key
+	Certificate string   `json:"certificate,omitempty"` // the name in the client certificate
+	// BytesIn and BytesOut are limits per second. They and Connections apply to each broker, and 0 means no limit.
+	BytesIn     int64 `json:"bytes_in,omitempty"`
+	BytesOut    int64 `json:"bytes_out,omitempty"`
+	Connections int   `json:"connections,omitempty"`
+	Rules       int   `json:"rules"` // their number
+}
+
+// ChangedUser is the answer to USER ADD and USER ALTER.
+type ChangedUser struct {
+	User
+	NewToken string `json:"new_token,omitempty"` // if the request has made one
 }
 
 // Rule allows or denies one action of a user.
 type Rule struct {
-	User     string `json:"user"`
-	Action   string `json:"action"`
+	User string `json:"user"`
+	// Action is produce, consume, describe, create, alter or delete. ACL ADD and ACL DELETE accept several, with commas.
+	Action string `json:"action"`
+	// Resource is topic:NAME, topic:PATTERN, group:NAME or cluster.
 	Resource string `json:"resource"`
 	Deny     bool   `json:"deny"`
 }
@@ -25,6 +34,6 @@ type Rule struct {
 // Decision is the answer to ACL TEST.
 type Decision struct {
 	Allowed bool   `json:"allowed"`
-	Rule    *Rule  `json:"rule,omitempty"`   // the deciding one
+	Rule    *Rule  `json:"rule,omitempty"`   // the deciding one, or nil
 	Reason  string `json:"reason,omitempty"` // if no rule decides
 }

@@ -125,7 +125,7 @@ func (c *conn) brokersLocked() []answer.Broker {
 
 func (c *conn) describe(b *broker) answer.Broker {
 	host, _, _ := net.SplitHostPort(c.nc.LocalAddr().String())
-	return answer.Broker{ID: b.id, Host: host, Port: b.listener.Addr().(*net.TCPAddr).Port}
+	return answer.Broker{ID: int32(b.id), Host: host, Port: b.listener.Addr().(*net.TCPAddr).Port}
 }
 
 // urlsLocked returns the addresses of the running brokers for INFO, or nil if there is only one broker.
@@ -152,7 +152,7 @@ func (c *conn) refuseElection(e address.Election) *errcode.Error {
 }
 
 func (c *conn) clusterInfo() answer.Cluster {
-	info := answer.Cluster{Cluster: "tlfake", MetadataError: c.server.metadataError, Offline: []answer.OfflinePartition{}}
+	info := answer.Cluster{ID: "tlfake", MetadataError: c.server.metadataError, Offline: []answer.OfflinePartition{}}
 	for _, b := range c.server.brokers {
 		m := answer.ClusterBroker{Broker: c.describe(b), State: answer.StateRunning}
 		if b.stopped || b.offline {
@@ -160,11 +160,11 @@ func (c *conn) clusterInfo() answer.Cluster {
 		}
 		for _, t := range c.listTopics().Topics {
 			for _, p := range t.Partitions {
-				if p.Leader != b.id {
+				if int(p.Leader) != b.id {
 					continue
 				}
 				if m.Partitions++; b.offline {
-					info.Offline = append(info.Offline, answer.OfflinePartition{Topic: t.Name, Partition: p.Partition, Leader: b.id, Reason: p.Reason})
+					info.Offline = append(info.Offline, answer.OfflinePartition{Topic: t.Name, Partition: partition.ID(p.Partition), Leader: p.Leader, Reason: p.Reason})
 				}
 			}
 		}

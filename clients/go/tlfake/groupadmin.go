@@ -168,9 +168,9 @@ func (c *conn) groupInfo(name string) (any, *errcode.Error) {
 	if err != nil {
 		return nil, err
 	}
-	return answer.Group{
-		Summary: c.describeGroup(g), Settings: g.set.Text(), Settled: g.sharesRecords() || g.state.Settled(), Records: g.queue.counts(),
-		Details: group.DescribeMembers(g.state, g.members, g.patterns),
+	return answer.GroupInfo{
+		Group: c.describeGroup(g), Settings: g.set.Text(), Settled: g.sharesRecords() || g.state.Settled(), Records: g.queue.counts(),
+		MemberList: group.DescribeMembers(g.state, g.members, g.patterns),
 	}, nil
 }
 

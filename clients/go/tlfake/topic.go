@@ -192,16 +192,16 @@ func (t *topic) describe(extents bool) answer.Topic {
 	j := answer.Topic{Name: t.name, ID: t.id, Settings: t.set.Show(), Plan: t.plan.Plan()}
 	j.Settings["partitions"], j.Settings["partitioner"], j.Settings["storage"] = len(t.parts), t.plan.Plan().By(), t.store
 	for _, l := range t.parts {
-		p := answer.Partition{Partition: int32(l.id), Leader: t.server.leaderLocked(l.id)}
+		p := answer.Partition{Partition: int32(l.id), Leader: int32(t.server.leaderLocked(l.id))}
 		for i := range t.set.Replicas {
-			p.Replicas = append(p.Replicas, t.server.leaderLocked(l.id+partition.ID(i)))
+			p.Replicas = append(p.Replicas, int32(t.server.leaderLocked(l.id+partition.ID(i))))
 		}
 		p.ISR = p.Replicas
 		if err := l.fault(); err != nil {
-			p.State, p.Error, p.Reason = answer.StateDown, string(err.Code), fmt.Sprintf("partition %s is offline: %s", l, offlineReason(p.Leader))
+			p.State, p.Error, p.Reason = answer.StateDown, string(err.Code), fmt.Sprintf("partition %s is offline: %s", l, offlineReason(int(p.Leader)))
 		}
 		if extents {
-			p.Extent = &answer.Extent{LogStart: int64(l.start), HighWatermark: int64(l.next), LogEnd: int64(l.next), Segments: 1}
+			p.Extent = &answer.Extent{Start: l.start, HighWatermark: l.next, End: l.next, Segments: 1}
 			for _, b := range l.batches {
 				p.Bytes += int64(len(b))
 			}

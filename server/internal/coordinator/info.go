@@ -70,7 +70,7 @@ func (g *Group) summaryLocked() answer.Summary {
 	}
 	if b := g.coordinator.broker; b.InCluster() {
 		id := b.ID()
-		s.Broker, s.Home = &id, g.coordinator.address()
+		s.Broker, s.Home = new(int(id)), g.coordinator.address()
 	}
 	for _, p := range g.reportedLocked() {
 		lag, _ := g.partitionLag(p)
@@ -94,14 +94,14 @@ func (g *Group) summaryLocked() answer.Summary {
 }
 
 // Info returns one group with its members.
-func (c *Coordinator) Info(ctx context.Context, name string) (answer.Group, *errcode.Error) {
+func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, *errcode.Error) {
 	g, err := c.find(ctx, name)
 	if err != nil {
-		return answer.Group{}, err
+		return answer.GroupInfo{}, err
 	}
 	c.refreshLogs(ctx, g)
 	g.mu.Lock()
-	info := answer.Group{Summary: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, Details: g.membersLocked()}
+	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, MemberList: g.membersLocked()}
 	if g.share != nil {
 		info.Records = g.share.infoLocked()
 	}
@@ -109,7 +109,7 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.Group, *err
 		g.kafka.describe(&info)
 	}
 	g.mu.Unlock()
-	g.filterLag(ctx, &info.Summary)
+	g.filterLag(ctx, &info.Group)
 	return info, nil
 }
 
@@ -121,7 +121,9 @@ func (g *Group) membersLocked() []answer.MemberInfo {
 			one.InFlight, one.LastCommit = g.share.members.InFlight(m.id), g.share.members.FinishedAt(m.id)
 		}
 		if s := g.sessions[id]; s != nil {
-			one.Client, one.LastCommit = s.client, cmp.Or(one.LastCommit, s.committed)
+			one.Address = s.client.Address
+			one.ClientName = s.client.Name
+			one.LastCommit = cmp.Or(one.LastCommit, s.committed)
 			one.IdleSeconds = time.Since(cmp.Or(one.LastCommit, s.joined)).Round(time.Millisecond).Seconds()
 			one.LastCommit = one.LastCommit.UTC().Truncate(time.Millisecond)
 		}
@@ -145,7 +147,7 @@ func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcod
 		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
 	}
 	if g.sharesRecords() {
-		all.Members = g.membersLocked()
+		all.MemberList = g.membersLocked()
 	}
 	g.mu.Unlock()
 	now := time.Now()

@@ -67,9 +67,9 @@ func (k *kafkaGroup) owner(p group.Partition) string {
 }
 
 // describe adds the members to the description of their group.
-func (k *kafkaGroup) describe(info *answer.Group) {
+func (k *kafkaGroup) describe(info *answer.GroupInfo) {
 	r, state := k.state.Record(), k.state.State()
-	info.Kafka = &answer.KafkaInfo{State: string(state), Type: r.Type, Protocol: r.Protocol}
+	info.Kafka = &answer.KafkaInfo{State: string(state), ProtocolType: r.Type, Protocol: r.Protocol}
 	if info.Settled = state == classic.Stable; !info.Settled {
 		info.Kafka.RebalanceSeconds = time.Since(k.state.Began()).Round(time.Millisecond).Seconds()
 	}
@@ -79,13 +79,13 @@ func (k *kafkaGroup) describe(info *answer.Group) {
 	}
 	for _, m := range r.Members {
 		one := answer.MemberInfo{
-			ID: m.ID, Connected: true, Topics: append([]string{}, m.Topics...), Partitions: owned[m.ID], Client: answer.Client{Address: m.Address, Name: m.Client},
+			ID: m.ID, Connected: true, Topics: append([]string{}, m.Topics...), Partitions: owned[m.ID], Address: m.Address, ClientName: m.Client,
 			LastCommit: k.committed[m.ID].UTC().Truncate(time.Millisecond),
 		}
 		if since := cmp.Or(k.committed[m.ID], k.state.Began()); !since.IsZero() {
 			one.IdleSeconds = time.Since(since).Round(time.Millisecond).Seconds()
 		}
-		info.Details = append(info.Details, one)
+		info.MemberList = append(info.MemberList, one)
 	}
 }
 
@@ -313,7 +313,7 @@ func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaView
 	}
 	for _, m := range g.membersLocked() {
 		v.Members = append(v.Members, classic.Member{
-			Identity: classic.Identity{ID: m.ID}, Client: m.Name, Address: m.Address,
+			Identity: classic.Identity{ID: m.ID}, Client: m.ClientName, Address: m.Address,
 			Protocols: []classic.Protocol{{Name: ownProtocol, Metadata: classic.EncodeSubscription(m.Topics)}}, Assignment: classic.EncodeAssignment(owned[m.ID]),
 		})
 	}

@@ -17,15 +17,15 @@ import (
 
 // brokers returns the running brokers with the addresses for clients. The client has reached this one at host and port.
 func (s *Service) brokers(host string, port int) []answer.Broker {
-	all := []answer.Broker{{ID: s.opt.BrokerID, Host: host, Port: port}}
+	all := []answer.Broker{{ID: int32(s.opt.BrokerID), Host: host, Port: port}}
 	state, _ := s.opt.Broker.Peers().State()
 	for _, m := range state.Members {
 		if m.Registered && int(m.ID) != s.opt.BrokerID {
 			host, port := splitAddress(m.Address)
-			all = append(all, answer.Broker{ID: int(m.ID), Host: host, Port: port})
+			all = append(all, answer.Broker{ID: m.ID, Host: host, Port: port})
 		}
 	}
-	slices.SortFunc(all, func(a, b answer.Broker) int { return a.ID - b.ID })
+	slices.SortFunc(all, func(a, b answer.Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return all
 }
 
@@ -45,12 +45,11 @@ func (c *Client) clusterInfo(ctx context.Context, _ request.ClusterInfo) (answer
 
 func (s *Service) describeCluster(ctx context.Context, host string, port int) answer.Cluster {
 	health := s.opt.Broker.Health().Cluster(ctx)
-	c := answer.Cluster{Cluster: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
+	c := answer.Cluster{ID: s.opt.Cluster, Brokers: []answer.ClusterBroker{}, Offline: []answer.OfflinePartition{}, Problems: health.Problems, Notes: health.Notes}
 	state, joined := s.opt.Broker.Peers().State()
 	c.Level = state.Level
 	if joined && state.Controller >= 0 {
-		id := int(state.Controller)
-		c.Controller = &id
+		c.Controller = new(state.Controller)
 	}
 	if state.Away != nil {
 		c.MetadataError = errcode.Clean(state.Away.Error())
@@ -65,9 +64,9 @@ func (s *Service) describeCluster(ctx context.Context, host string, port int) an
 	}
 	led, held := s.countLed(&c, topics)
 	for _, m := range s.members(state) {
-		b := answer.ClusterBroker{Broker: answer.Broker{ID: int(m.ID)}, State: answer.StateRunning, Partitions: led[int(m.ID)], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
+		b := answer.ClusterBroker{Broker: answer.Broker{ID: m.ID}, State: answer.StateRunning, Partitions: led[m.ID], Incarnation: m.Incarnation, HTTP: m.HTTP, Version: m.Software}
 		b.Host, b.Port = splitAddress(cmp.Or(m.Address, m.Peers))
-		if b.ID == s.opt.BrokerID && b.Port == 0 {
+		if int(b.ID) == s.opt.BrokerID && b.Port == 0 {
 			b.Host = host
 			b.Port = port
 		}
@@ -106,9 +105,9 @@ func (s *Service) members(state broker.ClusterState) []broker.Member {
 }
 
 // countLed counts the partitions that each broker with replicas leads and holds, and adds those that are offline to c.
-func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held map[int]int) {
-	led = make(map[int]int)
-	held = make(map[int]int)
+func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held map[int32]int) {
+	led = make(map[int32]int)
+	held = make(map[int32]int)
 	for _, t := range topics {
 		for i := range t.Meta.Partitions {
 			at := s.placement(t, i)
@@ -129,7 +128,7 @@ func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held
 				fault = errNoLeader(t, i)
 			}
 			if fault != nil {
-				c.Offline = appendListed(c.Offline, answer.OfflinePartition{Topic: t.Meta.Name, Partition: i, Leader: at.Leader, Reason: fault.What})
+				c.Offline = appendListed(c.Offline, answer.OfflinePartition{Topic: t.Meta.Name, Partition: partition.ID(i), Leader: at.Leader, Reason: fault.What})
 			}
 		}
 	}
@@ -138,24 +137,24 @@ func (s *Service) countLed(c *answer.Cluster, topics []*broker.Topic) (led, held
 
 // checkReplicas adds the partitions of a topic that lack replicas to c, whose brokers are complete.
 func (s *Service) checkReplicas(c *answer.Cluster, t *broker.Topic, lagging map[catalog.PartID][]int32) {
-	isDown := func(id int) bool {
+	isDown := func(id int32) bool {
 		return !slices.ContainsFunc(c.Brokers, func(b answer.ClusterBroker) bool { return b.ID == id && b.State == answer.StateRunning })
 	}
 	for i := range t.Meta.Partitions {
 		if offset, found := t.Damage(partition.ID(i)); found {
 			c.Counts.Damaged++
-			c.Damaged = appendListed(c.Damaged, answer.DamagedReplica{Topic: t.Meta.Name, Partition: i, Broker: s.opt.BrokerID, Offset: int64(offset)})
+			c.Damaged = appendListed(c.Damaged, answer.DamagedReplica{Topic: t.Meta.Name, Partition: partition.ID(i), Broker: int32(s.opt.BrokerID), Offset: offset})
 		}
 		at := s.placement(t, i)
 		p := answer.PartitionReplicas{
-			Topic: t.Meta.Name, Partition: i, Leader: at.Leader, Replicas: at.Replicas, ISR: at.ISR,
+			Topic: t.Meta.Name, Partition: partition.ID(i), Leader: at.Leader, Replicas: at.Replicas, ISR: at.ISR,
 			Running: slices.DeleteFunc(slices.Clone(at.ISR), isDown), MinInSync: t.Set.InSyncMin(),
 		}
 		if behind := lagging[catalog.PartID{TopicID: t.Meta.ID, Partition: int(i)}]; behind != nil {
-			p.Running = slices.DeleteFunc(p.Running, func(id int) bool { return slices.Contains(behind, int32(id)) })
+			p.Running = slices.DeleteFunc(p.Running, func(id int32) bool { return slices.Contains(behind, id) })
 		}
 		if at.Leader == noLeader { // a broker in the ISR may run again without its log
-			p.Running = []int{}
+			p.Running = []int32{}
 		}
 		if len(p.Running) == 0 { // the only replica of a partition stays its leader while it is down
 			c.Counts.Leaderless++

@@ -31,9 +31,9 @@ func (c *Client) describable(all []answer.Summary, err *errcode.Error) (answer.G
 }
 
 // groupInfo returns the settings and members of a group.
-func (c *Client) groupInfo(ctx context.Context, r request.GroupInfo) (answer.Group, *errcode.Error) {
+func (c *Client) groupInfo(ctx context.Context, r request.GroupInfo) (answer.GroupInfo, *errcode.Error) {
 	info, err := c.coordinatorOf(r.Name).Info(ctx, r.Name)
-	c.concealTopics(info.Details)
+	c.concealTopics(info.MemberList)
 	if topic := info.Settings[deadLetterKey]; topic != "" && c.isHidden(topic) {
 		info.Settings[deadLetterKey] = hiddenName
 		if info.Records != nil && info.Records.DeadLetterError != "" {
@@ -55,7 +55,7 @@ func (c *Client) concealTopics(members []answer.MemberInfo) {
 // groupLag returns how far a group is behind.
 func (c *Client) groupLag(ctx context.Context, r request.GroupLag) (answer.Lag, *errcode.Error) {
 	lag, err := c.coordinatorOf(r.Name).Lag(ctx, r.Name)
-	c.concealTopics(lag.Members)
+	c.concealTopics(lag.MemberList)
 	lag.Partitions = slices.DeleteFunc(lag.Partitions, func(p answer.PartitionLag) bool { return c.isHidden(p.Topic) })
 	return lag, err
 }

@@ -120,17 +120,12 @@ func errNoLeader(t *broker.Topic, id int32) *errcode.Error {
 // placement returns the brokers of a partition according to the metadata.
 func (s *Service) placement(t *broker.Topic, id int32) answer.Partition {
 	if a, ok := t.Assignment(int(id)); ok {
-		return answer.Partition{Partition: id, Leader: int(a.Leader), Epoch: int32(a.Epoch), Replicas: ints(a.Replicas), ISR: ints(slices.Sorted(slices.Values(a.InSyncBrokers())))}
+		isr := append([]int32{}, a.InSyncBrokers()...) // not nil, which JSON would show as null
+		slices.Sort(isr)
+		return answer.Partition{Partition: id, Leader: a.Leader, Epoch: int32(a.Epoch), Replicas: append([]int32{}, a.Replicas...), ISR: isr}
 	}
-	return answer.Partition{Partition: id, Leader: s.opt.BrokerID, Epoch: int32(t.Meta.Epochs[id]), Replicas: []int{s.opt.BrokerID}, ISR: []int{s.opt.BrokerID}}
-}
-
-func ints(ids []int32) []int {
-	all := make([]int, len(ids))
-	for i, id := range ids {
-		all[i] = int(id)
-	}
-	return all
+	self := int32(s.opt.BrokerID)
+	return answer.Partition{Partition: id, Leader: self, Epoch: int32(t.Meta.Epochs[id]), Replicas: []int32{self}, ISR: []int32{self}}
 }
 
 // describe returns the description of a topic. look is t.Partition, which opens a partition if necessary, or t.Open,
@@ -147,7 +142,7 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 		p := s.placement(t, i)
 		a, _ := t.Assignment(int(i))
 		find := look
-		if p.Leader != s.opt.BrokerID || a.IsReplicated() {
+		if int(p.Leader) != s.opt.BrokerID || a.IsReplicated() {
 			find = t.Open // refresh has asked its leader
 		}
 		served, fault := find(partition.ID(i))
@@ -171,7 +166,7 @@ func (s *Service) describe(t *broker.Topic, failed refreshFaults, look func(part
 		if extents && served != nil {
 			stats := served.Log().Stats()
 			p.Extent = &answer.Extent{
-				LogStart: int64(stats.LogStart), HighWatermark: int64(served.HighWatermark()), LogEnd: int64(stats.Confirmed),
+				Start: stats.LogStart, HighWatermark: served.HighWatermark(), End: stats.Confirmed,
 				Bytes: stats.Bytes, Segments: stats.Segments,
 			}
 		}

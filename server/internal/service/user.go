@@ -89,7 +89,7 @@ func (c *Client) visibleUser(users *access.Set, name string) (*access.User, *err
 func describeUser(u *access.User) answer.User {
 	d := answer.User{
 		Name: u.Name, Admin: u.Admin, Logins: []string{}, NKey: u.NKey, Certificate: u.Certificate,
-		BytesIn: u.Quota.BytesIn, BytesOut: u.Quota.BytesOut, Connections: u.Quota.Connections, Rules: len(u.Rules),
+		BytesIn: u.Quota.BytesIn, BytesOut: u.Quota.BytesOut, Connections: int(u.Quota.Connections), Rules: len(u.Rules),
 	}
 	for _, c := range u.Credentials() {
 		d.Logins = append(d.Logins, c.Method)
@@ -113,7 +113,7 @@ func (c *Client) changeUser(ctx context.Context, name, self string, change func(
 
 // putUser adds or changes a user. A user that has logged in with its password may replace it; a stolen token must not
 // lead to one.
-func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.User, _ *errcode.Error) {
+func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.ChangedUser, _ *errcode.Error) {
 	self := ""
 	if r == (request.PutUser{Name: c.User(), Password: r.Password}) && c.byPassword.Load() && r.Password != nil && *r.Password != "" {
 		self = r.Name
@@ -130,7 +130,7 @@ func (c *Client) putUser(ctx context.Context, r request.PutUser) (d answer.User,
 			return nil, err
 		}
 		token := applyToUser(u, r)
-		d = describeUser(u)
+		d.User = describeUser(u)
 		d.NewToken = token
 		return u, nil
 	})

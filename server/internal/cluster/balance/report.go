@@ -9,6 +9,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/placement"
 )
 
@@ -74,10 +75,10 @@ func (s *snapshot) report(r request.Move) answer.ReplicaMoves {
 		}
 		if p.stuck != nil {
 			if all.StuckCount++; len(all.Stuck) < listedMax {
-				all.Stuck = append(all.Stuck, answer.Obstacle{Topic: p.topic, Partition: int32(p.id.Partition), Reason: errcode.Clean(p.stuck.Error())})
+				all.Stuck = append(all.Stuck, answer.Obstacle{Topic: p.topic, Partition: partition.ID(p.id.Partition), Reason: errcode.Clean(p.stuck.Error())})
 			}
 		}
-		m := answer.ReplicaMove{Topic: p.topic, Partition: int32(p.id.Partition), From: p.origin(), To: p.to}
+		m := answer.ReplicaMove{Topic: p.topic, Partition: partition.ID(p.id.Partition), From: p.origin(), To: p.to}
 		if m.State, m.Reason = s.state(p); m.State == "" {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
@@ -52,7 +53,7 @@ func (s *snapshot) restartCheck(r request.RestartCheck, lagging map[catalog.Part
 			reason = fmt.Sprintf("it has no copy to spare, with replicas=%d and min.insync=%d", len(p.to), p.minInSync)
 		}
 		if check.Count++; len(check.Partitions) < listedMax {
-			check.Partitions = append(check.Partitions, answer.Obstacle{Topic: p.topic, Partition: int32(p.id.Partition), Reason: reason})
+			check.Partitions = append(check.Partitions, answer.Obstacle{Topic: p.topic, Partition: partition.ID(p.id.Partition), Reason: reason})
 		}
 		if check.Count == 1 {
 			check.Reason = fmt.Sprintf("%s would refuse publishes: %s", p, reason)

@@ -43,7 +43,7 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 		}
 	}
 	drain(all[1], harness.StartIn(t, env, "--zookeeper", zk.Address, "--broker-id", "3"))
-	var group answer.Group
+	var group answer.GroupInfo
 	harness.Eventually(t, "all replicas are in sync", func() bool {
 		var c answer.Cluster
 		all[0].decode("GET /cluster", &c)
@@ -71,7 +71,7 @@ func TestEveryBrokerAnswersAlsoAfterAFailover(t *testing.T) {
 	harness.Eventually(t, "a running broker leads", func() bool {
 		var topic answer.Topic
 		u.decode("GET /topics/orders", &topic)
-		leader = topic.Partitions[0].Leader
+		leader = int(topic.Partitions[0].Leader)
 		return leader >= 0 && leader != int(*group.Broker)
 	})
 	defer all[3-leader-int(*group.Broker)].server.Freeze()()

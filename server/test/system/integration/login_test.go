@@ -40,7 +40,7 @@ func asRoot(t *testing.T, s *harness.Server) *harness.Line {
 }
 
 // putUser sends USER ADD or ALTER.
-func putUser(t *testing.T, l *harness.Line, request string) (u answer.User) {
+func putUser(t *testing.T, l *harness.Line, request string) (u answer.ChangedUser) {
 	t.Helper()
 	scenario.RequestLines(t, l, "USER "+request, "DATA …")
 	if err := json.Unmarshal([]byte(l.Read()), &u); err != nil {

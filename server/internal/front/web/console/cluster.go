@@ -8,6 +8,7 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 )
 
 func running(c answer.Cluster) (n int) {
@@ -29,7 +30,7 @@ type brokerRow struct {
 // trouble is a partition that needs attention.
 type trouble struct {
 	Topic          string
-	Partition      int32
+	Partition      partition.ID
 	State, Details string
 }
 
@@ -42,7 +43,7 @@ func (v *visit) brokers() *errcode.Error {
 	var rows []brokerRow
 	for _, b := range cluster.Brokers {
 		row := brokerRow{ClusterBroker: b, IsController: cluster.Level > 0 && cluster.Controller != nil && *cluster.Controller == b.ID}
-		if i := slices.IndexFunc(activity.Brokers, func(a answer.BrokerActivity) bool { return int(a.ID) == b.ID }); i >= 0 {
+		if i := slices.IndexFunc(activity.Brokers, func(a answer.BrokerActivity) bool { return a.ID == b.ID }); i >= 0 {
 			row.Disk = activity.Brokers[i]
 			row.Used = row.Disk.DiskSize - row.Disk.DiskFree
 		}
@@ -67,7 +68,7 @@ func troubles(c answer.Cluster, lags []answer.ReplicaLag) (all []trouble) {
 			t.State = "refuses records"
 		}
 		for _, l := range lags {
-			if l.Partition == p.Partition && l.Topic == p.Topic {
+			if partition.ID(l.Partition) == p.Partition && l.Topic == p.Topic {
 				t.Details += fmt.Sprintf(" Broker %d lacks %s.", l.Broker, plural(l.Lag, "record"))
 			}
 		}
@@ -93,7 +94,7 @@ func (v *visit) plugins() *errcode.Error {
 	var asks sync.WaitGroup
 	for i, b := range cluster.Brokers {
 		asks.Go(func() {
-			found, err := ask(v, request.ListPlugins{Broker: int32(b.ID)})
+			found, err := ask(v, request.ListPlugins{Broker: b.ID})
 			all[i] = data{"ID": b.ID, "Plugins": found.Plugins, "Err": err}
 		})
 	}

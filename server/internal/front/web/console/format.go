@@ -23,7 +23,7 @@ var functions = template.FuncMap{
 	"lag": lagCount, "groupName": group.Display,
 	"topic": topicPath, "group": groupPath, "segment": url.PathEscape,
 	"tone": func(state string) string { return tones[state] }, "headline": headline, "sentence": sentence,
-	"has": slices.Contains[[]int], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
+	"has": slices.Contains[[]int32], "partitionState": partitionState, "effect": effect, "commands": commands.Replace,
 }
 
 // commands replaces the verbs of the protocol in a hint by commands of the CLI.

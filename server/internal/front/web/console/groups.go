@@ -74,7 +74,7 @@ func (v *visit) groups() *errcode.Error {
 }
 
 // ofGroup returns a page about the group in the URL.
-func ofGroup(page func(*visit, answer.Group) *errcode.Error) handler {
+func ofGroup(page func(*visit, answer.GroupInfo) *errcode.Error) handler {
 	return func(v *visit) *errcode.Error {
 		g, err := ask(v, request.GroupInfo{Name: request.GroupName(v.r.PathValue("name"), false)})
 		if err != nil {
@@ -94,8 +94,8 @@ type member struct {
 
 // members returns the members of a group, those with the most lag first. A member is stuck if records wait for it, and
 // it has not committed or acknowledged any for a while.
-func members(g answer.Group, lag answer.Lag) (all []member) {
-	for _, info := range g.Details {
+func members(g answer.GroupInfo, lag answer.Lag) (all []member) {
+	for _, info := range g.MemberList {
 		m, waited := member{MemberInfo: info, State: "active"}, 0.0
 		for _, p := range lag.Partitions {
 			if p.Member == m.ID && p.Lag < 0 {
@@ -122,7 +122,7 @@ func members(g answer.Group, lag answer.Lag) (all []member) {
 	return all
 }
 
-func (v *visit) group(g answer.Group) *errcode.Error {
+func (v *visit) group(g answer.GroupInfo) *errcode.Error {
 	lag, err := ask(v, request.GroupLag{Name: g.Name})
 	if err != nil {
 		return err
@@ -135,10 +135,10 @@ func (v *visit) group(g answer.Group) *errcode.Error {
 	})
 }
 
-func (v *visit) groupSettings(answer.Group) *errcode.Error { return v.show(nil) }
+func (v *visit) groupSettings(answer.GroupInfo) *errcode.Error { return v.show(nil) }
 
 // letters shows those of the newest dead letters that belong to the group. Several groups may share their topic.
-func (v *visit) letters(g answer.Group) *errcode.Error {
+func (v *visit) letters(g answer.GroupInfo) *errcode.Error {
 	topic := g.Settings["dead_letter"]
 	if topic == "" {
 		return v.show(nil)
@@ -154,7 +154,7 @@ func (v *visit) letters(g answer.Group) *errcode.Error {
 	return v.show(data{"Rows": slices.DeleteFunc(w.Rows, func(r row) bool { return r.group != g.Name }), "Err": err})
 }
 
-func (v *visit) redrive(g answer.Group) *errcode.Error {
+func (v *visit) redrive(g answer.GroupInfo) *errcode.Error {
 	preview, err := ask(v, request.Redrive{Name: g.Name, DryRun: !v.isPost()})
 	if err != nil || v.isPost() {
 		return v.finish(err, groupPath(g.Name)+"?done=redrive")
@@ -163,7 +163,7 @@ func (v *visit) redrive(g answer.Group) *errcode.Error {
 }
 
 // seek shows a preview. Its confirmation applies the offsets that were shown, also if the position was a relative time.
-func (v *visit) seek(g answer.Group) *errcode.Error {
+func (v *visit) seek(g answer.GroupInfo) *errcode.Error {
 	positions, err := ask(v, request.Committed{Name: g.Name})
 	if err != nil {
 		return err

@@ -104,7 +104,8 @@ func ofTopic(page func(*visit, topicRow) *errcode.Error) handler {
 			if p.Extent == nil || p.State == answer.StateDown {
 				unread++
 			} else {
-				t.Records, t.Bytes = t.Records+p.HighWatermark-p.LogStart, t.Bytes+p.Bytes
+				t.Records += int64(p.HighWatermark - p.Start)
+				t.Bytes += p.Bytes
 			}
 		}
 		v.set(data{

@@ -77,8 +77,8 @@ func (out samples) activity(a answer.Activity, brokers []answer.ClusterBroker) {
 		out.counter(uncleanElections, own.UncleanElections)
 		out.counter(movesEnded, own.Moves)
 		for _, b := range brokers {
-			if b.ID != int(own.ID) {
-				out.gauge(replicaLag, float64(byFollower[int32(b.ID)]), strconv.Itoa(b.ID))
+			if b.ID != own.ID {
+				out.gauge(replicaLag, float64(byFollower[b.ID]), strconv.Itoa(int(b.ID)))
 			}
 		}
 	}

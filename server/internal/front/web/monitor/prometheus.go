@@ -197,7 +197,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		gauge(leaderless, float64(now.Counts.Leaderless))
 		brokers = now.Brokers
 		for _, b := range brokers {
-			gauge(brokerUp, number(b.State == answer.StateRunning), strconv.Itoa(b.ID))
+			gauge(brokerUp, number(b.State == answer.StateRunning), strconv.Itoa(int(b.ID)))
 		}
 	}
 	samples(out).activity(c.client.OwnActivity(), brokers)
