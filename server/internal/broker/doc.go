@@ -51,7 +51,7 @@
 //   - messages of an exact stream (commitlog/limiter.go, streams/remove.go): its stored rules, or a request that the
 //     replica has stored in removed
 //   - the bytes of removed messages (log/compact/pass.go): the removals that this replica has stored
-//   - old entries of __groups (coordinator/journal.go): a committed snapshot of the partition's groups after them
+//   - old entries of __groups (coordinator/statelog): a committed snapshot of the partition's groups after them
 //   - the start of a follower's log (replication/follower.go): the start that the leader has stored by a trim, never
 //     its first file
 //   - the end of a follower's log (commitlog/replica.go): a leader with a later epoch in the metadata; committed

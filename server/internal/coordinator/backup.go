@@ -137,7 +137,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	select {
 	case fault = <-stored:
 		return result, fault
-	case <-time.After(c.journal.timeout):
+	case <-time.After(c.stateLog.Timeout()):
 		return result, errUnconfirmed
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 )
 
 // checkpointInterval is how often changed positions are copied to the metadata store. That store takes some hundred changes a
@@ -40,7 +41,7 @@ func (c *Coordinator) checkpoints() {
 
 // lastCheckpoint copies changed positions when the server stops. With replicas, the next coordinator does that.
 func (c *Coordinator) lastCheckpoint() {
-	if c.isReplicated() {
+	if c.stateLog.IsReplicated() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lastCheckpointTime)
@@ -65,7 +66,7 @@ func (g *Group) inherit(last catalog.Checkpoint) {
 	defer g.mu.Unlock()
 	g.inherited, g.checkpointParts = true, last.Parts
 	g.inheritStreamLocked()
-	if g.coordinator.isReplicated() && !slices.Equal(g.copyPositionsLocked(), last.Positions) {
+	if g.coordinator.stateLog.IsReplicated() && !slices.Equal(g.copyPositionsLocked(), last.Positions) {
 		g.changed = true
 	}
 }
@@ -117,12 +118,12 @@ func (c *Coordinator) Restore(ctx context.Context) (done []answer.RestoredGroup,
 	if c.broker.InCluster() { // a log that only waits for its leader or for replicas must not be given up
 		err := c.loadLocked()
 		lost := errors.Is(err, errUnreadable) || errors.Is(err, catalog.ErrRestoring)
-		if errors.Is(err, errNoTerm) || err != nil && !lost && c.journal.hasSiblings() { // the operator may mean another home
+		if errors.Is(err, statelog.ErrNoTerm) || err != nil && !lost && c.storage.hasSiblings() { // the operator may mean another home
 			return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the log of the consumer groups is not lost: %v", err), "start the brokers that are down")
 		}
 	}
 	select {
-	case <-c.loaded:
+	case <-c.stateLog.Serving():
 		return done, ErrInService
 	default:
 	}
@@ -135,7 +136,7 @@ func (c *Coordinator) Restore(ctx context.Context) (done []answer.RestoredGroup,
 		err = catalog.BeginRestore(ctx, store, c.home.ID())
 	}
 	if err == nil {
-		err = c.journal.renew(ctx)
+		err = c.stateLog.Replace(ctx, c.storage.renew)
 	}
 	if err != nil {
 		return done, errcode.Wrap(errcode.StorageUnavailable, err, fmt.Sprintf("the groups could not be restored: %v", err), "see the server's log, then try again")
@@ -163,7 +164,7 @@ func (c *Coordinator) Restore(ctx context.Context) (done []answer.RestoredGroup,
 			if err != nil {
 				return done, err
 			}
-		case <-time.After(c.journal.timeout):
+		case <-time.After(c.stateLog.Timeout()):
 			return done, errUnconfirmed
 		}
 		done = append(done, answer.RestoredGroup{Name: s.Name, Partitions: s.Partitions, Lag: s.Lag})
@@ -172,6 +173,6 @@ func (c *Coordinator) Restore(ctx context.Context) (done []answer.RestoredGroup,
 		return done, errcode.From(err, errcode.MetadataUnavailable)
 	}
 	c.log.Warn("consumer groups continue at the positions in the metadata store", "groups", len(done))
-	close(c.loaded)
+	c.stateLog.Serve()
 	return done, nil
 }

@@ -16,7 +16,7 @@ import (
 type writes struct {
 	storing  int       // start positions that are being stored: members get no partitions meanwhile
 	unstored bool      // start positions could not be stored
-	commits  []*commit // in their order; limited like the journal's queue
+	commits  []*commit // in their order; limited like the state log's queue
 }
 
 // commit is a change of positions at the request of a client.
@@ -44,7 +44,7 @@ func (g *Group) newCommitLocked(sender *Membership, positions []group.Position) 
 	return c
 }
 
-// trackLocked is called after the change. The caller passes the result to the journal in place of done.
+// trackLocked is called after the change. The caller passes the result to the state log in place of done.
 func (g *Group) trackLocked(c *commit, done func(*errcode.Error)) func(*errcode.Error) {
 	c.after = make([]group.StoredPosition, len(c.before))
 	for i, p := range c.before {
@@ -59,7 +59,7 @@ func (g *Group) trackLocked(c *commit, done func(*errcode.Error)) func(*errcode.
 			return
 		}
 		c.outcome.Store(commitFailed)
-		time.AfterFunc(0, func() { // the journal must not wait for the group
+		time.AfterFunc(0, func() { // the state log must not wait for the group
 			g.mu.Lock()
 			g.finishCommitsLocked()
 			g.mu.Unlock()

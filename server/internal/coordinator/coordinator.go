@@ -25,6 +25,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
@@ -65,21 +66,20 @@ type Coordinator struct {
 	broker   *broker.Broker
 	subjects *subjectindex.Set
 	log      *slog.Logger
-	journal  *journal
+	stateLog *statelog.Log
+	storage  groupsStorage
+	machine  groupsMachine
 	ctx      context.Context // ends with the term, or with Close
-	cancel   context.CancelCauseFunc
 	tasks    taskset.Set
 	run      int64 // random, see jetstream.Delivery
 	changes  atomic.Uint64
 	streams  atomic.Pointer[Streams] // nil: SetStreams was not called
 	unserved atomic.Bool             // a stored group is missing in groups
 
-	term     atomic.Pointer[term] // nil: it has not begun, or there is no cluster
-	replaced chan struct{}        // see Replaced
-	seen     sync.Map             // a *seenLog for the name of each partition that refreshLog has seen
+	replaced chan struct{} // see Replaced
+	seen     sync.Map      // a *seenLog for the name of each partition that refreshLog has seen
 
-	loading iolock.Mutex  // held while the groups are loaded or restored
-	loaded  chan struct{} // closed when all groups are known
+	loading iolock.Mutex // held while the groups are loaded or restored
 
 	mu     sync.Mutex
 	groups map[string]*Group
@@ -92,19 +92,31 @@ const writeTimeoutMin = 10 * time.Second
 // New returns a coordinator, which loads the groups in the background. Requests wait for that.
 func New(o Options, home Home) *Coordinator {
 	c := &Coordinator{
-		home: home, broker: o.Broker, subjects: o.Subjects, log: o.Logger, loaded: make(chan struct{}), replaced: make(chan struct{}),
+		home: home, broker: o.Broker, subjects: o.Subjects, log: o.Logger, replaced: make(chan struct{}),
 		groups: make(map[string]*Group), dotted: make(map[string]string), run: rand.Int64N(jetstream.RunMax),
 	}
-	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.journal = newJournal(c, max(o.WriteTimeout, writeTimeoutMin))
-	c.tasks.Go(func() { c.journal.run(c.ctx) })
+	c.storage = groupsStorage{o.Broker, home.ID()}
+	c.machine = groupsMachine{groups: c.all, log: o.Logger}
+	c.stateLog = statelog.New(statelog.Options{
+		Machine:        &c.machine,
+		Storage:        c.storage,
+		InCluster:      o.Broker.InCluster(),
+		Timeout:        max(o.WriteTimeout, writeTimeoutMin),
+		SnapshotBytes:  snapshotBytes,
+		EmptyEntry:     emptyEntry,
+		Name:           "consumer groups",
+		Logger:         o.Logger,
+		ErrMoved:       ErrMoved,
+		ErrUnconfirmed: errUnconfirmed,
+	})
+	c.ctx = c.stateLog.Context()
 	c.tasks.Go(c.serve)
 	return c
 }
 
 // Close stops the background work. Members must have left before.
 func (c *Coordinator) Close() {
-	c.cancel(errShuttingDown)
+	c.stateLog.Close(errShuttingDown)
 	for _, g := range c.all() {
 		g.mu.Lock()
 		g.stopTimer()
@@ -122,10 +134,6 @@ const loadRetry = time.Second
 func (c *Coordinator) serve() {
 	if !c.keepLoading() {
 		return
-	}
-	if t := c.term.Load(); t != nil {
-		c.log.Info("this broker runs the consumer groups", "partition", c.address(), "epoch", int32(t.since))
-		c.tasks.Go(func() { c.watchTerm(t) })
 	}
 	c.tasks.Go(c.checkpoints)
 	c.watchTopics()
@@ -146,7 +154,7 @@ func (c *Coordinator) keepLoading() bool {
 			return false
 		case errors.Is(err, commitlog.ErrNotLeader): // the leader is changing
 			pause = LeaderCheck
-		case errors.Is(err, errNoTerm):
+		case errors.Is(err, statelog.ErrNoTerm):
 			waiting.Do(func() {
 				c.log.Warn("consumer groups wait for replicas; will retry", "err", err, "do", "start the brokers that trunkline cluster info shows as down")
 			})
@@ -171,22 +179,15 @@ func (c *Coordinator) keepLoading() bool {
 }
 
 // Loaded returns a channel that is closed when the coordinator begins to run the groups.
-func (c *Coordinator) Loaded() <-chan struct{} { return c.loaded }
+func (c *Coordinator) Loaded() <-chan struct{} { return c.stateLog.Serving() }
 
 // Runs reports whether this broker runs the groups, and has loaded them.
-func (c *Coordinator) Runs() bool {
-	select {
-	case <-c.loaded:
-		return c.ctx.Err() == nil
-	default:
-		return false
-	}
-}
+func (c *Coordinator) Runs() bool { return c.stateLog.Runs() }
 
 // loadLocked loads the groups unless Restore has done it. The caller holds loading.
 func (c *Coordinator) loadLocked() error {
 	select {
-	case <-c.loaded:
+	case <-c.stateLog.Serving():
 		return nil
 	default:
 	}
@@ -201,13 +202,13 @@ func (c *Coordinator) loadLocked() error {
 		return err
 	}
 	c.acceptEarlierLetters()
-	close(c.loaded)
+	c.stateLog.Serve()
 	return nil
 }
 
 // load reads the groups and their state.
 func (c *Coordinator) load() error {
-	if err := c.beginTerm(); err != nil {
+	if err := c.stateLog.Begin(); err != nil {
 		return err
 	}
 	store, err := c.broker.Metadata(c.ctx)
@@ -218,7 +219,7 @@ func (c *Coordinator) load() error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	saved, err := c.journal.load(c.ctx)
+	saved, err := c.machine.replay(c.stateLog)
 	if err != nil {
 		return err
 	}
@@ -252,22 +253,22 @@ func (c *Coordinator) load() error {
 // Wait waits until the groups are loaded.
 func (c *Coordinator) Wait(ctx context.Context) *errcode.Error {
 	select {
-	case <-c.loaded:
-		return c.ended()
+	case <-c.stateLog.Serving():
+		return c.stateLog.Ended()
 	default:
 	}
 	ctx, cancel := context.WithTimeout(ctx, loadWait)
 	defer cancel()
 	for {
 		select {
-		case <-c.loaded:
-			return c.ended()
+		case <-c.stateLog.Serving():
+			return c.stateLog.Ended()
 		case <-time.After(roleWait):
 			if leader, _ := c.home.Leader(); leader != c.broker.ID() {
 				return ErrMoved
 			}
 		case <-ctx.Done():
-			if c.isReplicated() {
+			if c.stateLog.IsReplicated() {
 				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
 			}
 			return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; the server's log says what they wait for")
@@ -287,7 +288,7 @@ const loadWait = 5 * time.Second
 
 // find returns a group that exists. Its positions include all that any coordinator has acknowledged.
 func (c *Coordinator) find(ctx context.Context, name string) (*Group, *errcode.Error) {
-	if err := c.checkRole(ctx); err != nil {
+	if err := c.stateLog.CheckRole(ctx); err != nil {
 		return nil, err
 	}
 	g, err := c.lookup(ctx, name)

@@ -7,7 +7,7 @@
 //
 // service/member.go passes JOIN to coordinator.Coordinator. Each group is a state machine in internal/group, which
 // decides the owners of partitions. tick.go gives it topics and time, and sends its events to members.
-// Changes are entries of the internal topic __groups (journal.go). Readers get a commit only when it is
+// Changes are entries of the internal topic __groups (store.go). Readers get a commit only when it is
 // stored (commit.go). A broker that cannot reach another one hands its groups to one that can
 // (roster/links.go).
 //
@@ -45,5 +45,5 @@
 // # Lock order
 //
 //   - Group.admin, held during changes of the metadata → deadLetters.box, held while letters are stored or redriven →
-//     Group.mu → journal.queueMu or outbox.Outbox.mu
+//     Group.mu → statelog.Log.queueMu or outbox.Outbox.mu
 package coordinator

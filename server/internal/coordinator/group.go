@@ -169,8 +169,8 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
-	case c.ended() != nil:
-		return nil, 0, c.ended()
+	case c.stateLog.Ended() != nil:
+		return nil, 0, c.stateLog.Ended()
 	case g.deleted:
 		return nil, 0, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "join again")
 	case g.kafka.members() > 0:

@@ -20,7 +20,7 @@ import (
 // kafkaGroup is guarded by the mutex of its Group. Its methods that only read accept nil.
 type kafkaGroup struct {
 	state     *classic.Group
-	saved     *classic.Record            // the last one in the journal; may be nil
+	saved     *classic.Record            // the last one in the state log; may be nil
 	owners    map[group.Partition]string // according to saved
 	committed map[string]time.Time       // by member: its last commit
 	tickets   classic.Ticket
@@ -112,7 +112,7 @@ func (g *Group) runKafkaLocked() {
 		e := g.entryLocked(nil, true)
 		e.Classic = k.saved
 		g.store(e, func(err *errcode.Error) {
-			time.AfterFunc(0, func() { g.kafkaStored(s.Serial, err) }) // the journal must not wait for the group
+			time.AfterFunc(0, func() { g.kafkaStored(s.Serial, err) }) // the state log must not wait for the group
 		})
 	}
 	for _, a := range effects.Answers {
@@ -125,7 +125,7 @@ func (g *Group) runKafkaLocked() {
 }
 
 func (g *Group) kafkaStored(serial uint64, err *errcode.Error) {
-	if err != nil && g.coordinator.ended() == nil {
+	if err != nil && g.coordinator.stateLog.Ended() == nil {
 		g.coordinator.log.Error("the members of a consumer group were not stored; they join again", "group", g.meta.Name, "err", err)
 	}
 	g.mu.Lock()
@@ -152,7 +152,7 @@ func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (
 	if err.Code != errcode.UnknownGroup || !create {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.journal.timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.stateLog.Timeout())
 	defer cancel()
 	g, _, err = c.ensureGroup(ctx, catalog.Group{Name: name, Settings: group.DefaultSettings().Text(), Transient: true})
 	return g, err
@@ -162,7 +162,7 @@ func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (
 func (g *Group) withKafka(f func(k *kafkaGroup, now time.Time)) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := g.coordinator.ended(); err != nil {
+	if err := g.coordinator.stateLog.Ended(); err != nil {
 		return err
 	}
 	if g.deleted { // the deletion may still fail
@@ -205,7 +205,7 @@ func (g *Group) await(ctx context.Context, refusal classic.Code, step func(now t
 	case a := <-got:
 		return a, nil
 	case <-g.coordinator.ctx.Done():
-		return classic.Answer{}, g.coordinator.ended()
+		return classic.Answer{}, g.coordinator.stateLog.Ended()
 	case <-ctx.Done():
 		return classic.Answer{}, errShuttingDown // or the client has gone
 	}

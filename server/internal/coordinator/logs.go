@@ -53,7 +53,7 @@ func hasNoLeader(t *broker.Topic, id partition.ID) bool {
 func (c *Coordinator) refreshTopic(t *broker.Topic) {
 	var tasks errgroup.Group
 	tasks.SetLimit(refreshAtOnce)
-	ctx, cancel := context.WithTimeout(c.ctx, c.journal.timeout)
+	ctx, cancel := context.WithTimeout(c.ctx, c.stateLog.Timeout())
 	defer cancel()
 	for id := range partition.ID(t.Meta.Partitions) {
 		if needsRefresh(t, id) {
@@ -70,7 +70,7 @@ func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, ce
 	case log.NeedsRefresh():
 		certain = c.seenOf(log).refreshed.Load()
 		return log.ReadBound(), certain
-	case c.isReplicated(): // the groups may have run at another broker since the log was opened
+	case c.stateLog.IsReplicated(): // the groups may have run at another broker since the log was opened
 		return log.ReadBound(), true
 	}
 	return log.Opened(), true

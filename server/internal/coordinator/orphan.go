@@ -55,7 +55,7 @@ func (g *Group) checkStream(ctx context.Context) *errcode.Error {
 	if exists {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.coordinator.journal.timeout)
+	ctx, cancel := context.WithTimeout(ctx, g.coordinator.stateLog.Timeout())
 	defer cancel()
 	return cmp.Or(g.delete(ctx, func() bool { return false }), errUnknown(g.meta.Name))
 }

@@ -101,10 +101,10 @@ func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 		for i, p := range parts {
 			p.stored.note(&e.Positions[i], err == nil)
 		}
-		if err != nil && s.group.coordinator.ended() != ErrMoved {
+		if err != nil && s.group.coordinator.stateLog.Ended() != ErrMoved {
 			s.failed.Store(true)
 			s.signal()
-			time.AfterFunc(0, s.scheduleRetry) // the journal must not wait for the group
+			time.AfterFunc(0, s.scheduleRetry) // the state log must not wait for the group
 			s.group.coordinator.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
 		}
 		if done != nil {

@@ -127,13 +127,13 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 		}
 		g.mu.Unlock()
 	}
-	if c.isReplicated() {
+	if c.stateLog.IsReplicated() {
 		return c.Confirm(ctx)
 	}
-	if c.journal.isIdle() {
+	if c.stateLog.IsIdle() {
 		return nil
 	}
-	if err := c.journal.flush(ctx); err != nil && err.Code != errcode.StorageFull {
+	if err := c.stateLog.Flush(ctx); err != nil && err.Code != errcode.StorageFull {
 		return err
 	}
 	return nil

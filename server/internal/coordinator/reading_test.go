@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"strings"
 	"testing"
 	"time"
 
@@ -12,8 +11,7 @@ import (
 )
 
 func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
-	c := &Coordinator{ctx: t.Context(), broker: &broker.Broker{}}
-	c.journal = newJournal(c, time.Hour) // it does not run, so no entry gets an outcome
+	c := stalledCoordinator(t)
 	g, err := c.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
 	if err != nil {
 		t.Fatal(err)
@@ -34,7 +32,7 @@ func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	if c.PrepareTrim(ctx, topic, 0, 3) == nil {
 		t.Error("the trim is allowed before the acknowledgements are stored")
 	}
-	if len(c.journal.queue) == 0 || !strings.Contains(string(c.journal.queue[0].record.Value), `"next":3`) {
+	if next, _ := g.state.Next(at); next != 3 || c.Changes() != 1 {
 		t.Error("the position is not on its way to the log")
 	}
 }

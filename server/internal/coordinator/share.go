@@ -238,7 +238,7 @@ func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if m.confirming = false; err == nil && m.left {
-		err = cmp.Or(g.coordinator.ended(), errJustDeleted(g.meta.Name))
+		err = cmp.Or(g.coordinator.stateLog.Ended(), errJustDeleted(g.meta.Name))
 	}
 	if err == nil && g.unstored {
 		err = errcode.New(errcode.StorageUnavailable, "the start of group "+g.meta.Name+" is not stored yet", "see the server's log, then subscribe again")
@@ -260,8 +260,8 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
-	case c.ended() != nil:
-		return nil, c.ended()
+	case c.stateLog.Ended() != nil:
+		return nil, c.stateLog.Ended()
 	case g.deleted:
 		return nil, errJustDeleted(g.meta.Name)
 	case g.kafka.members() > 0:
@@ -287,7 +287,7 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
-	m.confirming = (g.storing > 0 || g.unstored) && c.isReplicated() && !g.meta.Volatile
+	m.confirming = (g.storing > 0 || g.unstored) && c.stateLog.IsReplicated() && !g.meta.Volatile
 	return m, nil
 }
 

@@ -5,14 +5,13 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
 // A full disk can refuse the start positions and accept the shorter entry of Confirm.
 func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 	for _, failure := range []*errcode.Error{nil, errcode.New(errcode.StorageFull, "the disk is full", "")} {
-		g, err := (&Coordinator{ctx: t.Context(), broker: &broker.Broker{}}).newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
+		g, err := stalledCoordinator(t).newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
 		if err != nil {
 			t.Fatal(err)
 		}

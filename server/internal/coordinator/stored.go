@@ -11,7 +11,7 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
-// storedProgress is what the log has of the acknowledgements in a partition. It has its own lock, because the journal
+// storedProgress is what the log has of the acknowledgements in a partition. It has its own lock, because the state log
 // must not wait for the group.
 type storedProgress struct {
 	isRefused atomic.Bool // the last entry was not stored
