@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
@@ -31,38 +29,10 @@ type Ack struct {
 	Accepted func()
 }
 
-// GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its
-// reply subjects have only the consumer's name. It returns "" if there is none.
-func (c *Coordinator) GroupOf(ctx context.Context, d *jetstream.Delivery) string {
-	_ = c.Wait(ctx) // after a start; then there is no group yet
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if topic, _, full := strings.Cut(d.Group, ":"); full && address.Fold(topic) == d.Stream && c.groups[d.Group] != nil {
-		return d.Group // a group that the API has not created
-	}
-	if name := group.QueueName(d.Stream, d.Group); c.groups[name] != nil {
-		return name
-	}
-	if !strings.Contains(d.Stream, "_") {
-		return ""
-	}
-	short := d.Stream + ":" + d.Group
-	if name := c.dotted[short]; c.groups[name] != nil {
-		return name
-	}
-	for name, g := range c.groups {
-		if topic, queue, scoped := strings.Cut(name, ":"); scoped && g.sharesRecords() && address.Fold(topic) == d.Stream && group.UnescapeQueue(queue) == d.Group {
-			c.dotted[short] = name
-			return name
-		}
-	}
-	return ""
-}
-
 // Acknowledge applies an acknowledgement. One that comes too late is counted and has no other effect. It returns an
 // error if there is no such group.
 func (c *Coordinator) Acknowledge(ctx context.Context, a *Ack) *errcode.Error {
-	g, err := c.lookup(ctx, a.Of.Group)
+	g, err := c.groups.lookup(ctx, a.Of.Group)
 	if err != nil {
 		return err
 	}
@@ -98,8 +68,8 @@ const deferredMax = 1 << 16
 // deferLocked reports whether acknowledgements have to wait, and queues them. They wait if a former coordinator has
 // delivered their records, and this broker has not seen these records yet. The caller may not block.
 func (s *sharing) deferLocked(a *Ack, records []deliveredRecord) bool {
-	c := s.group.coordinator
-	if a.Of.Run == c.run || !c.broker.InCluster() {
+	env := s.group.env
+	if a.Of.Run == env.run || !env.broker.InCluster() {
 		return false
 	}
 	p := s.findLocked(&a.Of)
@@ -107,7 +77,7 @@ func (s *sharing) deferLocked(a *Ack, records []deliveredRecord) bool {
 		return false
 	}
 	if len(s.deferred) == 0 {
-		c.tasks.Go(s.applyDeferred)
+		env.tasks.Go(s.applyDeferred)
 	}
 	for _, r := range records[:min(len(records), deferredMax-len(s.deferred))] {
 		a.Of.Offset, a.Of.Attempt = r.offset, r.attempt
@@ -122,23 +92,23 @@ func (s *sharing) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
 	if log == nil {
 		return true
 	}
-	end, certain := s.group.coordinator.endBefore(log)
+	end, certain := s.group.env.logs.endBefore(log)
 	return off >= end && !certain && !group.IsSpare(off)
 }
 
 // applyDeferred refreshes the logs of deferred acknowledgements and applies these, until there are none.
 func (s *sharing) applyDeferred() {
-	c := s.group.coordinator
+	env := s.group.env
 	s.group.mu.Lock()
 	defer s.group.mu.Unlock()
 	tried := make(map[string]bool)         // topics
 	for i := 0; i < len(s.deferred); i++ { // the list grows while the group is unlocked
 		a := s.deferred[i]
 		topic := s.streams[a.Of.Stream]
-		if t := c.broker.Topics().Lookup([]byte(topic)); t != nil && !tried[topic] {
+		if t := env.broker.Topics().Lookup([]byte(topic)); t != nil && !tried[topic] {
 			tried[topic] = true
 			s.group.mu.Unlock()
-			c.refreshTopic(t)
+			env.logs.refreshTopic(t)
 			s.group.mu.Lock()
 		}
 		if p := s.findLocked(&a.Of); p == nil || !s.isUnseenLocked(p, a.Of.Offset) {
@@ -170,7 +140,7 @@ func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 	case a.Stored == nil:
 	case mayGiveUp && p.records.IsGivenUp(a.Of.Offset):
 		s.awaitLetterLocked(p, a)
-	case mayGiveUp && a.Kind == jetstream.Terminated && a.Of.Run != s.group.coordinator.run && p.records.State(a.Of.Offset) != group.Done:
+	case mayGiveUp && a.Kind == jetstream.Terminated && a.Of.Run != s.group.env.run && p.records.State(a.Of.Offset) != group.Done:
 		a.Stored(ErrMoved) // the record is delivered again
 	default:
 		s.waiting = append(s.waiting, a.Stored)
@@ -225,7 +195,7 @@ func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
 		return p
 	}
 	at := p.at
-	t := s.group.coordinator.broker.Topics().Lookup([]byte(at.Topic))
+	t := s.group.env.broker.Topics().Lookup([]byte(at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || int32(at.ID) >= t.Meta.Partitions {
 		return p
 	}
@@ -241,22 +211,19 @@ func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
 // Acks gathers acknowledgements of one connection, so that a group is locked once for many of them. It accepts only
 // those without a reply subject. It is not safe for concurrent use.
 type Acks struct {
-	coordinator *Coordinator
-	changes     uint64 // of the coordinator, when group was found
-	group       *Group // nil: Start was not called
-	names       []byte // of the stream and the group, as in the reply subjects
-	of          Ack    // the newest one
-	records     []deliveredRecord
+	changes uint64 // of the coordinator, when group was found
+	group   *Group // nil: Start was not called
+	names   []byte // of the stream and the group, as in the reply subjects
+	of      Ack    // the newest one
+	records []deliveredRecord
 }
 
 // Start prepares for more acknowledgements like a, which has the group's full name and was just applied. subject is the
 // reply subject.
 func (k *Acks) Start(c *Coordinator, subject []byte, a *Ack) {
 	changes := c.Changes()
-	c.mu.Lock()
-	g := c.groups[a.Of.Group]
-	c.mu.Unlock()
-	k.coordinator, k.changes, k.group, k.of = c, changes, g, Ack{Of: a.Of}
+	g := c.groups.get(a.Of.Group)
+	k.changes, k.group, k.of = changes, g, Ack{Of: a.Of}
 	k.names = append(k.names[:0], jetstream.DeliveryNames(subject)...)
 }
 
@@ -265,7 +232,7 @@ func (k *Acks) Names() []byte { return k.names }
 
 // Add takes an acknowledgement, which Flush applies. It returns false if it must be passed to Acknowledge.
 func (k *Acks) Add(subject []byte) bool {
-	if k.group == nil || !bytes.HasPrefix(subject, k.names) || k.changes != k.coordinator.Changes() || k.coordinator.ctx.Err() != nil {
+	if k.group == nil || !bytes.HasPrefix(subject, k.names) || k.changes != k.group.env.changes.Load() || k.group.env.ctx.Err() != nil {
 		return false
 	}
 	d := k.of.Of
@@ -292,11 +259,11 @@ func (k *Acks) Flush() {
 
 // applyLocked returns false if the report has no effect.
 func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
-	if a.Kind != jetstream.Acked && a.Of.Run != s.group.coordinator.run {
+	if a.Kind != jetstream.Acked && a.Of.Run != s.group.env.run {
 		return false // it is about a delivery of an earlier term, and this one has the same number
 	}
 	off, attempt := a.Of.Offset, a.Of.Attempt
-	if a.Kind != jetstream.InProgress && a.Of.Run == s.group.coordinator.run {
+	if a.Kind != jetstream.InProgress && a.Of.Run == s.group.env.run {
 		p.records.Reach(now, off, attempt)
 	}
 	if !s.group.sharesRecords() {
@@ -307,7 +274,7 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	}
 	earlier := false
 	if s.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.ReadBound() {
-		earlier = p.records.AckBelow(off, a.Of.Run != s.group.coordinator.run)
+		earlier = p.records.AckBelow(off, a.Of.Run != s.group.env.run)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier
 }
@@ -323,7 +290,7 @@ func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, n
 	case jetstream.Terminated:
 		return s.terminateLocked(p, a, attempt)
 	}
-	if a.Of.Run == s.group.coordinator.run && p.records.Attempts(off) == 0 {
+	if a.Of.Run == s.group.env.run && p.records.Attempts(off) == 0 {
 		return false // it was not delivered: the acknowledgement is for a group or topic of the same name that was deleted
 	}
 	return p.log != nil && (off < p.log.ReadBound() || group.IsSpare(off)) && p.records.Ack(off)
@@ -351,10 +318,17 @@ func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte 
 	}
 	d := jetstream.Delivery{
 		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.at.ID, Offset: from.Offset,
-		Generation: p.stamp, Count: s.delivered + 1, Time: from.Record.Timestamp, Run: s.group.coordinator.run, Pending: pending,
+		Generation: p.stamp, Count: s.delivered + 1, Time: from.Record.Timestamp, Run: s.group.env.run, Pending: pending,
 	}
 	if s.consumer != "" {
 		d.Group = s.consumer
 	}
 	return s.subjects.Subject(&d)
+}
+
+// GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its
+// reply subjects have only the consumer's name. It returns "" if there is none.
+func (c *Coordinator) GroupOf(ctx context.Context, d *jetstream.Delivery) string {
+	_ = c.Wait(ctx) // after an error there is no group
+	return c.groups.nameOf(d)
 }

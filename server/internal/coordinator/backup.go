@@ -25,7 +25,7 @@ func recode[To any](from any) (to To) {
 
 // Export returns a group for a backup. Its positions include all that were acknowledged.
 func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *errcode.Error) {
-	g, fault := c.find(ctx, name)
+	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
 		return backup.Group{}, fault
 	}
@@ -43,7 +43,7 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	}
 	state := recode[backup.State](e)
 	for i, p := range e.Positions {
-		if t := c.broker.Topics().Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
+		if t := c.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && t.Meta.ID == p.TopicID {
 			if a, _ := t.Assignment(int(p.Partition)); p.Epoch < a.Unclean { // the group has not followed that election yet
 				state.Positions[i].Cut(a.UncleanEnd)
 			}
@@ -54,12 +54,12 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 
 // correctPositions moves positions back whose records were lost. A group otherwise does that at their first use.
 func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.Error {
-	c.refreshLogs(ctx, g)
+	c.env.logs.refreshGroups(ctx, g)
 	g.mu.Lock()
 	positions := g.state.Positions()
 	g.mu.Unlock()
 	for _, p := range positions {
-		t := c.broker.Topics().Lookup([]byte(p.Topic))
+		t := c.env.broker.Topics().Lookup([]byte(p.Topic))
 		if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
 			continue
 		}
@@ -104,16 +104,16 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 		return result, errcode.From(err, errcode.BadSetting)
 	}
 	if slices.ContainsFunc(from.State.Positions, func(p backup.Position) bool { return p.Metadata != "" }) {
-		if fault := c.broker.Levels().Prepare(broker.KafkaLevel, "the metadata of group "+from.Name); fault != nil {
+		if fault := c.env.broker.Levels().Prepare(broker.KafkaLevel, "the metadata of group "+from.Name); fault != nil {
 			return result, fault
 		}
 	}
 	if from.State.NeedsLevel7() {
-		if fault := c.broker.Levels().Prepare(broker.Level7, strayFeature); fault != nil {
+		if fault := c.env.broker.Levels().Prepare(broker.Level7, strayFeature); fault != nil {
 			return result, fault
 		}
 	}
-	g, _, fault := c.ensureGroup(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
+	g, _, fault := c.groups.ensure(ctx, catalog.Group{Name: from.Name, Settings: from.Settings, Consumer: from.Consumer, Owner: from.Owner, Transient: from.Transient})
 	if fault != nil {
 		return result, fault
 	}
@@ -130,14 +130,14 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 	if result.Refused || fault != nil {
 		return result, fault
 	}
-	c.changes.Add(1)
-	if s := c.streams.Load(); s != nil && isConsumer {
+	c.env.changes.Add(1)
+	if s := c.env.streams.Load(); s != nil && isConsumer {
 		(*s).Imported(g.consumer())
 	}
 	select {
 	case fault = <-stored:
 		return result, fault
-	case <-time.After(c.stateLog.Timeout()):
+	case <-time.After(c.env.stateLog.Timeout()):
 		return result, errUnconfirmed
 	}
 }
@@ -153,7 +153,7 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 		if g.state.HasPosition(at, p.TopicID) {
 			continue
 		}
-		if fault := g.coordinator.broker.Restores().CheckTarget(at.Topic, p.TopicID); fault != nil {
+		if fault := g.env.broker.Restores().CheckTarget(at.Topic, p.TopicID); fault != nil {
 			return fault
 		}
 		positions = append(positions, p)

@@ -54,7 +54,7 @@ func (g *Group) trackLocked(c *commit, done func(*errcode.Error)) func(*errcode.
 	return func(err *errcode.Error) {
 		if err == nil {
 			c.outcome.Store(commitStored)
-			g.coordinator.changes.Add(1)
+			g.env.changes.Add(1)
 			done(nil)
 			return
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
@@ -42,7 +41,7 @@ type GivenUp struct {
 }
 
 // SetStreams makes the groups call s from now on.
-func (c *Coordinator) SetStreams(s Streams) { c.streams.Store(&s) }
+func (c *Coordinator) SetStreams(s Streams) { c.env.streams.Store(&s) }
 
 // apiConsumer is the part of sharing for JetStream's API.
 type apiConsumer struct {
@@ -66,36 +65,12 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 	}
 }
 
-// prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would ignore.
-func (c *Coordinator) prepareConsumer(meta *catalog.Group) *errcode.Error {
-	switch a := newAPIConsumer(meta); {
-	case meta.Volatile:
-	case a.acksAll:
-		return c.broker.Levels().Prepare(broker.RemovalLevel, "ack_policy all")
-	case a.ends != nil:
-		return c.broker.Levels().Prepare(broker.RemovalLevel, "last_per_subject")
-	case !a.pauseEnd.IsZero():
-		return c.broker.Levels().Prepare(broker.RemovalLevel, "pausing a consumer")
-	}
-	return nil
-}
-
 // FailedSuffix follows the name of a stream in the name of the default topic for its dead letters.
 const FailedSuffix = "_failed"
 
-// keepFailed gives a consumer a topic for dead letters if its stream would delete the records that it gives up.
-func (c *Coordinator) keepFailed(name string, set *group.Settings) {
-	topic, _, _ := strings.Cut(name, ":")
-	if r := &set.Records; r.Explicit && r.DeliverMax > 0 && r.DeadLetter == "" {
-		if t := c.broker.Topics().Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
-			r.DeadLetter = topic + FailedSuffix
-		}
-	}
-}
-
 // DeadLetterTopic returns the topic for the dead letters of a consumer with these settings, or "".
 func (c *Coordinator) DeadLetterTopic(name string, set group.Settings) string {
-	c.keepFailed(name, &set)
+	c.env.keepFailed(name, &set)
 	return set.Records.DeadLetter
 }
 
@@ -201,7 +176,7 @@ func (s *sharing) reportFailureLocked(p *sharedPartition, f group.Failure) {
 }
 
 func (s *sharing) reportLocked(p *sharedPartition, off record.Offset, g GivenUp) {
-	if to := s.group.coordinator.streams.Load(); to != nil && s.consumer != "" {
+	if to := s.group.env.streams.Load(); to != nil && s.consumer != "" {
 		g.Topic, g.Consumer, g.Last.Stream = p.at.Topic, s.consumer, jetstream.Sequence(p.at.ID, off)
 		(*to).GaveUp(g)
 	}

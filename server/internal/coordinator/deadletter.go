@@ -67,7 +67,7 @@ func (s *sharing) releaseReportsLocked() {
 // flight until they are stored there.
 func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
 	for _, f := range p.records.TakeFailures() {
-		s.group.coordinator.log.Warn("consumer group gives a record up", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(f.Offset),
+		s.group.env.log.Warn("consumer group gives a record up", "group", s.group.meta.Name, "partition", p.log.Address(), "offset", int64(f.Offset),
 			"attempts", f.Attempts, "cause", f.Cause, "dead_letter", s.group.set.Records.DeadLetter)
 		s.reportFailureLocked(p, f)
 		if s.group.set.Records.DeadLetter == "" {
@@ -78,7 +78,7 @@ func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
 	}
 	if len(s.letters) > 0 && !s.burying {
 		s.burying = true
-		s.group.coordinator.tasks.Go(s.bury)
+		s.group.env.tasks.Go(s.bury)
 	}
 }
 
@@ -96,7 +96,7 @@ const lettersPerRound = 1000
 
 // bury stores dead letters until there are none.
 func (s *sharing) bury() {
-	ctx := s.group.coordinator.ctx
+	ctx := s.group.env.ctx
 	for {
 		if err := s.box.Acquire(ctx, 1); err != nil {
 			return
@@ -127,7 +127,7 @@ func (s *sharing) bury() {
 		if failed == nil {
 			continue
 		}
-		s.group.coordinator.log.Error("dead letters were not stored; will retry", "group", s.group.meta.Name, "topic", box.Topic, "err", failed)
+		s.group.env.log.Error("dead letters were not stored; will retry", "group", s.group.meta.Name, "topic", box.Topic, "err", failed)
 		select {
 		case <-time.After(deadLetterRetry):
 		case <-ctx.Done():
@@ -162,10 +162,10 @@ func (s *sharing) takeLetters() (all []deadLetter, failures []deadletter.Failed,
 
 func (s *sharing) boxLocked() deadletter.Box {
 	g := s.group
-	box := deadletter.Box{Broker: g.coordinator.broker, Logger: g.coordinator.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: s.redriven}
+	box := deadletter.Box{Broker: g.env.broker, Logger: g.env.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: s.redriven}
 	owner := g.meta.Owner
 	box.Check = func(alters bool) *errcode.Error {
-		return g.coordinator.home.CheckLetters(owner, box.Group, box.Topic, alters)
+		return g.env.home.CheckLetters(owner, box.Group, box.Topic, alters)
 	}
 	for _, p := range s.list {
 		if p.at.ID == 0 {
@@ -185,7 +185,7 @@ func (g *Group) keepLetters() {
 	g.share.followLettersLocked()
 	box := g.share.boxLocked()
 	g.mu.Unlock()
-	box.Keep(g.coordinator.ctx)
+	box.Keep(g.env.ctx)
 }
 
 // copyLocked returns the dead letter that is read in place of a deleted record, or nil.
@@ -196,16 +196,4 @@ func (p *sharedPartition) copyLocked(off record.Offset) *group.Copy {
 		}
 	}
 	return nil
-}
-
-// acceptEarlierLetters calls the broker's method for all groups.
-func (c *Coordinator) acceptEarlierLetters() {
-	for _, g := range c.all() {
-		g.mu.Lock()
-		topic := g.set.Records.DeadLetter
-		g.mu.Unlock()
-		if err := c.broker.Seals().AcceptEarlierLetters(c.ctx, topic); err != nil {
-			c.log.Warn("a redrive may ignore the dead letters of an earlier version", "topic", topic, "err", err, "do", "correct the cause, and restart")
-		}
-	}
 }

@@ -30,7 +30,7 @@ const (
 
 // run delivers records until the group has no members, or the term has ended.
 func (s *sharing) run() {
-	ctx := s.group.coordinator.ctx
+	ctx := s.group.env.ctx
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
@@ -301,7 +301,7 @@ func (s *sharing) readLocked(ctx context.Context, p *sharedPartition, from *sour
 		if c := p.copyLocked(at); c != nil {
 			s.group.mu.Unlock()
 			defer s.group.mu.Lock()
-			return from.ReadCopy(ctx, s.group.coordinator.broker, s.group.meta.Name, at, c)
+			return from.ReadCopy(ctx, s.group.env.broker, s.group.meta.Name, at, c)
 		}
 		if filter.Text != "" {
 			return s.readAgainLocked(ctx, p, at)
@@ -347,7 +347,7 @@ func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.
 	var damage *logio.CorruptError
 	var truncated *commitlog.TruncatedError
 	start := p.log.Log().Stats().LogStart
-	log := s.group.coordinator.log
+	log := s.group.env.log
 	copied := from == &p.again && p.copyLocked(at) != nil
 	switch {
 	case copied && from.Cursor.Partition() == p.log: // the original was deleted meanwhile

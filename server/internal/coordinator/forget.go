@@ -2,119 +2,19 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
-	"github.com/trunkline-mq/trunkline/plugins/storage"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
-
-// topicRef identifies a topic that may be deleted.
-type topicRef struct{ name, id string }
-
-const (
-	// forgetRetry is the pause after the metadata store could not say whether a topic exists.
-	forgetRetry = 5 * time.Second
-	// forgetTimeout limits one request for that.
-	forgetTimeout = 5 * time.Second
-)
-
-// missing adds the topics that are not served and in which a group has positions. With names, it looks only at these.
-func (c *Coordinator) missing(all map[topicRef]bool, names []string) {
-	only := make(map[string]bool, len(names))
-	for _, name := range names {
-		if t := c.broker.Topics().Lookup([]byte(name)); t == nil || c.knows(name, t.Meta.ID) {
-			only[name] = true
-		}
-	}
-	if names != nil && len(only) == 0 {
-		return
-	}
-	for _, g := range c.all() {
-		g.mu.Lock()
-		for _, p := range g.state.Positions() {
-			if len(only) > 0 && !only[p.Topic] {
-				continue
-			}
-			if t := c.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Meta.ID != p.TopicID {
-				all[topicRef{p.Topic, p.TopicID}] = true
-			}
-		}
-		g.mu.Unlock()
-	}
-}
-
-// knows reports whether a group has a position in an earlier topic of this name.
-func (c *Coordinator) knows(name, id string) bool {
-	for _, g := range c.all() {
-		g.mu.Lock()
-		at := group.Partition{Topic: name}
-		_, ok := g.state.Next(at)
-		ok = ok && !g.state.HasPosition(at, id)
-		g.mu.Unlock()
-		if ok {
-			return true
-		}
-	}
-	return false
-}
-
-// forget removes the positions in topics that are deleted. It leaves the topics in the map about which the metadata store has
-// given no answer.
-func (c *Coordinator) forget(all map[topicRef]bool) {
-	for ref := range all {
-		deleted, err := c.isDeleted(ref)
-		if err != nil {
-			continue
-		}
-		delete(all, ref)
-		if !deleted {
-			continue
-		}
-		for name := range c.seen.Range {
-			if name.(storage.Partition).TopicID == ref.id {
-				c.seen.Delete(name)
-			}
-		}
-		for _, g := range c.all() {
-			g.forget(ref)
-		}
-	}
-}
-
-// isDeleted asks the metadata store, because a topic that exists may not be served.
-func (c *Coordinator) isDeleted(ref topicRef) (bool, error) {
-	if t := c.broker.Topics().Lookup([]byte(ref.name)); t != nil {
-		return t.Meta.ID != ref.id, nil
-	}
-	id, err := c.storedTopicID(c.ctx, ref.name)
-	return err == nil && id != ref.id, err
-}
-
-// storedTopicID returns the id of a topic in the metadata store, or "" if it does not exist.
-func (c *Coordinator) storedTopicID(ctx context.Context, name string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
-	defer cancel()
-	store, err := c.broker.Metadata(ctx)
-	if err != nil {
-		return "", err
-	}
-	meta, err := catalog.Get(ctx, store, name)
-	if errors.Is(err, catalog.ErrUnknown) {
-		return "", nil
-	}
-	return meta.ID, err
-}
 
 // DeletePositions removes the positions of a group in a topic that its members do not read. It is stored on return.
 func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *errcode.Error {
-	g, fault := c.find(ctx, name)
+	g, fault := c.groups.find(ctx, name)
 	if fault == nil {
-		fault = c.readersChange(ctx, topic)
+		fault = c.env.readersChange(ctx, topic)
 	}
 	if fault != nil {
 		return fault

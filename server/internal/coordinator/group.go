@@ -38,7 +38,8 @@ type Member interface {
 
 // Group is a running group.
 type Group struct {
-	coordinator *Coordinator
+	env        *environment
+	unregister func(*Group) // removes a deleted group from its registry
 
 	admin    iolock.Mutex // held during changes of the metadata, without mu
 	mu       sync.Mutex
@@ -95,24 +96,6 @@ type starts struct {
 	epochs    map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked; nil without a cluster
 }
 
-func (c *Coordinator) newGroup(meta catalog.Group) (*Group, error) {
-	set, err := group.ParseSettings(meta.Settings)
-	if err != nil {
-		return nil, err
-	}
-	if meta.Consumer != nil {
-		c.keepFailed(meta.Name, &set)
-	}
-	g := &Group{coordinator: c, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
-	if set.Share == group.ShareRecords {
-		g.share = newSharing(g)
-		if pattern, _, scoped := strings.Cut(meta.Name, ":"); scoped {
-			g.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
-		}
-	}
-	return g, nil
-}
-
 // sharesRecords reports whether each record goes to any member. Otherwise each partition belongs to one member.
 func (g *Group) sharesRecords() bool { return g.kind == group.ShareRecords }
 
@@ -159,7 +142,7 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	if err := group.CheckName(name); err != nil {
 		return nil, 0, err
 	}
-	g, _, err := c.ensure(ctx, name, group.DefaultSettings())
+	g, _, err := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: group.DefaultSettings().Text()})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -169,8 +152,8 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
-	case c.stateLog.Ended() != nil:
-		return nil, 0, c.stateLog.Ended()
+	case c.env.stateLog.Ended() != nil:
+		return nil, 0, c.env.stateLog.Ended()
 	case g.deleted:
 		return nil, 0, errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "join again")
 	case g.kafka.members() > 0:
@@ -204,7 +187,7 @@ func (c *Coordinator) Join(ctx context.Context, r request.Join, from Joiner, m M
 
 // IsQueue reports whether a group serves a queue or consumer of the topic in its name.
 func (c *Coordinator) IsQueue(ctx context.Context, name string) (bool, *errcode.Error) {
-	g, err := c.lookup(ctx, name)
+	g, err := c.groups.lookup(ctx, name)
 	if err != nil {
 		return false, err
 	}
@@ -222,14 +205,14 @@ func (g *Group) isQueueLocked() bool {
 // Expel ends the memberships of clients that have lost the permission since their Join. Kafka's members outlive their
 // connections, so refused decides about them by their user.
 func (c *Coordinator) Expel(refused func(user, group string, isQueue bool) bool) {
-	for _, g := range c.all() {
+	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		isQueue := g.isQueueLocked()
-		if c.Runs() {
+		if c.env.stateLog.Runs() {
 			g.expelKafkaLocked(func(m *classic.Member) bool { return refused(m.User, g.meta.Name, isQueue) })
 		}
 		for id, s := range g.sessions {
-			if m := g.members[id]; m != nil && s.refusal != nil && c.Runs() {
+			if m := g.members[id]; m != nil && s.refusal != nil && c.env.stateLog.Runs() {
 				if err := s.refusal(isQueue); err != nil {
 					g.expelLocked(id, time.Now(), string(err.Code)+": "+err.What)
 					g.scheduleLocked(0)
@@ -263,7 +246,7 @@ func (m *Membership) Start() {
 }
 
 // HasMoved reports whether the membership has ended with the term of its coordinator.
-func (m *Membership) HasMoved() bool { return !m.group.coordinator.Runs() }
+func (m *Membership) HasMoved() bool { return !m.group.env.stateLog.Runs() }
 
 // step applies an event of this member, unless another client has taken its place.
 func (m *Membership) step(e group.Event) *errcode.Error {
@@ -355,10 +338,10 @@ func (m *Membership) Commit(generation group.Generation, positions []group.Posit
 // checkEnds returns an error if a position is beyond the end of its log. Otherwise it returns the start of each log
 // that does not begin at offset 0, if the position is behind it.
 func (g *Group) checkEnds(positions []group.Position) (starts []group.Position, _ *errcode.Error) {
-	ctx, cancel := context.WithTimeout(g.coordinator.ctx, refreshTime)
+	ctx, cancel := context.WithTimeout(g.env.ctx, refreshTime)
 	defer cancel()
 	for _, p := range positions {
-		t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
+		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue // the group does not own it either
 		}

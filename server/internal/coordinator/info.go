@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -20,7 +18,7 @@ import (
 // GivenUp returns how many records each group has given up, if any. It reads no log.
 func (c *Coordinator) GivenUp() map[string]int64 {
 	counts := make(map[string]int64)
-	for _, g := range c.all() {
+	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		if g.share != nil && g.share.givenUp > 0 {
 			counts[g.meta.Name] = g.share.givenUp
@@ -35,8 +33,8 @@ func (c *Coordinator) List(ctx context.Context) (list []answer.Summary, _ *errco
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
-	all := c.listed()
-	c.refreshLogs(ctx, all...)
+	all := c.groups.listed()
+	c.env.logs.refreshGroups(ctx, all...)
 	for _, g := range all {
 		list = append(list, g.summary(ctx))
 	}
@@ -57,7 +55,7 @@ func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 	filtered := g.share != nil && g.share.filter.Text != ""
 	g.mu.Unlock()
 	if filtered && s.Lag > 0 {
-		if lag, err := g.coordinator.Lag(ctx, s.Name); err == nil {
+		if lag, err := g.lag(ctx); err == nil {
 			s.Lag = lag.Lag
 		}
 	}
@@ -68,9 +66,9 @@ func (g *Group) summaryLocked() answer.Summary {
 	if n := g.kafka.members(); n > 0 {
 		s.Members, s.Generation = n, int64(g.kafka.state.Head().Generation)
 	}
-	if b := g.coordinator.broker; b.InCluster() {
+	if b := g.env.broker; b.InCluster() {
 		id := b.ID()
-		s.Broker, s.Home = new(int(id)), g.coordinator.address()
+		s.Broker, s.Home = new(int(id)), g.env.address()
 	}
 	for _, p := range g.reportedLocked() {
 		lag, _ := g.partitionLag(p)
@@ -95,11 +93,11 @@ func (g *Group) summaryLocked() answer.Summary {
 
 // Info returns one group with its members.
 func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, *errcode.Error) {
-	g, err := c.find(ctx, name)
+	g, err := c.groups.find(ctx, name)
 	if err != nil {
 		return answer.GroupInfo{}, err
 	}
-	c.refreshLogs(ctx, g)
+	c.env.logs.refreshGroups(ctx, g)
 	g.mu.Lock()
 	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, MemberList: g.membersLocked()}
 	if g.share != nil {
@@ -133,46 +131,11 @@ func (g *Group) membersLocked() []answer.MemberInfo {
 
 // Lag returns how far a group is behind in each partition.
 func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcode.Error) {
-	g, err := c.find(ctx, name)
+	g, err := c.groups.find(ctx, name)
 	if err != nil {
 		return answer.Lag{}, err
 	}
-	c.refreshLogs(ctx, g)
-	g.mu.Lock()
-	positions := g.reportedLocked()
-	all := answer.Lag{Name: name, Partitions: make([]answer.PartitionLag, 0, len(positions))}
-	parts := make([]*commitlog.Partition, 0, len(positions))
-	for _, p := range positions {
-		lag, part := g.partitionLag(p)
-		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
-	}
-	if g.sharesRecords() {
-		all.MemberList = g.membersLocked()
-	}
-	g.mu.Unlock()
-	now := time.Now()
-	for i := range all.Partitions { // reads from disk
-		lag := &all.Partitions[i]
-		if lag.Lag == answer.Unknown {
-			lag.LagSeconds = answer.Unknown
-			all.UnknownPartitions++
-			continue
-		}
-		oldest, err := g.countFiltered(ctx, lag, parts[i])
-		if err != nil {
-			return all, cursor.ReadFailed(parts[i], err)
-		}
-		if lag.Lag > 0 && parts[i] != nil {
-			lag.LagSeconds = c.secondsWaited(ctx, parts[i], oldest, now)
-		}
-		all.Lag += lag.Lag
-		all.LagSeconds = max(all.LagSeconds, lag.LagSeconds)
-	}
-	lacksAge := func(p answer.PartitionLag) bool { return p.LagSeconds == answer.Unknown }
-	if all.LagSeconds == 0 && slices.ContainsFunc(all.Partitions, lacksAge) {
-		all.LagSeconds = answer.Unknown
-	}
-	return all, nil
+	return g.lag(ctx)
 }
 
 // countFiltered corrects the lag of a group that gets only some subjects. For all groups, it returns the offset of the
@@ -213,47 +176,9 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 	return oldest, err
 }
 
-const (
-	// refreshTime limits how long an answer about groups waits for other brokers.
-	refreshTime = 3 * time.Second
-	// refreshAtOnce is the number of partitions that are refreshed at the same time.
-	refreshAtOnce = 64
-)
-
-// refreshLogs opens the partitions that groups read, and makes their extents those of now if other brokers lead them.
-// This may take long, so the groups must not be locked.
-func (c *Coordinator) refreshLogs(ctx context.Context, all ...*Group) {
-	ctx, cancel := context.WithTimeout(ctx, refreshTime)
-	defer cancel()
-	var tasks errgroup.Group
-	tasks.SetLimit(refreshAtOnce)
-	seen := make(map[group.Partition]bool)
-	for _, g := range all {
-		g.mu.Lock()
-		positions := g.state.Positions()
-		if g.kafka.members() > 0 {
-			positions = g.reportedLocked()
-		}
-		g.mu.Unlock()
-		for _, p := range positions {
-			t := c.broker.Topics().Lookup([]byte(p.Topic))
-			if seen[p.Partition] || t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
-				continue
-			}
-			seen[p.Partition] = true
-			if needsRefresh(t, p.ID) {
-				tasks.Go(func() error { c.refreshLog(ctx, t, p.ID); return nil })
-			} else if log, _ := t.Open(p.ID); log != nil && !log.NeedsRefresh() {
-				c.seenOf(log).note(log.HighWatermark(), time.Now())
-			}
-		}
-	}
-	_ = tasks.Wait()
-}
-
 // partitionLag compares a position with the extent of the partition, which it returns if it is open.
 func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
-	t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
+	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
 	exists := t != nil && t.Meta.ID == p.TopicID && int32(p.ID) < t.Meta.Partitions
 	lag := answer.PartitionLag{
 		Topic: p.Topic, Partition: p.ID, Member: cmp.Or(g.state.Owner(p.Partition), g.kafka.owner(p.Partition)), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
@@ -266,7 +191,7 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 		return lag, nil
 	}
 	part, err := t.Open(p.ID)
-	if part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.coordinator.seenOf(part).failed.Load() {
+	if part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.env.logs.seenOf(part).failed.Load() {
 		lag.Lag = answer.Unknown
 		lag.Error = errcode.StorageUnavailable
 		if err != nil {
@@ -305,11 +230,50 @@ func (g *Group) reportedLocked() []group.StoredPosition {
 		delete(missing, p.Partition)
 	}
 	for at := range missing {
-		t := g.coordinator.broker.Topics().Lookup([]byte(at.Topic))
+		t := g.env.broker.Topics().Lookup([]byte(at.Topic))
 		if t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions && g.kafka.owner(at) != "" {
 			all = append(all, group.StoredPosition{Position: group.Position{Partition: at, Next: answer.Unknown}, TopicID: t.Meta.ID})
 		}
 	}
 	group.SortPositions(all)
 	return all
+}
+
+func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
+	g.env.logs.refreshGroups(ctx, g)
+	g.mu.Lock()
+	positions := g.reportedLocked()
+	all := answer.Lag{Name: g.meta.Name, Partitions: make([]answer.PartitionLag, 0, len(positions))}
+	parts := make([]*commitlog.Partition, 0, len(positions))
+	for _, p := range positions {
+		lag, part := g.partitionLag(p)
+		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
+	}
+	if g.sharesRecords() {
+		all.MemberList = g.membersLocked()
+	}
+	g.mu.Unlock()
+	now := time.Now()
+	for i := range all.Partitions { // reads from disk
+		lag := &all.Partitions[i]
+		if lag.Lag == answer.Unknown {
+			lag.LagSeconds = answer.Unknown
+			all.UnknownPartitions++
+			continue
+		}
+		oldest, err := g.countFiltered(ctx, lag, parts[i])
+		if err != nil {
+			return all, cursor.ReadFailed(parts[i], err)
+		}
+		if lag.Lag > 0 && parts[i] != nil {
+			lag.LagSeconds = g.env.logs.secondsWaited(ctx, parts[i], oldest, now)
+		}
+		all.Lag += lag.Lag
+		all.LagSeconds = max(all.LagSeconds, lag.LagSeconds)
+	}
+	lacksAge := func(p answer.PartitionLag) bool { return p.LagSeconds == answer.Unknown }
+	if all.LagSeconds == 0 && slices.ContainsFunc(all.Partitions, lacksAge) {
+		all.LagSeconds = answer.Unknown
+	}
+	return all, nil
 }

@@ -108,7 +108,7 @@ func (g *Group) runKafkaLocked() {
 		if k.used, g.idleFrom = true, time.Now(); len(s.Record.Members) == 0 {
 			g.scheduleLocked(0) // it may expire now
 		}
-		g.coordinator.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", s.Record.Generation, "members", len(s.Record.Members), "protocol", "kafka")
+		g.env.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", s.Record.Generation, "members", len(s.Record.Members), "protocol", "kafka")
 		e := g.entryLocked(nil, true)
 		e.Classic = k.saved
 		g.store(e, func(err *errcode.Error) {
@@ -125,8 +125,8 @@ func (g *Group) runKafkaLocked() {
 }
 
 func (g *Group) kafkaStored(serial uint64, err *errcode.Error) {
-	if err != nil && g.coordinator.stateLog.Ended() == nil {
-		g.coordinator.log.Error("the members of a consumer group were not stored; they join again", "group", g.meta.Name, "err", err)
+	if err != nil && g.env.stateLog.Ended() == nil {
+		g.env.log.Error("the members of a consumer group were not stored; they join again", "group", g.meta.Name, "err", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -145,16 +145,16 @@ func (g *Group) expelKafkaLocked(match func(*classic.Member) bool) {
 
 // openKafka returns a group for a request that may change it. Only that waits for the metadata store, or for the disk.
 func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (*Group, *errcode.Error) {
-	g, err := c.lookup(ctx, name)
+	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
-		return g, c.broker.Levels().Prepare(broker.KafkaLevel, "a group of Kafka's clients")
+		return g, c.env.broker.Levels().Prepare(broker.KafkaLevel, "a group of Kafka's clients")
 	}
 	if err.Code != errcode.UnknownGroup || !create {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.stateLog.Timeout())
+	ctx, cancel := context.WithTimeout(ctx, c.env.stateLog.Timeout())
 	defer cancel()
-	g, _, err = c.ensureGroup(ctx, catalog.Group{Name: name, Settings: group.DefaultSettings().Text(), Transient: true})
+	g, _, err = c.groups.ensure(ctx, catalog.Group{Name: name, Settings: group.DefaultSettings().Text(), Transient: true})
 	return g, err
 }
 
@@ -162,7 +162,7 @@ func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (
 func (g *Group) withKafka(f func(k *kafkaGroup, now time.Time)) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := g.coordinator.stateLog.Ended(); err != nil {
+	if err := g.env.stateLog.Ended(); err != nil {
 		return err
 	}
 	if g.deleted { // the deletion may still fail
@@ -204,8 +204,8 @@ func (g *Group) await(ctx context.Context, refusal classic.Code, step func(now t
 	select {
 	case a := <-got:
 		return a, nil
-	case <-g.coordinator.ctx.Done():
-		return classic.Answer{}, g.coordinator.stateLog.Ended()
+	case <-g.env.ctx.Done():
+		return classic.Answer{}, g.env.stateLog.Ended()
 	case <-ctx.Done():
 		return classic.Answer{}, errShuttingDown // or the client has gone
 	}
@@ -228,7 +228,7 @@ func (c *Coordinator) JoinKafka(ctx context.Context, name string, j classic.Join
 
 // SyncKafka handles SyncGroup. It waits for the leader, and until the assignments are stored.
 func (c *Coordinator) SyncKafka(ctx context.Context, name string, s classic.Sync) (classic.Answer, *errcode.Error) {
-	g, err := c.lookup(ctx, name)
+	g, err := c.groups.lookup(ctx, name)
 	if err != nil {
 		return classic.Answer{}, err
 	}
@@ -237,7 +237,7 @@ func (c *Coordinator) SyncKafka(ctx context.Context, name string, s classic.Sync
 
 // HeartbeatKafka handles Heartbeat.
 func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who classic.Identity, generation int32) (code classic.Code, _ *errcode.Error) {
-	g, err := c.lookup(ctx, name)
+	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
 		err = g.withKafka(func(k *kafkaGroup, now time.Time) { code = k.state.Heartbeat(now, who, generation) })
 	}
@@ -246,7 +246,7 @@ func (c *Coordinator) HeartbeatKafka(ctx context.Context, name string, who class
 
 // LeaveKafka handles LeaveGroup.
 func (c *Coordinator) LeaveKafka(ctx context.Context, name string, all []classic.Identity) (codes []classic.Code, _ *errcode.Error) {
-	g, err := c.lookup(ctx, name)
+	g, err := c.groups.lookup(ctx, name)
 	if err == nil {
 		err = g.withKafka(func(k *kafkaGroup, now time.Time) {
 			codes = k.state.Leave(now, all)
@@ -285,7 +285,7 @@ func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaView, _ *errcod
 	if err := c.Wait(ctx); err != nil {
 		return nil, err
 	}
-	for _, g := range c.listed() {
+	for _, g := range c.groups.listed() {
 		g.mu.Lock()
 		all = append(all, g.viewLocked())
 		g.mu.Unlock()
@@ -295,7 +295,7 @@ func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaView, _ *errcod
 
 // DescribeKafka describes a group. Members of our own protocol look like Kafka's consumers.
 func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaView, *errcode.Error) {
-	g, err := c.lookup(ctx, name)
+	g, err := c.groups.lookup(ctx, name)
 	if err != nil {
 		return KafkaView{}, err
 	}

@@ -92,7 +92,7 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 
 // openLog returns the log of a position, or nil if it is not open.
 func (g *Group) openLog(p group.StoredPosition) *commitlog.Partition {
-	t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
+	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
 	if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 	if err := c.Wait(ctx); err != nil { // find does not check the role before that
 		return nil, err
 	}
-	g, err := c.find(ctx, name)
+	g, err := c.groups.find(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 	defer g.mu.Unlock()
 	if len(g.restored) > 0 {
 		g.mu.Unlock()
-		c.refreshLogs(ctx, g)
+		c.env.logs.refreshGroups(ctx, g)
 		g.mu.Lock()
 	}
 	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
@@ -131,9 +131,9 @@ func (g *Group) correctedLocked() []group.StoredPosition {
 
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to them.
 func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {
-	g, err := c.find(ctx, name)
+	g, err := c.groups.find(ctx, name)
 	if err == nil {
-		err = c.readersChange(ctx, g.topicsRead()...)
+		err = c.env.readersChange(ctx, g.topicsRead()...)
 	}
 	if err != nil {
 		return nil, code, err

@@ -3,85 +3,33 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/plugins/storage"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
 // This file compares positions with the logs that groups read.
-
-// refreshLog opens a partition and brings its high watermark up to date. Requests for the partition report failures.
-func (c *Coordinator) refreshLog(ctx context.Context, t *broker.Topic, id partition.ID) {
-	log, _ := t.Partition(id)
-	if log == nil {
-		return
-	}
-	seen := c.seenOf(log)
-	begin := time.Now()
-	if log.NeedsRefresh() {
-		fault := log.Refresh(ctx)
-		seen.failed.Store(fault != nil)
-		if fault != nil {
-			return
-		}
-		seen.refreshed.Store(true)
-	}
-	seen.note(log.ReadBound(), begin)
-}
-
-// needsRefresh reports whether refreshLog has something to do.
-func needsRefresh(t *broker.Topic, id partition.ID) bool {
-	log, err := t.Open(id)
-	return err == nil && (log == nil || log.NeedsRefresh()) && !hasNoLeader(t, id)
-}
-
-// hasNoLeader reports whether no in-sync replica of a partition runs. That may last long, so groups do not wait for it.
-func hasNoLeader(t *broker.Topic, id partition.ID) bool {
-	leader, ok := t.Leader(int(id))
-	return ok && leader == catalog.NoBroker
-}
-
-// refreshTopic calls refreshLog for all partitions. It waits through a change of their leaders.
-func (c *Coordinator) refreshTopic(t *broker.Topic) {
-	var tasks errgroup.Group
-	tasks.SetLimit(refreshAtOnce)
-	ctx, cancel := context.WithTimeout(c.ctx, c.stateLog.Timeout())
-	defer cancel()
-	for id := range partition.ID(t.Meta.Partitions) {
-		if needsRefresh(t, id) {
-			tasks.Go(func() error { c.refreshLog(ctx, t, id); return nil })
-		}
-	}
-	_ = tasks.Wait()
-}
-
-// endBefore returns the limit for positions of earlier terms. Positions beyond it are of records that were lost. If
-// certain is false, the limit may be higher, and refreshLog finds it.
-func (c *Coordinator) endBefore(log *commitlog.Partition) (end record.Offset, certain bool) {
-	switch {
-	case log.NeedsRefresh():
-		certain = c.seenOf(log).refreshed.Load()
-		return log.ReadBound(), certain
-	case c.stateLog.IsReplicated(): // the groups may have run at another broker since the log was opened
-		return log.ReadBound(), true
-	}
-	return log.Opened(), true
-}
 
 // checkRestoredLocked moves a position of an earlier term back that is behind the end of its log. That happens when a
 // machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
 // refreshed first.
 func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
 	g.followElectionLocked(at)
-	end, certain := g.coordinator.endBefore(log)
+	end, certain := g.env.logs.endBefore(log)
 	if next, _ := g.state.Next(at); next > end && !certain {
 		return false
 	}
@@ -98,7 +46,7 @@ func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition
 // moveBackLocked lowers a position to end, because the records from there on were lost.
 func (g *Group) moveBackLocked(at group.Partition, end record.Offset) {
 	if next, _ := g.state.Next(at); next > end {
-		g.coordinator.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", g.meta.Name,
+		g.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", g.meta.Name,
 			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
 		effects, _ := g.state.Step(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}}) // cannot fail
 		g.runLocked(effects)
@@ -112,7 +60,7 @@ func (g *Group) takeElectionLocked(at group.Partition) (end record.Offset, cut b
 	if g.epochs == nil {
 		return 0, false
 	}
-	t := g.coordinator.broker.Topics().Lookup([]byte(at.Topic))
+	t := g.env.broker.Topics().Lookup([]byte(at.Topic))
 	if t == nil {
 		return 0, false
 	}
@@ -170,7 +118,7 @@ func (s *sharing) followElectionLocked(p *sharedPartition) {
 // checkRestoredLocked works like the method of Group, for the records of a partition whose log is open.
 func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
 	s.followElectionLocked(p)
-	end, certain := s.group.coordinator.endBefore(p.log)
+	end, certain := s.group.env.logs.endBefore(p.log)
 	if !certain && p.exceeds(end) {
 		return false
 	}
@@ -188,7 +136,7 @@ func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
 func (s *sharing) retryRestoredLocked() {
 	for at := range s.group.restored {
 		if p := s.parts[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
-			if t := s.group.coordinator.broker.Topics().Lookup([]byte(at.Topic)); t != nil {
+			if t := s.group.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil {
 				s.group.openTopicLocked(t)
 			}
 		}
@@ -229,7 +177,7 @@ func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
 // aboveLogStartLocked moves positions up whose records were deleted before the group read them.
 func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
 	for i, p := range positions {
-		t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic))
+		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
 		if t == nil || int32(p.ID) >= t.Meta.Partitions {
 			continue
 		}
@@ -248,4 +196,159 @@ func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position
 		}
 	}
 	return positions
+}
+
+// logTracker refreshes the logs that groups read, and records how they grow. It is safe for concurrent use.
+type logTracker struct {
+	broker   *broker.Broker
+	stateLog *statelog.Log
+	seen     sync.Map // a *seenLog for the name of each partition that refreshLog has seen
+}
+
+const (
+	// refreshTime limits how long an answer about groups waits for other brokers.
+	refreshTime = 3 * time.Second
+	// refreshAtOnce is the number of partitions that are refreshed at the same time.
+	refreshAtOnce = 64
+)
+
+// refreshLog opens a partition and brings its high watermark up to date. Requests for the partition report failures.
+func (lt *logTracker) refreshLog(ctx context.Context, t *broker.Topic, id partition.ID) {
+	log, _ := t.Partition(id)
+	if log == nil {
+		return
+	}
+	seen := lt.seenOf(log)
+	begin := time.Now()
+	if log.NeedsRefresh() {
+		fault := log.Refresh(ctx)
+		seen.failed.Store(fault != nil)
+		if fault != nil {
+			return
+		}
+		seen.refreshed.Store(true)
+	}
+	seen.note(log.ReadBound(), begin)
+}
+
+// needsRefresh reports whether refreshLog has something to do.
+func needsRefresh(t *broker.Topic, id partition.ID) bool {
+	log, err := t.Open(id)
+	return err == nil && (log == nil || log.NeedsRefresh()) && !hasNoLeader(t, id)
+}
+
+// hasNoLeader reports whether no in-sync replica of a partition runs. That may last long, so groups do not wait for it.
+func hasNoLeader(t *broker.Topic, id partition.ID) bool {
+	leader, ok := t.Leader(int(id))
+	return ok && leader == catalog.NoBroker
+}
+
+func (lt *logTracker) seenOf(log *commitlog.Partition) *seenLog {
+	seen, ok := lt.seen.Load(log.Name)
+	if !ok {
+		seen, _ = lt.seen.LoadOrStore(log.Name, new(seenLog))
+	}
+	return seen.(*seenLog)
+}
+
+// secondsWaited returns how long the record at an offset has been in the log, or answer.Unknown. Its timestamp may be the
+// time of an event, so it counts only as far as it can be the time of the write.
+func (lt *logTracker) secondsWaited(ctx context.Context, p *commitlog.Partition, at record.Offset, now time.Time) float64 {
+	ctx, cancel := context.WithTimeout(ctx, refreshTime)
+	defer cancel()
+	from := cursor.New(p, at)
+	from.Meter()
+	var r record.Record
+	off, ok, err := from.Record(ctx, p.ReadBound(), &r)
+	from.Release()
+	if !ok || err != nil {
+		return answer.Unknown
+	}
+	seen := lt.seenOf(p)
+	age, isBounded := seen.bound(off, max(now.Sub(time.UnixMilli(r.Timestamp)), 0), now)
+	if isBounded {
+		return age.Seconds()
+	}
+	reply, _ := p.Ask(ctx, commitlog.Question{Action: commitlog.AskAge, Offsets: []record.Offset{off}}) // earlier versions refuse it
+	if reply.Age != nil {
+		age, _ = seen.bound(off, min(age, *reply.Age), now)
+	}
+	return age.Seconds()
+}
+
+// refreshGroups opens the partitions that groups read, and makes their extents those of now if other brokers lead them.
+// This may take long, so the groups must not be locked.
+func (lt *logTracker) refreshGroups(ctx context.Context, all ...*Group) {
+	ctx, cancel := context.WithTimeout(ctx, refreshTime)
+	defer cancel()
+	var tasks errgroup.Group
+	tasks.SetLimit(refreshAtOnce)
+	seen := make(map[group.Partition]bool)
+	for _, g := range all {
+		g.mu.Lock()
+		positions := g.state.Positions()
+		if g.kafka.members() > 0 {
+			positions = g.reportedLocked()
+		}
+		g.mu.Unlock()
+		for _, p := range positions {
+			t := lt.broker.Topics().Lookup([]byte(p.Topic))
+			if seen[p.Partition] || t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
+				continue
+			}
+			seen[p.Partition] = true
+			if needsRefresh(t, p.ID) {
+				tasks.Go(func() error { lt.refreshLog(ctx, t, p.ID); return nil })
+			} else if log, _ := t.Open(p.ID); log != nil && !log.NeedsRefresh() {
+				lt.seenOf(log).note(log.HighWatermark(), time.Now())
+			}
+		}
+	}
+	_ = tasks.Wait()
+}
+
+// refreshTopic calls refreshLog for all partitions. It waits through a change of their leaders.
+func (lt *logTracker) refreshTopic(t *broker.Topic) {
+	var tasks errgroup.Group
+	tasks.SetLimit(refreshAtOnce)
+	ctx, cancel := context.WithTimeout(lt.stateLog.Context(), lt.stateLog.Timeout())
+	defer cancel()
+	for id := range partition.ID(t.Meta.Partitions) {
+		if needsRefresh(t, id) {
+			tasks.Go(func() error { lt.refreshLog(ctx, t, id); return nil })
+		}
+	}
+	_ = tasks.Wait()
+}
+
+// endBefore returns the limit for positions of earlier terms. Positions beyond it are of records that were lost. If
+// certain is false, the limit may be higher, and refreshLog finds it.
+func (lt *logTracker) endBefore(log *commitlog.Partition) (end record.Offset, certain bool) {
+	switch {
+	case log.NeedsRefresh():
+		certain = lt.seenOf(log).refreshed.Load()
+		return log.ReadBound(), certain
+	case lt.stateLog.IsReplicated(): // the groups may have run at another broker since the log was opened
+		return log.ReadBound(), true
+	}
+	return log.Opened(), true
+}
+
+// refreshMatching opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that are offline
+// join the group later.
+func (lt *logTracker) refreshMatching(pattern string) {
+	for _, t := range lt.broker.Topics().All() {
+		if !address.Match(pattern, t.Meta.Name) {
+			continue
+		}
+		lt.refreshTopic(t) // "from now" is behind everything that was acknowledged anywhere
+	}
+}
+
+func (lt *logTracker) forgetTopic(id string) {
+	for name := range lt.seen.Range {
+		if name.(storage.Partition).TopicID == id {
+			lt.seen.Delete(name)
+		}
+	}
 }

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -13,26 +12,17 @@ import (
 // A consumer of JetStream's API belongs to one topic, by its id. It is an orphan when that topic is deleted. Orphans are
 // deleted in the background, or by the first request that finds them. So no fault between the two deletions leaves one.
 
-// streamID returns the id of the topic in a consumer's name, or "" if this broker does not know one.
-func (c *Coordinator) streamID(name string) string {
-	topic, _, _ := strings.Cut(name, ":")
-	if t := c.broker.Topics().LookupStored([]byte(topic)); t != nil {
-		return t.Meta.ID
-	}
-	return ""
-}
-
 // inheritStreamLocked takes the id of a consumer's topic from its position. Earlier versions store it only there.
 func (g *Group) inheritStreamLocked() {
 	if g.meta.Consumer != nil {
 		topic, _, _ := strings.Cut(g.meta.Name, ":")
-		g.meta.TopicID = cmp.Or(g.state.Stored(group.Partition{Topic: topic}).TopicID, g.meta.TopicID, g.coordinator.streamID(g.meta.Name))
+		g.meta.TopicID = cmp.Or(g.state.Stored(group.Partition{Topic: topic}).TopicID, g.meta.TopicID, g.env.streamID(g.meta.Name))
 	}
 }
 
 // hasLostStreamLocked reports whether the group is an orphan, as far as this broker knows the topics.
 func (g *Group) hasLostStreamLocked() bool {
-	return g.meta.Consumer != nil && (g.meta.TopicID == "" || g.meta.TopicID != g.coordinator.streamID(g.meta.Name))
+	return g.meta.Consumer != nil && (g.meta.TopicID == "" || g.meta.TopicID != g.env.streamID(g.meta.Name))
 }
 
 // checkStream deletes an orphan, and then returns UNKNOWN_GROUP. It returns nil for other groups.
@@ -44,7 +34,7 @@ func (g *Group) checkStream(ctx context.Context) *errcode.Error {
 		return nil
 	}
 	topic, _, _ := strings.Cut(g.meta.Name, ":")
-	id, err := g.coordinator.storedTopicID(ctx, topic) // this broker may lag
+	id, err := g.env.storedTopicID(ctx, topic) // this broker may lag
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
@@ -55,31 +45,12 @@ func (g *Group) checkStream(ctx context.Context) *errcode.Error {
 	if exists {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.coordinator.stateLog.Timeout())
+	ctx, cancel := context.WithTimeout(ctx, g.env.stateLog.Timeout())
 	defer cancel()
 	return cmp.Or(g.delete(ctx, func() bool { return false }), errUnknown(g.meta.Name))
 }
 
 // DeleteOrphans deletes the consumers of deleted topics. It stops at the first failure of the metadata store.
-func (c *Coordinator) DeleteOrphans(ctx context.Context) (failure *errcode.Error) {
-	for _, g := range c.all() {
-		err := g.checkStream(ctx)
-		if err == nil || err.Code == errcode.UnknownGroup {
-			continue
-		}
-		failure = err
-		if err.Code == errcode.MetadataUnavailable {
-			break
-		}
-	}
-	return failure
-}
-
-// listed returns the groups by name, without orphans.
-func (c *Coordinator) listed() []*Group {
-	return slices.DeleteFunc(c.all(), func(g *Group) bool {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		return g.hasLostStreamLocked()
-	})
+func (c *Coordinator) DeleteOrphans(ctx context.Context) *errcode.Error {
+	return c.groups.deleteOrphans(ctx)
 }

@@ -51,7 +51,7 @@ func (m *Consumer) Assign(_ string, generation group.Generation, positions []gro
 		s.stampLocked(p)
 		p.stamp += int64(generation)
 		s.parts[at.Partition], s.list = p, append(s.list, p)
-		s.openLogLocked(s.group.coordinator.broker.Topics().Lookup([]byte(at.Topic)), p)
+		s.openLogLocked(s.group.env.broker.Topics().Lookup([]byte(at.Topic)), p)
 	}
 	s.signal()
 }

@@ -78,7 +78,7 @@ func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error)
 			f(err)
 		}
 	}
-	if to := s.group.coordinator.streams.Load(); to != nil && s.consumer != "" && err == nil {
+	if to := s.group.env.streams.Load(); to != nil && s.consumer != "" && err == nil {
 		topic, _, _ := strings.Cut(s.group.meta.Name, ":")
 		(*to).Acknowledged(topic, answer)
 	} else {
@@ -89,7 +89,7 @@ func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error)
 func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 	if s.group.meta.Volatile {
 		if done != nil {
-			s.group.coordinator.tasks.Go(func() { done(nil) }) // without the group's lock, as below
+			s.group.env.tasks.Go(func() { done(nil) }) // without the group's lock, as below
 		}
 		return
 	}
@@ -101,11 +101,11 @@ func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 		for i, p := range parts {
 			p.stored.note(&e.Positions[i], err == nil)
 		}
-		if err != nil && s.group.coordinator.stateLog.Ended() != ErrMoved {
+		if err != nil && s.group.env.stateLog.Ended() != ErrMoved {
 			s.failed.Store(true)
 			s.signal()
 			time.AfterFunc(0, s.scheduleRetry) // the state log must not wait for the group
-			s.group.coordinator.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
+			s.group.env.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
 		}
 		if done != nil {
 			done(err)
@@ -123,10 +123,10 @@ func (s *sharing) scheduleRetry() {
 // SaveDeliveries stores the deliveries in flight, and later ones as they are made, so that the next coordinator counts
 // them. Call it before this broker stops or hands the groups over. It waits for at most lastSaveTime.
 func (c *Coordinator) SaveDeliveries() {
-	if !c.Runs() {
+	if !c.env.stateLog.Runs() {
 		return
 	}
-	all := c.all()
+	all := c.groups.all()
 	stored, pending := make(chan *errcode.Error, len(all)), 0
 	for _, g := range all {
 		g.mu.Lock()
@@ -233,8 +233,8 @@ func (s *sharing) setMembers() {
 	set := &s.group.set.Records
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
-	t := s.group.coordinator.broker.Topics().Lookup([]byte(topic))
-	if f := source.NewFilter(set, s.ends, s.consumer != "" && t != nil && t.Set.UsesCompaction, s.group.coordinator.subjects); s.filter.Text != f.Text {
+	t := s.group.env.broker.Topics().Lookup([]byte(topic))
+	if f := source.NewFilter(set, s.ends, s.consumer != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}
 }
@@ -275,7 +275,7 @@ func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
 		if !which(p.at.Topic) {
 			continue
 		}
-		if t := s.group.coordinator.broker.Topics().LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
+		if t := s.group.env.broker.Topics().LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
 			s.removeWithTopicLocked(p)
 		}
 	}
@@ -312,6 +312,6 @@ func (s *sharing) openLogLocked(t *broker.Topic, p *sharedPartition) {
 		s.openLocked(p, log)
 		return
 	}
-	s.group.coordinator.openLater(t, p.at.ID)
+	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.at.ID) })
 	s.group.noteTopicLocked(t.Meta.Name, startRetry)
 }

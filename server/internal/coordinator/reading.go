@@ -26,7 +26,7 @@ type Reading struct {
 
 // Reads reports whether a group may read a topic. It is cheaper than Readings, and needs no open log.
 func (c *Coordinator) Reads(t *broker.Topic) bool {
-	return c.unserved.Load() || slices.ContainsFunc(c.all(), func(g *Group) bool {
+	return c.groups.unserved.Load() || slices.ContainsFunc(c.groups.all(), func(g *Group) bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		for id := range partition.ID(t.Meta.Partitions) {
@@ -41,10 +41,10 @@ func (c *Coordinator) Reads(t *broker.Topic) bool {
 // Readings returns one Reading for each group that reads a partition. It returns false unless all groups and their
 // positions are known.
 func (c *Coordinator) Readings(t *broker.Topic, log *commitlog.Partition) (all []Reading, ok bool) {
-	if !c.Runs() || c.unserved.Load() {
+	if !c.env.stateLog.Runs() || c.groups.unserved.Load() {
 		return nil, false
 	}
-	for _, g := range c.all() {
+	for _, g := range c.groups.all() {
 		r, certain := g.reading(t, log)
 		if !certain {
 			return nil, false
@@ -113,7 +113,7 @@ func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartiti
 //
 // A full disk is no error, because the trim may be needed to make room.
 func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id partition.ID, finished record.Offset) *errcode.Error {
-	for _, g := range c.all() {
+	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		if p := g.sharedLocked(t, group.Partition{Topic: t.Meta.Name, ID: id}); p != nil {
 			if p.records.Next() < finished {
@@ -127,24 +127,14 @@ func (c *Coordinator) PrepareTrim(ctx context.Context, t *broker.Topic, id parti
 		}
 		g.mu.Unlock()
 	}
-	if c.stateLog.IsReplicated() {
-		return c.Confirm(ctx)
+	if c.env.stateLog.IsReplicated() {
+		return c.env.stateLog.Confirm(ctx)
 	}
-	if c.stateLog.IsIdle() {
+	if c.env.stateLog.IsIdle() {
 		return nil
 	}
-	if err := c.stateLog.Flush(ctx); err != nil && err.Code != errcode.StorageFull {
+	if err := c.env.stateLog.Flush(ctx); err != nil && err.Code != errcode.StorageFull {
 		return err
-	}
-	return nil
-}
-
-// readersChange calls Streams.ReadersChange for each topic, at the broker that runs its stream.
-func (c *Coordinator) readersChange(ctx context.Context, topics ...string) *errcode.Error {
-	for _, topic := range topics {
-		if err := c.home.ReadersChange(ctx, topic); err != nil {
-			return err
-		}
 	}
 	return nil
 }
@@ -152,7 +142,7 @@ func (c *Coordinator) readersChange(ctx context.Context, topics ...string) *errc
 // ReadersChange calls the method of Streams for a stream of this home.
 func (c *Coordinator) ReadersChange(ctx context.Context, topic string) *errcode.Error {
 	err := c.Wait(ctx)
-	to := c.streams.Load()
+	to := c.env.streams.Load()
 	if err != nil || to == nil {
 		return err
 	}
@@ -192,7 +182,7 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 		g.share.signal()
 		g.scheduleLocked(0)
 	}
-	if err := g.coordinator.readersChange(ctx, g.topicsRead()...); err != nil || before == nil {
+	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil || before == nil {
 		return resume, err
 	}
 	if patterns == nil {
@@ -224,8 +214,8 @@ const passedMax = 100_000
 
 // findPassed returns the jobs that are done and that only the patterns after a change select.
 func (g *Group) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
-	c := g.coordinator
-	t := c.broker.Topics().Lookup([]byte(p.at.Topic))
+	env := g.env
+	t := env.broker.Topics().Lookup([]byte(p.at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || t.Meta.Retention() != catalog.RetentionWork {
 		return nil, nil
 	}
@@ -239,7 +229,7 @@ func (g *Group) findPassed(ctx context.Context, p *sharedPartition, before, afte
 	g.mu.Lock()
 	done := slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
 	g.mu.Unlock()
-	was, is := c.subjects.Of(log).NewReader(before), c.subjects.Of(log).NewReader(after)
+	was, is := env.subjects.Of(log).NewReader(before), env.subjects.Of(log).NewReader(after)
 	for from := record.Offset(0); len(done) > 0 && len(passed) <= passedMax; {
 		off, ok, err := is.Next(ctx, from)
 		if err == nil && (!ok || off >= done[len(done)-1].To) {

@@ -12,11 +12,11 @@ import (
 
 func TestPrepareTrimWaitsUntilAcknowledgementsAreStored(t *testing.T) {
 	c := stalledCoordinator(t)
-	g, err := c.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
+	g, err := c.groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.groups = map[string]*Group{g.meta.Name: g}
+	c.groups.byName = map[string]*Group{g.meta.Name: g}
 	at := group.Partition{Topic: "jobs"}
 	if _, err := g.state.Step(time.Now(), group.Seek{Positions: []group.Position{{Partition: at}}, TopicIDs: map[string]string{"jobs": "1"}}); err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ import (
 // the topic with the letters, for the group's owner.
 func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, mayRead func(owner, topic string) bool) (answer.Redriven, *errcode.Error) {
 	result := answer.Redriven{Group: name, DryRun: dryRun}
-	g, fault := c.find(ctx, name)
+	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
 		return result, fault
 	}
@@ -67,7 +67,7 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 	if fault := <-stored; fault != nil || dryRun {
 		return result, fault
 	}
-	c.log.Info("a consumer group receives failed records again", "group", name, "records", result.Records, "deleted", result.Deleted)
+	c.env.log.Info("a consumer group receives failed records again", "group", name, "records", result.Records, "deleted", result.Deleted)
 	return result, nil
 }
 
@@ -110,7 +110,7 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 	}
 	if slices.Contains(fates, spareOffset) {
 		g.mu.Unlock()
-		fault := g.coordinator.broker.Levels().Prepare(broker.Level7, strayFeature)
+		fault := g.env.broker.Levels().Prepare(broker.Level7, strayFeature)
 		g.mu.Lock()
 		if fault != nil {
 			done(fault)
@@ -152,7 +152,7 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 func (r *redrive) planLocked() []fate {
 	clear(r.taken)
 	r.result.Records, r.result.Deleted = 0, 0
-	hasSpares := r.group.coordinator.broker.Levels().Check(broker.Level7, strayFeature) == nil
+	hasSpares := r.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
 	seen := make(map[deadletter.Digest]bool)
 	fates := make([]fate, len(r.scan.Letters))
 	for i, l := range r.scan.Letters {

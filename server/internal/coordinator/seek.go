@@ -26,7 +26,7 @@ func (c *Coordinator) Seek(ctx context.Context, r request.Seek, nowMS int64) (an
 func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isNew bool) (answer.Moves, *errcode.Error) {
 	name := r.Name
 	moves := answer.Moves{Group: name, DryRun: r.DryRun, Moves: []answer.Move{}}
-	g, fault := c.find(ctx, name)
+	g, fault := c.groups.find(ctx, name)
 	if fault != nil {
 		return moves, fault
 	}
@@ -81,7 +81,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	if fault != nil {
 		return moves, fault
 	}
-	c.log.Info("positions of a consumer group were moved", "group", name, "partitions", len(to))
+	c.env.log.Info("positions of a consumer group were moved", "group", name, "partitions", len(to))
 	return moves, nil
 }
 
@@ -144,7 +144,7 @@ func (g *Group) checkSeek(to []group.Position, copied bool) ([]group.Position, *
 func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, ids map[string]string) ([]group.Position, *errcode.Error) {
 	var to []group.Position
 	if r.From != "" {
-		other, err := c.home.PositionsOf(ctx, r.From)
+		other, err := c.env.home.PositionsOf(ctx, r.From)
 		if err != nil {
 			return nil, err
 		}
@@ -155,7 +155,7 @@ func (c *Coordinator) resolve(ctx context.Context, r request.Seek, nowMS int64, 
 	}
 	for i := range r.To {
 		addr := &r.To[i]
-		t := c.broker.Topics().Lookup(addr.Topic)
+		t := c.env.broker.Topics().Lookup(addr.Topic)
 		if t == nil {
 			return nil, errcode.New(errcode.UnknownTopic, fmt.Sprintf("topic %.64s does not exist", addr.Topic), "TOPIC LIST shows what there is")
 		}
@@ -193,7 +193,7 @@ func (c *Coordinator) Positions(ctx context.Context, name, topic string) (answer
 
 // StoredPositions returns all positions of a group.
 func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group.StoredPosition, *errcode.Error) {
-	g, err := c.find(ctx, name)
+	g, err := c.groups.find(ctx, name)
 	if err != nil {
 		return nil, err
 	}

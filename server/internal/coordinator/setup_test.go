@@ -21,5 +21,6 @@ func (stalledStorage) Open(ctx context.Context) (*commitlog.Partition, error) {
 func stalledCoordinator(t *testing.T) *Coordinator {
 	log := statelog.New(statelog.Options{Storage: stalledStorage{}, Timeout: time.Hour, ErrMoved: ErrMoved, ErrUnconfirmed: errUnconfirmed})
 	t.Cleanup(func() { log.Close(ErrMoved) })
-	return &Coordinator{ctx: t.Context(), broker: &broker.Broker{}, stateLog: log}
+	env := &environment{ctx: t.Context(), broker: &broker.Broker{}, stateLog: log}
+	return &Coordinator{env: env, groups: newRegistry(env)}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
 	"github.com/trunkline-mq/trunkline/server/internal/datadir"
@@ -212,14 +213,14 @@ func (c *Coordinator) Subscribe(ctx context.Context, r QueueRequest, to Receiver
 	if err := group.CheckName(name); err != nil {
 		return nil, err
 	}
-	g, err := c.find(ctx, name)
+	g, err := c.groups.find(ctx, name)
 	if err != nil && err.Code == errcode.UnknownGroup && !r.MustExist {
-		g, _, err = c.ensure(ctx, name, group.QueueSettings())
+		g, _, err = c.groups.ensure(ctx, catalog.Group{Name: name, Settings: group.QueueSettings().Text()})
 	}
 	if err != nil {
 		return nil, err
 	}
-	c.open(r.Pattern)
+	c.env.logs.refreshMatching(r.Pattern)
 	m, err := g.addSubscription(&r, to)
 	if err == nil && m.confirming {
 		err = m.confirmStart(ctx)
@@ -234,11 +235,11 @@ func (c *Coordinator) Subscribe(ctx context.Context, r QueueRequest, to Receiver
 // begin at a later "now" and skip records. After an error, the member is removed.
 func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
 	g := m.sharing.group
-	err := g.coordinator.Confirm(ctx)
+	err := g.env.stateLog.Confirm(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if m.confirming = false; err == nil && m.left {
-		err = cmp.Or(g.coordinator.stateLog.Ended(), errJustDeleted(g.meta.Name))
+		err = cmp.Or(g.env.stateLog.Ended(), errJustDeleted(g.meta.Name))
 	}
 	if err == nil && g.unstored {
 		err = errcode.New(errcode.StorageUnavailable, "the start of group "+g.meta.Name+" is not stored yet", "see the server's log, then subscribe again")
@@ -256,12 +257,12 @@ func errJustDeleted(name string) *errcode.Error {
 
 // addSubscription adds a member, and begins to store where the group starts.
 func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errcode.Error) {
-	c := g.coordinator
+	env := g.env
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
-	case c.stateLog.Ended() != nil:
-		return nil, c.stateLog.Ended()
+	case env.stateLog.Ended() != nil:
+		return nil, env.stateLog.Ended()
 	case g.deleted:
 		return nil, errJustDeleted(g.meta.Name)
 	case g.kafka.members() > 0:
@@ -287,7 +288,7 @@ func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errco
 	if first || g.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
-	m.confirming = (g.storing > 0 || g.unstored) && c.stateLog.IsReplicated() && !g.meta.Volatile
+	m.confirming = (g.storing > 0 || g.unstored) && env.stateLog.IsReplicated() && !g.meta.Volatile
 	return m, nil
 }
 
@@ -297,24 +298,13 @@ func (g *Group) noteCreatedSinceLocked(r *QueueRequest) (any bool) {
 	for _, id := range r.Existing {
 		existing[id] = true
 	}
-	for _, t := range g.coordinator.broker.Topics().All() {
+	for _, t := range g.env.broker.Topics().All() {
 		if !existing[t.Meta.ID] && address.Match(r.Pattern, t.Meta.Name) && !g.created[t.Meta.ID] {
 			g.noteCreatedLocked(t.Meta.ID)
 			any = true
 		}
 	}
 	return any
-}
-
-// open opens the partitions of the topics that match, so that "from now" can be resolved. Partitions that are offline
-// join the group later.
-func (c *Coordinator) open(pattern string) {
-	for _, t := range c.broker.Topics().All() {
-		if !address.Match(pattern, t.Meta.Name) {
-			continue
-		}
-		c.refreshTopic(t) // "from now" is behind everything that was acknowledged anywhere
-	}
 }
 
 func (s *sharing) addLocked(to Receiver) *Consumer {
@@ -358,7 +348,7 @@ func (s *sharing) isPacedLocked(m *Consumer) bool {
 
 // startLocked starts the goroutine unless it runs.
 func (s *sharing) startLocked() {
-	if s.running || s.group.coordinator.ctx.Err() != nil {
+	if s.running || s.group.env.ctx.Err() != nil {
 		return
 	}
 	s.running = true
@@ -367,7 +357,7 @@ func (s *sharing) startLocked() {
 			p.log.Watch(s.wake)
 		}
 	}
-	s.group.coordinator.tasks.Go(s.run)
+	s.group.env.tasks.Go(s.run)
 }
 
 // Progress reports that the socket has accepted this number of records, in their order, or that there is room again.
@@ -395,7 +385,7 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 	defer s.group.mu.Unlock()
 	if now := time.Now(); s.group.set.Records.Explicit && !m.left {
 		last := uint64(0)
-		if seen != nil && seen.Run == s.group.coordinator.run {
+		if seen != nil && seen.Run == s.group.env.run {
 			last = seen.Count + s.members.Deliveries() - s.delivered
 		}
 		for _, p := range s.list {

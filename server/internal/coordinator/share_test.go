@@ -11,7 +11,7 @@ import (
 // A full disk can refuse the start positions and accept the shorter entry of Confirm.
 func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 	for _, failure := range []*errcode.Error{nil, errcode.New(errcode.StorageFull, "the disk is full", "")} {
-		g, err := stalledCoordinator(t).newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
+		g, err := stalledCoordinator(t).groups.newGroup(catalog.Group{Name: "jobs:workers", Settings: group.QueueSettings().Text()})
 		if err != nil {
 			t.Fatal(err)
 		}

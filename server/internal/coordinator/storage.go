@@ -89,7 +89,7 @@ func (s groupsStorage) renew(ctx context.Context) error {
 
 // groupsMachine presents the groups to their state log. It implements statelog.Machine.
 type groupsMachine struct {
-	groups func() []*Group
+	groups *registry
 	log    *slog.Logger
 	states map[string]*entry.State // by group id; only during replay
 }
@@ -128,7 +128,7 @@ func (m *groupsMachine) Damaged(offset record.Offset, err error) {
 
 // Snapshot implements statelog.Machine.
 func (m *groupsMachine) Snapshot() error {
-	all := m.groups()
+	all := m.groups.all()
 	results := make(chan *errcode.Error, len(all))
 	for _, g := range all {
 		g.mu.Lock()

@@ -16,7 +16,7 @@ import (
 
 // store stores an entry after the earlier ones. done is called once, possibly before store returns, and must not block.
 func (g *Group) store(e entry.Entry, done func(*errcode.Error)) {
-	g.coordinator.changes.Add(1)
+	g.env.changes.Add(1)
 	if g.meta.Volatile {
 		done(nil)
 		return
@@ -27,7 +27,7 @@ func (g *Group) store(e entry.Entry, done func(*errcode.Error)) {
 		done(errcode.Wrap(errcode.NotSupported, err, "the group's state cannot be encoded", "report this"))
 		return
 	}
-	g.coordinator.stateLog.Append(g.meta.ID, value, done)
+	g.env.stateLog.Append(g.meta.ID, value, done)
 }
 
 // snapshotLocked stores everything about the group.
@@ -85,8 +85,8 @@ func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
 		done = g.holdLocked()
 	case done == nil:
 		done = func(err *errcode.Error) {
-			if err != nil && g.coordinator.stateLog.Ended() != ErrMoved {
-				g.coordinator.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier position",
+			if err != nil && g.env.stateLog.Ended() != ErrMoved {
+				g.env.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier position",
 					"group", g.meta.Name, "err", err)
 			}
 		}
@@ -160,7 +160,7 @@ func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
 			e.Delay = until.UnixMilli()
 		}
 	}
-	if t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
+	if t := g.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
 		e.Epoch = g.epochLocked(t, p.Partition)
 		if t.Meta.Store() != catalog.DefaultStore {
 			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
@@ -185,11 +185,11 @@ func (g *Group) restore(s *entry.State) {
 		g.runKafkaLocked()
 	}
 	g.restored, g.ends = make(map[group.Partition]bool), s.Ends
-	if g.coordinator.broker.InCluster() {
+	if g.env.broker.InCluster() {
 		g.epochs = s.Epochs
 	}
 	for _, p := range positions {
-		if t := g.coordinator.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0 {
+		if t := g.env.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0 {
 			g.restored[p.Partition] = true
 		}
 	}
@@ -201,7 +201,7 @@ func (g *Group) restore(s *entry.State) {
 	}
 	if len(s.Topics) > 0 && !g.sharesRecords() {
 		g.patterns = map[string][]string{"": s.Topics}
-		for _, t := range g.coordinator.broker.Topics().All() { // created while the groups were not loaded
+		for _, t := range g.env.broker.Topics().All() { // created while the groups were not loaded
 			if _, ok := g.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && g.set.Start == group.Latest && g.readsLocked(t.Meta.Name) {
 				g.noteCreatedLocked(t.Meta.ID)
 			}

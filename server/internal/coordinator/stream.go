@@ -49,11 +49,11 @@ func (c *Coordinator) CreateConsumer(ctx context.Context, s StreamConsumer, star
 	if err := group.CheckName(name); err != nil {
 		return err
 	}
-	c.keepFailed(name, &s.Settings)
+	c.env.keepFailed(name, &s.Settings)
 	if err := s.Settings.Check(); err != nil {
 		return err
 	}
-	_, created, err := c.ensureGroup(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config, Owner: s.Owner})
+	_, created, err := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: s.Settings.Text(), Consumer: s.Config, Owner: s.Owner})
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (c *Coordinator) AlterConsumer(ctx context.Context, s StreamConsumer) *errc
 
 // Consumer returns one consumer of a topic.
 func (c *Coordinator) Consumer(ctx context.Context, topic, name string) (StreamConsumer, *errcode.Error) {
-	g, err := c.find(ctx, group.QueueName(topic, name))
+	g, err := c.groups.find(ctx, group.QueueName(topic, name))
 	if err == nil && !g.sharesRecords() {
 		err = errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s has share=partitions", g.meta.Name), "use JOIN")
 	}
@@ -99,7 +99,7 @@ func (c *Coordinator) Consumers(ctx context.Context, topic string) ([]StreamCons
 		return nil, err
 	}
 	var all []StreamConsumer
-	for _, g := range c.all() {
+	for _, g := range c.groups.all() {
 		if of, _, scoped := strings.Cut(g.meta.Name, ":"); scoped && (of == topic || topic == "") && g.sharesRecords() {
 			switch err := g.checkStream(ctx); {
 			case err == nil:
@@ -122,12 +122,12 @@ func (g *Group) consumer() StreamConsumer {
 // Progress counts the records of a consumer that the coordinator has returned. It may read the logs.
 func (s *StreamConsumer) Progress(ctx context.Context) Progress {
 	g := s.group
-	g.coordinator.refreshLogs(ctx, g)
+	g.env.logs.refreshGroups(ctx, g)
 	c, unread := g.progress()
 	for _, at := range unread {
 		n, err := at.filter.Count(ctx, at.log, at.next)
 		if err != nil {
-			g.coordinator.log.Warn("the records that wait for a consumer cannot be counted", "group", g.meta.Name, "err", err)
+			g.env.log.Warn("the records that wait for a consumer cannot be counted", "group", g.meta.Name, "err", err)
 		}
 		c.Pending += n
 	}
@@ -177,7 +177,7 @@ func (g *Group) logOf(p *sharedPartition) *commitlog.Partition {
 	if p.log != nil {
 		return p.log
 	}
-	t := g.coordinator.broker.Topics().Lookup([]byte(p.at.Topic))
+	t := g.env.broker.Topics().Lookup([]byte(p.at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || int32(p.at.ID) >= t.Meta.Partitions {
 		return nil
 	}
@@ -194,4 +194,4 @@ func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
 }
 
 // Changes counts changes of groups and their positions. While it is the same, so is every Reading.
-func (c *Coordinator) Changes() uint64 { return c.changes.Load() }
+func (c *Coordinator) Changes() uint64 { return c.env.changes.Load() }

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -20,39 +19,20 @@ var (
 // the partition, which may not exist or be offline.
 const LeaderCheck = 100 * time.Millisecond
 
-// address names the partition with the state of the groups.
-func (c *Coordinator) address() string { return fmt.Sprintf("%s/%d", topicName, c.home.ID()) }
-
-// awaitRole returns when this broker has to run the groups: when it leads their home, or has no cluster. It returns
-// false if the coordinator is closed.
-func (c *Coordinator) awaitRole() bool {
-	for {
-		leader, moved := c.home.Leader()
-		if leader == c.broker.ID() || !c.broker.InCluster() {
-			return true
-		}
-		select {
-		case <-moved:
-		case <-c.ctx.Done():
-			return false
-		}
-	}
-}
-
 // Confirm returns nil if no other broker ran the groups at the time of the call, and all earlier changes are stored. See
 // statelog.Log.Confirm for when to call it.
-func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error { return c.stateLog.Confirm(ctx) }
+func (c *Coordinator) Confirm(ctx context.Context) *errcode.Error { return c.env.stateLog.Confirm(ctx) }
 
 // Replaced returns a channel that is closed when the term has ended and the home has another coordinator.
 func (c *Coordinator) Replaced() <-chan struct{} { return c.replaced }
 
 // Stopped returns a channel that is closed when the term has ended, and all its entries precede those of a later one.
-func (c *Coordinator) Stopped() <-chan struct{} { return c.stateLog.Stopped() }
+func (c *Coordinator) Stopped() <-chan struct{} { return c.env.stateLog.Stopped() }
 
 // Retire ends all memberships after the term, so that the clients join at the next coordinator, which must exist.
 func (c *Coordinator) Retire() {
 	close(c.replaced)
-	for _, g := range c.all() {
+	for _, g := range c.groups.all() {
 		g.mu.Lock()
 		for _, m := range g.members {
 			m.Moved(g.meta.Name)

@@ -30,7 +30,7 @@ const (
 
 // scheduleLocked has the group looked after within d. An earlier appointment stays.
 func (g *Group) scheduleLocked(d time.Duration) {
-	if d < 0 || g.deleted || g.coordinator.ctx.Err() != nil {
+	if d < 0 || g.deleted || g.env.ctx.Err() != nil {
 		return
 	}
 	at := time.Now().Add(max(d, gatherTime))
@@ -55,7 +55,7 @@ func (g *Group) stopTimer() {
 func (g *Group) tick() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.deleted || g.coordinator.ctx.Err() != nil {
+	if g.deleted || g.env.ctx.Err() != nil {
 		return
 	}
 	now := time.Now()
@@ -140,19 +140,20 @@ func (g *Group) expireLocked(now time.Time) {
 	if g.isBusyLocked(now) {
 		g.idleFrom = now
 	}
-	c, name := g.coordinator, g.meta.Name
-	if left, _ := g.lifeLeftLocked(now); left > 0 || !c.Runs() { // Restore may be about to set its positions
+	env := g.env
+	name := g.meta.Name
+	if left, _ := g.lifeLeftLocked(now); left > 0 || !env.stateLog.Runs() { // Restore may be about to set its positions
 		g.scheduleLocked(max(left, 0))
 		return
 	}
-	c.log.Info("consumer group has had no members for too long", "group", name, "idle", now.Sub(g.idleFrom).Round(time.Second).String())
+	env.log.Info("consumer group has had no members for too long", "group", name, "idle", now.Sub(g.idleFrom).Round(time.Second).String())
 	used := func() bool {
 		left, expires := g.lifeLeftLocked(time.Now())
 		return !expires || g.meta.Transient && left > 0
 	}
-	c.tasks.Go(func() {
-		if err := g.delete(c.ctx, used); err != nil { // not by name: that may be another group now
-			c.log.Warn("inactive consumer group was not deleted; will retry", "group", name, "err", err)
+	env.tasks.Go(func() {
+		if err := g.delete(env.ctx, used); err != nil { // not by name: that may be another group now
+			env.log.Warn("inactive consumer group was not deleted; will retry", "group", name, "err", err)
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			g.scheduleLocked(time.Minute)
@@ -194,7 +195,7 @@ func (g *Group) logMoves(effects []group.Effect) {
 			revoked += len(e.Partitions)
 		}
 	}
-	g.coordinator.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", int64(g.state.Generation()), "members", len(g.members),
+	g.env.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", int64(g.state.Generation()), "members", len(g.members),
 		"assigned", assigned, "revoked", revoked)
 }
 
@@ -214,7 +215,7 @@ func (g *Group) topicsChanged(names []string, others bool) {
 			continue
 		}
 		g.noteTopicLocked(name, 0)
-		if t := g.coordinator.broker.Topics().Lookup([]byte(name)); t != nil {
+		if t := g.env.broker.Topics().Lookup([]byte(name)); t != nil {
 			g.noteCreatedLocked(t.Meta.ID)
 		}
 	}
@@ -254,14 +255,14 @@ func (g *Group) updateTopicsLocked(now time.Time) {
 		for _, p := range patterns {
 			if address.HasWildcard(p) {
 				wildcard = true
-			} else if t := g.coordinator.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !g.hasLostStreamLocked() {
+			} else if t := g.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !g.hasLostStreamLocked() {
 				named[p] = true
 				found = append(found, t)
 			}
 		}
 	}
 	if wildcard {
-		found = slices.DeleteFunc(g.coordinator.broker.Topics().All(), func(t *broker.Topic) bool { return !g.readsLocked(t.Meta.Name) })
+		found = slices.DeleteFunc(g.env.broker.Topics().All(), func(t *broker.Topic) bool { return !g.readsLocked(t.Meta.Name) })
 	}
 	slices.SortFunc(found, func(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) })
 	effects, _ := g.state.Step(now, group.Topics{Topics: g.startsLocked(found)}) // cannot fail
@@ -279,7 +280,7 @@ func (g *Group) changeTopicsLocked(now time.Time) {
 	news := g.news
 	g.news = nil
 	for _, name := range slices.Sorted(maps.Keys(news)) {
-		if t := g.coordinator.broker.Topics().Lookup([]byte(name)); t != nil && g.readsLocked(name) {
+		if t := g.env.broker.Topics().Lookup([]byte(name)); t != nil && g.readsLocked(name) {
 			found = append(found, t)
 		} else {
 			change.Removed = append(change.Removed, name)
@@ -383,8 +384,8 @@ func (g *Group) openTopicLocked(t *broker.Topic) {
 		g.opening = make(map[string]bool)
 	}
 	g.opening[t.Meta.Name] = true
-	g.coordinator.tasks.Go(func() {
-		g.coordinator.refreshTopic(t)
+	g.env.tasks.Go(func() {
+		g.env.logs.refreshTopic(t)
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		delete(g.opening, t.Meta.Name)

@@ -1,0 +1,135 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
+	"github.com/trunkline-mq/trunkline/server/internal/taskset"
+)
+
+// environment is what all groups of a coordinator use. It has no way to the groups. Its fields are immutable or safe for
+// concurrent use.
+type environment struct {
+	home     Home
+	broker   *broker.Broker
+	subjects *subjectindex.Set
+	log      *slog.Logger
+	stateLog *statelog.Log
+	logs     *logTracker
+	ctx      context.Context // ends with the term, or with Close
+	tasks    taskset.Set
+	run      int64                   // random, see jetstream.Delivery
+	changes  atomic.Uint64           // see Coordinator.Changes
+	streams  atomic.Pointer[Streams] // nil: SetStreams was not called
+}
+
+// prepareConsumer is called before a group is stored. It keeps earlier versions away from settings that they would ignore.
+func (env *environment) prepareConsumer(meta *catalog.Group) *errcode.Error {
+	switch a := newAPIConsumer(meta); {
+	case meta.Volatile:
+	case a.acksAll:
+		return env.broker.Levels().Prepare(broker.RemovalLevel, "ack_policy all")
+	case a.ends != nil:
+		return env.broker.Levels().Prepare(broker.RemovalLevel, "last_per_subject")
+	case !a.pauseEnd.IsZero():
+		return env.broker.Levels().Prepare(broker.RemovalLevel, "pausing a consumer")
+	}
+	return nil
+}
+
+// keepFailed gives a consumer a topic for dead letters if its stream would delete the records that it gives up.
+func (env *environment) keepFailed(name string, set *group.Settings) {
+	topic, _, _ := strings.Cut(name, ":")
+	if r := &set.Records; r.Explicit && r.DeliverMax > 0 && r.DeadLetter == "" {
+		if t := env.broker.Topics().Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
+			r.DeadLetter = topic + FailedSuffix
+		}
+	}
+}
+
+// awaitLoaded waits until the groups are loaded.
+func (env *environment) awaitLoaded(ctx context.Context) *errcode.Error {
+	select {
+	case <-env.stateLog.Serving():
+		return env.stateLog.Ended()
+	default:
+	}
+	ctx, cancel := context.WithTimeout(ctx, loadWait)
+	defer cancel()
+	for {
+		select {
+		case <-env.stateLog.Serving():
+			return env.stateLog.Ended()
+		case <-time.After(roleWait):
+			if leader, _ := env.home.Leader(); leader != env.broker.ID() {
+				return ErrMoved
+			}
+		case <-ctx.Done():
+			if env.stateLog.IsReplicated() {
+				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
+			}
+			return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; the server's log says what they wait for")
+		}
+	}
+}
+
+// confirmedStore returns the metadata store for a change, see Confirm.
+func (env *environment) confirmedStore(ctx context.Context) (metadata.Store, error) {
+	store, err := env.broker.Metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if fault := env.stateLog.Confirm(ctx); fault != nil {
+		return nil, fault
+	}
+	return store, nil
+}
+
+// storedTopicID returns the id of a topic in the metadata store, or "" if it does not exist.
+func (env *environment) storedTopicID(ctx context.Context, name string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
+	defer cancel()
+	store, err := env.broker.Metadata(ctx)
+	if err != nil {
+		return "", err
+	}
+	meta, err := catalog.Get(ctx, store, name)
+	if errors.Is(err, catalog.ErrUnknown) {
+		return "", nil
+	}
+	return meta.ID, err
+}
+
+// streamID returns the id of the topic in a consumer's name, or "" if this broker does not know one.
+func (env *environment) streamID(name string) string {
+	topic, _, _ := strings.Cut(name, ":")
+	if t := env.broker.Topics().LookupStored([]byte(topic)); t != nil {
+		return t.Meta.ID
+	}
+	return ""
+}
+
+// readersChange calls Streams.ReadersChange for each topic, at the broker that runs its stream.
+func (env *environment) readersChange(ctx context.Context, topics ...string) *errcode.Error {
+	for _, topic := range topics {
+		if err := env.home.ReadersChange(ctx, topic); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// address names the partition with the state of the groups.
+func (env *environment) address() string { return fmt.Sprintf("%s/%d", topicName, env.home.ID()) }

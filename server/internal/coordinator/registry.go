@@ -1,0 +1,264 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/datadir"
+)
+
+// registry has the groups of a coordinator, and creates new ones. It is safe for concurrent use.
+type registry struct {
+	env      *environment
+	unserved atomic.Bool // a stored group is missing in byName
+
+	mu     sync.Mutex
+	byName map[string]*Group
+	dotted map[string]string // names of groups whose topic has dots, by the names in reply subjects, see nameOf
+}
+
+func newRegistry(env *environment) *registry {
+	return &registry{env: env, byName: make(map[string]*Group), dotted: make(map[string]string)}
+}
+
+// get returns a group, or nil. It does not wait until the groups are loaded.
+func (r *registry) get(name string) *Group {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.byName[name]
+}
+
+// all returns the groups by name.
+func (r *registry) all() []*Group {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Values(r.byName), func(a, b *Group) int { return strings.Compare(a.meta.Name, b.meta.Name) })
+}
+
+// listed returns the groups by name, without orphans.
+func (r *registry) listed() []*Group {
+	return slices.DeleteFunc(r.all(), func(g *Group) bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.hasLostStreamLocked()
+	})
+}
+
+// lookup returns a group that exists. It does not wait for other brokers.
+func (r *registry) lookup(ctx context.Context, name string) (*Group, *errcode.Error) {
+	if err := r.env.awaitLoaded(ctx); err != nil {
+		return nil, err
+	}
+	if g := r.get(name); g != nil {
+		return g, nil
+	}
+	return nil, errUnknown(name)
+}
+
+// find returns a group that exists. Its positions include all that any coordinator has acknowledged.
+func (r *registry) find(ctx context.Context, name string) (*Group, *errcode.Error) {
+	if err := r.env.stateLog.CheckRole(ctx); err != nil {
+		return nil, err
+	}
+	g, err := r.lookup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return g, g.checkStream(ctx)
+}
+
+func errUnknown(name string) *errcode.Error {
+	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %.64s does not exist", name), "GROUP LIST shows what there is; JOIN creates a group")
+}
+
+func (r *registry) nameOf(d *jetstream.Delivery) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if topic, _, full := strings.Cut(d.Group, ":"); full && address.Fold(topic) == d.Stream && r.byName[d.Group] != nil {
+		return d.Group // a group that the API has not created
+	}
+	if name := group.QueueName(d.Stream, d.Group); r.byName[name] != nil {
+		return name
+	}
+	if !strings.Contains(d.Stream, "_") {
+		return ""
+	}
+	short := d.Stream + ":" + d.Group
+	if name := r.dotted[short]; r.byName[name] != nil {
+		return name
+	}
+	for name, g := range r.byName {
+		if topic, queue, scoped := strings.Cut(name, ":"); scoped && g.sharesRecords() && address.Fold(topic) == d.Stream && group.UnescapeQueue(queue) == d.Group {
+			r.dotted[short] = name
+			return name
+		}
+	}
+	return ""
+}
+
+// ensure returns the group with the name in meta, and creates it if necessary.
+func (r *registry) ensure(ctx context.Context, meta catalog.Group) (_ *Group, created bool, _ *errcode.Error) {
+	name := meta.Name
+	if g, err := r.find(ctx, name); err == nil || err.Code != errcode.UnknownGroup {
+		return g, false, err
+	}
+	meta.ID = datadir.RandomID()
+	if meta.Consumer != nil {
+		meta.TopicID = r.env.streamID(name)
+		meta.Volatile = entry.ParseConsumer(meta.Consumer).IsVolatile()
+	}
+	meta, fault := r.register(ctx, meta)
+	if fault != nil {
+		return nil, false, fault
+	}
+	g, err := r.newGroup(meta)
+	if err != nil {
+		return nil, false, errcode.From(err, errcode.BadSetting)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if other := r.byName[name]; other != nil { // another request was faster
+		return other, false, nil
+	}
+	r.byName[name] = g
+	r.env.changes.Add(1)
+	g.begin()
+	r.env.log.Info("consumer group is created", "group", name)
+	return g, true, nil
+}
+
+// register adds a group to the metadata store, unless it is volatile. It returns the stored one if there is one already.
+func (r *registry) register(ctx context.Context, meta catalog.Group) (catalog.Group, *errcode.Error) {
+	if meta.Volatile {
+		return meta, r.claim(ctx, &meta)
+	}
+	store, err := r.env.confirmedStore(ctx)
+	if err != nil {
+		return meta, errcode.From(err, errcode.MetadataUnavailable)
+	}
+	fault := r.env.prepareConsumer(&meta)
+	if fault == nil && (meta.Transient || group.IsExtended(meta.Name)) {
+		fault = r.env.broker.Levels().Prepare(broker.KafkaLevel, "group "+meta.Name)
+	}
+	if fault == nil && meta.Settings["dead_letter"] != "" {
+		fault = r.env.broker.Seals().PrepareLetters()
+	}
+	if fault == nil && group.IsLong(meta.Name) {
+		fault = r.env.broker.Levels().Prepare(broker.Level7, "a group with such a long name")
+	}
+	if fault == nil {
+		fault = r.claim(ctx, &meta)
+	}
+	if fault != nil {
+		return meta, fault
+	}
+	meta, err = catalog.CreateGroup(ctx, store, meta)
+	if err != nil && !errors.Is(err, catalog.ErrExists) {
+		return meta, metadataFailed(meta.Name, "created", err)
+	}
+	return meta, nil
+}
+
+// claim prepares the creation of a group in this home.
+func (r *registry) claim(ctx context.Context, meta *catalog.Group) *errcode.Error {
+	first := !r.hasStoredGroup()
+	fault := r.env.home.Claim(ctx, meta.Name)
+	if fault == nil && first && !meta.Volatile { // a consumer has the home of its stream, which is always asked
+		fault = r.env.home.Announce(ctx)
+	}
+	if topic, _, scoped := strings.Cut(meta.Name, ":"); scoped && fault == nil {
+		fault = r.env.readersChange(ctx, topic)
+	}
+	return fault
+}
+
+func (r *registry) hasStoredGroup() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, g := range r.byName {
+		if !g.meta.Volatile {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
+	set, err := group.ParseSettings(meta.Settings)
+	if err != nil {
+		return nil, err
+	}
+	if meta.Consumer != nil {
+		r.env.keepFailed(meta.Name, &set)
+	}
+	g := &Group{env: r.env, unregister: r.remove, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
+	if set.Share == group.ShareRecords {
+		g.share = newSharing(g)
+		if pattern, _, scoped := strings.Cut(meta.Name, ":"); scoped {
+			g.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
+		}
+	}
+	return g, nil
+}
+
+func (r *registry) deleteOrphans(ctx context.Context) (failure *errcode.Error) {
+	for _, g := range r.all() {
+		err := g.checkStream(ctx)
+		if err == nil || err.Code == errcode.UnknownGroup {
+			continue
+		}
+		failure = err
+		if err.Code == errcode.MetadataUnavailable {
+			break
+		}
+	}
+	return failure
+}
+
+// replace replaces all groups by stored ones, with their states and checkpoints by group id.
+func (r *registry) replace(all []catalog.Group, saved map[string]*entry.State, copies map[string]catalog.Checkpoint) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for name, g := range r.byName { // of an earlier attempt
+		g.stopTimer()
+		delete(r.byName, name)
+	}
+	for _, meta := range all {
+		g, err := r.newGroup(meta)
+		if err != nil {
+			r.env.log.Error("consumer group is not served, because its settings cannot be read", "group", meta.Name, "err", err)
+			r.unserved.Store(true)
+			continue
+		}
+		if s := saved[meta.ID]; s != nil {
+			g.restore(s)
+		}
+		g.inherit(copies[meta.ID])
+		r.byName[meta.Name] = g
+		g.begin()
+	}
+}
+
+// remove removes a deleted group, unless another one has its name now.
+func (r *registry) remove(g *Group) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byName[g.meta.Name] == g {
+		delete(r.byName, g.meta.Name)
+	}
+	r.env.changes.Add(1)
+}

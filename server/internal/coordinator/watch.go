@@ -1,0 +1,126 @@
+package coordinator
+
+import (
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+)
+
+// topicWatcher passes changes of topics on to the groups. One goroutine uses it.
+type topicWatcher struct {
+	env     *environment
+	groups  *registry
+	missing map[topicRef]bool // topics with positions that may be deleted
+}
+
+// topicRef identifies a topic that may be deleted.
+type topicRef struct{ name, id string }
+
+const (
+	// forgetRetry is the pause after the metadata store could not say whether a topic exists.
+	forgetRetry = 5 * time.Second
+	// forgetTimeout limits one request for that.
+	forgetTimeout = 5 * time.Second
+)
+
+// run updates the groups when topics are created, deleted or grow, until the term ends. At first it looks for
+// topics that were deleted before the groups were loaded.
+func (w *topicWatcher) run() {
+	_, seen, changed, _ := w.env.broker.Topics().Changed(0)
+	w.findMissing(nil)
+	for {
+		fault := w.groups.deleteOrphans(w.env.ctx)
+		w.forgetDeleted()
+		for _, g := range w.groups.all() {
+			g.keepLetters()
+		}
+		var retry <-chan time.Time
+		if len(w.missing) > 0 || fault != nil {
+			retry = time.After(forgetRetry)
+		}
+		select {
+		case <-changed:
+		case <-retry:
+			continue
+		case <-w.env.ctx.Done():
+			return
+		}
+		var names []string
+		var ok bool
+		names, seen, changed, ok = w.env.broker.Topics().Changed(seen)
+		for _, g := range w.groups.all() {
+			g.topicsChanged(names, !ok || len(names) == 0)
+		}
+		if !ok || len(names) > 0 {
+			w.findMissing(names)
+		}
+	}
+}
+
+// findMissing notes the topics that are not served and in which a group has positions. With names, it looks only at these.
+func (w *topicWatcher) findMissing(names []string) {
+	only := make(map[string]bool, len(names))
+	for _, name := range names {
+		if t := w.env.broker.Topics().Lookup([]byte(name)); t == nil || w.hasEarlierTopic(name, t.Meta.ID) {
+			only[name] = true
+		}
+	}
+	if names != nil && len(only) == 0 {
+		return
+	}
+	for _, g := range w.groups.all() {
+		g.mu.Lock()
+		for _, p := range g.state.Positions() {
+			if len(only) > 0 && !only[p.Topic] {
+				continue
+			}
+			if t := w.env.broker.Topics().Lookup([]byte(p.Topic)); t == nil || t.Meta.ID != p.TopicID {
+				w.missing[topicRef{p.Topic, p.TopicID}] = true
+			}
+		}
+		g.mu.Unlock()
+	}
+}
+
+// hasEarlierTopic reports whether a group has a position in an earlier topic of this name.
+func (w *topicWatcher) hasEarlierTopic(name, id string) bool {
+	for _, g := range w.groups.all() {
+		g.mu.Lock()
+		at := group.Partition{Topic: name}
+		_, ok := g.state.Next(at)
+		ok = ok && !g.state.HasPosition(at, id)
+		g.mu.Unlock()
+		if ok {
+			return true
+		}
+	}
+	return false
+}
+
+// forgetDeleted removes the positions in topics that are deleted. A topic stays in missing until the metadata
+// store has answered.
+func (w *topicWatcher) forgetDeleted() {
+	for ref := range w.missing {
+		deleted, err := w.isDeleted(ref)
+		if err != nil {
+			continue
+		}
+		delete(w.missing, ref)
+		if !deleted {
+			continue
+		}
+		w.env.logs.forgetTopic(ref.id)
+		for _, g := range w.groups.all() {
+			g.forget(ref)
+		}
+	}
+}
+
+// isDeleted asks the metadata store, because a topic that exists may not be served.
+func (w *topicWatcher) isDeleted(ref topicRef) (bool, error) {
+	if t := w.env.broker.Topics().Lookup([]byte(ref.name)); t != nil {
+		return t.Meta.ID != ref.id, nil
+	}
+	id, err := w.env.storedTopicID(w.env.ctx, ref.name)
+	return err == nil && id != ref.id, err
+}
