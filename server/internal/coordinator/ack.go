@@ -88,7 +88,7 @@ func (s *sharing) deferLocked(a *Ack, records []deliveredRecord) bool {
 
 // isUnseenLocked reports whether the log must be opened or refreshed to decide if it has a record.
 func (s *sharing) isUnseenLocked(p *sharedPartition, off record.Offset) bool {
-	log := s.group.logOf(p)
+	log := p.openLog(s.group.env)
 	if log == nil {
 		return true
 	}
@@ -104,7 +104,7 @@ func (s *sharing) applyDeferred() {
 	tried := make(map[string]bool)         // topics
 	for i := 0; i < len(s.deferred); i++ { // the list grows while the group is unlocked
 		a := s.deferred[i]
-		topic := s.streams[a.Of.Stream]
+		topic := s.replies.streams[a.Of.Stream]
 		if t := env.broker.Topics().Lookup([]byte(topic)); t != nil && !tried[topic] {
 			tried[topic] = true
 			s.group.mu.Unlock()
@@ -127,7 +127,7 @@ func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 	for _, r := range records {
 		a.Of.Offset, a.Of.Attempt = r.offset, r.attempt
 		if !known || !s.applyLocked(p, a, now) {
-			s.staleAcks++
+			s.counts.staleAcks++
 		} else if a.Kind == jetstream.Acked || p.records.Changed() {
 			s.changedLocked(p, now)
 		}
@@ -139,17 +139,17 @@ func (s *sharing) applyAllLocked(a *Ack, records []deliveredRecord) {
 	switch {
 	case a.Stored == nil:
 	case mayGiveUp && p.records.IsGivenUp(a.Of.Offset):
-		s.awaitLetterLocked(p, a)
+		s.letters.awaitLocked(p, a)
 	case mayGiveUp && a.Kind == jetstream.Terminated && a.Of.Run != s.group.env.run && p.records.State(a.Of.Offset) != group.Done:
 		a.Stored(ErrMoved) // the record is delivered again
 	default:
-		s.waiting = append(s.waiting, a.Stored)
-		s.saveAt = now
+		s.saving.waiting = append(s.saving.waiting, a.Stored)
+		s.saving.due = now
 	}
-	if s.group.isPulled() {
+	if s.isPulled() {
 		s.group.idleFrom = now
 	}
-	if !s.saveAt.IsZero() || s.consumer != "" && a.Kind != jetstream.Acked {
+	if !s.saving.due.IsZero() || s.api.name != "" && a.Kind != jetstream.Acked {
 		s.startLocked() // members may have left
 	}
 	if a.Kind != jetstream.Acked || a.Stored != nil || !s.group.sharesRecords() || s.openingsLocked(p) != before {
@@ -167,7 +167,7 @@ type openings struct {
 }
 
 func (s *sharing) openingsLocked(p *sharedPartition) openings {
-	o := openings{save: !s.saveAt.IsZero(), room: s.members.HasRoom()}
+	o := openings{save: !s.saving.due.IsZero(), room: s.members.HasRoom()}
 	if p != nil {
 		_, o.again = p.records.Again()
 		o.full = p.records.Full() || s.isFullLocked()
@@ -177,14 +177,14 @@ func (s *sharing) openingsLocked(p *sharedPartition) openings {
 
 // findLocked returns the partition of a delivery, or nil if the group does not have it.
 func (s *sharing) findLocked(d *jetstream.Delivery) *sharedPartition {
-	topic := s.streams[d.Stream]
+	topic := s.replies.streams[d.Stream]
 	if topic == "" {
-		for _, p := range s.list {
-			s.streams[string(jetstream.AppendStream(nil, p.at.Topic))] = p.at.Topic
+		for _, p := range s.parts.list {
+			s.replies.streams[string(jetstream.AppendStream(nil, p.at.Topic))] = p.at.Topic
 		}
-		topic = s.streams[d.Stream]
+		topic = s.replies.streams[d.Stream]
 	}
-	return s.parts[group.Partition{Topic: topic, ID: d.Partition}]
+	return s.parts.byName[group.Partition{Topic: topic, ID: d.Partition}]
 }
 
 // partitionOfLocked works like findLocked. If no member has used the partition's log in this term, the log is opened,
@@ -196,16 +196,16 @@ func (s *sharing) partitionOfLocked(d *jetstream.Delivery) *sharedPartition {
 	}
 	at := p.at
 	t := s.group.env.broker.Topics().Lookup([]byte(at.Topic))
-	if t == nil || t.Meta.ID != p.topicID || int32(at.ID) >= t.Meta.Partitions {
+	if !hasPartition(t, p.topicID, at.ID) {
 		return p
 	}
 	s.group.mu.Unlock()
 	log, _ := t.Partition(at.ID) // may have to open it
 	s.group.mu.Lock()
-	if log != nil && s.parts[at] == p && p.log == nil {
+	if log != nil && s.parts.byName[at] == p && p.log == nil {
 		s.openLocked(p, log)
 	}
-	return s.parts[at]
+	return s.parts.byName[at]
 }
 
 // Acks gathers acknowledgements of one connection, so that a group is locked once for many of them. It accepts only
@@ -269,11 +269,11 @@ func (s *sharing) applyLocked(p *sharedPartition, a *Ack, now time.Time) bool {
 	if !s.group.sharesRecords() {
 		return s.applyInOrderLocked(p, a, now)
 	}
-	if s.consumer != "" { // in JetStream, a report about an earlier delivery counts, too
+	if s.api.name != "" { // in JetStream, a report about an earlier delivery counts, too
 		attempt = p.records.Attempts(off)
 	}
 	earlier := false
-	if s.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.ReadBound() {
+	if s.api.acksAll && (a.Kind == jetstream.Acked || a.Kind == jetstream.Terminated) && p.log != nil && off < p.log.ReadBound() {
 		earlier = p.records.AckBelow(off, a.Of.Run != s.group.env.run)
 	}
 	return s.applyToRecordLocked(p, a, attempt, now) || earlier
@@ -298,7 +298,7 @@ func (s *sharing) applyToRecordLocked(p *sharedPartition, a *Ack, attempt int, n
 
 // stampLocked makes acknowledgements of earlier deliveries void, if the group was moved or the topic created again.
 func (s *sharing) stampLocked(p *sharedPartition) {
-	if s.consumer != "" { // JetStream's clients expect consumer sequences from 1 on, as long as nothing was moved
+	if s.api.name != "" { // JetStream's clients expect consumer sequences from 1 on, as long as nothing was moved
 		p.stamp = p.moves
 		return
 	}
@@ -309,7 +309,7 @@ func (s *sharing) stampLocked(p *sharedPartition) {
 
 // subjectLocked returns the reply subject of a record that is being delivered.
 func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte {
-	if !s.group.set.Records.Explicit && s.consumer == "" {
+	if !s.group.set.Records.Explicit && s.api.name == "" {
 		return nil
 	}
 	pending := from.Pending
@@ -318,12 +318,12 @@ func (s *sharing) subjectLocked(p *sharedPartition, from *source.Source) []byte 
 	}
 	d := jetstream.Delivery{
 		Stream: p.at.Topic, Group: s.group.meta.Name, Attempt: p.records.Attempts(from.Offset) + 1, Partition: p.at.ID, Offset: from.Offset,
-		Generation: p.stamp, Count: s.delivered + 1, Time: from.Record.Timestamp, Run: s.group.env.run, Pending: pending,
+		Generation: p.stamp, Count: s.replies.delivered + 1, Time: from.Record.Timestamp, Run: s.group.env.run, Pending: pending,
 	}
-	if s.consumer != "" {
-		d.Group = s.consumer
+	if s.api.name != "" {
+		d.Group = s.api.name
 	}
-	return s.subjects.Subject(&d)
+	return s.replies.subjects.Subject(&d)
 }
 
 // GroupOf returns the full name of the group in an acknowledgement of a consumer that JetStream's API has created. Its

@@ -34,11 +34,11 @@ func (c *Coordinator) Export(ctx context.Context, name string) (backup.Group, *e
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	e := entry.Entry{Topics: g.topicsLocked()}
-	if s := g.share; s != nil {
-		e.Lost, e.GivenUp, e.GivenUpAt, e.Redriven = s.lost, s.givenUp, s.givenUpAt, s.redriven
+	e := entry.Entry{Topics: g.topics.patternsLocked()}
+	if g.share != nil {
+		g.share.snapshotLocked(&e)
 	}
-	for _, p := range g.confirmedLocked() {
+	for _, p := range g.positions.confirmedLocked() {
 		e.Positions = append(e.Positions, g.exportLocked(p))
 	}
 	state := recode[backup.State](e)
@@ -60,7 +60,7 @@ func (c *Coordinator) correctPositions(ctx context.Context, g *Group) *errcode.E
 	g.mu.Unlock()
 	for _, p := range positions {
 		t := c.env.broker.Topics().Lookup([]byte(p.Topic))
-		if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
+		if !hasPartition(t, p.TopicID, p.ID) {
 			continue
 		}
 		certain := false
@@ -81,7 +81,7 @@ func (g *Group) exportLocked(stored group.StoredPosition) entry.Position {
 	if g.share == nil {
 		return e
 	}
-	p := g.share.parts[stored.Partition]
+	p := g.share.parts.byName[stored.Partition]
 	if p == nil || p.topicID != e.TopicID {
 		return e
 	}
@@ -144,7 +144,7 @@ func (c *Coordinator) Import(ctx context.Context, from *backup.Group) (result ba
 
 func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 	if g.deleted {
-		return g.errDeleted()
+		return g.errDeleted("try again")
 	}
 	var state entry.State
 	state.Apply(e)
@@ -159,26 +159,31 @@ func (g *Group) importLocked(e entry.Entry) *errcode.Error {
 		positions = append(positions, p)
 	}
 	g.state.Restore(time.Now(), g.state.Generation(), positions, nil)
-	g.changed = true
+	g.positions.changed = true
 	if !g.sharesRecords() {
-		if len(g.patterns) == 0 && len(e.Topics) > 0 {
-			g.patterns = map[string][]string{"": e.Topics}
+		if len(g.topics.patterns) == 0 && len(e.Topics) > 0 {
+			g.topics.patterns = map[string][]string{"": e.Topics}
 		}
 		return nil
 	}
-	s := g.share
+	g.share.importLocked(positions, &state)
+	return nil
+}
+
+// importLocked adds the progress of a backup in the partitions of positions.
+func (s *sharing) importLocked(positions []group.StoredPosition, state *entry.State) {
 	for _, p := range positions {
-		if old := s.parts[p.Partition]; old != nil { // of a deleted topic
+		if old := s.parts.byName[p.Partition]; old != nil { // of a deleted topic
 			s.removeWithTopicLocked(old)
 		}
 	}
-	state.Lost, state.GivenUp, state.GivenUpAt = max(s.lost, state.Lost), max(s.givenUp, state.GivenUp), max(s.givenUpAt, state.GivenUpAt)
-	state.Redriven = slices.Clone(s.redriven)
-	for _, end := range e.Redriven {
-		if s.redriven.Next(end.TopicID, end.Partition) == 0 {
+	state.Lost, state.GivenUp, state.GivenUpAt = max(s.counts.lost, state.Lost), max(s.counts.givenUp, state.GivenUp), max(s.counts.givenUpAt, state.GivenUpAt)
+	imported := state.Redriven
+	state.Redriven = slices.Clone(s.letters.redriven)
+	for _, end := range imported {
+		if s.letters.redriven.Next(end.TopicID, end.Partition) == 0 {
 			state.Redriven = append(state.Redriven, end)
 		}
 	}
-	s.restore(positions, &state)
-	return nil
+	s.restore(positions, state)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 )
 
-func (g *Group) copyPositionsLocked() (all []catalog.Position) {
-	for _, p := range g.confirmedLocked() {
+func (ps *positionSet) checkpointLocked() (all []catalog.Position) {
+	for _, p := range ps.confirmedLocked() {
 		all = append(all, catalog.Position{Topic: p.Topic, TopicID: p.TopicID, Partition: p.ID, Next: p.Next})
 	}
 	return all
@@ -72,14 +72,14 @@ func (cp *checkpointer) checkpoint(ctx context.Context) error {
 		copies := make([]*catalog.Checkpoint, len(groups))
 		for i, g := range groups {
 			g.mu.Lock()
-			copies[i] = &catalog.Checkpoint{GroupID: g.meta.ID, Positions: g.copyPositionsLocked(), Parts: g.checkpointParts}
-			g.changed = len(g.commits) > 0
+			copies[i] = &catalog.Checkpoint{GroupID: g.meta.ID, Positions: g.positions.checkpointLocked(), Parts: g.positions.checkpointParts}
+			g.positions.changed = len(g.positions.commits) > 0
 			g.mu.Unlock()
 		}
 		err = catalog.SaveCheckpoints(ctx, store, copies...)
 		for i, g := range groups {
 			g.mu.Lock()
-			g.checkpointParts, g.changed = copies[i].Parts, g.changed || err != nil
+			g.positions.checkpointParts, g.positions.changed = copies[i].Parts, g.positions.changed || err != nil
 			g.mu.Unlock()
 		}
 		if err != nil {
@@ -92,16 +92,16 @@ func (cp *checkpointer) checkpoint(ctx context.Context) error {
 func (g *Group) hasChanged() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.changed && !g.meta.Volatile
+	return g.positions.changed && !g.meta.Volatile
 }
 
 // inherit marks a group as one of an earlier term, with its last checkpoint.
 func (g *Group) inherit(last catalog.Checkpoint) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inherited, g.checkpointParts = true, last.Parts
+	g.inherited, g.positions.checkpointParts = true, last.Parts
 	g.inheritStreamLocked()
-	if g.env.stateLog.IsReplicated() && !slices.Equal(g.copyPositionsLocked(), last.Positions) {
-		g.changed = true
+	if g.env.stateLog.IsReplicated() && !slices.Equal(g.positions.checkpointLocked(), last.Positions) {
+		g.positions.changed = true
 	}
 }

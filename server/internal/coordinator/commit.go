@@ -12,13 +12,6 @@ import (
 // A commit changes the group's state at once, so that later commits and snapshots follow it. Readers get the earlier
 // positions until it is stored, and a commit that fails is taken back.
 
-// writes describes the entries of a group that are on their way to the log.
-type writes struct {
-	storing  int       // start positions that are being stored: members get no partitions meanwhile
-	unstored bool      // start positions could not be stored
-	commits  []*commit // in their order; limited like the state log's queue
-}
-
 // commit is a change of positions at the request of a client.
 type commit struct {
 	sender        *Membership            // nil: it has not sent JOIN
@@ -35,80 +28,80 @@ const (
 )
 
 // newCommitLocked notes the positions that are about to change.
-func (g *Group) newCommitLocked(sender *Membership, positions []group.Position) *commit {
-	g.finishCommitsLocked()
+func (ps *positionSet) newCommitLocked(sender *Membership, positions []group.Position) *commit {
+	ps.finishCommitsLocked()
 	c := &commit{sender: sender, before: make([]group.StoredPosition, len(positions))}
 	for i, p := range positions {
-		c.before[i] = g.state.Stored(p.Partition)
+		c.before[i] = ps.group.state.Stored(p.Partition)
 	}
 	return c
 }
 
 // trackLocked is called after the change. The caller passes the result to the state log in place of done.
-func (g *Group) trackLocked(c *commit, done func(*errcode.Error)) func(*errcode.Error) {
+func (ps *positionSet) trackLocked(c *commit, done func(*errcode.Error)) func(*errcode.Error) {
 	c.after = make([]group.StoredPosition, len(c.before))
 	for i, p := range c.before {
-		c.after[i] = g.state.Stored(p.Partition)
+		c.after[i] = ps.group.state.Stored(p.Partition)
 	}
-	g.commits = append(g.commits, c)
+	ps.commits = append(ps.commits, c)
 	return func(err *errcode.Error) {
 		if err == nil {
 			c.outcome.Store(commitStored)
-			g.env.changes.Add(1)
+			ps.group.env.changes.Add(1)
 			done(nil)
 			return
 		}
 		c.outcome.Store(commitFailed)
 		time.AfterFunc(0, func() { // the state log must not wait for the group
-			g.mu.Lock()
-			g.finishCommitsLocked()
-			g.mu.Unlock()
+			ps.group.mu.Lock()
+			ps.finishCommitsLocked()
+			ps.group.mu.Unlock()
 			done(err)
 		})
 	}
 }
 
 // finishCommitsLocked drops the oldest commits that have an outcome, and takes the failed ones back.
-func (g *Group) finishCommitsLocked() {
+func (ps *positionSet) finishCommitsLocked() {
 	mustRewrite := false
-	for len(g.commits) > 0 && g.commits[0].outcome.Load() != commitPending {
-		c := g.commits[0]
-		g.commits[0] = nil
-		g.commits = g.commits[1:]
+	for len(ps.commits) > 0 && ps.commits[0].outcome.Load() != commitPending {
+		c := ps.commits[0]
+		ps.commits[0] = nil
+		ps.commits = ps.commits[1:]
 		if c.outcome.Load() == commitStored {
 			continue
 		}
 		mustRewrite = mustRewrite || c.inSnapshot
 		for i := range c.before {
-			g.revertLocked(c.before[i], c.after[i])
+			ps.revertLocked(c.before[i], c.after[i])
 		}
 	}
 	if mustRewrite {
-		g.snapshotLocked(func(*errcode.Error) {}) // if the disk is still full, the next commit corrects the log
+		ps.group.effects.snapshotLocked(func(*errcode.Error) {}) // if the disk is still full, the next commit corrects the log
 	}
 }
 
 // revertLocked takes one change back, unless the position has moved again.
-func (g *Group) revertLocked(before, after group.StoredPosition) {
-	for _, later := range g.commits {
+func (ps *positionSet) revertLocked(before, after group.StoredPosition) {
+	for _, later := range ps.commits {
 		if i := slices.Index(later.before, after); i >= 0 {
 			later.before[i] = before
 			return
 		}
 	}
-	if g.state.Stored(after.Partition) == after {
-		g.state.Revert(before)
+	if ps.group.state.Stored(after.Partition) == after {
+		ps.group.state.Revert(before)
 	}
 }
 
 // replacedLocked returns the stored positions that the state has replaced by ones that are not stored.
-func (g *Group) replacedLocked() map[group.Partition]group.StoredPosition {
-	g.finishCommitsLocked()
-	if len(g.commits) == 0 {
+func (ps *positionSet) replacedLocked() map[group.Partition]group.StoredPosition {
+	ps.finishCommitsLocked()
+	if len(ps.commits) == 0 {
 		return nil
 	}
 	replaced := make(map[group.Partition]group.StoredPosition)
-	for _, c := range g.commits {
+	for _, c := range ps.commits {
 		isStored := c.outcome.Load() == commitStored
 		for _, p := range c.before {
 			if isStored {
@@ -122,9 +115,9 @@ func (g *Group) replacedLocked() map[group.Partition]group.StoredPosition {
 }
 
 // confirmedLocked returns the positions for readers.
-func (g *Group) confirmedLocked() []group.StoredPosition {
-	replaced := g.replacedLocked()
-	all := slices.DeleteFunc(g.state.Positions(), func(p group.StoredPosition) bool {
+func (ps *positionSet) confirmedLocked() []group.StoredPosition {
+	replaced := ps.replacedLocked()
+	all := slices.DeleteFunc(ps.group.state.Positions(), func(p group.StoredPosition) bool {
 		_, ok := replaced[p.Partition]
 		return ok
 	})
@@ -143,7 +136,7 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 		return all
 	}
 	for i, stored := range all {
-		if p := g.share.parts[stored.Partition]; p != nil {
+		if p := g.share.parts.byName[stored.Partition]; p != nil {
 			all[i].Next = min(stored.Next, p.stored.position())
 		}
 	}
@@ -153,8 +146,8 @@ func (g *Group) withoutPendingAcksLocked(all []group.StoredPosition) []group.Sto
 // awaitsCommitLocked reports whether a client that is no member has a commit pending. Its partitions must not be assigned
 // before the outcome is known.
 func (g *Group) awaitsCommitLocked() bool {
-	g.finishCommitsLocked()
-	return len(g.members) > 0 && slices.ContainsFunc(g.commits, func(c *commit) bool {
-		return c.sender == nil || g.members[c.sender.ID] != c.sender.member
+	g.positions.finishCommitsLocked()
+	return len(g.native.members) > 0 && slices.ContainsFunc(g.positions.commits, func(c *commit) bool {
+		return c.sender == nil || g.native.members[c.sender.ID] != c.sender.member
 	})
 }

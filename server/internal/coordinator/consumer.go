@@ -45,7 +45,7 @@ func (c *Coordinator) SetStreams(s Streams) { c.env.streams.Store(&s) }
 
 // apiConsumer is the part of sharing for JetStream's API.
 type apiConsumer struct {
-	consumer string          // name in the API; empty: the API has not created the group
+	name     string          // empty: the API has not created the group
 	pushes   bool            // records are sent without requests
 	skip     group.Range     // offsets before the consumer's start that had no records when it was created
 	acksAll  bool            // an acknowledgement counts for the earlier records, too
@@ -61,7 +61,7 @@ func newAPIConsumer(meta *catalog.Group) apiConsumer {
 	stored := entry.ParseConsumer(meta.Consumer)
 	c := &stored.Config
 	return apiConsumer{
-		consumer: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip, acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
+		name: group.UnescapeQueue(name), pushes: c.DeliverSubject != "", skip: stored.Skip, acksAll: c.AckPolicy == "all", pauseEnd: c.PauseUntil, ends: stored.Ends,
 	}
 }
 
@@ -77,11 +77,11 @@ func (c *Coordinator) DeadLetterTopic(name string, set group.Settings) string {
 // nextLocked works like the method of p, within the limits of a consumer.
 func (s *sharing) nextLocked(p *sharedPartition) (from *source.Source, at record.Offset, ok bool) {
 	from, at, ok = p.nextLocked()
-	if !ok || s.consumer == "" || from != &p.fresh || from.Loaded {
+	if !ok || s.api.name == "" || from != &p.fresh || from.Loaded {
 		return from, at, ok
 	}
-	if at >= s.skip.From && at < s.skip.To {
-		p.records.Pass(min(s.skip.To, p.log.ReadBound()), false)
+	if at >= s.api.skip.From && at < s.api.skip.To {
+		p.records.Pass(min(s.api.skip.To, p.log.ReadBound()), false)
 		return s.nextLocked(p)
 	}
 	return from, at, !s.isFullLocked()
@@ -91,11 +91,11 @@ func (s *sharing) nextLocked(p *sharedPartition) (from *source.Source, at record
 // their next delivery count, too, so a limit of 1 keeps the order.
 func (s *sharing) isFullLocked() bool {
 	set := &s.group.set.Records
-	if s.consumer == "" || !set.Explicit || set.KeyOrder {
+	if s.api.name == "" || !set.Explicit || set.KeyOrder {
 		return false
 	}
 	open := 0
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		open += p.records.Open()
 	}
 	return open >= set.InFlightMax
@@ -114,10 +114,10 @@ func (s *sharing) blockSatedLocked(m *Consumer) bool {
 // trimLocked ends the deliveries of records that were removed, so that they do not count for the group's limit. A
 // consumer also does that for records below the start of the log.
 func (s *sharing) trimLocked(p *sharedPartition) {
-	if p.log == nil || s.group.restored[p.at] {
+	if p.log == nil || s.positions.restored[p.at] {
 		return
 	}
-	if s.consumer != "" {
+	if s.api.name != "" {
 		p.records.Trim(source.First(p.log))
 	}
 	// With share=partitions, the acknowledgement of a removed record still counts for the earlier ones.
@@ -129,25 +129,12 @@ func (s *sharing) trimLocked(p *sharedPartition) {
 
 // updateAloneLocked handles the timeouts of a consumer without members, whose clients may still work on records.
 func (s *sharing) updateAloneLocked(now time.Time) {
-	if s.consumer == "" || len(s.consumers) > 0 || s.group.deleted {
+	if s.api.name == "" || len(s.consumers) > 0 || s.group.deleted {
 		return
 	}
 	if next := s.updateLocked(now); !next.IsZero() {
 		s.group.scheduleLocked(max(next.Sub(now), 0))
 	}
-}
-
-// isPulled reports whether clients ask for the group's records, and so are no members while they work on them.
-func (g *Group) isPulled() bool {
-	return g.share != nil && g.share.consumer != "" && !g.share.pushes && g.set.Records.Explicit
-}
-
-// isBusyLocked reports whether clients that are no members work on records, or will get some after a delay or a pause.
-func (g *Group) isBusyLocked(now time.Time) bool {
-	if g.share != nil && now.Before(g.share.pauseEnd) {
-		return true
-	}
-	return g.isPulled() && slices.ContainsFunc(g.share.list, func(p *sharedPartition) bool { return p.records.IsBusy(now) })
 }
 
 // causeTerminated begins the cause of a record that a client has given up.
@@ -160,7 +147,7 @@ func (s *sharing) terminateLocked(p *sharedPartition, a *Ack, attempt int) bool 
 		cause += ": " + a.Reason
 	}
 	if !p.records.Terminate(off, attempt, cause) {
-		if s.consumer == "" || !p.records.TerminateWaiting(off, cause) {
+		if s.api.name == "" || !p.records.TerminateWaiting(off, cause) {
 			return false
 		}
 	}
@@ -176,8 +163,21 @@ func (s *sharing) reportFailureLocked(p *sharedPartition, f group.Failure) {
 }
 
 func (s *sharing) reportLocked(p *sharedPartition, off record.Offset, g GivenUp) {
-	if to := s.group.env.streams.Load(); to != nil && s.consumer != "" {
-		g.Topic, g.Consumer, g.Last.Stream = p.at.Topic, s.consumer, jetstream.Sequence(p.at.ID, off)
+	if to := s.group.env.streams.Load(); to != nil && s.api.name != "" {
+		g.Topic, g.Consumer, g.Last.Stream = p.at.Topic, s.api.name, jetstream.Sequence(p.at.ID, off)
 		(*to).GaveUp(g)
 	}
+}
+
+// isPulled reports whether clients ask for the group's records, and so are no members while they work on them.
+func (s *sharing) isPulled() bool {
+	return s.api.name != "" && !s.api.pushes && s.group.set.Records.Explicit
+}
+
+// isBusyLocked reports whether clients that are no members work on records, or will get some after a delay or a pause.
+func (s *sharing) isBusyLocked(now time.Time) bool {
+	if now.Before(s.api.pauseEnd) {
+		return true
+	}
+	return s.isPulled() && slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool { return p.records.IsBusy(now) })
 }

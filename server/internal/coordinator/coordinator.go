@@ -195,7 +195,7 @@ func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func
 	g.mu.Lock()
 	set, meta := g.set, g.meta
 	if g.deleted { // another group may have the name now
-		fault = g.errDeleted()
+		fault = g.errDeleted("try again")
 	} else if fault = change(&set); fault == nil {
 		if meta.Consumer != nil || consumer != nil {
 			c.env.keepFailed(name, &set)
@@ -242,7 +242,7 @@ func (g *Group) checkAlterLocked(set *group.Settings) *errcode.Error {
 	if set.Share != g.set.Share {
 		return errcode.New(errcode.BadSetting, "share cannot be altered; it is chosen when the group is created", "create another group")
 	}
-	if now := &g.set.Records; len(g.members) > 0 && (set.Records.Explicit != now.Explicit || set.Records.KeyOrder != now.KeyOrder) {
+	if now := &g.set.Records; len(g.native.members) > 0 && (set.Records.Explicit != now.Explicit || set.Records.KeyOrder != now.KeyOrder) {
 		return errcode.New(errcode.GroupActive, fmt.Sprintf("ack and order cannot be altered while group %s has members", g.meta.Name), "stop them first")
 	}
 	return set.CheckFor(g.meta.Name)
@@ -254,7 +254,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errc
 	if fault != nil {
 		return fault
 	}
-	return g.delete(ctx, func() bool { return !force && len(g.members)+g.kafka.members() > 0 })
+	return g.delete(ctx, func() bool { return !force && g.kinds.statusLocked().active > 0 })
 }
 
 // leavingTime is how long a deletion waits for subscriptions that have ended.
@@ -262,15 +262,15 @@ const leavingTime = 500 * time.Millisecond
 
 // awaitLeaving waits a moment while ended subscriptions are still members, because the server does not know yet that
 // their last records were sent.
-func (g *Group) awaitLeaving() {
+func (n *nativeMembers) awaitLeaving() {
 	for late := time.Now().Add(leavingTime); time.Now().Before(late); time.Sleep(time.Millisecond) {
-		g.mu.Lock()
+		n.group.mu.Lock()
 		leaving := false
-		for _, m := range g.members {
+		for _, m := range n.members {
 			c, ok := m.(*Consumer)
 			leaving = leaving || ok && c.left
 		}
-		g.mu.Unlock()
+		n.group.mu.Unlock()
 		if !leaving {
 			return
 		}
@@ -287,7 +287,7 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	if err != nil {
 		return errcode.From(err, errcode.MetadataUnavailable)
 	}
-	g.awaitLeaving()
+	g.native.awaitLeaving()
 	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil {
 		return err
 	}
@@ -297,13 +297,13 @@ func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
 	switch {
 	case g.deleted: // another group may have the name now
 		defer g.mu.Unlock()
-		return g.errDeleted()
+		return g.errDeleted("try again")
 	case inUse():
 		defer g.mu.Unlock()
 		return g.errActive()
 	}
 	g.deleted = true // no new members
-	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.checkpointParts}
+	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.positions.checkpointParts}
 	g.mu.Unlock()
 	if err := g.storeMarks(ctx); err != nil {
 		g.afterDelete(err)
@@ -332,27 +332,23 @@ func (g *Group) afterDelete(err error) {
 	if err != nil {
 		g.deleted = false
 		g.scheduleLocked(0)
-		if g.share != nil && len(g.members) > 0 {
+		if g.share != nil && len(g.native.members) > 0 {
 			g.share.startLocked()
 		}
 		return
 	}
-	for id, m := range g.members {
-		m.Fence(g.meta.Name, "the group was deleted")
-		delete(g.members, id)
-	}
-	g.expelKafkaLocked(everyone)
+	g.kinds.endLocked(ending{cause: groupDeleted})
 	g.stopTimer()
 }
 
 // errActive says that the group has members. Some may be away and still have their partitions.
 func (g *Group) errActive() *errcode.Error {
-	n := max(len(g.members), g.state.Members(), g.kafka.members())
+	n := g.kinds.statusLocked().total
 	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
 }
 
-func (g *Group) errDeleted() *errcode.Error {
-	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", g.meta.Name), "try again")
+func (g *groupCore) errDeleted(advice string) *errcode.Error {
+	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", g.meta.Name), advice)
 }
 
 // Wait waits until the groups are loaded.

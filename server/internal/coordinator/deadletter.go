@@ -21,12 +21,17 @@ type deadLetter struct {
 	group.Failure
 }
 
-// deadLetters is what a group does with records that were given up.
+// deadLetters stores the records that a group has given up, and tracks how far they were redriven. The group's lock
+// guards it.
 type deadLetters struct {
+	group    *groupCore
+	parts    *partitionTable
+	progress letterProgress
+
 	// box is held while letters are stored or redriven, see deadletter.Box.Store.
 	box *semaphore.Weighted
 
-	letters  []deadLetter    // to be stored
+	queue    []deadLetter    // to be stored
 	burying  bool            // a goroutine stores them
 	failure  error           // of the last attempt to store them
 	redriven deadletter.Ends // up to where GROUP REDRIVE has read them
@@ -41,26 +46,23 @@ type report struct {
 	stored func(*errcode.Error)
 }
 
-// awaitLetterLocked delays the answer to a report until the dead letter and the progress are stored.
-func (s *sharing) awaitLetterLocked(p *sharedPartition, a *Ack) {
-	if len(s.reports) < deferredMax {
-		s.reports = append(s.reports, report{p, a.Of.Offset, a.Stored})
+// awaitLocked delays the answer to a report until the dead letter and the progress are stored.
+func (dl *deadLetters) awaitLocked(p *sharedPartition, a *Ack) {
+	if len(dl.reports) < deferredMax {
+		dl.reports = append(dl.reports, report{p, a.Of.Offset, a.Stored})
 	}
 }
 
 // releaseReportsLocked lets the next entry answer the reports whose records are done.
-func (s *sharing) releaseReportsLocked() {
-	s.reports = slices.DeleteFunc(s.reports, func(r report) bool {
+func (dl *deadLetters) releaseReportsLocked() {
+	var answers []func(*errcode.Error)
+	dl.reports = slices.DeleteFunc(dl.reports, func(r report) bool {
 		if r.part.records.State(r.offset) == group.Done {
-			s.waiting = append(s.waiting, r.stored)
+			answers = append(answers, r.stored)
 		}
 		return !r.part.records.IsGivenUp(r.offset)
 	})
-	if len(s.waiting) > 0 {
-		s.saveAt = time.Now()
-		s.startLocked()
-		s.signal()
-	}
+	dl.progress.answerSoonLocked(answers)
 }
 
 // giveUpLocked ends the delivery of records that have failed too often. With a topic for dead letters they stay in
@@ -74,17 +76,14 @@ func (s *sharing) giveUpLocked(p *sharedPartition, now time.Time) {
 			s.buriedLocked(deadLetter{p, f}, now)
 			continue
 		}
-		s.letters = append(s.letters, deadLetter{p, f})
+		s.letters.addLocked(deadLetter{p, f})
 	}
-	if len(s.letters) > 0 && !s.burying {
-		s.burying = true
-		s.group.env.tasks.Go(s.bury)
-	}
+	s.letters.startLocked()
 }
 
 func (s *sharing) buriedLocked(l deadLetter, now time.Time) {
 	if !l.part.removed && l.part.records.Ack(l.Offset) {
-		s.givenUp, s.givenUpAt = s.givenUp+1, now.UnixMilli()
+		s.counts.givenUp, s.counts.givenUpAt = s.counts.givenUp+1, now.UnixMilli()
 		s.changedLocked(l.part, now)
 		s.startLocked()
 		s.signal()
@@ -94,40 +93,40 @@ func (s *sharing) buriedLocked(l deadLetter, now time.Time) {
 // lettersPerRound is how many dead letters are written before any of them must be durable, so that they share a sync.
 const lettersPerRound = 1000
 
-// bury stores dead letters until there are none.
-func (s *sharing) bury() {
-	ctx := s.group.env.ctx
+// run stores dead letters until there are none.
+func (dl *deadLetters) run() {
+	ctx := dl.group.env.ctx
 	for {
-		if err := s.box.Acquire(ctx, 1); err != nil {
+		if err := dl.box.Acquire(ctx, 1); err != nil {
 			return
 		}
-		all, failures, box := s.takeLetters()
+		all, failures, box := dl.dequeue()
 		if len(all) == 0 {
-			s.box.Release(1)
+			dl.box.Release(1)
 			return
 		}
 		errs := box.Store(ctx, failures)
 		var failed error
-		s.group.mu.Lock()
+		dl.group.mu.Lock()
 		now := time.Now()
 		for i, err := range errs {
 			if err == nil {
-				s.buriedLocked(all[i], now)
+				dl.progress.buriedLocked(all[i], now)
 				continue
 			}
-			s.letters, failed = append(s.letters, all[i]), err // the next ones may have less trouble
+			dl.queue, failed = append(dl.queue, all[i]), err // the next ones may have less trouble
 		}
-		s.failure = failed
-		s.releaseReportsLocked() // before a redrive opens their records again
-		s.group.mu.Unlock()
-		s.box.Release(1)
+		dl.failure = failed
+		dl.releaseReportsLocked() // before a redrive opens their records again
+		dl.group.mu.Unlock()
+		dl.box.Release(1)
 		if ctx.Err() != nil {
 			return
 		}
 		if failed == nil {
 			continue
 		}
-		s.group.env.log.Error("dead letters were not stored; will retry", "group", s.group.meta.Name, "topic", box.Topic, "err", failed)
+		dl.group.env.log.Error("dead letters were not stored; will retry", "group", dl.group.meta.Name, "topic", box.Topic, "err", failed)
 		select {
 		case <-time.After(deadLetterRetry):
 		case <-ctx.Done():
@@ -136,38 +135,38 @@ func (s *sharing) bury() {
 	}
 }
 
-// takeLetters returns the next dead letters in two forms, and their topic. Without any, bury must end.
-func (s *sharing) takeLetters() (all []deadLetter, failures []deadletter.Failed, box deadletter.Box) {
-	s.group.mu.Lock()
-	defer s.group.mu.Unlock()
-	box = s.boxLocked()
-	for len(s.letters) > 0 && len(all) < lettersPerRound && !s.group.deleted {
-		l := s.letters[0]
-		s.letters = s.letters[1:]
+// dequeue returns the next dead letters in two forms, and their topic. Without any, run must end.
+func (dl *deadLetters) dequeue() (all []deadLetter, failures []deadletter.Failed, box deadletter.Box) {
+	dl.group.mu.Lock()
+	defer dl.group.mu.Unlock()
+	box = dl.boxLocked()
+	for len(dl.queue) > 0 && len(all) < lettersPerRound && !dl.group.deleted {
+		l := dl.queue[0]
+		dl.queue = dl.queue[1:]
 		switch {
 		case l.part.removed || l.part.records.State(l.Offset) != group.InFlight: // the group was moved, or the record acknowledged after all
 		case box.Topic == "":
-			s.buriedLocked(l, time.Now())
+			dl.progress.buriedLocked(l, time.Now())
 		default:
 			all = append(all, l)
 			failures = append(failures, deadletter.Failed{Failure: l.Failure, Log: l.part.log, Copy: l.part.records.Copies()[l.Offset], IsCopyOnly: l.part.copyLocked(l.Offset) != nil})
 		}
 	}
-	s.releaseReportsLocked()
-	if s.burying = len(all) > 0; !s.burying {
-		s.failure = nil
+	dl.releaseReportsLocked()
+	if dl.burying = len(all) > 0; !dl.burying {
+		dl.failure = nil
 	}
 	return all, failures, box
 }
 
-func (s *sharing) boxLocked() deadletter.Box {
-	g := s.group
-	box := deadletter.Box{Broker: g.env.broker, Logger: g.env.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: s.redriven}
+func (dl *deadLetters) boxLocked() deadletter.Box {
+	g := dl.group
+	box := deadletter.Box{Broker: g.env.broker, Logger: g.env.log, Group: g.meta.Name, Topic: g.set.Records.DeadLetter, Ends: dl.redriven}
 	owner := g.meta.Owner
 	box.Check = func(alters bool) *errcode.Error {
 		return g.env.home.CheckLetters(owner, box.Group, box.Topic, alters)
 	}
-	for _, p := range s.list {
+	for _, p := range dl.parts.list {
 		if p.at.ID == 0 {
 			box.Sources = append(box.Sources, p.at.Topic)
 		}
@@ -182,8 +181,8 @@ func (g *Group) keepLetters() {
 		g.mu.Unlock()
 		return
 	}
-	g.share.followLettersLocked()
-	box := g.share.boxLocked()
+	g.share.letters.followTopicLocked()
+	box := g.share.letters.boxLocked()
 	g.mu.Unlock()
 	box.Keep(g.env.ctx)
 }

@@ -63,7 +63,7 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	s.releaseLocked()
+	s.parts.releaseReplaced()
 	for _, m := range s.consumers {
 		if m.waits != nil {
 			m.waits.Begin()
@@ -78,13 +78,13 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 		s.blockSatedLocked(m)
 	}
 	s.updateAloneLocked(now)
-	if s.failed.Swap(false) {
-		s.saveAt, s.unsaved = now.Add(saveRetry), true
-		for _, p := range s.list {
+	if s.saving.failed.Swap(false) {
+		s.saving.due, s.letters.unsaved = now.Add(saveRetry), true
+		for _, p := range s.parts.list {
 			p.changed, p.incomplete = true, true
 		}
 	}
-	if !s.saveAt.IsZero() && (!now.Before(s.saveAt) || len(s.consumers) == 0) {
+	if !s.saving.due.IsZero() && (!now.Before(s.saving.due) || len(s.consumers) == 0) {
 		s.saveLocked(nil)
 	}
 	if len(s.consumers) == 0 || g.deleted {
@@ -101,15 +101,15 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 			next = t
 		}
 	}
-	earlier(s.saveAt)
+	earlier(s.saving.due)
 	earlier(s.releaseOwnedLocked(now))
 	earlier(s.updateLocked(now))
-	s.members.Isolating = slices.ContainsFunc(s.list, func(p *sharedPartition) bool {
+	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
 		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
 	})
-	ready := g.storing == 0 && !g.unstored // the start is stored before the first delivery
+	ready := s.positions.isStartStoredLocked() // the start is stored before the first delivery
 	idle, room := ready, !g.sharesRecords() || s.members.HasRoom()
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue
 		}
@@ -117,8 +117,8 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 		idle = idle && !ok
 		if ok && ready && room && s.ownerHasRoomLocked(p) {
 			switch {
-			case now.Before(s.pauseEnd):
-				earlier(s.pauseEnd)
+			case now.Before(s.api.pauseEnd):
+				earlier(s.api.pauseEnd)
 			case now.Before(p.pausedUntil):
 				earlier(p.pausedUntil)
 			default:
@@ -138,7 +138,7 @@ func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
 
 // updateLocked handles timeouts and deleted records in all partitions. It returns the time of the next call.
 func (s *sharing) updateLocked(now time.Time) (next time.Time) {
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		if p.log == nil {
 			continue
 		}
@@ -148,7 +148,7 @@ func (s *sharing) updateLocked(now time.Time) (next time.Time) {
 		if p.records.Changed() {
 			s.changedLocked(p, now)
 		}
-		for _, t := range [2]time.Time{s.saveAt, p.records.Deadline()} {
+		for _, t := range [2]time.Time{s.saving.due, p.records.Deadline()} {
 			if !t.IsZero() && (next.IsZero() || t.Before(next)) {
 				next = t
 			}
@@ -160,20 +160,11 @@ func (s *sharing) updateLocked(now time.Time) (next time.Time) {
 	return next
 }
 
-// releaseLocked releases the cursors of partitions that were replaced.
-func (s *sharing) releaseLocked() {
-	for _, p := range s.replaced {
-		p.fresh.Release()
-		p.again.Release()
-	}
-	s.replaced = nil
-}
-
 // stopLocked releases what the goroutine has used.
 func (s *sharing) stopLocked() {
 	s.running = false
-	s.releaseLocked()
-	for _, p := range s.list {
+	s.parts.releaseReplaced()
+	for _, p := range s.parts.list {
 		if p.log != nil {
 			p.log.Unwatch(s.wake)
 		}
@@ -264,7 +255,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 			switch {
 			case p.removed || ctx.Err() != nil:
 				return
-			case g.storing > 0, from == &p.fresh && from.Filter != s.filter.Text: // it may have passed records that a new filter selects
+			case s.positions.storing > 0, from == &p.fresh && from.Filter != s.filter.Text: // it may have passed records that a new filter selects
 				from.Loaded = false
 				return
 			case from.Loaded:
@@ -275,7 +266,7 @@ func (s *sharing) deliver(ctx context.Context, p *sharedPartition) {
 				return
 			}
 		}
-		if now.Before(s.pauseEnd) || !s.sendLocked(p, from, now) {
+		if now.Before(s.api.pauseEnd) || !s.sendLocked(p, from, now) {
 			return
 		}
 	}
@@ -370,8 +361,7 @@ func (s *sharing) passLocked(p *sharedPartition, from *source.Source, at record.
 		log.Warn("consumer group cannot read a partition; will retry", "group", s.group.meta.Name, "partition", p.log.Address(), "err", err)
 		return false
 	case copied:
-		s.redriven = s.redriven.WithWaiting([]group.Copy{p.records.Copies()[at]}) // a restore may bring the letter back
-		s.unsaved = true
+		s.letters.postponeLocked([]group.Copy{p.records.Copies()[at]}) // a restore may bring the letter back
 		p.records.Skip(at)
 	case from == &p.again:
 		from.Release()
@@ -426,7 +416,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 		}
 		m := s.consumers[id]
 		s.out = Delivery{Log: p.log, Offset: from.Offset, Record: &from.Record, Reply: s.subjectLocked(p, from)}
-		s.out.Number, s.out.Explicit = s.delivered+1, s.group.set.Records.Explicit
+		s.out.Number, s.out.Explicit = s.replies.delivered+1, s.group.set.Records.Explicit
 		sent := m.to.Send(&s.out)
 		if sent == Ended && s.isPacedLocked(m) { // Leave or Disconnect follows, which has the reason for the end
 			sent = Full
@@ -437,7 +427,7 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 		case Ended:
 			s.leaveLocked(m)
 		default:
-			s.delivered++
+			s.replies.delivered++
 			p.records.Deliver(now, from.Offset, id)
 			if !s.group.set.Records.Explicit {
 				m.noteSent(p, from.Offset)
@@ -452,5 +442,13 @@ func (s *sharing) sendLocked(p *sharedPartition, from *source.Source, now time.T
 			from.Loaded = false
 			return !s.blockSatedLocked(m)
 		}
+	}
+}
+
+// tickLocked wakes the goroutine, and starts it if it has work without members.
+func (s *sharing) tickLocked() {
+	s.signal()
+	if s.api.name != "" || s.saving.failed.Load() {
+		s.startLocked() // see updateAloneLocked and scheduleRetry
 	}
 }

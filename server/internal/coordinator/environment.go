@@ -12,9 +12,11 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/statelog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/subjectindex"
 	"github.com/trunkline-mq/trunkline/server/internal/taskset"
 )
@@ -133,3 +135,26 @@ func (env *environment) readersChange(ctx context.Context, topics ...string) *er
 
 // address names the partition with the state of the groups.
 func (env *environment) address() string { return fmt.Sprintf("%s/%d", topicName, env.home.ID()) }
+
+// openLog returns the log of a partition, or nil if it is not open or its topic has another id now.
+func (env *environment) openLog(at group.Partition, topicID string) *commitlog.Partition {
+	t := env.broker.Topics().Lookup([]byte(at.Topic))
+	if !hasPartition(t, topicID, at.ID) {
+		return nil
+	}
+	log, _ := t.Open(at.ID)
+	return log
+}
+
+// hasPartition reports whether a topic, which may be nil, has this id and this partition.
+func hasPartition(t *broker.Topic, topicID string, id partition.ID) bool {
+	return t != nil && t.Meta.ID == topicID && int32(id) < t.Meta.Partitions
+}
+
+// openLog returns the log of the partition, also if no member has used it. It returns nil if the log is offline.
+func (p *sharedPartition) openLog(env *environment) *commitlog.Partition {
+	if p.log != nil {
+		return p.log
+	}
+	return env.openLog(p.at, p.topicID)
+}

@@ -27,14 +27,14 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 		fault = errcode.New(errcode.UnknownTopic, fmt.Sprintf("group %s has no position in topic %.64s", name, topic), "GROUP LAG shows its topics")
 	case g.sharesRecords():
 		fault = errcode.New(errcode.BadArgs, fmt.Sprintf("all members of group %s read topic %s", name, topic), "GROUP SEEK moves its positions")
-	case g.readsLocked(topic) && (len(g.members) > 0 || g.state.Members() > 0), g.kafka.subscribes(topic):
+	case g.kinds.currentLocked().subscribesLocked(topic):
 		fault = errcode.New(errcode.GroupActive, fmt.Sprintf("a member of group %s reads topic %s", name, topic), "stop it first")
 	}
 	if fault != nil {
 		g.mu.Unlock()
 		return fault
 	}
-	g.forgetPatternsLocked()
+	g.native.forgetPatternsLocked()
 	g.updateTopicsLocked(time.Now())
 	var removed []group.Position
 	for _, p := range positions {
@@ -42,12 +42,12 @@ func (c *Coordinator) DeletePositions(ctx context.Context, name, topic string) *
 			removed = append(removed, p.Position)
 		}
 	}
-	change := g.newCommitLocked(nil, removed)
+	change := g.positions.newCommitLocked(nil, removed)
 	_, _ = g.state.Step(time.Now(), group.Forget{Topic: topic, TopicID: positions[i].TopicID}) // the snapshot stores it
-	g.changed = true
+	g.positions.changed = true
 	g.scheduleLocked(0) // it may expire now
 	stored := make(chan *errcode.Error, 1)
-	g.snapshotLocked(g.trackLocked(change, func(err *errcode.Error) { stored <- err }))
+	g.snapshotLocked(g.positions.trackLocked(change, func(err *errcode.Error) { stored <- err }))
 	g.mu.Unlock()
 	return <-stored
 }
@@ -65,7 +65,7 @@ func (g *Group) forget(ref topicRef) {
 	if g.share != nil {
 		g.share.forgetLocked(ref)
 	}
-	g.changed = true
+	g.positions.changed = true
 	g.runLocked(effects)
 	if g.meta.Transient {
 		g.scheduleLocked(0)
@@ -73,7 +73,7 @@ func (g *Group) forget(ref topicRef) {
 }
 
 func (s *sharing) forgetLocked(ref topicRef) {
-	for _, p := range append([]*sharedPartition(nil), s.list...) {
+	for _, p := range append([]*sharedPartition(nil), s.parts.list...) {
 		if p.at.Topic == ref.name && p.topicID == ref.id {
 			s.removeWithTopicLocked(p)
 		}

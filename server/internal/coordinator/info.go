@@ -20,8 +20,8 @@ func (c *Coordinator) GivenUp() map[string]int64 {
 	counts := make(map[string]int64)
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
-		if g.share != nil && g.share.givenUp > 0 {
-			counts[g.meta.Name] = g.share.givenUp
+		if g.share != nil && g.share.counts.givenUp > 0 {
+			counts[g.meta.Name] = g.share.counts.givenUp
 		}
 		g.mu.Unlock()
 	}
@@ -62,10 +62,8 @@ func (g *Group) filterLag(ctx context.Context, s *answer.Summary) {
 }
 
 func (g *Group) summaryLocked() answer.Summary {
-	s := answer.Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: int64(g.state.Generation()), Members: len(g.members)}
-	if n := g.kafka.members(); n > 0 {
-		s.Members, s.Generation = n, int64(g.kafka.state.Head().Generation)
-	}
+	status := g.kinds.statusLocked()
+	s := answer.Summary{Name: g.meta.Name, ID: g.meta.ID, Generation: status.generation, Members: status.active}
 	if b := g.env.broker; b.InCluster() {
 		id := b.ID()
 		s.Broker, s.Home = new(int(id)), g.env.address()
@@ -82,10 +80,10 @@ func (g *Group) summaryLocked() answer.Summary {
 		s.Skipped += lag.Skipped
 	}
 	if g.share != nil {
-		s.GivenUp = g.share.givenUp
+		s.GivenUp = g.share.counts.givenUp
 	}
 	if g.set.Records.DeadLetter != "" {
-		box := g.share.boxLocked()
+		box := g.share.letters.boxLocked()
 		s.LettersExpireEarly = box.ExpiresEarly() && box.Check(true) != nil
 	}
 	return s
@@ -99,26 +97,24 @@ func (c *Coordinator) Info(ctx context.Context, name string) (answer.GroupInfo, 
 	}
 	c.env.logs.refreshGroups(ctx, g)
 	g.mu.Lock()
-	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text(), Settled: (g.sharesRecords() || g.state.Settled()) && !g.stale && len(g.news) == 0, MemberList: g.membersLocked()}
+	info := answer.GroupInfo{Group: g.summaryLocked(), Settings: g.set.Text()}
+	g.kinds.currentLocked().describeLocked(&info)
 	if g.share != nil {
 		info.Records = g.share.infoLocked()
-	}
-	if g.kafka.members() > 0 {
-		g.kafka.describe(&info)
 	}
 	g.mu.Unlock()
 	g.filterLag(ctx, &info.Group)
 	return info, nil
 }
 
-func (g *Group) membersLocked() []answer.MemberInfo {
-	all := group.DescribeMembers(g.state, g.members, g.patterns)
+func (n *nativeMembers) listLocked() []answer.MemberInfo {
+	all := group.DescribeMembers(n.group.state, n.members, n.topics.patterns)
 	for i := range all {
 		one, id := &all[i], all[i].ID
-		if m, ok := g.members[id].(*Consumer); ok {
-			one.InFlight, one.LastCommit = g.share.members.InFlight(m.id), g.share.members.FinishedAt(m.id)
+		if m, ok := n.members[id].(*Consumer); ok {
+			one.InFlight, one.LastCommit = m.sharing.members.InFlight(m.id), m.sharing.members.FinishedAt(m.id)
 		}
-		if s := g.sessions[id]; s != nil {
+		if s := n.sessions[id]; s != nil {
 			one.Address = s.client.Address
 			one.ClientName = s.client.Name
 			one.LastCommit = cmp.Or(one.LastCommit, s.committed)
@@ -148,7 +144,7 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 		return oldest, nil
 	}
 	open, next, done := 0, oldest, group.Ranges(nil)
-	if p := g.share.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
+	if p := g.share.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		if !p.stored.isRefused.Load() {
 			open, next = p.records.Open(), max(p.records.Next(), oldest)
 		} else {
@@ -179,14 +175,13 @@ func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log
 // partitionLag compares a position with the extent of the partition, which it returns if it is open.
 func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
 	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
-	exists := t != nil && t.Meta.ID == p.TopicID && int32(p.ID) < t.Meta.Partitions
 	lag := answer.PartitionLag{
-		Topic: p.Topic, Partition: p.ID, Member: cmp.Or(g.state.Owner(p.Partition), g.kafka.owner(p.Partition)), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
+		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
 	}
 	if g.share != nil {
 		g.share.lagLocked(&lag)
 	}
-	if !exists {
+	if !hasPartition(t, p.TopicID, p.ID) {
 		lag.Error = errcode.UnknownTopic
 		return lag, nil
 	}
@@ -209,8 +204,8 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
 	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
 	left := removed.Live(from, lag.HighWatermark)
-	if g.share != nil && g.share.parts[p.Partition] != nil {
-		_, done := g.share.parts[p.Partition].reportedLocked()
+	if g.share != nil && g.share.parts.byName[p.Partition] != nil {
+		_, done := g.share.parts.byName[p.Partition].reportedLocked()
 		for _, r := range done {
 			left -= removed.Live(max(r.From, from), r.To)
 		}
@@ -222,16 +217,18 @@ func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *comm
 // reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has none.
 func (g *Group) reportedLocked() []group.StoredPosition {
 	all := g.correctedLocked()
-	if g.kafka.members() == 0 {
+	members := g.kinds.currentLocked()
+	missing := maps.Clone(members.statusLocked().assigned)
+	if len(missing) == 0 {
 		return all
 	}
-	missing := maps.Clone(g.kafka.owners)
 	for _, p := range all {
 		delete(missing, p.Partition)
 	}
 	for at := range missing {
 		t := g.env.broker.Topics().Lookup([]byte(at.Topic))
-		if t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions && g.kafka.owner(at) != "" {
+		exists := t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions
+		if exists && members.ownerLocked(at) != "" {
 			all = append(all, group.StoredPosition{Position: group.Position{Partition: at, Next: answer.Unknown}, TopicID: t.Meta.ID})
 		}
 	}
@@ -250,7 +247,7 @@ func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
 		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
 	}
 	if g.sharesRecords() {
-		all.MemberList = g.membersLocked()
+		all.MemberList = g.native.listLocked()
 	}
 	g.mu.Unlock()
 	now := time.Now()

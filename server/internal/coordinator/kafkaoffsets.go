@@ -8,7 +8,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/classic"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // KafkaCommit is an OffsetCommit whose positions are in topics that exist.
@@ -26,10 +25,12 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	}
 	stored := make(chan *errcode.Error, 1)
 	err = g.withKafka(func(k *kafkaGroup, now time.Time) {
-		if code = g.mayCommitLocked(now, &r); code != classic.OK {
+		if code = g.mayCommitLocked(k, now, &r); code != classic.OK {
 			return
 		}
-		if g.takeOverLocked(now); k.state.Has(r.ID) && k.saved != nil {
+		k.used = true
+		g.takeOverLocked(now)
+		if k.state.Has(r.ID) && k.saved != nil {
 			k.committed[r.ID] = now
 		}
 		g.putLocked(r.Positions, stored)
@@ -40,14 +41,14 @@ func (c *Coordinator) CommitKafka(ctx context.Context, name string, r KafkaCommi
 	return code, awaitStored(ctx, stored)
 }
 
-func (g *Group) mayCommitLocked(now time.Time, r *KafkaCommit) classic.Code {
+func (g *Group) mayCommitLocked(k *kafkaGroup, now time.Time, r *KafkaCommit) classic.Code {
 	switch {
 	case g.sharesRecords():
 		return classic.InconsistentProtocol
-	case g.isOursLocked():
+	case g.excludesLocked(k):
 		return classic.UnknownMember
 	}
-	return g.kafka.state.MayCommit(now, r.Identity, r.Generation)
+	return k.state.MayCommit(now, r.Identity, r.Generation)
 }
 
 func awaitStored(ctx context.Context, stored <-chan *errcode.Error) *errcode.Error {
@@ -64,40 +65,30 @@ func (g *Group) putLocked(all []group.StoredPosition, stored chan<- *errcode.Err
 	var save group.Save
 	for _, p := range all {
 		save.Positions = append(save.Positions, p.Position)
-		g.followElectionLocked(p.Partition)
-		if log := g.openLog(p); log != nil {
+		g.positions.followElectionLocked(p.Partition)
+		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
 			g.resumeLocked(p.Partition, log)
 		}
 	}
-	change := g.newCommitLocked(nil, save.Positions)
+	change := g.positions.newCommitLocked(nil, save.Positions)
 	for _, p := range all {
-		if log := g.openLog(p); log != nil {
+		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
 			start, old := log.Log().Stats().LogStart, g.state.Stored(p.Partition)
 			if old.Next < start && start <= p.Next {
 				p.Skipped = int64(start - old.Next)
 			}
 		}
-		delete(g.restored, p.Partition)
+		delete(g.positions.restored, p.Partition)
 		g.state.Put(p)
 	}
-	done := g.trackLocked(change, func(err *errcode.Error) { stored <- err })
+	done := g.positions.trackLocked(change, func(err *errcode.Error) { stored <- err })
 	if !slices.ContainsFunc(all, func(p group.StoredPosition) bool { return p.Next < 0 }) {
 		g.saveLocked(save, done)
 		return
 	}
-	g.changed = true
+	g.positions.changed = true
 	g.snapshotLocked(done)
 	g.scheduleLocked(0) // it may expire now
-}
-
-// openLog returns the log of a position, or nil if it is not open.
-func (g *Group) openLog(p group.StoredPosition) *commitlog.Partition {
-	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
-	if t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
-		return nil
-	}
-	log, _ := t.Open(p.ID)
-	return log
 }
 
 // PositionsForKafka works like StoredPositions, but first moves those back whose records were lost.
@@ -111,7 +102,7 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.restored) > 0 {
+	if len(g.positions.restored) > 0 {
 		g.mu.Unlock()
 		c.env.logs.refreshGroups(ctx, g)
 		g.mu.Lock()
@@ -122,11 +113,11 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 // correctedLocked works like confirmedLocked, but first moves the positions back whose records were lost.
 func (g *Group) correctedLocked() []group.StoredPosition {
 	for _, p := range g.state.Positions() {
-		if log := g.openLog(p); log != nil {
+		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
 			g.resumeLocked(p.Partition, log)
 		}
 	}
-	return g.confirmedLocked()
+	return g.positions.confirmedLocked()
 }
 
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to them.
@@ -140,19 +131,21 @@ func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all
 	}
 	kept, stored := make(map[string]bool), make(chan *errcode.Error, 1)
 	err = g.withKafka(func(k *kafkaGroup, now time.Time) {
-		if g.isOursLocked() || k.members() > 0 && k.state.Head().Type != classic.Consumer {
+		hasUnknownTopics := k.state.Members() > 0 && k.state.Head().Type != classic.Consumer
+		if g.excludesLocked(k) || hasUnknownTopics {
 			code = classic.NotEmpty
 			return
 		}
 		var removed []group.StoredPosition
 		for _, p := range all {
 			if _, ok := kept[p.Topic]; !ok {
-				kept[p.Topic] = k.subscribes(p.Topic)
+				kept[p.Topic] = k.subscribesLocked(p.Topic)
 			}
 			if !kept[p.Topic] {
 				removed = append(removed, group.StoredPosition{Position: group.Position{Partition: p, Next: -1}})
 			}
 		}
+		k.used = true
 		g.takeOverLocked(now)
 		g.putLocked(removed, stored)
 	})

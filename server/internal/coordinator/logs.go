@@ -22,95 +22,93 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
-// This file compares positions with the logs that groups read.
-
 // checkRestoredLocked moves a position of an earlier term back that is behind the end of its log. That happens when a
 // machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
 // refreshed first.
-func (g *Group) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
-	g.followElectionLocked(at)
-	end, certain := g.env.logs.endBefore(log)
-	if next, _ := g.state.Next(at); next > end && !certain {
+func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
+	ps.followElectionLocked(at)
+	end, certain := ps.group.env.logs.endBefore(log)
+	if next, _ := ps.group.state.Next(at); next > end && !certain {
 		return false
 	}
-	delete(g.restored, at)
-	g.moveBackLocked(at, end)
-	stored, start := g.state.Stored(at), log.Log().Stats().LogStart
-	if unused := g.unusedOffsets(at, log, stored.Next); unused > 0 {
-		g.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
-		g.saveLocked(group.Save{Positions: []group.Position{{Partition: at, Next: start}}}, nil)
+	delete(ps.restored, at)
+	ps.moveBackLocked(at, end)
+	stored, start := ps.group.state.Stored(at), log.Log().Stats().LogStart
+	if unused := ps.unusedOffsets(at, log, stored.Next); unused > 0 {
+		ps.group.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
+		save := group.Save{Positions: []group.Position{{Partition: at, Next: start}}}
+		ps.group.effects.runLocked([]group.Effect{save})
 	}
 	return true
 }
 
 // moveBackLocked lowers a position to end, because the records from there on were lost.
-func (g *Group) moveBackLocked(at group.Partition, end record.Offset) {
-	if next, _ := g.state.Next(at); next > end {
-		g.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", g.meta.Name,
+func (ps *positionSet) moveBackLocked(at group.Partition, end record.Offset) {
+	if next, _ := ps.group.state.Next(at); next > end {
+		ps.group.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", ps.group.meta.Name,
 			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
-		effects, _ := g.state.Step(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}}) // cannot fail
-		g.runLocked(effects)
+		ps.group.stepLocked(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}})
 	}
 }
 
 // takeElectionLocked reports whether a partition has had an unclean election that its position does not account for,
 // and where the log ended then. The caller corrects the position. Comparing it with the present end is not enough,
 // because new records get the offsets of the lost ones.
-func (g *Group) takeElectionLocked(at group.Partition) (end record.Offset, cut bool) {
-	if g.epochs == nil {
+func (ps *positionSet) takeElectionLocked(at group.Partition) (end record.Offset, cut bool) {
+	if ps.epochs == nil {
 		return 0, false
 	}
-	t := g.env.broker.Topics().Lookup([]byte(at.Topic))
+	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
 	if t == nil {
 		return 0, false
 	}
 	a, _ := t.Assignment(int(at.ID))
 	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
-	if seen, known := g.epochs[key]; !known || seen >= a.Unclean {
+	if seen, known := ps.epochs[key]; !known || seen >= a.Unclean {
 		return 0, false
 	}
-	g.epochs[key] = a.Epoch
+	ps.epochs[key] = a.Epoch
 	return a.UncleanEnd, true
 }
 
 // epochLocked returns the leader epoch to store with a position. It stays below that of an unclean election until the
 // position is corrected.
-func (g *Group) epochLocked(t *broker.Topic, at group.Partition) record.Epoch {
+func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollowed bool) record.Epoch {
 	a, ok := t.Assignment(int(at.ID))
 	if !ok {
 		return t.Meta.Epochs[at.ID]
 	}
-	if g.epochs == nil {
-		g.epochs = make(map[entry.LogID]record.Epoch)
+	if ps.epochs == nil {
+		ps.epochs = make(map[entry.LogID]record.Epoch)
 	}
 	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
-	if seen, known := g.epochs[key]; !known || seen >= a.Unclean || g.share != nil && g.share.followsLocked(at) {
-		g.epochs[key] = max(seen, a.Epoch)
+	if seen, known := ps.epochs[key]; !known || seen >= a.Unclean || isFollowed {
+		ps.epochs[key] = max(seen, a.Epoch)
 	}
-	return g.epochs[key]
+	return ps.epochs[key]
 }
 
 // followsLocked reports whether truncateLocked has handled all truncations of a partition.
 func (s *sharing) followsLocked(at group.Partition) bool {
-	p := s.parts[at]
-	return p != nil && p.log != nil && !s.group.restored[at] && p.truncations == p.log.Truncations()
+	p := s.parts.byName[at]
+	return p != nil && p.log != nil && !s.positions.restored[at] && p.truncations == p.log.Truncations()
 }
 
 // followElectionLocked moves a position back after an unclean election. Call it before the position is used or changed.
 // With share=records, the method of sharing does this.
-func (g *Group) followElectionLocked(at group.Partition) {
-	if g.sharesRecords() {
+func (ps *positionSet) followElectionLocked(at group.Partition) {
+	if ps.group.sharesRecords() {
 		return
 	}
-	if end, cut := g.takeElectionLocked(at); cut {
-		g.moveBackLocked(at, end)
+	if end, cut := ps.takeElectionLocked(at); cut {
+		ps.moveBackLocked(at, end)
 	}
 }
 
 // followElectionLocked handles an unclean election that truncateLocked cannot see, because this broker did not know the
 // lost records.
 func (s *sharing) followElectionLocked(p *sharedPartition) {
-	if end, cut := s.group.takeElectionLocked(p.at); cut {
+	if end, cut := s.positions.takeElectionLocked(p.at); cut {
 		s.cutLocked(p, end)
 	}
 }
@@ -122,9 +120,9 @@ func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
 	if !certain && p.exceeds(end) {
 		return false
 	}
-	delete(s.group.restored, p.at)
+	delete(s.positions.restored, p.at)
 	s.cutLocked(p, end)
-	if unused := s.group.unusedOffsets(p.at, p.log, p.records.Position()); unused > 0 {
+	if unused := s.positions.unusedOffsets(p.at, p.log, p.records.Position()); unused > 0 {
 		p.records.Trim(p.log.Log().Stats().LogStart)
 		p.skipped -= unused
 		s.changedLocked(p, time.Now())
@@ -134,10 +132,10 @@ func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
 
 // retryRestoredLocked checks the partitions whose end was not certain when their logs were opened.
 func (s *sharing) retryRestoredLocked() {
-	for at := range s.group.restored {
-		if p := s.parts[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
+	for at := range s.positions.restored {
+		if p := s.parts.byName[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
 			if t := s.group.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil {
-				s.group.openTopicLocked(t)
+				s.topics.openTopicLocked(t)
 			}
 		}
 	}
@@ -155,8 +153,8 @@ const offsetJump = 1 << 20
 
 // unusedOffsets returns how many offsets between a position and the start of its log were never used, because the log
 // is in memory and the server was killed.
-func (g *Group) unusedOffsets(at group.Partition, log *commitlog.Partition, next record.Offset) int64 {
-	if unused := int64(log.Log().Stats().LogStart - max(next, g.ends[at])); log.InMemory() && unused >= offsetJump {
+func (ps *positionSet) unusedOffsets(at group.Partition, log *commitlog.Partition, next record.Offset) int64 {
+	if unused := int64(log.Log().Stats().LogStart - max(next, ps.ends[at])); log.InMemory() && unused >= offsetJump {
 		return unused
 	}
 	return 0
@@ -164,12 +162,12 @@ func (g *Group) unusedOffsets(at group.Partition, log *commitlog.Partition, next
 
 // resumeLocked corrects a position whose records were lost, when its log is open.
 func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
-	if g.followElectionLocked(at); !g.restored[at] {
+	if g.positions.followElectionLocked(at); !g.positions.restored[at] {
 		return
 	}
 	if !g.sharesRecords() {
-		g.checkRestoredLocked(at, log)
-	} else if p := g.share.parts[at]; p != nil && p.log == nil {
+		g.positions.checkRestoredLocked(at, log)
+	} else if p := g.share.parts.byName[at]; p != nil && p.log == nil {
 		g.share.openLocked(p, log)
 	}
 }
@@ -191,8 +189,7 @@ func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position
 		}
 		if start := part.Log().Stats().LogStart; positions[i].Next < start {
 			positions[i].Next = start
-			effects, _ := g.state.Step(time.Now(), group.Trim{Position: positions[i]}) // cannot fail
-			g.runLocked(effects)
+			g.stepLocked(time.Now(), group.Trim{Position: positions[i]})
 		}
 	}
 	return positions
@@ -287,13 +284,13 @@ func (lt *logTracker) refreshGroups(ctx context.Context, all ...*Group) {
 	for _, g := range all {
 		g.mu.Lock()
 		positions := g.state.Positions()
-		if g.kafka.members() > 0 {
+		if len(g.kinds.statusLocked().assigned) > 0 {
 			positions = g.reportedLocked()
 		}
 		g.mu.Unlock()
 		for _, p := range positions {
 			t := lt.broker.Topics().Lookup([]byte(p.Topic))
-			if seen[p.Partition] || t == nil || t.Meta.ID != p.TopicID || int32(p.ID) >= t.Meta.Partitions {
+			if seen[p.Partition] || !hasPartition(t, p.TopicID, p.ID) {
 				continue
 			}
 			seen[p.Partition] = true

@@ -13,7 +13,7 @@ import (
 // deleted in the background, or by the first request that finds them. So no fault between the two deletions leaves one.
 
 // inheritStreamLocked takes the id of a consumer's topic from its position. Earlier versions store it only there.
-func (g *Group) inheritStreamLocked() {
+func (g *groupCore) inheritStreamLocked() {
 	if g.meta.Consumer != nil {
 		topic, _, _ := strings.Cut(g.meta.Name, ":")
 		g.meta.TopicID = cmp.Or(g.state.Stored(group.Partition{Topic: topic}).TopicID, g.meta.TopicID, g.env.streamID(g.meta.Name))
@@ -21,7 +21,7 @@ func (g *Group) inheritStreamLocked() {
 }
 
 // hasLostStreamLocked reports whether the group is an orphan, as far as this broker knows the topics.
-func (g *Group) hasLostStreamLocked() bool {
+func (g *groupCore) hasLostStreamLocked() bool {
 	return g.meta.Consumer != nil && (g.meta.TopicID == "" || g.meta.TopicID != g.env.streamID(g.meta.Name))
 }
 

@@ -17,12 +17,6 @@ import (
 // again.
 const releaseTime = 5 * time.Second
 
-// partitionOwner is the subscription that owns a partition, with share=partitions.
-type partitionOwner struct {
-	owner   *Consumer
-	revoked bool // the owner gets no more records from it
-}
-
 // tenure is what a subscription has as an owner of partitions.
 type tenure struct {
 	owns      bool             // it has joined, and has or gets partitions
@@ -34,8 +28,7 @@ type tenure struct {
 func (s *sharing) joinLocked(m *Consumer) {
 	g := s.group
 	m.tenure = tenure{owns: true}
-	effects, _ := g.state.Step(time.Now(), group.Join{Member: m.memberID, Patterns: g.patterns[m.memberID], Session: request.SessionDefault}) // cannot fail
-	g.runLocked(effects)
+	g.stepLocked(time.Now(), group.Join{Member: m.memberID, Patterns: s.topics.patterns[m.memberID], Session: request.SessionDefault})
 	g.scheduleLocked(0)
 }
 
@@ -43,14 +36,14 @@ func (s *sharing) joinLocked(m *Consumer) {
 func (m *Consumer) Assign(_ string, generation group.Generation, positions []group.Position) {
 	s := m.sharing
 	for _, at := range positions {
-		if old := s.parts[at.Partition]; old != nil {
+		if old := s.parts.byName[at.Partition]; old != nil {
 			s.removeLocked(old)
 		}
 		p := s.newPartition(s.group.state.Stored(at.Partition), nil)
 		p.owner, p.pausedUntil = m, s.delays[p.logID()]
 		s.stampLocked(p)
 		p.stamp += int64(generation)
-		s.parts[at.Partition], s.list = p, append(s.list, p)
+		s.parts.add(p)
 		s.openLogLocked(s.group.env.broker.Topics().Lookup([]byte(at.Topic)), p)
 	}
 	s.signal()
@@ -59,7 +52,7 @@ func (m *Consumer) Assign(_ string, generation group.Generation, positions []gro
 // Revoke implements Member. The goroutine confirms it when no record is in flight.
 func (m *Consumer) Revoke(_ string, generation group.Generation, partitions []group.Partition) {
 	for _, at := range partitions {
-		if p := m.sharing.parts[at]; p != nil && p.owner == m {
+		if p := m.sharing.parts.byName[at]; p != nil && p.owner == m {
 			p.revoked = true
 		}
 	}
@@ -69,7 +62,7 @@ func (m *Consumer) Revoke(_ string, generation group.Generation, partitions []gr
 
 // holdsLocked reports whether records are in flight in partitions that a subscription must release.
 func (s *sharing) holdsLocked(m *Consumer) bool {
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		if p.owner == m && (p.revoked || m.left) {
 			if inFlight, _ := p.records.Count(); inFlight > 0 {
 				return true
@@ -93,13 +86,13 @@ func (s *sharing) releaseOwnedLocked(now time.Time) (next time.Time) {
 			}
 		case m.left:
 			s.endTenureLocked(m)
-			s.group.removeLocked(m.memberID)
+			s.native.removeLocked(m.memberID)
 			s.dropLocked(m)
 		default:
 			s.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m && p.revoked })
 			effects, _ := s.group.state.Step(now, group.Accept{Member: m.memberID, Generation: m.revoked})
 			m.revoked = 0
-			s.group.runLocked(effects)
+			s.group.effects.runLocked(effects)
 		}
 	}
 	return next
@@ -120,17 +113,16 @@ func (s *sharing) checkTenureLocked(m *Consumer) {
 func (s *sharing) endTenureLocked(m *Consumer) {
 	s.releasePartitionsLocked(func(p *sharedPartition) bool { return p.owner == m })
 	m.tenure = tenure{}
-	effects, _ := s.group.state.Step(time.Now(), group.Leave{Member: m.memberID}) // it may have been fenced
-	s.group.runLocked(effects)
+	s.group.stepLocked(time.Now(), group.Leave{Member: m.memberID}) // it may have been fenced
 	s.group.scheduleLocked(0)
 }
 
 // releasePartitionsLocked stores the progress and forgets partitions.
 func (s *sharing) releasePartitionsLocked(which func(*sharedPartition) bool) {
-	if !s.saveAt.IsZero() {
+	if !s.saving.due.IsZero() {
 		s.saveLocked(nil)
 	}
-	for _, p := range append([]*sharedPartition(nil), s.list...) {
+	for _, p := range append([]*sharedPartition(nil), s.parts.list...) {
 		if which(p) {
 			s.removeLocked(p)
 		}

@@ -20,16 +20,16 @@ import (
 // changedLocked has the progress of a partition stored soon.
 func (s *sharing) changedLocked(p *sharedPartition, now time.Time) {
 	p.changed = true
-	if s.saveAt.IsZero() {
-		s.saveAt = now.Add(saveDelay)
+	if s.saving.due.IsZero() {
+		s.saving.due = now.Add(saveDelay)
 	}
 }
 
 // saveLocked stores the progress of all partitions that have changed. done is called once, if it is not nil.
 func (s *sharing) saveLocked(done func(*errcode.Error)) {
-	s.saveAt = time.Time{}
-	if waiting := s.waiting; len(waiting) > 0 || s.consumer != "" {
-		s.waiting = nil
+	s.saving.due = time.Time{}
+	if waiting := s.saving.waiting; len(waiting) > 0 || s.api.name != "" {
+		s.saving.waiting = nil
 		first := done
 		done = func(err *errcode.Error) {
 			if first != nil {
@@ -44,15 +44,15 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 		}
 		return
 	}
-	s.group.changed = true
-	e := entry.Entry{Lost: s.lost, GivenUp: s.givenUp, GivenUpAt: s.givenUpAt}
-	for _, p := range s.list {
+	s.positions.changed = true
+	e := entry.Entry{Lost: s.counts.lost, GivenUp: s.counts.givenUp, GivenUpAt: s.counts.givenUpAt}
+	for _, p := range s.parts.list {
 		if !p.changed {
 			continue
 		}
 		p.changed = false
 		s.group.state.Advance(p.at, p.records.Position(), p.skipped+p.records.Skipped())
-		one := s.group.entryPosition(s.group.state.Stored(p.at))
+		one := s.entryLocked(s.group.state.Stored(p.at))
 		one.Moves = p.moves
 		if unsaved, uncopied := p.records.TakeUnsaved(), p.records.TakeUncopied(); p.incomplete {
 			s.completeLocked(&one)
@@ -65,8 +65,8 @@ func (s *sharing) saveLocked(done func(*errcode.Error)) {
 			e.Positions = nil
 		}
 	}
-	if s.unsaved {
-		s.unsaved, e.Redriven = false, s.redriven
+	if s.letters.unsaved {
+		s.letters.unsaved, e.Redriven = false, s.letters.redriven
 	}
 	s.storeLocked(e, done)
 }
@@ -78,7 +78,7 @@ func (s *sharing) answerAcks(waiting []func(*errcode.Error), err *errcode.Error)
 			f(err)
 		}
 	}
-	if to := s.group.env.streams.Load(); to != nil && s.consumer != "" && err == nil {
+	if to := s.group.env.streams.Load(); to != nil && s.api.name != "" && err == nil {
 		topic, _, _ := strings.Cut(s.group.meta.Name, ":")
 		(*to).Acknowledged(topic, answer)
 	} else {
@@ -95,14 +95,14 @@ func (s *sharing) storeLocked(e entry.Entry, done func(*errcode.Error)) {
 	}
 	parts := make([]*sharedPartition, len(e.Positions))
 	for i, p := range e.Positions {
-		parts[i] = s.parts[group.Partition{Topic: p.Topic, ID: p.Partition}]
+		parts[i] = s.parts.byName[group.Partition{Topic: p.Topic, ID: p.Partition}]
 	}
 	s.group.store(e, func(err *errcode.Error) {
 		for i, p := range parts {
 			p.stored.note(&e.Positions[i], err == nil)
 		}
 		if err != nil && s.group.env.stateLog.Ended() != ErrMoved {
-			s.failed.Store(true)
+			s.saving.failed.Store(true)
 			s.signal()
 			time.AfterFunc(0, s.scheduleRetry) // the state log must not wait for the group
 			s.group.env.log.Warn("the progress of a consumer group was not stored; will retry", "group", s.group.meta.Name, "err", err)
@@ -147,7 +147,7 @@ func (c *Coordinator) SaveDeliveries() {
 
 // countInFlightLocked makes the deliveries in flight part of the progress, and reports whether there is any to store.
 func (s *sharing) countInFlightLocked() (changed bool) {
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		p.records.CountInFlight()
 		p.changed = p.changed || p.records.Changed()
 		changed = changed || p.changed
@@ -158,7 +158,7 @@ func (s *sharing) countInFlightLocked() (changed bool) {
 // completeLocked makes an entry replace everything that was stored about the partition.
 func (s *sharing) completeLocked(e *entry.Position) {
 	e.Reset = true
-	if p := s.parts[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
+	if p := s.parts.byName[group.Partition{Topic: e.Topic, ID: e.Partition}]; p != nil && p.topicID == e.TopicID {
 		e.Done, e.Moves, e.Tried = entry.AppendRanges(nil, p.records.DoneAbove(), e.Next), p.moves, entry.RetriesOf(p.records.Retried(true))
 		e.Copies = entry.CopiesOf(p.records.Copies())
 	}
@@ -166,7 +166,7 @@ func (s *sharing) completeLocked(e *entry.Position) {
 
 // restore sets the progress to a stored one.
 func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
-	s.lost, s.givenUp, s.givenUpAt, s.redriven = from.Lost, from.GivenUp, from.GivenUpAt, from.Redriven
+	s.counts.lost, s.counts.givenUp, s.counts.givenUpAt, s.letters.redriven = from.Lost, from.GivenUp, from.GivenUpAt, from.Redriven
 	for _, stored := range positions {
 		p := s.newPartition(stored, from.Done[stored.Partition])
 		p.records.SetRetries(from.Retries[p.at])
@@ -174,9 +174,9 @@ func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
 		p.stored.copies = maps.Clone(from.Copies[p.at])
 		p.moves = from.Moves[p.at]
 		s.stampLocked(p)
-		s.parts[p.at] = p
+		s.parts.byName[p.at] = p
 	}
-	s.list = slices.Collect(maps.Values(s.parts))
+	s.parts.list = slices.Collect(maps.Values(s.parts.byName))
 }
 
 func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
@@ -190,7 +190,7 @@ func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sh
 // moveLocked makes the group continue at the position that its state has for a partition.
 func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
 	p := s.newPartition(s.group.state.Stored(at), nil)
-	if old := s.parts[at]; old != nil {
+	if old := s.parts.byName[at]; old != nil {
 		s.removeLocked(old)
 		p.moves = old.moves + 1
 		if old.log != nil && old.topicID == p.topicID {
@@ -198,8 +198,7 @@ func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
 		}
 	}
 	s.stampLocked(p)
-	s.parts[at] = p
-	s.list = append(s.list, p)
+	s.parts.add(p)
 	s.signal()
 	return p
 }
@@ -208,10 +207,9 @@ func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
 func (s *sharing) removeLocked(p *sharedPartition) {
 	p.records.Abandon()
 	p.removed = true
-	delete(s.parts, p.at)
-	s.list = slices.DeleteFunc(s.list, func(other *sharedPartition) bool { return other == p })
+	s.parts.remove(p)
 	if s.running {
-		s.replaced = append(s.replaced, p)
+		s.parts.replaced = append(s.parts.replaced, p)
 		if p.log != nil {
 			p.log.Unwatch(s.wake)
 		}
@@ -221,7 +219,7 @@ func (s *sharing) removeLocked(p *sharedPartition) {
 func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
 	p.log, p.truncations = log, log.Truncations()
 	s.followElectionLocked(p)
-	if s.group.restored[p.at] {
+	if s.positions.restored[p.at] {
 		s.checkRestoredLocked(p)
 	}
 	if s.running {
@@ -234,7 +232,7 @@ func (s *sharing) setMembers() {
 	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
 	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
 	t := s.group.env.broker.Topics().Lookup([]byte(topic))
-	if f := source.NewFilter(set, s.ends, s.consumer != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
+	if f := source.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
 		s.filter = f
 	}
 }
@@ -242,9 +240,9 @@ func (s *sharing) setMembers() {
 // alterLocked applies changed settings. ack and order change only without members.
 func (s *sharing) alterLocked(before group.Rules) {
 	s.setMembers()
-	s.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
+	s.api.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
 	set := s.group.set.Records
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		if set.Explicit == before.Explicit && set.KeyOrder == before.KeyOrder {
 			p.records.SetRules(s.group.set.Rules())
 			continue
@@ -271,7 +269,7 @@ func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done g
 
 // removeDeletedLocked drops the partitions of deleted topics, as far as which selects them by name.
 func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
-	for _, p := range slices.Clone(s.list) {
+	for _, p := range slices.Clone(s.parts.list) {
 		if !which(p.at.Topic) {
 			continue
 		}
@@ -285,13 +283,13 @@ func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
 func (s *sharing) openTopicsLocked(topics []*broker.Topic) {
 	g := s.group
 	for _, t := range topics {
-		s.streams[string(jetstream.AppendStream(nil, t.Meta.Name))] = t.Meta.Name
+		s.replies.streams[string(jetstream.AppendStream(nil, t.Meta.Name))] = t.Meta.Name
 		for id := range partition.ID(t.Meta.Partitions) {
 			at := group.Partition{Topic: t.Meta.Name, ID: id}
 			if !g.state.HasPosition(at, t.Meta.ID) { // it is not known yet where the group begins
 				continue
 			}
-			p := s.parts[at]
+			p := s.parts.byName[at]
 			if p == nil && g.sharesRecords() {
 				p = s.moveLocked(at)
 			}
@@ -313,5 +311,22 @@ func (s *sharing) openLogLocked(t *broker.Topic, p *sharedPartition) {
 		return
 	}
 	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.at.ID) })
-	s.group.noteTopicLocked(t.Meta.Name, startRetry)
+	s.topics.noteTopicLocked(t.Meta.Name, startRetry)
+}
+
+// entryLocked returns the stored form of a position, with the pause that its owner has asked for.
+func (s *sharing) entryLocked(p group.StoredPosition) entry.Position {
+	e := s.positions.entryLocked(p, s.followsLocked(p.Partition))
+	if until, ok := s.delays[entry.LogID{TopicID: p.TopicID, ID: p.ID}]; ok && time.Until(until) > 0 {
+		e.Delay = until.UnixMilli()
+	}
+	return e
+}
+
+// snapshotLocked adds the state that concerns no single partition to an entry.
+func (s *sharing) snapshotLocked(e *entry.Entry) {
+	e.Lost = s.counts.lost
+	e.GivenUp = s.counts.givenUp
+	e.GivenUpAt = s.counts.givenUpAt
+	e.Redriven = s.letters.redriven
 }

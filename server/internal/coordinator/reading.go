@@ -34,7 +34,7 @@ func (c *Coordinator) Reads(t *broker.Topic) bool {
 				return true
 			}
 		}
-		return g.readsLocked(t.Meta.Name) || g.kafka.subscribes(t.Meta.Name)
+		return g.mayReadLocked(t.Meta.Name)
 	})
 }
 
@@ -62,19 +62,19 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	defer g.mu.Unlock()
 	at := group.Partition{Topic: t.Meta.Name, ID: log.Name.ID}
 	begun := g.state.HasPosition(at, t.Meta.ID)
-	if !begun && !g.readsLocked(at.Topic) && !g.kafka.subscribes(at.Topic) {
+	if !begun && !g.mayReadLocked(at.Topic) {
 		return nil, true
 	}
 	r := &Reading{Group: g.meta.ID, Patterns: g.set.Records.Patterns()}
 	if !begun {
 		return r, true
 	}
-	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.share.running && (g.restored[at] || p.log.Truncations() != p.truncations) {
+	if p := g.sharedLocked(t, at); p != nil && p.log != nil && g.share.running && (g.positions.restored[at] || p.log.Truncations() != p.truncations) {
 		g.share.signal() // its goroutine may be reading, and has to correct the position itself
 		return nil, false
 	}
 	g.resumeLocked(at, log) // the offsets of lost records are used again
-	replaced, isPending := g.replacedLocked()[at]
+	replaced, isPending := g.positions.replacedLocked()[at]
 	next, _ := g.state.Next(at)
 	if isPending {
 		next = min(next, replaced.Next)
@@ -82,7 +82,7 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 	if p := g.sharedLocked(t, at); p != nil {
 		if p.log == nil {
 			g.share.openLocked(p, log)
-		} else if g.restored[at] {
+		} else if g.positions.restored[at] {
 			g.share.checkRestoredLocked(p)
 		}
 		if p.log.Truncations() != p.truncations {
@@ -94,13 +94,13 @@ func (g *Group) reading(t *broker.Topic, log *commitlog.Partition) (_ *Reading, 
 		}
 	}
 	r.Done = r.Done.Add(group.Range{To: next})
-	return r, !g.restored[at]
+	return r, !g.positions.restored[at]
 }
 
 // sharedLocked returns the state of a partition's records, or nil if the group does not share them.
 func (g *Group) sharedLocked(t *broker.Topic, at group.Partition) *sharedPartition {
 	if g.sharesRecords() {
-		if p := g.share.parts[at]; p != nil && p.topicID == t.Meta.ID {
+		if p := g.share.parts.byName[at]; p != nil && p.topicID == t.Meta.ID {
 			return p
 		}
 	}
@@ -172,13 +172,13 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 		g.mu.Unlock()
 		return func() {}, nil
 	}
-	g.storing++
-	parts := slices.Clone(g.share.list)
+	g.positions.storing++
+	parts := slices.Clone(g.share.parts.list)
 	g.mu.Unlock()
 	resume = func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.storing--
+		g.positions.storing--
 		g.share.signal()
 		g.scheduleLocked(0)
 	}
@@ -191,7 +191,7 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 	passed := make([][]record.Offset, len(parts))
 	for i, p := range parts {
 		var err *errcode.Error
-		if passed[i], err = g.findPassed(ctx, p, before, patterns); err != nil {
+		if passed[i], err = g.share.findPassed(ctx, p, before, patterns); err != nil {
 			return resume, err
 		}
 	}
@@ -213,8 +213,8 @@ func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume fu
 const passedMax = 100_000
 
 // findPassed returns the jobs that are done and that only the patterns after a change select.
-func (g *Group) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
-	env := g.env
+func (s *sharing) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
+	env := s.group.env
 	t := env.broker.Topics().Lookup([]byte(p.at.Topic))
 	if t == nil || t.Meta.ID != p.topicID || t.Meta.Retention() != catalog.RetentionWork {
 		return nil, nil
@@ -226,9 +226,9 @@ func (g *Group) findPassed(ctx context.Context, p *sharedPartition, before, afte
 	if fault != nil {
 		return nil, fault
 	}
-	g.mu.Lock()
+	s.group.mu.Lock()
 	done := slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
-	g.mu.Unlock()
+	s.group.mu.Unlock()
 	was, is := env.subjects.Of(log).NewReader(before), env.subjects.Of(log).NewReader(after)
 	for from := record.Offset(0); len(done) > 0 && len(passed) <= passedMax; {
 		off, ok, err := is.Next(ctx, from)

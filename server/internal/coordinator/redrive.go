@@ -32,22 +32,22 @@ func (c *Coordinator) Redrive(ctx context.Context, name string, dryRun bool, may
 	if g.sharesRecords() {
 		limited, cancel := context.WithTimeout(ctx, boxWait)
 		defer cancel()
-		if err := g.share.box.Acquire(limited, 1); err != nil {
+		if err := g.share.letters.box.Acquire(limited, 1); err != nil {
 			return result, errcode.New(errcode.StorageUnavailable, fmt.Sprintf("the dead letters of group %s are being stored or read", name), "try again")
 		}
-		defer g.share.box.Release(1)
+		defer g.share.letters.box.Release(1)
 	}
 	var scan deadletter.Scan
 	g.mu.Lock()
 	topic := g.set.Records.DeadLetter
 	owner := g.meta.Owner
-	had := topic == "" && g.share != nil && g.share.givenUp > 0
+	had := topic == "" && g.share != nil && g.share.counts.givenUp > 0
 	if topic != "" {
 		if g.state.HasBegun() { // a topic may have been created again just now
 			g.updateTopicsLocked(time.Now())
 		}
 		rules := g.set.Records.Rules
-		scan = deadletter.Scan{Box: g.share.boxLocked(), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
+		scan = deadletter.Scan{Box: g.share.letters.boxLocked(), Hash: func(r *record.Record) uint64 { return hashKey(&rules, r) }}
 	}
 	g.mu.Unlock()
 	if had {
@@ -79,10 +79,10 @@ const strayFeature = "a redrive of the dead letters of a deleted topic"
 
 // redrive is one GROUP REDRIVE. Its methods that end in Locked need the group's lock.
 type redrive struct {
-	*sharing
-	scan   *deadletter.Scan
-	result *answer.Redriven
-	taken  map[group.Position]bool // offsets that earlier letters of the scan have got
+	sharing *sharing
+	scan    *deadletter.Scan
+	result  *answer.Redriven
+	taken   map[group.Position]bool // offsets that earlier letters of the scan have got
 
 	mayInherit bool // see deadletter.Letter.IsInherited
 }
@@ -100,7 +100,7 @@ const (
 
 // apply makes the records of dead letters available again. done is called once, when this is stored.
 func (r *redrive) apply(done func(*errcode.Error)) {
-	g := r.group
+	g := r.sharing.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	fates := r.planLocked()
@@ -135,24 +135,24 @@ func (r *redrive) apply(done func(*errcode.Error)) {
 			continue
 		}
 		p.incomplete = true
-		r.changedLocked(p, time.Now())
+		r.sharing.changedLocked(p, time.Now())
 	}
-	r.redriven = r.scan.Advance(r.redriven).WithWaiting(waiting)
-	r.unsaved = true
-	r.saveLocked(func(err *errcode.Error) {
+	r.sharing.letters.redriven = r.scan.Advance(r.sharing.letters.redriven).WithWaiting(waiting)
+	r.sharing.letters.unsaved = true
+	r.sharing.saveLocked(func(err *errcode.Error) {
 		if err != nil {
 			err = errcode.Wrap(errcode.StorageUnknown, err, "the redrive has begun, but may not be stored: "+err.What, "try again")
 		}
 		done(err)
 	})
-	r.signal()
+	r.sharing.signal()
 }
 
 // planLocked returns the fate of each letter, and counts them in the result.
 func (r *redrive) planLocked() []fate {
 	clear(r.taken)
 	r.result.Records, r.result.Deleted = 0, 0
-	hasSpares := r.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
+	hasSpares := r.sharing.group.env.broker.Levels().Check(broker.Level7, strayFeature) == nil
 	seen := make(map[deadletter.Digest]bool)
 	fates := make([]fate, len(r.scan.Letters))
 	for i, l := range r.scan.Letters {
@@ -178,7 +178,7 @@ func (r *redrive) planLocked() []fate {
 
 // targetLocked returns the partition that delivers a letter, or nil. A new topic may have fewer partitions.
 func (r *redrive) targetLocked(l *deadletter.Letter) *sharedPartition {
-	p := cmp.Or(r.parts[l.Source], r.parts[group.Partition{Topic: l.Source.Topic}])
+	p := cmp.Or(r.sharing.parts.byName[l.Source], r.sharing.parts.byName[group.Partition{Topic: l.Source.Topic}])
 	if p == nil || p.topicID != l.ComparedWith || l.IsInherited && !r.mayInherit {
 		return nil
 	}
@@ -194,7 +194,7 @@ func (r *redrive) fateLocked(p *sharedPartition, l *deadletter.Letter) fate {
 	if p.records.IsGivenUp(l.Offset) {
 		return leftWaiting
 	}
-	if log := r.group.logOf(p); log != nil && l.Original == deadletter.Deleted { // the group may not have passed it, after a seek
+	if log := p.openLog(r.sharing.group.env); log != nil && l.Original == deadletter.Deleted { // the group may not have passed it, after a seek
 		p.records.Trim(log.Log().LogStart())
 		p.records.Remove(l.Offset)
 	}
@@ -211,8 +211,7 @@ func (r *redrive) fateLocked(p *sharedPartition, l *deadletter.Letter) fate {
 func (s *sharing) removeWithTopicLocked(p *sharedPartition) {
 	s.removeLocked(p)
 	if copies := p.records.Copies(); len(copies) > 0 {
-		s.redriven = s.redriven.WithWaiting(slices.Collect(maps.Values(copies)))
-		s.unsaved = true
+		s.letters.postponeLocked(slices.Collect(maps.Values(copies)))
 		s.saveLocked(nil)
 	}
 }
@@ -224,30 +223,30 @@ func (g *Group) storeMarks(ctx context.Context) error {
 		g.mu.Unlock()
 		return nil
 	}
-	box := g.share.boxLocked()
-	for _, p := range g.share.list {
+	box := g.share.letters.boxLocked()
+	for _, p := range g.share.parts.list {
 		box.Ends = box.Ends.WithWaiting(slices.Collect(maps.Values(p.records.Copies())))
 	}
 	g.mu.Unlock()
 	return box.StoreMarks(ctx)
 }
 
-// followLettersLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that
+// followTopicLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that
 // have lost their only copy wait for a redrive after the restore.
-func (s *sharing) followLettersLocked() {
-	if len(s.redriven) == 0 {
+func (dl *deadLetters) followTopicLocked() {
+	if len(dl.redriven) == 0 {
 		return
 	}
-	box := s.boxLocked()
+	box := dl.boxLocked()
 	var lost []group.Copy
-	for _, p := range s.list {
+	for _, p := range dl.parts.list {
 		for off, c := range p.records.Copies() {
 			t := box.Broker.Topics().Lookup([]byte(c.Topic))
 			if t != nil && t.Meta.ID == c.TopicID {
 				continue
 			}
 			start := off + 1 // if in doubt, the original is deleted
-			if log := s.group.logOf(p); log != nil {
+			if log := p.openLog(dl.group.env); log != nil {
 				start = log.Log().LogStart()
 			}
 			if _, isOnly := p.records.CopyOf(off, start); isOnly {
@@ -257,9 +256,9 @@ func (s *sharing) followLettersLocked() {
 	}
 	box.Ends = box.Ends.WithWaiting(lost)
 	ends := box.EndsIn(box.Broker.Topics().Lookup([]byte(box.Topic)))
-	if !slices.EqualFunc(ends, s.redriven, func(a, b deadletter.End) bool { return slices.Equal(a.Waiting, b.Waiting) }) {
-		s.redriven = ends
-		s.unsaved = true
-		s.saveLocked(nil)
+	if !slices.EqualFunc(ends, dl.redriven, func(a, b deadletter.End) bool { return slices.Equal(a.Waiting, b.Waiting) }) {
+		dl.redriven = ends
+		dl.unsaved = true
+		dl.progress.saveLocked(nil)
 	}
 }

@@ -205,11 +205,16 @@ func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
 	if meta.Consumer != nil {
 		r.env.keepFailed(meta.Name, &set)
 	}
-	g := &Group{env: r.env, unregister: r.remove, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
+	g := &Group{unregister: r.remove}
+	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
+	g.positions = positionSet{group: &g.groupCore}
+	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
+	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
+	g.kinds = memberKinds{&g.native}
 	if set.Share == group.ShareRecords {
-		g.share = newSharing(g)
+		g.share = newSharing(&g.groupCore, &g.positions, &g.topics, &g.native)
 		if pattern, _, scoped := strings.Cut(meta.Name, ":"); scoped {
-			g.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
+			g.topics.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
 		}
 	}
 	return g, nil

@@ -40,7 +40,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 	}
 	g.mu.Lock()
 	for _, p := range to {
-		g.followElectionLocked(p.Partition)
+		g.positions.followElectionLocked(p.Partition)
 		from, ok := g.state.Next(p.Partition)
 		if !ok {
 			from = -1
@@ -51,7 +51,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		g.mu.Unlock()
 		return moves, nil
 	}
-	if len(g.members)+g.state.Members()+g.kafka.members() > 0 && !r.Force {
+	if g.kinds.statusLocked().total > 0 && !r.Force {
 		fault = g.errActive()
 	} else if !isNew {
 		fault = g.storeAheadLocked(to, ids)
@@ -61,7 +61,7 @@ func (c *Coordinator) seek(ctx context.Context, r request.Seek, nowMS int64, isN
 		return moves, fault
 	}
 	effects, _ := g.state.Step(time.Now(), group.Seek{Positions: to, TopicIDs: ids, Force: true}) // cannot fail
-	g.expelKafkaLocked(everyone)                                                                  // they read positions only after they have joined
+	g.kinds.endLocked(ending{cause: positionsMoved})
 	if g.share != nil {
 		g.share.seekLocked(to)
 	}
@@ -92,8 +92,8 @@ func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string
 	for _, p := range to {
 		one := g.entryPosition(group.StoredPosition{Position: p, TopicID: topicIDs[p.Topic]})
 		one.Reset = true
-		if g.sharesRecords() && g.share.parts[p.Partition] != nil {
-			one.Moves = g.share.parts[p.Partition].moves + 1
+		if g.sharesRecords() && g.share.parts.byName[p.Partition] != nil {
+			one.Moves = g.share.parts.byName[p.Partition].moves + 1
 		}
 		e.Positions = append(e.Positions, one)
 	}
@@ -107,11 +107,11 @@ func (g *Group) storeAheadLocked(to []group.Position, topicIDs map[string]string
 // seekLocked makes the deliveries continue at new positions.
 func (s *sharing) seekLocked(to []group.Position) {
 	for _, at := range to {
-		p := s.parts[at.Partition]
+		p := s.parts.byName[at.Partition]
 		delete(s.delays, entry.LogID{TopicID: s.group.state.Stored(at.Partition).TopicID, ID: at.ID})
 		switch {
 		case s.group.sharesRecords():
-			s.group.takeElectionLocked(at.Partition) // the new position refers to the present log
+			s.positions.takeElectionLocked(at.Partition) // the new position refers to the present log
 			s.moveLocked(at.Partition)
 		case p != nil: // its owner gets an Assign, unless it must release the partition anyway
 			s.removeLocked(p)
@@ -199,5 +199,5 @@ func (c *Coordinator) StoredPositions(ctx context.Context, name string) ([]group
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.withoutPendingAcksLocked(g.confirmedLocked()), nil
+	return g.withoutPendingAcksLocked(g.positions.confirmedLocked()), nil
 }

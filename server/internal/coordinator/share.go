@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -28,33 +27,36 @@ import (
 // the owner of its partition. While there are subscriptions, one goroutine reads the log and sends the records, see
 // deliver.go. It alone uses the cursors; everything else is guarded by the group's lock.
 type sharing struct {
-	group *Group
-	wake  chan struct{} // one element: the goroutine has something to do
+	group     *groupCore
+	positions *positionSet
+	topics    *topicSet
+	native    *nativeMembers
 
 	members   group.Consumers
 	consumers map[group.Consumer]*Consumer // also those that have left and have records in their output
 	lastID    group.Consumer
-	parts     map[group.Partition]*sharedPartition
-	list      []*sharedPartition // the same, in any order
-	replaced  []*sharedPartition // the goroutine releases their cursors
-	out       Delivery           // that is being sent
-	running   bool
-	checkAt   time.Time                 // when members are checked
-	deferred  []Ack                     // see deferLocked
-	delays    map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
+	checkAt   time.Time // when members are checked
 
-	filter source.Filter
-	saving
-	apiConsumer
-	replies
-	deadLetters
-	counts
+	wake    chan struct{} // one element: the goroutine has something to do
+	running bool
+	out     Delivery // that is being sent
+
+	parts    partitionTable
+	filter   source.Filter
+	deferred []Ack                     // see deferLocked
+	delays   map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
+
+	api     apiConsumer
+	letters deadLetters
+	saving  saving
+	replies replies
+	counts  counts
 }
 
 // saving is the state of storing the progress, see progress.go.
 type saving struct {
 	failed  atomic.Bool            // changes were not stored
-	saveAt  time.Time              // when changes are stored; zero: there are none
+	due     time.Time              // when changes are stored; zero: there are none
 	waiting []func(*errcode.Error) // for the next changes to be stored
 }
 
@@ -89,7 +91,8 @@ type sharedPartition struct {
 	incomplete  bool                 // changes could not be stored: store everything
 	stored      storedProgress
 	pausedUntil time.Time // the log cannot be read, or the owner has asked for a pause
-	partitionOwner
+	owner       *Consumer // with share=partitions
+	revoked     bool      // the owner gets no more records
 
 	fresh, again source.Source // used by the goroutine
 }
@@ -178,11 +181,20 @@ func (m *Consumer) noteSent(p *sharedPartition, off record.Offset) {
 	m.sent = append(m.sent, sentRun{p, group.Range{From: off, To: off + 1}})
 }
 
-func newSharing(g *Group) *sharing {
-	s := &sharing{group: g, wake: make(chan struct{}, 1), consumers: make(map[group.Consumer]*Consumer), parts: make(map[group.Partition]*sharedPartition)}
-	s.streams, s.delays = make(map[string]string), make(map[entry.LogID]time.Time)
-	s.box = semaphore.NewWeighted(1)
-	s.apiConsumer = newAPIConsumer(&g.meta)
+func newSharing(core *groupCore, positions *positionSet, topics *topicSet, native *nativeMembers) *sharing {
+	s := &sharing{
+		group:     core,
+		positions: positions,
+		topics:    topics,
+		native:    native,
+		consumers: make(map[group.Consumer]*Consumer),
+		wake:      make(chan struct{}, 1),
+		delays:    make(map[entry.LogID]time.Time),
+		parts:     partitionTable{byName: make(map[group.Partition]*sharedPartition)},
+		api:       newAPIConsumer(&core.meta),
+		replies:   replies{streams: make(map[string]string)},
+	}
+	s.letters = deadLetters{group: core, parts: &s.parts, progress: s, box: semaphore.NewWeighted(1)}
 	s.setMembers()
 	return s
 }
@@ -239,9 +251,9 @@ func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if m.confirming = false; err == nil && m.left {
-		err = cmp.Or(g.env.stateLog.Ended(), errJustDeleted(g.meta.Name))
+		err = cmp.Or(g.env.stateLog.Ended(), g.errDeleted("subscribe again"))
 	}
-	if err == nil && g.unstored {
+	if err == nil && m.sharing.positions.unstored {
 		err = errcode.New(errcode.StorageUnavailable, "the start of group "+g.meta.Name+" is not stored yet", "see the server's log, then subscribe again")
 	}
 	if err != nil {
@@ -251,60 +263,41 @@ func (m *Consumer) confirmStart(ctx context.Context) *errcode.Error {
 	return err
 }
 
-func errJustDeleted(name string) *errcode.Error {
-	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", name), "subscribe again")
-}
-
 // addSubscription adds a member, and begins to store where the group starts.
 func (g *Group) addSubscription(r *QueueRequest, to Receiver) (*Consumer, *errcode.Error) {
-	env := g.env
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch {
-	case env.stateLog.Ended() != nil:
-		return nil, env.stateLog.Ended()
-	case g.deleted:
-		return nil, errJustDeleted(g.meta.Name)
-	case g.kafka.members() > 0:
-		return nil, g.errKafka()
-	case len(g.members) >= membersMax:
-		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("group %s has %d members", g.meta.Name, len(g.members)), "use another group")
+	if err := g.admitLocked("subscribe again"); err != nil {
+		return nil, err
 	}
-	created := g.noteCreatedSinceLocked(r)
+	created := g.topics.noteCreatedSinceLocked(r)
 	if g.share == nil {
-		g.share, g.stale = newSharing(g), true
+		g.share, g.topics.stale = newSharing(&g.groupCore, &g.positions, &g.topics, &g.native), true
 	}
 	m := g.share.addLocked(to)
-	first := len(g.members) == 0
-	if g.members == nil {
-		g.members, g.sessions = make(map[string]Member), make(map[string]*session)
-	}
-	if g.patterns == nil {
-		g.patterns = make(map[string][]string)
-	}
-	g.forgetPatternsLocked()
+	first := len(g.native.members) == 0
 	m.session = session{client: r.Client, timeout: request.SessionDefault, joined: time.Now()}
-	g.members[m.memberID], g.sessions[m.memberID], g.patterns[m.memberID] = m, &m.session, []string{r.Pattern}
-	if first || g.stale || created { // "from now" means this moment
+	g.native.addLocked(m.memberID, m, &m.session, []string{r.Pattern})
+	if first || g.topics.stale || created { // "from now" means this moment
 		g.updateTopicsLocked(time.Now())
 	}
-	m.confirming = (g.storing > 0 || g.unstored) && env.stateLog.IsReplicated() && !g.meta.Volatile
+	m.confirming = !g.positions.isStartStoredLocked() && g.env.stateLog.IsReplicated() && !g.meta.Volatile
 	return m, nil
 }
 
 // noteCreatedSinceLocked notes the topics that were created after the subscription, and reports whether there are any.
-func (g *Group) noteCreatedSinceLocked(r *QueueRequest) (any bool) {
+func (ts *topicSet) noteCreatedSinceLocked(r *QueueRequest) (found bool) {
 	existing := make(map[string]bool, len(r.Existing))
 	for _, id := range r.Existing {
 		existing[id] = true
 	}
-	for _, t := range g.env.broker.Topics().All() {
-		if !existing[t.Meta.ID] && address.Match(r.Pattern, t.Meta.Name) && !g.created[t.Meta.ID] {
-			g.noteCreatedLocked(t.Meta.ID)
-			any = true
+	for _, t := range ts.group.env.broker.Topics().All() {
+		if !existing[t.Meta.ID] && address.Match(r.Pattern, t.Meta.Name) && !ts.created[t.Meta.ID] {
+			ts.noteCreatedLocked(t.Meta.ID)
+			found = true
 		}
 	}
-	return any
+	return found
 }
 
 func (s *sharing) addLocked(to Receiver) *Consumer {
@@ -329,8 +322,8 @@ func (m *Consumer) Start() {
 	} else {
 		s.members.Add(m.id)
 	}
-	if s.consumer != "" {
-		for _, p := range s.list {
+	if s.api.name != "" {
+		for _, p := range s.parts.list {
 			p.records.Adopt(m.id)
 		}
 	}
@@ -352,7 +345,7 @@ func (s *sharing) startLocked() {
 		return
 	}
 	s.running = true
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		if p.log != nil {
 			p.log.Watch(s.wake)
 		}
@@ -386,9 +379,9 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 	if now := time.Now(); s.group.set.Records.Explicit && !m.left {
 		last := uint64(0)
 		if seen != nil && seen.Run == s.group.env.run {
-			last = seen.Count + s.members.Deliveries() - s.delivered
+			last = seen.Count + s.members.Deliveries() - s.replies.delivered
 		}
-		for _, p := range s.list {
+		for _, p := range s.parts.list {
 			p.records.Recall(now, m.id, last)
 		}
 		s.releaseAllLocked(m, now, false)
@@ -400,7 +393,7 @@ func (m *Consumer) Stop(seen *jetstream.Delivery) {
 // releaseAllLocked makes the records available again that a member has in flight. innocent is as in Records.Blame.
 func (s *sharing) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
 	s.blameLocked(m, innocent)
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		if p.records.Leave(now, m.id); p.records.Changed() {
 			s.changedLocked(p, now)
 		}
@@ -408,7 +401,7 @@ func (s *sharing) releaseAllLocked(m *Consumer, now time.Time, innocent bool) {
 }
 
 func (s *sharing) blameLocked(m *Consumer, innocent bool) {
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		p.records.Blame(m.id, innocent)
 	}
 }
@@ -419,7 +412,7 @@ func (s *sharing) leaveLocked(m *Consumer) {
 		m.left, m.releaseBy = true, time.Now().Add(releaseTime)
 		s.members.Remove(m.id)
 		if !m.owns {
-			s.group.removeLocked(m.memberID)
+			s.native.removeLocked(m.memberID)
 		}
 		s.group.scheduleLocked(0)
 		s.signal()
@@ -464,7 +457,7 @@ func (s *sharing) disconnect(m *Consumer, innocent bool) <-chan *errcode.Error {
 	now := time.Now()
 	s.collectLocked(m, now)
 	if !m.asked && !s.group.set.Records.Explicit {
-		s.lost += m.to.Unconfirmed()
+		s.counts.lost += m.to.Unconfirmed()
 	}
 	s.releaseAllLocked(m, now, innocent)
 	m.sent, m.asked = nil, true
@@ -529,17 +522,17 @@ func (m *Consumer) Idle(time.Time) time.Duration { return 0 }
 func (m *Consumer) Ping() {}
 
 func (s *sharing) infoLocked() *answer.RecordsInfo {
-	info := &answer.RecordsInfo{Lost: s.lost, GivenUp: s.givenUp, StaleAcks: s.staleAcks}
-	if time.Now().Before(s.pauseEnd) {
-		info.PausedUntil = s.pauseEnd.UTC()
+	info := &answer.RecordsInfo{Lost: s.counts.lost, GivenUp: s.counts.givenUp, StaleAcks: s.counts.staleAcks}
+	if time.Now().Before(s.api.pauseEnd) {
+		info.PausedUntil = s.api.pauseEnd.UTC()
 	}
-	if s.givenUpAt != 0 {
-		info.LastGivenUp = time.UnixMilli(s.givenUpAt).UTC()
+	if s.counts.givenUpAt != 0 {
+		info.LastGivenUp = time.UnixMilli(s.counts.givenUpAt).UTC()
 	}
-	if s.failure != nil {
-		info.DeadLetterError = s.failure.Error()
+	if s.letters.failure != nil {
+		info.DeadLetterError = s.letters.failure.Error()
 	}
-	for _, p := range s.list {
+	for _, p := range s.parts.list {
 		inFlight, delayed := p.records.Count()
 		info.InFlight += inFlight
 		info.Delayed += delayed
@@ -549,10 +542,80 @@ func (s *sharing) infoLocked() *answer.RecordsInfo {
 
 // lagLocked sets the progress in one partition as it is now, which may not be stored yet.
 func (s *sharing) lagLocked(lag *answer.PartitionLag) {
-	if p := s.parts[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
+	if p := s.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
 		next, done := p.reportedLocked()
 		lag.Offset, lag.Done = next, done.Count()
 		lag.Skipped = p.skipped + p.records.Skipped()
 		lag.Lag = p.revivedLocked()
 	}
+}
+
+// retireLocked drops all subscriptions after the term.
+func (s *sharing) retireLocked() {
+	for _, m := range s.consumers {
+		m.left = true
+		m.finished.Store(true)
+	}
+	clear(s.consumers)
+}
+
+// partitionTable has the partitions from which a group delivers records.
+type partitionTable struct {
+	byName   map[group.Partition]*sharedPartition
+	list     []*sharedPartition // the same, in any order
+	replaced []*sharedPartition // removed while the goroutine may use their cursors
+}
+
+func (t *partitionTable) add(p *sharedPartition) {
+	t.byName[p.at] = p
+	t.list = append(t.list, p)
+}
+
+func (t *partitionTable) remove(p *sharedPartition) {
+	delete(t.byName, p.at)
+	t.list = slices.DeleteFunc(t.list, func(other *sharedPartition) bool { return other == p })
+}
+
+// releaseReplaced releases the cursors of removed partitions. Only the goroutine may call it.
+func (t *partitionTable) releaseReplaced() {
+	for _, p := range t.replaced {
+		p.fresh.Release()
+		p.again.Release()
+	}
+	t.replaced = nil
+}
+
+// letterProgress is how dead letters change the progress of their group.
+type letterProgress interface {
+	// buriedLocked marks the record of a letter as done.
+	buriedLocked(l deadLetter, now time.Time)
+	// answerSoonLocked stores the progress without delay, and then calls the answers.
+	answerSoonLocked(answers []func(*errcode.Error))
+	saveLocked(done func(*errcode.Error))
+}
+
+func (s *sharing) answerSoonLocked(answers []func(*errcode.Error)) {
+	s.saving.waiting = append(s.saving.waiting, answers...)
+	if len(s.saving.waiting) > 0 {
+		s.saving.due = time.Now()
+		s.startLocked()
+		s.signal()
+	}
+}
+
+// addLocked queues a letter.
+func (dl *deadLetters) addLocked(l deadLetter) { dl.queue = append(dl.queue, l) }
+
+// startLocked starts the goroutine that stores the queued letters, unless it runs.
+func (dl *deadLetters) startLocked() {
+	if len(dl.queue) > 0 && !dl.burying {
+		dl.burying = true
+		dl.group.env.tasks.Go(dl.run)
+	}
+}
+
+// postponeLocked leaves letters to the next redrive.
+func (dl *deadLetters) postponeLocked(letters []group.Copy) {
+	dl.redriven = dl.redriven.WithWaiting(letters)
+	dl.unsaved = true
 }

@@ -16,12 +16,12 @@ func TestSubscriptionIsRefusedWhileItsStartIsNotStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := g.share.addLocked(nil)
-		g.members, g.unstored, m.confirming = map[string]Member{m.memberID: m}, failure != nil, true
+		g.native.members, g.positions.unstored, m.confirming = map[string]Member{m.memberID: m}, failure != nil, true
 		fault := m.confirmStart(t.Context())
 		g.mu.Lock()
 		g.deleted = true // no tick follows
-		if refused := fault != nil && fault.Code.Retriable(); refused != (failure != nil) || refused != (len(g.members) == 0) || refused != m.Finished() {
-			t.Errorf("after %v: %v, with %d members", failure, fault, len(g.members))
+		if refused := fault != nil && fault.Code.Retriable(); refused != (failure != nil) || refused != (len(g.native.members) == 0) || refused != m.Finished() {
+			t.Errorf("after %v: %v, with %d members", failure, fault, len(g.native.members))
 		}
 		g.mu.Unlock()
 	}

@@ -123,7 +123,7 @@ func (g *Group) consumer() StreamConsumer {
 func (s *StreamConsumer) Progress(ctx context.Context) Progress {
 	g := s.group
 	g.env.logs.refreshGroups(ctx, g)
-	c, unread := g.progress()
+	c, unread := g.share.progress()
 	for _, at := range unread {
 		n, err := at.filter.Count(ctx, at.log, at.next)
 		if err != nil {
@@ -141,22 +141,32 @@ type unread struct {
 	filter source.Filter
 }
 
+// sequenceBefore returns the sequence of the record before an offset, or 0 if there is none.
+func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
+	if next == 0 {
+		return 0
+	}
+	return jetstream.Sequence(p.at.ID, next-1)
+}
+
+// Changes counts changes of groups and their positions. While it is the same, so is every Reading.
+func (c *Coordinator) Changes() uint64 { return c.env.changes.Load() }
+
 // progress returns the progress without the records that were not read, and where these begin.
-func (g *Group) progress() (c Progress, rest []unread) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	s := g.share
-	c.Delivered.Consumer = s.delivered
+func (s *sharing) progress() (c Progress, rest []unread) {
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	c.Delivered.Consumer = s.replies.delivered
 	above := uint64(0) // deliveries after the floor
-	for _, p := range s.list {
-		log, start := g.logOf(p), record.Offset(0)
+	for _, p := range s.parts.list {
+		log, start := p.openLog(s.group.env), record.Offset(0)
 		if log != nil { // trimLocked has no effect before the group has opened the log
 			s.trimLocked(p)
 			start = source.First(log)
 		}
 		open, position, next := p.records.Deliveries(), max(p.records.Position(), start), max(p.records.Next(), start)
-		if next >= s.skip.From && next < s.skip.To {
-			position, next, open.Next = s.skip.To, s.skip.To, s.skip.To
+		if next >= s.api.skip.From && next < s.api.skip.To {
+			position, next, open.Next = s.api.skip.To, s.api.skip.To, s.api.skip.To
 		}
 		c.Unacknowledged += open.Delivered
 		c.Redelivered += p.records.Redelivered()
@@ -168,30 +178,6 @@ func (g *Group) progress() (c Progress, rest []unread) {
 			rest = append(rest, unread{log, next, s.filter})
 		}
 	}
-	c.AckFloor.Consumer = s.delivered - min(above, s.delivered)
+	c.AckFloor.Consumer = s.replies.delivered - min(above, s.replies.delivered)
 	return c, rest
 }
-
-// logOf returns the log of a partition, or nil if it is offline.
-func (g *Group) logOf(p *sharedPartition) *commitlog.Partition {
-	if p.log != nil {
-		return p.log
-	}
-	t := g.env.broker.Topics().Lookup([]byte(p.at.Topic))
-	if t == nil || t.Meta.ID != p.topicID || int32(p.at.ID) >= t.Meta.Partitions {
-		return nil
-	}
-	log, _ := t.Open(p.at.ID)
-	return log
-}
-
-// sequenceBefore returns the sequence of the record before an offset, or 0 if there is none.
-func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
-	if next == 0 {
-		return 0
-	}
-	return jetstream.Sequence(p.at.ID, next-1)
-}
-
-// Changes counts changes of groups and their positions. While it is the same, so is every Reading.
-func (c *Coordinator) Changes() uint64 { return c.env.changes.Load() }

@@ -34,16 +34,9 @@ func (c *Coordinator) Retire() {
 	close(c.replaced)
 	for _, g := range c.groups.all() {
 		g.mu.Lock()
-		for _, m := range g.members {
-			m.Moved(g.meta.Name)
-		}
-		clear(g.members)
+		g.kinds.endLocked(ending{cause: termEnded})
 		if g.share != nil {
-			for _, m := range g.share.consumers {
-				m.left = true
-				m.finished.Store(true)
-			}
-			clear(g.share.consumers)
+			g.share.retireLocked()
 		}
 		g.mu.Unlock()
 	}

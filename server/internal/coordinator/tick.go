@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
 	"github.com/trunkline-mq/trunkline/protocol/address"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/protocol/partition"
@@ -29,7 +30,7 @@ const (
 )
 
 // scheduleLocked has the group looked after within d. An earlier appointment stays.
-func (g *Group) scheduleLocked(d time.Duration) {
+func (g *groupCore) scheduleLocked(d time.Duration) {
 	if d < 0 || g.deleted || g.env.ctx.Err() != nil {
 		return
 	}
@@ -39,13 +40,13 @@ func (g *Group) scheduleLocked(d time.Duration) {
 	}
 	g.next = at
 	if g.timer == nil {
-		g.timer = time.AfterFunc(time.Until(at), g.tick)
+		g.timer = time.AfterFunc(time.Until(at), g.effects.tick)
 	} else {
 		g.timer.Reset(time.Until(at))
 	}
 }
 
-func (g *Group) stopTimer() {
+func (g *groupCore) stopTimer() {
 	if g.timer != nil {
 		g.timer.Stop()
 	}
@@ -60,22 +61,17 @@ func (g *Group) tick() {
 	}
 	now := time.Now()
 	g.next = time.Time{}
-	g.checkMembersLocked(now)
-	if g.kafka != nil {
-		g.kafka.state.Tick(now)
-		g.runKafkaLocked()
+	for _, kind := range g.kinds {
+		kind.tickLocked(now)
 	}
-	switch {
-	case g.stale, len(g.news) > 0 && !g.listed:
-		g.updateTopicsLocked(now)
-	case len(g.news) > 0:
-		g.changeTopicsLocked(now)
+	if g.topics.hasChangesLocked() {
+		g.followTopicsLocked(now)
 	}
-	if g.unstored && g.storing == 0 {
-		g.unstored = false
-		g.snapshotLocked(g.holdLocked())
+	if g.positions.unstored && g.positions.storing == 0 {
+		g.positions.unstored = false
+		g.snapshotLocked(g.positions.holdLocked())
 	}
-	if g.storing > 0 {
+	if g.positions.storing > 0 {
 		return // the end of storing continues here
 	}
 	if g.awaitsCommitLocked() {
@@ -83,10 +79,7 @@ func (g *Group) tick() {
 		return
 	}
 	if g.share != nil {
-		g.share.signal()
-		if g.share.consumer != "" || g.share.failed.Load() {
-			g.share.startLocked() // see updateAloneLocked and scheduleRetry
-		}
+		g.share.tickLocked()
 	}
 	before := g.state.Generation()
 	effects, _ := g.state.Step(now, group.Tick{}) // cannot fail
@@ -97,19 +90,19 @@ func (g *Group) tick() {
 	if end := g.state.Deadline(); !end.IsZero() {
 		g.scheduleLocked(time.Until(end))
 	}
-	for _, session := range g.sessions {
+	for _, session := range g.native.sessions {
 		g.scheduleLocked(session.timeout / checksPerSession)
 	}
 	g.expireLocked(now)
 }
 
-// checkMembersLocked ends the membership of clients that are silent for longer than their session.
-func (g *Group) checkMembersLocked(now time.Time) {
-	for _, id := range slices.Sorted(maps.Keys(g.members)) {
-		m, session := g.members[id], g.sessions[id].timeout
+// tickLocked ends the membership of clients that are silent for longer than their session.
+func (n *nativeMembers) tickLocked(now time.Time) {
+	for _, id := range slices.Sorted(maps.Keys(n.members)) {
+		m, session := n.members[id], n.sessions[id].timeout
 		switch idle := m.Idle(now); {
 		case idle >= session:
-			g.expelLocked(id, now, "the client was silent for longer than its session of "+address.FormatDuration(session))
+			n.expelLocked(id, now, "the client was silent for longer than its session of "+address.FormatDuration(session))
 		case idle >= session/checksPerSession:
 			m.Ping()
 		}
@@ -123,13 +116,13 @@ const transientTime = time.Minute
 func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
 	life := g.set.Inactive
 	if g.meta.Transient && !g.state.HasPositions() {
-		if life = transientTime; g.inherited && g.kafka.isUntouched() { // restarts must not prolong it
+		if life = transientTime; g.inherited && !g.kinds.wasUsedLocked() { // restarts must not prolong it
 			life = 0
 		}
 	} else if life == 0 {
 		return 0, false
 	}
-	return life - now.Sub(g.idleFrom), len(g.members)+g.kafka.members() == 0
+	return life - now.Sub(g.idleFrom), g.kinds.statusLocked().active == 0
 }
 
 // expireLocked deletes a group that had no members for too long.
@@ -137,7 +130,7 @@ func (g *Group) expireLocked(now time.Time) {
 	if _, expires := g.lifeLeftLocked(now); !expires {
 		return
 	}
-	if g.isBusyLocked(now) {
+	if g.share != nil && g.share.isBusyLocked(now) {
 		g.idleFrom = now
 	}
 	env := g.env
@@ -166,17 +159,17 @@ func (g *Group) runLocked(effects []group.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case group.Assign:
-			if m := g.members[e.Member]; m != nil {
+			if m := g.native.members[e.Member]; m != nil {
 				m.Assign(g.meta.Name, e.Generation, g.aboveLogStartLocked(e.Positions))
 			}
 		case group.Revoke:
-			if m := g.members[e.Member]; m != nil {
+			if m := g.native.members[e.Member]; m != nil {
 				m.Revoke(g.meta.Name, e.Generation, e.Partitions)
 			}
 		case group.Fence:
-			if m := g.members[e.Member]; m != nil {
+			if m := g.native.members[e.Member]; m != nil {
 				m.Fence(g.meta.Name, e.Reason)
-				g.removeLocked(e.Member)
+				g.native.removeLocked(e.Member)
 			}
 		case group.Save:
 			g.saveLocked(e, nil)
@@ -195,7 +188,7 @@ func (g *Group) logMoves(effects []group.Effect) {
 			revoked += len(e.Partitions)
 		}
 	}
-	g.env.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", int64(g.state.Generation()), "members", len(g.members),
+	g.env.log.Info("consumer group is rebalanced", "group", g.meta.Name, "generation", int64(g.state.Generation()), "members", len(g.native.members),
 		"assigned", assigned, "revoked", revoked)
 }
 
@@ -203,41 +196,38 @@ func (g *Group) logMoves(effects []group.Effect) {
 func (g *Group) topicsChanged(names []string, others bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.patterns) == 0 {
+	if len(g.topics.patterns) == 0 {
 		return
 	}
-	if others && len(g.members) > 0 {
-		g.stale = true
+	if others && len(g.native.members) > 0 {
+		g.topics.stale = true
 		g.scheduleLocked(0)
 	}
 	for _, name := range names {
-		if !g.readsLocked(name) {
+		if !g.topics.readsLocked(name) {
 			continue
 		}
-		g.noteTopicLocked(name, 0)
+		g.topics.noteTopicLocked(name, 0)
 		if t := g.env.broker.Topics().Lookup([]byte(name)); t != nil {
-			g.noteCreatedLocked(t.Meta.ID)
+			g.topics.noteCreatedLocked(t.Meta.ID)
 		}
 	}
 }
 
 // noteCreatedLocked has a topic read from its first record.
-func (g *Group) noteCreatedLocked(topicID string) {
-	if g.created == nil {
-		g.created = make(map[string]bool)
-	}
-	g.created[topicID] = true
+func (ts *topicSet) noteCreatedLocked(topicID string) {
+	put(&ts.created, topicID, true)
 }
 
 // readsLocked reports whether a member reads a topic, or did so before the last one left.
-func (g *Group) readsLocked(name string) bool {
-	if name == g.set.Records.DeadLetter { // a pattern must not select the group's own dead letters
+func (ts *topicSet) readsLocked(name string) bool {
+	if name == ts.group.set.Records.DeadLetter { // a pattern must not select the group's own dead letters
 		return false
 	}
-	if g.hasLostStreamLocked() {
+	if ts.group.hasLostStreamLocked() {
 		return false
 	}
-	for _, patterns := range g.patterns {
+	for _, patterns := range ts.patterns {
 		if group.MatchesAny(patterns, name) {
 			return true
 		}
@@ -245,72 +235,19 @@ func (g *Group) readsLocked(name string) bool {
 	return false
 }
 
-// updateTopicsLocked finds all topics that the members read, and where each partition begins.
-func (g *Group) updateTopicsLocked(now time.Time) {
-	g.stale, g.listed, g.news = false, true, nil
-	var found []*broker.Topic
-	named := map[string]bool{}
-	wildcard := false
-	for _, patterns := range g.patterns {
-		for _, p := range patterns {
-			if address.HasWildcard(p) {
-				wildcard = true
-			} else if t := g.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !g.hasLostStreamLocked() {
-				named[p] = true
-				found = append(found, t)
-			}
-		}
-	}
-	if wildcard {
-		found = slices.DeleteFunc(g.env.broker.Topics().All(), func(t *broker.Topic) bool { return !g.readsLocked(t.Meta.Name) })
-	}
-	slices.SortFunc(found, func(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) })
-	effects, _ := g.state.Step(now, group.Topics{Topics: g.startsLocked(found)}) // cannot fail
-	g.runLocked(effects)
-	if g.share != nil {
-		g.share.removeDeletedLocked(func(string) bool { return true })
-		g.share.openTopicsLocked(found)
-	}
-}
-
-// changeTopicsLocked does the same for the topics that have changed, because there may be thousands of others.
-func (g *Group) changeTopicsLocked(now time.Time) {
-	var found []*broker.Topic
-	var change group.ChangeTopics
-	news := g.news
-	g.news = nil
-	for _, name := range slices.Sorted(maps.Keys(news)) {
-		if t := g.env.broker.Topics().Lookup([]byte(name)); t != nil && g.readsLocked(name) {
-			found = append(found, t)
-		} else {
-			change.Removed = append(change.Removed, name)
-		}
-	}
-	change.Topics = g.startsLocked(found)
-	effects, _ := g.state.Step(now, change) // cannot fail
-	g.runLocked(effects)
-	if g.share != nil {
-		g.share.removeDeletedLocked(func(name string) bool { return news[name] })
-		g.share.openTopicsLocked(found)
-	}
-}
-
 // noteTopicLocked has a topic looked at by the next tick.
-func (g *Group) noteTopicLocked(name string, d time.Duration) {
-	if g.news == nil {
-		g.news = make(map[string]bool)
-	}
-	g.news[name] = true
-	g.scheduleLocked(d)
+func (ts *topicSet) noteTopicLocked(name string, d time.Duration) {
+	put(&ts.news, name, true)
+	ts.group.scheduleLocked(d)
 }
 
 // startsLocked describes topics to the state. It leaves out those whose logs are still being opened.
-func (g *Group) startsLocked(found []*broker.Topic) []group.Topic {
+func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
 	var all []group.Topic
 	for _, t := range found {
-		start, ok := g.startLocked(t)
+		start, ok := ts.startLocked(t)
 		if !ok {
-			g.noteTopicLocked(t.Meta.Name, startRetry)
+			ts.noteTopicLocked(t.Meta.Name, startRetry)
 			continue
 		}
 		all = append(all, group.Topic{Name: t.Meta.Name, ID: t.Meta.ID, Start: start})
@@ -320,88 +257,212 @@ func (g *Group) startsLocked(found []*broker.Topic) []group.Topic {
 
 // startLocked returns where the group begins in each partition of a topic that has no position yet. It returns false if
 // a log that is needed to answer that is still being opened.
-func (g *Group) startLocked(t *broker.Topic) ([]record.Offset, bool) {
+func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
 	start := make([]record.Offset, t.Meta.Partitions)
 	// All members of a queue group have one pattern. A topic without a position was created after the group had
 	// started.
-	known := g.sharesRecords() && g.state.HasBegun()
+	known := ts.group.sharesRecords() && ts.group.state.HasBegun()
 	for id := range start {
-		_, has := g.state.Next(group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)})
+		_, has := ts.group.state.Next(group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)})
 		known = known || has
 	}
 	for id := range start {
 		at := group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)}
-		if g.restored[at] && !g.sharesRecords() {
+		if ts.positions.restored[at] && !ts.group.sharesRecords() {
 			p, err := t.Open(at.ID)
-			uncertain := p != nil && !g.checkRestoredLocked(at, p) && !g.fresh[t.Meta.Name]
+			uncertain := p != nil && !ts.positions.checkRestoredLocked(at, p) && !ts.fresh[t.Meta.Name]
 			if (p == nil && err == nil || uncertain) && !hasNoLeader(t, at.ID) {
-				g.openTopicLocked(t)
+				ts.openTopicLocked(t)
 				return nil, false
 			}
 		}
-		if g.state.HasPosition(at, t.Meta.ID) || (known || g.created[t.Meta.ID]) && !g.undecided[at] {
+		wasAdded := (known || ts.created[t.Meta.ID]) && !ts.undecided[at]
+		if ts.group.state.HasPosition(at, t.Meta.ID) || wasAdded {
 			continue // a position, or a partition that was added: from its first record
 		}
 		p, err := t.Open(at.ID)
-		stale := p != nil && p.NeedsRefresh() && !g.fresh[t.Meta.Name] && !g.sharesRecords() // Subscribe has refreshed it
+		stale := p != nil && p.NeedsRefresh() && !ts.fresh[t.Meta.Name] && !ts.group.sharesRecords() // Subscribe has refreshed it
 		if (p == nil && err == nil || stale) && !hasNoLeader(t, at.ID) {
-			g.openTopicLocked(t)
+			ts.openTopicLocked(t)
 			return nil, false
 		}
 		if p == nil { // the group reads the others meanwhile
 			start[id] = group.Undecided
-			if g.undecided == nil {
-				g.undecided = make(map[group.Partition]bool)
+			if !ts.undecided[at] {
+				put(&ts.undecided, at, true)
+				ts.group.store(entry.Entry{Undecided: ts.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
 			}
-			if !g.undecided[at] {
-				g.undecided[at] = true
-				g.store(entry.Entry{Undecided: g.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
-			}
-			g.noteTopicLocked(t.Meta.Name, startRetry)
+			ts.noteTopicLocked(t.Meta.Name, startRetry)
 			continue
 		}
 		switch {
-		case g.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
+		case ts.group.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
 			start[id] = source.First(p)
-		case g.undecided[at]: // the group has begun before the partition was opened
+		case ts.undecided[at]: // the group has begun before the partition was opened
 			start[id] = p.Opened()
 		default:
 			start[id] = p.ReadBound()
 		}
-		delete(g.undecided, at)
+		delete(ts.undecided, at)
 	}
-	delete(g.fresh, t.Meta.Name)
+	delete(ts.fresh, t.Meta.Name)
 	return start, true
 }
 
 // openTopicLocked opens all partitions of a topic in the background, and asks other brokers for the extents of theirs.
 // Then the group looks at the topic again.
-func (g *Group) openTopicLocked(t *broker.Topic) {
-	if g.opening[t.Meta.Name] {
+func (ts *topicSet) openTopicLocked(t *broker.Topic) {
+	if ts.opening[t.Meta.Name] {
 		return
 	}
-	if g.opening == nil {
-		g.opening = make(map[string]bool)
-	}
-	g.opening[t.Meta.Name] = true
-	g.env.tasks.Go(func() {
-		g.env.logs.refreshTopic(t)
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		delete(g.opening, t.Meta.Name)
-		if g.fresh == nil {
-			g.fresh = make(map[string]bool)
-		}
-		g.fresh[t.Meta.Name] = true
-		g.noteTopicLocked(t.Meta.Name, 0)
+	put(&ts.opening, t.Meta.Name, true)
+	ts.group.env.tasks.Go(func() {
+		ts.group.env.logs.refreshTopic(t)
+		ts.group.mu.Lock()
+		defer ts.group.mu.Unlock()
+		delete(ts.opening, t.Meta.Name)
+		put(&ts.fresh, t.Meta.Name, true)
+		ts.noteTopicLocked(t.Meta.Name, 0)
 	})
 }
 
 // undecidedLocked returns the partitions that were offline when the group began to read them.
-func (g *Group) undecidedLocked() []entry.Place {
+func (ts *topicSet) undecidedLocked() []entry.Place {
 	var all []entry.Place
-	for at := range g.undecided {
+	for at := range ts.undecided {
 		all = append(all, entry.Place{Topic: at.Topic, Partition: at.ID})
 	}
 	return all
+}
+
+// hasChangesLocked reports whether the state machine lacks changes of topics.
+func (ts *topicSet) hasChangesLocked() bool { return ts.stale || len(ts.news) > 0 }
+
+// updateAllLocked passes all topics that the members read to the state machine, and returns them.
+func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
+	ts.stale, ts.listed, ts.news = false, true, nil
+	var found []*broker.Topic
+	named := map[string]bool{}
+	wildcard := false
+	for _, patterns := range ts.patterns {
+		for _, p := range patterns {
+			if address.HasWildcard(p) {
+				wildcard = true
+			} else if t := ts.group.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
+				named[p] = true
+				found = append(found, t)
+			}
+		}
+	}
+	if wildcard {
+		found = slices.DeleteFunc(ts.group.env.broker.Topics().All(), func(t *broker.Topic) bool { return !ts.readsLocked(t.Meta.Name) })
+	}
+	slices.SortFunc(found, func(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) })
+	ts.group.stepLocked(now, group.Topics{Topics: ts.startsLocked(found)})
+	return found
+}
+
+// updateChangedLocked does the same for the topics that have changed, because there may be thousands of others. It also
+// returns their names, including those of deleted topics.
+func (ts *topicSet) updateChangedLocked(now time.Time) (found []*broker.Topic, news map[string]bool) {
+	var change group.ChangeTopics
+	news = ts.news
+	ts.news = nil
+	for _, name := range slices.Sorted(maps.Keys(news)) {
+		if t := ts.group.env.broker.Topics().Lookup([]byte(name)); t != nil && ts.readsLocked(name) {
+			found = append(found, t)
+		} else {
+			change.Removed = append(change.Removed, name)
+		}
+	}
+	change.Topics = ts.startsLocked(found)
+	ts.group.stepLocked(now, change)
+	return found, news
+}
+
+// restoreLocked takes the patterns and the undecided partitions of an earlier term.
+func (ts *topicSet) restoreLocked(s *entry.State) {
+	if len(s.Topics) > 0 && !ts.group.sharesRecords() {
+		ts.patterns = map[string][]string{"": s.Topics}
+		for _, t := range ts.group.env.broker.Topics().All() { // created while the groups were not loaded
+			if _, ok := ts.group.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && ts.group.set.Start == group.Latest && ts.readsLocked(t.Meta.Name) {
+				ts.noteCreatedLocked(t.Meta.ID)
+			}
+		}
+	}
+	for _, p := range s.Undecided {
+		if at := (group.Partition{Topic: p.Topic, ID: p.Partition}); s.Positions[at].TopicID == "" {
+			put(&ts.undecided, at, true)
+			ts.noteTopicLocked(p.Topic, 0)
+		}
+	}
+	if len(s.Members) > 0 {
+		for _, m := range s.Members {
+			put(&ts.patterns, m.ID, m.Patterns)
+		}
+		ts.stale = true
+		ts.group.scheduleLocked(0)
+	}
+}
+
+// updateTopicsLocked finds all topics that the members read, and where each partition begins.
+func (g *Group) updateTopicsLocked(now time.Time) {
+	found := g.topics.updateAllLocked(now)
+	if g.share != nil {
+		g.share.removeDeletedLocked(func(string) bool { return true })
+		g.share.openTopicsLocked(found)
+	}
+}
+
+// followTopicsLocked works like updateTopicsLocked, but looks only at the changed topics if that is enough.
+func (g *Group) followTopicsLocked(now time.Time) {
+	if g.topics.stale || !g.topics.listed {
+		g.updateTopicsLocked(now)
+		return
+	}
+	found, changed := g.topics.updateChangedLocked(now)
+	if g.share != nil {
+		g.share.removeDeletedLocked(func(name string) bool { return changed[name] })
+		g.share.openTopicsLocked(found)
+	}
+}
+
+// restoreLocked notes which positions of an earlier term must be compared with their logs.
+func (ps *positionSet) restoreLocked(s *entry.State) {
+	ps.restored, ps.ends = make(map[group.Partition]bool), s.Ends
+	if ps.group.env.broker.InCluster() {
+		ps.epochs = s.Epochs
+	}
+	for _, p := range s.Positions {
+		t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic))
+		mayLoseRecords := t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0
+		if mayLoseRecords {
+			ps.restored[p.Partition] = true
+		}
+	}
+}
+
+func (ps *positionSet) isStartStoredLocked() bool { return ps.storing == 0 && !ps.unstored }
+
+// entryLocked returns the stored form of a position. isFollowed means that the position accounts for all truncations of
+// its log.
+func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entry.Position {
+	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note}
+	if t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
+		e.Epoch = ps.epochLocked(t, p.Partition, isFollowed)
+		if t.Meta.Store() != catalog.DefaultStore {
+			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
+				e.End = log.HighWatermark()
+			}
+		}
+	}
+	return e
+}
+
+// entryPosition returns the stored form of a position, without the state of single records.
+func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
+	if g.share != nil {
+		return g.share.entryLocked(p)
+	}
+	return g.positions.entryLocked(p, false)
 }
