@@ -1,12 +1,16 @@
 package coordinator
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/trunkline-mq/trunkline/protocol/answer"
 	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
 )
 
 // seenLog is what a coordinator has seen of a log. It is safe for concurrent use.
@@ -63,4 +67,29 @@ func (s *seenLog) bound(off record.Offset, age time.Duration, now time.Time) (_ 
 		isBounded = true
 	}
 	return age, isBounded
+}
+
+// secondsWaited returns how long the record at an offset has been in the log, or answer.Unknown. Its timestamp may be the
+// time of an event, so it counts only as far as it can be the time of the write.
+func (lt *logTracker) secondsWaited(ctx context.Context, p *commitlog.Partition, at record.Offset, now time.Time) float64 {
+	ctx, cancel := context.WithTimeout(ctx, refreshTime)
+	defer cancel()
+	from := cursor.New(p, at)
+	from.Meter()
+	var r record.Record
+	off, ok, err := from.Record(ctx, p.ReadBound(), &r)
+	from.Release()
+	if !ok || err != nil {
+		return answer.Unknown
+	}
+	seen := lt.seenOf(p)
+	age, isBounded := seen.bound(off, max(now.Sub(time.UnixMilli(r.Timestamp)), 0), now)
+	if isBounded {
+		return age.Seconds()
+	}
+	reply, _ := p.Ask(ctx, commitlog.Question{Action: commitlog.AskAge, Offsets: []record.Offset{off}}) // earlier versions refuse it
+	if reply.Age != nil {
+		age, _ = seen.bound(off, min(age, *reply.Age), now)
+	}
+	return age.Seconds()
 }

@@ -39,30 +39,20 @@ type deadLetters struct {
 	reports  []report        // wait until their records are stored as dead letters; at most deferredMax
 }
 
+// letterProgress is how dead letters change the progress of their group.
+type letterProgress interface {
+	// buriedLocked marks the record of a letter as done.
+	buriedLocked(l deadLetter, now time.Time)
+	// answerSoonLocked stores the progress without delay, and then calls the answers.
+	answerSoonLocked(answers []func(*errcode.Error))
+	saveLocked(done func(*errcode.Error))
+}
+
 // report is a +TERM or a last -NAK whose client waits for an answer.
 type report struct {
 	part   *sharedPartition
 	offset record.Offset
 	stored func(*errcode.Error)
-}
-
-// awaitLocked delays the answer to a report until the dead letter and the progress are stored.
-func (dl *deadLetters) awaitLocked(p *sharedPartition, a *Ack) {
-	if len(dl.reports) < deferredMax {
-		dl.reports = append(dl.reports, report{p, a.Of.Offset, a.Stored})
-	}
-}
-
-// releaseReportsLocked lets the next entry answer the reports whose records are done.
-func (dl *deadLetters) releaseReportsLocked() {
-	var answers []func(*errcode.Error)
-	dl.reports = slices.DeleteFunc(dl.reports, func(r report) bool {
-		if r.part.records.State(r.offset) == group.Done {
-			answers = append(answers, r.stored)
-		}
-		return !r.part.records.IsGivenUp(r.offset)
-	})
-	dl.progress.answerSoonLocked(answers)
 }
 
 // giveUpLocked ends the delivery of records that have failed too often. With a topic for dead letters they stay in
@@ -87,6 +77,17 @@ func (s *sharing) buriedLocked(l deadLetter, now time.Time) {
 		s.changedLocked(l.part, now)
 		s.startLocked()
 		s.signal()
+	}
+}
+
+// addLocked queues a letter.
+func (dl *deadLetters) addLocked(l deadLetter) { dl.queue = append(dl.queue, l) }
+
+// startLocked starts the goroutine that stores the queued letters, unless it runs.
+func (dl *deadLetters) startLocked() {
+	if len(dl.queue) > 0 && !dl.burying {
+		dl.burying = true
+		dl.group.env.tasks.Go(dl.run)
 	}
 }
 
@@ -135,6 +136,25 @@ func (dl *deadLetters) run() {
 	}
 }
 
+// awaitLocked delays the answer to a report until the dead letter and the progress are stored.
+func (dl *deadLetters) awaitLocked(p *sharedPartition, a *Ack) {
+	if len(dl.reports) < deferredMax {
+		dl.reports = append(dl.reports, report{p, a.Of.Offset, a.Stored})
+	}
+}
+
+// releaseReportsLocked lets the next entry answer the reports whose records are done.
+func (dl *deadLetters) releaseReportsLocked() {
+	var answers []func(*errcode.Error)
+	dl.reports = slices.DeleteFunc(dl.reports, func(r report) bool {
+		if r.part.records.State(r.offset) == group.Done {
+			answers = append(answers, r.stored)
+		}
+		return !r.part.records.IsGivenUp(r.offset)
+	})
+	dl.progress.answerSoonLocked(answers)
+}
+
 // dequeue returns the next dead letters in two forms, and their topic. Without any, run must end.
 func (dl *deadLetters) dequeue() (all []deadLetter, failures []deadletter.Failed, box deadletter.Box) {
 	dl.group.mu.Lock()
@@ -172,6 +192,44 @@ func (dl *deadLetters) boxLocked() deadletter.Box {
 		}
 	}
 	return box
+}
+
+// followTopicLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that
+// have lost their only copy wait for a redrive after the restore.
+func (dl *deadLetters) followTopicLocked() {
+	if len(dl.redriven) == 0 {
+		return
+	}
+	box := dl.boxLocked()
+	var lost []group.Copy
+	for _, p := range dl.parts.list {
+		for off, c := range p.records.Copies() {
+			t := box.Broker.Topics().Lookup([]byte(c.Topic))
+			if t != nil && t.Meta.ID == c.TopicID {
+				continue
+			}
+			start := off + 1 // if in doubt, the original is deleted
+			if log := p.openLog(dl.group.env); log != nil {
+				start = log.Log().LogStart()
+			}
+			if _, isOnly := p.records.CopyOf(off, start); isOnly {
+				lost = append(lost, c)
+			}
+		}
+	}
+	box.Ends = box.Ends.WithWaiting(lost)
+	ends := box.EndsIn(box.Broker.Topics().Lookup([]byte(box.Topic)))
+	if !slices.EqualFunc(ends, dl.redriven, func(a, b deadletter.End) bool { return slices.Equal(a.Waiting, b.Waiting) }) {
+		dl.redriven = ends
+		dl.unsaved = true
+		dl.progress.saveLocked(nil)
+	}
+}
+
+// postponeLocked leaves letters to the next redrive.
+func (dl *deadLetters) postponeLocked(letters []group.Copy) {
+	dl.redriven = dl.redriven.WithWaiting(letters)
+	dl.unsaved = true
 }
 
 // keepLetters makes the retention of the group's dead letters follow that of their sources, and its ends their topic.

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/plugins/metadata"
@@ -57,32 +56,6 @@ func (env *environment) keepFailed(name string, set *group.Settings) {
 	if r := &set.Records; r.Explicit && r.DeliverMax > 0 && r.DeadLetter == "" {
 		if t := env.broker.Topics().Lookup([]byte(topic)); t != nil && t.Meta.IsQueue() {
 			r.DeadLetter = topic + FailedSuffix
-		}
-	}
-}
-
-// awaitLoaded waits until the groups are loaded.
-func (env *environment) awaitLoaded(ctx context.Context) *errcode.Error {
-	select {
-	case <-env.stateLog.Serving():
-		return env.stateLog.Ended()
-	default:
-	}
-	ctx, cancel := context.WithTimeout(ctx, loadWait)
-	defer cancel()
-	for {
-		select {
-		case <-env.stateLog.Serving():
-			return env.stateLog.Ended()
-		case <-time.After(roleWait):
-			if leader, _ := env.home.Leader(); leader != env.broker.ID() {
-				return ErrMoved
-			}
-		case <-ctx.Done():
-			if env.stateLog.IsReplicated() {
-				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
-			}
-			return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; the server's log says what they wait for")
 		}
 	}
 }
@@ -149,12 +122,4 @@ func (env *environment) openLog(at group.Partition, topicID string) *commitlog.P
 // hasPartition reports whether a topic, which may be nil, has this id and this partition.
 func hasPartition(t *broker.Topic, topicID string, id partition.ID) bool {
 	return t != nil && t.Meta.ID == topicID && int32(id) < t.Meta.Partitions
-}
-
-// openLog returns the log of the partition, also if no member has used it. It returns nil if the log is offline.
-func (p *sharedPartition) openLog(env *environment) *commitlog.Partition {
-	if p.log != nil {
-		return p.log
-	}
-	return env.openLog(p.at, p.topicID)
 }

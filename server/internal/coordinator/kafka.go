@@ -12,18 +12,6 @@ import (
 	"github.com/trunkline-mq/trunkline/server/internal/classic"
 )
 
-func (k *kafkaGroup) save(r *classic.Record) {
-	before := k.committed
-	k.saved, k.owners, k.committed = r, make(map[group.Partition]string), make(map[string]time.Time)
-	for _, m := range r.Members {
-		if k.committed[m.ID] = before[m.ID]; r.Type == classic.Consumer {
-			for _, p := range classic.Assigned(m.Assignment) {
-				k.owners[p] = m.ID
-			}
-		}
-	}
-}
-
 // openKafka returns a group for a request that may change it. Only that waits for the metadata store, or for the disk.
 func (c *Coordinator) openKafka(ctx context.Context, name string, create bool) (*Group, *errcode.Error) {
 	g, err := c.groups.lookup(ctx, name)
@@ -142,9 +130,6 @@ type KafkaView struct {
 	classic.Record
 }
 
-// ownProtocol is the name that Kafka's tools show for our way to assign partitions.
-const ownProtocol = "trunkline"
-
 // ListKafka describes all groups without their members. It reads no log.
 func (c *Coordinator) ListKafka(ctx context.Context) (all []KafkaView, _ *errcode.Error) {
 	if err := c.Wait(ctx); err != nil {
@@ -163,4 +148,20 @@ func (c *Coordinator) DescribeKafka(ctx context.Context, name string) (KafkaView
 		return KafkaView{}, err
 	}
 	return g.describeKafka(true), nil
+}
+
+func (g *Group) describeKafka(withMembers bool) KafkaView {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	d := KafkaView{Name: g.meta.Name, State: classic.Empty}
+	current := g.kinds.currentLocked()
+	for _, kind := range g.kinds {
+		if kind == current || current.statusLocked().total == 0 { // an empty group shows what its last members left
+			kind.describeKafkaLocked(&d, withMembers)
+		}
+	}
+	if d.Type == "" && !g.meta.Transient {
+		d.Type = classic.Consumer
+	}
+	return d
 }

@@ -110,16 +110,6 @@ func (c *Coordinator) PositionsForKafka(ctx context.Context, name string) ([]gro
 	return g.withoutPendingAcksLocked(g.correctedLocked()), nil
 }
 
-// correctedLocked works like confirmedLocked, but first moves the positions back whose records were lost.
-func (g *Group) correctedLocked() []group.StoredPosition {
-	for _, p := range g.state.Positions() {
-		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
-			g.resumeLocked(p.Partition, log)
-		}
-	}
-	return g.positions.confirmedLocked()
-}
-
 // DeleteKafkaPositions handles OffsetDelete. It returns the topics whose positions stay because members subscribe to them.
 func (c *Coordinator) DeleteKafkaPositions(ctx context.Context, name string, all []group.Partition) (kept map[string]bool, code classic.Code, _ *errcode.Error) {
 	g, err := c.groups.find(ctx, name)

@@ -7,7 +7,6 @@ import (
 	"github.com/trunkline-mq/trunkline/internal/request"
 	"github.com/trunkline-mq/trunkline/protocol/jetstream"
 	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
 )
 
 // With share=partitions, a queue subscription owns partitions like a member that has sent JOIN. The server reads them for it,
@@ -162,5 +161,3 @@ func (s *sharing) applyInOrderLocked(p *sharedPartition, a *Ack, now time.Time) 
 	}
 	return true
 }
-
-func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.at.ID} }

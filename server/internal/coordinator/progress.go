@@ -8,13 +8,7 @@ import (
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
-	"github.com/trunkline-mq/trunkline/protocol/jetstream"
-	"github.com/trunkline-mq/trunkline/protocol/partition"
-	"github.com/trunkline-mq/trunkline/protocol/record"
-	"github.com/trunkline-mq/trunkline/server/internal/broker"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
-	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
-	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
 // changedLocked has the progress of a partition stored soon.
@@ -179,141 +173,6 @@ func (s *sharing) restore(positions []group.StoredPosition, from *entry.State) {
 	s.parts.list = slices.Collect(maps.Values(s.parts.byName))
 }
 
-func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
-	return &sharedPartition{
-		at: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
-		stored:  storedProgress{next: from.Next, done: slices.Clone(done)},
-		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
-	}
-}
-
-// moveLocked makes the group continue at the position that its state has for a partition.
-func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
-	p := s.newPartition(s.group.state.Stored(at), nil)
-	if old := s.parts.byName[at]; old != nil {
-		s.removeLocked(old)
-		p.moves = old.moves + 1
-		if old.log != nil && old.topicID == p.topicID {
-			s.openLocked(p, old.log)
-		}
-	}
-	s.stampLocked(p)
-	s.parts.add(p)
-	s.signal()
-	return p
-}
-
-// removeLocked ends the use of a partition.
-func (s *sharing) removeLocked(p *sharedPartition) {
-	p.records.Abandon()
-	p.removed = true
-	s.parts.remove(p)
-	if s.running {
-		s.parts.replaced = append(s.parts.replaced, p)
-		if p.log != nil {
-			p.log.Unwatch(s.wake)
-		}
-	}
-}
-
-func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
-	p.log, p.truncations = log, log.Truncations()
-	s.followElectionLocked(p)
-	if s.positions.restored[p.at] {
-		s.checkRestoredLocked(p)
-	}
-	if s.running {
-		log.Watch(s.wake)
-	}
-}
-
-func (s *sharing) setMembers() {
-	set := &s.group.set.Records
-	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
-	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
-	t := s.group.env.broker.Topics().Lookup([]byte(topic))
-	if f := source.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
-		s.filter = f
-	}
-}
-
-// alterLocked applies changed settings. ack and order change only without members.
-func (s *sharing) alterLocked(before group.Rules) {
-	s.setMembers()
-	s.api.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
-	set := s.group.set.Records
-	for _, p := range s.parts.list {
-		if set.Explicit == before.Explicit && set.KeyOrder == before.KeyOrder {
-			p.records.SetRules(s.group.set.Rules())
-			continue
-		}
-		retries := p.records.Retried(true)
-		s.renewLocked(p, p.records.Position(), p.records.DoneAbove())
-		if set.Explicit {
-			p.records.SetRetries(retries)
-		}
-	}
-	s.signal()
-}
-
-// renewLocked replaces the state of a partition. What is in flight is delivered again.
-func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
-	p.skipped += p.records.Skipped()
-	p.records.Abandon()
-	copies := p.records.Copies()
-	p.records = group.NewRecords(s.group.set.Rules(), &s.members, position, done)
-	p.records.SetCopies(copies)
-	p.incomplete = true
-	s.changedLocked(p, time.Now())
-}
-
-// removeDeletedLocked drops the partitions of deleted topics, as far as which selects them by name.
-func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
-	for _, p := range slices.Clone(s.parts.list) {
-		if !which(p.at.Topic) {
-			continue
-		}
-		if t := s.group.env.broker.Topics().LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
-			s.removeWithTopicLocked(p)
-		}
-	}
-}
-
-// openTopicsLocked takes up new partitions of topics.
-func (s *sharing) openTopicsLocked(topics []*broker.Topic) {
-	g := s.group
-	for _, t := range topics {
-		s.replies.streams[string(jetstream.AppendStream(nil, t.Meta.Name))] = t.Meta.Name
-		for id := range partition.ID(t.Meta.Partitions) {
-			at := group.Partition{Topic: t.Meta.Name, ID: id}
-			if !g.state.HasPosition(at, t.Meta.ID) { // it is not known yet where the group begins
-				continue
-			}
-			p := s.parts.byName[at]
-			if p == nil && g.sharesRecords() {
-				p = s.moveLocked(at)
-			}
-			if p != nil {
-				s.openLogLocked(t, p)
-			}
-		}
-	}
-	s.signal()
-}
-
-// openLogLocked opens the log of a partition, now or later.
-func (s *sharing) openLogLocked(t *broker.Topic, p *sharedPartition) {
-	if t == nil || p.log != nil {
-		return
-	}
-	if log, _ := t.Open(p.at.ID); log != nil {
-		s.openLocked(p, log)
-		return
-	}
-	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.at.ID) })
-	s.topics.noteTopicLocked(t.Meta.Name, startRetry)
-}
-
 // entryLocked returns the stored form of a position, with the pause that its owner has asked for.
 func (s *sharing) entryLocked(p group.StoredPosition) entry.Position {
 	e := s.positions.entryLocked(p, s.followsLocked(p.Partition))
@@ -329,4 +188,13 @@ func (s *sharing) snapshotLocked(e *entry.Entry) {
 	e.GivenUp = s.counts.givenUp
 	e.GivenUpAt = s.counts.givenUpAt
 	e.Redriven = s.letters.redriven
+}
+
+func (s *sharing) answerSoonLocked(answers []func(*errcode.Error)) {
+	s.saving.waiting = append(s.saving.waiting, answers...)
+	if len(s.saving.waiting) > 0 {
+		s.saving.due = time.Now()
+		s.startLocked()
+		s.signal()
+	}
 }

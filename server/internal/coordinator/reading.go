@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
@@ -10,7 +9,6 @@ import (
 	"github.com/trunkline-mq/trunkline/protocol/partition"
 	"github.com/trunkline-mq/trunkline/protocol/record"
 	"github.com/trunkline-mq/trunkline/server/internal/broker"
-	"github.com/trunkline-mq/trunkline/server/internal/catalog"
 	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
 )
 
@@ -163,91 +161,7 @@ func (g *Group) topicsRead() (all []string) {
 	return slices.Compact(all)
 }
 
-// prepareFilter makes the jobs of work queues available that the group has passed over and that new patterns select.
-// Otherwise they would count as acknowledged. They are stored first, and the group reads nothing until resume is called.
-func (g *Group) prepareFilter(ctx context.Context, patterns []string) (resume func(), _ *errcode.Error) {
-	g.mu.Lock()
-	before := g.set.Records.Patterns()
-	if !g.sharesRecords() || slices.Equal(before, patterns) {
-		g.mu.Unlock()
-		return func() {}, nil
-	}
-	g.positions.storing++
-	parts := slices.Clone(g.share.parts.list)
-	g.mu.Unlock()
-	resume = func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.positions.storing--
-		g.share.signal()
-		g.scheduleLocked(0)
-	}
-	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil || before == nil {
-		return resume, err
-	}
-	if patterns == nil {
-		patterns = []string{">"}
-	}
-	passed := make([][]record.Offset, len(parts))
-	for i, p := range parts {
-		var err *errcode.Error
-		if passed[i], err = g.share.findPassed(ctx, p, before, patterns); err != nil {
-			return resume, err
-		}
-	}
-	stored := make(chan *errcode.Error, 1)
-	g.mu.Lock()
-	for i, p := range parts {
-		for _, off := range passed[i] {
-			if !p.removed && p.records.Reopen(off, 0) {
-				p.changed, p.incomplete = true, true
-			}
-		}
-	}
-	g.share.saveLocked(func(err *errcode.Error) { stored <- err })
-	g.mu.Unlock()
-	return resume, <-stored
-}
-
-// passedMax limits the jobs of a partition that a new filter makes available, because each has a state in memory.
-const passedMax = 100_000
-
-// findPassed returns the jobs that are done and that only the patterns after a change select.
-func (s *sharing) findPassed(ctx context.Context, p *sharedPartition, before, after []string) (passed []record.Offset, _ *errcode.Error) {
-	env := s.group.env
-	t := env.broker.Topics().Lookup([]byte(p.at.Topic))
-	if t == nil || t.Meta.ID != p.topicID || t.Meta.Retention() != catalog.RetentionWork {
-		return nil, nil
-	}
-	log, fault := t.Partition(p.at.ID)
-	if fault == nil {
-		fault = log.Refresh(ctx)
-	}
-	if fault != nil {
-		return nil, fault
-	}
-	s.group.mu.Lock()
-	done := slices.Clone(p.records.DoneAbove()).Add(group.Range{To: p.records.Position()})
-	s.group.mu.Unlock()
-	was, is := env.subjects.Of(log).NewReader(before), env.subjects.Of(log).NewReader(after)
-	for from := record.Offset(0); len(done) > 0 && len(passed) <= passedMax; {
-		off, ok, err := is.Next(ctx, from)
-		if err == nil && (!ok || off >= done[len(done)-1].To) {
-			break
-		}
-		var old record.Offset
-		if err == nil {
-			old, ok, err = was.Next(ctx, off)
-		}
-		if err != nil {
-			return nil, errcode.From(err, errcode.StorageUnavailable)
-		}
-		if from = off + 1; (!ok || old != off) && done.Contains(off) {
-			passed = append(passed, off)
-		}
-	}
-	if len(passed) > passedMax {
-		return nil, errcode.New(errcode.LimitExceeded, fmt.Sprintf("the new filter adds more than %d waiting jobs of %s", passedMax, t.Meta.Name), "create another consumer for them")
-	}
-	return passed, nil
+// mayReadLocked reports whether members read a topic, or did so before the last one left.
+func (g *Group) mayReadLocked(topic string) bool {
+	return g.topics.readsLocked(topic) || g.kinds.currentLocked().subscribesLocked(topic)
 }

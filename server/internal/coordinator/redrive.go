@@ -230,35 +230,3 @@ func (g *Group) storeMarks(ctx context.Context) error {
 	g.mu.Unlock()
 	return box.StoreMarks(ctx)
 }
-
-// followTopicLocked updates the ends after the topic with the letters was deleted or restored. Redriven records that
-// have lost their only copy wait for a redrive after the restore.
-func (dl *deadLetters) followTopicLocked() {
-	if len(dl.redriven) == 0 {
-		return
-	}
-	box := dl.boxLocked()
-	var lost []group.Copy
-	for _, p := range dl.parts.list {
-		for off, c := range p.records.Copies() {
-			t := box.Broker.Topics().Lookup([]byte(c.Topic))
-			if t != nil && t.Meta.ID == c.TopicID {
-				continue
-			}
-			start := off + 1 // if in doubt, the original is deleted
-			if log := p.openLog(dl.group.env); log != nil {
-				start = log.Log().LogStart()
-			}
-			if _, isOnly := p.records.CopyOf(off, start); isOnly {
-				lost = append(lost, c)
-			}
-		}
-	}
-	box.Ends = box.Ends.WithWaiting(lost)
-	ends := box.EndsIn(box.Broker.Topics().Lookup([]byte(box.Topic)))
-	if !slices.EqualFunc(ends, dl.redriven, func(a, b deadletter.End) bool { return slices.Equal(a.Waiting, b.Waiting) }) {
-		dl.redriven = ends
-		dl.unsaved = true
-		dl.progress.saveLocked(nil)
-	}
-}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/address"
@@ -195,29 +194,6 @@ func (r *registry) hasStoredGroup() bool {
 		}
 	}
 	return false
-}
-
-func (r *registry) newGroup(meta catalog.Group) (*Group, error) {
-	set, err := group.ParseSettings(meta.Settings)
-	if err != nil {
-		return nil, err
-	}
-	if meta.Consumer != nil {
-		r.env.keepFailed(meta.Name, &set)
-	}
-	g := &Group{unregister: r.remove}
-	g.groupCore = groupCore{env: r.env, effects: g, meta: meta, set: set, kind: set.Share, state: group.New(), idleFrom: time.Now()}
-	g.positions = positionSet{group: &g.groupCore}
-	g.topics = topicSet{group: &g.groupCore, positions: &g.positions}
-	g.native = nativeMembers{group: &g.groupCore, topics: &g.topics}
-	g.kinds = memberKinds{&g.native}
-	if set.Share == group.ShareRecords {
-		g.share = newSharing(&g.groupCore, &g.positions, &g.topics, &g.native)
-		if pattern, _, scoped := strings.Cut(meta.Name, ":"); scoped {
-			g.topics.patterns = map[string][]string{"": {pattern}} // topics that are created before the first member comes are read, too
-		}
-	}
-	return g, nil
 }
 
 func (r *registry) deleteOrphans(ctx context.Context) (failure *errcode.Error) {

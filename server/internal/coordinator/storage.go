@@ -22,10 +22,6 @@ const topicName = broker.GroupsTopic
 const (
 	// snapshotBytes is how much is written before a snapshot of all groups replaces the entries so far.
 	snapshotBytes = 16 << 20
-	// positionsPerEntry limits the size of most entries.
-	positionsPerEntry = 2000
-	// positionBytes is how much metadata counts as one more position.
-	positionBytes = 100
 	// entryBytesMax is enough for the members of a group that reads 100,000 partitions.
 	entryBytesMax = 32 << 20
 )

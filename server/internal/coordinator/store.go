@@ -2,14 +2,19 @@ package coordinator
 
 import (
 	"encoding/json"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/internal/group"
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
 	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+)
+
+const (
+	// positionsPerEntry limits the size of most entries.
+	positionsPerEntry = 2000
+	// positionBytes is how much metadata counts as one more position.
+	positionBytes = 100
 )
 
 // store stores an entry after the earlier ones. done is called once, possibly before store returns, and must not block.
@@ -26,6 +31,51 @@ func (g *groupCore) store(e entry.Entry, done func(*errcode.Error)) {
 		return
 	}
 	g.env.stateLog.Append(g.meta.ID, value, done)
+}
+
+// saveLocked stores a change of the group's state. done may be nil.
+func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
+	g.positions.changed = g.positions.changed || len(s.Positions) > 0
+	switch {
+	case s.Before:
+		done = g.positions.holdLocked()
+	case done == nil:
+		done = func(err *errcode.Error) {
+			if err != nil && g.env.stateLog.Ended() != ErrMoved {
+				g.env.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier position",
+					"group", g.meta.Name, "err", err)
+			}
+		}
+	}
+	g.store(g.entryLocked(s.Positions, s.Members), done)
+}
+
+func (g *Group) entryLocked(positions []group.Position, members bool) entry.Entry {
+	e := entry.Entry{}
+	for _, p := range positions {
+		e.Positions = append(e.Positions, g.completePosition(g.state.Stored(p.Partition)))
+	}
+	if members {
+		g.native.snapshotLocked(&e)
+	}
+	return e
+}
+
+// entryPosition returns the stored form of a position, without the state of single records.
+func (g *Group) entryPosition(p group.StoredPosition) entry.Position {
+	if g.share != nil {
+		return g.share.entryLocked(p)
+	}
+	return g.positions.entryLocked(p, false)
+}
+
+// completePosition returns an entry that replaces earlier ones about its partition.
+func (g *Group) completePosition(p group.StoredPosition) entry.Position {
+	e := g.entryPosition(p)
+	if g.share != nil {
+		g.share.completeLocked(&e)
+	}
+	return e
 }
 
 // snapshotLocked stores everything about the group.
@@ -71,74 +121,6 @@ func (g *Group) snapshotLocked(done func(*errcode.Error)) {
 		g.store(e, one)
 		e = entry.Entry{}
 	}
-}
-
-// saveLocked stores a change of the group's state. done may be nil.
-func (g *Group) saveLocked(s group.Save, done func(*errcode.Error)) {
-	g.positions.changed = g.positions.changed || len(s.Positions) > 0
-	switch {
-	case s.Before:
-		done = g.positions.holdLocked()
-	case done == nil:
-		done = func(err *errcode.Error) {
-			if err != nil && g.env.stateLog.Ended() != ErrMoved {
-				g.env.log.Error("the state of a consumer group was not stored; after a restart it continues at an earlier position",
-					"group", g.meta.Name, "err", err)
-			}
-		}
-	}
-	g.store(g.entryLocked(s.Positions, s.Members), done)
-}
-
-// holdLocked keeps partitions from being assigned until a change is stored. The caller passes the result to the
-// state log.
-func (ps *positionSet) holdLocked() func(*errcode.Error) {
-	ps.storing++
-	return func(err *errcode.Error) {
-		time.AfterFunc(0, func() { // the state log must not wait for the group
-			ps.group.mu.Lock()
-			ps.storing--
-			if err != nil {
-				ps.unstored = true
-				ps.group.scheduleLocked(storeRetry)
-			}
-			ps.group.mu.Unlock()
-			if err == nil {
-				ps.group.effects.tick()
-			}
-		})
-	}
-}
-
-// patternsLocked returns the topics and patterns that members read, each once.
-func (ts *topicSet) patternsLocked() []string {
-	all := make(map[string]bool)
-	for _, patterns := range ts.patterns {
-		for _, p := range patterns {
-			all[p] = true
-		}
-	}
-	return slices.Sorted(maps.Keys(all))
-}
-
-func (g *Group) entryLocked(positions []group.Position, members bool) entry.Entry {
-	e := entry.Entry{}
-	for _, p := range positions {
-		e.Positions = append(e.Positions, g.completePosition(g.state.Stored(p.Partition)))
-	}
-	if members {
-		g.native.snapshotLocked(&e)
-	}
-	return e
-}
-
-// completePosition returns an entry that replaces earlier ones about its partition.
-func (g *Group) completePosition(p group.StoredPosition) entry.Position {
-	e := g.entryPosition(p)
-	if g.share != nil {
-		g.share.completeLocked(&e)
-	}
-	return e
 }
 
 // restore sets the state of a group that was just created from metadata.

@@ -149,9 +149,6 @@ func sequenceBefore(p *sharedPartition, next record.Offset) uint64 {
 	return jetstream.Sequence(p.at.ID, next-1)
 }
 
-// Changes counts changes of groups and their positions. While it is the same, so is every Reading.
-func (c *Coordinator) Changes() uint64 { return c.env.changes.Load() }
-
 // progress returns the progress without the records that were not read, and where these begin.
 func (s *sharing) progress() (c Progress, rest []unread) {
 	s.group.mu.Lock()

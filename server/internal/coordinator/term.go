@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/trunkline-mq/trunkline/protocol/errcode"
@@ -41,3 +42,48 @@ func (c *Coordinator) Retire() {
 		g.mu.Unlock()
 	}
 }
+
+// Loaded returns a channel that is closed when the coordinator begins to run the groups.
+func (c *Coordinator) Loaded() <-chan struct{} { return c.env.stateLog.Serving() }
+
+// Runs reports whether this broker runs the groups, and has loaded them.
+func (c *Coordinator) Runs() bool { return c.env.stateLog.Runs() }
+
+// Wait waits until the groups are loaded.
+func (c *Coordinator) Wait(ctx context.Context) *errcode.Error { return c.env.awaitLoaded(ctx) }
+
+// awaitLoaded waits until the groups are loaded.
+func (env *environment) awaitLoaded(ctx context.Context) *errcode.Error {
+	select {
+	case <-env.stateLog.Serving():
+		return env.stateLog.Ended()
+	default:
+	}
+	ctx, cancel := context.WithTimeout(ctx, loadWait)
+	defer cancel()
+	for {
+		select {
+		case <-env.stateLog.Serving():
+			return env.stateLog.Ended()
+		case <-time.After(roleWait):
+			if leader, _ := env.home.Leader(); leader != env.broker.ID() {
+				return ErrMoved
+			}
+		case <-ctx.Done():
+			if env.stateLog.IsReplicated() {
+				return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; CLUSTER INFO shows whether "+topicName+" lacks replicas")
+			}
+			return errcode.Wrap(errcode.StorageUnavailable, ErrLoading, ErrLoading.Error(), "try again; the server's log says what they wait for")
+		}
+	}
+}
+
+// ErrLoading is the cause of the error of Wait after loadWait.
+var ErrLoading = errors.New("the consumer groups are not loaded yet")
+
+// roleWait is how long a request waits for this broker to become the coordinator. The broker that has sent the request
+// may have seen the election first.
+const roleWait = 500 * time.Millisecond
+
+// loadWait is how long a request waits for the groups after a start.
+const loadWait = 5 * time.Second

@@ -1,0 +1,135 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/request"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// Create creates a group. It returns GROUP_EXISTS if one of that name exists. Its dead letters need the rights of owner.
+func (c *Coordinator) Create(ctx context.Context, name, owner string, set group.Settings) *errcode.Error {
+	if err := group.CheckName(name); err != nil {
+		return err
+	}
+	if err := set.CheckFor(name); err != nil {
+		return err
+	}
+	_, created, err := c.groups.ensure(ctx, catalog.Group{Name: name, Settings: set.Text(), Owner: owner})
+	if err == nil && !created {
+		err = errcode.New(errcode.GroupExists, fmt.Sprintf("group %s exists", name), "use it, or choose another name")
+	}
+	if err == nil && set.Start == group.Earliest {
+		c.beginNow(ctx, name)
+	}
+	return err
+}
+
+// beginNow sets the positions of a new queue group in the topics that exist, so that its lag is known before it has
+// members. Otherwise the first member does it.
+func (c *Coordinator) beginNow(ctx context.Context, name string) {
+	pattern, _, scoped := strings.Cut(name, ":")
+	if !scoped {
+		return
+	}
+	r := request.Seek{Name: name}
+	for _, t := range c.env.broker.Topics().All() {
+		if address.Match(pattern, t.Meta.Name) {
+			r.To = append(r.To, address.Address{Topic: []byte(t.Meta.Name), Partition: partition.None, Position: address.Position{Kind: address.Earliest}})
+		}
+	}
+	if len(r.To) > 0 {
+		if _, err := c.seek(ctx, r, time.Now().UnixMilli(), true); err != nil {
+			c.env.log.Warn("a new consumer group has no positions yet; its first member sets them", "group", name, "err", err)
+		}
+	}
+}
+
+// Alter changes settings of a group, and its owner unless that is empty.
+func (c *Coordinator) Alter(ctx context.Context, name, owner string, change func(*group.Settings) *errcode.Error) *errcode.Error {
+	return c.alter(ctx, catalog.Group{Name: name, Owner: owner}, change)
+}
+
+// alter also replaces what JetStream's API has stored, unless next.Consumer is nil.
+func (c *Coordinator) alter(ctx context.Context, next catalog.Group, change func(*group.Settings) *errcode.Error) *errcode.Error {
+	name, consumer := next.Name, next.Consumer
+	g, fault := c.groups.find(ctx, name)
+	if fault != nil {
+		return fault
+	}
+	store, err := c.env.confirmedStore(ctx)
+	if err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	if fault := c.env.prepareConsumer(&next); fault != nil {
+		return fault
+	}
+	g.admin.Lock()
+	defer g.admin.Unlock()
+	g.mu.Lock()
+	set, meta := g.set, g.meta
+	if g.deleted { // another group may have the name now
+		fault = g.errDeleted("try again")
+	} else if fault = change(&set); fault == nil {
+		if meta.Consumer != nil || consumer != nil {
+			c.env.keepFailed(name, &set)
+		}
+		fault = g.checkAlterLocked(&set)
+	}
+	g.mu.Unlock()
+	if fault == nil && set.Records.DeadLetter != "" {
+		fault = c.env.broker.Seals().PrepareLetters()
+	}
+	if fault != nil {
+		return fault
+	}
+	resume, fault := g.prepareFilter(ctx, set.Records.Patterns())
+	defer resume()
+	if fault != nil {
+		return fault
+	}
+	meta.Settings, meta.Owner, meta.Transient = set.Text(), cmp.Or(next.Owner, meta.Owner), false
+	if consumer != nil {
+		meta.Consumer = consumer
+		meta.TopicID = cmp.Or(meta.TopicID, c.env.streamID(name))
+	}
+	if !meta.Volatile {
+		meta, err = catalog.UpdateGroup(ctx, store, meta)
+	}
+	if err != nil {
+		return metadataFailed(name, "changed", err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	before := g.set.Records.Rules
+	g.meta.Settings, g.meta.Consumer, g.meta.Owner, g.meta.Version, g.set = meta.Settings, meta.Consumer, meta.Owner, meta.Version, set
+	g.meta.TopicID = meta.TopicID
+	g.meta.Transient = false // the settings are worth keeping
+	if g.share != nil {
+		g.share.alterLocked(before)
+	}
+	g.scheduleLocked(0)
+	return nil
+}
+
+func (g *Group) checkAlterLocked(set *group.Settings) *errcode.Error {
+	if set.Share != g.set.Share {
+		return errcode.New(errcode.BadSetting, "share cannot be altered; it is chosen when the group is created", "create another group")
+	}
+	if now := &g.set.Records; len(g.native.members) > 0 && (set.Records.Explicit != now.Explicit || set.Records.KeyOrder != now.KeyOrder) {
+		return errcode.New(errcode.GroupActive, fmt.Sprintf("ack and order cannot be altered while group %s has members", g.meta.Name), "stop them first")
+	}
+	return set.CheckFor(g.meta.Name)
+}
+
+func metadataFailed(name, what string, err error) *errcode.Error {
+	return errcode.Wrap(errcode.MetadataUnavailable, err, fmt.Sprintf("group %s could not be %s: %v", name, what, err), "look with GROUP INFO, then try again")
+}

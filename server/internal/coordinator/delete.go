@@ -1,0 +1,139 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/plugins/metadata"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+)
+
+// Delete deletes a group with its positions. With members it needs force, and ends their membership.
+func (c *Coordinator) Delete(ctx context.Context, name string, force bool) *errcode.Error {
+	g, fault := c.groups.find(ctx, name)
+	if fault != nil {
+		return fault
+	}
+	return g.delete(ctx, func() bool { return !force && g.kinds.statusLocked().active > 0 })
+}
+
+// delete deletes the group unless it is in use. inUse is called with the group locked.
+func (g *Group) delete(ctx context.Context, inUse func() bool) *errcode.Error {
+	var store metadata.Store
+	var err error
+	if !g.meta.Volatile {
+		store, err = g.env.confirmedStore(ctx)
+	}
+	if err != nil {
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	g.native.awaitLeaving()
+	if err := g.env.readersChange(ctx, g.topicsRead()...); err != nil {
+		return err
+	}
+	g.admin.Lock()
+	defer g.admin.Unlock()
+	g.mu.Lock()
+	switch {
+	case g.deleted: // another group may have the name now
+		defer g.mu.Unlock()
+		return g.errDeleted("try again")
+	case inUse():
+		defer g.mu.Unlock()
+		return g.errActive()
+	}
+	g.deleted = true // no new members
+	meta, positions := g.meta, catalog.Checkpoint{GroupID: g.meta.ID, Parts: g.positions.checkpointParts}
+	g.mu.Unlock()
+	if err := g.storeMarks(ctx); err != nil {
+		g.afterDelete(err)
+		return errcode.From(err, errcode.MetadataUnavailable)
+	}
+	if !meta.Volatile {
+		err = catalog.DeleteGroup(ctx, store, meta)
+	}
+	if err == nil && !meta.Volatile {
+		if err := catalog.SaveCheckpoints(ctx, store, &positions); err != nil {
+			g.env.log.Warn("the positions of a deleted consumer group remain in the metadata store", "group", meta.Name, "err", err)
+		}
+	}
+	if g.afterDelete(err); err != nil {
+		return metadataFailed(meta.Name, "deleted", err)
+	}
+	g.unregister(g)
+	g.env.log.Info("consumer group is deleted", "group", meta.Name)
+	return nil
+}
+
+// afterDelete ends all memberships, or lets the group go on if it could not be deleted.
+func (g *Group) afterDelete(err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if err != nil {
+		g.deleted = false
+		g.scheduleLocked(0)
+		if g.share != nil && len(g.native.members) > 0 {
+			g.share.startLocked()
+		}
+		return
+	}
+	g.kinds.endLocked(ending{cause: groupDeleted})
+	g.stopTimer()
+}
+
+// errActive says that the group has members. Some may be away and still have their partitions.
+func (g *Group) errActive() *errcode.Error {
+	n := g.kinds.statusLocked().total
+	return errcode.New(errcode.GroupActive, fmt.Sprintf("group %s has %d members", g.meta.Name, n), "stop them, or add force=true")
+}
+
+func (g *groupCore) errDeleted(advice string) *errcode.Error {
+	return errcode.New(errcode.UnknownGroup, fmt.Sprintf("group %s was just deleted", g.meta.Name), advice)
+}
+
+// transientTime is how long a transient group exists without members and positions.
+const transientTime = time.Minute
+
+// lifeLeftLocked returns how long the group exists if it stays unused. It returns false if it does not expire.
+func (g *Group) lifeLeftLocked(now time.Time) (_ time.Duration, expires bool) {
+	life := g.set.Inactive
+	if g.meta.Transient && !g.state.HasPositions() {
+		if life = transientTime; g.inherited && !g.kinds.wasUsedLocked() { // restarts must not prolong it
+			life = 0
+		}
+	} else if life == 0 {
+		return 0, false
+	}
+	return life - now.Sub(g.idleFrom), g.kinds.statusLocked().active == 0
+}
+
+// expireLocked deletes a group that had no members for too long.
+func (g *Group) expireLocked(now time.Time) {
+	if _, expires := g.lifeLeftLocked(now); !expires {
+		return
+	}
+	if g.share != nil && g.share.isBusyLocked(now) {
+		g.idleFrom = now
+	}
+	env := g.env
+	name := g.meta.Name
+	if left, _ := g.lifeLeftLocked(now); left > 0 || !env.stateLog.Runs() { // Restore may be about to set its positions
+		g.scheduleLocked(max(left, 0))
+		return
+	}
+	env.log.Info("consumer group has had no members for too long", "group", name, "idle", now.Sub(g.idleFrom).Round(time.Second).String())
+	used := func() bool {
+		left, expires := g.lifeLeftLocked(time.Now())
+		return !expires || g.meta.Transient && left > 0
+	}
+	env.tasks.Go(func() {
+		if err := g.delete(env.ctx, used); err != nil { // not by name: that may be another group now
+			env.log.Warn("inactive consumer group was not deleted; will retry", "group", name, "err", err)
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.scheduleLocked(time.Minute)
+		}
+	})
+}

@@ -1,0 +1,175 @@
+package coordinator
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/answer"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+	"github.com/trunkline-mq/trunkline/server/internal/log/cursor"
+)
+
+// Lag returns how far a group is behind in each partition.
+func (c *Coordinator) Lag(ctx context.Context, name string) (answer.Lag, *errcode.Error) {
+	g, err := c.groups.find(ctx, name)
+	if err != nil {
+		return answer.Lag{}, err
+	}
+	return g.lag(ctx)
+}
+
+func (g *Group) lag(ctx context.Context) (answer.Lag, *errcode.Error) {
+	g.env.logs.refreshGroups(ctx, g)
+	g.mu.Lock()
+	positions := g.reportedLocked()
+	all := answer.Lag{Name: g.meta.Name, Partitions: make([]answer.PartitionLag, 0, len(positions))}
+	parts := make([]*commitlog.Partition, 0, len(positions))
+	for _, p := range positions {
+		lag, part := g.partitionLag(p)
+		all.Partitions, parts = append(all.Partitions, lag), append(parts, part)
+	}
+	if g.sharesRecords() {
+		all.MemberList = g.native.listLocked()
+	}
+	g.mu.Unlock()
+	now := time.Now()
+	for i := range all.Partitions { // reads from disk
+		lag := &all.Partitions[i]
+		if lag.Lag == answer.Unknown {
+			lag.LagSeconds = answer.Unknown
+			all.UnknownPartitions++
+			continue
+		}
+		oldest, err := g.countFiltered(ctx, lag, parts[i])
+		if err != nil {
+			return all, cursor.ReadFailed(parts[i], err)
+		}
+		if lag.Lag > 0 && parts[i] != nil {
+			lag.LagSeconds = g.env.logs.secondsWaited(ctx, parts[i], oldest, now)
+		}
+		all.Lag += lag.Lag
+		all.LagSeconds = max(all.LagSeconds, lag.LagSeconds)
+	}
+	lacksAge := func(p answer.PartitionLag) bool { return p.LagSeconds == answer.Unknown }
+	if all.LagSeconds == 0 && slices.ContainsFunc(all.Partitions, lacksAge) {
+		all.LagSeconds = answer.Unknown
+	}
+	return all, nil
+}
+
+// countFiltered corrects the lag of a group that gets only some subjects. For all groups, it returns the offset of the
+// oldest record that is not done.
+func (g *Group) countFiltered(ctx context.Context, lag *answer.PartitionLag, log *commitlog.Partition) (oldest record.Offset, err error) {
+	oldest = max(lag.Offset, lag.LogStart)
+	g.mu.Lock()
+	if g.share == nil || g.share.filter.Text == "" || log == nil || lag.Lag == 0 {
+		g.mu.Unlock()
+		return oldest, nil
+	}
+	open, next, done := 0, oldest, group.Ranges(nil)
+	if p := g.share.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
+		if !p.stored.isRefused.Load() {
+			open, next = p.records.Open(), max(p.records.Next(), oldest)
+		} else {
+			open = int(p.revivedLocked())
+		}
+		_, done = p.reportedLocked()
+		done = slices.Clone(done).From(next) // after a restart
+	}
+	f := g.share.filter
+	g.mu.Unlock()
+	own := f.Reader(log, oldest)
+	count := func(from record.Offset) (n int64) {
+		if err == nil {
+			n, err = own.Count(ctx, from)
+		}
+		return n
+	}
+	lag.Lag = int64(open) + count(next)
+	for _, r := range done {
+		lag.Lag -= count(r.From) - count(r.To)
+	}
+	if err == nil {
+		oldest, _, err = own.Next(ctx, oldest)
+	}
+	return oldest, err
+}
+
+// partitionLag compares a position with the extent of the partition, which it returns if it is open.
+func (g *Group) partitionLag(p group.StoredPosition) (answer.PartitionLag, *commitlog.Partition) {
+	t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+	lag := answer.PartitionLag{
+		Topic: p.Topic, Partition: p.ID, Member: g.kinds.currentLocked().ownerLocked(p.Partition), Offset: p.Next, LogStart: -1, HighWatermark: -1, Skipped: p.Skipped,
+	}
+	if g.share != nil {
+		g.share.lagLocked(&lag)
+	}
+	if !hasPartition(t, p.TopicID, p.ID) {
+		lag.Error = errcode.UnknownTopic
+		return lag, nil
+	}
+	part, err := t.Open(p.ID)
+	if part == nil || hasNoLeader(t, p.ID) || part.NeedsRefresh() && g.env.logs.seenOf(part).failed.Load() {
+		lag.Lag = answer.Unknown
+		lag.Error = errcode.StorageUnavailable
+		if err != nil {
+			lag.Error = err.Code
+		}
+		return lag, nil
+	}
+	lag.LogStart, lag.HighWatermark = part.Log().Stats().LogStart, part.HighWatermark()
+	if lag.Offset == answer.Unknown {
+		if lag.LogStart < lag.HighWatermark { // the client decides where it begins
+			lag.Lag = answer.Unknown
+		}
+		return lag, part
+	}
+	lag.Skipped += int64(max(lag.LogStart-lag.Offset, 0))
+	removed, from := part.Removed(), max(lag.Offset, lag.LogStart)
+	left := removed.Live(from, lag.HighWatermark)
+	if g.share != nil && g.share.parts.byName[p.Partition] != nil {
+		_, done := g.share.parts.byName[p.Partition].reportedLocked()
+		for _, r := range done {
+			left -= removed.Live(max(r.From, from), r.To)
+		}
+	}
+	lag.Lag += max(left, 0)
+	return lag, part
+}
+
+// lagLocked sets the progress in one partition as it is now, which may not be stored yet.
+func (s *sharing) lagLocked(lag *answer.PartitionLag) {
+	if p := s.parts.byName[group.Partition{Topic: lag.Topic, ID: lag.Partition}]; p != nil {
+		next, done := p.reportedLocked()
+		lag.Offset, lag.Done = next, done.Count()
+		lag.Skipped = p.skipped + p.records.Skipped()
+		lag.Lag = p.revivedLocked()
+	}
+}
+
+// reportedLocked returns the positions, and one with an unknown offset for each partition that is assigned and has none.
+func (g *Group) reportedLocked() []group.StoredPosition {
+	all := g.correctedLocked()
+	members := g.kinds.currentLocked()
+	missing := maps.Clone(members.statusLocked().assigned)
+	if len(missing) == 0 {
+		return all
+	}
+	for _, p := range all {
+		delete(missing, p.Partition)
+	}
+	for at := range missing {
+		t := g.env.broker.Topics().Lookup([]byte(at.Topic))
+		exists := t != nil && at.ID >= 0 && int32(at.ID) < t.Meta.Partitions
+		if exists && members.ownerLocked(at) != "" {
+			all = append(all, group.StoredPosition{Position: group.Position{Partition: at, Next: answer.Unknown}, TopicID: t.Meta.ID})
+		}
+	}
+	group.SortPositions(all)
+	return all
+}

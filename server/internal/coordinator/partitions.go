@@ -1,0 +1,259 @@
+package coordinator
+
+import (
+	"slices"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// sharedPartition is the state of one partition.
+type sharedPartition struct {
+	at          group.Partition
+	removed     bool // the group has no such partition any more, or another object for it
+	topicID     string
+	records     *group.Records
+	log         *commitlog.Partition // nil: not opened
+	truncations uint64               // of log, as far as they are known to records
+	removals    uint64               // the same for the version of its removed records
+	skipped     int64                // before records was created
+	moves       int64                // how often the position was moved
+	stamp       int64                // generation in reply subjects
+	changed     bool                 // not stored
+	incomplete  bool                 // changes could not be stored: store everything
+	stored      storedProgress
+	pausedUntil time.Time // the log cannot be read, or the owner has asked for a pause
+	owner       *Consumer // with share=partitions
+	revoked     bool      // the owner gets no more records
+
+	fresh, again source.Source // used by the goroutine
+}
+
+func (p *sharedPartition) logID() entry.LogID { return entry.LogID{TopicID: p.topicID, ID: p.at.ID} }
+
+// openLog returns the log of the partition, also if no member has used it. It returns nil if the log is offline.
+func (p *sharedPartition) openLog(env *environment) *commitlog.Partition {
+	if p.log != nil {
+		return p.log
+	}
+	return env.openLog(p.at, p.topicID)
+}
+
+// partitionTable has the partitions from which a group delivers records.
+type partitionTable struct {
+	byName   map[group.Partition]*sharedPartition
+	list     []*sharedPartition // the same, in any order
+	replaced []*sharedPartition // removed while the goroutine may use their cursors
+}
+
+func (t *partitionTable) add(p *sharedPartition) {
+	t.byName[p.at] = p
+	t.list = append(t.list, p)
+}
+
+func (t *partitionTable) remove(p *sharedPartition) {
+	delete(t.byName, p.at)
+	t.list = slices.DeleteFunc(t.list, func(other *sharedPartition) bool { return other == p })
+}
+
+// releaseReplaced releases the cursors of removed partitions. Only the goroutine may call it.
+func (t *partitionTable) releaseReplaced() {
+	for _, p := range t.replaced {
+		p.fresh.Release()
+		p.again.Release()
+	}
+	t.replaced = nil
+}
+
+func (s *sharing) newPartition(from group.StoredPosition, done group.Ranges) *sharedPartition {
+	return &sharedPartition{
+		at: from.Partition, topicID: from.TopicID, skipped: from.Skipped,
+		stored:  storedProgress{next: from.Next, done: slices.Clone(done)},
+		records: group.NewRecords(s.group.set.Rules(), &s.members, from.Next, done),
+	}
+}
+
+// moveLocked makes the group continue at the position that its state has for a partition.
+func (s *sharing) moveLocked(at group.Partition) *sharedPartition {
+	p := s.newPartition(s.group.state.Stored(at), nil)
+	if old := s.parts.byName[at]; old != nil {
+		s.removeLocked(old)
+		p.moves = old.moves + 1
+		if old.log != nil && old.topicID == p.topicID {
+			s.openLocked(p, old.log)
+		}
+	}
+	s.stampLocked(p)
+	s.parts.add(p)
+	s.signal()
+	return p
+}
+
+// removeLocked ends the use of a partition.
+func (s *sharing) removeLocked(p *sharedPartition) {
+	p.records.Abandon()
+	p.removed = true
+	s.parts.remove(p)
+	if s.running {
+		s.parts.replaced = append(s.parts.replaced, p)
+		if p.log != nil {
+			p.log.Unwatch(s.wake)
+		}
+	}
+}
+
+func (s *sharing) openLocked(p *sharedPartition, log *commitlog.Partition) {
+	p.log, p.truncations = log, log.Truncations()
+	s.followElectionLocked(p)
+	if s.positions.restored[p.at] {
+		s.checkRestoredLocked(p)
+	}
+	if s.running {
+		log.Watch(s.wake)
+	}
+}
+
+// renewLocked replaces the state of a partition. What is in flight is delivered again.
+func (s *sharing) renewLocked(p *sharedPartition, position record.Offset, done group.Ranges) {
+	p.skipped += p.records.Skipped()
+	p.records.Abandon()
+	copies := p.records.Copies()
+	p.records = group.NewRecords(s.group.set.Rules(), &s.members, position, done)
+	p.records.SetCopies(copies)
+	p.incomplete = true
+	s.changedLocked(p, time.Now())
+}
+
+// removeDeletedLocked drops the partitions of deleted topics, as far as which selects them by name.
+func (s *sharing) removeDeletedLocked(which func(topic string) bool) {
+	for _, p := range slices.Clone(s.parts.list) {
+		if !which(p.at.Topic) {
+			continue
+		}
+		if t := s.group.env.broker.Topics().LookupStored([]byte(p.at.Topic)); t == nil || t.Meta.ID != p.topicID {
+			s.removeWithTopicLocked(p)
+		}
+	}
+}
+
+// openTopicsLocked takes up new partitions of topics.
+func (s *sharing) openTopicsLocked(topics []*broker.Topic) {
+	g := s.group
+	for _, t := range topics {
+		s.replies.streams[string(jetstream.AppendStream(nil, t.Meta.Name))] = t.Meta.Name
+		for id := range partition.ID(t.Meta.Partitions) {
+			at := group.Partition{Topic: t.Meta.Name, ID: id}
+			if !g.state.HasPosition(at, t.Meta.ID) { // it is not known yet where the group begins
+				continue
+			}
+			p := s.parts.byName[at]
+			if p == nil && g.sharesRecords() {
+				p = s.moveLocked(at)
+			}
+			if p != nil {
+				s.openLogLocked(t, p)
+			}
+		}
+	}
+	s.signal()
+}
+
+// openLogLocked opens the log of a partition, now or later.
+func (s *sharing) openLogLocked(t *broker.Topic, p *sharedPartition) {
+	if t == nil || p.log != nil {
+		return
+	}
+	if log, _ := t.Open(p.at.ID); log != nil {
+		s.openLocked(p, log)
+		return
+	}
+	s.group.env.tasks.Go(func() { _, _ = t.Partition(p.at.ID) })
+	s.topics.noteTopicLocked(t.Meta.Name, startRetry)
+}
+
+// truncateLocked continues after records at the end of the log were lost, because a disk failed before they were
+// synced.
+func (s *sharing) truncateLocked(p *sharedPartition) {
+	end, ok := p.log.TruncatedSince(p.truncations)
+	p.truncations = p.log.Truncations()
+	if ok {
+		s.cutLocked(p, end)
+	}
+}
+
+// cutLocked notes that a log has ended at an offset. New records have the offsets behind it again.
+func (s *sharing) cutLocked(p *sharedPartition, end record.Offset) {
+	if !p.exceeds(end) {
+		return
+	}
+	var done group.Ranges
+	for _, r := range p.records.DoneAbove() {
+		done = done.Add(group.Range{From: r.From, To: min(r.To, end)})
+	}
+	for _, m := range s.consumers { // what the sockets accept from now on says nothing about the new records
+		for i := range m.sent {
+			if m.sent[i].part == p {
+				m.sent[i].part = &sharedPartition{at: p.at, removed: true}
+			}
+		}
+	}
+	p.moves++
+	s.stampLocked(p)
+	p.fresh.Loaded, p.again.Loaded = false, false
+	s.renewLocked(p, min(p.records.Position(), end), done)
+}
+
+// followsLocked reports whether truncateLocked has handled all truncations of a partition.
+func (s *sharing) followsLocked(at group.Partition) bool {
+	p := s.parts.byName[at]
+	return p != nil && p.log != nil && !s.positions.restored[at] && p.truncations == p.log.Truncations()
+}
+
+// followElectionLocked handles an unclean election that truncateLocked cannot see, because this broker did not know the
+// lost records.
+func (s *sharing) followElectionLocked(p *sharedPartition) {
+	if end, cut := s.positions.takeElectionLocked(p.at); cut {
+		s.cutLocked(p, end)
+	}
+}
+
+// checkRestoredLocked works like the method of Group, for the records of a partition whose log is open.
+func (s *sharing) checkRestoredLocked(p *sharedPartition) bool {
+	s.followElectionLocked(p)
+	end, certain := s.group.env.logs.endBefore(p.log)
+	if !certain && p.exceeds(end) {
+		return false
+	}
+	delete(s.positions.restored, p.at)
+	s.cutLocked(p, end)
+	if unused := s.positions.unusedOffsets(p.at, p.log, p.records.Position()); unused > 0 {
+		p.records.Trim(p.log.Log().Stats().LogStart)
+		p.skipped -= unused
+		s.changedLocked(p, time.Now())
+	}
+	return true
+}
+
+// retryRestoredLocked checks the partitions whose end was not certain when their logs were opened.
+func (s *sharing) retryRestoredLocked() {
+	for at := range s.positions.restored {
+		if p := s.parts.byName[at]; p != nil && p.log != nil && !s.checkRestoredLocked(p) {
+			if t := s.group.env.broker.Topics().Lookup([]byte(at.Topic)); t != nil {
+				s.topics.openTopicLocked(t)
+			}
+		}
+	}
+}
+
+// exceeds reports whether records from end on were read or are done.
+func (p *sharedPartition) exceeds(end record.Offset) bool {
+	above := p.records.DoneAbove()
+	return end < p.records.Next() || len(above) > 0 && end < above[len(above)-1].To
+}

@@ -1,0 +1,219 @@
+package coordinator
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/internal/setting"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/log/commitlog"
+)
+
+// positionSet tracks how far the positions in a group's state machine can be trusted: whether they are stored, and
+// whether their logs have lost records. The group's lock guards it.
+type positionSet struct {
+	group *groupCore
+
+	storing  int       // start positions that are being stored: members get no partitions meanwhile
+	unstored bool      // start positions could not be stored
+	commits  []*commit // on their way to the state log, in their order; limited like its queue
+
+	restored map[group.Partition]bool          // positions of an earlier term, which may be after the end of a log that has lost records
+	ends     map[group.Partition]record.Offset // of logs in memory, in that term
+	epochs   map[entry.LogID]record.Epoch      // leader epochs of the positions, see epochLocked; nil without a cluster
+
+	changed         bool // positions have moved since the last checkpoint
+	checkpointParts int  // keys of that checkpoint in the metadata store
+}
+
+// restoreLocked notes which positions of an earlier term must be compared with their logs.
+func (ps *positionSet) restoreLocked(s *entry.State) {
+	ps.restored, ps.ends = make(map[group.Partition]bool), s.Ends
+	if ps.group.env.broker.InCluster() {
+		ps.epochs = s.Epochs
+	}
+	for _, p := range s.Positions {
+		t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic))
+		mayLoseRecords := t == nil || t.Set.Replicas > 1 || t.Set.Sync != setting.SyncBatch || s.Ends[p.Partition] > 0
+		if mayLoseRecords {
+			ps.restored[p.Partition] = true
+		}
+	}
+}
+
+func (ps *positionSet) isStartStoredLocked() bool { return ps.storing == 0 && !ps.unstored }
+
+// holdLocked keeps partitions from being assigned until a change is stored. The caller passes the result to the
+// state log.
+func (ps *positionSet) holdLocked() func(*errcode.Error) {
+	ps.storing++
+	return func(err *errcode.Error) {
+		time.AfterFunc(0, func() { // the state log must not wait for the group
+			ps.group.mu.Lock()
+			ps.storing--
+			if err != nil {
+				ps.unstored = true
+				ps.group.scheduleLocked(storeRetry)
+			}
+			ps.group.mu.Unlock()
+			if err == nil {
+				ps.group.effects.tick()
+			}
+		})
+	}
+}
+
+// entryLocked returns the stored form of a position. isFollowed means that the position accounts for all truncations of
+// its log.
+func (ps *positionSet) entryLocked(p group.StoredPosition, isFollowed bool) entry.Position {
+	e := entry.Position{Place: entry.Place{Topic: p.Topic, Partition: p.ID}, TopicID: p.TopicID, Next: p.Next, Skipped: p.Skipped, Note: p.Note}
+	if t := ps.group.env.broker.Topics().Lookup([]byte(p.Topic)); t != nil && int(p.ID) < len(t.Meta.Epochs) {
+		e.Epoch = ps.epochLocked(t, p.Partition, isFollowed)
+		if t.Meta.Store() != catalog.DefaultStore {
+			if log, _ := t.Open(p.ID); log != nil && log.InMemory() {
+				e.End = log.HighWatermark()
+			}
+		}
+	}
+	return e
+}
+
+// checkRestoredLocked moves a position of an earlier term back that is behind the end of its log. That happens when a
+// machine fails before the last records are synced, and after an unclean election. It returns false if the log must be
+// refreshed first.
+func (ps *positionSet) checkRestoredLocked(at group.Partition, log *commitlog.Partition) bool {
+	ps.followElectionLocked(at)
+	end, certain := ps.group.env.logs.endBefore(log)
+	if next, _ := ps.group.state.Next(at); next > end && !certain {
+		return false
+	}
+	delete(ps.restored, at)
+	ps.moveBackLocked(at, end)
+	stored, start := ps.group.state.Stored(at), log.Log().Stats().LogStart
+	if unused := ps.unusedOffsets(at, log, stored.Next); unused > 0 {
+		ps.group.state.Advance(at, start, stored.Skipped+int64(start-stored.Next)-unused)
+		save := group.Save{Positions: []group.Position{{Partition: at, Next: start}}}
+		ps.group.effects.runLocked([]group.Effect{save})
+	}
+	return true
+}
+
+// moveBackLocked lowers a position to end, because the records from there on were lost.
+func (ps *positionSet) moveBackLocked(at group.Partition, end record.Offset) {
+	if next, _ := ps.group.state.Next(at); next > end {
+		ps.group.env.log.Warn("consumer group continues at an earlier position, because records at the end of the log were lost", "group", ps.group.meta.Name,
+			"partition", fmt.Sprintf("%s/%d", at.Topic, at.ID), "from", int64(next), "to", int64(end))
+		ps.group.stepLocked(time.Now(), group.Truncate{Position: group.Position{Partition: at, Next: end}})
+	}
+}
+
+// takeElectionLocked reports whether a partition has had an unclean election that its position does not account for,
+// and where the log ended then. The caller corrects the position. Comparing it with the present end is not enough,
+// because new records get the offsets of the lost ones.
+func (ps *positionSet) takeElectionLocked(at group.Partition) (end record.Offset, cut bool) {
+	if ps.epochs == nil {
+		return 0, false
+	}
+	t := ps.group.env.broker.Topics().Lookup([]byte(at.Topic))
+	if t == nil {
+		return 0, false
+	}
+	a, _ := t.Assignment(int(at.ID))
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
+	if seen, known := ps.epochs[key]; !known || seen >= a.Unclean {
+		return 0, false
+	}
+	ps.epochs[key] = a.Epoch
+	return a.UncleanEnd, true
+}
+
+// epochLocked returns the leader epoch to store with a position. It stays below that of an unclean election until the
+// position is corrected.
+func (ps *positionSet) epochLocked(t *broker.Topic, at group.Partition, isFollowed bool) record.Epoch {
+	a, ok := t.Assignment(int(at.ID))
+	if !ok {
+		return t.Meta.Epochs[at.ID]
+	}
+	if ps.epochs == nil {
+		ps.epochs = make(map[entry.LogID]record.Epoch)
+	}
+	key := entry.LogID{TopicID: t.Meta.ID, ID: at.ID}
+	if seen, known := ps.epochs[key]; !known || seen >= a.Unclean || isFollowed {
+		ps.epochs[key] = max(seen, a.Epoch)
+	}
+	return ps.epochs[key]
+}
+
+// followElectionLocked moves a position back after an unclean election. Call it before the position is used or changed.
+// With share=records, the method of sharing does this.
+func (ps *positionSet) followElectionLocked(at group.Partition) {
+	if ps.group.sharesRecords() {
+		return
+	}
+	if end, cut := ps.takeElectionLocked(at); cut {
+		ps.moveBackLocked(at, end)
+	}
+}
+
+// offsetJump is fewer offsets than a topic in memory usually leaves out after its server was killed. After a regular
+// stop it leaves out none.
+const offsetJump = 1 << 20
+
+// unusedOffsets returns how many offsets between a position and the start of its log were never used, because the log
+// is in memory and the server was killed.
+func (ps *positionSet) unusedOffsets(at group.Partition, log *commitlog.Partition, next record.Offset) int64 {
+	if unused := int64(log.Log().Stats().LogStart - max(next, ps.ends[at])); log.InMemory() && unused >= offsetJump {
+		return unused
+	}
+	return 0
+}
+
+// resumeLocked corrects a position whose records were lost, when its log is open.
+func (g *Group) resumeLocked(at group.Partition, log *commitlog.Partition) {
+	if g.positions.followElectionLocked(at); !g.positions.restored[at] {
+		return
+	}
+	if !g.sharesRecords() {
+		g.positions.checkRestoredLocked(at, log)
+	} else if p := g.share.parts.byName[at]; p != nil && p.log == nil {
+		g.share.openLocked(p, log)
+	}
+}
+
+// correctedLocked works like confirmedLocked, but first moves the positions back whose records were lost.
+func (g *Group) correctedLocked() []group.StoredPosition {
+	for _, p := range g.state.Positions() {
+		if log := g.env.openLog(p.Partition, p.TopicID); log != nil {
+			g.resumeLocked(p.Partition, log)
+		}
+	}
+	return g.positions.confirmedLocked()
+}
+
+// aboveLogStartLocked moves positions up whose records were deleted before the group read them.
+func (g *Group) aboveLogStartLocked(positions []group.Position) []group.Position {
+	for i, p := range positions {
+		t := g.env.broker.Topics().Lookup([]byte(p.Topic))
+		if t == nil || int32(p.ID) >= t.Meta.Partitions {
+			continue
+		}
+		part, _ := t.Open(p.ID)
+		if part == nil {
+			continue
+		}
+		g.resumeLocked(p.Partition, part)
+		if next, ok := g.state.Next(p.Partition); ok {
+			positions[i].Next = next
+		}
+		if start := part.Log().Stats().LogStart; positions[i].Next < start {
+			positions[i].Next = start
+			g.stepLocked(time.Now(), group.Trim{Position: positions[i]})
+		}
+	}
+	return positions
+}

@@ -1,0 +1,328 @@
+package coordinator
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/jetstream"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+)
+
+// sharing sends records to the queue subscriptions of a group: each record to any of them, or with share=partitions to
+// the owner of its partition. While there are subscriptions, one goroutine reads the log and sends the records, see
+// deliver.go. It alone uses the cursors; everything else is guarded by the group's lock.
+type sharing struct {
+	group     *groupCore
+	positions *positionSet
+	topics    *topicSet
+	native    *nativeMembers
+
+	members   group.Consumers
+	consumers map[group.Consumer]*Consumer // also those that have left and have records in their output
+	lastID    group.Consumer
+	checkAt   time.Time // when members are checked
+
+	wake    chan struct{} // one element: the goroutine has something to do
+	running bool
+	out     Delivery // that is being sent
+
+	parts    partitionTable
+	filter   source.Filter
+	deferred []Ack                     // see deferLocked
+	delays   map[entry.LogID]time.Time // with share=partitions: ends of the pauses after -NAK, also for later owners
+
+	api     apiConsumer
+	letters deadLetters
+	saving  saving
+	replies replies
+	counts  counts
+}
+
+// saving is the state of storing the progress, see progress.go.
+type saving struct {
+	failed  atomic.Bool            // changes were not stored
+	due     time.Time              // when changes are stored; zero: there are none
+	waiting []func(*errcode.Error) // for the next changes to be stored
+}
+
+// replies is what reply subjects are made of, see subjectLocked.
+type replies struct {
+	streams   map[string]string // names of topics by their names in reply subjects
+	subjects  jetstream.SubjectWriter
+	delivered uint64 // deliveries in this term
+}
+
+// counts are what GROUP INFO reports.
+type counts struct {
+	lost      int64 // upper bound of the records that members did not receive
+	givenUp   int64 // records that have failed too often
+	givenUpAt int64 // when the last one was given up, in milliseconds since the epoch; 0: unknown
+	staleAcks int64 // acknowledgements without effect
+}
+
+func newSharing(core *groupCore, positions *positionSet, topics *topicSet, native *nativeMembers) *sharing {
+	s := &sharing{
+		group:     core,
+		positions: positions,
+		topics:    topics,
+		native:    native,
+		consumers: make(map[group.Consumer]*Consumer),
+		wake:      make(chan struct{}, 1),
+		delays:    make(map[entry.LogID]time.Time),
+		parts:     partitionTable{byName: make(map[group.Partition]*sharedPartition)},
+		api:       newAPIConsumer(&core.meta),
+		replies:   replies{streams: make(map[string]string)},
+	}
+	s.letters = deadLetters{group: core, parts: &s.parts, progress: s, box: semaphore.NewWeighted(1)}
+	s.setMembers()
+	return s
+}
+
+func (s *sharing) setMembers() {
+	set := &s.group.set.Records
+	s.members.InFlightMax, s.members.Turns, s.members.Short = set.InFlightMax, !set.Explicit, set.KeyOrder
+	topic, _, _ := strings.Cut(s.group.meta.Name, ":")
+	t := s.group.env.broker.Topics().Lookup([]byte(topic))
+	if f := source.NewFilter(set, s.api.ends, s.api.name != "" && t != nil && t.Set.UsesCompaction, s.group.env.subjects); s.filter.Text != f.Text {
+		s.filter = f
+	}
+}
+
+// alterLocked applies changed settings. ack and order change only without members.
+func (s *sharing) alterLocked(before group.Rules) {
+	s.setMembers()
+	s.api.pauseEnd = newAPIConsumer(&s.group.meta).pauseEnd
+	set := s.group.set.Records
+	for _, p := range s.parts.list {
+		if set.Explicit == before.Explicit && set.KeyOrder == before.KeyOrder {
+			p.records.SetRules(s.group.set.Rules())
+			continue
+		}
+		retries := p.records.Retried(true)
+		s.renewLocked(p, p.records.Position(), p.records.DoneAbove())
+		if set.Explicit {
+			p.records.SetRetries(retries)
+		}
+	}
+	s.signal()
+}
+
+// signal wakes the goroutine.
+func (s *sharing) signal() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// startLocked starts the goroutine unless it runs.
+func (s *sharing) startLocked() {
+	if s.running || s.group.env.ctx.Err() != nil {
+		return
+	}
+	s.running = true
+	for _, p := range s.parts.list {
+		if p.log != nil {
+			p.log.Watch(s.wake)
+		}
+	}
+	s.group.env.tasks.Go(s.run)
+}
+
+// tickLocked wakes the goroutine, and starts it if it has work without members.
+func (s *sharing) tickLocked() {
+	s.signal()
+	if s.api.name != "" || s.saving.failed.Load() {
+		s.startLocked() // see updateAloneLocked and scheduleRetry
+	}
+}
+
+const (
+	// roundRecords is how many records of one partition are sent before the next partition has its turn.
+	roundRecords = 256
+	// saveDelay is how long progress is gathered before it is stored. After a crash so much is delivered again.
+	saveDelay = 10 * time.Millisecond
+	// saveRetry is the pause after progress could not be stored, for example while the disk is full.
+	saveRetry = time.Second
+	// checkEvery is how often members are checked for signs of life.
+	checkEvery = time.Second
+	// offlineRetry is the pause before an unreadable partition is tried again.
+	offlineRetry = time.Second
+)
+
+// run delivers records until the group has no members, or the term has ended.
+func (s *sharing) run() {
+	ctx := s.group.env.ctx
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for ctx.Err() == nil {
+		work, next := s.plan()
+		if next.IsZero() {
+			return
+		}
+		for _, p := range work {
+			s.deliver(ctx, p)
+		}
+		if len(work) > 0 {
+			continue
+		}
+		timer.Reset(time.Until(next))
+		select {
+		case <-s.wake:
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+	s.group.mu.Lock()
+	defer s.group.mu.Unlock()
+	s.stopLocked()
+}
+
+// plan does what is due and returns the partitions that have something to deliver, and the time at which it must be
+// called again at the latest. The zero time ends the goroutine.
+func (s *sharing) plan() (work []*sharedPartition, next time.Time) {
+	g := s.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	s.parts.releaseReplaced()
+	for _, m := range s.consumers {
+		if m.waits != nil {
+			m.waits.Begin()
+		}
+		ready := m.ready.Swap(false)
+		if ready {
+			s.members.Block(m.id, m.silent)
+		}
+		if ready || m.accepted.Load() > 0 {
+			s.collectLocked(m, now)
+		}
+		s.blockSatedLocked(m)
+	}
+	s.updateAloneLocked(now)
+	if s.saving.failed.Swap(false) {
+		s.saving.due, s.letters.unsaved = now.Add(saveRetry), true
+		for _, p := range s.parts.list {
+			p.changed, p.incomplete = true, true
+		}
+	}
+	if !s.saving.due.IsZero() && (!now.Before(s.saving.due) || len(s.consumers) == 0) {
+		s.saveLocked(nil)
+	}
+	if len(s.consumers) == 0 || g.deleted {
+		s.stopLocked()
+		return nil, time.Time{}
+	}
+	if !now.Before(s.checkAt) {
+		s.checkLocked(now)
+		s.retryRestoredLocked()
+	}
+	next = s.checkAt
+	earlier := func(t time.Time) {
+		if !t.IsZero() && t.Before(next) {
+			next = t
+		}
+	}
+	earlier(s.saving.due)
+	earlier(s.releaseOwnedLocked(now))
+	earlier(s.updateLocked(now))
+	s.members.Isolating = slices.ContainsFunc(s.parts.list, func(p *sharedPartition) bool {
+		return p.records.HasSuspects() && p.log != nil && !now.Before(p.pausedUntil)
+	})
+	ready := s.positions.isStartStoredLocked() // the start is stored before the first delivery
+	idle, room := ready, !g.sharesRecords() || s.members.HasRoom()
+	for _, p := range s.parts.list {
+		if p.log == nil {
+			continue
+		}
+		_, _, ok := s.nextLocked(p)
+		idle = idle && !ok
+		if ok && ready && room && s.ownerHasRoomLocked(p) {
+			switch {
+			case now.Before(s.api.pauseEnd):
+				earlier(s.api.pauseEnd)
+			case now.Before(p.pausedUntil):
+				earlier(p.pausedUntil)
+			default:
+				work = append(work, p)
+			}
+		}
+	}
+	if idle {
+		for _, m := range s.consumers {
+			if m.waits != nil {
+				m.waits.Idle()
+			}
+		}
+	}
+	return work, next
+}
+
+// updateLocked handles timeouts and deleted records in all partitions. It returns the time of the next call.
+func (s *sharing) updateLocked(now time.Time) (next time.Time) {
+	for _, p := range s.parts.list {
+		if p.log == nil {
+			continue
+		}
+		s.trimLocked(p)
+		p.records.Tick(now)
+		s.giveUpLocked(p, now)
+		if p.records.Changed() {
+			s.changedLocked(p, now)
+		}
+		for _, t := range [2]time.Time{s.saving.due, p.records.Deadline()} {
+			if !t.IsZero() && (next.IsZero() || t.Before(next)) {
+				next = t
+			}
+		}
+		if p.log.Truncations() != p.truncations {
+			s.truncateLocked(p)
+		}
+	}
+	return next
+}
+
+// checkLocked adapts the windows of members, and excludes those that show no sign of life, until they do.
+func (s *sharing) checkLocked(now time.Time) {
+	s.checkAt = now.Add(checkEvery)
+	s.members.Tick(now)
+	for _, m := range s.consumers {
+		if silent := m.to.Silent(now); silent != m.silent {
+			m.silent = silent
+			s.members.Block(m.id, silent)
+			s.checkTenureLocked(m)
+		}
+	}
+}
+
+// stopLocked releases what the goroutine has used.
+func (s *sharing) stopLocked() {
+	s.running = false
+	s.parts.releaseReplaced()
+	for _, p := range s.parts.list {
+		if p.log != nil {
+			p.log.Unwatch(s.wake)
+		}
+		if p.fresh.Loaded && p.fresh.Allowed {
+			p.records.Return(p.fresh.Offset)
+		}
+		p.fresh.Release()
+		p.again.Release()
+	}
+}
+
+// retireLocked drops all subscriptions after the term.
+func (s *sharing) retireLocked() {
+	for _, m := range s.consumers {
+		m.left = true
+		m.finished.Store(true)
+	}
+	clear(s.consumers)
+}

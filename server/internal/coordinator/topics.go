@@ -1,0 +1,296 @@
+package coordinator
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trunkline-mq/trunkline/internal/group"
+	"github.com/trunkline-mq/trunkline/protocol/address"
+	"github.com/trunkline-mq/trunkline/protocol/errcode"
+	"github.com/trunkline-mq/trunkline/protocol/partition"
+	"github.com/trunkline-mq/trunkline/protocol/record"
+	"github.com/trunkline-mq/trunkline/server/internal/broker"
+	"github.com/trunkline-mq/trunkline/server/internal/catalog"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/entry"
+	"github.com/trunkline-mq/trunkline/server/internal/coordinator/source"
+)
+
+// topicSet finds the topics that a group's patterns select, and decides where the group begins in partitions without a
+// position. The group's lock guards it.
+type topicSet struct {
+	group     *groupCore
+	positions *positionSet
+	patterns  map[string][]string // by member, also of those that have left last
+
+	stale  bool            // the next tick looks at all topics, because patterns or many topics have changed
+	news   map[string]bool // topics that were created, deleted or opened since the last tick
+	listed bool            // the state machine has all other topics
+
+	opening   map[string]bool          // topics whose partitions are being opened
+	fresh     map[string]bool          // topics that were opened, until the group has its start in them
+	created   map[string]bool          // ids of topics that appeared while the group existed: they are read from their first record
+	undecided map[group.Partition]bool // partitions that were offline when the group began to read their topic
+}
+
+// restoreLocked takes the patterns and the undecided partitions of an earlier term.
+func (ts *topicSet) restoreLocked(s *entry.State) {
+	if len(s.Topics) > 0 && !ts.group.sharesRecords() {
+		ts.patterns = map[string][]string{"": s.Topics}
+		for _, t := range ts.group.env.broker.Topics().All() { // created while the groups were not loaded
+			if _, ok := ts.group.state.Next(group.Partition{Topic: t.Meta.Name}); !ok && ts.group.set.Start == group.Latest && ts.readsLocked(t.Meta.Name) {
+				ts.noteCreatedLocked(t.Meta.ID)
+			}
+		}
+	}
+	for _, p := range s.Undecided {
+		if at := (group.Partition{Topic: p.Topic, ID: p.Partition}); s.Positions[at].TopicID == "" {
+			put(&ts.undecided, at, true)
+			ts.noteTopicLocked(p.Topic, 0)
+		}
+	}
+	if len(s.Members) > 0 {
+		for _, m := range s.Members {
+			put(&ts.patterns, m.ID, m.Patterns)
+		}
+		ts.stale = true
+		ts.group.scheduleLocked(0)
+	}
+}
+
+// patternsLocked returns the topics and patterns that members read, each once.
+func (ts *topicSet) patternsLocked() []string {
+	all := make(map[string]bool)
+	for _, patterns := range ts.patterns {
+		for _, p := range patterns {
+			all[p] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(all))
+}
+
+// readsLocked reports whether a member reads a topic, or did so before the last one left.
+func (ts *topicSet) readsLocked(name string) bool {
+	if name == ts.group.set.Records.DeadLetter { // a pattern must not select the group's own dead letters
+		return false
+	}
+	if ts.group.hasLostStreamLocked() {
+		return false
+	}
+	for _, patterns := range ts.patterns {
+		if group.MatchesAny(patterns, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasChangesLocked reports whether the state machine lacks changes of topics.
+func (ts *topicSet) hasChangesLocked() bool { return ts.stale || len(ts.news) > 0 }
+
+// noteTopicLocked has a topic looked at by the next tick.
+func (ts *topicSet) noteTopicLocked(name string, d time.Duration) {
+	put(&ts.news, name, true)
+	ts.group.scheduleLocked(d)
+}
+
+// noteCreatedLocked has a topic read from its first record.
+func (ts *topicSet) noteCreatedLocked(topicID string) {
+	put(&ts.created, topicID, true)
+}
+
+// noteCreatedSinceLocked notes the topics that were created after the subscription, and reports whether there are any.
+func (ts *topicSet) noteCreatedSinceLocked(r *QueueRequest) (found bool) {
+	existing := make(map[string]bool, len(r.Existing))
+	for _, id := range r.Existing {
+		existing[id] = true
+	}
+	for _, t := range ts.group.env.broker.Topics().All() {
+		if !existing[t.Meta.ID] && address.Match(r.Pattern, t.Meta.Name) && !ts.created[t.Meta.ID] {
+			ts.noteCreatedLocked(t.Meta.ID)
+			found = true
+		}
+	}
+	return found
+}
+
+// updateAllLocked passes all topics that the members read to the state machine, and returns them.
+func (ts *topicSet) updateAllLocked(now time.Time) []*broker.Topic {
+	ts.stale, ts.listed, ts.news = false, true, nil
+	var found []*broker.Topic
+	named := map[string]bool{}
+	wildcard := false
+	for _, patterns := range ts.patterns {
+		for _, p := range patterns {
+			if address.HasWildcard(p) {
+				wildcard = true
+			} else if t := ts.group.env.broker.Topics().Lookup([]byte(p)); t != nil && !named[p] && !ts.group.hasLostStreamLocked() {
+				named[p] = true
+				found = append(found, t)
+			}
+		}
+	}
+	if wildcard {
+		found = slices.DeleteFunc(ts.group.env.broker.Topics().All(), func(t *broker.Topic) bool { return !ts.readsLocked(t.Meta.Name) })
+	}
+	slices.SortFunc(found, func(a, b *broker.Topic) int { return strings.Compare(a.Meta.Name, b.Meta.Name) })
+	ts.group.stepLocked(now, group.Topics{Topics: ts.startsLocked(found)})
+	return found
+}
+
+// updateChangedLocked does the same for the topics that have changed, because there may be thousands of others. It also
+// returns their names, including those of deleted topics.
+func (ts *topicSet) updateChangedLocked(now time.Time) (found []*broker.Topic, news map[string]bool) {
+	var change group.ChangeTopics
+	news = ts.news
+	ts.news = nil
+	for _, name := range slices.Sorted(maps.Keys(news)) {
+		if t := ts.group.env.broker.Topics().Lookup([]byte(name)); t != nil && ts.readsLocked(name) {
+			found = append(found, t)
+		} else {
+			change.Removed = append(change.Removed, name)
+		}
+	}
+	change.Topics = ts.startsLocked(found)
+	ts.group.stepLocked(now, change)
+	return found, news
+}
+
+// startsLocked describes topics to the state. It leaves out those whose logs are still being opened.
+func (ts *topicSet) startsLocked(found []*broker.Topic) []group.Topic {
+	var all []group.Topic
+	for _, t := range found {
+		start, ok := ts.startLocked(t)
+		if !ok {
+			ts.noteTopicLocked(t.Meta.Name, startRetry)
+			continue
+		}
+		all = append(all, group.Topic{Name: t.Meta.Name, ID: t.Meta.ID, Start: start})
+	}
+	return all
+}
+
+// startLocked returns where the group begins in each partition of a topic that has no position yet. It returns false if
+// a log that is needed to answer that is still being opened.
+func (ts *topicSet) startLocked(t *broker.Topic) ([]record.Offset, bool) {
+	start := make([]record.Offset, t.Meta.Partitions)
+	// All members of a queue group have one pattern. A topic without a position was created after the group had
+	// started.
+	known := ts.group.sharesRecords() && ts.group.state.HasBegun()
+	for id := range start {
+		_, has := ts.group.state.Next(group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)})
+		known = known || has
+	}
+	for id := range start {
+		at := group.Partition{Topic: t.Meta.Name, ID: partition.ID(id)}
+		if ts.positions.restored[at] && !ts.group.sharesRecords() {
+			p, err := t.Open(at.ID)
+			uncertain := p != nil && !ts.positions.checkRestoredLocked(at, p) && !ts.fresh[t.Meta.Name]
+			if (p == nil && err == nil || uncertain) && !hasNoLeader(t, at.ID) {
+				ts.openTopicLocked(t)
+				return nil, false
+			}
+		}
+		wasAdded := (known || ts.created[t.Meta.ID]) && !ts.undecided[at]
+		if ts.group.state.HasPosition(at, t.Meta.ID) || wasAdded {
+			continue // a position, or a partition that was added: from its first record
+		}
+		p, err := t.Open(at.ID)
+		stale := p != nil && p.NeedsRefresh() && !ts.fresh[t.Meta.Name] && !ts.group.sharesRecords() // Subscribe has refreshed it
+		if (p == nil && err == nil || stale) && !hasNoLeader(t, at.ID) {
+			ts.openTopicLocked(t)
+			return nil, false
+		}
+		if p == nil { // the group reads the others meanwhile
+			start[id] = group.Undecided
+			if !ts.undecided[at] {
+				put(&ts.undecided, at, true)
+				ts.group.store(entry.Entry{Undecided: ts.undecidedLocked()}, func(*errcode.Error) {}) // only a restart needs it
+			}
+			ts.noteTopicLocked(t.Meta.Name, startRetry)
+			continue
+		}
+		switch {
+		case ts.group.set.Start != group.Latest, t.Meta.Retention() == catalog.RetentionWork: // a work queue deletes the jobs before the position
+			start[id] = source.First(p)
+		case ts.undecided[at]: // the group has begun before the partition was opened
+			start[id] = p.Opened()
+		default:
+			start[id] = p.ReadBound()
+		}
+		delete(ts.undecided, at)
+	}
+	delete(ts.fresh, t.Meta.Name)
+	return start, true
+}
+
+// openTopicLocked opens all partitions of a topic in the background, and asks other brokers for the extents of theirs.
+// Then the group looks at the topic again.
+func (ts *topicSet) openTopicLocked(t *broker.Topic) {
+	if ts.opening[t.Meta.Name] {
+		return
+	}
+	put(&ts.opening, t.Meta.Name, true)
+	ts.group.env.tasks.Go(func() {
+		ts.group.env.logs.refreshTopic(t)
+		ts.group.mu.Lock()
+		defer ts.group.mu.Unlock()
+		delete(ts.opening, t.Meta.Name)
+		put(&ts.fresh, t.Meta.Name, true)
+		ts.noteTopicLocked(t.Meta.Name, 0)
+	})
+}
+
+// undecidedLocked returns the partitions that were offline when the group began to read them.
+func (ts *topicSet) undecidedLocked() []entry.Place {
+	var all []entry.Place
+	for at := range ts.undecided {
+		all = append(all, entry.Place{Topic: at.Topic, Partition: at.ID})
+	}
+	return all
+}
+
+// topicsChanged notes that topics were created or deleted, or that others have changed.
+func (g *Group) topicsChanged(names []string, others bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.topics.patterns) == 0 {
+		return
+	}
+	if others && len(g.native.members) > 0 {
+		g.topics.stale = true
+		g.scheduleLocked(0)
+	}
+	for _, name := range names {
+		if !g.topics.readsLocked(name) {
+			continue
+		}
+		g.topics.noteTopicLocked(name, 0)
+		if t := g.env.broker.Topics().Lookup([]byte(name)); t != nil {
+			g.topics.noteCreatedLocked(t.Meta.ID)
+		}
+	}
+}
+
+// updateTopicsLocked finds all topics that the members read, and where each partition begins.
+func (g *Group) updateTopicsLocked(now time.Time) {
+	found := g.topics.updateAllLocked(now)
+	if g.share != nil {
+		g.share.removeDeletedLocked(func(string) bool { return true })
+		g.share.openTopicsLocked(found)
+	}
+}
+
+// followTopicsLocked works like updateTopicsLocked, but looks only at the changed topics if that is enough.
+func (g *Group) followTopicsLocked(now time.Time) {
+	if g.topics.stale || !g.topics.listed {
+		g.updateTopicsLocked(now)
+		return
+	}
+	found, changed := g.topics.updateChangedLocked(now)
+	if g.share != nil {
+		g.share.removeDeletedLocked(func(name string) bool { return changed[name] })
+		g.share.openTopicsLocked(found)
+	}
+}
